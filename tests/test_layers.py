@@ -28,6 +28,7 @@ FORMER = {*mpiddl._compat.MOVED, *theory._compat.MOVED, *bench._compat.MOVED}
 CORE = (
     "mpiddl.arrays",
     "mpiddl.errors",
+    "mpiddl.inputs.*",
     "mpiddl.layout",
     "mpiddl.registry",
 )
@@ -39,6 +40,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl._compat": (),
     "mpiddl.errors": (),
     "mpiddl.registry": ("mpiddl.errors",),
+    "mpiddl.inputs": ("mpiddl.errors", "mpiddl.inputs.*", "numpy", "scipy", "networkx"),
     "mpiddl.layout": ("mpiddl.errors",),
     "mpiddl.devices": ("mpiddl.errors", "numpy", "cupy", "cupyx"),
     "mpiddl.arrays": ("mpiddl.errors", "mpiddl.devices", "numpy"),
@@ -89,6 +91,7 @@ RULES: dict[str, tuple[str, ...]] = {
 }
 RULES["bench.peers"] = (*RULES["bench"], "torch")  # the baseline
 RULES["bench.speed.exchanges"] = (*RULES["bench"], "mpi4py")  # the baseline
+RULES["theory.curve_file"] = (*RULES["theory"], "mpiddl.inputs.*", "mpiddl.errors")  # the reader
 HEAVY = {
     "cupy",
     "matplotlib",
@@ -222,6 +225,9 @@ def test_an_import_cycle_is_reported(line: str):
         ("mpiddl/problems/quadratic.py", "import sympy"),
         ("theory/cost.py", "from mpiddl.comm import Count"),
         ("theory/cost.py", "import bench"),
+        ("theory/cost.py", "import mpiddl.inputs.tables"),
+        ("theory/curve_file.py", "import mpiddl.arrays"),
+        ("mpiddl/inputs/tables.py", "import mpiddl.arrays"),
         ("theory/cost.py", "from theory import lemmas"),
         ("mpiddl/train.py", "from mpiddl.reference.qsgd import train"),
         ("mpiddl/reference/qsgd.py", "from mpiddl.arrays import Array"),

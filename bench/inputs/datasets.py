@@ -16,11 +16,11 @@ from typing import Any
 
 import numpy as np
 
-from bench.inputs import tables
 from bench.inputs.dataset import LOSSES, Dataset
-from bench.inputs.errors import escaped, file_error, listed, quoted
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
+from mpiddl.inputs import tables
+from mpiddl.inputs.errors import escaped, file_error, listed, quoted
 from mpiddl.registry import unknown
 
 __all__ = ["MAX_BYTES", "MAX_ENTRIES", "MAX_PARAMETERS", "MAX_ROWS", "Dataset", "read"]

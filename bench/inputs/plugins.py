@@ -14,9 +14,9 @@ from importlib.util import decode_source
 from pathlib import Path
 from types import ModuleType
 
-from bench.inputs.errors import file_error
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError
+from mpiddl.inputs.errors import file_error
 from mpiddl.problems import problems
 
 __all__ = ["load", "read_source"]
@@ -27,7 +27,7 @@ REGISTRIES = (compressors, problems)
 
 def read_source(path: Path | str) -> str:
     """Return the text of a plugin; ConfigurationError if it cannot be read."""
-    from bench.inputs import tables  # rank 0 only
+    from mpiddl.inputs import tables  # rank 0 only
 
     data = tables.read_bytes(Path(path), MAX_BYTES)
     try:

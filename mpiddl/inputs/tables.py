@@ -24,13 +24,12 @@ from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 
-from bench.inputs.errors import file_error, listed, quoted
-from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
+from mpiddl.inputs.errors import file_error, listed, quoted
 
 __all__ = [
     "Line",
@@ -44,6 +43,8 @@ __all__ = [
     "read_text",
     "split_lines",
 ]
+
+Array: TypeAlias = Any
 
 SAMPLE = 100  # lines from which the format is detected
 MAX_LINE = 1_000_000  # characters
