@@ -43,6 +43,7 @@ compressor is unbiased with variance parameter omega, or contractive with parame
 |-----------|--------------------|-----------------------------|-------------|-----------|--------|
 | `C`       | Direct             | none                        | any C       |           |        |
 | `ef+C`    | ErrorFeedback      | sender: residual            | contraction | yes       |        |
+| `efg+C`   | (a subclass)       | as ef, on gradients         | contraction | yes       |        |
 | `mc:m+C`  | MomentumCorrection | sender: residual, momentum  | contraction | yes       |        |
 | `lp:a+C`  | LowPass            | sender: filtered residual   | contraction | yes       |        |
 | `diff+C`  | Difference         | both ends: reference vector | contraction |           | yes    |
@@ -107,6 +108,7 @@ class Memory(Described):
 
     remembers: ClassVar[bool] = False
     refers: ClassVar[bool] = False
+    on_gradients: ClassVar[bool] = False  # whether the residual holds gradients, not updates
 
     def __str__(self) -> str:
         return f"{told(self, fields(self)[1:])}+{self.compressor}".removeprefix("+")

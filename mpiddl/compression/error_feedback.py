@@ -23,7 +23,7 @@ from mpiddl.compression.direct import opened, summed
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["ErrorFeedback"]
+__all__ = ["ErrorFeedback", "GradientErrorFeedback"]
 
 
 @memories.register("ef")
@@ -51,8 +51,8 @@ class ErrorFeedback(Memory):
     def __post_init__(self) -> None:
         if not is_number(self.decay) or not 0 < self.decay <= 1:
             raise ConfigurationError(
-                f"ef requires a decay in (0, 1], got {self.decay!r}: use ef+{self.compressor} to "
-                "keep the full residual"
+                f"{self.name} requires a decay in (0, 1], got {self.decay!r}: use "
+                f"{self.name}+{self.compressor} to keep the full residual"
             )
 
     def open(self, like: Array, key: Key, start: Array | None = None) -> ErrorFeedbackLine:
@@ -60,6 +60,17 @@ class ErrorFeedback(Memory):
         # opened: the state of a direct channel
         inner = opened(self.compressor, like, key, contracts=True)
         return ErrorFeedbackLine(inner, like, self.decay)
+
+
+@memories.register("efg")
+@dataclass(frozen=True)
+class GradientErrorFeedback(ErrorFeedback):
+    """Error feedback on gradients instead of model updates, as in PyTorch's PowerSGD hook.
+
+    The optimizer is the outer one: it receives the mean of the decompressed gradients.
+    """
+
+    on_gradients: ClassVar[bool] = True
 
 
 class ErrorFeedbackLine:

@@ -5,6 +5,7 @@
 | `sgd:RATE`          | SGD         | gradient                             |                   |
 | `momentum:RATE`     | Momentum    | heavy-ball or Nesterov momentum      | beta, nesterov    |
 | `adam:RATE`         | Adam        | m / sqrt(v), bias-corrected          | beta1, beta2, eps |
+| `adamw:RATE`        | AdamW       | Adam, decoupled weight decay         | as adam           |
 | `lars:RATE`         | LARS        | momentum, layer-wise trust ratio     | beta, decay       |
 | `lamb:RATE`         | LAMB        | Adam, layer-wise trust ratio         | as adam, decay    |
 | `quasi_global:RATE` | QuasiGlobal | gradient + momentum of model changes | beta              |
@@ -13,8 +14,8 @@
 | `one_bit_adam:RATE` | OneBitAdam  | Adam, v frozen after a warm-up       | as adam, warmup   |
 
 RATE is a step size with optional time-dependent factors, as in ``0.1@warmup:20@cosine:200``
-(rates.py). L2 regularization belongs to the problem. `decay` is the weight decay of LARS and LAMB,
-which their papers include in the trust ratio.
+(rates.py). Every optimizer takes `weight_decay`, with PyTorch's meaning (weight_decay.py). LARS and
+LAMB also call it `decay` and include it in the trust ratio, as their papers do.
 
 The *inner* optimizer updates a worker's local model at every step. The *outer* optimizer applies
 the aggregated update to the synchronized model once per communication round. S-SGD has only an

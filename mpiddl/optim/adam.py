@@ -1,27 +1,30 @@
 """Adam: per-coordinate step sizes from moving averages of the gradient and its square.
 
 Source  Kingma & Ba, "Adam: a method for stochastic optimization", ICLR 2015, Algorithm 1.
-        arXiv:1412.6980
+        arXiv:1412.6980;  adamw: Loshchilov & Hutter, "Decoupled weight decay regularization",
+        ICLR 2019.  arXiv:1711.05101
 Paper   m <- beta1 m + (1 - beta1) g;   v <- beta2 v + (1 - beta2) g^2
         x <- x - gam_k (m / (1 - beta1^k)) / (sqrt(v / (1 - beta2^k)) + eps)      k = 1, 2, ..
 Notation g `direction` | m, v `m`, `v` (b,) | k `count`, the updates so far | gam_k `rate` at t
 Cost    m, v and one scratch vector (b,)
 Quality invariant to the scale of the gradients, apart from eps
 Differs from the paper: the bias correction uses k, the number of updates by this optimizer; the
-step or round t only selects the step size. There is no weight decay: L2 regularization belongs to
-the problem. Since eps > 0, entries whose gradients were always zero do not change.
+step or round t only selects the step size. Since eps > 0, entries whose gradients were always zero
+do not change. As in PyTorch, `adam` adds weight_decay x to g, and `adamw` multiplies x by
+1 - gam_k weight_decay before the step.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import sqrt
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.optim import optimizers
+from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.options import TINY, Stepping
+from mpiddl.optim.weight_decay import WeightDecay
 
-__all__ = ["Adam", "Adaptive", "Moments"]
+__all__ = ["Adam", "AdamW", "Adaptive", "Moments"]
 
 
 @dataclass(frozen=True)
@@ -56,12 +59,24 @@ class Adaptive(Stepping):
 
 @optimizers.register("adam")
 @dataclass(frozen=True)
-class Adam(Adaptive):
+class Adam(Adaptive, WeightDecay):
     """Adam with bias correction."""
 
-    def open(self, like: Array, layers: tuple[slice, ...]) -> _Adam:
+    def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,), with m = v = 0."""
-        return _Adam(self, like)
+        return self.penalized(_Adam(self, like), like)
+
+
+@optimizers.register("adamw")
+@dataclass(frozen=True)
+class AdamW(Adaptive, WeightDecay):
+    """Adam with decoupled weight decay, 0.01 by default as in ``torch.optim.AdamW``."""
+
+    weight_decay: float = field(default=0.01, kw_only=True)
+
+    def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
+        """Return an optimizer for vectors like `like` (b,), with m = v = 0."""
+        return _Adam(self, like, self.weight_decay)
 
 
 class Moments:
@@ -94,11 +109,13 @@ class Moments:
 
 
 class _Adam:
-    def __init__(self, config: Adam, like: Array) -> None:
-        self.rule, self.moments = config, Moments(config, like)
+    def __init__(self, config: Adaptive, like: Array, decay: float = 0.0) -> None:
+        self.rule, self.moments, self.decay = config, Moments(config, like), decay
         self.scratch = namespace(like).empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
         self.moments.direction(direction, out=self.scratch)
         self.scratch *= self.rule.at(t)
+        if self.decay:
+            x *= 1 - self.rule.at(t) * self.decay
         x -= self.scratch

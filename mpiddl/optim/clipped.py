@@ -18,14 +18,15 @@ from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import optimizers
-from mpiddl.optim.options import TINY, Stepping
+from mpiddl.optim.options import TINY
+from mpiddl.optim.weight_decay import WeightDecay
 
 __all__ = ["Clipped"]
 
 
 @optimizers.register("clipped")
 @dataclass(frozen=True)
-class Clipped(Stepping):
+class Clipped(WeightDecay):
     """SGD with a maximum gradient norm.
 
     Parameters
@@ -69,4 +70,6 @@ class _Clipped:
         scale /= xp.maximum(xp.sqrt(step.sum(keepdims=True)), scale)  # min(1, c / |g|)
         scale *= self.rule.at(t)
         xp.multiply(direction, scale, out=step)
+        if self.rule.weight_decay:  # not clipped, as with clip_grad_norm_ before torch.optim.SGD
+            x *= 1 - self.rule.at(t) * self.rule.weight_decay
         x -= step

@@ -20,13 +20,14 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.optim import optimizers
 from mpiddl.optim.adam import Adaptive, Moments
 from mpiddl.optim.lars import Trust
+from mpiddl.optim.weight_decay import WeightDecay
 
 __all__ = ["LAMB"]
 
 
 @optimizers.register("lamb")
 @dataclass(frozen=True)
-class LAMB(Adaptive):
+class LAMB(Adaptive, WeightDecay):
     """Adam with a step size for each layer.
 
     Parameters
@@ -50,6 +51,7 @@ class LAMB(Adaptive):
     def __post_init__(self) -> None:
         super().__post_init__()
         self.require("decay", 0)
+        self.store_weight_decay_as("decay")
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> _LAMB:
         """Return an optimizer for vectors like `like` (b,) that hold whole `layers`."""

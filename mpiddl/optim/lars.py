@@ -19,7 +19,7 @@ from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import optimizers
-from mpiddl.optim.options import Stepping
+from mpiddl.optim.weight_decay import WeightDecay
 
 __all__ = ["LARS", "Trust"]
 
@@ -62,7 +62,7 @@ class Trust:
 
 @optimizers.register("lars")
 @dataclass(frozen=True)
-class LARS(Stepping):
+class LARS(WeightDecay):
     """Momentum with a step size for each layer.
 
     Parameters
@@ -89,6 +89,7 @@ class LARS(Stepping):
         super().__post_init__()
         self.require("beta", 0, 1)
         self.require("decay", 0)
+        self.store_weight_decay_as("decay")
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> _LARS:
         """Return an optimizer for vectors like `like` (b,) that hold whole `layers`."""

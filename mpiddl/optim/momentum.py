@@ -19,15 +19,15 @@ from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
-from mpiddl.optim import optimizers
-from mpiddl.optim.options import Stepping
+from mpiddl.optim import Optimizer, optimizers
+from mpiddl.optim.weight_decay import WeightDecay
 
 __all__ = ["Momentum"]
 
 
 @optimizers.register("momentum")
 @dataclass(frozen=True)
-class Momentum(Stepping):
+class Momentum(WeightDecay):
     """SGD with a momentum buffer.
 
     Parameters
@@ -56,9 +56,9 @@ class Momentum(Stepping):
                 f"momentum requires nesterov=yes or nesterov=no, got {self.nesterov!r}"
             )
 
-    def open(self, like: Array, layers: tuple[slice, ...]) -> _Momentum:
+    def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,), with m = 0."""
-        return _Momentum(self, like)
+        return self.penalized(_Momentum(self, like), like)
 
 
 class _Momentum:

@@ -16,7 +16,7 @@ Differs from the paper: updates are divided by sqrt(v) + eps before compression 
 which equalizes their entries and puts e in the units of x. Adam's bias corrections are kept. Every
 rank receives all messages, so the mean is not compressed again. An entry whose gradient was zero
 throughout the warm-up ignores later gradients. 0/1 Adam may update v in any round; here only the
-first rounds do. There is no weight decay; an L2 term of the problem acts the same in both phases.
+first rounds do. Weight decay is an L2 penalty in both phases.
 """
 
 from __future__ import annotations
@@ -28,13 +28,14 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.adam import Adaptive, Moments
 from mpiddl.optim.single_worker import Alone
+from mpiddl.optim.weight_decay import WeightDecay
 
 __all__ = ["OneBitAdam"]
 
 
 @optimizers.register("one_bit_adam")
 @dataclass(frozen=True)
-class OneBitAdam(Adaptive):
+class OneBitAdam(Adaptive, WeightDecay):
     """Adam with v frozen after `warmup` rounds. Acts as both inner and outer optimizer.
 
     Raises
@@ -56,7 +57,7 @@ class OneBitAdam(Adaptive):
     def pair(self, like: Array) -> tuple[Optimizer, Optimizer]:
         """Return the inner and the outer optimizer for vectors like `like` (b,)."""
         shared = _Shared(self, like)
-        return _Inner(shared), _Outer(shared)
+        return self.penalized(_Inner(shared), like), _Outer(shared)
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return a single-worker optimizer that applies the outer update after every step."""

@@ -20,15 +20,15 @@ from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import Optimizer, optimizers
-from mpiddl.optim.options import Stepping
 from mpiddl.optim.single_worker import Alone
+from mpiddl.optim.weight_decay import WeightDecay
 
 __all__ = ["QuasiGlobal"]
 
 
 @optimizers.register("quasi_global")
 @dataclass(frozen=True)
-class QuasiGlobal(Stepping):
+class QuasiGlobal(WeightDecay):
     """SGD with quasi-global momentum. Acts as both inner and outer optimizer.
 
     Parameters
@@ -55,7 +55,7 @@ class QuasiGlobal(Stepping):
     def pair(self, like: Array) -> tuple[Optimizer, Optimizer]:
         """Return the inner and the outer optimizer for vectors like `like` (b,), with m = 0."""
         shared = _Shared(self, like)
-        return _Inner(shared), _Outer(shared)
+        return self.penalized(_Inner(shared), like), _Outer(shared)
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return a single-worker optimizer that applies the outer update after every step."""

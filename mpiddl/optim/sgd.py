@@ -11,25 +11,25 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from mpiddl.arrays import ENTRIES, Array, namespace, parts
-from mpiddl.optim import optimizers
-from mpiddl.optim.options import Stepping
+from mpiddl.optim import Optimizer, optimizers
+from mpiddl.optim.weight_decay import WeightDecay
 
 __all__ = ["SGD"]
 
 
 @optimizers.register("sgd")
 @dataclass(frozen=True)
-class SGD(Stepping):
-    """Plain SGD; `rate` is its only field."""
+class SGD(WeightDecay):
+    """Plain SGD, with optional weight decay."""
 
     @property
     def as_it_is(self) -> bool:
         """Whether, as the outer optimizer, it applies the aggregated update unchanged."""
-        return self.rate == 1
+        return self.rate == 1 and not self.weight_decay
 
-    def open(self, like: Array, layers: tuple[slice, ...]) -> _SGD:
+    def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,)."""
-        return _SGD(self, like)
+        return self.penalized(_SGD(self, like), like)
 
 
 class _SGD:

@@ -19,20 +19,20 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.optim import optimizers
-from mpiddl.optim.options import Stepping
+from mpiddl.optim import Optimizer, optimizers
+from mpiddl.optim.weight_decay import WeightDecay
 
 __all__ = ["Signs"]
 
 
 @optimizers.register("signs")
 @dataclass(frozen=True)
-class Signs(Stepping):
-    """Sign descent; `rate` is its only field."""
+class Signs(WeightDecay):
+    """Sign descent, with optional weight decay."""
 
-    def open(self, like: Array, layers: tuple[slice, ...]) -> _Signs:
+    def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,)."""
-        return _Signs(self, like)
+        return self.penalized(_Signs(self, like), like)
 
 
 class _Signs:

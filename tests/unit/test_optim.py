@@ -27,6 +27,7 @@ TEXTS = [
     "momentum:0.1@sqrt,nesterov=yes",
     "adam:0.001",
     "adam:0.01@step:3,beta1=0.5,beta2=0.9,eps=0.1",
+    "adamw:0.01,weight_decay=0",
     "lars:0.1,decay=0.0001",
     "lars:0.01,beta=0",
     "lamb:0.01",
@@ -244,7 +245,7 @@ def test_splitting_at_layer_boundaries_gives_the_same_update(text):
         ("one_bit_adam:0.1,warmup=0", "at least 1 round to estimate the second moment"),
         ("one_bit_adam:0.1,warmup=2.5", "use warmup=100"),
         ("signs:0", "signs: a step size must be a finite, positive number"),
-        ("sdg:0.1", "available: adam, clipped, lamb, lars, momentum, one_bit_adam, quasi_global"),
+        ("sdg:0.1", "available: adam, adamw, clipped, lamb, lars, momentum, one_bit_adam"),
     ],
 )
 def test_options_out_of_range_are_rejected(text, message):
