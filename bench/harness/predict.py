@@ -18,6 +18,7 @@ from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.neighbours import Neighbours
 from mpiddl.architecture.pairwise import Pairwise
 from mpiddl.architecture.parameter_server import Served
+from mpiddl.architecture.scatter import reduction, scatters
 from mpiddl.architecture.shared import Shared
 from mpiddl.compression import Shapes
 from mpiddl.compression.channels import parse_channel
@@ -32,9 +33,11 @@ from theory.cost import (
     allreduce,
     gossip_by,
     pairwise,
+    scattered,
     served,
 )
 from theory.wire import MESSAGE, PAYLOAD, Words
+from theory.shards import shards_of
 
 __all__ = ["Formula", "dense", "mean_of", "numbers_of", "per_clock", "words_of"]
 
@@ -74,9 +77,9 @@ def dense(run: Run) -> Fraction:
     return Fraction(cost.bytes, n)
 
 
-def mean_of(compressor: Any, b: int, w: int, n: int) -> Evaluated | None:
+def mean_of(compressor: Any, b: int, w: int, n: int, reduce: str = "") -> Evaluated | None:
     """Return the cost of averaging `n` vectors of `b` entries, or None without a formula."""
-    return _bucket_cost(AllReduce(), compressor, (), b, w, n)
+    return _bucket_cost(AllReduce(reduce=reduce), compressor, (), b, w, n)
 
 
 def _uniform_cost(architecture: Any) -> bool:
@@ -137,7 +140,14 @@ def _bucket_cost(
     if isinstance(architecture, AllReduce) and architecture.quorum == "all":
         gather = ALLGATHER[architecture.gather]
         if not compressor.linear:
-            return gather.at(n=n, b=size_of(b), w=1)
+            whole = gather.at(n=n, b=size_of(b), w=1)
+            form = reduction(architecture.reduce, architecture.collective)
+            if form == "gather" or not scatters("scatter", compressor, shapes, b, f"f{w}", n):
+                return whole
+            shards = shards_of(b, n, shapes)
+            sizes = [words_of(compressor.fitted(one.shapes), w)(one.size) for one in shards]
+            sharded = scattered(architecture.gather, n, sizes)
+            return sharded if form == "scatter" or sharded.bytes < whole.bytes else whole
         cost = allreduce(architecture.collective)
         if cost is not None and compressor.name in JOINT:
             numbers = numbers_of(compressor.fitted(shapes), w)

@@ -6,7 +6,8 @@ Paper   D_i = update of worker i in round t;   mean = (1/n) sum_j D_j;   x <- ou
 Notation D_i `lane.delta`, compressed | x `lane.anchor`, then copied to `lane.x` | gam step size |
         `station` the exchange's context | `lane` the bucket's state |
         `seats` the inner and outer optimizers
-Cost    one all-reduce for summable payloads; otherwise one all-gather, decoded on every rank
+Cost    one all-reduce for summable payloads; otherwise one all-gather, decoded on every rank, or
+        a reduce-scatter and an all-gather of shards (scatter.py)
 Differs from the paper: gathered payloads are summed in rank order, so replicas are bitwise
 identical.
 
@@ -34,6 +35,7 @@ from typing import ClassVar, NamedTuple
 from mpiddl.architecture import ExchangeContext, Peers, architectures
 from mpiddl.architecture.eager import EagerExchange, require_rounds
 from mpiddl.architecture.means import Mean, Means
+from mpiddl.architecture.scatter import reduction, require_scatter
 from mpiddl.comm import Request
 from mpiddl.comm.collectives import allgathers, collective
 from mpiddl.comm.collectives.native import require_tags
@@ -156,16 +158,23 @@ class AllReduce(Peers):
     quorum : str or int
         Ranks that must have an update ready before a round starts: ``all``, ``majority``, ``solo``
         or a number. Any value but ``all`` requires ssp or asp.
+    reduce : str
+        How payloads that cannot be summed are averaged. ``gather`` sends every payload to every
+        rank. ``scatter`` averages by shards and compresses the mean again; its bytes per rank do
+        not grow with n. ``auto`` takes the form that sends less, for each bucket. The default is
+        ``auto`` with the collective ``auto``; otherwise it is ``gather``, with a `TrafficWarning`
+        if that sends more than no compression.
 
     Raises
     ------
     ConfigurationError
-        If there is no such all-reduce, all-gather or quorum.
+        If there is no such all-reduce, all-gather, quorum or form.
     """
 
     collective: str = "halving_doubling"
     gather: str = "bruck"
     quorum: str | int = field(default="all", kw_only=True)
+    reduce: str = field(default="", kw_only=True)
 
     gradients: ClassVar[bool] = True
     one_mean: ClassVar[bool] = True  # whether all ranks compute the same mean
@@ -174,10 +183,13 @@ class AllReduce(Peers):
         collective(str(self.collective))  # raises for an unknown name
         allgathers[str(self.gather)]
         need(self.quorum, 1)
+        reduction(self.reduce, self.collective)
 
     def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
         """Validate the group size, and the quorum and compressor against `sync`."""
         collective(self.collective, size)
+        if self.reduce == "scatter":
+            require_scatter(channel.compressor)
         if self.quorum != "all":
             require_eager(self, seats, sync, size)
         elif not isfinite(sync.staleness):
@@ -214,7 +226,9 @@ class AllReduce(Peers):
     def open(self, station: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
         depth = 1 + int(station.sync.staleness) if self.quorum == "all" else 1
-        means = Means(station, collective(self.collective), allgathers[self.gather], depth)
+        collectives = collective(self.collective), allgathers[self.gather]
+        form = reduction(self.reduce, self.collective)
+        means = Means(station, *collectives, depth, form, warn=not self.reduce)
         if self.quorum == "all":
             return Pipelined(station, means)
         return EagerExchange(station, means, need(self.quorum, station.comm.size))

@@ -2,7 +2,8 @@
 
 Summable payloads are all-reduced; compressors with several communication phases can request further
 collectives. Other payloads are all-gathered, decoded on every rank and summed in rank order, so the
-result is bitwise identical on all ranks. Each mean in flight has its own buffers.
+result is bitwise identical on all ranks, or they are averaged by shards (scatter.py). Each mean in
+flight has its own buffers.
 
 Notation `station` the exchange's context | `lane` the bucket's state | `line` channel state |
         `say` encode | n ranks | b entries of the bucket
@@ -10,9 +11,11 @@ Notation `station` the exchange's context | `lane` the bucket's state | `line` c
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Protocol
 
 from mpiddl.architecture import ExchangeContext
+from mpiddl.architecture.excess import monitor_of
+from mpiddl.architecture.scatter import ScatteredMean, ShardedChannel, scatters
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import Allgather, Allreduce
@@ -64,24 +67,57 @@ class Means:
         The collectives.
     depth : int
         Maximum number of means in flight; they use tags 0 to `depth` - 1.
+    reduce : str
+        The form for payloads that cannot be summed: ``gather``, ``scatter`` or ``auto``.
+    warn : bool
+        Whether to warn if all-gathers send more than no compression would.
     """
 
     def __init__(
-        self, station: ExchangeContext, allreduce: Allreduce, allgather: Allgather, depth: int = 1
+        self,
+        station: ExchangeContext,
+        allreduce: Allreduce,
+        allgather: Allgather,
+        depth: int = 1,
+        reduce: str = "gather",
+        warn: bool = True,
     ) -> None:
         self.comm, self.like = station.comm, station.lane.x
         self.allreduce, self.allgather, self.depth = allreduce, allgather, depth
         self.answer = Answers(self.comm, allreduce, allgather)  # runs a requested collective
-        self.line = station.line(self.like)
+        bucket = station.key.shapes, self.like.size, self.like.dtype
+        self.sharded = None
+        if scatters(reduce, station.channel.compressor, *bucket, self.comm.size):
+            self.sharded = ShardedChannel(station)
+        else:
+            self.line = station.line(self.like)
+        self.monitor = monitor_of(station) if warn and reduce == "gather" else None
         self.begun = 0
         self.parts: dict[int, Array] = {}  # by tag, allocated on first use
         self.rows: dict[int, tuple[Array, Array]] = {}
 
     def say(self, v: Array, finite: bool) -> Mean:
         """Encode `v` (b,) and return its pending mean; bypass channel state unless `finite`."""
-        line, tag = self.line if finite else self.line.direct, self.begun % self.depth
+        number, tag = self.begun, self.begun % self.depth
         self.begun += 1
+        if self.sharded is not None:
+            return ScatteredMean(
+                self.sharded,
+                self.comm,
+                self.allgather,
+                v,
+                is_finite=finite,
+                number=number,
+                tag=tag,
+                overlaps=self.depth > 1,
+            )
+        line = self.line if finite else self.line.direct
         return (_Reduced if line.linear else _Gathered)(self, line, v, tag)
+
+    def count(self, gathered: int) -> None:
+        """Report the total size of the payloads that one mean has all-gathered."""
+        if self.monitor is not None:
+            self.monitor.count(gathered, self.like.nbytes)
 
     def own(self, tag: int, part: Array) -> Array:
         """Return `part`, or a copy if the channel may overwrite it while it is in flight."""
@@ -101,7 +137,7 @@ class Means:
         return self.rows[tag]
 
 
-class Mean:
+class Mean(Protocol):
     """A pending mean. Means must be taken in send order, since `take` updates channel state."""
 
     nbytes: int  # size of this rank's payload
@@ -119,16 +155,21 @@ class _Reduced(Mean):
     def __init__(self, means: Means, line: ChannelState, v: Array, tag: int) -> None:
         self.means, self.tag, self.rounds = means, tag, line.rounds(v)
         self.asked = means.own(tag, next(self.rounds))
-        self.nbytes = self.asked.nbytes
+        self.nbytes, self.gathered = self.asked.nbytes, 0
 
     def travel(self) -> Task[None]:
+        gathers = isinstance(self.asked, Gather)
         self.asked = yield from self.means.answer(self.asked, self.tag)
+        if gathers:
+            self.gathered += sum(payload.size for payload in self.asked)
 
     def take(self) -> Task[Array]:
         while True:  # one iteration per collective of the compressor; one for identity
             try:
                 self.asked = self.rounds.send(self.asked)
             except StopIteration as stop:
+                if self.gathered:
+                    self.means.count(self.gathered)
                 return stop.value
             yield from self.travel()
 
@@ -155,4 +196,5 @@ class _Gathered(Mean):
             payload = self.rows[source, : self.used[source]]
             mean += self.decoded if source == comm.rank else self.line.receive(source, payload)
         mean /= comm.size
+        self.means.count(sum(self.used))
         return mean

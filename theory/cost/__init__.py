@@ -37,6 +37,7 @@ from theory.cost.exchanges import (
     gossip_by,
     pairwise,
     parameter_server,
+    scattered,
     served,
 )
 from theory.cost.forms import Cost, Evaluated, ceil_log2, floor_log2, square_side
@@ -46,3 +47,4 @@ __all__ = ["ALLGATHER", "ALLREDUCE", "BARRIER", "SHARED", "Cost", "Evaluated", "
 __all__ += ["ceil_log2", "double_tree_time", "floor_log2", "gathered", "gossip", "gossip_by"]
 __all__ += ["backup_workers", "dynamic", "eager", "pairwise", "parameter_server", "served"]
 __all__ += ["ALLTOALL", "BROADCAST", "JOINT", "MERGE", "RENEWED", "alltoall", "square_side"]
+__all__ += ["scattered"]

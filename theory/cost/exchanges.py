@@ -47,6 +47,7 @@ __all__ = [
     "oktopk",
     "pairwise",
     "parameter_server",
+    "scattered",
     "served",
     "summed",
 ]
@@ -91,6 +92,25 @@ def gathered(name: str, sizes: Sequence[int], al: float = 0.0, be: float = 0.0) 
         Seconds per message and per byte sent.
     """
     return in_steps((_ring_steps if name == "ring" else _bruck_steps)(sizes), len(sizes), al, be)
+
+
+def scattered(
+    name: str, n: int, sizes: Sequence[int], al: float = 0.0, be: float = 0.0
+) -> Evaluated:
+    """Return the cost of a compressed reduce-scatter followed by the all-gather `name`.
+
+    `sizes` are the payload bytes of the nonempty shards. Each owner receives n - 1 payloads, and
+    its own reaches n - 1 ranks: 2 (n - 1) sum(sizes) bytes in all, plus Bruck's headers. The time
+    is that of n shards of the largest size.
+    """
+    largest = max(sizes, default=0)
+    full = ALLGATHER[name].at(n=n, b=largest, al=al, be=be)
+    headers = full.bytes - n * (n - 1) * largest
+    return Evaluated(
+        (n - 1) * len(sizes) + full.messages,
+        2 * (n - 1) * sum(sizes) + headers,
+        (n - 1) * (al + be * largest) + full.time,
+    )
 
 
 def in_steps(

@@ -1,0 +1,62 @@
+"""The warning that an all-gather of compressed payloads sends more than no compression.
+
+An all-gather sends each of n payloads n - 1 times; a dense all-reduce sends the vector 2 (n - 1)
+times. Actual sizes are compared, since many depend on the data, and they are summed over all
+buckets, since a small bucket can lose while the model as a whole gains.
+"""
+
+from __future__ import annotations
+
+import warnings
+from weakref import WeakKeyDictionary
+
+from mpiddl.architecture import ExchangeContext
+from mpiddl.architecture.scatter import scatters
+from mpiddl.comm.engine import Engine
+
+__all__ = ["TrafficMonitor", "TrafficWarning", "monitor_of"]
+
+
+class TrafficWarning(UserWarning):
+    """A compressed variant sends more bytes than the same variant without compression."""
+
+
+class TrafficMonitor:
+    """Counts the all-gathered bytes of a run and warns once."""
+
+    def __init__(self, subject: str) -> None:
+        self.subject, self.remedy = subject, "compress more, or use identity"
+        self.buckets = self.means = self.sent = self.dense = 0
+        self.warned = False
+
+    def count(self, payloads: int, vector: int) -> None:
+        """Record one mean: the bytes of all ranks' payloads, and of one uncompressed vector."""
+        self.means += 1
+        self.sent += payloads
+        self.dense += 2 * vector
+        if not self.warned and not self.means % self.buckets and self.sent > self.dense > 0:
+            self.warned = True
+            warnings.warn(
+                f"{self.subject} sends more bytes than a dense all-reduce "
+                f"({self.sent / self.dense:.1f} times as many), because every rank receives every "
+                f"payload: {self.remedy}; reduce=gather keeps this form without a warning",
+                TrafficWarning,
+                stacklevel=1,
+            )
+
+
+_monitors: WeakKeyDictionary[Engine, TrafficMonitor] = WeakKeyDictionary()  # one engine per run
+
+
+def monitor_of(station: ExchangeContext) -> TrafficMonitor | None:
+    """Add a bucket to its run's monitor and return that; None except on rank 0 of several."""
+    n, x, compressor = station.comm.size, station.lane.x, station.channel.compressor
+    if station.comm.rank or n == 1:
+        return None
+    new = TrafficMonitor(f"{station.channel} on {n} ranks")
+    monitor = _monitors.setdefault(station.engine, new)
+    monitor.buckets += 1
+    if scatters("auto", compressor.alone, station.key.shapes, x.size, x.dtype, n):
+        change = f" with {compressor.alone}" if compressor.linear else ""
+        monitor.remedy = f"use allreduce:auto or allreduce:reduce=scatter{change}"
+    return monitor

@@ -1,0 +1,221 @@
+"""Compressed all-reduce by reduce-scatter and all-gather: bytes per rank do not grow with n.
+
+Source  Tang et al., "DoubleSqueeze: parallel stochastic gradient descent with double-pass
+        error-compensated compression", ICML 2019.  arXiv:1905.05957;  Tang et al., "1-bit Adam",
+        ICML 2021.  arXiv:2102.02888
+Paper   rank i sends C(v_i[S_j]) to the owner of shard S_j;   u_j = (1/n) sum_i C(v_i[S_j]);
+        the owners all-gather C(u_j). With error feedback, both compressions have a residual
+Notation n ranks | b entries | m(b) bytes of a payload | `station` the exchange's context
+Cost    about 2 (n-1) m(b/n) bytes per rank; all-gathering whole payloads takes (n-1) m(b)
+Quality The mean is compressed twice, and averaging does not reduce the second error. For an
+        unbiased C, omega / n becomes (1 + omega)(1 + omega / n) - 1, with the omega of a shard.
+        All ranks decode the same payloads, so their results are bitwise identical.
+Differs from the papers: any compressor and memory can be used. The owner has the same kind of
+memory as the workers, but does not apply momentum a second time. The shards are those of a
+co-located parameter server.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import accumulate, pairwise
+from math import nan, prod
+from typing import Any
+
+from mpiddl.architecture import ExchangeContext
+from mpiddl.architecture.server import shards
+from mpiddl.arrays import Array, finite, namespace
+from mpiddl.comm import Communicator
+from mpiddl.comm.collectives import Allgather
+from mpiddl.comm.engine import Task
+from mpiddl.compression import Channel, ChannelState, Compressor, Shapes
+from mpiddl.compression.error_feedback import ErrorFeedback
+from mpiddl.errors import ConfigurationError
+
+__all__ = ["ScatteredMean", "ShardedChannel", "reduction", "require_scatter", "scatters"]
+
+REDUCTIONS = ("gather", "scatter", "auto")
+DOWN = 1  # the owners' message stream; messages to owner j use stream 2 j, as with servers
+
+
+def reduction(reduce: str, collective: str) -> str:
+    """Return the form in `REDUCTIONS` that an architecture's options select."""
+    if reduce not in ("", *REDUCTIONS):
+        raise ConfigurationError(
+            f"reduce must be gather, scatter or auto, got {reduce!r}: use reduce=auto for the "
+            "form that sends fewer bytes"
+        )
+    return reduce or ("auto" if collective == "auto" else "gather")
+
+
+def require_scatter(compressor: Compressor) -> None:
+    """Raise ConfigurationError if `compressor` is all-gathered and cannot be sharded."""
+    if obstacle := _obstacle(compressor):
+        raise ConfigurationError(f"reduce=scatter compresses each shard separately, but {obstacle}")
+
+
+def scatters(form: str, compressor: Compressor, shapes: Shapes, b: int, dtype: Any, n: int) -> bool:
+    """Return whether `n` ranks average a bucket of `b` entries by shards.
+
+    Summable payloads are always all-reduced. The form ``auto`` compares the payload sizes after any
+    warm-up, or their upper bounds if they depend on the data.
+    """
+    if form == "gather" or compressor.linear or _obstacle(compressor):
+        return False
+    if form == "scatter":
+        return True
+    final: Any = compressor
+    while hasattr(final, "begins"):  # a `Staged` wrapper
+        final = final.inner
+
+    def nbytes(part: slice) -> int:
+        pieces = _pieces(final, shapes, part)
+        fitted = final.fitted(pieces) if pieces else final
+        return int(fitted.wire(part.stop - part.start, dtype).nbytes)
+
+    whole = slice(0, b)
+    return 2 * sum(nbytes(shard.part) for shard in shards(whole, n, n)) < n * nbytes(whole)
+
+
+def _nested(compressor: Any) -> Iterator[Any]:
+    while compressor is not None:
+        yield compressor
+        compressor = getattr(compressor, "inner", None)
+
+
+def _obstacle(compressor: Compressor) -> str:
+    """Return why `compressor` cannot be sharded, with the remedy; empty if it can or is summed."""
+    for one in _nested(compressor):
+        if one.linear and getattr(one, "name", "") == "terngrad":
+            return f"{one} shares one scale between all ranks: use {one.alone}"
+        if hasattr(one, "layers") and not compressor.linear:  # a low-rank compressor
+            return f"{one} factors whole layers: use ef+powersgd, whose factors are summed"
+    return ""
+
+
+def _pieces(compressor: Compressor, shapes: Shapes, part: slice) -> Shapes:
+    """Return the flat shapes of the layers' pieces in `part`; () if `compressor` ignores layers."""
+    if not any(hasattr(one, "shapes") for one in _nested(compressor)):
+        return ()
+    layers = pairwise(accumulate(map(prod, shapes), initial=0))
+    sizes = (min(stop, part.stop) - max(start, part.start) for start, stop in layers)
+    return tuple((size,) for size in sizes if size > 0)
+
+
+class ShardedChannel:
+    """The channel states of one bucket on one rank.
+
+    Attributes
+    ----------
+    bounds : dict
+        The (start, stop) of each owner's shard. If b < n, some ranks own none.
+    up : dict
+        By owner, the state of the messages to that owner.
+    down, kind : list, dict
+        `down[kind[owner]]` is the state of the messages from that owner. Shards of equal shape
+        share one state and its buffers, since a state tells its senders apart.
+    reduced : int
+        Number of means whose shard this rank has averaged and compressed.
+    """
+
+    def __init__(self, station: ExchangeContext) -> None:
+        channel, key, n = station.channel, station.key, station.comm.size
+        second: Channel = channel
+        if getattr(channel, "momentum", False):
+            second = ErrorFeedback(channel.compressor)
+        self.bounds: dict[int, tuple[int, int]] = {}
+        self.up: dict[int, ChannelState] = {}
+        self.down: list[ChannelState] = []
+        self.kind: dict[int, int] = {}
+        self.reduced = 0
+        kinds: dict[tuple[int, Shapes], int] = {}
+        for shard in shards(station.lane.bucket.span, n, n):
+            owner, like = shard.rank, station.lane.x[shard.part]
+            shapes = _pieces(channel.compressor, key.shapes, shard.part)
+            self.bounds[owner] = shard.part.start, shard.part.stop
+            self.up[owner] = channel.open(like, key._replace(shard=2 * owner, shapes=shapes))
+            self.kind[owner] = kinds.setdefault((like.size, shapes), len(kinds))
+            if len(kinds) > len(self.down):
+                self.down.append(second.open(like, key._replace(shard=DOWN, shapes=shapes)))
+
+
+class ScatteredMean:
+    """The pending mean number `number` of `v` (b,); see `means.Mean`.
+
+    It holds payloads and one decoded shard. Owners compress in the order of the means, so the
+    result depends neither on message timing nor on when `take` is called. If `overlaps`, later
+    means may start before this one completes.
+    """
+
+    def __init__(
+        self,
+        channel: ShardedChannel,
+        comm: Communicator,
+        allgather: Allgather,
+        v: Array,
+        *,
+        is_finite: bool,
+        number: int,
+        tag: int,
+        overlaps: bool,
+    ) -> None:
+        self.channel, self.comm, self.allgather = channel, comm, allgather
+        self.like, self.number, self.tag = v, number, tag
+        self.payloads: dict[int, Array] = {}
+        self.nbytes = 0
+        for owner, (start, stop) in channel.bounds.items():
+            state = channel.up[owner] if is_finite else channel.up[owner].direct
+            payload = state.send(v[start:stop])
+            self.nbytes += payload.nbytes
+            if owner == comm.rank:
+                self.own = state.said().copy()  # this rank's contribution, later the shard's mean
+            else:
+                self.payloads[owner] = payload.copy() if overlaps else payload
+
+    def travel(self) -> Task[None]:
+        """Send the shards to their owners, average this rank's, and all-gather the results."""
+        channel, comm, n, me = self.channel, self.comm, self.comm.size, self.comm.rank
+        owners = sorted(self.payloads, key=lambda owner: (owner - me) % n)
+        sends = [comm.isend(self.payloads[owner], owner, self.tag) for owner in owners]
+        capacity = max((state.capacity for state in channel.down), default=0)
+        aligned = -(-capacity // 8) * 8  # align rows to 8 bytes
+        self.rows = namespace(self.like).empty((n, aligned), "uint8")  # used by both phases
+        used = (yield from self._reduce()) if me in channel.bounds else 0
+        yield sends
+        self.payloads.clear()
+        self.used = yield from self.allgather(comm, self.rows[me, :used], self.rows, self.tag)
+
+    def _reduce(self) -> Task[int]:
+        """Write the compressed mean of this rank's shard to its row; return the bytes used."""
+        channel, comm, n, me = self.channel, self.comm, self.comm.size, self.comm.rank
+        up, down, rows = channel.up[me], channel.down[channel.kind[me]], self.rows
+        sources = ((me - step) % n for step in range(1, n))
+        receives = {source: comm.irecv(rows[source], source, self.tag) for source in sources}
+        yield list(receives.values())
+        yield lambda: channel.reduced == self.number
+        mean = namespace(self.own).zeros_like(self.own)
+        for source in range(n):
+            if source == me:
+                mean += self.own
+            else:
+                mean += up.receive(source, rows[source, : receives[source].nbytes])
+        mean /= n
+        if not finite(mean):
+            mean[...], down = nan, down.direct
+        payload = down.send(mean)
+        rows[me, : payload.size] = payload
+        self.own[...] = down.said()
+        channel.reduced += 1
+        return int(payload.size)
+
+    def take(self) -> Task[Array]:
+        """Decode the owners' payloads into the mean (b,)."""
+        yield from ()
+        channel, mean = self.channel, namespace(self.like).empty_like(self.like)
+        for owner, (start, stop) in channel.bounds.items():
+            if owner == self.comm.rank:
+                mean[start:stop] = self.own
+            else:
+                payload = self.rows[owner, : self.used[owner]]
+                mean[start:stop] = channel.down[channel.kind[owner]].receive(owner, payload)
+        return mean

@@ -1,0 +1,17 @@
+"""`allreduce:reduce=scatter` under MPI is bitwise identical to the simulator."""
+
+import pytest
+
+import mpiddl
+from tests.mpi.comparison import compare
+
+pytestmark = pytest.mark.mpi
+
+
+@pytest.mark.parametrize(
+    ("sync", "channel", "d"), [("bsp", "fp16", 10**5), ("ssp:2", "ef+qsgd:4", 7)]
+)
+def test_scatter_equals_the_simulator(comm, sync, channel, d):
+    text = f"{sync} / allreduce:reduce=scatter / {channel} / layerwise / sgd:0.1"
+    problem = mpiddl.problem("iso", comm.size, 0, d=d, layers=2)
+    compare(comm, mpiddl.Run(mpiddl.Variant.parse(text), problem, 5, every=5))

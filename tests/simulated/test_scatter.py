@@ -1,0 +1,153 @@
+"""`allreduce:reduce=scatter`: bytes, results, the automatic choice and the warning."""
+
+import warnings
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+import mpiddl
+from bench.harness.predict import per_clock
+from mpiddl.architecture.excess import TrafficWarning
+from mpiddl.architecture.scatter import ScatteredMean
+from mpiddl.comm.simulated import Network
+from mpiddl.compression import compressors
+from mpiddl.errors import ConfigurationError, Diverged
+from theory.cost import scattered
+
+SCATTER = "allreduce:reduce=scatter"
+LIMITS = {
+    "fp16": 0.51,
+    "bf16": 0.51,
+    "int8": 0.27,
+    "qsgd:4": 0.14,
+    "ef+sign": 0.04,
+    "ef+topk:0.01": 0.03,
+}
+
+
+def job(
+    channel, n=5, architecture=SCATTER, sync="bsp", schedule="whole", rounds=4, rate=0.1, **problem
+):
+    variant = mpiddl.Variant.parse(f"{sync} / {architecture} / {channel} / {schedule} / sgd:{rate}")
+    return mpiddl.Run(variant, mpiddl.problem("iso", n, 0, **{"d": 53, **problem}), rounds, rounds)
+
+
+def finish(run, **options):
+    """Return the common model and the bytes sent."""
+    results = mpiddl.simulate(run, **options)
+    assert len({result.x.tobytes() for result in results}) == 1
+    return results[0].x.tobytes(), results[0].curve["bytes"][-1]
+
+
+@pytest.mark.parametrize("n", [4, pytest.param(13, marks=pytest.mark.full), 32])
+@pytest.mark.parametrize("channel", LIMITS)
+def test_bytes_against_dense_float32(channel, n):
+    run = job(channel, n, rounds=1, d=10**5, dtype="float32")
+    limit = LIMITS[channel] * 2 * (n - 1) * 4 * 10**5
+    assert finish(run)[1] == per_clock(run).bytes <= limit
+    assert (
+        per_clock(replace(run, variant=job(channel, n, "allreduce").variant)).bytes > limit
+        or n == 4
+    )
+
+
+@pytest.mark.parametrize("gather", ["bruck", "ring"])
+@pytest.mark.parametrize(("n", "d"), [(1, 9), (2, 10), (5, 3), (5, 53), (6, 60)])
+def test_messages_bytes_and_time_follow_the_formula(gather, n, d):
+    run = job("fp16", n, f"{SCATTER},gather={gather}", rounds=1, d=d)
+    sizes = [2 * part.size + 2 for part in np.array_split(np.empty(d), n) if part.size]
+    cost = scattered(gather, n, sizes, 1e-3, 1e-5)
+    curve = mpiddl.simulate(run, Network(1e-3, 1e-5))[0].curve
+    assert (curve["messages"][-1], curve["bytes"][-1]) == (cost.messages, cost.bytes)
+    if not d % n:
+        assert curve["seconds"][-1] == pytest.approx(cost.time)
+
+
+@pytest.mark.parametrize("name", [*compressors, "terngrad:shared", "each*factors", "after:2*sign"])
+def test_every_compressor_runs_or_is_refused_with_a_remedy(name):
+    if name in ("atomo", "factors", "terngrad:shared", "each*factors"):
+        with pytest.raises(ConfigurationError, match="each shard separately.*: use "):
+            finish(job(name))
+        assert finish(job(name, 5, "allreduce:reduce=auto")) == finish(
+            job(name, 5, "allreduce:reduce=gather")
+        )
+    else:
+        assert np.isfinite(np.frombuffer(finish(job(name, 3, rounds=3))[0])).all()
+
+
+def test_an_unknown_form_is_refused():
+    with pytest.raises(ConfigurationError, match="gather, scatter or auto"):
+        job("sign", architecture="allreduce:reduce=0")
+
+
+@pytest.mark.parametrize(
+    "channel", ["ef+qsgd:2", "diana+randk:0.5", "ef+after:3*sign", "mc+threshold"]
+)
+def test_results_depend_neither_on_delivery_order_nor_on_when_means_are_taken(channel, monkeypatch):
+    run = job(channel, 4, sync="ssp:3", rounds=8)
+    expected = finish(run)
+    for shuffle in range(3):
+        assert finish(run, network=Network(1e-3, 1e-6), shuffle=shuffle) == expected
+    travel, take, taken = ScatteredMean.travel, ScatteredMean.take, {}
+
+    def travel_and_take(self):
+        yield from travel(self)
+        yield lambda: not self.number or (self.comm.rank, self.number - 1) in taken
+        taken[self.comm.rank, self.number] = yield from take(self)
+
+    def stored(self):
+        yield from ()
+        return taken[self.comm.rank, self.number]
+
+    monkeypatch.setattr(ScatteredMean, "travel", travel_and_take)
+    monkeypatch.setattr(ScatteredMean, "take", stored)
+    assert finish(run) == expected
+
+
+@pytest.mark.parametrize("channel", ["ef+topk:0.1", "diff+int8", "qsgd:4"])
+def test_divergence_reaches_every_rank(channel):
+    with pytest.raises(Diverged):
+        finish(job(channel, rounds=6, rate=1e200))
+
+
+@pytest.mark.parametrize("channel", ["fp16", "ef+sign", "ef+topk:0.01", "each*qsgd:4"])
+@pytest.mark.parametrize(("n", "d"), [(2, 900), (3, 900), (8, 9), (8, 900)])
+def test_auto_takes_the_form_that_sends_less(channel, n, d):
+    runs = [
+        job(channel, n, f"allreduce:reduce={form}", rounds=1, d=d, layers=3)
+        for form in ("gather", "scatter", "auto")
+    ]
+    *forms, auto = found = [finish(run) for run in runs]
+    assert auto == min(forms, key=lambda result: result[1])
+    assert [sent for _, sent in found] == [per_clock(run).bytes for run in runs]
+
+
+@pytest.mark.parametrize(
+    ("channel", "n", "architecture", "remedy"),
+    [
+        ("fp16", 5, "allreduce", "allreduce:reduce=scatter"),
+        ("after:1*fp16", 5, "allreduce:ring", "allreduce:reduce=scatter"),
+        ("threshold:1e-9", 3, "allreduce", "allreduce:reduce=scatter"),
+        ("topk:1", 2, "allreduce", "use identity"),
+        ("fp16", 3, "allreduce", None),
+        ("threshold:1e9", 3, "allreduce", None),
+        ("fp16", 5, "allreduce:reduce=gather", None),
+        ("fp16", 5, "allreduce:reduce=auto", None),
+        ("topk:1", 1, "allreduce", None),
+    ],
+)
+def test_one_warning_if_compression_sends_more(channel, n, architecture, remedy):
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        finish(job(channel, n, architecture, schedule="layerwise", layers=3, dtype="float32"))
+    assert [one.category for one in caught] == [TrafficWarning] * bool(remedy)
+    assert all(remedy in str(one.message) for one in caught)
+
+
+@pytest.mark.filterwarnings("error")
+def test_no_warning_if_only_a_small_bucket_sends_more():
+    run = job("ef+sign", 4, "allreduce", schedule="layerwise")
+    run = replace(run, problem=mpiddl.problem("breast_cancer", 4, 0))
+    assert min(bucket.size for bucket in run.plan.buckets) == 1
+    finish(run)
