@@ -44,7 +44,7 @@ class _Proxy:
 
 class _RecordingCompressor(_Proxy):
     def fitted(self, shapes: Any) -> _RecordingCompressor:
-        return self  # `opened` fits the wrapped compressor
+        return _RecordingCompressor(self._wrapped.fitted(shapes), self._inputs)
 
     def open(self, like: Array, key: Key, contracts: bool) -> _RecordingState:
         inputs = self._inputs.setdefault((key.bucket, key.shard, key.speaker), [])

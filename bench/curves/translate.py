@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 
 from bench.curves.adapters import ExternalCompressor
+from mpiddl.architecture.scatter import reduction, scatters
 from mpiddl.arrays import Array
 from mpiddl.compression.channels import parse_channel
 from mpiddl.optim.rates import Rate
@@ -34,6 +35,9 @@ def missing_reference(run: Run) -> str:
         if hasattr(channel.compressor, "open") and channel.compressor.name not in COMPRESSORS:
             parts.append((channel.compressor, COLLECTIVE if variant.architecture.one_mean else ()))
     missing = [str(part) for part, known in parts if part.name not in known]
+    missing += [
+        f"the weight decay of {part}" for part, _ in parts if getattr(part, "weight_decay", 0)
+    ]
     if np.dtype(run.problem.dtype) != np.float64:
         missing.append("float32 problems")
     return f"no reference recursion for {missing[0]}" if missing else ""
@@ -59,6 +63,28 @@ def algorithm_of(run: Run) -> Algorithm:
         inner=variant.seats.inner and _optimizer(variant.seats.inner, steps),
         outer=_optimizer(variant.seats.outer, steps),
         matrices=_matrices(variant.architecture, n),
+        scattered=_scattered(run),
+    )
+
+
+def _scattered(run: Run) -> tuple[int, ...]:
+    """Return the buckets that are averaged by shards; the check of bytes verifies the choice."""
+    variant: Any = run.variant
+    if not hasattr(variant.architecture, "reduce"):
+        return ()
+    form = reduction(variant.architecture.reduce, variant.architecture.collective)
+    compressor, problem = variant.channel.compressor, run.problem
+    return tuple(
+        bucket.index
+        for bucket in run.plan.buckets
+        if scatters(
+            form,
+            compressor,
+            problem.layout.whole(bucket.span),
+            bucket.size,
+            problem.dtype,
+            problem.workers,
+        )
     )
 
 

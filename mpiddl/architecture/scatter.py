@@ -28,8 +28,7 @@ from mpiddl.arrays import Array, finite, namespace
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import Allgather
 from mpiddl.comm.engine import Task
-from mpiddl.compression import Channel, ChannelState, Compressor, Shapes
-from mpiddl.compression.error_feedback import ErrorFeedback
+from mpiddl.compression import Channel, ChannelState, Compressor, Shapes, memories
 from mpiddl.errors import ConfigurationError
 
 __all__ = ["ScatteredMean", "ShardedChannel", "reduction", "require_scatter", "scatters"]
@@ -122,7 +121,7 @@ class ShardedChannel:
         channel, key, n = station.channel, station.key, station.comm.size
         second: Channel = channel
         if getattr(channel, "momentum", False):
-            second = ErrorFeedback(channel.compressor)
+            second = memories["ef"](channel.compressor)
         self.bounds: dict[int, tuple[int, int]] = {}
         self.up: dict[int, ChannelState] = {}
         self.down: list[ChannelState] = []

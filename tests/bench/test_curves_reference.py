@@ -20,6 +20,11 @@ from mpiddl.problems.logistic import LogisticRegression
 
 SORTED = {"sharding": "disjoint", "sort": True, "batch": 4}
 MORE = [
+    "bsp / allreduce:reduce=scatter / ef+sign / layerwise",
+    "ssp:2 / allreduce:reduce=scatter / diana+qsgd:2 / whole",
+    "local:2 / allreduce:reduce=auto / mc:mask=yes+topk:0.3 / layerwise",
+    "ssp:2 / allreduce:quorum=2,reduce=scatter / randk:0.5 / whole",
+    "bsp / allreduce:reduce=scatter / efg+topk:0.3 / whole / adam:0.05",
     "bsp / shared / identity / layerwise",
     "bsp / dynamic:0.05 / ef+topk:0.3 / whole",
     "growing:4,every=3 / allreduce / diana+qsgd:2 / layerwise",
@@ -74,6 +79,13 @@ def test_recursion_equals_the_library_and_notices_a_slightly_different_run(text)
     seats = replace(variant.seats, **{"inner" if variant.seats.inner else "outer": other})
     job = Job("row", replace(outcome.job.run, variant=replace(variant, seats=seats)))
     assert check_run(replace(outcome, job=job))["reference"].status is Status.FAILED
+
+
+def test_the_two_forms_of_a_compressed_all_reduce_are_told_apart():
+    scatter = outcome_of("bsp / allreduce:reduce=scatter / fp16 / whole")
+    assert_holds(scatter)
+    checks = check_run(replace(scatter, job=outcome_of("fp16").job))
+    assert checks["reference"].status is checks["bytes"].status is Status.FAILED
 
 
 def test_every_registered_architecture_is_compared():
@@ -174,7 +186,13 @@ def test_one_byte_too_many_fails(text):
 
 
 @pytest.mark.parametrize(
-    "text", ["bsp / allreduce / int8 / whole", "bsp / allreduce / identity / whole / lars:0.1"]
+    "text",
+    [
+        "bsp / allreduce / int8 / whole",
+        "bsp / allreduce / identity / whole / lars:0.1",
+        "bsp / allreduce / identity / whole / adamw:0.1",
+        "bsp / allreduce / identity / whole / sgd:0.1,weight_decay=0.1",
+    ],
 )
 def test_without_an_independent_reference_nothing_passes(text):
     check = check_run(outcome_of(text))["reference"]

@@ -9,10 +9,12 @@ import pytest
 import mpiddl
 from bench.harness.predict import per_clock
 from mpiddl.architecture.excess import TrafficWarning
+from mpiddl.architecture.means import Means
 from mpiddl.architecture.scatter import ScatteredMean
 from mpiddl.comm.simulated import Network
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError, Diverged
+from theory.compressors import two_stage
 from theory.cost import scattered
 
 SCATTER = "allreduce:reduce=scatter"
@@ -62,6 +64,50 @@ def test_messages_bytes_and_time_follow_the_formula(gather, n, d):
     assert (curve["messages"][-1], curve["bytes"][-1]) == (cost.messages, cost.bytes)
     if not d % n:
         assert curve["seconds"][-1] == pytest.approx(cost.time)
+
+
+def means_of(channel, v, rounds, monkeypatch):
+    """Return the means (rounds, b) of a run in which the ranks always send v (n, b)."""
+    say, take, found = Means.say, ScatteredMean.take, []
+
+    def recording(self):
+        mean = yield from take(self)
+        if not self.comm.rank:
+            found.append(mean.copy())
+        return mean
+
+    monkeypatch.setattr(Means, "say", lambda self, _, finite: say(self, v[self.comm.rank], finite))
+    monkeypatch.setattr(ScatteredMean, "take", recording)
+    finish(job(channel, len(v), rounds=rounds, d=v.shape[1]))
+    return np.array(found)
+
+
+def test_random_k_attains_the_variance_constant(monkeypatch):
+    errors = means_of("randk:0.25", np.ones((3, 6000)), 20, monkeypatch) - 1
+    assert errors.mean() == pytest.approx(0, abs=0.03)
+    assert (errors**2).mean() == pytest.approx(two_stage.variance(3, 3), rel=0.03)
+
+
+def test_the_contraction_constant_is_attained_by_a_compressor_that_overshoots(monkeypatch):
+    v = np.random.default_rng(0).uniform(0.99, 1, (2, 400))
+    half = type(compressors.parse("fp16"))
+    decode = half.decode
+
+    def overshoots(self, payload, out, key):
+        decode(self, payload, out, key)
+        out *= 1.099
+
+    monkeypatch.setattr(half, "decode", overshoots)  # delta = 0.99, in the worst direction
+    error = ((means_of("fp16", v, 1, monkeypatch) - v.mean(axis=0)) ** 2).mean() / (v**2).mean()
+    assert 0.95 < error / (1 - two_stage.contraction(0.99)) <= 1
+
+
+@pytest.mark.parametrize("memory", ["ef+", ""])
+def test_only_error_feedback_bounds_the_accumulated_error(memory, monkeypatch):
+    v = np.random.default_rng(0).uniform(0.5, 1, (2, 40))
+    lost = (means_of(f"{memory}topk:0.75", v, 40, monkeypatch) - v.mean(axis=0)).cumsum(axis=0)
+    bound = two_stage.residual(0.75) * np.sqrt((v**2).sum(axis=1).mean())
+    assert (np.linalg.norm(lost, axis=1).max() <= bound) == bool(memory)
 
 
 @pytest.mark.parametrize("name", [*compressors, "terngrad:shared", "each*factors", "after:2*sign"])

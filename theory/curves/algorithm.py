@@ -11,6 +11,8 @@ from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 
+from theory.shards import shards_of
+
 __all__ = ["Algorithm", "Array", "Block", "Channel", "Optimizer", "Shapes"]
 
 Array: TypeAlias = Any  # a NumPy array; docstrings give the shapes
@@ -21,7 +23,7 @@ SERVERS = ("ps", "easgd", "dc_asgd", "staleness_aware")
 
 @dataclass(frozen=True)
 class Channel:
-    """A compressor and its memory ("", "ef", "lp", "mc", "diff" or "diana").
+    """A compressor and its memory ("", "ef", "efg", "lp", "mc", "diff" or "diana").
 
     `external` stands in for a compressor that `theory.curves.channels` does not implement. It has
     the methods `compress(v, link, sender, turn, run)` and `constants(size)`.
@@ -118,6 +120,8 @@ class Algorithm:
         The optimizer of local steps (None: gradients are averaged), and that of the exchange.
     matrices : tuple of (n, n) arrays
         Mixing matrices, used in turn.
+    scattered : tuple of int
+        The buckets that an all-reduce averages by shards, compressing the mean again.
     """
 
     n: int
@@ -133,6 +137,7 @@ class Algorithm:
     inner: Optimizer | None = None
     outer: Optimizer = Optimizer()
     matrices: tuple[Array, ...] = ()
+    scattered: tuple[int, ...] = ()
 
     @property
     def served(self) -> bool:
@@ -211,7 +216,11 @@ class Algorithm:
 
     def compression(self) -> dict[str, float]:
         """Return the workers' omega and delta in the worst block, where guaranteed."""
-        each = [self.up.constants(block.size) for block in self.blocks]
+        sizes: set[int] = set()
+        for block in self.blocks:
+            parts = self.n if block.bucket in self.scattered else 1
+            sizes.update(shard.size for shard in shards_of(block.size, parts))
+        each = [self.up.constants(size) for size in sizes]
         worst = {"omega": max, "delta": min}
         names = [name for name in worst if all(name in one for one in each)]
         return {name: worst[name](one[name] for one in each) for name in names}

@@ -3,23 +3,47 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 import numpy as np
 
 from theory.curves.algorithm import Array, Block
+from theory.curves.channels import Senders
+from theory.curves.draws import Link
 from theory.curves.workers import ALL, Rule, Workers
+from theory.shards import shards_of
 
 __all__ = ["dynamic", "eager", "pipelined"]
 
 
+def averaging(workers: Workers, block: Block) -> Callable[[Array], Array]:
+    """Return the map from updates (n, S, size) to mean_i C(u_i), or C(mean_i C(u_i)) by shards."""
+    algorithm, n, draws = workers.algorithm, workers.n, workers.draws
+    if block.bucket not in algorithm.scattered:
+        senders = workers.senders(block)
+        return lambda u: senders.send(u).mean(axis=0)
+    first = second = algorithm.up
+    if first.memory == "mc":  # momentum is applied once
+        second = replace(first, memory="ef", memory_options={})
+    stages = []
+    for k, (span, size, shapes) in enumerate(shards_of(block.size, n, block.shapes)):
+        owner, zero = (block.span.start + k) % n, np.zeros(size)
+        up = Senders(first, Link(block.bucket, 2 * owner, shapes), np.arange(n), zero, draws)
+        down = Senders(second, Link(block.bucket, 1, shapes), np.array([owner]), zero, draws)
+        stages.append((span, up, down))
+    return lambda u: np.hstack(
+        [down.send_one(up.send(u[..., span]).mean(axis=0), 0) for span, up, down in stages]
+    )
+
+
 def pipelined(workers: Workers, block: Block) -> Rule:
     """S-SGD and Pipe-SGD: x <- outer(x, mean_i C(u_i)), s rounds late; the end applies all."""
-    x, up = workers.start(block), workers.senders(block)
+    x, mean = workers.start(block), averaging(workers, block)
     outer, pending = workers.outer(x), deque[tuple[Array, int]]()
     for t in range(workers.rounds):
         u = yield from workers.take(block, ALL, t)
-        pending.append((up.send(u).mean(axis=0), t))
+        pending.append((mean(u), t))
         while len(pending) > (workers.algorithm.staleness if t + 1 < workers.rounds else 0):
             x = x - outer.step(*pending.popleft())
         workers.give(block, ALL, t + 1, x)
@@ -30,23 +54,23 @@ def dynamic(workers: Workers, block: Block) -> Rule:
 
     Runs average in different rounds, so this rule takes one run at a time.
     """
-    r, up = workers.start(block), workers.senders(block)
+    r, mean = workers.start(block), averaging(workers, block)
     x, outer = r, workers.outer(r)
     for t in range(workers.rounds):
         x = x - (yield from workers.take(block, ALL, t))
         if ((x - r) ** 2).sum(axis=-1).mean(axis=0).item() > workers.algorithm.options["threshold"]:
-            x = r = r - outer.step(up.send(r - x).mean(axis=0), t)
+            x = r = r - outer.step(mean(r - x), t)
         workers.give(block, ALL, t + 1, x)
 
 
 def eager(workers: Workers, block: Block, rounds: Sequence[tuple[Array, Array]]) -> Rule:
     """Eager-SGD: x <- outer(x, mean_i C(u_i)), with u_i = 0 for workers that have nothing new."""
-    x, up = workers.start(block), workers.senders(block)
+    x, mean = workers.start(block), averaging(workers, block)
     outer, counts = workers.outer(x), np.zeros(workers.n, int)
     for contributors, readers in rounds:
         u = np.zeros((workers.n, *x.shape))
         u[contributors] = yield from workers.take(block, contributors, counts[contributors])
-        x = x - outer.step(up.send(u).mean(axis=0), counts.sum() // workers.n)
+        x = x - outer.step(mean(u), counts.sum() // workers.n)
         counts[contributors] += 1
         workers.give(block, readers, counts[readers], x)
     workers.give(block, ALL, workers.rounds, x)

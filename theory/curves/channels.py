@@ -1,7 +1,7 @@
 """Reference compressors and memories: the vector that a receiver decodes, without payloads.
 
     none    C(v)
-    ef      p = v + decay e;  C(p);  e <- p - C(p)
+    ef      p = v + decay e;  C(p);  e <- p - C(p);  efg is the same, and v is a gradient
     lp      p = v + e;  C(p);  e <- (1 - beta) e + beta (p - C(p))
     mc      u <- beta u + v;  then error feedback on u
     diff    h <- h + C(v - h);  h
@@ -23,7 +23,7 @@ __all__ = ["COLLECTIVE", "COMPRESSORS", "MEMORIES", "Senders"]
 
 COMPRESSORS = ("identity", "fp16", "qsgd", "topk", "randk", "sign", "signs")
 COLLECTIVE = ("scalecom", "powersgd")  # computed by all workers together, in an all-reduce
-MEMORIES = ("", "ef", "lp", "mc", "diff", "diana")
+MEMORIES = ("", "ef", "efg", "lp", "mc", "diff", "diana")
 ROUNDING = 1e-12  # two inputs closer than this, relative to max(1, |v|_inf), differ by rounding
 
 

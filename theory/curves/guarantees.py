@@ -119,6 +119,8 @@ def _select(
         raise NoTheorem(UNCOVERED)
     if not up.memory and "omega" not in algorithm.compression():
         raise NoTheorem("biased compression without error feedback has no guarantee")
+    if algorithm.scattered:
+        raise NoTheorem("the theorems compress once, and reduce=scatter compresses the mean again")
     if algorithm.asynchronous:
         return _asynchronous(algorithm, model, order)
     if algorithm.warmup:

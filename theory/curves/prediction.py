@@ -41,6 +41,8 @@ def step_limit(algorithm: Algorithm, model: LinearModel) -> float:
     """
     independent = 1 if algorithm.up.options.get("mask") == "shared" else algorithm.n
     variance = 1 + algorithm.compression().get("omega", 0.0) / independent
+    if algorithm.scattered:  # the mean is compressed again
+        variance *= 1 + algorithm.compression().get("omega", 0.0)
     delay = algorithm.staleness if algorithm.averages else 0
     return 1 / ((1 + delay) * (model.smoothness + variance * model.row_smoothness / model.batch))
 
@@ -52,7 +54,7 @@ def obstacle(algorithm: Algorithm, model: LinearModel) -> str:
         return "the curve depends on the arrival order"
     if not up.lossless and (up.memory or "omega" not in algorithm.compression()):
         return "moments do not close under biased or stateful compression"
-    if not up.lossless and (up.external is not None or not algorithm.averages):
+    if not up.lossless and (up.external or algorithm.scattered or not algorithm.averages):
         return "the compressor's covariance is not modelled"
     if not (algorithm.averages or algorithm.mixes) or not algorithm.plain_sgd:
         return "moments are derived only for SGD with averaging or gossip"
