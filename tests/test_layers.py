@@ -66,6 +66,7 @@ RULES: dict[str, tuple[str, ...]] = {
         "mpiddl.compression.base",
         "mpiddl.event_log",
         "mpiddl.optim",
+        "mpiddl.optim.weight_decay",
         "mpiddl.replica",
         "mpiddl.synchronization",
     ),

@@ -27,6 +27,7 @@ from mpiddl.comm import Request
 from mpiddl.compression import Channel, ChannelState
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizers
+from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.registry import is_number
 from mpiddl.synchronization import Synchronization
 
@@ -100,7 +101,7 @@ class _Server(AsyncServer):
             self._adapt()
         self.mean += g
         self.mean /= n
-        self.outer.apply(self.x, self.mean, self.taken // n)
+        apply_fraction(self.outer, self.x, self.mean, self.taken // n, 1 / n)
 
     def _adapt(self) -> None:
         """Divide the correction by the running RMS; `scratch` holds the new squared gradient."""

@@ -45,6 +45,7 @@ from mpiddl.comm import Communicator, Request
 from mpiddl.comm.engine import Engine, Task, Wait
 from mpiddl.errors import ConfigurationError, ProtocolError
 from mpiddl.event_log import Script
+from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.replica import BucketState, Exchange
 
 __all__ = ["Agreed", "Calls", "EagerExchange", "require_rounds", "slowest"]
@@ -92,7 +93,13 @@ class Agreed:
             self._apply(*self.early.popleft())
 
     def _apply(self, mean: Array, counts: Sequence[int]) -> None:
-        self.outer.apply(self.x, mean, sum(self.counts) // len(self.clocks))
+        apply_fraction(
+            self.outer,
+            self.x,
+            mean,
+            sum(self.counts) // len(self.clocks),
+            (sum(counts) - sum(self.counts)) / len(self.clocks),
+        )
         self.counts, self.rounds = counts, self.rounds + 1
         self.slowest = slowest(counts, self.clocks)
 

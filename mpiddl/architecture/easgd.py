@@ -29,6 +29,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Channel, ChannelState
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizers
+from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.registry import is_number
 from mpiddl.synchronization import Synchronization
 
@@ -91,7 +92,13 @@ class ElasticArrivals(AsyncServer):
         line, payload = self.say(self.lines[worker])
         self.mean[...] = 0
         self.mean -= self.spring.between(self.told_by[worker], line.said())
-        self.outer.apply(self.x, self.mean, (self.taken - 1) // len(self.clocks))
+        apply_fraction(
+            self.outer,
+            self.x,
+            self.mean,
+            (self.taken - 1) // len(self.clocks),
+            1 / len(self.clocks),
+        )
         self.answer(worker, row, missing, line, payload)  # answer: send the reply
 
 

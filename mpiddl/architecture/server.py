@@ -40,6 +40,7 @@ from mpiddl.comm.engine import Handle, Task
 from mpiddl.compression import Channel, ChannelState
 from mpiddl.errors import ProtocolError
 from mpiddl.layout import within
+from mpiddl.optim.weight_decay import apply_fraction
 
 __all__ = [
     "PULL",
@@ -287,7 +288,7 @@ class AsyncServer(Turns):
         """Apply the push (`nbytes` bytes) of `worker`, whose model was `delay` updates old."""
         n = len(self.clocks)
         self.divide(self.heard(worker, nbytes), n, out=self.mean)
-        self.outer.apply(self.x, self.mean, self.taken // n)
+        apply_fraction(self.outer, self.x, self.mean, self.taken // n, 1 / n)
 
     def _release_workers(self) -> None:
         at_least = self.station.sync.at_least

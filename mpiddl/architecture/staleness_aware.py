@@ -21,6 +21,7 @@ from mpiddl.architecture.parameter_server import Served
 from mpiddl.architecture.server import AsyncServer, Server, Shard
 from mpiddl.compression import Channel
 from mpiddl.optim import Optimizers
+from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.synchronization import Synchronization
 
 __all__ = ["StalenessAware"]
@@ -56,4 +57,6 @@ class _Server(AsyncServer):
     def move(self, worker: int, delay: int, nbytes: int) -> None:
         # heard: decode the worker's last push
         self.divide(self.heard(worker, nbytes), max(1, delay), out=self.mean)
-        self.outer.apply(self.x, self.mean, self.taken // len(self.clocks))
+        apply_fraction(
+            self.outer, self.x, self.mean, self.taken // len(self.clocks), 1 / max(1, delay)
+        )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+import mpiddl
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import optimizers
 from tests.unit.test_optim import START, directions, trajectory
@@ -52,3 +53,19 @@ def test_decay_is_a_synonym(name):
     assert str(optimizers.parse(f"{name}:1,weight_decay=0.1")) == f"{name}:1,decay=0.1"
     with pytest.raises(ConfigurationError, match="remove one"):
         optimizers.parse(f"{name}:1,decay=0.1,weight_decay=0.1")
+
+
+@pytest.mark.parametrize("cell", ["ssp:2 / ps", "ssp:2 / dc_asgd", "asp / allreduce:quorum=solo"])
+def test_asynchronous_runs_reach_the_same_penalized_minimum(cell):
+    problem = mpiddl.problem("softplus", workers=3, sigma2=0)
+    found, expected = (
+        mpiddl.simulate(
+            mpiddl.Run(
+                mpiddl.Variant.parse(f"{text} / identity / whole / sgd:0.1,weight_decay=1"),
+                problem,
+                150,
+            )
+        )[0].x
+        for text in (cell, "bsp / allreduce")
+    )
+    assert np.allclose(found, expected, atol=1e-5)
