@@ -5,8 +5,8 @@ and `namespace(x)`. Random streams depend only on their key (seed, purpose, ...)
 independent of the order in which ranks start, and global generators are never used.
 
 Long vectors are processed in cache-sized blocks: a chain of operations then passes over main memory
-once and reuses a small scratch buffer. Device arrays use the same blocks, so their summation order
-is the same.
+once and reuses a small scratch buffer. A device array is a single block, because every operation
+on it is a kernel launch.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from mpiddl.devices import device_of
+from mpiddl.kernels import fused
 
 __all__ = [
     "ENTRIES",
@@ -31,6 +32,7 @@ __all__ = [
     "namespace",
     "on_host",
     "parts",
+    "parts_of",
     "reaching",
     "stream",
 ]
@@ -73,7 +75,9 @@ def on_host(x: Array) -> Any:
 def finite(v: Array) -> bool:
     """Return whether all entries of `v` (b,) are finite, using |v|^2 as a fast first test."""
     total = on_host((v @ v).reshape(1))
-    return bool(np.isfinite(total[0])) or bool(np.isfinite(on_host(v)).all())
+    return bool(np.isfinite(total[0])) or bool(
+        on_host(namespace(v).isfinite(v).all().reshape(1))[0]
+    )
 
 
 def stream(seed: int, purpose: Purpose, *key: int) -> np.random.Generator:
@@ -101,55 +105,90 @@ def parts(b: int, of: int = 1) -> Iterator[slice]:
     return (slice(start, min(start + size, b)) for start in range(0, b, size))
 
 
+def parts_of(v: Array, of: int = 1) -> Iterator[slice]:
+    """Return the block slices of `v` (b,): `parts` on the host, a single one on a device."""
+    if v.size > ENTRIES - of and device_of(v) is None:
+        return parts(v.size, of)
+    return iter((slice(0, v.size),) if v.size else ())
+
+
 def blocks(v: Array, dtype: Any = None) -> Iterator[tuple[slice, Array, Array]]:
     """Yield the slice, the view and an equally long scratch buffer for each block of `v` (b,).
 
     The scratch buffer has type `dtype` and is reused for all blocks.
     """
-    scratch = namespace(v).empty(min(v.size, ENTRIES), dtype or v.dtype)
-    for part in parts(v.size):
+    xp = namespace(v)
+    scratch = xp.empty(min(v.size, ENTRIES) if xp is np else v.size, dtype or v.dtype)
+    for part in parts_of(v):
         yield part, v[part], scratch[: part.stop - part.start]
 
 
 def greatest(v: Array) -> Array:
     """Return max |v_j| of `v` (b,), b > 0, or NaN if non-finite, without a device transfer."""
     xp, found = namespace(v), 0
-    for part in parts(v.size):
-        found = xp.maximum(found, xp.maximum(v[part].max(), -v[part].min()))
-    return xp.where(xp.isfinite(found), found, float("nan")).astype(v.dtype)
+    for part in parts_of(v):
+        found = _larger(xp, v[part].max(), v[part].min(), found)
+    return _finite_or_nan(xp, found).astype(v.dtype, copy=False)
+
+
+@fused
+def _larger(xp: Any, high: Array, low: Array, found: Array) -> Array:
+    return xp.maximum(found, xp.maximum(high, -low))
+
+
+@fused
+def _finite_or_nan(xp: Any, x: Array) -> Array:
+    return xp.where(xp.isfinite(x), x, np.nan)
 
 
 def length(v: Array) -> Array:
     """Return the 2-norm of `v` (b,), b > 0, avoiding overflow; NaN if `v` is non-finite."""
-    xp, kind, total, scaled = namespace(v), np.finfo(v.dtype), 0, 0
+    xp, least = namespace(v), v.size * np.finfo(v.dtype).tiny
     with np.errstate(all="ignore"):
-        for part in parts(v.size):
-            block = xp.ascontiguousarray(v[part])  # strides would change the summation order
-            total = total + block @ block
-        usual = (total * kind.eps > v.size * kind.tiny) & (total < xp.inf)
-        if xp is np and usual:  # a device computes both branches to avoid a transfer
+        # Strides would change the summation order.
+        total = _sum_of_squares(xp.ascontiguousarray(v[part]) for part in parts_of(v))
+        if xp is np and _in_range(total, least):  # a device computes both branches: no transfer
             return np.sqrt(total)
         top = greatest(v)
-        unit = xp.where(top > 0, top, 1).astype(v.dtype)
-        for _, block, normalized in blocks(v):
-            xp.divide(block, unit, out=normalized)
-            scaled = scaled + normalized @ normalized
-        return xp.where(usual, xp.sqrt(total), top * xp.sqrt(scaled))
+        scaled = _sum_of_squares(_normalized(xp, v[part], top) for part in parts_of(v))
+        return _root(xp, total, least, top, scaled)
+
+
+def _sum_of_squares(vectors: Iterator[Array]) -> Array:
+    total = None
+    for vector in vectors:
+        total = vector @ vector if total is None else total + vector @ vector
+    return np.float64(0) if total is None else total
+
+
+def _in_range(total: Array, least: Any) -> Array:
+    """Whether a sum of squares is unaffected by underflow and overflow."""
+    return (total * np.finfo(total.dtype).eps > least) & (total < np.inf)
+
+
+@fused
+def _normalized(xp: Any, v: Array, top: Array) -> Array:
+    return v / xp.where(top > 0, top, 1)
+
+
+@fused
+def _root(xp: Any, total: Array, least: Any, top: Array, scaled: Array) -> Array:
+    return xp.where(_in_range(total, least), xp.sqrt(total), top * xp.sqrt(scaled))
 
 
 def lengths(v: Array, size: int) -> Array:
     """Return the 2-norm of each chunk of `size` entries of `v` (b,), b > 0; see `length`."""
     xp, found = namespace(v), []
     whole = v.size // size * size if size < v.size else 0
-    for part in parts(whole, size):
+    for part in parts_of(v[:whole], size):
         table = v[part].reshape(-1, size)
         top = xp.abs(table).max(axis=1, keepdims=True)
         with np.errstate(invalid="ignore"):  # a chunk may contain inf
-            normalized = table / xp.where(top > 0, top, 1)
+            normalized = _normalized(xp, table, top)
             found.append(top[:, 0] * xp.sqrt((normalized * normalized).sum(axis=1)))
     if whole < v.size:
         found.append(length(v[whole:]).reshape(1))
-    return xp.concatenate(found)
+    return found[0] if len(found) == 1 else xp.concatenate(found)
 
 
 def reaching(v: Array, least: Array) -> Array:

@@ -10,15 +10,41 @@ CuPy is imported only when a CuPy array is first seen or a GPU is requested.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import os
+import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import cache
+from types import SimpleNamespace
 from typing import Any, Protocol
 
 import numpy as np
 
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
-__all__ = ["Device", "common_device", "cuda", "device_of", "register"]
+__all__ = [
+    "Device",
+    "common_device",
+    "cuda",
+    "device_of",
+    "gpu_count",
+    "local_rank",
+    "register",
+    "select",
+]
+
+LOCAL_RANK = (  # a scheduler's variable comes last: an mpirun inside its job inherits it
+    "OMPI_COMM_WORLD_LOCAL_RANK",
+    "MV2_COMM_WORLD_LOCAL_RANK",
+    "MPI_LOCALRANKID",
+    "PALS_LOCAL_RANKID",
+    "PMI_LOCAL_RANK",
+    "LOCAL_RANK",
+    "FLUX_TASK_LOCAL_ID",
+    "SLURM_LOCALID",
+)
+NO_DEVICE = 100  # cudaErrorNoDevice
+KERNEL_OPTIONS = ("--fmad=false",)  # round every product, as NumPy does
 
 
 class Device(Protocol):
@@ -51,20 +77,52 @@ class Cuda:
     """
 
     def __init__(self, index: int) -> None:
-        import cupy  # lazy import: it takes a second and needs a driver
+        self._cupy = _import_cupy()
         import cupyx
 
-        self.namespace: Any = cupy
         self._empty_pinned = cupyx.empty_pinned
-        self._index = index
+        self.index = index
+        self._kernels: dict[tuple[str, ...], Any] = {}
 
     def __repr__(self) -> str:
-        return f"cuda:{self._index}"
+        return f"cuda:{self.index}"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return cuda, (self.index,)
+
+    @property
+    def namespace(self) -> Any:
+        """CuPy, after making this GPU current: CuPy allocates and computes on the current one."""
+        self.use()
+        return self._cupy
+
+    @property
+    def name(self) -> str:
+        """The GPU's model name."""
+        return str(self._cupy.cuda.runtime.getDeviceProperties(self.index)["name"].decode())
+
+    def use(self) -> None:
+        """Make this the current GPU of the calling thread."""
+        if self._cupy.cuda.runtime.getDevice() != self.index:
+            self._cupy.cuda.Device(self.index).use()
+
+    @contextmanager
+    def on_stream(self, handle: int) -> Iterator[None]:
+        """Make this GPU and its CUDA stream `handle` current for the calling thread."""
+        api, stream = self._cupy.cuda, SimpleNamespace(__cuda_stream__=lambda: (0, handle))
+        with api.Device(self.index), api.Stream.from_external(stream):
+            yield
+
+    def kernel(self, source: tuple[str, ...]) -> Any:
+        """Return the element-wise kernel of a `mpiddl.kernels.Source`."""
+        if source not in self._kernels:
+            self._kernels[source] = self._cupy.ElementwiseKernel(*source, options=KERNEL_OPTIONS)
+        return self._kernels[source]
 
     def synchronize(self) -> None:
         """Wait for the current stream of this GPU."""
-        with self.namespace.cuda.Device(self._index):
-            self.namespace.cuda.get_current_stream().synchronize()
+        with self._cupy.cuda.Device(self.index):
+            self._cupy.cuda.get_current_stream().synchronize()
 
     def host_buffer(self, like: Any) -> np.ndarray:
         """Return a pinned NumPy array of `like`'s shape and dtype."""
@@ -75,16 +133,17 @@ class Cuda:
 
     def to_host(self, host: np.ndarray, array: Any) -> None:
         """Copy `array` into `host` on the current stream."""
-        with self.namespace.cuda.Device(self._index):
-            array.get(out=host)
+        with self._cupy.cuda.Device(self.index):
+            array.get(out=host, blocking=False)
 
     def to_device(self, array: Any, host: np.ndarray) -> None:
         """Copy `host` into `array` and wait for it."""
-        with self.namespace.cuda.Device(self._index):
+        with self._cupy.cuda.Device(self.index):
             array.set(host)
-            self.namespace.cuda.get_current_stream().synchronize()
+            self._cupy.cuda.get_current_stream().synchronize()
 
 
+_GPUS: dict[int, Cuda] = {}  # one object per GPU, however `cuda` is called
 _FINDERS: dict[type, Callable[[Any], Device]] = {}
 
 
@@ -102,13 +161,88 @@ def cuda(index: int = 0) -> Cuda:
     ConfigurationError
         If CuPy is not installed or does not load.
     """
+    return _GPUS.setdefault(index, Cuda(index))
+
+
+def _import_cupy() -> Any:
     try:
-        return Cuda(index)
-    except ImportError as error:
+        import cupy  # lazy import: it takes a second
+    except (ImportError, OSError, RuntimeError) as error:
         raise ConfigurationError(
-            f"GPU {index} was requested, but CuPy cannot be imported ({error}): "
-            'pip install "mpiddl[cuda]", or use NumPy arrays'
+            f"a GPU was requested, but CuPy cannot be imported ({_summary(error)}): "
+            'pip install "mpiddl[cuda]", or use the device cpu'
         ) from error
+    return cupy
+
+
+def _summary(error: BaseException) -> str:
+    """Return one line about the root cause of `error`."""
+    return str(error.__cause__ or error).strip().partition("\n")[0][:120]
+
+
+def gpu_count() -> int:
+    """Return the number of GPUs that CUDA_VISIBLE_DEVICES leaves to this process.
+
+    Raises
+    ------
+    ConfigurationError
+        If there is no CuPy, no driver or no GPU; the message is one line with the remedy.
+    """
+    cupy, count = _import_cupy(), 0
+    try:
+        count = cupy.cuda.runtime.getDeviceCount()
+    except (OSError, RuntimeError) as error:
+        if getattr(error, "status", None) != NO_DEVICE:
+            raise ConfigurationError(
+                f"a GPU was requested, but CUDA does not start ({_summary(error)}): install or "
+                "update the NVIDIA driver (check with nvidia-smi), or use the device cpu"
+            ) from error
+    if not count:
+        visible, remedy = os.environ.get("CUDA_VISIBLE_DEVICES"), "run on a node that has one"
+        if visible is not None:
+            remedy = f"correct or unset CUDA_VISIBLE_DEVICES={visible!r}"
+        raise ConfigurationError(
+            f"a GPU was requested, but none is visible: {remedy}, or use the device cpu"
+        )
+    return count
+
+
+def local_rank() -> int:
+    """Return this process's rank within its node as the launcher reports it, or 0 without one."""
+    for name in LOCAL_RANK:
+        if value := os.environ.get(name):
+            if not value.isdecimal():
+                raise ConfigurationError(f"{name}={value!r} is not a rank: correct or unset it")
+            return int(value)
+    return 0
+
+
+def select(device: str | Device = "cuda") -> Device | None:
+    """Return the named device and make it current; None for "cpu".
+
+    "cuda" assigns the visible GPUs to the ranks of a node in turn. "cuda:N" is visible GPU N.
+
+    Raises
+    ------
+    ConfigurationError
+        If the name is unknown or the GPU is unavailable.
+    """
+    if not isinstance(device, str) and hasattr(device, "namespace"):
+        return device
+    if str(device) == "cpu":
+        return None
+    if not (match := re.fullmatch(r"cuda(?::([0-9]{1,9}))?", str(device))):
+        raise ConfigurationError(f"unknown device {device!r}: use cpu, cuda or cuda:N")
+    count = gpu_count()
+    index = int(match[1]) if match[1] else local_rank() % count
+    if index >= count:
+        raise ConfigurationError(
+            f"{device} was requested, but the last visible GPU is cuda:{count - 1}: use cuda, or "
+            "change CUDA_VISIBLE_DEVICES"
+        )
+    gpu = cuda(index)
+    gpu.use()
+    return gpu
 
 
 def device_of(x: Any) -> Device | None:
@@ -133,7 +267,7 @@ def device_of(x: Any) -> Device | None:
 
 
 def _cupy_device(x: Any) -> Device:
-    kind = cuda().namespace.ndarray
+    kind = _import_cupy().ndarray
     if not isinstance(x, kind):
         raise BufferMismatch(
             f"expected a CuPy array, got {type(x).__module__}.{type(x).__name__}: "

@@ -5,13 +5,17 @@ As on a stream, a copy to the host completes at the next synchronization, so a m
 wrong values. Misaligned arrays, such as some fields of a host payload, are rejected because they
 would crash on a GPU. For staging="direct", the host storage is exposed as device memory, so any MPI
 library can read it.
+
+The functions and arguments that CuPy lacks are refused; tests/cupy checks these tables against
+CuPy itself. Every operation passes through `FakeDevice.run`, which subclasses extend.
 """
 
 from __future__ import annotations
 
 import operator
 from collections.abc import Callable
-from types import ModuleType
+from functools import partial
+from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -23,9 +27,51 @@ INFIX = (
 )
 PREFIX = "neg pos abs invert".split()
 METHODS = (
-    "sum mean min max any all argmin argmax astype view reshape transpose copy fill ravel dot"
+    "sum mean min max any all argmin argmax astype view reshape transpose copy fill ravel dot take"
 ).split()
-PROPERTIES = "dtype shape ndim size nbytes itemsize flags strides".split()
+PROPERTIES = "dtype shape ndim size nbytes itemsize strides".split()
+
+# Any other function is refused. Add one when it is needed: tests/cupy looks it up in CuPy.
+FUNCTIONS = """
+    abs add all any arange argmax argmin argsort array array_equal asarray ascontiguousarray
+    bincount broadcast_to ceil clip concatenate copysign copyto cos count_nonzero cumsum diff divide
+    dot empty empty_like equal exp flatnonzero floor frexp full full_like greater hypot invert
+    isfinite isnan isin ldexp less lib.stride_tricks.as_strided linalg.norm linalg.qr linalg.svd log
+    matmul max maximum may_share_memory mean min minimum multiply negative ones ones_like packbits
+    partition repeat rint searchsorted sign signbit sort sqrt square stack std subtract sum swapaxes
+    take tanh triu union1d unique unpackbits where zeros zeros_like
+""".split()
+# These accept Python lists; others need device arrays.
+TAKE_LISTS = """
+    array asarray concatenate stack empty full ones zeros broadcast_to reshape transpose take repeat
+    getitem setitem lib.stride_tricks.as_strided
+""".split()
+MISSING_KEYWORDS = {
+    "take": {"mode"},
+    "packbits": {"axis"},
+    "unpackbits": {"axis", "count"},
+    "partition": {"kind", "order"},
+}
+
+
+def refuse_like_cupy(name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+    """Raise TypeError for arguments that only NumPy accepts."""
+    missing = {"where", "initial", *MISSING_KEYWORDS.get(name, ())} & kwargs.keys()
+    if missing and name != "copyto":
+        raise TypeError(f"CuPy's {name} does not support {missing}")
+    if kwargs.get("kind") not in (None, "stable"):
+        raise TypeError("CuPy has only a stable sort")
+    if name not in TAKE_LISTS and any(isinstance(arg, list | tuple) for arg in args):
+        raise TypeError(f"CuPy's {name} does not convert lists to arrays")
+
+
+def resolve(module: Any, kind: str, name: str) -> Callable[..., Any]:
+    """Return the function, method or operator `name` for the arrays of `module`."""
+    if kind == "function":
+        return operator.attrgetter(name)(module)
+    if kind == "method":
+        return lambda array, *args, **kwargs: getattr(array, name)(*args, **kwargs)
+    return getattr(operator, f"__{name}__")
 
 
 def unwrapped(value: Any) -> Any:
@@ -44,6 +90,7 @@ class FakeDevice:
 
     def __init__(self) -> None:
         self.log: list[str] = []
+        self.uploaded = 0  # bytes
         self.namespace = FakeNamespace(self)
         self._pending: list[tuple[np.ndarray, np.ndarray]] = []
 
@@ -61,6 +108,21 @@ class FakeDevice:
             if isinstance(value, np.ndarray | np.generic)
             else value
         )
+
+    def run(self, kind: str, name: str, /, *args: Any, **kwargs: Any) -> Any:
+        """Check, log and compute one operation; see `resolve`."""
+        refuse_like_cupy(name, args, kwargs)
+        if name != "getitem":
+            self.log.append(name)
+        if name in ("asarray", "array") and not isinstance(args[0], FakeArray):
+            args = (FakeArray(np.array(args[0]), self), *args[1:])
+            self.uploaded += args[0].nbytes
+        plain = {key: unwrapped(value) for key, value in kwargs.items()}
+        result = resolve(np, kind, name)(*unwrapped(args), **plain)
+        return self.wrapped(result) if kwargs.get("out") is None else kwargs["out"]
+
+    def use(self) -> None:
+        pass
 
     def synchronize(self) -> None:
         self.log.append("synchronize")
@@ -93,18 +155,10 @@ class FakeNamespace:
         if isinstance(found, type) or not callable(found):
             return found
 
-        def call(*args: Any, **kwargs: Any) -> Any:
-            if name not in ("asarray", "array"):
-                args = unwrapped(args)
-            elif isinstance(args[0], FakeArray):
-                args = (args[0].storage, *args[1:])
-            out = kwargs.get("out")
-            kwargs = {key: unwrapped(value) for key, value in kwargs.items()}
-            self._device.log.append(name)
-            result = found(*args, **kwargs)
-            return out if out is not None else self._device.wrapped(result)
-
-        return call
+        path = f"{self._module.__name__}.{name}".removeprefix("numpy.")
+        if path not in FUNCTIONS:
+            raise AttributeError(f"{path} is not among the FUNCTIONS known to exist in CuPy")
+        return partial(self._device.run, "function", path)
 
 
 class FakeArray:
@@ -131,11 +185,16 @@ class FakeArray:
         return len(self.storage)
 
     def __getitem__(self, key: Any) -> Any:
-        return self.device.wrapped(self.storage[unwrapped(key)])
+        return self.device.run("operator", "getitem", self, key)
 
     def __setitem__(self, key: Any, value: Any) -> None:
-        self.device.log.append("setitem")
-        self.storage[unwrapped(key)] = unwrapped(value)
+        self.device.run("operator", "setitem", self, key, value)
+
+    @property
+    def flags(self) -> Any:
+        """The flags that CuPy has; `writeable` is not one of them."""
+        names = ("c_contiguous", "f_contiguous", "owndata")
+        return SimpleNamespace(**{name: getattr(self.storage.flags, name) for name in names})
 
     def get(self) -> np.ndarray:
         """Return a copy for the host, for assertions."""
@@ -146,43 +205,24 @@ def _refuse(*_: Any, **__: Any) -> Any:
     raise TypeError("the host reads a device array")
 
 
-def _function(name: str) -> Callable[..., Any]:
-    return getattr(operator, f"{name}_" if name in ("and", "or") else name)
-
-
 def _infix(name: str, reflected: bool = False) -> Callable[..., Any]:
-    def call(self: FakeArray, other: Any) -> Any:
-        self.device.log.append(name)
-        pair = (self.storage, unwrapped(other))
-        return self.device.wrapped(_function(name)(*(pair[::-1] if reflected else pair)))
-
-    return call
+    return lambda a, b: a.device.run("operator", name, *((b, a) if reflected else (a, b)))
 
 
 def _prefix(name: str) -> Callable[..., Any]:
-    def call(self: FakeArray) -> Any:
-        self.device.log.append(name)
-        return self.device.wrapped(_function(name)(self.storage))
-
-    return call
+    return lambda a: a.device.run("operator", name, a)
 
 
 def _in_place(name: str) -> Callable[..., Any]:
     def call(self: FakeArray, other: Any) -> Any:
-        self.device.log.append(f"i{name}")
-        self.storage = _function(f"i{name}")(self.storage, unwrapped(other))
+        self.device.run("operator", f"i{name}", self, other)
         return self
 
     return call
 
 
 def _method(name: str) -> Callable[..., Any]:
-    def call(self: FakeArray, *args: Any, **kwargs: Any) -> Any:
-        self.device.log.append(name)
-        kwargs = {key: unwrapped(value) for key, value in kwargs.items()}
-        return self.device.wrapped(getattr(self.storage, name)(*unwrapped(args), **kwargs))
-
-    return call
+    return lambda a, *args, **kwargs: a.device.run("method", name, a, *args, **kwargs)
 
 
 for _name in INFIX:

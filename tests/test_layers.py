@@ -29,6 +29,7 @@ CORE = (
     "mpiddl.arrays",
     "mpiddl.errors",
     "mpiddl.inputs.*",
+    "mpiddl.kernels",
     "mpiddl.layout",
     "mpiddl.registry",
 )
@@ -43,7 +44,8 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl.inputs": ("mpiddl.errors", "mpiddl.inputs.*", "numpy", "scipy", "networkx"),
     "mpiddl.layout": ("mpiddl.errors",),
     "mpiddl.devices": ("mpiddl.errors", "numpy", "cupy", "cupyx"),
-    "mpiddl.arrays": ("mpiddl.errors", "mpiddl.devices", "numpy"),
+    "mpiddl.kernels": ("mpiddl.devices", "numpy"),
+    "mpiddl.arrays": ("mpiddl.errors", "mpiddl.devices", "mpiddl.kernels", "numpy"),
     # transport: only the MPI communicator and the guard import mpi4py, only devices imports CuPy
     "mpiddl.comm": (*TRANSPORT, "!mpiddl.comm.collectives.*", "mpiddl.devices"),
     "mpiddl.comm.mpi": (*TRANSPORT, "mpiddl.comm.guard", "mpiddl.devices", "mpi4py"),
@@ -54,7 +56,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl.compression": (*CORE, "numpy", "mpiddl.compression.*"),
     "mpiddl.schedule": (*CORE, "numpy", "mpiddl.schedule.*"),
     "mpiddl.optim": (*CORE, "numpy", "mpiddl.optim.*"),
-    "mpiddl.problems": (*CORE, "numpy", "mpiddl.problems.*"),
+    "mpiddl.problems": (*CORE, "numpy", "mpiddl.devices", "mpiddl.problems.*"),
     "mpiddl.stragglers": (*CORE, "numpy", "mpiddl.stragglers.*"),
     "mpiddl.event_log": TRANSPORT,
     "mpiddl.replica": (*TRANSPORT, "mpiddl.optim"),

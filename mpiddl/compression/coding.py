@@ -28,7 +28,9 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import ENTRIES, Array, blocks, greatest, namespace, parts
+from mpiddl.arrays import ENTRIES, Array, greatest, namespace, parts
+from mpiddl.compression.draws import CounterGenerator
+from mpiddl.kernels import fused
 
 __all__ = [
     "DIGITS",
@@ -71,8 +73,9 @@ def _overlaps(bits: int) -> Iterator[tuple[int, int, int]]:
 def rows(values: Array, size: int) -> Array:
     """Reshape `values` (n,) into rows of `size`, padding with the last value."""
     if missing := -values.size % size:
-        xp = namespace(values)
-        values = xp.concatenate((values, xp.repeat(values[-1:], missing)))
+        padded = namespace(values).empty(values.size + missing, values.dtype)
+        padded[:-missing], padded[-missing:] = values, values[-1:]
+        values = padded
     return values.reshape(-1, size)
 
 
@@ -103,8 +106,7 @@ def pack(numbers: Array, bits: int, packed: Array) -> None:
         return
     groups = rows(numbers, size)
     table = xp.zeros((len(groups), size * bits // 8), "uint8")
-    for number, byte, left in _overlaps(bits):
-        table[:, byte] |= _shifted(groups[:, number], left).astype("uint8")
+    _pack(xp, *_columns(groups), *_columns(table), bits=bits)
     packed[...] = table.reshape(-1)[: packed.size]
 
 
@@ -117,9 +119,28 @@ def unpack(packed: Array, bits: int, b: int) -> Array:
         return (packed if bits == 8 else xp.unpackbits(packed))[:b]
     groups = rows(packed, size * bits // 8)
     table = xp.zeros((len(groups), size), "uint8")
-    for number, byte, left in _overlaps(bits):
-        table[:, number] |= _shifted(groups[:, byte], -left)
+    _unpack(xp, *_columns(table), *_columns(groups), bits=bits)
     return table.reshape(-1)[:b] & (2**bits - 1)
+
+
+def _columns(table: Array) -> list[Array]:
+    return [table[:, column] for column in range(table.shape[1])]
+
+
+@fused
+def _pack(xp: Any, *columns: Array, bits: int) -> None:
+    """Fill the bytes of each group; `columns` are its numbers, then its zeroed bytes."""
+    packed = list(columns[8 // gcd(8, bits) :])
+    for number, byte, left in _overlaps(bits):
+        packed[byte] |= _shifted(columns[number], left).astype("uint8")
+
+
+@fused
+def _unpack(xp: Any, *columns: Array, bits: int) -> None:
+    """Invert `_pack`, leaving stray bits above the lowest `bits` of each number."""
+    numbers = list(columns[: 8 // gcd(8, bits)])
+    for number, byte, left in _overlaps(bits):
+        numbers[number] |= _shifted(columns[len(numbers) + byte], -left)
 
 
 def look_up(table: Array, packed: Array, out: Array) -> None:
@@ -165,10 +186,10 @@ def write(chosen: Array, b: int, packed: Array) -> int:
         return 0
     low, lows, rest = _parts(b, k)
     marks = xp.zeros(8 * rest, "uint8")
-    marks[(chosen >> low) + xp.arange(k) if low else chosen] = 1
+    marks[_unary(xp, chosen, low) if low else chosen] = 1
     if low:
-        bits = chosen[:, None] >> xp.arange(low)
-        packed[:lows] = xp.packbits((bits & 1).astype("uint8").reshape(-1))
+        bits = _bit(xp, chosen[:, None], xp.arange(low))
+        packed[:lows] = xp.packbits(bits.reshape(-1))
     packed[lows : lows + rest] = xp.packbits(marks)
     return lows + rest
 
@@ -179,25 +200,59 @@ def read(packed: Array, b: int, k: int) -> Array:
     if not k:
         return xp.arange(0)
     low, lows, _ = _parts(b, k)
-    marks = xp.flatnonzero(xp.unpackbits(packed[lows:]))
+    marks = _ones(xp.unpackbits(packed[lows:]), k)
     if not low:
         return marks
     bits = xp.unpackbits(packed[:lows])[: k * low].reshape(k, low)
-    return (marks - xp.arange(k) << low) + (bits.astype("int64") << xp.arange(low)).sum(axis=1)
+    return _joined(xp, marks, _weighted(xp, bits, xp.arange(low)).sum(axis=1), low)
+
+
+def _ones(bits: Array, k: int) -> Array:
+    """Return the positions of the `k` ones in `bits`; a device need not report their number."""
+    xp = namespace(bits)
+    if xp is np:
+        return np.flatnonzero(bits)
+    return xp.searchsorted(xp.cumsum(bits, dtype="int64"), xp.arange(k), side="right")
+
+
+@fused
+def _unary(xp: Any, indices: Array, low: int) -> Array:
+    return (indices >> low) + xp.arange(indices.size)
+
+
+@fused
+def _bit(xp: Any, numbers: Array, position: Array) -> Array:
+    return (numbers >> position & 1).astype("uint8")
+
+
+@fused
+def _weighted(xp: Any, bits: Array, position: Array) -> Array:
+    return bits.astype("int64") << position
+
+
+@fused
+def _joined(xp: Any, marks: Array, lows: Array, low: int) -> Array:
+    return (marks - xp.arange(marks.size) << low) + lows
 
 
 PERIOD = 2**16  # period of the recycled dither table
 
 
-def _raw(generator: np.random.Generator, size: int, dtype: Any) -> Any:
+def _raw(generator: Any, size: int, dtype: Any) -> Any:
     """Return `size` random unsigned integers of the same width as `dtype`."""
     width = np.dtype(dtype).itemsize
+    if isinstance(generator, CounterGenerator):
+        return generator.bits(size, f"uint{8 * width}")
     raw = generator.integers(0, 2**64 - 1, -(-size * width // 8), np.uint64, endpoint=True)
     return raw.view(f"uint{8 * width}")[:size]
 
 
-def _fresh(generator: np.random.Generator, b: int, dtype: Any, levels: int) -> Iterator[Any]:
+def _fresh(generator: Any, b: int, dtype: Any, levels: int) -> Iterator[Any]:
     """Yield `b` uniform numbers in [levels, levels + 1), block by block."""
+    if isinstance(generator, CounterGenerator):
+        for part in parts(b) if generator.xp is np else [slice(0, b)]:
+            yield generator.random(part.stop - part.start, dtype, _bits(dtype, levels), levels)
+        return
     bits, scratch = _bits(dtype, levels), np.empty(min(b, ENTRIES), dtype)
     for part in parts(b):
         raw = _raw(generator, part.stop - part.start, dtype)
@@ -209,8 +264,11 @@ def _fresh(generator: np.random.Generator, b: int, dtype: Any, levels: int) -> I
         yield numbers
 
 
-def _recycled(generator: np.random.Generator, b: int, dtype: Any, levels: int) -> Iterator[Any]:
+def _recycled(generator: Any, b: int, dtype: Any, levels: int) -> Iterator[Any]:
     """Like `_fresh`, but read each block from a random offset in the dither table."""
+    if isinstance(generator, CounterGenerator):  # a table saves a device nothing
+        yield from _fresh(generator, b, dtype, levels)
+        return
     table, spans = _table(np.dtype(dtype), levels), [*parts(b)]
     for part, start in zip(spans, generator.integers(PERIOD, size=len(spans)), strict=True):
         yield table[start : start + part.stop - part.start]
@@ -242,22 +300,32 @@ def whole(v: Array, unit: Array, levels: int, draws: Iterator[Any], out: Array) 
     integers exactly, so zeros stay zero.
     """
     xp = namespace(v)
-    scale = (1 / unit).astype(v.dtype)
+    scale = (1 / unit).astype(v.dtype, copy=False)
+    scratch, start = xp.empty(min(v.size, ENTRIES), v.dtype), 0
     with np.errstate(invalid="ignore", over="ignore"):
-        for (part, block, number), drawn in zip(blocks(v), draws, strict=True):
-            xp.multiply(block, scale[part] if scale.size > 1 else scale, out=number)
-            number += xp.asarray(drawn)
-            out[part] = number
+        for drawn in draws:
+            part, start = slice(start, start + drawn.size), start + drawn.size
+            factor = scale[part] if scale.size > 1 else scale
+            _round(xp, v[part], factor, xp.asarray(drawn), scratch[: drawn.size], out[part])
+    if start != v.size:
+        raise ValueError(f"{v.size} entries need as many random numbers, got {start}")
 
 
-def powers(v: Array, generator: np.random.Generator) -> Array:
+@fused
+def _round(xp: Any, v: Array, scale: Array, drawn: Array, scratch: Array, out: Array) -> None:
+    xp.multiply(v, scale, out=scratch)
+    scratch += drawn
+    out[...] = scratch
+
+
+def powers(v: Array, generator: Any) -> Array:
     """Round one block `v` (b,) stochastically to powers of two; return the high bits, (b,).
 
     The result holds the sign and the biased exponent: 0 for zero, 1 for the smallest normal number.
     Adding random bits to the mantissa carries into the exponent with the required probability.
     """
     kept, raw = np.finfo(v.dtype).nmant, _raw(generator, v.size, v.dtype)
-    np.invert(raw, out=raw)  # equivalent to `Generator.random() < probability`
+    namespace(raw).invert(raw, out=raw)  # equivalent to `Generator.random() < probability`
     raw >>= 8 * raw.itemsize - kept
     bits = namespace(v).asarray(raw)
     bits += v.view(raw.dtype)
@@ -276,10 +344,14 @@ def exponent(v: Array) -> Array:
 
 def scaled(v: Array, power: Array, out: Array) -> None:
     """Write `v` (b,) times 2^power to `out` (b,), in two steps because 2^power may overflow."""
-    xp = namespace(v)
+    _scale(namespace(v), v, np.int32(power) if isinstance(power, int) else power, out)
+
+
+@fused
+def _scale(xp: Any, v: Array, power: Array, out: Array) -> None:
     half = power >> 1
     for step in (half, power - half):
-        xp.multiply(v, xp.ldexp(xp.ones(1, v.dtype), step), out=out)
+        xp.multiply(v, xp.ldexp(v.dtype.type(1), step), out=out)
         v = out
 
 
@@ -288,10 +360,14 @@ DIGITS = 5  # ternary digits per byte
 
 def write_trits(numbers: Array, packed: Array) -> None:
     """Pack the ternary digits `numbers`, uint8 (b,), b > 0, least significant digit first."""
-    table = rows(numbers, DIGITS)
-    packed[...] = table[:, DIGITS - 1]
-    for digit in reversed(range(DIGITS - 1)):
-        packed[...] = packed * 3 + table[:, digit]
+    _pack_trits(namespace(packed), packed, *_columns(rows(numbers, DIGITS)))
+
+
+@fused
+def _pack_trits(xp: Any, packed: Array, *digits: Array) -> None:
+    packed[...] = digits[-1]
+    for digit in reversed(digits[:-1]):
+        packed[...] = packed * 3 + digit
 
 
 def read_trits(packed: Array, scale: Array, out: Array) -> None:

@@ -25,6 +25,7 @@ import numpy as np
 from mpiddl.arrays import Array, blocks, length, namespace
 from mpiddl.compression import Key, Unbiased, compressors
 from mpiddl.compression.coding import look_up, pack, powers, unpack
+from mpiddl.compression.draws import generator_for
 from mpiddl.compression.levels import OfLevels
 
 __all__ = ["Dithering"]
@@ -51,7 +52,7 @@ class Dithering(OfLevels):
         if v.size:
             fields.norm[...] = norm = length(v)
             unit = xp.where(norm > 0, norm, 1).astype(v.dtype)
-            codes, generator = xp.empty(v.size, "uint8"), key.private()
+            codes, generator = xp.empty(v.size, "uint8"), generator_for(xp, key.private())
             for part, block, ratio in blocks(v):
                 xp.divide(block, unit, out=ratio)
                 xp.abs(ratio, out=ratio)

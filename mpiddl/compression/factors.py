@@ -20,6 +20,7 @@ from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Contractive, Key, compressors
+from mpiddl.compression.draws import generator_for
 from mpiddl.compression.low_rank import Factored, OfRank
 
 __all__ = ["Factors", "directions"]
@@ -27,8 +28,7 @@ __all__ = ["Factors", "directions"]
 
 def directions(like: Array, key: Key) -> Array:
     """Return standard normal numbers shaped like `like`, identical on every rank."""
-    drawn = key.shared().standard_normal(like.size, dtype=like.dtype)
-    return namespace(like).asarray(drawn)
+    return generator_for(namespace(like), key.shared()).standard_normal(like.size, dtype=like.dtype)
 
 
 @compressors.register("factors")

@@ -20,11 +20,12 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, namespace, parts
+from mpiddl.arrays import Array, namespace, parts_of
 from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
 from mpiddl.compression.coding import rows
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
+from mpiddl.kernels import fused
 
 __all__ = ["Int8"]
 
@@ -70,17 +71,14 @@ class Int8(BaseCompressor):
         xp, wire = namespace(v), self.wire(v.size, v.dtype)
         fields, size = wire.views(payload), min(self.block, max(v.size, 1))
         ends, done = fields.ends.reshape(2, -1), 0
-        for part in parts(v.size, size):
+        for part in parts_of(v, size):
             table = rows(v[part], size) * 0.5  # halved so that differences cannot overflow
             low, high = table.min(axis=1), table.max(axis=1)
-            finite, span = xp.isfinite(low) & xp.isfinite(high), slice(done, done + len(table))
-            for side, end in enumerate((low, high)):
-                ends[side, span] = xp.where(finite, end * 2, float("nan"))
+            span = slice(done, done + len(table))
+            _write_ends(xp, low, high, ends[0, span], ends[1, span])
             with np.errstate(invalid="ignore"):  # the levels of a NaN block are unused
-                table -= low[:, None]
-                table /= xp.where(high > low, high - low, 1)[:, None]
-                table *= STEPS
-                fields.steps[part] = xp.rint(table, out=table).reshape(-1)[: part.stop - part.start]
+                _quantize(xp, table, low[:, None], high[:, None])
+                fields.steps[part] = table.reshape(-1)[: part.stop - part.start]
             done = span.stop
         return wire.nbytes
 
@@ -89,9 +87,31 @@ class Int8(BaseCompressor):
         fields = self.wire(out.size, out.dtype).views(payload)
         size = min(self.block, max(out.size, 1))
         ends, done = fields.ends.reshape(2, -1, 1), 0
-        for part in parts(out.size, size):
-            weight = rows(fields.steps[part], size).astype(out.dtype)
-            weight /= STEPS
-            low, high = (ends[side, done : done + len(weight)] for side in (0, 1))
-            out[part] = (low * (1 - weight) + high * weight).reshape(-1)[: part.stop - part.start]
-            done += len(weight)
+        for part in parts_of(out, size):
+            steps = rows(fields.steps[part], size)
+            low, high = (ends[side, done : done + len(steps)] for side in (0, 1))
+            table = _dequantize(namespace(out), steps, low, high)
+            out[part] = table.reshape(-1)[: part.stop - part.start]
+            done += len(steps)
+
+
+@fused
+def _write_ends(xp: Any, low: Array, high: Array, minima: Array, maxima: Array) -> None:
+    finite = xp.isfinite(low) & xp.isfinite(high)
+    minima[...] = xp.where(finite, low * 2, np.nan)
+    maxima[...] = xp.where(finite, high * 2, np.nan)
+
+
+@fused
+def _quantize(xp: Any, table: Array, low: Array, high: Array) -> None:
+    table -= low
+    table /= xp.where(high > low, high - low, 1)
+    table *= STEPS
+    xp.rint(table, out=table)
+
+
+@fused
+def _dequantize(xp: Any, steps: Array, low: Array, high: Array) -> Array:
+    weight = steps.astype(low.dtype)
+    weight /= STEPS
+    return low * (1 - weight) + high * weight

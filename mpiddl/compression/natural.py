@@ -25,6 +25,7 @@ import numpy as np
 from mpiddl.arrays import Array, blocks, namespace
 from mpiddl.compression import BaseCompressor, Key, Unbiased, compressors
 from mpiddl.compression.coding import pack, powers, unpack
+from mpiddl.compression.draws import generator_for
 from mpiddl.compression.wire import Wire
 
 __all__ = ["Natural"]
@@ -46,12 +47,12 @@ class Natural(BaseCompressor):
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write sign and power of every entry of `v` (b,)."""
         xp, wire, nan_code = namespace(v), self.wire(v.size, v.dtype), 2 ** np.finfo(v.dtype).nexp
-        codes, generator = xp.empty(v.size, "uint16"), key.private()
+        codes, generator = xp.empty(v.size, "uint16"), generator_for(xp, key.private())
         for part, block, scratch in blocks(v):
             scratch[...] = block
             code = powers(scratch, generator).astype("uint16")
-            code[code == nan_code] = 0  # a tiny negative entry rounded to -0
-            code[~xp.isfinite(block)] = nan_code
+            xp.copyto(code, 0, where=code == nan_code)  # a tiny negative entry rounded to -0
+            xp.copyto(code, nan_code, where=~xp.isfinite(block))
             codes[part] = code
         pack(codes, 1 + np.finfo(v.dtype).nexp, wire.views(payload).packed)
         return wire.nbytes
@@ -65,4 +66,4 @@ class Natural(BaseCompressor):
             bits[...] = codes[part]
             bits <<= kind.nmant
             xp.clip(bits.view(out.dtype), kind.min, kind.max, out=block)
-            block[codes[part] == 2**kind.nexp] = float("nan")
+            xp.copyto(block, np.nan, where=codes[part] == 2**kind.nexp)

@@ -21,6 +21,7 @@ from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, greatest, namespace
 from mpiddl.compression import Key, Unbiased, coding, compressors
+from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import COUNT, Sparsifier, finish, number
 from mpiddl.compression.wire import Wire
 
@@ -49,7 +50,7 @@ class Optimal(Sparsifier):
         scaled = xp.abs(v) / xp.where(peak > 0, peak, 1).astype(v.dtype)
         scaled = xp.where(xp.isfinite(peak), scaled, 0)  # sample nothing if v is not finite
         unit = _unit(scaled, self.count(v.size))
-        draws = xp.asarray(key.private().random(v.size, dtype=v.dtype))
+        draws = generator_for(xp, key.private()).random(v.size, dtype=v.dtype)
         chosen = xp.flatnonzero(draws * unit < scaled)
         size = xp.maximum(xp.abs(v[chosen]), peak * unit)
         least = size.min() if size.size else 0 * peak

@@ -27,9 +27,11 @@ import numpy as np
 from mpiddl.arrays import Array, lengths, namespace
 from mpiddl.compression import Key, Unbiased, compressors
 from mpiddl.compression.coding import DITHERS, pack, room, unpack, whole
+from mpiddl.compression.draws import generator_for
 from mpiddl.compression.levels import OfLevels
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
+from mpiddl.kernels import fused
 
 __all__ = ["QSGD"]
 
@@ -91,11 +93,13 @@ class QSGD(OfLevels):
         """Write the norms of `v` (b,) and the level of every entry."""
         wire = self.wire(v.size, v.dtype)
         fields = wire.views(payload)
-        fields.norm[...] = 0
-        if v.size:
+        if not v.size:
+            fields.norm[...] = 0
+        else:
             least = self.levels * np.finfo(v.dtype).tiny
-            fields.norm[...] = namespace(v).maximum(lengths(v, self.size(v.size)), least)
-            draws = DITHERS[self.dither](key.private(), v.size, v.dtype, self.levels)
+            namespace(v).maximum(lengths(v, self.size(v.size)), least, out=fields.norm)
+            generator = generator_for(namespace(v), key.private())
+            draws = DITHERS[self.dither](generator, v.size, v.dtype, self.levels)
             # room: a buffer for the unpacked numbers
             numbers = room(fields.packed, self.bits, v.size)
             whole(v, self._units(fields.norm, v.size), self.levels, draws, numbers)
@@ -105,11 +109,17 @@ class QSGD(OfLevels):
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Decode the signed levels, times norm / s, into `out` (b,)."""
         fields = self.wire(out.size, out.dtype).views(payload)
-        out[...] = unpack(fields.packed, self.bits, out.size)
-        out -= self.levels
-        out *= self._units(fields.norm, out.size)
+        numbers = unpack(fields.packed, self.bits, out.size)
+        _dequantize(namespace(out), out, numbers, self.levels, self._units(fields.norm, out.size))
 
     def _units(self, norm: Array, b: int) -> Array:
         """Return the spacing of the levels: (1,) for a single norm, else (b,)."""
         units = norm / self.levels
         return units if units.size == 1 else namespace(norm).repeat(units, self.size(b))[:b]
+
+
+@fused
+def _dequantize(xp: Any, out: Array, numbers: Array, levels: int, unit: Array) -> None:
+    out[...] = numbers
+    out -= levels
+    out *= unit

@@ -21,6 +21,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Contractive, Key, Unbiased, compressors
+from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import Sparsifier, Valued, alarm
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
@@ -94,12 +95,13 @@ class RandK(Sparsifier, Valued):
         out[drawn] = values
 
     def drawn(self, v: Array, key: Key) -> Array:
-        """Sample distinct indices on the host and return them on the device of `v` (b,)."""
+        """Sample distinct indices on the device of `v` (b,)."""
         generator = key.shared() if self.mask == "shared" else key.private()
         count = self.draw_count(v.size, generator)
         if not count:
             return namespace(v).arange(0)
-        return namespace(v).asarray(generator.choice(v.size, count, replace=False, shuffle=False))
+        sampler = generator_for(namespace(v), generator)
+        return sampler.choice(v.size, count, replace=False, shuffle=False)
 
     def draw_count(self, b: int, generator: np.random.Generator) -> int:
         """Return how many of `b` entries are drawn."""

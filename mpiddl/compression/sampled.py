@@ -19,6 +19,7 @@ from math import ceil
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Key, compressors
+from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import Counted, Sparsifier, above, largest
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
@@ -62,7 +63,7 @@ class Sampled(Sparsifier, Counted):
         if k == v.size:
             return above(v, 0)
         xp, m = namespace(v), ceil(self.sample * v.size)
-        drawn = xp.asarray(key.private().integers(0, v.size, m))
+        drawn = generator_for(xp, key.private()).integers(0, v.size, m)
         index = m - self.count(m)
         threshold = xp.partition(xp.abs(v[drawn]), index)[index]
         found = above(v, threshold)

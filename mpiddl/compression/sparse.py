@@ -20,6 +20,7 @@ from mpiddl.compression import BaseCompressor, Compressor, Contractive, Key, cod
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
+from mpiddl.kernels import fused
 from mpiddl.registry import is_number
 
 __all__ = [
@@ -88,11 +89,15 @@ def alarm(v: Array) -> Any:
 def largest(v: Array, k: int) -> Array:
     """Return the indices of the k largest |v|, increasing; ties go to the lowest indices.
 
-    A sample gives a lower bound on the threshold, so only a few candidates are partitioned.
+    A sample gives a lower bound on the threshold, so only a few candidates are partitioned. A
+    device sorts instead, which needs no intermediate sizes on the host.
     """
     xp = namespace(v)
     if k >= v.size:
         return xp.arange(v.size)
+    if xp is not np:
+        bits = xp.ascontiguousarray(v).view(f"int{8 * v.itemsize}")
+        return xp.sort(xp.argsort(_sort_key(xp, bits), kind="stable")[:k])
     step = v.size // SAMPLE | 1  # an odd stride avoids aliasing with even matrix widths
     sample = _magnitude(v[::step])
     index = sample.size - int(k / step + 4 * sqrt(k / step) + 4)
@@ -111,6 +116,13 @@ def largest(v: Array, k: int) -> Array:
     ties = xp.flatnonzero(magnitude == threshold)
     kept[ties[: k - xp.flatnonzero(kept).size]] = True
     return chosen[kept]
+
+
+@fused
+def _sort_key(xp: Any, bits: Array) -> Array:
+    """Map the bits of floats to integers that decrease with the magnitude; NaN counts as inf."""
+    infinity = np.array(np.inf, f"f{bits.dtype.itemsize}").view(bits.dtype).item()
+    return -xp.minimum(bits & np.iinfo(bits.dtype).max, infinity)
 
 
 def _magnitude(v: Array) -> Array:
@@ -235,7 +247,8 @@ def above(v: Array, threshold: Any) -> Array:
 
     NaN is always selected and zero never is.
     """
-    xp, smallest = namespace(v), np.finfo(v.dtype).smallest_subnormal
+    xp, kind = namespace(v), np.finfo(v.dtype)
+    smallest = kind.smallest_subnormal if xp is np else kind.tiny  # GPUs flush subnormals to 0
     found = reaching(v, xp.maximum(threshold, smallest).astype(v.dtype))
     if found.size or not v.size:
         return found

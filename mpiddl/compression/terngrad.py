@@ -30,6 +30,7 @@ from mpiddl.compression import BaseCompressor, ChannelState, Key, Unbiased, comp
 from mpiddl.compression.base import Gather
 from mpiddl.compression.coding import DIGITS, DITHERS, read_trits, whole, write_trits
 from mpiddl.compression.direct import DirectLine
+from mpiddl.compression.draws import generator_for
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
@@ -131,7 +132,8 @@ class TernGrad(BaseCompressor):
             scale = namespace(v).maximum(scale, np.finfo(v.dtype).tiny)
             fields.scale[...] = scale
             numbers = namespace(v).empty(v.size, "uint8")
-            whole(v, scale, 1, DITHERS["exact"](key.private(), v.size, v.dtype, 1), numbers)
+            generator = generator_for(namespace(v), key.private())
+            whole(v, scale, 1, DITHERS["exact"](generator, v.size, v.dtype, 1), numbers)
             numbers -= numbers > 2  # the inverse of a scale may be rounded up
             write_trits(numbers, fields.digits)
         return wire.nbytes

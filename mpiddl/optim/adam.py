@@ -18,8 +18,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from math import sqrt
+from typing import Any
 
 from mpiddl.arrays import Array, namespace
+from mpiddl.kernels import fused
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.options import TINY, Stepping
 from mpiddl.optim.weight_decay import WeightDecay
@@ -89,23 +91,17 @@ class Moments:
     def follow(self, g: Array, out: Array) -> None:
         """Update only the first moment with `g` (b,); `out` (b,) is used as scratch space."""
         self.count += 1
-        self.m *= self.rule.beta1
-        self.xp.multiply(g, 1 - self.rule.beta1, out=out)
-        self.m += out
+        _average(self.xp, self.m, g, out, self.rule.beta1, 1 - self.rule.beta1)
 
     def direction(self, g: Array, out: Array) -> None:
         """Update the moments with `g` (b,); write the corrected m / (sqrt(v) + eps) to `out`."""
-        beta1, beta2, multiply = self.rule.beta1, self.rule.beta2, self.xp.multiply
-        self.follow(g, out)
-        self.v *= beta2
-        multiply(g, g, out=out)
-        out *= 1 - beta2
-        self.v += out
-        self.xp.sqrt(self.v, out=out)
-        out /= sqrt(1 - beta2**self.count)
-        out += self.rule.eps
-        self.xp.divide(self.m, out, out=out)
-        out /= 1 - beta1**self.count
+        _direction(self.xp, out, self.m, self.v, g, *self.advance())
+
+    def advance(self) -> tuple[float, ...]:
+        """Count an update and return its coefficients, computed in double precision."""
+        self.count += 1
+        beta1, beta2, k = self.rule.beta1, self.rule.beta2, self.count
+        return beta1, 1 - beta1, beta2, 1 - beta2, 1 - beta1**k, sqrt(1 - beta2**k), self.rule.eps
 
 
 class _Adam:
@@ -114,8 +110,41 @@ class _Adam:
         self.scratch = namespace(like).empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        self.moments.direction(direction, out=self.scratch)
-        self.scratch *= self.rule.at(t)
-        if self.decay:
-            x *= 1 - self.rule.at(t) * self.decay
-        x -= self.scratch
+        moments, rate = self.moments, self.rule.at(t)
+        scalars = rate, 1 - rate * self.decay, *moments.advance()
+        arrays = x, moments.m, moments.v, direction, self.scratch
+        _step(moments.xp, *arrays, *scalars, decays=self.decay > 0)
+
+
+@fused
+def _average(xp: Any, m: Array, g: Array, scratch: Array, beta: float, weight: float) -> None:
+    m *= beta
+    xp.multiply(g, weight, out=scratch)
+    m += scratch
+
+
+@fused
+def _direction(xp: Any, out: Array, m: Array, v: Array, g: Array, *coefficients: float) -> None:
+    beta1, weight1, beta2, weight2, correction1, correction2, eps = coefficients
+    _average(xp, m, g, out, beta1, weight1)
+    v *= beta2
+    xp.multiply(g, g, out=out)
+    out *= weight2
+    v += out
+    xp.sqrt(v, out=out)
+    out /= correction2
+    out += eps
+    xp.divide(m, out, out=out)
+    out /= correction1
+
+
+@fused
+def _step(
+    xp: Any, x: Array, m: Array, v: Array, g: Array, scratch: Array, *scalars: float, decays: bool
+) -> None:
+    rate, shrinkage, *coefficients = scalars
+    _direction(xp, scratch, m, v, g, *coefficients)
+    scratch *= rate
+    if decays:
+        x *= shrinkage
+    x -= scratch

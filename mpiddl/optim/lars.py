@@ -51,8 +51,8 @@ class Trust:
     def scale(self, u: Array, factor: float) -> None:
         """Multiply each layer of `u` (b,) by `factor` times its trust ratio, weights / updates."""
         zero = (self.weights == 0) | (self.updates == 0)
-        self.weights[zero] = 1
-        self.updates[zero] = 1
+        self.xp.copyto(self.weights, 1, where=zero)
+        self.xp.copyto(self.updates, 1, where=zero)
         self.weights /= self.updates
         self.weights *= factor
         for index, layer in enumerate(self.layers):

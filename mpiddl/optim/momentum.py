@@ -16,9 +16,11 @@ is SlowMo (Wang et al. 2020, arXiv:1910.00643).
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Any
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
+from mpiddl.kernels import fused
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.weight_decay import WeightDecay
 
@@ -64,17 +66,32 @@ class Momentum(WeightDecay):
 class _Momentum:
     def __init__(self, config: Momentum, like: Array) -> None:
         xp = namespace(like)
-        self.rule, self.multiply = config, xp.multiply
+        self.rule, self.xp = config, xp
         self.m, self.scratch = xp.zeros_like(like), xp.empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        config, step = self.rule, self.scratch
-        self.m *= config.beta
-        self.m += direction
-        if config.nesterov:
-            self.multiply(self.m, config.beta, out=step)
-            step += direction
-            step *= config.at(t)
-        else:
-            self.multiply(self.m, config.at(t), out=step)
-        x -= step
+        rate, beta, nesterov = self.rule.at(t), self.rule.beta, self.rule.nesterov
+        _step(self.xp, x, self.m, direction, self.scratch, rate, beta, nesterov=nesterov)
+
+
+@fused
+def _step(
+    xp: Any,
+    x: Array,
+    m: Array,
+    g: Array,
+    scratch: Array,
+    rate: float,
+    beta: float,
+    *,
+    nesterov: bool,
+) -> None:
+    m *= beta
+    m += g
+    if nesterov:
+        xp.multiply(m, beta, out=scratch)
+        scratch += g
+        scratch *= rate
+    else:
+        xp.multiply(m, rate, out=scratch)
+    x -= scratch

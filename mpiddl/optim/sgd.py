@@ -9,8 +9,10 @@ Cost    one scratch block
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Any
 
-from mpiddl.arrays import ENTRIES, Array, namespace, parts
+from mpiddl.arrays import ENTRIES, Array, namespace, parts_of
+from mpiddl.kernels import fused
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.weight_decay import WeightDecay
 
@@ -34,7 +36,7 @@ class SGD(WeightDecay):
 
 class _SGD:
     def __init__(self, config: SGD, like: Array) -> None:
-        self.rule, self.multiply = config, namespace(like).multiply
+        self.rule, self.xp = config, namespace(like)
         self.scratch = namespace(like).empty(min(like.size, ENTRIES), like.dtype)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
@@ -42,7 +44,11 @@ class _SGD:
         if rate == 1:  # an outer SGD(1) applies the average unchanged
             x -= direction
             return
-        for part in parts(x.size):
-            step = self.scratch[: part.stop - part.start]
-            self.multiply(direction[part], rate, out=step)
-            x[part] -= step
+        for part in parts_of(x):
+            _step(self.xp, x[part], direction[part], self.scratch[: part.stop - part.start], rate)
+
+
+@fused
+def _step(xp: Any, x: Array, g: Array, scratch: Array, rate: float) -> None:
+    xp.multiply(g, rate, out=scratch)
+    x -= scratch

@@ -25,7 +25,7 @@ problem with data.
 Reading order. Synthetic functions: base.py, synthetic.py, quadratic.py, nonconvex.py, huber.py,
 softplus.py, heta.py. Data: datasets.py, sharding.py, sampling.py, penalty.py, finite_sum.py,
 minimum.py. Linear models: least_squares.py, diabetes.py, logistic.py. Neural networks: parts/,
-network.py, digits.py, fashion.py, hamlet.py. User data: tabular.py.
+network.py, digits.py, fashion.py, hamlet.py. User data: tabular.py. GPUs: placement.py.
 """
 
 from __future__ import annotations
@@ -37,11 +37,13 @@ from enum import Enum
 from typing import Any, Protocol
 
 from mpiddl.arrays import Array
+from mpiddl.devices import Device
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
+from mpiddl.problems.placement import to_device
 from mpiddl.registry import Registry
 
-__all__ = ["NEED", "READY", "Constants", "Event", "Problem", "problem", "problems"]
+__all__ = ["NEED", "READY", "Constants", "Event", "Problem", "problem", "problems", "to_device"]
 
 
 class Event(Enum):
@@ -127,7 +129,9 @@ class Problem(Protocol):
 problems: Registry[Any] = Registry("mpiddl.problems", "problem")
 
 
-def problem(name: str, workers: int, seed: int = 0, **options: Any) -> Problem:
+def problem(
+    name: str, workers: int, seed: int = 0, *, device: str | Device | None = None, **options: Any
+) -> Problem:
     """Build a registered problem.
 
     Parameters
@@ -138,15 +142,20 @@ def problem(name: str, workers: int, seed: int = 0, **options: Any) -> Problem:
         Number n of workers.
     seed : int
         Random seed of the run.
+    device : str
+        Where the model, the data and the gradients live: "cpu" (default), "cuda" (a GPU chosen by
+        the node-local rank) or "cuda:N".
     **options
         Problem-specific options; see the problem's docstring.
 
     Raises
     ------
     ConfigurationError
-        If the name is unknown or an option is out of range.
+        If the name is unknown, an option is out of range or the device is unavailable.
     """
     make = problems[name]
+    if device is not None and "device" in inspect.signature(make).parameters:
+        options["device"], device = device, None  # the problem has its own option of this name
     try:
         instance: Problem = make(workers, seed, **options)
     except TypeError as error:
@@ -158,4 +167,5 @@ def problem(name: str, workers: int, seed: int = 0, **options: Any) -> Problem:
             f"problem {name} has no option {unknown or options}: see its docstring for the options"
         ) from error
     instance.options = options
+    instance = instance if device is None else to_device(instance, device)
     return instance

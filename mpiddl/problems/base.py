@@ -27,6 +27,7 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array
+from mpiddl.devices import device_of
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 
@@ -122,6 +123,15 @@ class Base:
         zeta2 = number("zeta2", zeta2)
         self._zeta2 = zeta2 if self.workers > 1 else 0.0
         self._shifts = _cosines(self.workers) * sqrt(zeta2 / layout.size)  # one entry of each s_i
+
+    def _resident(self, data: Array, like: Array) -> Array:
+        """Return the constant host array `data` on the device of `like`; it is uploaded once."""
+        if (device := device_of(like)) is None:
+            return data
+        copies = vars(self).setdefault("_device_copies", {})
+        if (key := (id(data), device)) not in copies:
+            copies[key] = device.namespace.asarray(data), data  # keeps the id in use
+        return copies[key][0]
 
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x), or grad f_i(x) of one worker, exactly; float64 (d,), a new array."""

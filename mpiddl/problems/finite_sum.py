@@ -24,7 +24,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array
+from mpiddl.arrays import Array, namespace
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Constants, Event
 from mpiddl.problems.base import QUIET
@@ -105,7 +105,8 @@ class FiniteSum(Sampled):
 
     def gradient(self, x: Array, batch: Batch, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,), yielding the events of `Problem.gradient`."""
-        return self._announced(self._rows.take(batch.rows, axis=0), batch, x, out)
+        rows = self._resident(self._rows, x).take(namespace(x).asarray(batch.rows), axis=0)
+        return self._announced(rows, batch, x, out)
 
     def _announced(
         self, v: Array, batch: Batch, x: Array, out: Array

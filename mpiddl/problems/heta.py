@@ -26,7 +26,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.arrays import Array, Purpose, namespace, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import NEED, READY, Event, problems
 from mpiddl.problems.base import QUIET, number, whole
@@ -101,8 +101,9 @@ class Quadratics(Synthetic):
 
     @QUIET
     def _pull(self, x: Array, batch: Pull, out: Array) -> None:
-        np.matmul(self._matrices[batch.worker], x - self._centres[batch.worker], out=out)
-        out += batch.extra
+        xp, centre = namespace(x), self._resident(self._centres, x)[batch.worker]
+        xp.matmul(self._resident(self._matrices, x)[batch.worker], x - centre, out=out)
+        out += xp.asarray(batch.extra)
 
     def _value(self, x: Array) -> float:
         square = float(x @ x)

@@ -31,7 +31,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array
+from mpiddl.arrays import Array, namespace
 from mpiddl.problems import problems
 from mpiddl.problems.base import number, whole
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
@@ -86,7 +86,7 @@ class Huber(Synthetic):
         return self._scale * float(inside @ (size - 0.5 * inside))
 
     def _slope(self, x: Array, out: Array, span: slice) -> None:
-        np.clip(x, -self._width, self._width, out=out)
+        namespace(x).clip(x, -self._width, self._width, out=out)
         out *= self._scale
 
 
@@ -130,7 +130,8 @@ class PseudoHuber(Synthetic):
         return self._width**2 * float(self._spectrum @ rise)
 
     def _slope(self, x: Array, out: Array, span: slice) -> None:
-        np.divide(x, self._width, out=out)
-        np.hypot(out, 1.0, out=out)
-        np.divide(x, out, out=out)
-        out *= self._spectrum[span]
+        xp = namespace(x)
+        xp.divide(x, self._width, out=out)
+        xp.hypot(out, 1.0, out=out)
+        xp.divide(x, out, out=out)
+        out *= self._resident(self._spectrum, x)[span]

@@ -22,7 +22,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.arrays import Array, Purpose, namespace, stream
 from mpiddl.layout import Layout
 from mpiddl.problems import problems
 from mpiddl.problems.base import whole
@@ -65,7 +65,7 @@ class LeastSquares(FiniteSum):
     def _slope(self, v: Array, x: Array, scale: float, out: Array) -> None:
         residuals = self._residuals(v, x)
         residuals *= scale
-        np.matmul(residuals, v[:, :-1], out=out)
+        namespace(out).matmul(residuals, v[:, :-1], out=out)
 
     def _variance(self, v: Array, x: Array) -> float:
         gradients = self._residuals(v, x)[:, np.newaxis] * v[:, :-1]

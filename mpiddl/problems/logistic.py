@@ -36,7 +36,7 @@ from typing import Any, Self
 
 import numpy as np
 
-from mpiddl.arrays import Array
+from mpiddl.arrays import Array, namespace
 from mpiddl.layout import Layout
 from mpiddl.problems import problems
 from mpiddl.problems.base import number
@@ -62,7 +62,8 @@ __all__ = [
 
 def refusals(slopes: Array) -> Array:
     """Return the error probabilities 1/(1 + exp(z)) of the margins z = `slopes`, stably."""
-    return 0.5 - 0.5 * np.tanh(0.5 * slopes)
+    xp = namespace(slopes) if getattr(slopes, "ndim", 0) else np
+    return 0.5 - 0.5 * xp.tanh(0.5 * slopes)
 
 
 def value(v: Array, x: Array) -> float:
@@ -74,7 +75,7 @@ def slope(v: Array, x: Array, scale: float, out: Array) -> None:
     """Write `scale` times the sum of the rows' gradients at x into `out` (d,), in its dtype."""
     weights = refusals(v @ x)
     weights *= -scale
-    np.matmul(weights, v, out=out)
+    namespace(out).matmul(weights, v, out=out)
 
 
 def loss_hessian(v: Array, x: Array) -> Array:

@@ -5,7 +5,7 @@
 
 Each parameter array is one layer of x. The forward pass requests a layer just before reading it, so
 later layers can still be in transit. The backward pass releases the last layers first, so they can
-be sent while earlier gradients are computed. Batches are moved to the device of x; evaluation runs
+be sent while earlier gradients are computed. The data is kept on the device of x; evaluation runs
 on the host.
 
 A row may have several labels, such as the next character at each position of a sequence. l_k is
@@ -25,7 +25,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, namespace, stream
+from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import READY, Event
@@ -143,7 +143,6 @@ class Network(FiniteSum):
 
     def _steps(self, v: Array, batch: Batch, x: Array, out: Array) -> Iterator[tuple[Event, int]]:
         """Backpropagate and add the penalty and shift, without suppressing NumPy warnings."""
-        v = namespace(x).asarray(v)  # move to the model's device
         penalised = self._penalty.L > 0
         for event, layer in self._passes(v, batch.scale, self._arrays(x), self._arrays(out)):
             if event is READY and (penalised or batch.shift):  # READY: a layer's gradient is final

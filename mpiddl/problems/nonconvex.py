@@ -14,7 +14,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array
+from mpiddl.arrays import Array, namespace
 from mpiddl.problems import problems
 from mpiddl.problems.base import number, whole
 from mpiddl.problems.synthetic import Synthetic
@@ -30,10 +30,11 @@ def valley(L: float, x: Array) -> float:
 
 def valley_slope(L: float, x: Array, out: Array) -> Array:
     """Write grad f at `x` (b,) into `out` (b,) and return it."""
-    np.multiply(x, x, out=out)
+    xp = namespace(x)
+    xp.multiply(x, x, out=out)
     out += 1.0
     out *= out
-    np.divide(x, out, out=out)
+    xp.divide(x, out, out=out)
     out *= L
     return out
 

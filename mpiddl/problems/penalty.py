@@ -8,9 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-import numpy as np
-
-from mpiddl.arrays import Array
+from mpiddl.arrays import Array, namespace
 from mpiddl.problems.nonconvex import valley, valley_slope
 
 __all__ = ["Penalty", "Ridge", "Valleys"]
@@ -53,7 +51,7 @@ class Valleys:
 
     def slope(self, x: Array) -> Array:
         """Return its gradient at some entries `x` (b,), a new array."""
-        return valley_slope(self.L, x, np.empty_like(x))
+        return valley_slope(self.L, x, namespace(x).empty_like(x))
 
 
 Penalty = Ridge | Valleys

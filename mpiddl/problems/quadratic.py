@@ -16,7 +16,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array
+from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.problems.base import number, whole
@@ -72,7 +72,7 @@ class Quadratic(Synthetic):
         return 0.5 * float(self._spectrum @ (x * x))
 
     def _slope(self, x: Array, out: Array, span: slice) -> None:
-        np.multiply(self._spectrum[span], x, out=out)
+        namespace(x).multiply(self._resident(self._spectrum, x)[span], x, out=out)
 
 
 @problems.register("iso")

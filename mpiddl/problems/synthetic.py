@@ -16,7 +16,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.arrays import Array, Purpose, namespace, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Constants, Event
@@ -105,7 +105,7 @@ class Synthetic(Base):
 
     def gradient(self, x: Array, batch: Array, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,), yielding the events of `Problem.gradient`."""
-        layers = range(len(self._spans))
+        layers, batch = range(len(self._spans)), namespace(x).asarray(batch)
         for layer in layers:
             yield NEED, layer  # NEED: a layer of x is about to be read
         for layer in reversed(layers):

@@ -16,14 +16,15 @@ from hypothesis import strategies as st
 from mpiddl import stragglers
 from mpiddl.architecture.backup import Backup, Latecomer
 from mpiddl.comm.simulated import Network
+from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Deadlock, Diverged
 from mpiddl.event_log import FIELDS, script_of
 from mpiddl.problems import problem
+from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
 from tests.sampling import sweep
-from tests.simulated.test_device_training import OnDevice
 from theory.cost import backup_workers
 
 NETWORK = Network(alpha=1e-5, beta=1e-9)
@@ -464,6 +465,7 @@ def test_replay_scripts_are_rejected_iff_they_deadlock(data):
 @pytest.mark.sampled
 @pytest.mark.parametrize("line", ANY[:4])
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
+@device_draws()
 def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     host = problem("nc", 3, seed=1, d=D, layers=LAYERS, dtype=dtype, zeta2=0.5)
     pace = stragglers.parse("intermittent:1e-3,chance=0.3,factor=8", 0)

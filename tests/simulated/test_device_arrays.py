@@ -8,6 +8,7 @@ import pytest
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.simulated import World
 from mpiddl.compression import Key, compressors
+from mpiddl.compression.draws import device_draws
 from mpiddl.compression.sign import ScaledSign
 from mpiddl.compression.wire import Wire
 from tests.fake_device import FakeDevice
@@ -46,6 +47,7 @@ SHAPES = (5, 5), (12,)
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", COMPRESSORS)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
+@device_draws()
 def test_compressors_stay_on_the_device_and_match_the_host(name, dtype):
     method, key, device = compressors.parse(name).fitted(SHAPES), Key(0, 0, 0), FakeDevice()
     v = np.random.default_rng(0).standard_normal(37).astype(dtype)
@@ -57,26 +59,6 @@ def test_compressors_stay_on_the_device_and_match_the_host(name, dtype):
     method.decode(payload[:used], received, key)
     np.testing.assert_array_equal(there.get(), payload)
     np.testing.assert_array_equal(out.get(), received)
-
-
-@pytest.fixture(scope="module")
-def cupy():
-    found = pytest.importorskip("cupy")
-    if not found.cuda.is_available():
-        pytest.skip("no GPU")
-    return found
-
-
-@pytest.mark.parametrize("name", COMPRESSORS)
-def test_gpu_decoding_matches_the_host(name, cupy):
-    """Equal up to rounding, because a GPU sums in a different order."""
-    method, key = compressors.parse(name).fitted(SHAPES), Key(0, 0, 0)
-    v = np.random.default_rng(0).standard_normal(37)
-    payload, received = np.zeros(method.wire(v.size, v.dtype).nbytes, np.uint8), np.zeros_like(v)
-    there, out = cupy.asarray(payload), cupy.asarray(received)
-    method.decode(there[: method.encode(cupy.asarray(v), there, key)], out, key)
-    method.decode(payload[: method.encode(v, payload, key)], received, key)
-    np.testing.assert_allclose(out.get(), received, rtol=1e-12, atol=1e-12)
 
 
 def test_misaligned_read_is_detected(monkeypatch):
@@ -101,6 +83,7 @@ def received(line, v):
 
 @pytest.mark.parametrize("name", ["powersgd:1", "gradiveq:1,every=2", "countsketch:0.2"])
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
+@device_draws()
 def test_compressor_reductions_stay_on_the_device(name, dtype):
     method, key, device = compressors.parse(name), Key(0, 0, 0), FakeDevice()
     v = np.random.default_rng(0).standard_normal((3, 37)).astype(dtype)

@@ -6,7 +6,9 @@ import numpy as np
 import pytest
 
 from mpiddl.compression import memories
+from mpiddl.compression.draws import device_draws
 from mpiddl.problems import problem
+from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
@@ -34,22 +36,6 @@ CHANNELS = [
 ]
 
 
-class OnDevice:
-    """A problem with device vectors, whose storage only its own kernels may access."""
-
-    def __init__(self, host, device):
-        self._host, self._device = host, device
-
-    def __getattr__(self, name):
-        return getattr(self._host, name)
-
-    def start(self):
-        return FakeArray(self._host.start(), self._device)
-
-    def gradient(self, x, batch, out):
-        return self._host.gradient(x.storage, batch, out.storage)
-
-
 @pytest.mark.sampled
 @pytest.mark.parametrize("line", LINES)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
@@ -62,6 +48,7 @@ def test_every_compressor_and_channel_runs_on_the_device(channel):
     compare(f"bsp / allreduce / {channel} / whole / sgd:0.1", np.float64, clocks=3)
 
 
+@device_draws()
 def compare(line, dtype, clocks):
     """Check that `line` gives bitwise identical results on the host and on a device."""
     host = problem("nc", 3, seed=1, layers=2, dtype=dtype, zeta2=0.5)

@@ -5,11 +5,12 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+from mpiddl.compression.draws import device_draws
 from mpiddl.problems import problems
+from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
-from tests.simulated.test_device_training import OnDevice
 from tests.simulated.test_variants import gradients, models, sign, topk
 
 LINES = [
@@ -119,6 +120,7 @@ def test_zero_gradients_leave_the_model_unchanged(line):
 @pytest.mark.sampled(most=4)
 @pytest.mark.parametrize("line", LINES)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
+@device_draws()
 def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     host = problems["nc"](3, seed=1, layers=2, dtype=dtype, zeta2=0.5)
     here, there = (

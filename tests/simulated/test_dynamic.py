@@ -8,13 +8,14 @@ import numpy as np
 import pytest
 
 from mpiddl.comm.simulated import Network
+from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.problems import problem, problems
+from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
 from tests.sampling import sweep
-from tests.simulated.test_device_training import OnDevice
 from tests.simulated.test_variants import Poisoned, gradients, sign, topk
 from theory.cost import ALLGATHER, ALLREDUCE, dynamic
 from theory.wire import PAYLOAD
@@ -189,6 +190,7 @@ def test_invalid_configuration_is_rejected_with_a_remedy(line, message):
 
 @pytest.mark.parametrize("compression", ["identity", "ef+topk:0.4"])
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
+@device_draws()
 def test_device_run_is_bitwise_identical_to_host_run(compression, dtype):
     host = problem("nc", 3, seed=1, layers=2, dtype=dtype, zeta2=0.5)
     line = f"bsp / dynamic:0.05 / {compression} / layerwise / sgd:0.25"

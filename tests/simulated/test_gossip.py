@@ -6,12 +6,13 @@ import numpy as np
 import pytest
 
 from mpiddl.architecture.topology import contraction, find
+from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.problems import problems
+from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
-from tests.simulated.test_device_training import OnDevice
 from tests.simulated.test_variants import Poisoned, gradients, models, sign, topk
 
 SIZES = (1, 2, 3, 5, 8)
@@ -192,6 +193,7 @@ def test_non_finite_value_stops_the_run_with_any_compressor(channel, order, valu
 @pytest.mark.sampled
 @pytest.mark.parametrize("options", CASES[:3] + CASES[8:], ids=lambda options: case(**options))
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
+@device_draws()
 def test_device_run_is_bitwise_identical_to_host_run(options, dtype):
     host = problems["nc"](3, seed=1, layers=2, dtype=dtype, zeta2=0.5)
     here, there = (

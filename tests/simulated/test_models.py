@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 from mpiddl.problems import problem
+from mpiddl.problems.placement import OnDevice
 from mpiddl.problems.sampling import Batch
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
@@ -37,21 +38,8 @@ def test_workers_match_one_worker_with_all_samples(name, dtype):
     assert np.array_equal(found, trained(objective, "whole")), "a schedule changes no number"
 
 
-class OnDevice:
-    """A problem whose vectors live on a device, where its gradients are computed too."""
-
-    def __init__(self, inner):
-        self._inner = inner
-
-    def __getattr__(self, name):
-        return getattr(self._inner, name)
-
-    def start(self):
-        return FakeArray(self._inner.start(), FakeDevice())
-
-
 def test_model_trains_on_a_device():
     objective = problem("digits_resnet", 2, zeta2=1.0, lam=0.1)
-    there = trained(OnDevice(objective))
+    there = trained(OnDevice(objective, FakeDevice()))
     assert isinstance(there, FakeArray)
     assert np.array_equal(there.get(), trained(objective))

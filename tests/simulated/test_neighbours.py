@@ -10,13 +10,14 @@ import pytest
 
 from bench.harness.predict import per_clock
 from mpiddl.comm.simulated import Network
+from mpiddl.compression.draws import device_draws
 from mpiddl.errors import Diverged
 from mpiddl.problems import problems
+from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
 from tests.simulated.test_delivery_orders import NETWORK, job, note_order, orders
-from tests.simulated.test_device_training import OnDevice
 from tests.simulated.test_variants import Poisoned, bsp, models
 
 LINES = [
@@ -74,6 +75,7 @@ def test_non_finite_value_stops_all_ranks(line, value):
 @pytest.mark.sampled
 @every_line
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
+@device_draws()
 def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     host = problems["nc"](4, seed=1, layers=2, dtype=dtype, zeta2=0.5)
     here, there = (

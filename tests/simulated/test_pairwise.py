@@ -10,16 +10,17 @@ import pytest
 from mpiddl.architecture.pairwise import Pairwise, partners
 from mpiddl.architecture.topology import contraction
 from mpiddl.comm.simulated import Network
+from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.event_log import FIELDS, script_of
 from mpiddl.optim import Optimizers
 from mpiddl.optim.sgd import SGD
 from mpiddl.problems import problems
+from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
 from tests.sampling import sweep
-from tests.simulated.test_device_training import OnDevice
 from tests.simulated.test_stale_gossip import (
     GAM,
     NETWORK,
@@ -276,6 +277,7 @@ def test_zero_gradients_leave_the_model_unchanged(line):
 @pytest.mark.sampled
 @every_line
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
+@device_draws()
 def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     host = problems["nc"](4, seed=1, layers=2, dtype=dtype, zeta2=0.5)
     variant = Variant.parse(f"{line} / sgd:{GAM}")

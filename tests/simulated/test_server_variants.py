@@ -15,14 +15,15 @@ import pytest
 from mpiddl import stragglers
 from mpiddl.architecture.server import Server
 from mpiddl.comm.simulated import Network
+from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.event_log import FIELDS, script_of
 from mpiddl.problems import problem
+from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
 from tests.simulated.test_delivery_orders import check_events
-from tests.simulated.test_device_training import OnDevice
 from tests.simulated.test_pairwise import fp16
 from theory.cost import parameter_server
 
@@ -433,6 +434,7 @@ def test_non_finite_value_stops_all_ranks(line, monkeypatch):
 @pytest.mark.sampled(most=3)
 @pytest.mark.parametrize("line", ["bsp / easgd:0.7 / identity / layerwise", *ANY[1::2], ANY[8]])
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
+@device_draws()
 def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     host = problem("nc", 3, seed=1, d=D, layers=LAYERS, dtype=dtype, zeta2=0.5)
     variant, pace = Variant.parse(f"{line} / sgd:0.25"), stragglers.parse("lognormal:1e-3", 0)

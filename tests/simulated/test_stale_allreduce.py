@@ -10,14 +10,15 @@ import pytest
 
 from mpiddl.architecture.eager import Calls
 from mpiddl.comm.simulated import Network
+from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Deadlock, Diverged
 from mpiddl.event_log import FIELDS, SHOWN, script_of
 from mpiddl.problems import problem, problems
+from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
 from tests.sampling import sweep
-from tests.simulated.test_device_training import OnDevice
 from tests.simulated.test_variants import Poisoned, bsp, sign, topk
 from theory.cost import ALLGATHER, ALLREDUCE, eager
 from theory.wire import PAYLOAD
@@ -620,6 +621,7 @@ def test_non_finite_value_stops_all_ranks(line, value):
     ],
 )
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
+@device_draws()
 def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     host = problem("nc", 3, seed=1, layers=2, dtype=dtype, zeta2=0.5)
     here, there = (

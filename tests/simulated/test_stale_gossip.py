@@ -10,14 +10,15 @@ import pytest
 
 from mpiddl.architecture.topology import find
 from mpiddl.comm.simulated import Network
+from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.event_log import FIELDS, SHOWN, script_of
 from mpiddl.problems import problem, problems
+from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
 from tests.sampling import sweep
-from tests.simulated.test_device_training import OnDevice
 from tests.simulated.test_variants import Poisoned, bsp, sign, topk
 
 GAM, D, LAYERS = 0.125, 6, 2
@@ -326,6 +327,7 @@ def test_zero_gradients_leave_the_model_unchanged(line):
 @pytest.mark.sampled
 @every_line
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
+@device_draws()
 def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     host = problems["nc"](3, seed=1, layers=2, dtype=dtype, zeta2=0.5)
     variant = Variant.parse(f"{line} / sgd:{GAM}")
