@@ -11,7 +11,7 @@ Notation `station` the exchange's context | `lane` the bucket's state | `line` c
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from typing import Any, ClassVar, Protocol
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.excess import monitor_of
@@ -72,6 +72,8 @@ class Means:
     warn : bool
         Whether to warn if all-gathers send more than no compression would.
     """
+
+    transient: ClassVar[tuple[str, ...]] = ("like", "parts", "rows", "monitor")  # not checkpointed
 
     def __init__(
         self,

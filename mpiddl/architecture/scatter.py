@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import accumulate, pairwise
 from math import nan, prod
-from typing import Any
+from typing import Any, ClassVar
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.server import shards
@@ -116,6 +116,8 @@ class ShardedChannel:
     reduced : int
         Number of means whose shard this rank has averaged and compressed.
     """
+
+    transient: ClassVar[tuple[str, ...]] = ("bounds", "kind")  # not checkpointed
 
     def __init__(self, station: ExchangeContext) -> None:
         channel, key, n = station.channel, station.key, station.comm.size

@@ -95,4 +95,4 @@ def allreduce(text: str) -> Cost | None:
     name, colon, group = text.partition(":")
     if colon and name in ("torus", "hierarchical"):
         return _two_levels(name, sp.Integer(int(group)))
-    return ALLREDUCE.get(name)
+    return ALLREDUCE.get("halving_doubling" if name == "auto" else name)  # as counted on one node
