@@ -12,7 +12,7 @@ from bench.peers.models import MODELS, Model
 from bench.peers.ours import MESSAGES, adapted, seconds, value
 from bench.peers.theirs import Theirs, gloo
 from bench.run import opening, refuse_together
-from bench.speed.command import attempted, conclude
+from bench.speed.command import conclude
 from bench.speed.measure import Measure, judged, of_repetitions
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
@@ -45,9 +45,9 @@ def peers(options: Options) -> None:
         console, machine = opening(comm)  # prints the header; console is None except on rank 0
         with gloo(comm):
             pairs = [Pairs(comm, model) for model in MODELS]
-            found = attempted(comm, lambda: [row for one in pairs for row in one.measures()])
+            measures = [row for one in pairs for row in one.measures()]
     if console is not None:
-        conclude(console, machine, comm.size, *found, options.out)
+        conclude(console, machine, comm.size, measures, 1, options.out)
 
 
 class Pairs:

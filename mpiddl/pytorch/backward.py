@@ -8,22 +8,36 @@ training loop calls MPI.
 Layers are yielded last to first regardless of the autograd graph, so all ranks communicate in the
 same order. A shared parameter is one layer, final once all its uses have been accumulated. An
 unused parameter has gradient 0.
+
+The training loop may overwrite a layer and its gradient as soon as it is yielded. So the backward
+pass finishes first if it could still use them: under reentrant checkpointing, which accumulates a
+gradient several times, with the user's gradient hooks, or if it reads a detached parameter.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from concurrent.futures import Executor, Future
-from copy import deepcopy
+from collections.abc import Callable, Generator, Iterable, Iterator
+from concurrent.futures import Executor, Future, wait
+from contextlib import nullcontext
 from functools import partial
 from queue import SimpleQueue
 from typing import Any
+from weakref import proxy
+from zlib import crc32
 
+import numpy as np
 import torch
 
 from mpiddl.arrays import Array
+from mpiddl.errors import ConfigurationError
+from mpiddl.pytorch.cloning import TENSOR_HOOKS, clone, joined
+from mpiddl.pytorch.graph import is_reentrant, nodes_of, reads_detached
 
-__all__ = ["Copy", "learnt"]
+__all__ = ["Copy", "differentiate", "learnt", "trainable"]
+
+# A write through `.data` leaves no trace but the values. Checksums detect it: in every step for
+# models up to SMALL bytes, and otherwise in the first steps and every PERIOD steps.
+SMALL, PERIOD = 2**18, 64
 
 
 def learnt(module: Any) -> dict[str, Any]:
@@ -33,40 +47,197 @@ def learnt(module: Any) -> dict[str, Any]:
     }
 
 
+def trainable(module: Any, loss: Any) -> dict[str, Any]:
+    """Return the trainable parameters of `module`, followed by those of `loss`, by name."""
+    found: dict[str, Any] = {}
+    for path, parameter in learnt(joined(module, loss)).items():
+        name = path.removeprefix("module.")
+        while name in found:  # the module has a submodule named loss
+            name = f"loss.{name}"
+        found[name] = parameter
+    return found
+
+
+def differentiate(loss: Any) -> None:
+    """Run the backward pass outside of autocast, as PyTorch recommends."""
+    with (
+        torch.autocast("cpu", enabled=False)
+        if torch._C._is_any_autocast_enabled()
+        else nullcontext()
+    ):
+        loss.backward()
+
+
 class Copy:
-    """A copy of `module` that is backed by flat vectors and reports when gradients are ready."""
+    """A copy of `module` that is backed by flat vectors and reports when gradients are ready.
 
-    def __init__(self, module: Any) -> None:
-        self.module = deepcopy(module)
-        self.layers = [*learnt(self.module).values()]
+    `loss` is copied with it. Call `lie_in` before using either.
+    """
+
+    def __init__(self, module: Any, loss: Any = None) -> None:
+        self.module, self.loss = clone(module, loss)
+        self.both = joined(self.module, self.loss)
+        named = trainable(self.module, self.loss)
+        self.names, self.layers = [*named], [*named.values()]
+        self.steps = 0
+        self._original = joined(module, loss)
+        self._own = {*map(id, self.layers)}
+        self._others: dict[int, Any] = {}  # other leaves of the previous graph
+        self._graphs: set[int] = set()  # the sizes of the graphs so far
+        self._overlaps = not any(
+            getattr(one, hooks, None)
+            for one in (*self.layers, *self.both.modules())
+            for hooks in (*TENSOR_HOOKS, "_backward_pre_hooks")
+        )
+        self._x: Array = None
+        self._g: Array = None
+        self._checksums: list[object] | None = None
+        self._writes = False  # whether an in-place operation on a parameter was seen
+        self._hooked = False
         self._ready: SimpleQueue[int | Future[None]] = SimpleQueue()
-        for layer, parameter in enumerate(self.layers):
-            parameter.register_post_accumulate_grad_hook(partial(self._announce, layer))
-
-    def _announce(self, layer: int, _: Any) -> None:
-        self._ready.put(layer)
+        self._running: list[Future[None]] = []
 
     def lie_in(self, x: Array, g: Array) -> None:
         """Make the parameters views of `x` (d,) and the gradients views of `g` (d,); zero `g`."""
         g[...] = 0  # autograd accumulates into existing gradients
-        sizes = [parameter.numel() for parameter in self.layers]
-        views = (torch.from_numpy(vector).split(sizes) for vector in (x, g))
-        for parameter, value, gradient in zip(self.layers, *views, strict=True):
-            parameter.data, parameter.grad = value.view_as(parameter), gradient.view_as(parameter)
+        if x is not self._x or g is not self._g:
+            self._x, self._g = x, g
+            self._values, self._gradients = self.views(x), self.views(g)
+            for one, value, gradient in zip(
+                self.layers, self._values, self._gradients, strict=True
+            ):
+                one.data, one.grad = value, gradient
+            self._bits = [one.numpy().reshape(-1).view(np.uint8).data for one in self._values]
+            self._versions = self._current_versions()
+        due = self._writes or x.nbytes <= SMALL or self.steps < 3 or self.steps % PERIOD == 0
+        self._checksums = self._current_checksums() if due else None
+        self.steps += 1
 
-    def backward(self, loss: Any, thread: Executor) -> Iterator[int]:
-        """Differentiate `loss` in `thread`; yield each layer when its gradient is final."""
+    def views(self, vector: Array) -> list[Any]:
+        """Return the layers of `vector` (d,) as tensors that share its memory."""
+        parts = torch.from_numpy(vector).split([one.numel() for one in self.layers])
+        return [part.view_as(one) for part, one in zip(parts, self.layers, strict=True)]
+
+    def release(self) -> None:
+        """Free the parameters and gradients now, even if the module has reference cycles."""
+        for parameter in self.layers:
+            parameter.grad, parameter.data = None, parameter.new_empty(0)
+
+    def _current_versions(self) -> list[tuple[int, int]]:
+        return [(one._version, one.data_ptr()) for one in self.layers]
+
+    def _current_checksums(self) -> list[object]:
+        return [*map(bytes if self._x.nbytes <= SMALL else crc32, self._bits)]  # a copy is faster
+
+    def _check_unchanged(self) -> None:
+        """Raise ConfigurationError if the module changed a parameter since `lie_in`."""
+        changed = []
+        if self._current_versions() != self._versions:
+            for name, one, value in zip(self.names, self.layers, self._values, strict=True):
+                if one.data_ptr() != value.data_ptr() and not torch.equal(one, value):
+                    changed.append(name)
+                one.data = value
+            self._writes, self._versions = True, self._current_versions()
+        if self._checksums is not None:
+            sums = zip(self.names, self._checksums, self._current_checksums(), strict=True)
+            changed += [name for name, before, after in sums if before != after]
+        if changed:
+            raise ConfigurationError(
+                f"the module or a hook modifies the parameter {changed[0]} in place, which other "
+                "workers would not see: compute the constrained value from the parameter, as "
+                "torch.nn.utils.parametrize does, and run any data-dependent initialization first"
+            )
+
+    def inspect(self, loss: Any, inputs: Iterable[Any]) -> None:
+        """Check that `loss` depends on no other trainable tensor; decide whether to overlap."""
+        nodes = nodes_of(loss, inputs)
+        found = (one.variable for one in nodes if type(one) is torch._C._functions.AccumulateGrad)
+        others = {id(leaf): leaf for leaf in found if id(leaf) not in self._own}
+        for key, leaf in others.items():
+            if isinstance(leaf, torch.nn.Parameter) or key in self._others:
+                raise self._untrained(leaf)
+        self._others = others
+        if self._overlaps:
+            new = len(nodes) not in self._graphs
+            self._graphs.add(len(nodes))
+            reentrant = any(map(is_reentrant, {*map(type, nodes)}))
+            self._overlaps = not (reentrant or (new and reads_detached(nodes, self._x)))
+
+    def _untrained(self, leaf: Any) -> ConfigurationError:
+        for name, parameter in self._original.named_parameters():
+            if parameter is leaf:
+                return ConfigurationError(
+                    f"the loss depends on the original parameter {name}, but workers train copies: "
+                    "refer to the module through an attribute of self, not a global variable"
+                )
+        return ConfigurationError(
+            f"the loss depends on a tensor of shape {tuple(leaf.shape)} that requires a gradient "
+            "but was not a trainable parameter of the module or the loss at the start: register it "
+            "as an nn.Parameter of either to train it, or call requires_grad_(False) on it"
+        )
+
+    def _announce(self, layer: int, _: Any) -> None:
+        self._ready.put(layer)
+
+    def _collect(self) -> None:
+        """Move any gradient that a hook or `zero_grad` replaced back into g."""
+        for parameter, gradient in zip(self.layers, self._gradients, strict=True):
+            if (found := parameter.grad) is not gradient:
+                gradient[...] = 0 if found is None else found.detach().to_dense()
+                parameter.grad = gradient
+
+    def wait(self) -> None:
+        """Block until no backward pass of this copy is running."""
+        if self._running:
+            wait([self._running.pop()])
+
+    def backward(
+        self, loss: Any, thread: Executor | None, done: Callable[[], object] = lambda: None
+    ) -> Generator[int, None, None]:
+        """Differentiate `loss`, in `thread` if any; yield each layer when its gradient is final.
+
+        `done` is called as soon as the backward pass ends.
+        """
+
+        def run() -> None:
+            try:
+                differentiate(loss)
+            finally:
+                done()
+
+        if thread is None or not self._overlaps:
+            self._ready = SimpleQueue()
+            run()
+            self._collect()
+            self._check_unchanged()
+            yield from reversed(range(len(self.layers)))
+            return
+        self._collect()
+        self._check_unchanged()
+        if not self._hooked:
+            self._hooked = True
+            for layer, one in enumerate(self.layers):
+                one.register_post_accumulate_grad_hook(partial(Copy._announce, proxy(self), layer))
         self._ready = SimpleQueue()
-        future = thread.submit(loss.backward)
-        future.add_done_callback(self._ready.put)
-        final = set[int]()
-        for layer in reversed(range(len(self.layers))):
-            while layer not in final:
-                found = self._ready.get()
-                if isinstance(found, int):
-                    final.add(found)
-                else:  # the backward pass finished or failed: no more hooks will fire
-                    found.result()
-                    final.update(range(len(self.layers)))
-            yield layer
-        future.result()
+        self._running = [thread.submit(run)]
+        self._running[0].add_done_callback(self._ready.put)
+        try:
+            yield from self._final_layers()
+        finally:
+            self.wait()
+
+    def _final_layers(self) -> Iterator[int]:
+        """Yield the layers, last to first, as hooks report them; layer 0 once the pass is over."""
+        layer, final = len(self.layers) - 1, set[int]()
+        while isinstance(found := self._ready.get(), int):
+            if found in final:
+                raise ConfigurationError(
+                    f"the gradient of {self.names[found]} was accumulated twice in one backward "
+                    "pass, as under reentrant checkpointing: pass overlap=False to TorchProblem"
+                )
+            final.add(found)
+            while layer and layer in final:
+                yield layer
+                layer -= 1
+        found.result()
+        yield from range(layer, -1, -1)

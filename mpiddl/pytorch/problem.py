@@ -1,37 +1,49 @@
 """A problem defined by a PyTorch module, a loss function and a DataLoader.
 
-The loader provides the data set, batch size and collate function. Samples are drawn from the seed
-of the run; the loader's sampler and worker processes are not used. Frozen parameters and buffers
-stay local to each worker. Randomness within a step, such as dropout, also derives from the seed.
+A step computes what `loss(module(inputs), targets).backward()` would, or raises ConfigurationError.
+Each worker has a copy of the module and the loss (cloning.py) with its own buffers
+(module_state.py). Batches (batches.py) and randomness within a step, such as dropout, derive from
+the seed of the run.
 
-The reported loss f is the mean over all samples in evaluation mode. Batch norm statistics are
-recomputed from the samples for each evaluated model, so they do not depend on its history.
+The reported loss f is the mean over the loader's samples in evaluation mode. By default, batch norm
+statistics are recomputed from the samples for each evaluated model; other buffers are as trained.
 
 The forward pass waits for the whole model. See backward.py for the backward pass.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import warnings
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from hashlib import sha256
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
+from functools import cached_property
 from itertools import chain
 from math import nan
 from typing import Any
 
 import numpy as np
 import torch
+from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.agreement import DATA, digest
+from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Constants, Event
+from mpiddl.problems.base import whole
 from mpiddl.problems.sampling import Batch, Sampled
-from mpiddl.pytorch.backward import Copy, learnt
+from mpiddl.pytorch.accuracy import correct
+from mpiddl.pytorch.backward import Copy, differentiate, learnt, trainable
+from mpiddl.pytorch.batches import Epochs, check_loader, contents, fetch, leaves, pair, uniform_rows
+from mpiddl.pytorch.cloning import joined
+from mpiddl.pytorch.module_state import State, changes, restore
+from mpiddl.pytorch.seeding import seeded
 
 __all__ = ["TorchProblem"]
+
+MODES = "_mpiddl_training"  # on a result of `holding`: the submodules that were in training mode
 
 
 class TorchProblem(Sampled):
@@ -41,14 +53,28 @@ class TorchProblem(Sampled):
     ----------
     module : torch.nn.Module
         A CPU module in float32 or float64. It is copied, not modified.
-    loss : callable
-        Maps the outputs and targets of a batch to the mean loss, e.g. `CrossEntropyLoss()`.
+    loss : callable or None
+        Maps the outputs and targets of a batch to the mean loss, e.g. `CrossEntropyLoss()`. If it
+        is a module, its parameters are trained too. With None, the module is called with the
+        entries of the batch and returns the loss, or an object or dict that has a `loss`.
     loader : torch.utils.data.DataLoader
-        Yields (input, target) pairs. Its batch size is per worker.
+        Yields (input, target) pairs, unless `loss` is None. Its batch size is per worker.
     workers, seed, sharding, zeta2
         As in `Sampled`.
     held_out : torch.utils.data.DataLoader or None
         Test batches for the classification accuracy.
+    order : {"auto", "loader"}
+        With "loader", workers take the loader's batches in turn. "auto" does so unless the sampler
+        is uniform over a set of samples, from which workers then draw with replacement.
+    batch_norm : {"recompute", "running"}
+        Whether evaluation recomputes batch norm statistics or uses the running ones.
+    overlap : bool
+        Whether layers may be sent during the backward pass.
+
+    Attributes
+    ----------
+    local_data : bool
+        Set it to True if each rank's loader has its own data. The curve then covers rank 0's.
 
     Raises
     ------
@@ -67,21 +93,45 @@ class TorchProblem(Sampled):
         sharding: str = "replicated",
         zeta2: float = 0.0,  # the heterogeneity
         held_out: Any = None,
+        order: str = "auto",
+        batch_norm: str = "recompute",
+        overlap: bool = True,
     ) -> None:
-        _check(module, loader, workers)
-        layers = learnt(module)  # the trainable parameters, by name
+        _check_module(module, loss)
+        check_loader(loader)
+        _check_choice("order", order, "auto", "loader")
+        _check_choice("batch_norm", batch_norm, "recompute", "running")
+        layers = trainable(module, loss)
         layout = Layout(tuple(layers), tuple(tuple(one.shape) for one in layers.values()))
         self._start = np.concatenate([one.detach().numpy().ravel() for one in layers.values()])
+        uniform = uniform_rows(loader) if order == "auto" else None
+        if uniform is None and sharding == "disjoint":
+            raise ConfigurationError(
+                "workers take the batches of this loader's sampler in turn, so they cannot have "
+                "fixed shards: omit sharding='disjoint', or use a uniform sampler with order='auto'"
+            )
+        # the batches to evaluate, if workers follow the sampler
+        self._epoch = Epochs(loader, whole("seed", seed, 0)).first() if uniform is None else []
+        self._indices = np.concatenate(self._epoch) if uniform is None else uniform
+        if self._indices.size < whole("workers", workers, 1):
+            raise ConfigurationError(
+                f"only {self._indices.size} samples for {workers} workers: use fewer workers"
+            )
         options: dict[str, Any] = {"sharding": sharding, "batch": loader.batch_size, "zeta2": zeta2}
-        rows = np.empty((len(loader.dataset), 0))  # only the row indices are used
+        rows = np.empty((self._indices.size, 0))  # only the row indices are used
         super().__init__("torch", workers, seed, layout, rows, dtype=self._start.dtype, **options)
-        self._module, self._loss, self._loader, self._held_out = module, loss, loader, held_out
-        state = (one.detach().reshape(-1) for one in chain(module.parameters(), module.buffers()))
-        raw = (one.view(torch.uint8).numpy().tobytes() for one in state)  # NumPy has no bfloat16
-        digest = sha256(b"".join(raw)).hexdigest()
-        self.options = options | {"start, alike after torch.manual_seed": digest[:16]}
+        self._module, self._loss, self._loader = module, loss, loader
+        self._held_out = [*held_out] if isinstance(held_out, Iterator) else held_out
+        self._recompute, self._overlap = batch_norm == "recompute", overlap
+        state = digest([*chain(module.parameters(), module.buffers())])
+        self.options = options | {"start, alike after torch.manual_seed": state}
+        self.local_data = False
         self._copies: dict[int, Copy] = {}  # one per worker, since the simulator runs them all
-        self._thread = ThreadPoolExecutor(1, "backward")
+        self._epochs: dict[int, Epochs] = {}
+        self._latest: dict[int, State] = {}  # by worker, once it has finished
+        self._results: dict[str, dict[int, State]] = {}  # by hash of the final model, and worker
+        self._restored: State | None = None
+        self._thread, self._threaded = ThreadPoolExecutor(1, "backward"), overlap
 
     @property
     def constants(self) -> Constants:
@@ -96,82 +146,269 @@ class TorchProblem(Sampled):
         """Return x0 (d,), the parameters of the module."""
         return self._start.copy()
 
+    def agreed(self) -> dict[str, Any]:
+        """Return what ranks must agree on besides the options; see `mpiddl.agreement`."""
+        with self._seeded():
+            self._fetch(self.batch(0, 0)[2].rows)  # so that servers too reject a wrong batch type
+        both = joined(self._module, self._loss)
+        values = {
+            "the submodules of the module and the loss, and their settings": [
+                # other classes may show per-rank values
+                (name, type(one), type(one).__module__.startswith("torch.nn") and _settings(one))
+                for name, one in both.named_modules()
+            ],
+            "the order of batches": "loader" if self._epoch else "uniform",
+        }
+        if not self.local_data:
+            samples = contents(self._loader.dataset, self._indices.tolist())
+            values[DATA] = [self._epoch or self._indices, samples]
+            owner = both["loss"]  # class weights, for instance, derive from the data
+            values["the loss"] = [
+                getattr(self._loss, "__qualname__", None),
+                owner is None or [*owner.parameters(), *owner.buffers()],
+            ]
+        return values
+
+    # Training
+
     def batch(self, worker: int, step: int) -> Any:
-        """Return the worker, the step and the sampled rows."""
-        return worker, step, super().batch(worker, step)
+        """Return the worker, the step and the sampled rows of the data set."""
+        if not self._epoch:
+            rows, scale, shift = super().batch(worker, step)
+            return worker, step, Batch(self._indices[rows], scale, shift)
+        self._wait()
+        if worker not in self._epochs:
+            self._epochs[worker] = Epochs(self._loader, self.seed, worker if self.local_data else 0)
+        rows = self._epochs[worker].at(step if self.local_data else step * self.workers + worker)
+        return worker, step, Batch(rows, 1.0 / rows.size, float(self._shifts[worker]))
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,), yielding the events of `Problem.gradient`."""
         worker, step, drawn = batch
         # NEED: a layer of x is about to be read
         yield from ((NEED, layer) for layer in range(len(self._spans)))
-        if worker not in self._copies:
-            self._copies[worker] = Copy(self._module)
-        copy = self._copies[worker]
-        copy.lie_in(x, out)
-        with self._seeded(worker, step):
-            loss = self._mean(copy.module, drawn.rows) * (drawn.rows.size * drawn.scale)
-        for layer in copy.backward(loss, self._thread):
-            out[self._spans[layer]] += drawn.shift
-            yield READY, layer  # READY: a layer's gradient is final
+        with ExitStack() as seeds:  # closed when the backward pass ends
+            seeds.enter_context(self._seeded(worker, step))
+            with _autograd():
+                if worker not in self._copies:
+                    self._copies[worker] = self._copy({})
+                copy = self._copies[worker]
+                copy.lie_in(x, out)
+                samples = self._fetch(drawn.rows)
+                loss = _forward(copy.module, copy.loss, samples)
+                if (weight := drawn.rows.size * drawn.scale) != 1:
+                    loss = loss * weight
+                copy.inspect(loss, leaves(samples))
+                layers = copy.backward(loss, self._thread if self._threaded else None, seeds.close)
+                last = next(layers)
+            with closing(layers):
+                for layer in chain([last], layers):
+                    if drawn.shift:
+                        out[self._spans[layer]] += drawn.shift
+                    yield READY, layer  # READY: a layer's gradient is final
 
-    @contextmanager
-    def _seeded(self, *key: int) -> Iterator[None]:
-        """Seed PyTorch's generator from `key`, and restore its state on exit."""
-        with torch.random.fork_rng(devices=()):
-            # torch.manual_seed would also queue a call, with its stack, for every absent device
-            draws = stream(self.seed, Purpose.NOISE, *key)
-            torch.default_generator.manual_seed(int(draws.integers(2**63)))
-            yield
+    def _copy(self, state: State) -> Copy:
+        """Return a copy of the module and the loss with `state`, in the modes for training."""
+        copy = Copy(self._module, self._loss)
+        if tuple(copy.names) != self.layout.names:
+            raise ConfigurationError(
+                "the module's trainable parameters changed after TorchProblem was created: set "
+                "requires_grad first, or create a new problem"
+            )
+        for part in copy.both.modules():
+            names = vars(part).pop(MODES, ())
+            if names and learnt(part) and not any(one.training for one in part.modules()):
+                for name, one in part.named_modules():
+                    one.training = name in names
+        restore(copy.both, state)
+        return copy
+
+    def _wait(self) -> None:
+        """Wait for running backward passes: simulated workers share the global generators."""
+        for copy in self._copies.values():
+            copy.wait()
+
+    def _seeded(self, *key: int) -> AbstractContextManager[None]:
+        self._wait()
+        return seeded(self.seed, *key)
 
     def _fetch(self, rows: Array) -> Any:
-        """Return the samples `rows` (b,) as a batch of the loader: inputs and targets."""
-        samples, wanted = self._loader.dataset, rows.tolist()
-        if hasattr(samples, "__getitems__"):  # batched fetching, as in DataLoader
-            return self._loader.collate_fn(samples.__getitems__(wanted))
-        return self._loader.collate_fn([samples[row] for row in wanted])
+        """Return the samples `rows` (b,) as a batch of the loader."""
+        batch = self._loader.collate_fn(fetch(self._loader.dataset, rows.tolist()))
+        return batch if self._loss is None else pair(batch)
 
-    def _mean(self, module: Any, rows: Array) -> Any:
-        inputs, targets = self._fetch(rows)
-        return self._loss(module(inputs), targets)
+    def _mean(self, module: Any, rows: Array, loss: Any = None) -> Any:
+        return _forward(module, self._loss if loss is None else loss, self._fetch(rows))
+
+    # State besides x; the training loop calls these methods between steps
+
+    def begin(self, worker: int, overlap: bool = True) -> None:
+        """Reset `worker` for a new run; `overlap` is whether the run gains from early layers."""
+        self._wait()
+        self._copies.pop(worker, None)
+        self._latest.pop(worker, None)
+        self._threaded = self._overlap and overlap
+
+    def finish(self, worker: int, x: Array) -> None:
+        """Keep the state of `worker` for its final model `x` (d,), and free its module."""
+        state = self._latest[worker] = self.state_dict(worker)
+        if state:
+            self._results.setdefault(digest(x), {})[worker] = state
+        if worker in self._copies:
+            self._copies.pop(worker).release()
+
+    def state_dict(self, worker: int) -> State:
+        """Return the buffers and attributes that `worker` changed; with x, enough to resume."""
+        self._wait()
+        if worker not in self._copies:
+            return self._latest.get(worker, {})
+        return changes(self._copies[worker].both, joined(self._module, self._loss))
+
+    def load_state_dict(self, worker: int, state: State) -> None:
+        """Give `worker` the `state` that `state_dict` returned."""
+        self._wait()
+        with _autograd():
+            self._copies[worker] = self._copy(state)
+
+    def snapshot(self, worker: int) -> State:
+        """Return the state with which to evaluate the current model of `worker` later."""
+        return self.state_dict(worker)
+
+    @contextmanager
+    def restored(self, snapshot: State) -> Iterator[None]:
+        """Evaluate with the buffers of `snapshot` inside this context."""
+        before, self._restored = self._restored, snapshot
+        try:
+            yield
+        finally:
+            self._restored = before
+
+    def _state_for(self, x: Array) -> State:
+        """Return the state of the run that ended at `x` (d,), or else of the latest run."""
+        if self._restored is not None:
+            return self._restored
+        if self._results and (states := self._results.get(digest(x))):
+            return states[min(states)]
+        return self.state_dict(min((*self._copies, *self._latest), default=0))
+
+    # Evaluation
 
     def _parts(self, worker: int | None = None) -> tuple[list[Array], Batch]:
         """Return all rows, or one worker's, both split into batches and as one `Batch`."""
-        whole = Batch(np.arange(len(self._rows)), 1.0 / len(self._rows))
-        batch = whole if worker is None else self._whole_shard(worker)
-        parts = -(-batch.rows.size // self._loader.batch_size)
-        return np.array_split(batch.rows, parts), batch  # even split: batch norm needs > 1 sample
+        every = Batch(np.arange(len(self._rows)), 1.0 / len(self._rows))
+        batch = every if worker is None else self._whole_shard(worker)
+        if self._epoch:
+            return self._epoch, batch
+        rows, size = self._indices[batch.rows], self._loader.batch_size
+        if rows.size % size and self._needs_full_batches:
+            kept = np.resize(rows, (max(1, rows.size // size), size))
+            return [*kept], batch._replace(scale=batch.scale * rows.size / kept.size)
+        parts = -(-rows.size // size)
+        if size > 1:  # split evenly, since batch norm needs > 1 sample
+            parts = max(1, min(parts, rows.size // 2))
+        return np.array_split(rows, parts), batch
+
+    @cached_property
+    def _needs_full_batches(self) -> bool:
+        """Whether the loader has drop_last, and the module or the loss fails on a short batch."""
+        if not getattr(self._loader, "drop_last", False):
+            return False
+        with _autograd(), self._seeded():
+            copy = self._copy_at(self._start, self.state_dict(0))
+            copy.both.eval()
+            try:
+                self._mean(copy.module, self._indices[: self._loader.batch_size - 1], copy.loss)
+            except (RuntimeError, ValueError, IndexError, AssertionError):
+                return True
+            finally:
+                copy.release()
+        return False
+
+    def _weight(self, rows: Array) -> int:
+        """Return the weight of a batch in f; a summed loss is scaled to the loader's batch size."""
+        summed = getattr(self._loss, "reduction", None) == "sum"
+        return int(self._batch if summed and self._batch else rows.size)
+
+    def _trained(self, x: Array) -> Copy:
+        """Return a copy with the parameters `x` (d,) and their buffers, in evaluation mode."""
+        x = np.require(x, self.dtype, "CW")
+        if x.shape != self._start.shape:
+            raise ConfigurationError(
+                f"x must have shape {self._start.shape}, got {x.shape}: pass the x of a result"
+            )
+        state = self._state_for(x)
+        copy = self._copy_at(x, state)
+        if self._recompute and (norms := _batch_norms(copy.module)):
+            for one in norms:
+                one.reset_running_stats()
+                one.momentum = None  # the mean over all batches
+            with self._seeded():
+                self._losses(copy)
+            copy.release()
+            copy = self._copy_at(x, state)  # those passes also changed any other state
+            for one, measured in zip(_batch_norms(copy.module), norms, strict=True):
+                one._buffers.update(measured._buffers)
+        modes = [name for name, one in copy.module.named_modules() if one.training]
+        vars(copy.module)[MODES] = modes
+        copy.both.eval()
+        return copy
+
+    def _copy_at(self, x: Array, state: State) -> Copy:
+        copy = self._copy(state)
+        for parameter, value in zip(copy.layers, copy.views(x), strict=True):
+            parameter.data = value.clone()  # torch.save would write all of x for a view
+        return copy
+
+    @contextmanager
+    def _evaluating(self, x: Array) -> Iterator[Copy]:
+        with _autograd(), self._seeded():
+            copy = self._trained(x)
+            yield copy
+            copy.release()
 
     def holding(self, x: Array) -> Any:
-        """Return a copy of the module with the parameters `x` (d,), in evaluation mode."""
-        copy, x = Copy(self._module), np.array(x, self.dtype)
-        copy.lie_in(x, np.empty_like(x))
-        norms = [one for one in copy.module.modules() if isinstance(one, _BatchNorm)]
-        momenta = {one: one.momentum for one in norms if one.training and one.track_running_stats}
-        for one in momenta:
-            one.reset_running_stats()
-            one.momentum = None  # the mean over all batches
-        with torch.no_grad(), self._seeded():
-            for rows in self._parts()[0] if momenta else ():
-                copy.module(self._fetch(rows)[0])
-        for one, momentum in momenta.items():
-            one.momentum = momentum
-        return copy.module.eval()
+        """Return a copy of the module with the parameters `x` (d,), in evaluation mode.
+
+        It has the buffers of the run that ended at `x`, or else of the latest run. A new
+        TorchProblem trains it in its former modes.
+        """
+        with _autograd():
+            return self._trained(x).module
+
+    def trained_loss(self, x: Array) -> Any:
+        """Return the loss with its parameters from `x` (d,), like `holding` for the module."""
+        with _autograd():
+            return self._trained(x).loss
+
+    def _losses(self, copy: Copy) -> list[float]:
+        """Return the weighted loss of every batch."""
+        return _without_graph(
+            lambda: [
+                self._mean(copy.module, rows, copy.loss).item() * self._weight(rows)
+                for rows in self._parts()[0]
+            ]
+        )
 
     def loss(self, x: Array) -> float:
         """Return f at `x` (d,)."""
-        module, (parts, whole) = self.holding(x), self._parts()
-        with torch.no_grad():
-            sums = [float(self._mean(module, rows)) * rows.size for rows in parts]
-        return float(sum(sums)) * whole.scale
+        with self._evaluating(x) as copy:
+            return float(sum(self._losses(copy))) * self._parts()[1].scale
 
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x), or grad f_i(x) of one worker; float64 (d,), a new array."""
-        module, (parts, batch) = self.holding(x), self._parts(worker)
-        for rows in parts:
-            (self._mean(module, rows) * (rows.size * batch.scale)).backward()
-        gradients = [one.grad.numpy().ravel() for one in learnt(module).values()]
-        return np.concatenate(gradients, dtype=np.float64) + batch.shift
+        parts, batch = self._parts(worker)
+        with self._evaluating(x) as copy:
+            for one in copy.layers:
+                one.grad = torch.zeros_like(one)
+            for rows in parts:
+                loss = self._mean(copy.module, rows, copy.loss)
+                differentiate(loss * (self._weight(rows) * batch.scale))
+            gradients = [one.grad for one in copy.layers]
+        out = np.full(self.layout.size, batch.shift)
+        for span, gradient in zip(self._spans, gradients, strict=True):
+            if gradient is not None:
+                out[span] += gradient.detach().to_dense().numpy().ravel()
+        return out
 
     def noise2(self, x: Array) -> float:
         """Return NaN: not known."""
@@ -181,25 +418,108 @@ class TorchProblem(Sampled):
         """Return the accuracy of `x` (d,) on the held-out data, or NaN if there is none."""
         if self._held_out is None:
             return nan
-        module = self.holding(x)
+        with self._evaluating(x) as copy:
+            found = _without_graph(lambda: [_correct(copy, batch) for batch in self._held_out])
+        if not found or any(one is None for one in found):
+            warnings.warn(
+                "the accuracy is NaN: held_out must yield class labels for the module's scores, "
+                "or binary labels with BCELoss or BCEWithLogitsLoss",
+                stacklevel=2,
+            )
+            return nan
+        return float(torch.cat(found).double().mean())
+
+
+@contextmanager
+def _autograd() -> Iterator[None]:
+    """Enable autograd, and keep an enclosing autocast from reusing casts of earlier weights."""
+    leave = torch.inference_mode(False) if torch.is_inference_mode_enabled() else nullcontext()
+    with leave, nullcontext() if torch.is_grad_enabled() else torch.enable_grad():
+        try:
+            yield
+        finally:
+            torch.clear_autocast_cache()
+
+
+def _without_graph(evaluate: Callable[[], list[Any]]) -> list[Any]:
+    """Call `evaluate` under no_grad, unless the module itself takes derivatives."""
+    try:
         with torch.no_grad():
-            correct = [module(inputs).argmax(1) == targets for inputs, targets in self._held_out]
-        return float(torch.cat(correct).double().mean())
+            return evaluate()
+    except RuntimeError as error:
+        if "require grad" not in str(error):
+            raise
+    torch.clear_autocast_cache()
+    return evaluate()
 
 
-def _check(module: Any, loader: Any, workers: int) -> None:
-    """Raise ConfigurationError if the module or the loader is unsupported."""
-    layers = [*learnt(module).values()]
+def _call(module: Any, batch: Any) -> Any:
+    if isinstance(batch, Mapping):
+        return module(**batch)
+    return module(*batch) if isinstance(batch, tuple | list) else module(batch)
+
+
+def _forward(module: Any, loss: Any, batch: Any) -> Any:
+    """Return the loss of `batch`."""
+    if loss is not None:
+        value = loss(module(batch[0]), batch[1])
+    else:
+        value = _call(module, batch)
+        value = value.get("loss") if isinstance(value, Mapping) else getattr(value, "loss", value)
+    if not isinstance(value, torch.Tensor):
+        raise ConfigurationError(
+            f"the loss must be a scalar tensor, got {type(value).__name__}: return it from the "
+            "loss function or, with loss=None, from the module, whose batches must include labels"
+        )
+    return value
+
+
+def _correct(copy: Copy, batch: Any) -> Any:
+    if copy.loss is not None:
+        inputs, targets = pair(batch, "held_out")
+        return correct(copy.module(inputs), targets, copy.loss)
+    labels = batch.get("labels") if isinstance(batch, Mapping) else None
+    if getattr(labels, "ndim", None) != 1:  # a model may shift the labels of a sequence
+        return None
+    return correct(_call(copy.module, batch), labels, None)
+
+
+def _batch_norms(module: Any) -> list[Any]:
+    norms = (one for one in module.modules() if isinstance(one, _BatchNorm))
+    return [one for one in norms if one.training and one.track_running_stats]
+
+
+def _settings(module: Any) -> list[Any]:
+    """Return the settings of one of PyTorch's modules, and its mode if that matters."""
+    modal = hasattr(module, "running_mean") or "Dropout" in type(module).__name__
+    constants = [getattr(module, name, None) for name in getattr(module, "__constants__", ())]
+    return [modal and module.training, constants]
+
+
+def _check_choice(name: str, value: str, *choices: str) -> None:
+    if value not in choices:
+        raise ConfigurationError(f"{name} = {value!r}: must be {' or '.join(map(repr, choices))}")
+
+
+def _check_module(module: Any, loss: Any) -> None:
+    """Raise ConfigurationError if the module or the loss is unsupported."""
+    if not isinstance(module, nn.Module):
+        raise ConfigurationError(f"module = {module!r}: must be an instance of torch.nn.Module")
+    if isinstance(loss, type) or not (loss is None or callable(loss)):
+        raise ConfigurationError(
+            f"loss = {loss!r}: must be a function or an instance, such as nn.CrossEntropyLoss()"
+        )
+    both = joined(module, loss)
+    layers, tensors = [*learnt(both).values()], [*both.parameters(), *both.buffers()]
     kinds = {str(one.dtype).removeprefix("torch.") for one in layers}
-    samples = getattr(loader, "dataset", None)
     for wrong, why in (
         (not layers, "the module has no trainable parameters: set requires_grad on at least one"),
         (
-            any(map(torch.nn.parameter.is_lazy, layers)),
+            any(map(torch.nn.parameter.is_lazy, tensors)),
             "the module has uninitialized lazy parameters: run one forward pass first",
         ),
         (
-            any(one.device.type != "cpu" for one in module.parameters()),
+            any(one.device.type != "cpu" for one in tensors),
             "the module must be on the CPU: use module.cpu()",
         ),
         (
@@ -208,14 +528,43 @@ def _check(module: Any, loader: Any, workers: int) -> None:
             f"{' and '.join(sorted(kinds))}: use module.float() or module.double()",
         ),
         (
-            getattr(loader, "batch_size", None) is None or not hasattr(samples, "__len__"),
-            "samples are drawn by index: use a DataLoader with a batch_size, over a data set that "
-            "has a length",
+            any(one.layout != torch.strided for one in layers),
+            "trainable parameters must not be sparse tensors: use to_dense()",
+        ),
+        (
+            any(isinstance(one, nn.parallel.DistributedDataParallel) for one in both.modules()),
+            "DistributedDataParallel would average the gradients itself: pass its .module",
         ),
     ):
         if wrong:
             raise ConfigurationError(why)
-    if len(samples or ()) < workers:
-        raise ConfigurationError(
-            f"only {len(samples or ())} samples for {workers} workers: use fewer workers"
-        )
+    for name, one in both.named_modules():
+        if isinstance(one, nn.Embedding | nn.EmbeddingBag) and one.max_norm and learnt(one):
+            raise ConfigurationError(
+                f"{name} has max_norm, which modifies its weight in place, differently on each "
+                "worker: omit max_norm and apply torch.renorm to the embeddings in forward"
+            )
+    _check_aliases(both)
+
+
+def _check_aliases(module: Any) -> None:
+    """Raise ConfigurationError if another tensor shares memory with a trainable parameter."""
+    named = [*module.named_parameters(), *module.named_buffers()]
+    for path, part in module.named_modules():
+        if not part._forward_pre_hooks:  # these recompute attributes, as for spectral_norm
+            named += [(f"{path}.{name}", value) for name, value in vars(part).items()]
+    own = {*map(id, learnt(module).values())}
+    storages: dict[int, list[tuple[str, Any]]] = {}
+    for name, one in named:
+        dense = isinstance(one, torch.Tensor) and one.layout == torch.strided
+        if dense and one.dtype in (torch.float32, torch.float64):
+            earlier = storages.setdefault(one.untyped_storage().data_ptr(), [])
+            for known, other in earlier:
+                if one is not other and own & {id(one), id(other)}:
+                    if np.shares_memory(one.detach().numpy(), other.detach().numpy()):
+                        raise ConfigurationError(
+                            f"{known} and {name} are different tensors that share memory, which "
+                            "copies would not: tie them by assigning the same Parameter, take the "
+                            "view in forward, or clone() one"
+                        )
+            earlier.append((name, one))

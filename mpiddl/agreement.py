@@ -1,0 +1,227 @@
+"""Check that all ranks were given the same problem.
+
+Ranks exchange updates, not models or data, so a different initial model or train/test split on one
+rank would go unnoticed. Before a run they compare hashes of
+
+    any problem         the number of workers, the layer names and the initial model
+    subclasses of Base  also the data, shards, batch size and the objective's coefficients
+    `problem.agreed()`  optional: further values, by name
+
+Other attributes are not compared, since a user's class may hold per-rank values. Set
+`problem.local_data = True` if each rank holds its own data on purpose.
+
+Different CPUs may round generated or standardized data differently. If hashes differ, arrays of
+floats are therefore compared again, up to rounding, through random projections.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Set
+from dataclasses import fields, is_dataclass
+from functools import partial
+from hashlib import sha256
+from numbers import Number
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from mpiddl.arrays import Array, on_host
+from mpiddl.devices import device_of
+from mpiddl.errors import ConfigurationError
+from mpiddl.problems.base import Base
+
+if TYPE_CHECKING:
+    from mpiddl.comm.out_of_band import Aside
+
+__all__ = ["DATA", "check_problem", "comparable", "digest", "digests"]
+
+START, DATA, SHARDS = "the initial model", "the training data", "the sharding"
+REMEDIES = {
+    START: "seed its initialization identically on every rank",
+    DATA: "load the same samples in the same order on every rank and seed any random split, or "
+    "set problem.local_data = True if each rank has its own data",
+}
+ATTRIBUTES = {  # of the built-in problem classes
+    DATA: ("_rows", "_matrices", "_centres"),
+    "the batch size": ("_batch",),
+    "the model": ("_model", "_labels"),
+    "the penalty": ("_penalty",),
+    "the heterogeneity zeta2": ("_zeta2",),
+    "the objective": ("_spectrum", "_scale", "_width", "_steepness", "_mu", "_tilt", "_sigma2"),
+}
+BLOCK = 2**16  # entries that are hashed or projected at a time
+ROUNDING = {4: 1e-6, 8: 1e-12}  # relative tolerance, by bytes per float
+
+
+def check_problem(comm: Aside, problem: Any) -> None:
+    """Raise ConfigurationError on all ranks unless they have the same `problem`; collective."""
+    values: dict[str, Any] = {}
+    try:
+        values = _values(problem)
+        own: dict[str, str] | str = {name: digest(value) for name, value in values.items()}
+    except ConfigurationError as error:
+        own = str(error)
+    everyone = comm.allgather(own)
+    for rank, theirs in enumerate(everyone):
+        if isinstance(theirs, str):
+            raise ConfigurationError(f"rank {rank}: {theirs}")
+    for name in dict.fromkeys(name for theirs in everyone for name in theirs):
+        if len({theirs.get(name) for theirs in everyone}) == 1:
+            continue
+        value = values.get(name)
+        shown, sketches = zip(*comm.allgather((comparable(value), _sketch(value))), strict=True)
+        for rank, sketch in enumerate(sketches):
+            if not _close(sketches[0], sketch):
+                remedy = REMEDIES.get(name, "build the problem identically on every rank")
+                raise ConfigurationError(
+                    f"ranks disagree on {name}: {shown[0]!r} on rank 0; {shown[rank]!r} on rank "
+                    f"{rank}: {remedy}"
+                )
+
+
+def digests(problem: Any) -> dict[str, str]:
+    """Return a hash of each part of `problem` that ranks must agree on, by name."""
+    return {name: digest(value) for name, value in _values(problem).items()}
+
+
+def _values(problem: Any) -> dict[str, Any]:
+    local = bool(getattr(problem, "local_data", False))
+    values = {
+        "the number of workers": problem.workers,
+        "the layer names": problem.layout.names,
+        "local_data": local,
+        START: problem.start(),
+    }
+    if isinstance(problem, Base) and _extends_builtin(problem):
+        for name, attributes in ATTRIBUTES.items():
+            if found := [vars(problem)[one] for one in attributes if one in vars(problem)]:
+                values[name] = found[0] if len(found) == 1 else found
+        if shards := getattr(problem, "_shards", None):
+            values[SHARDS] = "replicated" if shards.shared else shards.rows
+    values |= getattr(problem, "agreed", dict)()
+    if local:
+        if values.get(SHARDS, "replicated") != "replicated":
+            raise ConfigurationError(
+                "with local_data, disjoint shards would leave out most of each rank's samples: "
+                "use sharding='replicated'"
+            )
+        values.pop(DATA, None)
+    return values
+
+
+def _extends_builtin(problem: Base) -> bool:
+    """Return whether ATTRIBUTES applies; a direct subclass of Base may use these names freely."""
+    classes = type(problem).__mro__
+    return any(one is not Base and one.__module__.startswith("mpiddl.") for one in classes)
+
+
+def comparable(value: Any) -> Any:
+    """Return `value` if it is short and its repr is complete, or else its type and a hash."""
+    if _plain(value) and len(repr(value)) <= 200:
+        return value
+    if isinstance(value, np.ndarray):
+        return f"array of shape {value.shape}, {value.dtype}, {digest(value)}"
+    return f"{type(value).__name__} with hash {digest(value)}"
+
+
+def _plain(value: Any) -> bool:
+    if isinstance(value, tuple | list):
+        return all(map(_plain, value))
+    return value is None or isinstance(value, str | Number | np.dtype)
+
+
+def digest(value: Any) -> str:
+    """Return a hash of the contents of `value` that is the same in every process."""
+    hashed = sha256()
+    for leaf in _leaves(value):
+        hashed.update(repr(leaf).encode() if isinstance(leaf, str) else leaf.tobytes())
+    return hashed.hexdigest()[:16]
+
+
+def _leaves(value: Any, parents: tuple[int, ...] = ()) -> Iterator[str | Array]:
+    """Yield the contents of `value` as strings and flat arrays of at most BLOCK entries."""
+    if isinstance(value, np.generic):
+        value = value.item()
+    if isinstance(value, float) and value.is_integer():
+        value = int(value)  # 1.0 == 1
+    if value is None or isinstance(value, str | bytes | Number | range | np.dtype):
+        yield repr(value)
+    elif id(value) in parents:
+        yield "cycle"
+    elif isinstance(value, np.ndarray) and not value.dtype.hasobject:
+        yield f"{value.shape} {value.dtype}"
+        flat = np.asarray(value).reshape(-1) if value.flags.c_contiguous else value.flat
+        yield from (flat[start : start + BLOCK] for start in range(0, value.size, BLOCK))
+    else:
+        yield "("
+        for part in _parts(value):
+            yield from _leaves(part, (*parents, id(value)))
+        yield ")"
+
+
+def _parts(value: Any) -> Any:
+    """Return the values that make up a container or an object."""
+    if isinstance(value, tuple | list):
+        return value
+    if isinstance(value, Mapping):
+        return sorted(value.items(), key=lambda item: digest(item[0]))
+    if isinstance(value, Set):
+        return sorted(map(digest, value))
+    if isinstance(value, np.ndarray):
+        return [value.tolist()]
+    if isinstance(value, partial):
+        return value.func, value.args, value.keywords
+    if hasattr(value, "__qualname__"):  # a class or a function
+        return [value.__qualname__]
+    if hasattr(value, "detach") and hasattr(value, "to_dense"):  # a PyTorch tensor
+        tensor = value.detach().cpu()
+        tensor = tensor.dequantize() if tensor.is_quantized else tensor
+        if "sparse" in str(tensor.layout):
+            tensor = tensor.to_sparse().coalesce()
+            return tensor.shape, tensor.indices(), tensor.values()
+        narrow = tensor.is_floating_point() and tensor.element_size() < 4  # NumPy has no bfloat16
+        return [(tensor.float() if narrow else tensor).numpy(force=True)]
+    if hasattr(value, "tocoo"):  # a SciPy sparse matrix
+        matrix = value.tocoo()
+        return matrix.shape, matrix.row, matrix.col, matrix.data
+    if hasattr(value, "dtype") and _on_device(value):
+        return [on_host(value)]
+    if hasattr(value, "__array__") or hasattr(value, "__array_interface__"):
+        return [np.asarray(value)]
+    name = type(value).__qualname__
+    if is_dataclass(value):
+        return name, [getattr(value, field.name) for field in fields(value) if field.compare]
+    text, attributes = repr(value), getattr(value, "__dict__", {})
+    if " at 0x" not in text and not ("..." in text and attributes):
+        return [text]
+    # private attributes and cached properties may depend on what this rank has computed
+    public = (key for key in attributes if key[0] != "_" and not hasattr(type(value), key))
+    return name, {key: attributes[key] for key in public}
+
+
+def _on_device(value: Any) -> bool:
+    try:
+        return device_of(value) is not None
+    except TypeError:  # not an array that mpiddl knows
+        return False
+
+
+def _sketch(value: Any) -> tuple[str, Array]:
+    """Return a hash of all but the floats, and a (projection, tolerance) per block of floats."""
+    weights = np.random.default_rng(0).uniform(-1, 1, BLOCK)
+    weights += np.sign(weights)  # every entry counts
+    exact, rows = [], []
+    for leaf in _leaves(value):
+        if isinstance(leaf, str) or leaf.dtype.kind != "f" or leaf.itemsize not in ROUNDING:
+            exact.append(digest(leaf))
+            continue
+        finite = np.isfinite(leaf)
+        exact.append(digest(finite))
+        wide = np.where(finite, leaf, 0).astype(np.float64)
+        wide = np.arcsinh(wide)  # so that a column of large values does not hide the others
+        rows.append((wide @ weights[: wide.size], ROUNDING[leaf.itemsize] * np.linalg.norm(wide)))
+    return digest(exact), np.array(rows).reshape(-1, 2)
+
+
+def _close(a: tuple[str, Array], b: tuple[str, Array]) -> bool:
+    return a[0] == b[0] and bool((abs(a[1][:, 0] - b[1][:, 0]) <= a[1][:, 1]).all())

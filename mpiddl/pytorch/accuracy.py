@@ -1,0 +1,46 @@
+"""Classification accuracy for the usual shapes of outputs and targets."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import torch
+from torch import nn
+from torch.nn import functional
+
+__all__ = ["correct"]
+
+THRESHOLDS = (  # of binary classifiers; only the loss tells logits from probabilities
+    (nn.BCEWithLogitsLoss, functional.binary_cross_entropy_with_logits, 0.0),
+    (nn.SoftMarginLoss, functional.soft_margin_loss, 0.0),
+    (nn.BCELoss, functional.binary_cross_entropy, 0.5),
+)
+
+
+def correct(outputs: Any, targets: Any, loss: Any) -> Any:
+    """Return whether each label is predicted, as a flat tensor, or None if that is not defined."""
+    outputs = getattr(outputs, "logits", outputs)
+    if not isinstance(outputs, torch.Tensor) or not isinstance(targets, torch.Tensor):
+        return None
+    function, keywords = getattr(loss, "func", loss), getattr(loss, "keywords", {})  # a partial
+    if outputs.numel() == targets.numel():
+        for kind, same, threshold in THRESHOLDS:
+            if isinstance(loss, kind) or function is same:
+                return (outputs.flatten() > threshold) == (targets.flatten() > 0.5)
+        if outputs.shape != targets.shape or outputs.ndim < 2 or outputs.shape[1] < 2:
+            return None
+        if (targets < 0).any() or ((targets.sum(1) - 1).abs() > 1e-3).any():
+            return None
+        targets = targets.argmax(1)  # one-hot or class probabilities
+    if outputs.ndim < 2 or (targets != targets.long()).any():
+        return None
+    standard = isinstance(loss, nn.CrossEntropyLoss | nn.NLLLoss)
+    standard |= function in (functional.cross_entropy, functional.nll_loss)
+    axes = {1} if standard else {1, outputs.ndim - 1}  # where the classes may be
+    found = [outputs.argmax(axis).squeeze() for axis in axes if outputs.shape[axis] > 1]
+    found = [one for one in found if one.shape == targets.squeeze().shape]
+    if len(found) != 1:
+        return None
+    targets = targets.flatten().long()
+    ignored = getattr(loss, "ignore_index", keywords.get("ignore_index", -100))
+    return (found[0].flatten() == targets)[(targets >= 0) & (targets != ignored)]

@@ -1,0 +1,173 @@
+"""Copy a module and its loss so that the copy behaves like the original.
+
+`copy.deepcopy` alone drops the hooks and attributes of parameters, and fails on computed tensors
+such as the weight under `weight_norm`. It also shares functions, so a hook or a loss that refers to
+the module by a closure or a global variable would still read the original.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from copy import copy, deepcopy
+from dis import get_instructions
+from functools import partial
+from types import CellType, CodeType, FunctionType, MethodType, ModuleType
+from typing import Any
+
+import torch
+from torch import nn
+
+from mpiddl.errors import ConfigurationError
+from mpiddl.pytorch.batches import leaves
+
+__all__ = ["TENSOR_HOOKS", "clone", "joined"]
+
+TENSOR_HOOKS = {
+    "_backward_hooks": "register_hook",
+    "_post_accumulate_grad_hooks": "register_post_accumulate_grad_hook",
+}
+DEPTH, WIDTH = 5, 4096  # of the search for references: levels, and entries of a container
+
+
+def joined(module: Any, loss: Any) -> Any:
+    """Return one module that contains `module` and, if it is a module or its method, `loss`."""
+    owner = getattr(loss, "__self__", loss)
+    return nn.ModuleDict(
+        {"module": module, "loss": owner if isinstance(owner, nn.Module) else None}
+    )
+
+
+def clone(module: Any, loss: Any) -> tuple[Any, Any]:
+    """Return copies of `module` and `loss`; the caller must assign `.data` of trainable parameters.
+
+    Until then these share memory with the originals.
+    """
+    both = joined(module, loss)
+    memo: dict[int, Any] = {}
+    for parameter in both.parameters():
+        if parameter.requires_grad and type(parameter) is nn.Parameter:
+            memo[id(parameter)] = nn.Parameter(parameter.data)
+    for part in both.modules():
+        for value in leaves(vars(part)):
+            if isinstance(value, torch.Tensor) and not value.is_leaf:
+                memo[id(value)] = value.detach().clone()
+    try:
+        with torch.no_grad():  # or TorchScript's copies would not be leaves
+            copied = deepcopy(both, memo)
+    except (TypeError, RuntimeError) as error:
+        raise ConfigurationError(
+            f"every worker needs a copy of the module and the loss, but copy.deepcopy failed "
+            f"({error}): remove that attribute, or define __deepcopy__"
+        ) from error
+    parameters = [*zip(both.parameters(), copied.parameters(), strict=True)]
+    memo.update((id(old), new) for old, new in parameters)
+    redirect = _Redirect(memo)
+    for old, new in parameters:
+        new.requires_grad_(old.requires_grad)
+        vars(new).update({name: redirect(value) for name, value in vars(old).items()})
+        for hooks, register in TENSOR_HOOKS.items() if old.requires_grad else ():
+            for hook in (getattr(old, hooks) or {}).values():
+                getattr(new, register)(redirect(hook))
+    for part in copied.modules():
+        attributes = vars(part)
+        for table in (attributes, *attributes.values()):
+            if isinstance(table, dict | list):
+                for key, value in [
+                    *(table.items() if isinstance(table, dict) else enumerate(table))
+                ]:
+                    if isinstance(value, FunctionType | partial):
+                        table[key] = redirect(value)
+    return copied["module"], redirect(loss)
+
+
+class _Redirect:
+    """Maps a value to one that refers to the copies in `memo`, or to itself if it needs none."""
+
+    def __init__(self, memo: dict[int, Any]) -> None:
+        self._known = {id(value): value for value in memo.values()} | memo
+        self._visited: list[Any] = []  # keeps their ids from being reused
+
+    def __call__(self, value: Any, depth: int = DEPTH) -> Any:
+        if id(value) not in self._known and depth:
+            self._visited.append(value)
+            self._known[id(value)] = value  # ends cycles
+            self._known[id(value)] = self._rebuilt(value, depth - 1)
+        return self._known.get(id(value), value)
+
+    def _changes(self, table: dict[Any, Any], depth: int) -> dict[Any, Any]:
+        return {key: new for key, old in [*table.items()] if (new := self(old, depth)) is not old}
+
+    def _rebuilt(self, value: Any, depth: int) -> Any:
+        if isinstance(value, FunctionType):
+            return self._function(value, depth)
+        if isinstance(value, MethodType):
+            owner = self(value.__self__, depth)
+            return value if owner is value.__self__ else MethodType(value.__func__, owner)
+        if isinstance(value, partial):
+            old = value.func, value.args, value.keywords
+            new = self(old, depth + 1)
+            return value if new is old else partial(new[0], *new[1], **new[2])
+        if type(value) in (list, tuple) and len(value) <= WIDTH:
+            if changes := self._changes(dict(enumerate(value)), depth):
+                return type(value)(changes.get(index, one) for index, one in enumerate(value))
+        elif isinstance(value, dict) and len(value) <= WIDTH:
+            items = [*value.items()]
+            if (redirected := self(items, depth + 2)) is not items:
+                value = copy(value)
+                value.clear()
+                value.update(redirected)
+        elif not isinstance(value, type | ModuleType | torch.Tensor):
+            if changes := self._changes(getattr(value, "__dict__", {}), depth):
+                value = copy(value)
+                vars(value).update(changes)
+        return value
+
+    def _function(self, function: FunctionType, depth: int) -> FunctionType:
+        scope, cells = function.__globals__, [*(function.__closure__ or ())]
+        free = {}
+        for index, cell in enumerate(cells):
+            with suppress(ValueError):  # not assigned yet
+                free[index] = cell.cell_contents
+        library = scope.get("__name__", "").startswith("torch.")
+        names = () if library else _names(function.__code__, "LOAD_GLOBAL")
+        used = self._changes({name: scope[name] for name in names if name in scope}, depth)
+        if used and (stored := next(_names(function.__code__, "STORE_GLOBAL"), None)):
+            raise ConfigurationError(
+                f"{function.__name__} reads the module through the global {next(iter(used))} and "
+                f"assigns the global {stored}, so it cannot be copied for each worker: keep "
+                f"{stored} in an attribute of the module or in a list"
+            )
+        free = self._changes(free, depth)
+        old = function.__defaults__, function.__kwdefaults__
+        defaults = self(old, depth + 1)
+        if not used and not free and defaults is old:
+            return function
+        closure = tuple(CellType(free[k]) if k in free else cell for k, cell in enumerate(cells))
+        scope = _Globals(scope, used) if used else scope
+        new = FunctionType(function.__code__, scope, function.__name__, defaults[0], closure)
+        new.__kwdefaults__ = defaults[1]
+        vars(new).update(vars(function))
+        return new
+
+
+class _Globals(dict[str, Any]):
+    """Global variables of which some are replaced; the others keep following `scope`."""
+
+    def __init__(self, scope: dict[str, Any], replaced: dict[str, Any]) -> None:
+        super().__init__({name: scope[name] for name in scope if name.startswith("__")} | replaced)
+        self._scope = scope
+
+    def __missing__(self, name: str) -> Any:
+        return self._scope[name]
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._scope
+
+
+def _names(code: CodeType, operation: str) -> Iterator[str]:
+    """Yield the global variables that `code` and the functions inside it load or store."""
+    yield from (one.argval for one in get_instructions(code) if one.opname == operation)
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _names(constant, operation)

@@ -1,0 +1,57 @@
+"""Inspect the autograd graph of a loss before its backward pass."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import cache
+from inspect import unwrap
+from typing import Any
+
+import torch
+
+from mpiddl.arrays import Array
+
+__all__ = ["is_reentrant", "nodes_of", "reads_detached"]
+
+
+def nodes_of(loss: Any, inputs: Iterable[Any]) -> list[Any]:
+    """Return the nodes of the graph between the tensors `inputs` and `loss`."""
+    edge = torch.autograd.graph.get_gradient_edge
+    seen = {None, *(edge(one).node for one in inputs if getattr(one, "requires_grad", False))}
+    nodes = [] if loss.grad_fn is None else [loss.grad_fn]
+    for node in nodes:
+        for child, _ in node.next_functions:
+            if child not in seen:
+                seen.add(child)
+                nodes.append(child)
+    return nodes
+
+
+@cache
+def is_reentrant(kind: type) -> bool:
+    """Return whether nodes of this class appear to run a backward pass of their own."""
+    function = getattr(kind, "_forward_cls", None)
+    if function is None:
+        return False
+    code = getattr(unwrap(function.backward), "__code__", None)
+    names = " ".join((function.__name__, *getattr(code, "co_names", ()))).lower()
+    return any(word in names for word in ("checkpoint", "backward_", " backward", "enable_grad"))
+
+
+def reads_detached(nodes: Iterable[Any], x: Array) -> bool:
+    """Return whether a node saved a part of `x` (d,) to which it passes no gradient."""
+    memory = range(x.ctypes.data, x.ctypes.data + x.nbytes)
+    for node in nodes:
+        for name in _saved_names(type(node)):
+            saved = getattr(node, name)
+            for one in saved if isinstance(saved, tuple) else (saved,):
+                tensor = getattr(one, "data", None)
+                if isinstance(tensor, torch.Tensor) and tensor.layout == torch.strided:
+                    if not tensor.requires_grad and tensor.data_ptr() in memory:
+                        return True
+    return False
+
+
+@cache
+def _saved_names(kind: type) -> list[str]:
+    return [name for name in dir(kind) if name.startswith("_raw_saved_")]
