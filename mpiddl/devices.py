@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import cache
 from types import SimpleNamespace
 from typing import Any, Protocol
@@ -53,6 +53,9 @@ class Device(Protocol):
     @property
     def namespace(self) -> Any:
         """The NumPy-compatible array module of the device."""
+
+    def current(self) -> AbstractContextManager[None]:
+        """Capture this thread's stream; another thread enters the result, once, to work on it."""
 
     def synchronize(self) -> None:
         """Wait for all work queued on the current stream."""
@@ -106,11 +109,19 @@ class Cuda:
         if self._cupy.cuda.runtime.getDevice() != self.index:
             self._cupy.cuda.Device(self.index).use()
 
+    def current(self) -> AbstractContextManager[None]:
+        """Capture this thread's stream; another thread enters the result, once, to work on it."""
+        return self._entered(self._cupy.cuda.get_current_stream(self.index))
+
+    def on_stream(self, handle: int) -> AbstractContextManager[None]:
+        """Return a context in which this GPU and its CUDA stream `handle` are current."""
+        stream = SimpleNamespace(__cuda_stream__=lambda: (0, handle))
+        with self._cupy.cuda.Device(self.index):
+            return self._entered(self._cupy.cuda.Stream.from_external(stream))
+
     @contextmanager
-    def on_stream(self, handle: int) -> Iterator[None]:
-        """Make this GPU and its CUDA stream `handle` current for the calling thread."""
-        api, stream = self._cupy.cuda, SimpleNamespace(__cuda_stream__=lambda: (0, handle))
-        with api.Device(self.index), api.Stream.from_external(stream):
+    def _entered(self, stream: Any) -> Iterator[None]:
+        with self._cupy.cuda.Device(self.index), stream:
             yield
 
     def kernel(self, source: tuple[str, ...]) -> Any:

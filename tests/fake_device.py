@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 from types import ModuleType, SimpleNamespace
 from typing import Any
@@ -88,6 +89,8 @@ def unwrapped(value: Any) -> Any:
 class FakeDevice:
     """A device with a log; `namespace` stands for numpy."""
 
+    index, name = 0, "fake GPU"
+
     def __init__(self) -> None:
         self.log: list[str] = []
         self.uploaded = 0  # bytes
@@ -114,12 +117,17 @@ class FakeDevice:
         refuse_like_cupy(name, args, kwargs)
         if name != "getitem":
             self.log.append(name)
+        if name in ("getitem", "setitem") and isinstance(args[1], np.ndarray):
+            args = (args[0], self.run("function", "asarray", args[1]), *args[2:])  # as CuPy does
         if name in ("asarray", "array") and not isinstance(args[0], FakeArray):
             args = (FakeArray(np.array(args[0]), self), *args[1:])
             self.uploaded += args[0].nbytes
         plain = {key: unwrapped(value) for key, value in kwargs.items()}
         result = resolve(np, kind, name)(*unwrapped(args), **plain)
         return self.wrapped(result) if kwargs.get("out") is None else kwargs["out"]
+
+    def current(self) -> Any:
+        return nullcontext()
 
     def use(self) -> None:
         pass

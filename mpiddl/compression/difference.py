@@ -45,6 +45,8 @@ class Difference(Memory):
 class DifferenceLine:
     """Channel state with one reference vector (b,) per sender."""
 
+    transient: ClassVar[tuple[str, ...]] = ("gap",)  # not in checkpoints
+
     def __init__(self, inner: ChannelState, like: Array, start: Array | None, speaker: int) -> None:
         xp = namespace(like)
         self.direct, self.speaker = inner, speaker

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Generator
 from dataclasses import dataclass
-from typing import cast
+from typing import ClassVar, cast
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Compressor, Key, Memory, StatefulCompressor
@@ -69,6 +69,7 @@ class DirectLine:
     """
 
     at_once = True
+    transient: ClassVar[tuple[str, ...]] = ("payload", "meant", "heard")  # not in checkpoints
 
     def __init__(self, compressor: Compressor, like: Array, key: Key, factor: float = 1.0) -> None:
         xp = namespace(like)

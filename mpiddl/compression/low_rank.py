@@ -19,6 +19,8 @@ from functools import cache
 from math import isqrt, prod
 from typing import Any, NamedTuple
 
+import numpy as np
+
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import BaseCompressor, Shapes
 from mpiddl.compression.wire import Wire
@@ -182,4 +184,6 @@ class Factored:
 def _blocks(v: Array, layer: Layer, p: Array) -> Iterator[tuple[Array, Array]]:
     """Yield matching row blocks of the matrix of `layer` in `v` (b,) and of `p` (m1, r)."""
     m, step = v[layer.span].reshape(layer.rows, -1), WORK // (layer.columns * p.shape[1]) or 1
+    if namespace(v) is not np:  # blocks only help a CPU cache
+        step = layer.rows
     return ((m[row : row + step], p[row : row + step]) for row in range(0, layer.rows, step))

@@ -183,6 +183,10 @@ class InTurn:
         self.sums += 1
         return (yield from self.last.rounds(v))
 
+    def create_state(self, index: int) -> ChannelState:
+        """Return fresh state for stage `index`, for a checkpoint to fill."""
+        return self.begin(index)
+
     def _stage(self, messages: int) -> int:
         return bisect_right(self.begins, self.sums + messages) - 1
 
