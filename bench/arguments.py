@@ -11,18 +11,42 @@ from bench.options import above, network, number, reader, steps, whole
 from bench.perfmodel.cluster import MEASURED, NETWORKS
 from bench.perfmodel.models import MODELS
 from bench.survey.options import add_survey
+from mpiddl.errors import ConfigurationError
+from mpiddl.limits import MAX_SIMULATED_RANKS, MAX_WORKERS
 from mpiddl.problems import problems
 
-__all__ = ["ADD", "add_plugin"]
+__all__ = [
+    "ADD",
+    "MAX_SEEDS",
+    "MAX_STEPS",
+    "add_json",
+    "add_plugin",
+    "single_problem",
+    "variant_or_plugin",
+]
 
+MAX_STEPS = 1_000_000
+MAX_SEEDS = 1_000
 WHERE = "|".join((*NETWORKS, MEASURED, "FILE", "ALPHA,BETA"))
 
 
+def variant_or_plugin(text: str) -> Entry:
+    """Parse --variant for a command that also takes --plugin."""
+    try:
+        return entry(text)
+    except ConfigurationError as error:
+        if not str(error).startswith("unknown compressor"):
+            raise
+        raise ConfigurationError(f"{error}; load your own with --plugin FILE.py") from error
+
+
 def _single_variant(text: str) -> tuple[Entry, ...]:
-    return (entry(text),)
+    return (variant_or_plugin(text),)
 
 
-def _single_problem(text: str) -> tuple[str, ...]:
+def single_problem(text: str) -> tuple[str, ...]:
+    """Parse the name of a registered problem."""
+    text = problems.resolve(text) or text
     problems[text]  # raises for an unknown name
     return (text,)
 
@@ -94,10 +118,10 @@ def _add_run(parser: argparse.ArgumentParser) -> None:
         help="every worker has all rows, a random shard, or a shard of the rows sorted by label; "
         "default: sorted")  # fmt: skip
     add_plugin(parser)
-    add("--variant", type=reader(entry), action="append", metavar="TEXT",
-        help="a name from list, or a variant string of four parts (the bench chooses the step "
-        "size) or five; repeatable; default: by problem")  # fmt: skip
-    add("--clocks", type=partial(whole, 1), metavar="N",
+    add("--variant", type=reader(variant_or_plugin), action="append", metavar="TEXT",
+        help="a name from list, or a variant string; without an optimizer, the bench chooses "
+        "the step size; repeatable; default: by problem")  # fmt: skip
+    add("--clocks", type=partial(whole, 1, limit=MAX_STEPS), metavar="N",
         help=f"gradients per worker; default: 128, for neural networks 32, "
         f"with --full {STEPS[0]}")  # fmt: skip
     add("--grid", type=steps, metavar="A,B,..",
@@ -106,7 +130,7 @@ def _add_run(parser: argparse.ArgumentParser) -> None:
     _add_seed(parser)
     add(
         "--seeds",
-        type=partial(whole, 1),
+        type=partial(whole, 1, limit=MAX_SEEDS),
         metavar="N",
         help="repetitions of each claim; default: 8, with --quick 4",
     )
@@ -152,6 +176,9 @@ def _add_replay(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_trace(parser: argparse.ArgumentParser) -> None:
+    add_plugin(parser)
+    parser.add_argument("--p", dest="problems", type=reader(single_problem), default=DEFAULT[:1],
+        help=argparse.SUPPRESS)  # fmt: skip
     add = parser.add_argument
     add(
         "entries",
@@ -162,14 +189,14 @@ def _add_trace(parser: argparse.ArgumentParser) -> None:
     add(
         "--problem",
         dest="problems",
-        type=reader(_single_problem),
+        type=reader(single_problem),
         default=DEFAULT[:1],
         metavar="NAME",
         help=f"a problem from list; default: {DEFAULT[0]}",
     )
-    add("--workers", type=partial(whole, 1), default=4, metavar="N",
+    add("--workers", type=partial(whole, 1, limit=MAX_SIMULATED_RANKS), default=4, metavar="N",
         help="number of workers; default: 4")  # fmt: skip
-    add("--clocks", dest="steps", type=partial(whole, 1), default=4, metavar="N",
+    add("--clocks", dest="steps", type=partial(whole, 1, limit=MAX_STEPS), default=4, metavar="N",
         help="communication rounds; default: 4")  # fmt: skip
     _add_seed(parser)
     _add_network(parser)
@@ -187,15 +214,21 @@ def _add_trace(parser: argparse.ArgumentParser) -> None:
 
 def _add_cells(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--problem", dest="problems", type=reader(_single_problem), default=(), metavar="NAME",
+    add("--problem", dest="problems", type=reader(single_problem), default=(), metavar="NAME",
         help="a problem from list; default: breast_cancer")  # fmt: skip
-    add("--workers", type=partial(whole, 2), default=8, metavar="N",
+    add("--workers", type=partial(whole, 2, limit=MAX_SIMULATED_RANKS), default=8, metavar="N",
         help="number of workers; default: 8")  # fmt: skip
-    add("--clocks", dest="steps", type=partial(whole, 1), metavar="N",
+    add("--clocks", dest="steps", type=partial(whole, 1, limit=MAX_STEPS), metavar="N",
         help="gradients per worker; default: 96")  # fmt: skip
     add("--grid", type=steps, metavar="A,B,..", help="step sizes to try; default: by problem")
     _add_seed(parser)
-    add("--seeds", type=partial(whole, 1), default=3, metavar="N", help="repetitions; default: 3")
+    add(
+        "--seeds",
+        type=partial(whole, 1, limit=MAX_SEEDS),
+        default=3,
+        metavar="N",
+        help="repetitions; default: 3",
+    )
     _add_network(parser)
     add(
         "--stragglers",
@@ -216,15 +249,16 @@ def _add_compressors(parser: argparse.ArgumentParser) -> None:
 
 def _add_advise(parser: argparse.ArgumentParser) -> None:
     parser.epilog = (
-        "The format of a model FILE is described in bench/perfmodel/workload.py, that of a cluster "
-        "FILE in bench/perfmodel/cluster.py. Only --network measured needs more than one rank."
+        "A model FILE is a CSV or JSON list of layers with name, shape and flop or seconds. A "
+        'cluster FILE is TOML, at least protocol = "tcp" and gbit = 10; see docs/files.md. '
+        "Only --network measured needs more than one rank."
     )
     add = parser.add_argument
     add("--model", default="resnet50", metavar="|".join((*MODELS, "FILE")),
         help="the model to train; default: %(default)s")  # fmt: skip
     add("--network", type=reader(network), default="v100-10gbe", metavar="|".join(("NAME", WHERE)),
         help="a cluster from list, or the network between nodes; default: %(default)s")  # fmt: skip
-    add("--nodes", type=partial(whole, 1), metavar="N",
+    add("--nodes", type=partial(whole, 1, limit=MAX_WORKERS), metavar="N",
         help="number of nodes; default: the cluster's, or 8 for a network")  # fmt: skip
     add("--epsilon", type=partial(above, "an epsilon"), metavar="E",
         help="rank methods by the time until their bound on the mean of |grad f|^2 reaches "
@@ -236,7 +270,8 @@ def _add_advise(parser: argparse.ArgumentParser) -> None:
     _add_out(parser, "advice.json, which lists every method")
 
 
-def _add_speed(parser: argparse.ArgumentParser) -> None:
+def add_json(parser: argparse.ArgumentParser) -> None:
+    """Add --json."""
     parser.add_argument(
         "--json", dest="out", type=Path, metavar="FILE", help="write the measurements as JSON"
     )
@@ -252,5 +287,5 @@ ADD = {
     "compressors": _add_compressors,
     "advise": _add_advise,
     "survey": add_survey,
-    "speed": _add_speed,
+    "speed": add_json,
 }

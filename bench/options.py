@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import argparse
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from decimal import Decimal
 from math import isfinite, nan
 from pathlib import Path
 from typing import TypeVar
 
 from bench.harness.variants import Entry
-from bench.perfmodel.cluster import MEASURED, is_file, preset
+from bench.perfmodel.cluster import MEASURED, NETWORKS, is_file, preset, shipped
 from mpiddl.errors import ConfigurationError
+from mpiddl.registry import folded
 
 __all__ = ["Options", "above", "network", "number", "reader", "steps", "whole"]
 
@@ -134,11 +137,15 @@ def reader(read: Callable[[str], T]) -> Callable[[str], T]:
     return reading
 
 
-def whole(least: int, text: str) -> int:
-    """Parse an integer of at least `least`."""
-    if not text.isdecimal() or int(text) < least:
+def whole(least: int, text: str, limit: int | None = None) -> int:
+    """Parse an integer from `least` to `limit`, written like 10000, 10_000 or 1e4."""
+    written = re.fullmatch(r"\+?(\d+(_\d+)*(\.0)?|\d+(\.\d+)?[eE]\+?\d{1,3})", text.strip())
+    value = Decimal(written[0]) if written else None
+    if value is None or value != int(value) or value < least:
         raise argparse.ArgumentTypeError(f"expected an integer of at least {least}, got {text!r}")
-    return int(text)
+    if limit is not None and value > limit:
+        raise argparse.ArgumentTypeError(f"{text} exceeds the limit of {limit:,}: use fewer")
+    return int(value)
 
 
 def _finite(text: str) -> float:
@@ -178,6 +185,9 @@ def steps(text: str) -> tuple[float, ...]:
 
 def network(text: str) -> str:
     """Validate a network name or ALPHA,BETA; files and "measured" are resolved later."""
+    if text not in NETWORKS:
+        names = (*NETWORKS, MEASURED, *shipped())
+        text = next((name for name in names if folded(name) == folded(text)), text)
     if text != MEASURED and not is_file(text):
         preset(text)
     return text

@@ -2,21 +2,38 @@
 
 A component registers itself, from a module of its subpackage, under its command-line name; the
 generic tests discover it there. A component such as ``TopK(0.01)`` prints as ``topk:0.01``, which
-`Registry.parse` reads back.
+`Registry.parse` reads back. The parser ignores letter case, spaces, hyphens and underscores in
+names. A value that contains a separator is written in double quotes.
 """
 
 from __future__ import annotations
 
 import importlib
-from collections.abc import Callable, Iterable, Iterator
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import Field, fields
+from functools import cache
+from inspect import Parameter, signature
+from os import PathLike
 from typing import Any, Generic, TypeVar
 
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["Described", "Registry", "is_number", "told", "unknown"]
+__all__ = ["Described", "Registry", "folded", "is_number", "split_unquoted", "told", "unknown"]
 
 T = TypeVar("T")
+
+SYNONYMS = {  # of folded names; each applies where one of its meanings exists
+    "none": ("identity", "whole"),
+    "parameterserver": ("ps",),
+    "errorfeedback": ("ef",),
+    "randomk": ("randk",),
+    "lr": ("rate",),
+    "learningrate": ("rate",),
+    "density": ("ratio",),
+}
+BOOLEANS = {"yes": "yes", "true": "yes", "on": "yes", "no": "no", "false": "no", "off": "no"}
+QUOTED = r'"(?:[^"]|"")*"'
 
 
 class Described:
@@ -47,7 +64,49 @@ def told(described: Described, own: Iterable[Field[Any]]) -> str:
     return ":".join([described.name, ",".join(options)] if options else [described.name])
 
 
+def folded(name: str) -> str:
+    """Return a name without differences in letter case, spaces, hyphens and underscores."""
+    return re.sub(r"[-_\s\u2010-\u2015]", "", name).casefold()
+
+
+def _resolve(name: str, known: Iterable[str]) -> str | None:
+    """Return the one name among `known` that `name` spells, or None."""
+    names, key = list(known), folded(name)
+    if name in names:
+        return name
+    found = [other for other in names if folded(other) == key]
+    found = found or [other for other in SYNONYMS.get(key, ()) if other in names]
+    return found[0] if len(found) == 1 else None
+
+
+def split_unquoted(text: str, separator: str) -> list[str]:
+    """Split `text` at the regular expression `separator`, except inside double quotes."""
+    parts, start = [], 0
+    for match in re.finditer(f"{QUOTED}|({separator})", text):
+        if match[1]:
+            parts.append(text[start : match.start()])
+            start = match.end()
+    return [*parts, text[start:]]
+
+
+def _split_arguments(arguments: str) -> Iterator[tuple[str, str]]:
+    """Yield the key and the value of each argument; a positional one has the key ""."""
+    for argument in filter(None, map(str.strip, split_unquoted(arguments, ","))):
+        key, equals, value = argument.partition("=")
+        named = equals and folded(key).isidentifier()  # otherwise a nested specification or a path
+        yield (key.strip(), value.strip()) if named else ("", argument)
+
+
+def _normalized_value(text: str) -> str:
+    """Rewrite a percentage as a fraction, and a boolean as yes or no."""
+    if percent := re.fullmatch(r"(\d+\.?\d*|\.\d+)(?:[eE]([-+]?\d{1,3}))?\s*%", text):
+        return _text(float(f"{percent[1]}e{int(percent[2] or 0) - 2}"))  # 0.7 / 100 is not 0.007
+    return BOOLEANS.get(text.lower(), text)
+
+
 def _value(text: str) -> Any:
+    if re.fullmatch(QUOTED, text):
+        return text[1:-1].replace('""', '"')
     for number in (int, float):
         try:
             return number(text)
@@ -60,6 +119,10 @@ def _text(value: Any) -> str:
     if isinstance(value, bool):
         return ("no", "yes")[value]
     text = str(value)
+    if isinstance(value, str | PathLike) and (
+        re.search(r'[,"]|\s/|/\s|^[-\w\s]+=|^\s|\s$', text) or _value(text) != text
+    ):
+        return '"' + text.replace('"', '""') + '"'
     return text.replace("e+", "e") if isinstance(value, float) else text  # "+" is a separator
 
 
@@ -77,6 +140,11 @@ def unknown(kind: str, name: str, known: Iterable[str]) -> str:
     near = begun or get_close_matches(name, names, 1)
     hint = f" (did you mean {near[0]!r}?)" if near else ""
     return f"unknown {kind} {name!r}{hint}; available: {', '.join(names)}"
+
+
+@cache
+def _parameters(make: Callable[..., Any]) -> Mapping[str, Parameter]:
+    return signature(make).parameters
 
 
 class Registry(Generic[T]):
@@ -110,6 +178,47 @@ class Registry(Generic[T]):
 
         return keep
 
+    def resolve(self, name: str) -> str | None:
+        """Return the registered name that `name` spells, such as topk for Top-K, or None."""
+        name = name.strip()
+        return name if name in self else _resolve(name, self._found)
+
+    def parameters(self, name: str) -> Mapping[str, Parameter]:
+        """Return the parameters of the component that `name` spells; none if it is unknown."""
+        found = self.resolve(name)
+        make: Any = None if found is None else self._found[found]
+        return _parameters(make) if callable(make) else {}
+
+    def normalized(
+        self, text: str, option: Callable[[str, str], str] | None = None, given: int = 0
+    ) -> str:
+        """Return a specification in standard spelling; what is unknown stays as it is.
+
+        `option(name, value)` respells the text options of the package's own components. The first
+        `given` parameters do not come from the string.
+        """
+        layers = split_unquoted(text, r"\*") if self.nests else [text]
+        return "*".join(self._normalized(layer.strip(), option, given) for layer in layers)
+
+    def _normalized(self, text: str, option: Callable[[str, str], str] | None, given: int) -> str:
+        typed, _, arguments = text.partition(":")
+        name = self.resolve(typed)
+        if name is None or not arguments.strip():
+            return name or text
+        parameters = self.parameters(name)
+        built_in = getattr(self._found[name], "__module__", "").startswith(f"{self.room}.")
+        positional, options = iter(list(parameters)[given:]), []
+        for typed_key, value in _split_arguments(arguments):
+            key = typed_key and (_resolve(typed_key, parameters) or typed_key)
+            field = key or next(positional, "")
+            if field in parameters:
+                if parameters[field].annotation not in (str, "str"):
+                    value = _normalized_value(value)
+                if option and built_in and _value(value) == value:
+                    value = option(field, value)
+            options.append(f"{key}={value}" if key else value)
+        return f"{name}:{','.join(options)}"
+
     def parse(self, text: str, *given: Any) -> Any:
         """Build a component from a string such as ``topk:0.01`` or ``allreduce:ring``.
 
@@ -120,7 +229,8 @@ class Registry(Generic[T]):
         ConfigurationError
             If the name is unknown or the arguments are invalid.
         """
-        outer, star, inner = text.partition("*") if self.nests else (text, "", "")
+        text = self.normalized(text, given=len(given))
+        outer, *inner = split_unquoted(text, r"\*") if self.nests else [text]
         name, _, arguments = outer.partition(":")
         unnamed, named = self._arguments(text, arguments)
         if "inner" in named:
@@ -128,15 +238,13 @@ class Registry(Generic[T]):
                 f"{self.kind} {text!r} passes inner as an option: put the inner component after an "
                 f"asterisk, as in {name}*{named['inner']}"
             )
-        if star:
-            named["inner"] = self.parse(inner)
+        if inner:
+            named["inner"] = self.parse("*".join(inner))
         make: Any = self[name.strip()]
         try:
             return make(*given, *unnamed, **named)
         except TypeError as error:
-            from inspect import signature  # lazy import: only needed for errors
-
-            takes = ", ".join(signature(make).parameters)
+            takes = ", ".join(self.parameters(name))
             raise ConfigurationError(
                 f"{self.kind} {text!r} has invalid arguments: {name.strip()} takes "
                 f"{takes or 'no argument'}; write NAME:VALUE or NAME:FIELD=VALUE"
@@ -146,16 +254,18 @@ class Registry(Generic[T]):
         """Split `arguments` into positional and keyword arguments."""
         positional: list[Any] = []
         named: dict[str, Any] = {}
-        for argument in filter(None, arguments.split(",")):
-            key, equals, value = argument.partition("=")
-            if key.strip() in named:
-                raise ConfigurationError(
-                    f"{self.kind} {text!r} specifies {key.strip()} twice: remove one"
-                )
-            if equals and key.strip().isidentifier():
-                named[key.strip()] = _value(value.strip())
+        if re.search(r"(^|[,=])\d+,0\d+(?![.\d])", arguments):
+            raise ConfigurationError(
+                f"{self.kind} {text!r} has a comma inside a number: commas separate options, so "
+                "write numbers like 0.01 or 1000"
+            )
+        for key, value in _split_arguments(arguments):
+            if key in named:
+                raise ConfigurationError(f"{self.kind} {text!r} specifies {key} twice: remove one")
+            if key:
+                named[key] = _value(value)
             else:
-                positional.append(_value(argument.strip()))  # may be a nested specification
+                positional.append(_value(value))
         return positional, named
 
     def _scan(self) -> None:

@@ -31,6 +31,7 @@ CORE = (
     "mpiddl.inputs.*",
     "mpiddl.kernels",
     "mpiddl.layout",
+    "mpiddl.limits",
     "mpiddl.registry",
 )
 BACKENDS = ("!mpiddl.comm.mpi", "!mpiddl.comm.guard", "!mpiddl.comm.simulated")
@@ -42,7 +43,8 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl.errors": (),
     "mpiddl.registry": ("mpiddl.errors",),
     "mpiddl.inputs": ("mpiddl.errors", "mpiddl.inputs.*", "numpy", "scipy", "networkx"),
-    "mpiddl.layout": ("mpiddl.errors",),
+    "mpiddl.layout": ("mpiddl.errors", "mpiddl.limits"),
+    "mpiddl.limits": ("mpiddl.errors",),
     "mpiddl.devices": ("mpiddl.errors", "numpy", "cupy", "cupyx"),
     "mpiddl.kernels": ("mpiddl.devices", "numpy"),
     "mpiddl.arrays": ("mpiddl.errors", "mpiddl.devices", "mpiddl.kernels", "numpy"),
@@ -98,6 +100,7 @@ RULES["theory.curve_file"] = (*RULES["theory"], "mpiddl.inputs.*", "mpiddl.error
 HEAVY = {
     "cupy",
     "matplotlib",
+    "networkx",
     "rich",
     "scipy",
     "sympy",

@@ -2,6 +2,7 @@
 
 A variant string has four parts (synchronization / architecture / compressor / schedule), in which
 case the benchmark chooses the step size, or an optimizer as a fifth part, and is then run as given.
+Omitted parts have their defaults.
 The rows of the default run are selected in `bench.curves.tables`.
 
 `topk:free` selects the largest top-k density whose all-gather takes no longer than one gradient:
@@ -16,16 +17,20 @@ hidden behind computation; with bsp it adds the time of one gradient to each ste
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from decimal import ROUND_DOWN, Context
+from typing import Any
 
 import numpy as np
 
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem
-from mpiddl.registry import unknown
-from mpiddl.variant import Variant, split
+from mpiddl.registry import folded, unknown
+from mpiddl.shared_files import shared_files
+from mpiddl.spelling import DEFAULT_PARTS, normalized_parts, part_position, split
+from mpiddl.variant import Variant
 
 __all__ = [
     "DEFAULT",
@@ -37,6 +42,7 @@ __all__ = [
     "entry",
     "freed",
     "grid_of",
+    "shared_entry_files",
     "with_all",
 ]
 
@@ -223,27 +229,42 @@ def entry(text: str) -> Entry:
     ConfigurationError
         If the name is unknown or the variant string is invalid.
     """
-    if text in NAMED or "/" in text:
-        line = NAMED.get(text, text)
-    else:
-        from mpiddl.recipes import recipes  # deferred: loads every recipe
-
-        name = text.partition(":")[0].strip()
-        if name not in recipes:
-            known = [*NAMED, *recipes]
-            raise ConfigurationError(
-                f"{unknown('variant', text, known)}; or use a variant string such as "
-                f"{NAMED['ef-top-k']!r}"
-            )
-        line = str(recipes.parse(text))
-    parts = [part.strip() for part in split(line)]
-    if len(parts) not in (4, 5):
+    line = NAMED.get(text) or (text if "/" in text.partition(":")[0] else _named(text))
+    parts = normalized_parts(line)
+    parts += DEFAULT_PARTS[len(parts) :]
+    if len(parts) > 5:
         raise ConfigurationError(
             f"a variant string has four parts, or five with an optimizer; got {len(parts)} in "
             f"{line!r}: use one such as {NAMED['ef-top-k']!r}"
         )
     Entry(with_all(parts)).plain  # noqa: B018  # raises if the variant is invalid
     return Entry(" / ".join(parts))
+
+
+def _named(text: str) -> str:
+    """Return the variant string of a name or a recipe, or `text` if it starts with a component."""
+    if "/" in text and part_position(text) is not None:
+        return text
+    from mpiddl.recipes import recipes  # deferred: loads every recipe
+
+    name = text.partition(":")[0].strip()
+    lines = {folded(known): line for known, line in NAMED.items()}
+    # The row power-sgd and the recipe power_sgd differ, so the exact spelling decides first.
+    if folded(text) in lines and (name.lower() in NAMED or name.lower() not in recipes):
+        return lines[folded(text)]
+    if recipes.resolve(name):
+        return str(recipes.parse(text))
+    if part_position(text) is None and "/" not in text:
+        raise ConfigurationError(
+            f"{unknown('variant', text, [*NAMED, *recipes])}; or use a variant string such as "
+            f"{NAMED['ef-top-k']!r}"
+        )
+    return text
+
+
+def shared_entry_files(comm: Any, entries: Sequence[Entry]) -> AbstractContextManager[None]:
+    """Return a context in which all ranks use rank 0's graphs and layer times; collective."""
+    return shared_files(comm, *(Entry(with_all(split(one.line))).plain for one in entries))
 
 
 def entries_of(problem: str, quick: bool) -> tuple[Entry, ...]:

@@ -20,6 +20,7 @@ from bench.inputs.dataset import LOSSES, Dataset
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs import tables
+from mpiddl.inputs.arrays import array_header
 from mpiddl.inputs.errors import escaped, file_error, listed, quoted
 from mpiddl.registry import unknown
 
@@ -271,10 +272,7 @@ def _read_libsvm(path: Path, text: str) -> _Samples:
 def _npz_array(path: Path, archive: zipfile.ZipFile, name: str, kinds: str) -> Array:
     """Load an array after checking the dtype and the size that its header declares."""
     with archive.open(f"{name}.npy") as file:
-        if np.lib.format.read_magic(file) == (1, 0):
-            shape, _, dtype = np.lib.format.read_array_header_1_0(file)
-        else:
-            shape, _, dtype = np.lib.format.read_array_header_2_0(file)
+        shape, dtype = array_header(file)
         if dtype.kind not in kinds or not shape or min(shape) < 1:
             cause = f"the array {quoted(name)} has dtype {dtype} and shape {shape}"
             remedy = "Save non-empty dense arrays, with astype(float) or for labels astype(str)"
@@ -283,7 +281,6 @@ def _npz_array(path: Path, archive: zipfile.ZipFile, name: str, kinds: str) -> A
         if math.prod(shape) * dtype.itemsize > MAX_BYTES:
             cause = f"the array {quoted(name)} exceeds the limit of {MAX_BYTES / 1e6:g} MB"
             raise file_error(path, None, cause, "Use shorter labels")
-        file.seek(0)
         return np.lib.format.read_array(file, allow_pickle=False)
 
 

@@ -37,6 +37,7 @@ Source  Al-Fares, Loukissas, Vahdat, "A scalable, commodity data center network 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -44,7 +45,9 @@ from typing import Any, NamedTuple, Protocol
 
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import unknown
+from mpiddl.inputs.errors import escaped
+from mpiddl.limits import MAX_WORKERS, require_at_most
+from mpiddl.registry import folded, unknown
 
 __all__ = [
     "BUSES",
@@ -247,6 +250,7 @@ class Cluster:
                 f"nodes, gpus and nics must each be at least 1, got {self.nodes}, "
                 f"{self.gpus} and {self.nics}"
             )
+        require_at_most(self.workers, MAX_WORKERS, "workers", "use fewer nodes")
         if self.gpus > 1 and not self.bus:
             raise ConfigurationError(
                 f'{self.gpus} GPUs per node require a bus: set bus = "pcie3", or any of '
@@ -303,7 +307,7 @@ NETWORKS = {
 
 def is_file(text: str) -> bool:
     """Return whether `text` is a path: it ends with .toml or contains a slash."""
-    return text.endswith(".toml") or "/" in text
+    return text.lower().endswith(".toml") or "/" in text
 
 
 def preset(text: str) -> Preset:
@@ -344,6 +348,7 @@ def read_network(path: Path) -> Preset:
     return Preset(found.between, found.name)
 
 
+MAX_BYTES = 1_000_000
 FOLDER = Path(__file__).parent / "clusters"
 GPU = 2.5e-12  # seconds per byte added by a GPU: 400 GB/s
 LINK = 'set protocol = "tcp" and gbit = 10, or alpha = SECONDS and beta = SECONDS_PER_BYTE'
@@ -373,38 +378,64 @@ def read(path: Path) -> Cluster:
     """
     import tomllib  # needed on one rank only
 
+    from mpiddl.inputs.tables import read_text
+
+    text = read_text(path, MAX_BYTES)
+    # Not TOML, but unambiguous: Python's booleans and non-breaking spaces.
+    text = re.sub(r"(?im)^([^=#\n]*=\s*)(true|false)\b", lambda m: m[1] + m[2].lower(), text)
     try:
-        config = tomllib.loads(path.read_text("utf-8"))
-    except (OSError, ValueError) as error:
-        reason = getattr(error, "strerror", None) or error
+        given = tomllib.loads(text.replace("\u00a0", " "))
+    except (ValueError, RecursionError) as error:
         raise ConfigurationError(
-            f"--network {path} cannot be read: {reason}; the list command shows the presets"
+            f"--network {path} cannot be read: {error}; write lines like gbit = 2.5 or "
+            'protocol = "tcp"'
         ) from error
-    problem = next(_config_errors(config), None)
-    if problem is not None:
-        raise ConfigurationError(f"--network {path}: {problem}")
+    config: dict[str, Any] = {}
+    for name, value in given.items():
+        key = folded(name) if folded(name) in KEYS else name
+        if key in config:
+            raise _setting_error(path, text, key, f"{key} is set twice: remove one")
+        if key in CHOICES and isinstance(value, str):
+            value = next((c for c in CHOICES[key] if folded(c) == folded(value)), value)
+        elif KEYS.get(key) == (int,) and isinstance(value, float) and value.is_integer():
+            value = int(value)
+        config[key] = value
+    for key, problem in _config_errors(config):
+        raise _setting_error(path, text, key, problem)
     try:
         return _cluster(path.stem, config)
     except ConfigurationError as error:
         raise ConfigurationError(f"--network {path}: {error}") from error
 
 
-def _config_errors(config: dict[str, Any]) -> Iterator[str]:
-    """Yield an error message for each invalid setting."""
+def _setting_error(path: Path, text: str, key: str, problem: str) -> ConfigurationError:
+    """Return an error that names the line of `key`, unless the key is empty."""
+    names = (folded(line.partition("=")[0]).strip("\"'[]") for line in text.split("\n"))
+    lines = (f", line {k}" for k, name in enumerate(names, 1) if key and name == folded(key))
+    return ConfigurationError(escaped(f"--network {path}{next(lines, '')}: {problem}"))
+
+
+def _config_errors(config: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield the key and an error message for each invalid setting."""
     for key, value in config.items():
         if key not in KEYS:
-            yield unknown("cluster setting", key, KEYS)
+            yield key, unknown("cluster setting", key, KEYS)
         elif type(value) not in KEYS[key]:
-            yield f"{key} = {value!r} is not {TYPE_NAMES[KEYS[key][-1]]}"
+            yield key, f"{key} = {value!r} is not {TYPE_NAMES[KEYS[key][-1]]}"
+        elif type(value) is int and abs(value) > 2**53:
+            yield key, f"{key} is too large: check its digits"
         elif key in CHOICES and value not in set(CHOICES[key]):
-            yield unknown(key, value, CHOICES[key])
+            yield key, unknown(key, value, CHOICES[key])
         elif key in OF_FABRIC and config.get("fabric", "fat-tree") != OF_FABRIC[key]:
-            yield f'{key} requires fabric = "{OF_FABRIC[key]}": set that fabric or remove {key}'
+            yield (
+                key,
+                f'{key} requires fabric = "{OF_FABRIC[key]}": set that fabric or remove {key}',
+            )
     given = {"alpha", "beta", "protocol", "gbit"} & config.keys()
     if given not in ({"alpha", "beta"}, {"protocol", "gbit"}):
-        yield f"invalid link settings (got {', '.join(sorted(given)) or 'none'}): {LINK}"
-    elif config.get("gbit", 1) <= 0:
-        yield f"gbit = {config['gbit']}: the bandwidth must be positive"
+        yield "", f"invalid link settings (got {', '.join(sorted(given)) or 'none'}): {LINK}"
+    elif not config.get("gbit", 1) > 0:
+        yield "gbit", f"gbit = {config['gbit']}: the bandwidth must be positive"
 
 
 def _cluster(stem: str, config: dict[str, Any]) -> Cluster:
@@ -416,4 +447,5 @@ def _cluster(stem: str, config: dict[str, Any]) -> Cluster:
     fabric_options = {key: config[key] for key in OF_FABRIC if key in config}
     fabric = FABRICS[config.get("fabric", "fat-tree")](**fabric_options)
     rest = {key: config[key] for key in config if key in Cluster.__dataclass_fields__}
-    return Cluster(**{"name": stem, **rest, "link": link, "fabric": fabric})
+    name = escaped(config.get("name", stem))
+    return Cluster(**{**rest, "name": name, "link": link, "fabric": fabric})

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from bench.perfmodel.workload import WIDTH, Layer, Workload
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import unknown
+from mpiddl.registry import folded, unknown
 
 __all__ = [
     "MODELS",
@@ -229,8 +229,8 @@ MODELS = {
 
 
 def is_file(text: str) -> bool:
-    """Return whether `text` is a path: it ends with .json or .csv or contains a slash."""
-    return text.endswith((".json", ".csv")) or "/" in text
+    """Return whether `text` is a path: it contains a dot or a slash."""
+    return "." in text or "/" in text
 
 
 def workload(text: str) -> Workload:
@@ -245,6 +245,7 @@ def workload(text: str) -> Workload:
         from bench.perfmodel.workload import read  # not needed for built-in models
 
         return read(Path(text))
+    text = next((name for name in MODELS if folded(name) == folded(text)), text)
     if text not in MODELS:
         also = "or give the path of a FILE.json or FILE.csv that lists the layers"
         raise ConfigurationError(f"{unknown('model', text, MODELS)}, {also}")

@@ -13,15 +13,11 @@ size and the `seconds` of a whole iteration, which is otherwise estimated from t
 
 from __future__ import annotations
 
-import csv
-import json
-import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from math import isfinite, prod
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 
@@ -151,7 +147,6 @@ class Workload:
 
 BATCH = 32
 RATE = 6.2e12  # FLOP/s of a V100 training ResNet-50
-HELP = 'use the columns name,shape,flop, or {"layers": [{"name": "a", "shape": [64, 10]}]}'
 
 
 def read(path: Path) -> Workload:
@@ -162,59 +157,17 @@ def read(path: Path) -> Workload:
     ConfigurationError
         If the file is unreadable or a layer is invalid.
     """
+    from bench.inputs import layers as files  # needed on one rank only
+
+    found = files.read(path)
+    layers = tuple(
+        Layer(name, shape, work, 0.0 if found.timed else work) for name, shape, work in found.layers
+    )
+    batch, work = found.batch or BATCH, sum(layer.work for layer in layers)
+    estimate = work if found.timed else 3 * batch * work / RATE
     try:
-        text = path.read_text("utf-8-sig")
-        spec = json.loads(text) if path.suffix == ".json" else _table(text)
-    except (OSError, ValueError) as error:
-        reason = getattr(error, "strerror", None) or error
-        raise ConfigurationError(f"layers of {path} cannot be read: {reason}") from error
-    spec = {"layers": spec} if isinstance(spec, list) else spec
-    given = spec.get("layers") if isinstance(spec, dict) else None
-    if not isinstance(given, list) or not given:
-        raise ConfigurationError(f"{path} has no layers: {HELP}")
-    timed = isinstance(given[0], dict) and given[0].get("seconds") not in (None, "")
-    layers = [_layer(path, place, one, timed) for place, one in enumerate(given, 1)]
-    batch = _number(path, "batch", spec.get("batch", BATCH))
-    work = sum(one.work for one in layers)
-    seconds = spec.get("seconds", work if timed else 3 * batch * work / RATE)
-    name = str(spec.get("name", path.stem))
-    return Workload(name, int(batch), _number(path, "seconds", seconds), tuple(layers))
-
-
-def _table(text: str) -> list[dict[str, Any]]:
-    rows = csv.DictReader(text.splitlines(), skipinitialspace=True)
-    return [{key: value for key, value in row.items() if key} for row in rows]
-
-
-def _layer(path: Path, place: int, spec: Any, timed: bool) -> Layer:
-    """Parse layer number `place`; its work is in seconds if `timed`, else in FLOPs."""
-    where = f"layer {place}"
-    if not isinstance(spec, Mapping) or not spec.get("name") or spec.get("shape") in (None, ""):
-        raise ConfigurationError(f"{path}: {where} has no name or no shape: {HELP}")
-    where = f"{where}, {spec['name']!r}"
-    sides = spec["shape"]
-    sides = re.split(r"[x ]+", sides.strip()) if isinstance(sides, str) else sides
-    sides = [str(side) for side in (sides if isinstance(sides, list) else [sides])]
-    if not all(side.isdecimal() for side in sides):
-        raise ConfigurationError(
-            f"{path}: {where} has the shape {spec['shape']!r}: use integers, as in 64x3x7x7"
+        return Workload(
+            found.name, batch, estimate if found.seconds is None else found.seconds, layers
         )
-    shape = tuple(map(int, sides))
-    column = "seconds" if timed else "flop"
-    value = spec.get(column)
-    if value in (None, ""):
-        if timed:
-            raise ConfigurationError(f"{path}: {where} has no seconds, unlike layer 1")
-        value = 2.0 * prod(shape)
-    work = _number(path, f"{where}: {column}", value)
-    return Layer(str(spec["name"]), shape, work, 0.0 if timed else work)
-
-
-def _number(path: Path, what: str, value: Any) -> float:
-    try:
-        found = float(value)
-    except (TypeError, ValueError):
-        found = -1.0
-    if not (found >= 0 and isfinite(found)):
-        raise ConfigurationError(f"{path}: {what} is {value!r}: use a number of at least 0")
-    return found
+    except ConfigurationError as error:
+        raise ConfigurationError(f"{path}: {error}") from error

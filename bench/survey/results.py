@@ -30,7 +30,6 @@ from bench.survey.methods import METHODS, Site, simulate
 from bench.survey.table import TWO_HOSTS, Key, Row, read, vendored
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import unknown
 from mpiddl.schedule import schedules
 
 __all__ = [
@@ -127,13 +126,12 @@ def compared(path: Path | None) -> Mapping[Key, Row]:
     ConfigurationError
         If the file is unreadable or its settings are not those of the survey.
     """
-    rows = {} if path is None else read(path)
-    known = {"model": MODELS, "network": NETWORKS, "method": METHODS}
-    for key, row in rows.items():
-        for (kind, names), name in zip(known.items(), key[:3], strict=True):
-            if name not in names:
-                raise ConfigurationError(f"--table {path}: {unknown(kind, name, names)}")
-        if row.batch != (batch := workload(MODELS[row.model]).batch):
+    if path is None:
+        return {}
+    rows = read(path, {"model": MODELS, "network": NETWORKS, "method": METHODS})
+    batches = {model: workload(name).batch for model, name in MODELS.items()}
+    for row in rows.values():
+        if row.batch != (batch := batches[row.model]):
             raise ConfigurationError(
                 f"--table {path}: {row.model} is predicted for batches of {batch} samples, not "
                 f"{row.batch}: remove these rows"

@@ -20,6 +20,7 @@ from mpiddl.architecture.weights import (
     metropolis,
 )
 from mpiddl.errors import ConfigurationError
+from mpiddl.limits import MAX_GRAPH_RANKS, require_at_most
 from mpiddl.registry import Registry
 
 __all__ = [
@@ -31,6 +32,7 @@ __all__ = [
     "edges",
     "equal_weights",
     "find",
+    "is_path",
     "matrices_of",
     "metropolis",
     "require_weights",
@@ -63,8 +65,14 @@ topologies: Registry[Any] = Registry("mpiddl.architecture.graphs", "topology")
 
 def cycle(topology: Topology, n: int) -> tuple[Matrix, ...]:
     """Return one cycle of mixing matrices W (n, n); a static graph has a single matrix."""
+    require_at_most(n, MAX_GRAPH_RANKS, "ranks in a graph", "use fewer, or allreduce or ps")
     matrices: Callable[[int], tuple[Matrix, ...]] | None = getattr(topology, "matrices", None)
     return (topology.matrix(n),) if matrices is None else matrices(n)
+
+
+def is_path(graph: str) -> bool:
+    """Whether `graph` names a file: it has a dot or a slash, and is no built-in topology."""
+    return ("." in graph or "/" in graph) and not topologies.resolve(graph.partition(":")[0])
 
 
 def find(graph: str) -> Topology:
@@ -72,8 +80,7 @@ def find(graph: str) -> Topology:
 
     A path must contain a dot or a slash, as in ``./graph``. Unknown names raise ConfigurationError.
     """
-    named = graph.partition(":")[0] in topologies
-    if named or not ("." in graph or "/" in graph):
+    if not is_path(graph):
         found: Topology = topologies.parse(graph.replace(";", ","))
         return found
     from mpiddl.architecture.graphs.from_file import FromFile  # lazy import: rarely needed

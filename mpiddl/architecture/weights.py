@@ -26,6 +26,7 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 
 __all__ = [
+    "ROUNDING",
     "Matrix",
     "check_mixing",
     "components",
@@ -182,7 +183,7 @@ def components(w: Array) -> list[list[int]]:
 def digest(matrices: Callable[[int], Sequence[Matrix]], size: int) -> str:
     """Return a hash of the matrices, or the error message if they cannot be built.
 
-    Ranks compare it before a run, since they may have read different files.
+    Ranks compare it before a run, since random graphs can depend on the version of NumPy.
     """
     try:
         weights = b"".join(w.tobytes() for w in matrices(size))

@@ -23,16 +23,23 @@ from mpiddl.compression import (
 from mpiddl.compression.direct import Direct
 from mpiddl.compression.sparse import Valued
 from mpiddl.errors import ConfigurationError
+from mpiddl.registry import split_unquoted
 
-__all__ = ["parse_channel"]
+__all__ = ["parse_channel", "split_channel"]
 
 KNOWN = diana, difference, error_feedback, low_pass, momentum_correction  # avoids a package scan
 
 
+def split_channel(text: str) -> tuple[str, str, str]:
+    """Return the memory, the plus sign and the compressor; the first two may be empty."""
+    *memory, compressor = split_unquoted(text, r"(?<![\d.][eE])\+|\+(?!\d)")  # not that of 1e+3
+    return "+".join(memory), "+" if memory else "", compressor
+
+
 def parse_channel(text: str) -> Channel:
     """Parse a specification such as ``ef+topk:0.01``; raise ConfigurationError if invalid."""
-    prefix, plus, name = text.rpartition("+")
-    if plus and prefix.partition(":")[0].strip() not in memories:
+    prefix, plus, name = split_channel(text)
+    if plus and not memories.resolve(prefix.partition(":")[0]):
         raise ConfigurationError(
             f"unknown channel {prefix!r}; available: COMPRESSOR, "
             + ", ".join(f"{memory}+COMPRESSOR" for memory in memories)

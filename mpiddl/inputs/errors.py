@@ -1,4 +1,4 @@
-"""Error messages about input files: one line with file, line, cause and remedy."""
+"""Users' text in messages and output, and errors with file, line, cause and remedy."""
 
 from __future__ import annotations
 
@@ -7,12 +7,17 @@ from pathlib import Path
 
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["escaped", "file_error", "listed", "quoted"]
+__all__ = ["csv_text", "escaped", "file_error", "listed", "quoted"]
 
 
 def escaped(text: str) -> str:
     """Return `text` with control characters written as escape sequences."""
     return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
+
+
+def csv_text(text: str) -> str:
+    """Return a name for a CSV cell, with an apostrophe if a spreadsheet would evaluate it."""
+    return "'" * text.lstrip().startswith(("=", "+", "-", "@")) + escaped(text)
 
 
 def quoted(value: object) -> str:

@@ -20,9 +20,9 @@ import zlib
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
-from itertools import islice
+from itertools import islice, product
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
 
@@ -30,14 +30,18 @@ import numpy as np
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import file_error, listed, quoted
+from mpiddl.inputs.fields import field_key
 
 __all__ = [
+    "OPENERS",
+    "Array",
     "Line",
     "Table",
     "decode",
     "is_missing",
     "is_numeric",
     "normalized",
+    "parse_named_table",
     "parse_table",
     "read_bytes",
     "read_text",
@@ -55,7 +59,7 @@ INDEX_NAME = re.compile(r"|unnamed: \d+(\.\d+)?|index|id|#")
 COMMENT = re.compile(r"\s*(#(?!N/A|NAME\?|[A-Z/0]+!)|%|//)")  # not a spreadsheet's #DIV/0!
 NUMBER = {  # by decimal mark
     mark: re.compile(
-        rf"[-+\u2212]?(([1-9]\d{{0,2}}([{group}'\u2019\s]\d{{3}})+|\d+)([{mark}]\d*)?|[{mark}]\d+)"
+        rf"[-+\u2212]?(([1-9]\d{{0,2}}([{group}_'\u2019\s]\d{{3}})+|\d+)([{mark}]\d*)?|[{mark}]\d+)"
         r"([eE][-+\u2212]?\d+)?"
     )
     for mark, group in ((".", ","), (",", "."))
@@ -84,7 +88,7 @@ def read_bytes(path: Path, max_bytes: int) -> bytes:
             if len(data) <= max_bytes:
                 return data
     except (OSError, EOFError, lzma.LZMAError, zlib.error) as error:
-        cause = f"cannot read the file ({getattr(error, 'strerror', None) or error})"
+        cause = f"the file cannot be read ({getattr(error, 'strerror', None) or error})"
         raise file_error(path, None, cause, "Check the path and the file") from error
     cause = f"the contents exceed the limit of {max_bytes / 1e6:g} MB"
     raise file_error(path, None, cause, "Use a smaller file")
@@ -182,6 +186,8 @@ class Table:
         The line on which each row starts.
     notices : tuple of str
         What was skipped or assumed.
+    header_line : int or None
+        The line of the header.
     """
 
     path: Path
@@ -189,6 +195,7 @@ class Table:
     cells: Array
     lines: Sequence[int]
     notices: tuple[str, ...]
+    header_line: int | None = None
 
     def describe(self, column: int) -> str:
         """Return how messages refer to a column."""
@@ -218,6 +225,21 @@ class Table:
         if not from_pandas and len(set(cells)) < len(cells):
             return False
         return all(map(str.isdecimal, cells)) or all(map(_is_text, cells))
+
+    def unused(self, used: Collection[int]) -> list[str]:
+        """Return a notice for each column outside `used` that is neither empty nor an index."""
+        return [
+            f"{self.describe(j)} is not used"
+            for j in range(self.cells.shape[1])
+            if j not in used and (self.cells[:, j] != "").any() and not self.is_index(j)
+        ]
+
+    def optional_numbers(self, column: int) -> Array:
+        """Return a column like `numbers`, with NaN where a value is missing."""
+        missing = np.array([is_missing(cell) for cell in self.cells[:, column]], bool)
+        cells = self.cells.copy()
+        cells[missing, column] = "0"
+        return np.where(missing, np.nan, replace(self, cells=cells).numbers(column))
 
     def texts(self, column: int) -> list[str]:
         """Return the cells of a column; ConfigurationError if one is missing."""
@@ -303,7 +325,18 @@ def _records(path: Path, lines: Sequence[Line], separator: str) -> Iterator[_Rec
 def _separator(lines: Sequence[Line]) -> str:
     """Return the first separator that most lines contain outside quotes."""
     texts = [re.sub(r'"[^"]*"', "_", line.text).strip() for line in lines[:SAMPLE]]
-    return next((s for s in SEPARATORS if 2 * sum(s in text for text in texts) > len(texts)), ",")
+    found = next((s for s in SEPARATORS if 2 * sum(s in text for text in texts) > len(texts)), None)
+
+    def numeric_rows(separator: str | None) -> int:
+        rows = ([cell.strip() for cell in text.split(separator)[:20]] for text in texts)
+        return sum(len(row) > 1 and not any(map(_is_text, row)) for row in rows)
+
+    # Spaces mixed with tabs, or between numbers with decimal commas.
+    if found in ("\t", ",", None):
+        spaced = numeric_rows(None)
+        if 2 * spaced > len(texts) and spaced > numeric_rows(found or ","):
+            return " "
+    return found or ","
 
 
 def _title_rows(sample: Sequence[_Record], width: int) -> int:
@@ -314,6 +347,19 @@ def _title_rows(sample: Sequence[_Record], width: int) -> int:
     if not any(map(is_numeric, sample[count].cells)):  # a header follows
         return count
     return next((i for i in range(count) if len(sample[i].cells) > 1), count)
+
+
+def _has_text_header(sample: Sequence[_Record]) -> bool:
+    """Whether the first row names the columns, given that a full row of numbers is data."""
+    first = sample[0].cells
+    if len(sample) == 1:
+        return not any(map(is_numeric, first))
+    second = sample[1].cells
+    if not first[0] and second[0]:  # the corner above an index
+        return True
+    if not any(map(is_numeric, first)):
+        return any(map(_is_text, first))
+    return _is_text(first[0]) and first[1:] == [record.cells[0] for record in sample[1:]]
 
 
 def _has_header(sample: Sequence[_Record], names: Collection[str], notices: list[str]) -> bool:
@@ -345,7 +391,14 @@ def _commented_rows(comments: Sequence[Line], separator: str, width: int) -> Ite
 
 
 def parse_table(
-    path: Path, text: str, *, max_rows: int, max_cells: int, names: Collection[str] = ()
+    path: Path,
+    text: str,
+    *,
+    max_rows: int,
+    max_cells: int,
+    names: Collection[str] = (),
+    separator: str | None = None,
+    numeric_header: bool = True,
 ) -> Table:
     """Split the text of a file into a table.
 
@@ -359,6 +412,10 @@ def parse_table(
         Size limits, checked before the cells are allocated.
     names : collection of str
         Expected column names; they identify a header whose other names are numbers.
+    separator : str, optional
+        The separator, if the caller knows it.
+    numeric_header : bool
+        Whether a first row 0, 1, ... can be a header, as pandas writes by default.
 
     Raises
     ------
@@ -369,20 +426,22 @@ def parse_table(
     lines, comments = split_lines(path, text, max_rows)
     if lines and (hint := re.fullmatch(r'"?sep=([\t;|, :])"?\s*', lines[0].text)):  # for Excel
         separator, lines = hint[1], lines[1:]
-    else:
-        separator = _separator(lines)
-    empty = file_error(path, None, "the file has no data rows", "Write one row of values per line")
+    separator = separator or _separator(lines)
     sample = list(islice(_records(path, lines, separator), SAMPLE))
     if not sample:
-        raise empty
+        raise _no_rows(path)
     width = Counter(len(record.cells) for record in reversed(sample)).most_common(1)[0][0]
     skip = _title_rows(sample, width)
-    notices = [f"line {line} ({listed(row)}) is skipped as a title" for line, row in sample[:skip]]
+    if width == 1:  # a title is as wide as the table; the last line of text is the header
+        texts = next((k for k, record in enumerate(sample) if not _is_text(record.cells[0])), 0)
+        skip = max(0, texts - 1)
+    notices = _title_notices(sample[:skip])
     sample = sample[skip:]
 
     header: list[str] = []
-    if _has_header(sample, names, notices):
-        header, skip = sample[0].cells, skip + 1
+    header_line = None
+    if _has_header(sample, names, notices) if numeric_header else _has_text_header(sample):
+        (header_line, header), skip = sample[0], skip + 1
         numbered = all(record.cells[0] == str(i) for i, record in enumerate(sample[1:], 1))
         if len(header) == width - 1 and numbered:  # R writes no cell above its row names
             header = ["", *header]
@@ -392,10 +451,73 @@ def parse_table(
         if any(map(is_numeric, row)):
             disabled.append(line)
         elif not header and line == sample[0].line - 1:  # numpy.savetxt(header=...)
-            header = row
+            header_line, header = line, row
     if disabled:
         notices.append(f"{len(disabled)} commented-out row(s) skipped, from line {disabled[0]}")
 
+    cells, starts = _cells(path, lines, separator, skip, width, max_rows, max_cells)
+    return Table(path, tuple(header), cells, starts, tuple(notices), header_line)
+
+
+def parse_named_table(
+    path: Path, text: str, keys: Collection[str], remedy: str, *, max_rows: int, max_cells: int
+) -> Table:
+    """Split the text of a file that must have a header; see `parse_table`.
+
+    The header is the line with the most names among `keys`, as `fields.field_key` writes them, and
+    it determines the separator. If there is none, the error ends with `remedy`.
+    """
+    lines, comments = split_lines(path, text, max_rows)
+
+    def known(candidate: tuple[Line, str]) -> int:
+        line, separator = candidate
+        return len({field_key(cell) for cell in line.text[:10_000].split(separator)} & {*keys})
+
+    for group, least in ((lines, 2), (comments, 2), (lines, 1)):  # savetxt comments its header out
+        best = max(product(group[:SAMPLE], SEPARATORS), key=known, default=None)
+        if best and known(best) >= least:
+            break
+    else:
+        line = lines[0].number if lines else None
+        raise file_error(path, line, "there is no header with the expected names", remedy)
+    (number, names), separator = best
+    header = next(_records(path, [Line(number, names.lstrip("#%/ "))], separator)).cells
+    titles = [line for line in lines if line.number < number and "sep=" not in line.text[:5]]
+    notices = _title_notices(_records(path, titles, separator))
+    rows = [line for line in lines if line.number > number and line.text.strip("-=|:+ \t")]
+    for comment in (line for line in comments if line.number > number):
+        if comment.text.count(separator) >= len(header) - 1:
+            if re.match(r"%\w|#\d|//?\w+/", comment.text):  # a name such as %conv1 or #1
+                rows.append(comment)
+            elif len(notices) < SAMPLE:
+                notices.append(f"line {comment.number} is skipped as a comment")
+    rows.sort()
+    sample = [record.cells for record in islice(_records(path, rows, separator), SAMPLE)]
+    if all(row[0] == str(i) and len(row) == len(header) + 1 for i, row in enumerate(sample, 1)):
+        if names.startswith('"'):  # R writes no cell above its row names
+            header = ["", *header]
+    cells, starts = _cells(path, rows, separator, 0, len(header), max_rows, max_cells)
+    return Table(path, tuple(header), cells, starts, tuple(notices), number)
+
+
+def _title_notices(titles: Iterable[_Record]) -> list[str]:
+    return [f"line {line} ({listed(row)}) is skipped as a title" for line, row in titles]
+
+
+def _no_rows(path: Path) -> ConfigurationError:
+    return file_error(path, None, "the file has no data rows", "Write one row of values per line")
+
+
+def _cells(
+    path: Path,
+    lines: Sequence[Line],
+    separator: str,
+    skip: int,
+    width: int,
+    max_rows: int,
+    max_cells: int,
+) -> tuple[Array, list[int]]:
+    """Return the cells of the rows after the first `skip`, and the line on which each starts."""
     if (len(lines) - skip) * width > max_cells:
         cause = f"{len(lines) - skip:,} rows of {width:,} columns exceed the size limit"
         raise file_error(path, None, f"{cause} of {max_cells:,} cells", "Use a subset")
@@ -408,7 +530,7 @@ def parse_table(
         cells[len(starts), : len(row)] = row
         starts.append(line)
     if not starts:
-        raise empty
+        raise _no_rows(path)
     if len(starts) > max_rows:
         raise _too_large(path, max_rows, "rows")
-    return Table(path, tuple(header), cells[: len(starts)], starts, tuple(notices))
+    return cells[: len(starts)], starts

@@ -37,6 +37,7 @@ from typing import Any, Self
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
+from mpiddl.inputs.frames import dense_arrays
 from mpiddl.layout import Layout
 from mpiddl.problems import problems
 from mpiddl.problems.base import number
@@ -150,16 +151,17 @@ class Logistic(FiniteSum):
 
         Parameters
         ----------
-        features : array-like (m, p)
-            Real floats or ints in any memory layout; standardised here.
-        labels : array-like (m,)
-            Two different real numbers; the larger becomes +1.
+        features : array-like, SciPy sparse matrix or data frame (m, p)
+            Real floats or ints in any memory layout; made dense and standardised here.
+        labels : array-like or series (m,)
+            Two different real numbers, or in a series two texts; the larger becomes +1.
 
         Raises
         ------
         BufferMismatch, ConfigurationError
-            As `signed_rows` does.
+            As `dense_arrays` and `signed_rows` do.
         """
+        features, labels = dense_arrays(features, labels)
         instance = cls(signed_rows(features, labels), workers, seed, **options)
         given = {"features": np.array(features), "labels": np.array(labels)}
         instance.options = options | given  # ranks must agree on them

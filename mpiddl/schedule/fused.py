@@ -35,7 +35,7 @@ class Fused(Described):
     Parameters
     ----------
     size : str
-        A positive integer followed by B, KB, MB or GB (powers of 1024), such as "25MB".
+        A positive number followed by B, KB, MB or GB (powers of 1024), such as "25MB".
 
     Raises
     ------

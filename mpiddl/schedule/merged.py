@@ -13,8 +13,8 @@ Idea    Dynamic programming. Messages are sent sequentially, last layers first. 
         Making each message as long as possible, from the first layer on, gives an optimal plan with
         the fewest messages
 Notation l layer | r_i `ready` | a `alpha` | b `beta` | m_ij bytes of layers i .. j-1, from `prefix`
-Cost    from one message per layer (a = 0) to a single message (large a). Planning takes L^2 / 2
-        operations in L vectorized steps: milliseconds for 400 layers
+Cost    from one message per layer (a = 0) to a single message (large a). Planning takes O(L):
+        the term under the minimum falls with j while T_j > r_i and then rises, so only two j count
 Differs from the paper: the plan is optimal. The paper's greedy rule looks one layer ahead, and
 occasionally merges a layer that is better sent with the following ones. The plan is computed before
 the run, not in its first steps. For all-gathered compressed payloads, scaling b by the bytes sent
@@ -25,10 +25,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 
-import numpy as np
-
-from mpiddl.arrays import Array
 from mpiddl.layout import Layout, Plan
 from mpiddl.schedule import schedules
 from mpiddl.schedule.timed import Timed
@@ -54,22 +52,26 @@ def merge(
         Seconds per message and per byte.
     """
     count = len(nbytes)
-    prefix = np.concatenate([[0.0], np.cumsum(nbytes)])
-    ends = np.zeros(count + 1)
+    prefix, starts = [0.0, *accumulate(map(float, nbytes))], list(map(float, ready))
+    ends, best = [0.0] * (count + 1), [count] * count
 
-    def ending(first: int) -> Array:
-        """Return the completion time of a message from layer `first` to each possible end."""
-        stops = slice(first + 1, None)
-        return (
-            np.maximum(ends[stops], ready[first]) + alpha + beta * (prefix[stops] - prefix[first])
-        )
+    def ending(first: int, stop: int) -> float:
+        """Return the completion time of a message of the layers first .. stop - 1."""
+        return max(ends[stop], starts[first]) + alpha + beta * (prefix[stop] - prefix[first])
 
+    sent = count  # the layers from here on can be sent before layer `first` is ready
     for first in reversed(range(count)):
-        ends[first] = ending(first).min()
+        while sent > first + 1 and ends[sent - 1] <= starts[first]:
+            sent -= 1
+        shorter = max(sent - 1, first + 1)
+        ends[first], best[first] = min(
+            (ending(first, sent), sent), (ending(first, shorter), shorter)
+        )
     found, first, deadline = [], 0, ends[0]
     while first < count:
-        in_time = np.flatnonzero(ending(first) <= deadline + ROUNDING * ends[0])
-        stop = first + 1 + int(in_time[-1])
+        stop = best[first]
+        while stop < count and ending(first, stop + 1) <= deadline + ROUNDING * ends[0]:
+            stop += 1
         found.append(range(first, stop))
         deadline -= alpha + beta * (prefix[stop] - prefix[first])
         first = stop

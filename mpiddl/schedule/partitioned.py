@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from mpiddl.layout import Bucket, Layout, Plan
+from mpiddl.limits import MAX_BUCKETS, require_at_most
 from mpiddl.registry import Described
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import in_bytes
@@ -42,7 +43,7 @@ class Partitioned(Described):
     Raises
     ------
     ConfigurationError
-        If a size is not a positive integer followed by B, KB, MB or GB.
+        If a size is not a positive number followed by B, KB, MB or GB.
     """
 
     size: str
@@ -55,6 +56,8 @@ class Partitioned(Described):
     def plan(self, layout: Layout, itemsize: int) -> Plan:
         """Return the chunks of every layer; the chunk size is at least one entry."""
         longest = max(1, in_bytes(self.size, EXAMPLE) // itemsize)
+        chunks = sum(-(-size // longest) or 1 for size in layout.sizes)
+        require_at_most(chunks, MAX_BUCKETS, f"chunks of {self.size}", f"use {EXAMPLE}")
         layers = range(len(layout.names))
         cut = [(layer, piece) for layer in layers for piece in _cut(layout.span(layer), longest)]
         buckets = (

@@ -23,6 +23,7 @@ from heapq import heappop, heappush
 from math import inf
 
 from mpiddl.layout import Layout, Plan
+from mpiddl.limits import MAX_BUCKETS
 from mpiddl.schedule import schedules
 from mpiddl.schedule.merged import Merged
 from mpiddl.schedule.partitioned import Partitioned
@@ -48,6 +49,11 @@ class Planned(Timed):
         yield Merged(self.backward, self.alpha, self.beta).plan(layout, itemsize)
         for halvings in range(HALVINGS + 1):
             size = max(itemsize, max(layout.sizes) * itemsize >> halvings)
+            if (
+                sum(-(-entries // (size // itemsize)) or 1 for entries in layout.sizes)
+                > MAX_BUCKETS
+            ):
+                return
             yield Partitioned(f"{size}B", f"{AHEAD * size}B").plan(layout, itemsize)
 
     def step(self, plan: Plan, layout: Layout, itemsize: int) -> float:
@@ -59,7 +65,7 @@ class Planned(Timed):
         backward, ready = self.seconds(layout).tolist(), self.ready(layout).tolist()
         coming = sorted(plan.buckets, key=lambda b: (-b.layers[0], b.index), reverse=True)
         credit = inf if plan.credit is None else plan.credit
-        missing, waiting = [bucket.index for bucket in plan.buckets], list[int]()
+        done, oldest, waiting = set[int](), 0, list[int]()  # oldest: the first incomplete bucket
         in_flight = deque[tuple[float, int]]()  # (completion time, bucket)
         free, completed = 0.0, [0.0] * len(backward)
         while coming or in_flight:
@@ -68,13 +74,15 @@ class Planned(Timed):
                 heappush(waiting, coming.pop().index)
             else:
                 now, index = in_flight.popleft()
-                missing.remove(index)
+                done.add(index)
+                while oldest in done:
+                    oldest += 1
                 credit += plan.buckets[index].size * itemsize
                 for layer in plan.buckets[index].layers:
                     completed[layer] = max(completed[layer], now)
             while waiting:
                 nbytes = plan.buckets[waiting[0]].size * itemsize
-                if nbytes > credit and waiting[0] != missing[0]:
+                if nbytes > credit and waiting[0] != oldest:
                     break
                 credit -= nbytes
                 free = max(free, now) + self.alpha + self.beta * nbytes

@@ -1,4 +1,4 @@
-"""Parsing of sizes such as 25MB: an integer followed by B, KB, MB or GB (powers of 1024)."""
+"""Parsing of sizes such as 25MB or 1.5 GiB. All units are powers of 1024, as in PyTorch."""
 
 from __future__ import annotations
 
@@ -6,18 +6,32 @@ import re
 
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["in_bytes"]
+__all__ = ["in_bytes", "normalized_size"]
 
 UNITS = {"B": 1, "KB": 1024, "MB": 1024**2, "GB": 1024**3}
+SIZE = re.compile(r"([0-9]{1,30}|[0-9]{0,30}\.[0-9]+)\s*(?:([KMG])I?B?|B|BYTES?)")
+
+
+def normalized_size(size: str) -> str:
+    """Return a size as an integer followed by B, KB, MB or GB; other text is returned unchanged."""
+    match = SIZE.fullmatch(str(size).strip().upper())
+    if match is None:
+        return size
+    number, unit = match[1], f"{match[2] or ''}B"
+    if number.isdecimal():
+        return number + unit
+    nbytes = int(float(number) * UNITS[unit])
+    unit = next(name for name in reversed(UNITS) if nbytes % UNITS[name] == 0)
+    return f"{nbytes // UNITS[unit]}{unit}" if nbytes else size
 
 
 def in_bytes(size: str, schedule: str) -> int:
     """Return `size` in bytes, or raise ConfigurationError with `schedule` as a valid example."""
-    if not re.fullmatch(r"0*[1-9][0-9]*[KMG]?B", str(size), re.ASCII):
+    match = re.fullmatch(r"(0*[1-9][0-9]{0,40})([KMG]?B)", str(normalized_size(size)))
+    if match is None:
         name = schedule.partition(":")[0]
         raise ConfigurationError(
-            f"{name} requires a positive integer followed by B, KB, MB or GB, got {size!r}: use "
+            f"{name} requires a positive number followed by B, KB, MB or GB, got {size!r}: use "
             f"{schedule}"
         )
-    digits = size.rstrip("BKMG")
-    return int(digits) * UNITS[size[len(digits) :]]
+    return int(match[1]) * UNITS[match[2]]

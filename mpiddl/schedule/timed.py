@@ -1,7 +1,7 @@
 """Base class for schedules that depend on computation and communication times.
 
 A plan is fixed before step 0 and identical on all ranks, so times are not measured during the run.
-They are given in the schedule string or in a file that all ranks read. Measured layer times, alpha
+They are given in the schedule string or in a file that rank 0 reads. Measured layer times, alpha
 and beta can be reused for every run of the same model on the same machines.
 """
 
@@ -28,7 +28,7 @@ class Timed(Described):
     ----------
     backward : float or str
         Duration of the backward pass in seconds, split equally among the layers; or a file with the
-        seconds of each layer, one per line in forward order. # starts a comment.
+        seconds of each layer, one per line in forward order; see `mpiddl.inputs.times`.
     alpha, beta : float
         Seconds per exchange and per byte of the vector. For a ring of n ranks, these are 2 (n-1)
         latencies and 2 (n-1)/n divided by the bandwidth.
@@ -65,20 +65,10 @@ class Timed(Described):
         count = len(layout.names)
         if not isinstance(self.backward, str):
             return np.full(count, self.backward / count)
-        try:
-            with open(self.backward, encoding="utf-8") as file:
-                found = np.loadtxt(file, ndmin=1)
-        except (OSError, ValueError) as error:
-            raise ConfigurationError(
-                f"the layer times in {self.backward} cannot be read: {error}; every rank reads the "
-                "file, so it must exist at that path on every host, with one number per line"
-            ) from error
-        if found.shape != (count,) or not ((found >= 0) & (found < inf)).all():
-            raise ConfigurationError(
-                f"{self.backward} must have a finite number of seconds, at least 0, for each of "
-                f"{count} layers, got {found.size} numbers: write a line for every layer"
-            )
-        return found
+        from mpiddl.inputs.loading import load  # most runs read no file
+        from mpiddl.inputs.times import read_times, seconds_by_layer
+
+        return seconds_by_layer(load(read_times, self.backward), tuple(layout.names)).copy()
 
     def ready(self, layout: Layout) -> Array:
         """Return when each gradient is ready, (L,) in seconds after the backward pass began."""

@@ -197,7 +197,9 @@ def test_a_variant_string_round_trips_and_takes_a_step_size():
     assert entry(f"{found.line} / sgd:1").steps((0.1, 0.2)) == (None,)
 
 
-@pytest.mark.parametrize("line", ["", "bsp /", "bsp / allreduce / identity", "a / b / c / d"])
+@pytest.mark.parametrize(
+    "line", ["", "bsp /", "bsp / ps / sign / whole / sgd:1 / bsp", "a / b / c / d"]
+)
 def test_an_invalid_variant_string_is_refused(line):
     with pytest.raises(ConfigurationError):
         entry(line)
@@ -267,7 +269,7 @@ def test_plugin_is_repeatable_and_changes_no_other_option(command):
     [
         ("nosuch", "'nosuch'.*or name a data file"),
         ("digit_mlp", "did you mean 'digits_mlp'"),
-        ("nosuch.csv", "nosuch.csv: cannot read"),
+        ("nosuch.csv", "nosuch.csv: the file cannot be read"),
     ],
 )
 def test_a_problem_that_is_neither_a_name_nor_a_file_is_refused(

@@ -71,5 +71,5 @@ def test_a_broken_plugin_gets_the_same_error_every_time(source, message):
 
 
 def test_a_missing_file_is_reported(tmp_path):
-    with pytest.raises(ConfigurationError, match="absent.py: cannot read"):
+    with pytest.raises(ConfigurationError, match="absent.py: the file cannot be read"):
         plugins.read_source(tmp_path / "absent.py")

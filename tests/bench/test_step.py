@@ -112,10 +112,10 @@ def test_a_file_of_layers_is_a_workload(tmp_path):
 @pytest.mark.parametrize(
     ("name", "text", "message"),
     [
-        ("a.csv", "name,shape\n", "no layers"),
+        ("a.csv", "name,shape\n", "no data rows"),
         ("a.csv", "name,size\na,3\n", "layer 1 has no name or no shape"),
         ("a.csv", "name,shape\na,3x-1\n", "layer 1, 'a' has the shape '3x-1'"),
-        ("a.csv", "name,shape,flop\na,3,nan\n", "flop is 'nan'"),
+        ("a.csv", "name,shape,flop\na,3,nan\n", "has flop 'nan'"),
         ("a.csv", "name,shape,seconds\na,3,1\nb,3,\n", "layer 2, 'b' has no seconds"),
         ("a.json", "{", "cannot be read"),
         ("a.json", '{"batch": 0, "layers": [{"name": "a", "shape": 3}]}', "batch of at least 1"),

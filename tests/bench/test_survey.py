@@ -171,12 +171,12 @@ ONE = "ResNet-50,{}, 10GbE-TCP,BSP-A2A,{},253\n"
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("", "not a table of results"),
+        ("", "no header"),
         ("model,gpus\na,1\n", "not a table of results"),
         (f"{HEAD}a,1,b,c,4,-3\n", "line 2"),
         (f"{HEAD}a,1,b,c,4\n", "line 2"),
         (f"{HEAD}BERT,8,b,c,4,3\n", "BERT-Base"),
-        (f"{HEAD}{2 * ONE.format(64, 16)}", "line 3, is a duplicate"),
+        (f"{HEAD}{2 * ONE.format(64, 16)}", "line 3: this setting is a duplicate"),
         (f"{HEAD}{ONE.format(32, 16)}", "batches of 64 samples, not 32"),
         (f"{HEAD}{ONE.format(64, 1)}", "add multi-GPU rows"),
     ],

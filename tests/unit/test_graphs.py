@@ -404,13 +404,13 @@ def test_two_ranks_may_have_a_matrix_with_decimal_points(tmp_path):
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("0 1\n1 2\n2 1\n", r"line 3: the edge 2 1 duplicates line 2: remove one"),
-        ("0 1\n1 1\n", r"line 2: the edge 1 1 is a self-loop: remove it"),
+        ("0 1\n1 2\n2 1\n", r"line 3: the edge 2 1 duplicates line 2. Remove one"),
+        ("0 1\n1 1\n", r"line 2: the edge 1 1 is a self-loop. Remove it"),
         ("0 1\n1 4\n", r"line 2: the edge 1 4 is out of range: the 4 ranks are numbered 0 .. 3"),
         ("0 1\n1 -1\n", r"the edge 1 -1 is out of range"),
-        ("0 1\n1 2 3\n", r"line 1: expected the 4 weights of one rank \(or an edge"),
-        ("0.5 0.5 0 0\nzero one two three\n", r"line 2: .*'zero one two three'"),
-        ("1 0 0\n0 1 0\n0 0 1\n", r"line 1: expected the 4 weights"),
+        ("0 1\n1 2 3\n", r"line 1: column 3 has a missing value"),
+        ("0.5 0.5 0 0\nzero one two three\n", r"line 2: .*'zero'"),
+        ("1 0 0\n0 1 0\n0 0 1\n", r"shape \(3, 3\), but 4 ranks"),
         ("1 0 0 0\n0 1 0 0\n", r"shape \(2, 4\), but 4 ranks need \(4, 4\)"),
         ("0 1\n2 3\n", r"disconnected: no edge joins \{0, 1\}, \{2, 3\}"),
         ("", r"disconnected: no edge joins \{0\}, \{1\}, \{2\}, \{3\}"),
@@ -426,7 +426,7 @@ def test_invalid_graph_file_error_locates_the_fault(tmp_path, text, message):
 
 def test_file_that_cannot_be_read_is_named(tmp_path):
     for path in (str(tmp_path / "none.txt"), str(tmp_path / "none.npy"), str(tmp_path)):
-        with pytest.raises(ConfigurationError, match="cannot be read: .*every rank reads it"):
+        with pytest.raises(ConfigurationError, match=": the file cannot be read"):
             find(path).matrix(4)
     for content in (b"", b"\xff\xfe no text", b"\x93NUMPY"):
         for name in ("broken.npy", "broken.txt"):
@@ -443,7 +443,7 @@ def test_matrix_of_wrong_shape_or_dtype_is_rejected(tmp_path):
         find(path).matrix(4)
     for no_numbers in (np.array(["a", "b"]), np.full((2, 2), 0.5 + 0j)):
         np.save(path, no_numbers)
-        with pytest.raises(ConfigurationError, match="cannot be read: Cannot cast"):
+        with pytest.raises(ConfigurationError, match="expected real numbers"):
             find(path).matrix(2)
 
 

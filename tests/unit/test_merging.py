@@ -83,10 +83,10 @@ def test_measured_times_come_from_a_file(tmp_path):
     assert [bucket.layers for bucket in schedule.plan(LAYERS, 8).buckets] == [range(1), range(1, 3)]
     for text in ("0.1\n0.2\n", "0.1\n-1\n0.2\n", "0.1\nnan\n0.2\n"):
         path.write_text(text, "utf-8")
-        with pytest.raises(ConfigurationError, match="write a line for every layer"):
+        with pytest.raises(ConfigurationError, match="2 times for 3 layers|times, line 2"):
             schedule.plan(LAYERS, 8)
     for text in (f"{path}.absent", path.parent):
-        with pytest.raises(ConfigurationError, match="must exist at that path on every host"):
+        with pytest.raises(ConfigurationError, match="the file cannot be read"):
             schedules.parse(f"merged:{text},alpha=1,beta=1").plan(LAYERS, 8)
 
 

@@ -112,7 +112,7 @@ def test_units_are_powers_of_1024(count, unit):
 
 
 @pytest.mark.parametrize(
-    "size", ["25", "25 MB", "0MB", "00B", "2.5MB", "-1MB", "MB", "1TB", "25mb"]
+    "size", ["25", "25 Mbit", "0MB", "00B", "0.5B", "-1MB", "MB", "1TB", "2.5.1MB"]
 )
 def test_invalid_size_is_rejected(size):
     with pytest.raises(ConfigurationError, match="use fused:25MB"):

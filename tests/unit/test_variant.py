@@ -64,7 +64,7 @@ def test_spaces_do_not_matter():
         ("ssp:no / ps / identity / whole / sgd:0.1", "integer"),
         ("bsp / allreduce:4 / identity / whole / sgd:0.1", "unknown all-reduce '4'"),
         ("bsp / allreduce:gather=4 / identity / whole / sgd:0.1", "unknown all-gather '4'"),
-        ("bsp / gossip:0.5 / identity / whole / sgd:0.1", "the graph 0.5 cannot be read"),
+        ("bsp / gossip:0.5 / identity / whole / sgd:0.1", "0.5: the file cannot be read"),
         ("bsp / gossip:ring,gamma=yes / identity / whole / sgd:0.1", "gamma in (0, 1]"),
         ("bsp / allreduce / topk:yes / whole / sgd:0.1", "requires a ratio in (0, 1]"),
         ("bsp / allreduce / qsgd:yes / whole / sgd:0.1", "integer"),

@@ -1,30 +1,38 @@
-"""User-defined graphs, read from an edge list or a mixing matrix.
+"""User-defined graphs: the mixing matrix of an edge list or a matrix in a file.
 
-    graph.npy       the matrix W (n, n), as numpy.save writes it
-    anything else   text; # begins a comment
-        i j         an undirected edge between ranks i and j, with Metropolis weights
-        i > j       a directed edge from i to j; if the file has any, each rank gives equal weight
-                    to itself and its out-neighbours (column-stochastic, for `push_sum`)
-        w w ... w   n numbers on n lines: the matrix W
+    i j         an undirected edge between ranks i and j, with Metropolis weights
+    i j w       the same with weight w; each rank keeps the remainder for itself
+    i > j       a directed edge from i to j; if the file has any, each rank gives equal weight
+                to itself and its out-neighbours (column-stochastic, for `push_sum`)
+    w w ... w   n numbers on n lines: the matrix W, or a symmetric adjacency matrix of 0 and 1
 
-Lines of two integers are always read as edges, so write a 2 x 2 matrix with decimal points.
+Ranks are numbered from 0, or from 1 if the edges name n and not 0. `mpiddl.inputs.graphs` reads
+the file formats.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import lru_cache
+from typing import TYPE_CHECKING
 
 import numpy as np
 
-from mpiddl.architecture.weights import Matrix, metropolis, shares
-from mpiddl.errors import ConfigurationError
+from mpiddl.architecture.weights import ROUNDING, Matrix, links, metropolis, shares
+from mpiddl.inputs.errors import file_error
+from mpiddl.inputs.loading import load, notify
+
+if TYPE_CHECKING:
+    from mpiddl.inputs.graphs import GraphFile
 
 __all__ = ["FromFile"]
+
+SCALING_STEPS = 10_000
 
 
 @dataclass(frozen=True)
 class FromFile:
-    """The graph in the file at `path`, which is read on every call to `matrix`."""
+    """The graph in the file at `path`. In a run under MPI, only rank 0 needs the file."""
 
     path: str
 
@@ -39,68 +47,139 @@ class FromFile:
         ConfigurationError
             If the file cannot be read, or does not describe a graph of `n` ranks.
         """
-        try:
-            if self.path.endswith(".npy"):
-                return self._from_matrix(np.load(self.path, allow_pickle=False), n)
-            with open(self.path, encoding="utf-8") as file:
-                rows = [(at, line.partition("#")[0].split()) for at, line in enumerate(file, 1)]
-        except (OSError, TypeError, ValueError, EOFError) as error:
-            raise ConfigurationError(
-                f"the graph {self.path} cannot be read: {error}; every rank reads it, so it must "
-                "exist at that path on every host"
-            ) from error
-        rows = [(at, tokens) for at, tokens in rows if tokens]
-        if all(map(_is_edge, (tokens for _, tokens in rows))):
-            return self._from_edges(rows, n)
-        return self._from_matrix([self._numbers(at, tokens, n) for at, tokens in rows], n)
+        from mpiddl.inputs.graphs import read_graph  # the registry imports this module in any case
 
-    def _from_edges(self, rows: list[tuple[int, list[str]]], n: int) -> Matrix:
-        linked = np.zeros((n, n), bool)
-        lines: dict[tuple[int, int], int] = {}
-        for at, tokens in rows:
-            i, j = int(tokens[0]), int(tokens[-1])
-            where = f"{self.path}, line {at}: the edge {' '.join(tokens)}"
-            if min(i, j) < 0 or max(i, j) >= n:
-                raise ConfigurationError(
-                    f"{where} is out of range: the {n} ranks are numbered 0 .. {n - 1}"
-                )
-            if i == j:
-                raise ConfigurationError(
-                    f"{where} is a self-loop: remove it, self-weights are added automatically"
-                )
-            for edge in ((i, j), (j, i))[: 1 if ">" in tokens else 2]:
-                if edge in lines:
-                    raise ConfigurationError(
-                        f"{where} duplicates line {lines[edge]}: remove one; an edge without > "
-                        "covers both directions"
-                    )
-                lines[edge] = at
-                linked[edge[::-1]] = True  # indexed by [receiver, sender]
-        return shares(linked) if any(">" in tokens for _, tokens in rows) else metropolis(linked)
+        return _matrix(load(read_graph, self.path), n).copy()
 
-    def _numbers(self, at: int, tokens: list[str], n: int) -> list[float]:
-        try:
-            numbers = [float(token) for token in tokens]
-        except ValueError:
-            numbers = []
-        if len(numbers) != n:
-            raise ConfigurationError(
-                f"{self.path}, line {at}: expected the {n} weights of one rank (or an edge, two "
-                f"integers, in an edge list), got {' '.join(tokens)[:40]!r}"
-            )
-        return numbers
 
-    def _from_matrix(self, rows: object, n: int) -> Matrix:
-        w = np.asarray(rows).astype(np.float64, casting="same_kind")
-        if w.shape != (n, n):
-            raise ConfigurationError(
-                f"{self.path} holds a matrix of shape {w.shape}, but {n} ranks need ({n}, {n}): "
-                f"start as many ranks as it has rows"
-            )
+@lru_cache(maxsize=4)  # also keeps notices from repeating
+def _matrix(graph: GraphFile, n: int) -> Matrix:
+    if _is_edge_list(graph, n):
+        return _from_edges(graph, n)
+    w = graph.values
+    if w.shape != (n, n):
+        cause = f"found a matrix of shape {w.shape}, but {n} ranks need ({n}, {n})"
+        remedy = "Start as many ranks as it has rows, or list edges as two ranks per line"
+        raise file_error(graph.path, None, cause, remedy)
+    if np.isin(w, (0, 1)).all() and np.array_equal(w, w.T):
+        return metropolis(links(w))
+    return _repaired(graph, w)
+
+
+def _is_edge_list(graph: GraphFile, n: int) -> bool:
+    values = graph.values
+    rows, width = values.shape
+    if graph.kind is not None:
+        return graph.kind == "edges"
+    if width not in (2, 3) or rows != width:
+        return width in (2, 3)
+    ends = values[:, :2]
+    if (ends != ends.round()).any():
+        return False
+    if rows != n:
+        return width == 2 or not np.isin(values, (0, 1)).all()
+    pairs = {frozenset(pair) for pair in ends.tolist()}
+    nodes = set(range(n)), set(range(1, n + 1))
+    complete = len(pairs) == n * (n - 1) // 2 and all(len(pair) == 2 for pair in pairs)
+    return complete and set(ends.flat) in nodes
+
+
+def _edge(graph: GraphFile, row: int) -> str:
+    i, j = graph.values[row, :2]
+    return f"the edge {i:g} {'> ' if row in graph.directed else ''}{j:g}"
+
+
+def _edge_rows(graph: GraphFile, n: int) -> dict[tuple[int, int], int]:
+    """Return the row of each (sender, receiver); an undirected edge has both directions."""
+    ends = graph.values[:, :2]
+    first = int((ends == n).any() and not (ends == 0).any())
+    for row in np.flatnonzero(~np.isin(ends, np.arange(first, first + n)).all(axis=1)).tolist():
+        numbered = f"the {n} ranks are numbered {first} .. {first + n - 1}"
+        cause = f"{_edge(graph, row)} is out of range: {numbered}"
+        raise graph.error(row, cause, "Start one rank for each node, or correct the edge")
+    if first:
+        notify(graph.path, f"the nodes 1 .. {n} are read as ranks 0 .. {n - 1}")
+    pairs = [(i, j) for i, j in (ends - first).astype(int).tolist()]
+    both_ways = not graph.directed and {(j, i) for i, j in pairs} == {*pairs}
+    rows: dict[tuple[int, int], int] = {}
+    for row, (i, j) in enumerate(pairs):
+        for pair in {(i, j)} if both_ways or row in graph.directed else {(i, j), (j, i)}:
+            if rows.setdefault(pair, row) != row:
+                other = f"line {graph.lines[rows[pair]]}" if graph.lines else "an earlier one"
+                remedy = "Remove one, or write directed edges as i > j"
+                raise graph.error(row, f"{_edge(graph, row)} duplicates {other}", remedy)
+    return rows
+
+
+def _from_edges(graph: GraphFile, n: int) -> Matrix:
+    if graph.values.shape[1] not in (2, 3):
+        cause = f"an edge has 2 or 3 cells, found {graph.values.shape[1]}"
+        raise graph.error(0, cause, "Write source, target and optionally a weight")
+    rows = _edge_rows(graph, n)
+    weighted = (graph.values[:, 2:] != 1).any()
+    w = np.zeros((n, n))
+    for (i, j), row in rows.items():
+        w[j, i] = graph.values[row, 2] if weighted else 1
+        if not 0 <= w[j, i] < np.inf:
+            cause = f"{_edge(graph, row)} has the weight {w[j, i]:g}"
+            raise graph.error(row, cause, "Use a finite weight of at least 0")
+    loops = {i: row for (i, j), row in rows.items() if i == j}
+    if not weighted:
+        if 0 < len(loops) < n:
+            row = min(loops.values())
+            remedy = "Remove it; self-weights are added automatically"
+            raise graph.error(row, f"{_edge(graph, row)} is a self-loop", remedy)
+        np.fill_diagonal(w, 0)
+        return shares(w > 0) if graph.directed else metropolis(w > 0)
+    if not graph.directed:
+        for i, j in np.argwhere(np.abs(w - w.T) > ROUNDING).tolist():
+            cause = f"{_edge(graph, rows[i, j])} has another weight in the opposite direction"
+            raise graph.error(rows[i, j], cause, "Write directed edges as i > j WEIGHT")
+    others = [i for i in range(n) if i not in loops]
+    w[others, others] = np.maximum(1 - w.sum(axis=0), 0)[others]
+    return _repaired(graph, w)
+
+
+def _rounding_errors(graph: GraphFile, w: Matrix) -> Matrix:
+    """Return how far each weight may be from the value that was printed; zeros are exact."""
+    exponents = np.floor(np.log10(np.where(w > 0, w, 1)))
+    errors = 0.5 * 10.0 ** np.maximum(-graph.decimals, exponents + 1 - graph.digits)
+    if graph.digits <= 9 or np.array_equal(w.astype(np.float32), w):  # perhaps computed in float32
+        errors += np.finfo(np.float32).eps
+    return np.where(w > 0, errors, 0.0)
+
+
+def _repaired(graph: GraphFile, w: Matrix) -> Matrix:
+    """Rescale W if only rounding keeps it from being stochastic. Other faults are left in it."""
+    if graph.decimals < 1 or not ((w >= 0) & (w <= 1)).all():
         return w
+    excess, errors = np.abs(w.sum(axis=0) - 1), _rounding_errors(graph, w)
+    if excess.max() <= ROUNDING or (excess > errors.sum(axis=0) + ROUNDING).any():
+        return w
+    repaired: Matrix = w / w.sum(axis=0)
+    if (np.abs(w.sum(axis=1) - 1) <= errors.sum(axis=1) + ROUNDING).all():
+        scaled = _doubly_stochastic(w)
+        repaired = repaired if scaled is None else scaled
+    notify(
+        graph.path,
+        "the weights sum to 1 only up to their precision and are rescaled; the largest change is "
+        f"{np.abs(repaired - w).max():.1g}",
+    )
+    return repaired
 
 
-def _is_edge(tokens: list[str]) -> bool:
-    i, *edge, j = tokens if len(tokens) > 1 else ("", "")
-    ranks = (token.removeprefix("-").isdecimal() for token in (i, j))
-    return all(ranks) and edge in ([], [">"])
+def _doubly_stochastic(w: Matrix) -> Matrix | None:
+    """Scale rows and columns to sum 1 (Sinkhorn-Knopp), keeping symmetry; None if that fails."""
+    symmetric = np.array_equal(w, w.T)
+    left = right = np.ones(len(w))
+    with np.errstate(all="ignore"):  # the factors diverge if there is no solution
+        for _ in range(SCALING_STEPS):
+            if symmetric:
+                left = right = np.sqrt(right / (w * right).sum(axis=1))
+            else:
+                left = 1 / (w * right).sum(axis=1)
+                right = 1 / (w.T * left).sum(axis=1)
+            scaled: Matrix = w * np.outer(left, right)  # no BLAS: all hosts need the same bits
+            if np.abs(scaled.sum(axis=1) - 1).max() < ROUNDING / 100:
+                return scaled
+    return None

@@ -1,0 +1,210 @@
+"""Read a model's list of layers from a table or JSON, for `bench.perfmodel.workload`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from difflib import get_close_matches
+from functools import cache
+from math import isnan, prod
+from pathlib import Path
+from typing import Any
+
+from mpiddl.errors import ConfigurationError
+from mpiddl.inputs import tables
+from mpiddl.inputs.errors import escaped, file_error, quoted
+from mpiddl.inputs.fields import TIME_UNITS, field_key, match_fields, parse_json
+from mpiddl.inputs.loading import notify
+from mpiddl.limits import MAX_LAYERS
+
+__all__ = ["LayerList", "read"]
+
+MAX_BYTES = 50_000_000
+MAX_PARAMETERS = 10**15  # counts stay exact in float64
+HELP = 'Use the columns name,shape,flop, or {"layers": [{"name": "a", "shape": [64, 10]}]}'
+
+PREFIXES = {"": 1.0, "k": 1e3, "m": 1e6, "g": 1e9, "t": 1e12}
+OPERATIONS = {"flop": 1, "flops": 1, "mac": 2, "macs": 2, "multadds": 2}
+FLOP = {
+    name: PREFIXES[prefix] * OPERATIONS[unit]
+    for prefix in PREFIXES
+    for unit in OPERATIONS
+    for name in (prefix + unit, unit + prefix)
+}
+SECONDS = {q + unit: TIME_UNITS[unit] for q in ("", "time", "duration") for unit in TIME_UNITS}
+del SECONDS["s"], SECONDS["times"]  # a stride, a number of repetitions
+SCALES = FLOP | SECONDS
+LAYER_FIELDS: dict[str, Collection[str]] = {
+    "name": ("layer", "layername", "tensor", "parameter"),
+    "shape": ("dims", "dimensions"),
+    "flop": FLOP,
+    "seconds": SECONDS,
+}
+MODEL_FIELDS: dict[str, Collection[str]] = {
+    "layers": (),
+    "name": ("model",),
+    "batch": ("batchsize",),
+    "seconds": SECONDS,
+}
+RESEMBLES = {  # unknown names that may be meant as a field
+    "flop": r"flop|macs|madd|^g?ops$|operations|cost|^work$",
+    "seconds": r"time(?!stamp|zone)|second|duration|latency|elapsed|forward|backward",
+    "batch": r"batch(?!norm)|^bs$",
+}
+
+
+@dataclass
+class LayerList:
+    """The contents of a file. A layer's `work` is in seconds if `timed`, and otherwise in FLOPs."""
+
+    name: str
+    batch: int | None = None
+    seconds: float | None = None
+    timed: bool = False
+    layers: list[tuple[str, tuple[int, ...], float]] = field(default_factory=list)
+
+
+@dataclass
+class _Row:
+    path: Path
+    line: int | None
+    where: str
+    values: dict[str, tuple[str, Any]]  # by field: its name in the file, and the value
+
+    def get(self, name: str) -> Any:
+        value = self.values.get(name, ("", None))[1]
+        return None if value == "" else value
+
+    def error(self, cause: str, remedy: str) -> ConfigurationError:
+        return file_error(self.path, self.line, f"{self.where} {cause}", remedy)
+
+    def number(self, name: str) -> float | None:
+        """Return a field in FLOPs or seconds, or None if it is absent."""
+        if self.get(name) is None:
+            return None
+        key, value = self.values[name]
+        with suppress(TypeError, ValueError, OverflowError):
+            if 0 <= float(value) < 1e100 and not isinstance(value, bool):
+                return float(value) * SCALES.get(field_key(key), 1)
+        raise self.error(f"has {key} {quoted(value)}", "Use a finite number of at least 0")
+
+
+def read(path: Path) -> LayerList:
+    """Read a list of layers; ConfigurationError if it is malformed, ambiguous or too large."""
+    text, notices = tables.read_text(path, MAX_BYTES), list[str]()
+    if path.suffix.lower() == ".json" or re.match(r"\s*(\[\s*)?\{", text):
+        model, rows = _json_rows(path, parse_json(path, text), notices)
+    else:
+        model, rows = _Row(path, None, "the model", {}), _table_rows(path, text, notices)
+    batch = model.number("batch")
+    if batch is not None and (batch < 1 or batch % 1):
+        raise model.error(f"has a batch of {batch:g}", "Use an integer batch of at least 1")
+    name = escaped(str(model.get("name") or path.stem))
+    found = LayerList(name, None if batch is None else int(batch), model.number("seconds"))
+    # Operation counts yield to a column called seconds, but not to one of its synonyms.
+    counted = all(row.get("flop") is not None for row in rows)
+    found.timed = rows[0].get("seconds") is not None
+    if counted and found.timed and field_key(rows[0].values["seconds"][0]) != "seconds":
+        found.timed = False
+    used, unused = ("seconds", "flop") if found.timed else ("flop", "seconds")
+    for row in rows:
+        if row.get("name") is None or row.get("shape") is None:
+            raise row.error("has no name or no shape", HELP)
+        row.where += f", {quoted(row.get('name'))}"
+        shape, work = _shape(row), row.number(used)
+        if (row.get("seconds") is not None) != found.timed and (found.timed or not counted):
+            cause = f"has {'no ' * found.timed}seconds, unlike layer 1"
+            raise row.error(cause, "Give the time of every layer or of none")
+        if row.get(unused) is not None:
+            notices.append(f"{quoted(row.values[unused][0])} is not used: the layers give {used}")
+        if field_key(str(row.get("name"))) in ("total", "sum"):
+            notices.append(f"{row.where}, counts as a layer")
+        found.layers.append(
+            (str(row.get("name")), shape, 2.0 * prod(shape) if work is None else work)
+        )
+    if sum(prod(shape) for _, shape, _ in found.layers) > MAX_PARAMETERS:
+        raise model.error(
+            f"exceeds the limit of {MAX_PARAMETERS:.0e} parameters", "Check the shapes"
+        )
+    notify(path, *dict.fromkeys(notices))
+    return found
+
+
+def _match(
+    path: Path, line: int | None, names: Sequence[str], fields: Mapping[str, Collection[str]]
+) -> dict[str, int]:
+    """Match the fields, and refuse an unknown name that resembles one left at its default."""
+    spelled = [re.sub(r"(?i)(?<=time)[\W_]+s\W*$", " sec", name) for name in names]
+    found = match_fields(path, line, spelled, fields)
+    absent = [name for name in RESEMBLES if name in fields and name not in found]
+    if "flop" in fields and len(absent) == 1:  # either one gives a layer's cost
+        return found
+    for name in (name for j, name in enumerate(names) if j not in found.values()):
+        key = field_key(name)
+        for meant in absent:
+            if re.search(RESEMBLES[meant], key) or get_close_matches(key, [meant], cutoff=0.75):
+                units = ", ms or us according to its unit" if meant == "seconds" else ""
+                cause = f"{quoted(name)} is unknown, but may be meant to give {meant}"
+                raise file_error(path, line, cause, f"Rename it to {meant}{units}, or remove it")
+    return found
+
+
+def _table_rows(path: Path, text: str, notices: list[str]) -> list[_Row]:
+    keys = {key for name, synonyms in LAYER_FIELDS.items() for key in (name, *synonyms)}
+    limits = {"max_rows": MAX_LAYERS, "max_cells": 50 * MAX_LAYERS}
+    table = tables.parse_named_table(path, text, keys, HELP, **limits)
+    columns = _match(path, table.header_line, table.header, LAYER_FIELDS)
+    if "name" not in columns and table.is_index(0):  # a data frame indexed by name
+        columns["name"] = 0
+    notices += [*table.notices, *table.unused(columns.values())]
+    rows = [_Row(path, line, f"layer {k}", {}) for k, line in enumerate(table.lines, 1)]
+    for name, j in columns.items():
+        values = table.cells[:, j].tolist()
+        if name in ("flop", "seconds"):
+            try:
+                numbers = table.optional_numbers(j).tolist()
+                values = [c if isnan(x) else x for c, x in zip(values, numbers, strict=True)]
+            except ConfigurationError:
+                if not {"flop", "seconds"} <= columns.keys():  # otherwise it may be the unused one
+                    raise
+        for row, value in zip(rows, values, strict=True):
+            row.values[name] = table.header[j], value
+    return rows
+
+
+def _json_rows(path: Path, document: Any, notices: list[str]) -> tuple[_Row, list[_Row]]:
+    @cache
+    def fields_of(keys: tuple[str, ...], is_model: bool) -> dict[str, str]:
+        found = _match(path, None, keys, MODEL_FIELDS if is_model else LAYER_FIELDS)
+        others = (key for j, key in enumerate(keys) if j not in found.values())
+        notices.extend(f"the key {quoted(key)} is not used" for key in others)
+        return {name: keys[j] for name, j in found.items()}
+
+    def row(where: str, given: Any, is_model: bool = False) -> _Row:
+        fields = fields_of(tuple(given), is_model) if isinstance(given, dict) else {}
+        return _Row(path, None, where, {name: (key, given[key]) for name, key in fields.items()})
+
+    model = row("the model", {"layers": document} if isinstance(document, list) else document, True)
+    layers = model.get("layers")
+    if not isinstance(layers, list) or not layers:
+        raise model.error("has no layers", HELP)
+    if len(layers) > MAX_LAYERS:
+        raise model.error(f"exceeds the limit of {MAX_LAYERS:,} layers", "Merge adjacent ones")
+    return model, [row(f"layer {k}", layer) for k, layer in enumerate(layers, 1)]
+
+
+def _shape(row: _Row) -> tuple[int, ...]:
+    """Parse a shape such as 64x3x7x7, (64, 3, 7, 7) or torch.Size([64, 3, 7, 7])."""
+    given = row.get("shape")
+    text, cause = str(given).strip(), f"has the shape {quoted(given)}"
+    if re.fullmatch(r"\d{1,3}([,.]\d{3})+|\d{1,3}(\s\d{3})*\s0\d\d(\s\d{3})*", text):
+        cause += ", which may be one number or several"
+        raise row.error(cause, "Join the sides with x, without thousands separators")
+    if bracketed := re.fullmatch(r"(?:torch\.Size|TensorShape)?[(\[]+(.*?),?[)\]]+", text):
+        text = bracketed[1].replace("'", "").strip()
+    sides = re.split(r"\s*[xX\u00d7*,;]\s*|\s+", text) if text or not bracketed else []
+    if len(sides) > 16 or not all(re.fullmatch(r"(0|[1-9]\d{0,15})(\.00?)?", s) for s in sides):
+        raise row.error(cause, "Use integers, as in 64x3x7x7")
+    return tuple(int(side.partition(".")[0]) for side in sides)

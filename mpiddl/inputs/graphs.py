@@ -1,0 +1,326 @@
+"""Read a graph file into an array of numbers: a matrix, or one row for each edge.
+
+Its meaning can depend on the number of ranks; see `mpiddl.architecture.graphs.from_file`.
+"""
+
+from __future__ import annotations
+
+import ast
+import io
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from decimal import Decimal
+from itertools import islice
+from pathlib import Path
+from typing import Any, Literal
+
+import numpy as np
+
+from mpiddl.errors import ConfigurationError
+from mpiddl.inputs import tables
+from mpiddl.inputs.arrays import check_entries, is_numpy, read_array
+from mpiddl.inputs.errors import file_error, listed, quoted
+from mpiddl.inputs.fields import field_key, match_fields, parse_json
+from mpiddl.inputs.loading import notify
+from mpiddl.inputs.tables import Array, Table
+
+__all__ = ["GraphFile", "read_graph"]
+
+MAX_ENTRIES = 4096**2
+MAX_EDGES = 1_000_000
+MAX_DOCUMENT = 20_000_000  # bytes of XML, GML or JSON, whose parsers need many times as much memory
+SAMPLE = 10_000  # weights from which the printed precision is detected
+EDGE_FIELDS = {
+    "source": ("src", "from", "fromnodeid", "sender", "u", "i", "node1", "row"),
+    "target": (
+        "dst",
+        "dest",
+        "destination",
+        "to",
+        "tonodeid",
+        "receiver",
+        "v",
+        "j",
+        "node2",
+        "col",
+    ),
+    "weight": ("weights", "w", "value"),
+    "type": (),  # Gephi writes Directed or Undirected
+}
+NETWORKX = {".graphml": "graphml", ".gml": "gml", ".gexf": "gexf", ".net": "pajek"}
+ARROW = re.compile(r"(\s*-?\d+)\s*(-?>|--|<->)\s*(-?\d.*)")
+
+
+@dataclass(frozen=True, eq=False)
+class GraphFile:
+    """The numbers in a graph file.
+
+    Parameters
+    ----------
+    path : Path
+        The file, for messages.
+    values : float64 (m, k)
+        A matrix, or rows of source, target and optionally weight.
+    kind : {"matrix", "edges", None}
+        None if the format does not tell.
+    decimals, digits : int
+        The most decimal places and significant digits with which a weight is written.
+    lines : sequence of int
+        The line of each row, if the file has lines.
+    directed : frozenset of int
+        The rows that are directed edges.
+    """
+
+    path: Path
+    values: Array
+    kind: Literal["matrix", "edges"] | None = None
+    decimals: int = 0
+    digits: int = 0
+    lines: Sequence[int] = ()
+    directed: frozenset[int] = frozenset()
+
+    def error(self, row: int, cause: str, remedy: str) -> ConfigurationError:
+        """Return the error for a row of `values`."""
+        return file_error(self.path, self.lines[row] if self.lines else None, cause, remedy)
+
+
+def read_graph(path: Path, data: bytes) -> GraphFile:
+    """Parse a graph file; ConfigurationError if it is malformed, ambiguous or too large."""
+    if is_numpy(path, data):
+        return _from_array(path, read_array(path, data, MAX_ENTRIES))
+    text = tables.decode(path, data)
+    start = text.lstrip()[:1000].lower()
+    suffix = next((s for s in map(str.lower, path.suffixes[::-1]) if s not in tables.OPENERS), "")
+    if start.startswith("%%matrixmarket"):
+        return _matrix_market(path, text.lstrip())
+    if re.match(r"(strict\s+)?(di)?graph\b.*\{", start):
+        raise file_error(path, 1, "the DOT format is not supported", "Save an edge list or GraphML")
+    if start.startswith("{") or suffix in NETWORKX and re.match("[<*a-z]", start):
+        return _networkx(path, text, NETWORKX.get(suffix, "json"))
+    if start.startswith("["):  # JSON, or a printed list or array
+        rows = re.findall(r"[\[(]([^\[\]()]*)[\])]", text)
+        if re.sub(r"[\[(][^\[\]()]*[\])]|[\s,\[\]]", "", text):
+            raise file_error(path, None, "expected a list of rows", "Write [[0, 1], [1, 2]]")
+        text = "\n".join(" ".join(row.replace(",", " ").split()) for row in rows)
+        return replace(_from_text(path, text), lines=())
+    if suffix == ".adjlist" or re.match(r"#.*\n# gmt .*\n#", start):  # NetworkX's heading
+        return _adjacency_list(path, text)
+    return _from_text(path, text)
+
+
+def _precision(cells: Iterable[object]) -> tuple[int, int]:
+    """Return the most decimal places and significant digits among printed numbers."""
+    texts = {str(cell).replace(",", ".") for cell in islice(cells, SAMPLE)}
+    plain = (
+        text for text in texts if re.fullmatch(r"\+?(\d+\.?\d*|\.\d+)([eE][-+]?\d{1,3})?", text)
+    )
+    numbers = [Decimal(text).as_tuple() for text in plain]
+    decimals = max((-int(number.exponent) for number in numbers), default=0)
+    return decimals, max((len(number.digits) for number in numbers), default=0)
+
+
+def _from_array(path: Path, array: Array) -> GraphFile:
+    if array.ndim != 2:
+        cause = f"the array has shape {array.shape}"
+        raise file_error(path, None, cause, "Save a matrix (n, n) or edges (m, 2)")
+    if array.dtype.kind in "iu" and len(array) == 2 and array.shape[1] > 2:  # an edge index
+        array = array.T
+    return GraphFile(path, array.astype(np.float64), None, *_precision(array[array != 0]))
+
+
+def _matrix_market(path: Path, text: str) -> GraphFile:
+    from scipy.io import mminfo, mmread
+
+    lines = [line.strip() for line in text.split("\n")]
+    for number, line in enumerate(lines, 1):
+        if not line.startswith("%") and re.search(r"[^-+.\deE \t]", line):  # SciPy reads 0,5 as 0
+            cause = f"expected numbers with decimal points, found {quoted(line)}"
+            raise file_error(path, number, cause, "Correct the line")
+    data = "\n".join([*lines, ""]).encode()
+    try:
+        rows, columns, entries, layout, field, _ = mminfo(io.BytesIO(data))
+        check_entries(path, (rows, columns), MAX_ENTRIES)
+        check_entries(path, (entries,), MAX_ENTRIES)
+        if field == "complex":
+            raise ValueError("the weights are complex")
+        width = 2 * (layout == "coordinate") + (field != "pattern")
+        body = [(k, line) for k, line in enumerate(lines, 1) if line and line[0] != "%"][1:]
+        for number, line in body:
+            if len(line.split()) != width:
+                cause = f"expected {width} cells, found {len(line.split())}"
+                raise file_error(path, number, cause, "Correct this line or the first one")
+        matrix = mmread(io.BytesIO(data))
+    except (ValueError, OverflowError) as error:
+        cause = f"the Matrix Market file cannot be read ({error})"
+        raise file_error(path, None, cause, "Save it with scipy.io.mmwrite") from error
+    values = np.asarray(matrix.toarray() if layout == "coordinate" else matrix, np.float64)
+    return GraphFile(path, values, "matrix", *_precision(line.split()[-1] for _, line in body))
+
+
+def _networkx(path: Path, text: str, form: str) -> GraphFile:
+    if len(text) > MAX_DOCUMENT:
+        cause = f"the contents exceed the limit of {MAX_DOCUMENT / 1e6:g} MB for this format"
+        raise file_error(path, None, cause, "Save an edge list")
+    try:
+        import networkx as nx
+    except ImportError as error:
+        remedy = "Run pip install networkx, or save an edge list"
+        raise file_error(path, None, "this format needs NetworkX", remedy) from error
+    document = parse_json(path, text) if form == "json" else {}
+    try:
+        if form != "json":
+            options = {"label": "id"} if form == "gml" and "label" not in text else {}
+            graph = getattr(nx, f"read_{form}")(io.BytesIO(text.strip().encode()), **options)
+        elif "adjacency" in document:
+            graph = nx.adjacency_graph(document)
+        else:
+            graph = nx.node_link_graph(document, edges="links" if "links" in document else "edges")
+    except Exception as error:  # each parser has its own exceptions
+        cause = f"NetworkX cannot read the graph ({type(error).__name__}: {error})"
+        raise file_error(path, None, cause, "Correct the file, or save an edge list") from error
+    for node in nx.isolates(graph) if len(graph) > 1 else ():
+        raise file_error(path, None, f"node {quoted(node)} has no edge", "Connect or remove it")
+    unused: set[str] = set()
+    rows = [
+        [_node(path, None, i), _node(path, None, j), *_weight(path, None, attributes, unused)]
+        for i, j, attributes in graph.edges(data=True)
+    ]
+    if len({*map(len, rows)}) > 1:
+        raise file_error(path, None, "only some edges have a weight", "Give all or none a weight")
+    _notify_attributes(path, unused - {"id"})
+    directed = frozenset(range(len(rows)) if graph.is_directed() else ())
+    values = np.array(rows, np.float64) if rows else np.empty((0, 2))
+    return replace(_from_array(path, values), kind="edges", directed=directed)
+
+
+def _node(path: Path, line: int | None, label: object) -> int:
+    if not re.fullmatch(r"n?\d{1,9}", str(label)):  # igraph writes n0, n1, ...
+        cause = f"the node {quoted(label)} is not a rank"
+        raise file_error(path, line, cause, "Number the nodes from 0")
+    return int(str(label).removeprefix("n"))
+
+
+def _weight(path: Path, line: int | None, attributes: Any, unused: set[str]) -> list[float]:
+    """Return the weight among an edge's attributes, if any; add the other names to `unused`."""
+    names = list(map(str, attributes))
+    position = match_fields(path, line, names, {"weight": ("weights",)}).get("weight")
+    unused.update(name for j, name in enumerate(names) if j != position)
+    try:
+        return [] if position is None else [float(list(attributes.values())[position])]
+    except (TypeError, ValueError, OverflowError) as error:
+        raise file_error(path, line, "the weight is not a number", "Correct it") from error
+
+
+def _notify_attributes(path: Path, unused: set[str]) -> None:
+    if unused:
+        notify(path, f"the edge attributes {listed(sorted(unused))} are not used")
+
+
+def _adjacency_list(path: Path, text: str) -> GraphFile:
+    """Read lines of a node and its neighbours. Unlike NetworkX, keep lines and repeated edges."""
+    edges, lines = [], []
+    for number, line in tables.split_lines(path, re.sub("#.*", "", text), MAX_EDGES)[0]:
+        nodes = [_node(path, number, cell) for cell in re.findall(r"[^\s,;:]+", line)]
+        edges += [(nodes[0], neighbour) for neighbour in nodes[1:]]
+        lines += [number] * len(nodes[1:])
+        check_entries(path, (len(edges),), MAX_EDGES)
+    return GraphFile(path, np.array(edges, np.float64).reshape(-1, 2), "edges", lines=lines)
+
+
+def _from_text(path: Path, text: str) -> GraphFile:
+    """Rewrite arrows and NetworkX's attribute dictionaries as cells, then read the table."""
+    rewritten, previous = [], 1
+    arrows, unused, marked = set[int](), set[str](), False
+    for number, line in tables.split_lines(path, text, MAX_EDGES)[0]:
+        if attributes := re.fullmatch(r"([^{#]*?[\s,;])(\{.*\})\s*(#.*)?", line):
+            try:
+                literal = re.sub(r"np\.\w+\(([^()]*)\)", r"\1", attributes[2])
+                found = dict(ast.literal_eval(literal))
+            except (ValueError, TypeError, SyntaxError, RecursionError, MemoryError) as error:
+                cause = f"the edge attributes {quoted(attributes[2])} cannot be read"
+                raise file_error(path, number, cause, "Write {'weight': 0.25}") from error
+            line = attributes[1] + "".join(map(repr, _weight(path, number, found, unused)))
+        line = line.partition("#")[0]
+        if arrow := ARROW.fullmatch(line):
+            line = f"{arrow[1]} {arrow[3]}"
+            if arrow[2] in (">", "->"):
+                arrows.add(number)
+        marked = marked or bool(attributes or arrow)
+        rewritten.append("\n" * (number - previous) + line)
+        previous = number
+    if not rewritten:
+        return GraphFile(path, np.empty((0, 2)), "edges")
+    table = tables.parse_table(
+        path, "".join(rewritten), max_rows=MAX_EDGES, max_cells=MAX_ENTRIES, numeric_header=False
+    )
+    notify(path, *table.notices)
+    _notify_attributes(path, unused)
+    graph = _from_table(table)
+    if not marked:
+        return graph
+    directed = frozenset(row for row, line in enumerate(table.lines) if line in arrows)
+    return replace(graph, kind="edges", directed=directed)
+
+
+def _columns(table: Table, columns: Sequence[int]) -> GraphFile:
+    values = np.column_stack([table.numbers(j) for j in columns])
+    cells = (table.cells[i, columns[k]] for i, k in zip(*np.nonzero(values % 1), strict=True))
+    return GraphFile(table.path, values, None, *_precision(cells), table.lines)
+
+
+def _from_table(table: Table) -> GraphFile:
+    path, (rows, width) = table.path, table.cells.shape
+    columns = [j for j in range(width) if (table.cells[:, j] != "").any()]
+    header = [table.header[j] for j in columns] if table.header else []
+    if {"source", *EDGE_FIELDS["source"]} & {*map(field_key, header[:8])}:
+        named = match_fields(path, table.header_line, table.header, EDGE_FIELDS)
+        if "source" in named and "target" in named:
+            return _named_edges(table, named)
+    index: list[str] = []
+    if header and len(columns) > 1:
+        first = table.cells[:, columns[0]].tolist()
+        if table.is_index(columns[0]) or (rows > 2 and sorted(first) == sorted(header[1:])):
+            index, columns, header = first, columns[1:], header[1:]
+    graph = _columns(table, columns)
+    if not header and rows == len(columns) + 1 > 3:  # perhaps a matrix under its node numbers
+        first = table.cells[0, columns].tolist()
+        if _rank_order(first) is not None and graph.values[1:].max() <= 1:
+            notify(path, f"line {table.lines[0]} is read as column names")
+            header, graph = first, replace(graph, values=graph.values[1:], lines=table.lines[1:])
+    if header and len(graph.values) == len(columns) and graph.values.max() <= 1:
+        return _in_rank_order(graph, index, header)
+    if header and len(graph.values) == len(columns) > 3:
+        return _in_rank_order(graph, index, header)
+    if len(header) == 3 and field_key(header[2]) not in ("2", "v3", "weight", "weights", "w"):
+        cause = f"cannot tell what the columns {listed(header)} mean"
+        raise file_error(path, table.header_line, cause, "Name them source, target and weight")
+    return graph
+
+
+def _named_edges(table: Table, named: dict[str, int]) -> GraphFile:
+    types = np.strings.lower(table.cells[:, named["type"]]).tolist() if "type" in named else []
+    if not {*types} <= {"directed", "undirected"}:
+        del named["type"]
+        types = []
+    notify(table.path, *table.unused(named.values()))
+    graph = _columns(table, [column for field, column in named.items() if field != "type"])
+    directed = frozenset(row for row, kind in enumerate(types) if kind == "directed")
+    return replace(graph, kind="edges", directed=directed)
+
+
+def _rank_order(labels: list[str]) -> Array | None:
+    """Return the permutation that sorts `labels` if they number the ranks from 0 or 1."""
+    numbered = any({*labels} == {str(k + i) for i in range(len(labels))} for k in (0, 1))
+    return np.argsort([int(label) for label in labels]) if labels and numbered else None
+
+
+def _in_rank_order(graph: GraphFile, index: list[str], header: list[str]) -> GraphFile:
+    """Sort a labelled matrix: NetworkX and pandas list the nodes in their order of insertion."""
+    values = graph.values
+    if len({*index}) == len(index) and {*index} == {*header}:
+        rows = {label: row for row, label in enumerate(index)}
+        values = values[[rows[label] for label in header]]
+    if (order := _rank_order(header)) is not None:
+        values = values[np.ix_(order, order)]
+    return replace(graph, values=values, kind="matrix")

@@ -1,0 +1,35 @@
+"""Rank 0 reads the graphs and layer times that variants name, and sends them to the other ranks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from typing import Any
+
+from mpiddl.architecture.topology import is_path
+from mpiddl.inputs.loading import Reader, shared
+
+__all__ = ["shared_files"]
+
+
+def shared_files(comm: Any, *variants: Any) -> AbstractContextManager[None]:
+    """Return a context in which `variants` use rank 0's files on every rank of `comm`.
+
+    Entering is collective, and raises ConfigurationError on all ranks if a file cannot be read.
+    Leaving is local.
+    """
+    return shared(comm, (file for variant in variants for file in _files(variant)))
+
+
+def _files(variant: Any) -> Iterator[tuple[Reader[Any], str]]:
+    from mpiddl.schedule.timed import Timed
+
+    graph = getattr(variant.architecture, "graph", None)
+    if graph is not None and is_path(str(graph)):
+        from mpiddl.inputs.graphs import read_graph
+
+        yield read_graph, str(graph)
+    if isinstance(variant.schedule, Timed) and isinstance(variant.schedule.backward, str):
+        from mpiddl.inputs.times import read_times
+
+        yield read_times, variant.schedule.backward

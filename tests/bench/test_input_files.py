@@ -1,0 +1,133 @@
+"""Layer lists, clusters and survey tables as people and tools save them."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from bench.perfmodel import cluster
+from bench.perfmodel.models import workload
+from bench.perfmodel.workload import Layer
+from bench.survey.results import compared
+from bench.survey.table import Row
+from mpiddl.errors import ConfigurationError
+
+LAYERS = "name,shape,flop\nstem,64x3x7,2360279.5\nhead,10x512,1024000\n"
+EXPECTED = Layer("stem", (64, 3, 7), 2360279.5, 2360279.5), Layer("head", (10, 512), 1024e3, 1024e3)
+SURVEY = (
+    "model,batch_size,network,method,gpus,samples_per_s,std\n"
+    "ResNet-50,64,10GbE-TCP,BSP-A2A,16,2400.5,3.5\nResNet-50,64,10GbE-TCP,MG-WFBP,32,4800,\n"
+)
+
+
+def by_line(change):
+    return lambda text: "\n".join(change(k, line) for k, line in enumerate(text.splitlines()))
+
+
+FORMS = {
+    "clean": lambda text: text,
+    "bom": lambda text: "\ufeff" + text.replace("\n", "\r\n"),
+    "utf-16": lambda text: text.replace(",", "\t").encode("utf-16"),
+    "german": lambda text: "sep=;\n" + text.replace(",", ";").replace(".", ","),
+    "title": lambda text: ("R\u00e9sum\u00e9, May\n,,\n" + text + ",,\n\n# end\n").encode("cp1252"),
+    "commented header": lambda text: "# " + text,
+    "capitals": by_line(lambda k, s: s if k else s.upper().replace(",", " , ").replace("_", " ")),
+    "index": by_line(lambda k, line: f"{k - 1 if k else ''},{line}"),
+    "numbered": by_line(lambda k, line: f"{k or '#'},{line}"),
+    "extra": by_line(lambda k, line: f"{line},{'a;b|c' if k else 'remark'}"),
+    "markdown": by_line(lambda k, s: f"| {s.replace(',', ' | ')} |" + ("" if k else "\n|--|--|")),
+}
+
+
+@pytest.fixture
+def saved(tmp_path):
+    def save(contents, name="file.csv"):
+        (tmp_path / name).write_bytes(contents.encode() if isinstance(contents, str) else contents)
+        return tmp_path / name
+
+    return save
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_a_saved_table_gives_the_clean_values(saved, caplog, form):
+    assert workload(str(saved(FORMS[form](LAYERS)))).layers == EXPECTED
+    assert list(compared(saved(FORMS[form](SURVEY.lower()))).values()) == [
+        Row("ResNet-50", "10GbE-TCP", "BSP-A2A", 16, 64, 2400.5, 3.5 / 2400.5),
+        Row("ResNet-50", "10GbE-TCP", "MG-WFBP", 32, 64, 4800),
+    ]
+    assert len(caplog.records) == 2 * (form in ("title", "extra"))
+
+
+@pytest.mark.parametrize(
+    "shape", ["(64, 3, 7)", "torch.Size([64, 3, 7])", "64 \u00d7 3 X 7", "64 3 7", "64,3,7"]
+)
+def test_shapes_have_several_spellings(saved, shape):
+    assert workload(str(saved(LAYERS.replace("64x3x7", f'"{shape}"')))).layers == EXPECTED
+
+
+@pytest.mark.parametrize(
+    ("columns", "cells", "work", "flop"),
+    [
+        ("flops", '"1,024,000"', 1024e3, 1024e3),
+        ("GFLOPs", "4", 4e9, 4e9),
+        ("MACs (M)", "4", 8e6, 8e6),
+        ("time_ms", "4", 4e-3, 0),
+        ("Time (s)", "4", 4, 0),
+        ("flop,seconds", "unknown,4", 4, 0),
+        ("flop,time_ms,macs,latency", "7,4,3,2", 7, 7),
+        ("params", "5", 10, 10),
+    ],
+)
+def test_the_cost_column_is_read_in_its_unit(saved, columns, cells, work, flop):
+    found = workload(str(saved(f"name,shape,{columns}\n%conv,5,{cells}\n")))
+    assert found.layers == (Layer("%conv", (5,), work, flop),)
+
+
+def test_json_keys_have_several_spellings(saved, caplog):
+    layers = [{"Name": x.name, "shape": x.shape, "FLOPs": x.flop, "kind": 1} for x in EXPECTED]
+    text = json.dumps({"batch_size": 256, "time_ms": 250, "Layers": layers})
+    found = workload(str(saved(text.encode("utf-16"), "m.JSON")))
+    assert (found.batch, found.seconds, found.layers) == (256, 0.25, EXPECTED)
+    assert caplog.text.count("'kind' is not used") == 1
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        (LAYERS.replace("x", ","), "line 2: expected 3 cells, found 5"),
+        (LAYERS.replace("1024000", "1,024,000"), "line 3: expected 3 cells, found 5"),
+        (LAYERS.replace("10x512", '"1,512"'), "line 3: .* one number or several"),
+        (LAYERS.replace("flop", "time"), "line 1: 'time' is unknown.* seconds, ms or us"),
+        (LAYERS.replace("flop", "flpo"), "line 1: 'flpo' is unknown"),
+        (LAYERS.replace("flop", "flop,FLOP"), "line 1: flop is given more than once"),
+        (LAYERS.replace("10x512", "9999999999x9999999999"), "exceeds the limit"),
+        ("name,shape,seconds\na,3,\nb,3,1\n", "line 3: layer 2, 'b' has seconds, unlike"),
+        ('{"global_batch": 8, "layers": []}', "'global_batch' is unknown"),
+        ('{"batch": 2.5, "layers": [{"name": "a", "shape": 3}]}', "integer batch"),
+        ('[{"name": "a", "shape": 3, "shape": 4}]', "'shape' occurs twice"),
+        ('[{"name": "a",\n"shape": }]', "line 2"),
+    ],
+)
+def test_an_ambiguous_layer_list_is_refused(saved, text, message):
+    with pytest.raises(ConfigurationError, match=f"file.csv.*{message}"):
+        workload(str(saved(text)))
+
+
+def test_a_surplus_survey_cell_is_refused(saved):
+    with pytest.raises(ConfigurationError, match="line 2: expected 7 cells, found 8"):
+        compared(saved(SURVEY.replace("2400.5", "2,400.5")))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+def test_a_saved_cluster_gives_the_clean_values(saved, encoding):
+    text = 'Name = "Z\u00fcrich"\rPROTOCOL = "RoCE"\rGbit = 8\rnodes = 4.0\rgpu_direct = True\r'
+    found = cluster.read(saved(text.encode(encoding)))
+    assert (found.name, found.nodes, found.gpudirect) == ("Z\u00fcrich", 4, True)
+    assert (found.link.alpha, found.link.beta) == (5e-6, 1e-9)
+
+
+@pytest.mark.parametrize("line", ["node = 4", "gamma = 0,5", 'nodes = "many"'])
+def test_a_cluster_error_names_the_line(saved, line):
+    with pytest.raises(ConfigurationError, match="line 3"):
+        cluster.read(saved(f"alpha = 1\nbeta = 1\n{line}\n"))
