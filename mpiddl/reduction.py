@@ -1,66 +1,298 @@
-"""All-reduce for user arrays of any shape and memory layout, using mpiddl's collectives."""
+"""Blocking all-reduces of the caller's arrays, CPU tensors and numbers.
+
+Every call starts with an exchange of 8-byte digests of its arguments, so that mismatched calls
+raise on all ranks instead of hanging or mixing unrelated data.
+"""
 
 from __future__ import annotations
 
+import sys
+from functools import cache, lru_cache
+from hashlib import blake2b
+from itertools import count
+from numbers import Integral
 from typing import Any
 
+import numpy as np
+
 from mpiddl.arrays import Array, namespace
+from mpiddl.comm.collectives import auto
 from mpiddl.comm.collectives import collective as chosen
+from mpiddl.comm.collectives.blocks import blocks
 from mpiddl.comm.engine import Engine
 from mpiddl.comm.out_of_band import Aside
+from mpiddl.devices import device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
-__all__ = ["allreduce"]
+__all__ = ["SharedGradient", "allreduce"]
+
+NATIVE = 16 << 10  # bytes up to which `auto` calls MPI_Allreduce
+FLOATS = {np.dtype(np.float32): "float32", np.dtype(np.float64): "float64"}
+_serial = count()  # tells SharedGradients of equal shape apart
 
 
 def allreduce(
-    x: Array, comm: Any = None, op: str = "mean", collective: str = "halving_doubling"
+    x: Array,
+    comm: Any = None,
+    op: str = "mean",
+    collective: str = "halving_doubling",
+    *,
+    out: Array | None = None,
 ) -> Array:
     """Return the mean or the sum of `x` over all ranks; collective.
 
     Parameters
     ----------
-    x : float32 or float64 array, any shape and layout
-        Read only; shape and dtype are the same on every rank. Any layout gives the same result.
+    x : float32 or float64 array or CPU tensor of any shape and layout, or a number
+        Shape and dtype are the same on every rank. Any layout gives the same result. Autograd does
+        not record the operation.
     comm : MPICommunicator or mpi4py.MPI.Intracomm or None
-        Defaults to COMM_WORLD. Passing an MPICommunicator avoids creating one per call.
+        Defaults to COMM_WORLD. The duplicates made for an mpi4py communicator are reused until it
+        is freed.
     op : str
         "mean" or "sum".
     collective : str
-        An algorithm from `comm/collectives`, such as ``ring`` or ``hierarchical:4``.
+        ``auto`` (recommended), or another algorithm from `comm/collectives`, such as ``ring``.
+    out : array or CPU tensor, optional
+        Receives the result; it has the shape, dtype and device of `x`, and may be `x`.
 
     Returns
     -------
-    Array
-        A new C-contiguous array with the shape and dtype of `x`, bitwise identical on all ranks.
+    array, tensor or float
+        `out`, or else a new C-contiguous array or tensor like `x`; a float for a Python number or
+        a NumPy integer. Bitwise identical on all ranks.
 
     Raises
     ------
     BufferMismatch
-        On all ranks, if `x` is not a float32 or float64 array, or is masked.
+        On all ranks, if `x` or `out` is not as described, or is masked.
     ConfigurationError
         On all ranks, if they disagree on shape, dtype, `op` or `collective`, or one is unknown.
     """
-    if isinstance(comm, Aside):  # Aside: has out-of-band collectives
-        return _allreduce(x, comm, op, str(collective))
-    from mpiddl.comm.mpi import opened  # lazy import: it initializes MPI
-
-    with opened(comm) as ours:
-        return _allreduce(x, ours, op, str(collective))
+    if isinstance(comm, Aside):  # an MPICommunicator
+        return _allreduce(x, comm, op, str(collective).strip(), out)
+    with _attached()(comm) as ours:
+        return _allreduce(x, ours, op, str(collective).strip(), out)
 
 
-def _allreduce(x: Array, comm: Any, op: str, collective: str) -> Array:
-    dtype, shape = str(getattr(x, "dtype", type(x).__name__)), getattr(x, "shape", None)
-    if hasattr(x, "mask"):  # the mask would be lost
-        dtype = f"masked {dtype}"
-    signature = f"{shape} {dtype} {op} {collective}"
-    comm.agree("the shape, dtype, op and collective of allreduce", signature)
-    if dtype not in ("float32", "float64"):
-        raise BufferMismatch(f"allreduce requires float32 or float64 arrays, got {dtype}")
+@cache
+def _attached() -> Any:
+    from mpiddl.comm.mpi import attached  # lazy import: it initializes MPI
+
+    return attached
+
+
+def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None) -> Array:
+    try:
+        source = _as_array(x)
+        target = None if out is None else _as_target(out, source)
+    except BufferMismatch as error:
+        _agree(comm, str(error))
+        raise
+    on_host = isinstance(source, np.ndarray)
+    where = "" if on_host or collective not in ("auto", "native") else "on a device"
+    _agree(comm, source.shape, FLOATS[source.dtype], str(op), collective, where)
+    mean, xp = _is_mean(op), namespace(source)
+    direct = target is not None and target.flags.c_contiguous
+    total: Array = target if direct else xp.empty(source.shape, source.dtype)
+    flat = total.reshape(-1)
+    if collective != "auto" or not on_host or np.may_share_memory(source, total):
+        total[...] = source  # free if they are the same memory
+        _reduce(comm, flat, flat, collective, mean)
+    else:
+        _reduce(comm, source.ravel(), flat, collective, mean)
+    if target is not None:
+        if not direct:
+            target[...] = total
+        if _is_tensor(out):  # so that autograd notices the change of a saved tensor
+            sys.modules["torch"].autograd.graph.increment_version(out)
+        return out
+    if _is_tensor(x):
+        return sys.modules["torch"].from_numpy(total)
+    return float(total) if _is_number(x) else total
+
+
+def _reduce(comm: Any, x: Array, out: Array, collective: str, mean: bool) -> None:
+    """Reduce x (b,) into `out` (b,), which is x unless the collective is `auto`."""
+    if collective != "auto":
+        Engine(comm).run(chosen(collective, comm.size)(comm, out))
+    elif x.nbytes <= NATIVE and isinstance(x, np.ndarray):
+        comm.native_sum(x, out)
+    else:
+        Engine(comm).run(auto.allreduce(comm, x, out=out, mean=mean))
+        return
+    if mean:
+        out /= comm.size
+
+
+def _is_mean(op: str) -> bool:
     if op not in ("mean", "sum"):
         raise ConfigurationError(f"allreduce op must be mean or sum, got {op!r}")
-    total = namespace(x).array(x, order="C", copy=True).reshape(-1)
-    Engine(comm).run(chosen(collective, comm.size)(comm, total))
-    if op == "mean":
-        total /= comm.size
-    return total.reshape(shape)
+    return op == "mean"
+
+
+def _is_tensor(x: object) -> bool:
+    return type(x) is not np.ndarray and isinstance(
+        x, getattr(sys.modules.get("torch"), "Tensor", ())
+    )
+
+
+def _is_number(x: object) -> bool:
+    return isinstance(x, (int, float, np.integer, np.bool_)) and not isinstance(x, np.floating)
+
+
+def _as_array(x: Any) -> Array:
+    """Return `x` as a NumPy or device array of floats, sharing its memory if it has any."""
+    if type(x) is np.ndarray and x.dtype in FLOATS:
+        return x
+    if _is_number(x):
+        if isinstance(x, Integral) and abs(int(x)) > 2**53:
+            raise BufferMismatch(
+                "allreduce sums integers as float64, which is exact only up to 2**53: pass float(x)"
+            )
+        return np.array(x, np.float64)
+    dtype = "masked " * isinstance(x, np.ma.MaskedArray) + str(
+        getattr(x, "dtype", type(x).__name__)
+    )
+    if dtype.removeprefix("torch.") not in FLOATS.values():
+        remedy = "x.float() or x.item()" if _is_tensor(x) else "numpy.asarray(x, float)"
+        remedy = "x.filled(0.0)" if dtype.startswith("masked") else remedy
+        raise BufferMismatch(
+            f"allreduce requires float32 or float64 arrays, got {dtype}: pass {remedy}"
+        )
+    if _is_tensor(x):
+        try:
+            return x.detach().numpy()
+        except (TypeError, RuntimeError) as error:
+            raise BufferMismatch(
+                f"allreduce requires dense CPU tensors, got {x.layout} on {x.device.type}: pass "
+                "x.to_dense().cpu(), or cupy.from_dlpack(x.detach()) for a CUDA tensor"
+            ) from error
+    return np.asarray(x) if isinstance(x, np.generic) or device_of(x) is None else x
+
+
+def _as_target(out: Any, source: Array) -> Array:
+    try:
+        target = _as_array(out)
+    except BufferMismatch:
+        found = f"{type(out).__name__} {getattr(out, 'dtype', '')}".strip()
+    else:
+        if target is not out and np.isscalar(out):
+            found = "a number"
+        elif target.shape != source.shape or target.dtype != source.dtype:
+            found = f"shape {target.shape} and dtype {target.dtype}"
+        elif device_of(target) != device_of(source):
+            found = "an array on another device"
+        elif not getattr(target.flags, "writeable", True):
+            found = "a read-only array"
+        elif not target.flags.c_contiguous and _is_broadcast(target):
+            found = "a broadcast view"
+        else:
+            return target
+    raise BufferMismatch(
+        f"out must be a writable array of shape {source.shape} and dtype {source.dtype} on the "
+        f"device of x, got {found}"
+    )
+
+
+def _is_broadcast(x: Array) -> bool:
+    return any(size > 1 and not stride for size, stride in zip(x.shape, x.strides, strict=True))
+
+
+@lru_cache(maxsize=1024)
+def _signature(*arguments: object) -> tuple[str, bytes]:
+    text = " ".join(map(str, arguments)).strip()
+    return text, blake2b(ascii(text).encode(), digest_size=8).digest()
+
+
+def _agree(comm: Any, *arguments: object) -> None:
+    """Wait for all ranks; raise ConfigurationError on all unless their `arguments` are equal."""
+    text, digest = _signature(*arguments)
+    if not comm.same(digest):
+        comm.agree("the shape, dtype, op and collective of allreduce", text)
+
+
+class SharedGradient:
+    """An array in node-shared memory, all-reduced without copies; construction is collective.
+
+    Compute the gradient in `array` and call `allreduce`. Each rank sums one shard of its peers'
+    arrays into a result of which the node has one copy. The arrays are valid until MPI_Finalize.
+
+    Parameters
+    ----------
+    shape : int or tuple of int
+        The same on every rank.
+    dtype : float32 or float64
+        The same on every rank.
+    comm : MPICommunicator or mpi4py.MPI.Intracomm or None
+        Defaults to COMM_WORLD.
+
+    Attributes
+    ----------
+    zero_copy : bool
+        False if shared memory is short. The arrays are then private, and reduced by ``auto``.
+    """
+
+    def __init__(self, shape: Any, dtype: Any = np.float32, comm: Any = None) -> None:
+        ours: Any = comm if isinstance(comm, Aside) else _attached()(comm).comm
+        try:
+            like = _as_array(np.broadcast_to(np.zeros((), dtype), shape))
+        except (TypeError, ValueError) as error:
+            message = (
+                "SharedGradient requires nonnegative integer dimensions and NumPy's float32 or "
+                f"float64, got shape {shape!r} and dtype {dtype!r}"
+            )
+            _agree(ours, message)
+            raise BufferMismatch(message) from error
+        self._comm, self._name = ours, f"SharedGradient {like.shape} {like.dtype}"
+        _agree(ours, self._name)
+        self._node = node = ours.node()
+        try:
+            table = ours.windows.zeros(node.size + 1, like.size, like.dtype)
+        except ConfigurationError:
+            table = None
+        everyone = ours.allgather((table is not None, next(_serial)))
+        self._name += f" number {everyone[0][1]}"
+        self.zero_copy = all(allocated for allocated, _ in everyone)
+        self._table = table if self.zero_copy else np.zeros((2, like.size), like.dtype)
+        self._array = self._table[node.index if self.zero_copy else 0].reshape(like.shape)
+        self._result = self._table[-1].reshape(like.shape)
+        self._result.flags.writeable = False
+
+    @property
+    def array(self) -> Array:
+        """The local contribution, initially zeros; assigning to it copies the values in."""
+        return self._array
+
+    @array.setter
+    def array(self, values: Array) -> None:
+        self._array[...] = values
+
+    def allreduce(self, op: str = "mean") -> Array:
+        """Return the "mean" or "sum" of all ranks' `array`, which is unchanged; collective.
+
+        The result is read-only, and the next call overwrites it.
+        """
+        comm, node, table = self._comm, self._node, self._table
+        self._barrier(op)
+        mean = _is_mean(op)
+        if not self.zero_copy:
+            Engine(comm).run(auto.allreduce(comm, table[0], out=table[1], mean=mean))
+            return self._result
+        shards, divisor = blocks(table[-1], node.owners), comm.size if mean else 1
+        if node.index < node.owners:
+            mine, start = shards[node.index], sum(shard.size for shard in shards[: node.index])
+            rows = table[:-1, start : start + mine.size]
+            if len(node.groups) == 1:
+                node.sum(rows, mine, divisor)
+            else:
+                node.sum(rows, mine)
+                Engine(comm).run(auto.between_nodes(comm, node, mine, 0, divisor))
+        auto.count_shards(comm, node, shards)
+        self._barrier(op)
+        return self._result
+
+    def _barrier(self, op: str) -> None:
+        self._comm.sync_memory()
+        _agree(self._comm, self._name, str(op))
+        self._comm.sync_memory()

@@ -48,10 +48,13 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl.devices": ("mpiddl.errors", "numpy", "cupy", "cupyx"),
     "mpiddl.kernels": ("mpiddl.devices", "numpy"),
     "mpiddl.arrays": ("mpiddl.errors", "mpiddl.devices", "mpiddl.kernels", "numpy"),
-    # transport: only the MPI communicator and the guard import mpi4py, only devices imports CuPy
+    # transport: only the MPI backend and the guard import mpi4py, only devices imports CuPy
     "mpiddl.comm": (*TRANSPORT, "!mpiddl.comm.collectives.*", "mpiddl.devices"),
     "mpiddl.comm.mpi": (*TRANSPORT, "mpiddl.comm.guard", "mpiddl.devices", "mpi4py"),
     "mpiddl.comm.guard": (*TRANSPORT, "mpi4py"),
+    "mpiddl.comm.cuda": (*TRANSPORT, "mpi4py"),
+    "mpiddl.comm.tags": (*TRANSPORT, "mpi4py"),
+    "mpiddl.comm.windows": (*TRANSPORT, "mpi4py"),
     "mpiddl.comm.collectives": TRANSPORT,
     # components do not import each other; only architectures communicate
     "mpiddl.synchronization": (*CORE, "numpy", "mpiddl.synchronization.*"),
@@ -95,7 +98,7 @@ RULES: dict[str, tuple[str, ...]] = {
     ),
 }
 RULES["bench.peers"] = (*RULES["bench"], "torch")  # the baseline
-RULES["bench.speed.exchanges"] = (*RULES["bench"], "mpi4py")  # the baseline
+RULES["bench.speed"] = (*RULES["bench"], "mpi4py")  # the baseline
 RULES["theory.curve_file"] = (*RULES["theory"], "mpiddl.inputs.*", "mpiddl.errors")  # the reader
 HEAVY = {
     "cupy",

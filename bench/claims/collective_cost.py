@@ -38,7 +38,8 @@ SPARSE = f"topk:{SHARE}"  # compressor for the all-gather runs
 
 def exchanges() -> list[str]:
     """Return the "architecture / compressor" string of every timed exchange."""
-    sums = [f"allreduce:{name} / identity" for name in allreduces if name != "native"]
+    fixed = [name for name in allreduces if name not in ("auto", "native")]
+    sums = [f"allreduce:{name} / identity" for name in fixed]
     gathers = [f"allreduce:gather={name} / {SPARSE}" for name in allgathers]
     graphs = [f"gossip:{graph} / identity" for graph in ("complete", "exponential", "ring")]
     return [*sums, *gathers, *graphs, "ps / identity", "ps:servers=1 / identity"]

@@ -13,4 +13,5 @@ from __future__ import annotations
 
 __all__ = ["PARTS"]
 
-PARTS = ("bytes", "sums", "overlap", "advice", "words")  # sums: all-reduce; words: compression
+# sums: the fixed all-reduces; words: compression
+PARTS = ("bytes", "sums", "auto", "overlap", "advice", "words")

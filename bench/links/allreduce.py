@@ -25,11 +25,12 @@ from bench.speed.measure import Measure, of_repetitions
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-__all__ = ["FAR", "least", "sums"]
+__all__ = ["FAR", "automatic", "least", "sums"]
 
 CASES = (Case(1 << 20, np.float32, 5, 9), Case(16 << 20, np.float32, 1, 5))
 LONG = 8 << 20  # bytes from which links, rather than shared cores, are the bottleneck
 MOST, TRUE = 1.25, 0.95  # upper and lower limit, relative to the lower bound
+AUTO = {Site(2, 2): 1.15}  # tighter limits for `auto` on long vectors
 FAR = " ~"  # marks predictions extrapolated beyond the largest message timed
 
 
@@ -68,6 +69,18 @@ def sums(comm: MPICommunicator, place: Site, _: Machine) -> Iterator[Measure]:
                 for case in CASES:
                     yield from taken(group, crew, case, machine)
         comm.rendezvous()
+
+
+def automatic(comm: MPICommunicator, place: Site, machine: Machine) -> Iterator[Measure]:
+    """Time `auto` on all ranks and yield the results on rank 0; collective."""
+    for case in CASES:
+        if found := seconds(comm, case, ["auto"]):
+            what, each = f"auto, {case.nbytes >> 20} MB, {place}", found["auto"] / case.calls
+            most = AUTO.get(place, MOST) if case.nbytes >= LONG else None
+            floor = least(case.nbytes, place, machine)
+            yield of_repetitions(what, "ms", 1e3 * each)
+            yield of_repetitions(what, "x lower bound", each / floor, most)
+            yield of_repetitions(what, "x as fast as MPI", found[BLOCKING] / found["auto"])
 
 
 def taken(comm: MPICommunicator, crew: Crew, case: Case, machine: Machine) -> Iterator[Measure]:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import partial
 
 from bench.links import PARTS
 from bench.links.advised import advised
-from bench.links.allreduce import FAR, sums
+from bench.links.allreduce import FAR, automatic, sums
 from bench.links.compression import words
 from bench.links.counters import certified
 from bench.links.hosts import Site, site
@@ -15,7 +14,7 @@ from bench.links.overlap import overlap
 from bench.options import Options
 from bench.perfmodel.machine import Machine
 from bench.run import machine_of, opening, refuse_together
-from bench.speed.command import attempted, conclude
+from bench.speed.command import conclude
 from bench.speed.measure import Measure
 from mpiddl.comm.mpi import MPICommunicator
 
@@ -39,6 +38,7 @@ def _one_rank_per_host(part: Part) -> Part:
 MEASURE: dict[str, Part] = {
     "bytes": lambda comm, place, _: certified(comm, place),
     "sums": sums,
+    "auto": automatic,
     "overlap": _one_rank_per_host(overlap),
     "advice": _one_rank_per_host(advised),
     "words": lambda comm, place, _: words(comm, place),
@@ -59,18 +59,14 @@ def links(options: Options) -> None:
         refuse_together(comm, options.out, file=True)
         place = site(comm)
         console, environment = opening(comm)  # prints the header; console is None except on rank 0
-        machine, most = machine_of(comm), 1
-        measures: list[Measure] = []
-        for name in options.only or PARTS:
-            part = partial(MEASURE[name], comm, place, machine)
-            found, attempts = attempted(comm, lambda: [*part()])  # noqa: B023 - called at once
-            measures, most = measures + found, max(most, attempts)
+        machine, parts = machine_of(comm), options.only or PARTS
+        measures = [one for name in parts for one in MEASURE[name](comm, place, machine)]
     if console is None:
         return
     each = f"{place.hosts} hosts with {place.ranks} rank{'s' * (place.ranks > 1)} each"
     console.print(f"\n{each}; {machine}", markup=False)
     if any(one.unit.endswith(FAR) for one in measures):
         console.print("~ extrapolated beyond the largest message timed", markup=False)
-    if "sums" in (options.only or PARTS):
+    if {"sums", "auto"} & {*parts}:
         console.print("A x B: all-reduce over A hosts with B ranks each", markup=False)
-    conclude(console, environment, comm.size, measures, most, options.out)
+    conclude(console, environment, comm.size, measures, 1, options.out)

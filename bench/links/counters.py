@@ -27,6 +27,7 @@ ENTRIES, CLOCKS = 1 << 20, 2
 EXCHANGES = (
     "allreduce:ring / identity",
     "allreduce / topk:0.01",
+    "allreduce:auto / identity",
     "ps / sign",
     "gossip:ring / qsgd:4",
 )

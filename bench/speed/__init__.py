@@ -3,9 +3,9 @@
     mpirun -np 4 python -m mpiddl.bench speed
 
 Each benchmark alternates with its baseline, so background load affects both. The table shows the
-median and the quartiles of the repetitions. To tolerate noise, everything is measured up to three
-times while a limit is exceeded, and the best attempt is reported.
+median and the quartiles of the repetitions. Everything is measured once; a median beyond its limit
+is a missed target.
 
-Reading order: measure.py, collectives.py, bucket.py, exchanges.py, compressors.py, simulator.py,
-command.py.
+Reading order: measure.py, auto.py, rounds.py, collectives.py, bucket.py, exchanges.py,
+compressors.py, simulator.py, command.py.
 """

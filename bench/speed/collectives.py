@@ -1,23 +1,21 @@
 """Compare mpiddl's all-reduces with MPI_Allreduce, all in place.
 
 The limit applies to the ring on four ranks with MPICH, which is installed with mpiddl. Other cases
-are reported without a limit. Halving-doubling takes 1.0 to 1.15 times as long as MPICH's call. Open
-MPI's call is faster when ranks share cores, and mpiddl takes 1.2 to 1.5 times as long as it does.
-The second baseline is MPI_Iallreduce, driven by the same progress engine as mpiddl's collectives.
+are reported without a limit. The second baseline is MPI_Iallreduce, driven by the same progress
+engine as mpiddl's collectives.
 """
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from bench.perfmodel.machine import together
-from bench.speed.measure import Measure, judged, of_repetitions
-from mpiddl.comm.collectives import collective
+from bench.speed.measure import Measure, alternate, judged, of_repetitions
+from mpiddl.comm.collectives import Allreduce, collective
 from mpiddl.comm.engine import Engine
 
 if TYPE_CHECKING:
@@ -81,21 +79,11 @@ def seconds(comm: MPICommunicator, case: Case, names: Sequence[str]) -> dict[str
     """
     x = np.ones(case.nbytes // np.dtype(case.dtype).itemsize, case.dtype)
     engine = Engine(comm)
-    sums = {name: collective(name, comm.size) for name in names}
-    ways = [*names, BLOCKING]
-    taken = np.empty((case.repetitions + 1, len(ways)))
-    for row in taken:
-        for column, name in enumerate(ways):
-            x[...] = 1  # repeated sums would overflow
-            together(comm)  # a barrier
-            began = time.perf_counter()
-            for _ in range(case.calls):
-                if name in sums:
-                    engine.run(sums[name](comm, x))
-                else:
-                    comm.native_sum(x)
-            row[column] = time.perf_counter() - began
-    per_rank = comm.gather(taken[1:])  # drop the warm-up
-    if per_rank is None:
-        return None
-    return dict(zip(ways, np.max(per_rank, axis=0).T, strict=True))
+
+    def run(algorithm: Allreduce) -> None:
+        engine.run(algorithm(comm, x))
+
+    ways = {name: partial(run, collective(name, comm.size)) for name in names}
+    ways[BLOCKING] = partial(comm.native_sum, x)
+    reset = partial(x.fill, 1)  # repeated sums would overflow
+    return alternate(comm, ways, case.repetitions, case.calls, reset)

@@ -9,17 +9,17 @@ from typing import Any
 
 from bench.options import Options
 from bench.run import opening, refuse_together
+from bench.speed.auto import automatic
 from bench.speed.collectives import RANKS, allreduces
 from bench.speed.compressors import codes
 from bench.speed.exchanges import WORKERS, exchanges
-from bench.speed.measure import Measure, best
+from bench.speed.measure import Measure
+from bench.speed.rounds import rounds
 from bench.speed.simulator import messages
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
 
 __all__ = ["attempted", "conclude", "speed", "table"]
-
-ATTEMPTS = 3
 
 
 def speed(options: Options) -> None:
@@ -40,9 +40,9 @@ def speed(options: Options) -> None:
             )
         refuse_together(comm, options.out, file=True)
         console, machine = opening(comm)  # prints the header; console is None except on rank 0
-        measures, attempts = attempted(comm, lambda: _measured(comm))
+        measures = _measured(comm)
     if console is not None:
-        conclude(console, machine, comm.size, measures, attempts, options.out)
+        conclude(console, machine, comm.size, measures, 1, options.out)
 
 
 def conclude(
@@ -56,9 +56,10 @@ def conclude(
     """Print `measures` and save them to `out` with the `machine` details; exit if any fails."""
     console.print()
     console.print(table(measures))
+    limited = [one.holds for one in measures if one.limit is not None]
     console.print(
-        f"\n{ranks} ranks; median and quartiles of the repetitions; the best of "
-        f"{attempts} measurements",
+        f"\n{ranks} ranks; median and quartiles of the repetitions; "
+        f"{limited.count(False)} of {len(limited)} targets missed",
         markup=False,
     )
     if out is not None:
@@ -72,7 +73,7 @@ def conclude(
 
 
 def _measured(comm: MPICommunicator) -> list[Measure]:
-    rows = [*allreduces(comm), *exchanges(comm)]
+    rows = [*automatic(comm), *rounds(comm), *allreduces(comm), *exchanges(comm)]
     if comm.rank == 0:
         rows.append(messages())
         rows += codes() if comm.size == RANKS else []  # once is enough for `make speed`
@@ -82,14 +83,8 @@ def _measured(comm: MPICommunicator) -> list[Measure]:
 def attempted(
     comm: MPICommunicator, measure: Callable[[], list[Measure]]
 ) -> tuple[list[Measure], int]:
-    """Return the best results of up to `ATTEMPTS` runs, and the number of runs; collective."""
-    attempts: list[list[Measure]] = []
-    while True:
-        attempts.append(measure())
-        measures = best(attempts)
-        done = all(one.holds for one in measures) or len(attempts) == ATTEMPTS
-        if comm.allgather(done)[0]:
-            return measures, len(attempts)
+    """Return the results of `measure` and the number of runs, 1; kept for compatibility."""
+    return measure(), 1
 
 
 def table(measures: Sequence[Measure]) -> Any:

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
+
+from bench.perfmodel.machine import together
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-__all__ = ["Measure", "best", "judged", "of_repetitions"]
+__all__ = ["Measure", "alternate", "best", "judged", "of_repetitions"]
 
 
 @dataclass(frozen=True)
@@ -61,13 +64,39 @@ def of_repetitions(
     return Measure(what, unit, median, low, high, limit, at_least)
 
 
+def alternate(
+    comm: MPICommunicator,
+    ways: Mapping[str, Callable[[], object]],
+    repetitions: int,
+    calls: int = 1,
+    reset: Callable[[], object] = lambda: None,
+) -> dict[str, Any] | None:
+    """Time `calls` calls of each of `ways` in turn, after an untimed `reset`; collective.
+
+    Rank 0 returns the slowest rank's seconds (repetitions,) by name, and the others None.
+    """
+    taken = np.empty((repetitions + 1, len(ways)))
+    for row in taken:
+        for column, way in enumerate(ways.values()):
+            reset()
+            together(comm)  # a barrier
+            began = time.perf_counter()
+            for _ in range(calls):
+                way()
+            row[column] = time.perf_counter() - began
+    per_rank = comm.gather(taken[1:])  # drop the warm-up
+    if per_rank is None:
+        return None
+    return dict(zip(ways, np.max(per_rank, axis=0).T, strict=True))
+
+
 def judged(comm: MPICommunicator, ranks: int) -> bool:
     """Return whether limits apply: they assume `ranks` ranks and MPICH."""
     return comm.size == ranks and comm.library.startswith("MPICH")
 
 
 def best(attempts: Sequence[Sequence[Measure]]) -> list[Measure]:
-    """Return the best attempt for each row; all attempts must have the same rows."""
+    """Return the best attempt for each row; kept for compatibility, and used by no command."""
     return [
         (max if same[0].at_least else min)(same, key=lambda one: one.median)
         for same in zip(*attempts, strict=True)

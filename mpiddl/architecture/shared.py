@@ -11,7 +11,8 @@ Cost    two barriers of empty messages; each rank sums n slices of b/n entries
 Quality Bitwise identical to allreduce:naive, since updates are summed in rank order.
 Safety  x changes only between the barriers, after all gradients are ready and before the next ones
         start. All work is done in the pull, which is `early` because a problem may overwrite g
-        before it reads x.
+        before it reads x. The memory is an MPI window, and MPI_Win_sync on both sides of each
+        barrier orders the loads and stores (comm/windows.py).
 Differs from the papers: gradients are computed directly in shared memory, with no copy in or out.
 """
 
@@ -88,14 +89,20 @@ class _Exchange(Exchange):
         """Do nothing: the update is already in shared memory."""
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
-        yield from barrier(self.comm)
+        yield from self._barrier()
         for x, (mean, *others), outer in self.blocks:  # blockwise, for cache locality
             for other in others:
                 yield self.comm.add(mean, other)  # accumulate in rank 0's update buffer
             mean /= self.comm.size
             outer.apply(x, mean, at_least)
-        yield from barrier(self.comm)
+        yield from self._barrier()
         self.lane.x[...] = self.lane.anchor
+
+    def _barrier(self) -> Generator[Wait, None, None]:
+        sync = getattr(self.comm, "sync_memory", lambda: None)  # simulated ranks share a thread
+        sync()
+        yield from barrier(self.comm)
+        sync()
 
     def close(self) -> Generator[Wait, None, None]:
         """Break the reference cycle to release the shared memory without garbage collection."""

@@ -5,12 +5,14 @@ timer and traffic counters. mpi.py implements it over MPI and simulated.py in vi
 the generator tasks of engine.py, which block only at `yield`.
 
 Reading order: engine.py; the simulator in fabric.py, simulated.py and batched.py; the MPI backend
-in mpi.py, transfers.py, out_of_band.py and memory.py; error handling in guard.py.
+in mpi.py, transfers.py, tags.py, cuda.py and out_of_band.py; shared memory in node.py,
+summation.py, windows.py and memory.py; error handling in guard.py.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -34,6 +36,10 @@ class Traffic:
     `to` and `heard` are the sent and received counts per peer, used to reconcile senders with
     receivers. `staged_bytes` counts copies between device and host, and `computed` the seconds
     emulated by `Communicator.spend`.
+
+    `shared_bytes` is the part of `sent` that went through shared memory instead of messages.
+    `native_bytes` is the size of the vectors given to MPI's own all-reduce, whose messages are not
+    visible and so are missing from `sent`.
     """
 
     sent: Count = field(default_factory=Count)
@@ -42,6 +48,16 @@ class Traffic:
     heard: defaultdict[int, Count] = field(default_factory=lambda: defaultdict(Count))
     staged_bytes: int = 0
     computed: float = 0.0
+    shared_bytes: int = 0
+    native_bytes: int = 0
+
+    def share(self, transfers: Iterable[tuple[int, int, int]]) -> None:
+        """Count shared-memory transfers: (peer, messages, bytes), the same in both directions."""
+        for peer, messages, nbytes in transfers:
+            self.shared_bytes += nbytes
+            for count in (self.sent, self.received, self.to[peer], self.heard[peer]):
+                count.messages += messages
+                count.bytes += nbytes
 
     def send(self, dest: int, nbytes: int) -> None:
         """Count one message sent to `dest`."""

@@ -1,7 +1,8 @@
 """Shared memory for the ranks of one machine, backed by an unlinked file in /dev/shm.
 
 The memory is released with the last array that refers to it. The file is unlinked before it is
-allocated, so a killed job leaves at most an empty file.
+allocated, so a killed job leaves at most an empty file. Unlike MPI, this reserves the pages at
+once, so windows.py uses it to test whether a window will fit.
 """
 
 from __future__ import annotations
@@ -19,10 +20,18 @@ import numpy as np
 from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["mapped"]
+__all__ = ["LINE", "mapped", "require_host"]
 
 FOLDER = "/dev/shm"
 LINE = 64  # cache line size in bytes; rows are aligned to it
+
+
+def require_host(like: Array) -> None:
+    """Raise ConfigurationError if `like` is a device array."""
+    if namespace(like) is not np:
+        raise ConfigurationError(
+            "shared memory requires host arrays, but this model is on a device: use allreduce"
+        )
 
 
 def mapped(allgather: Callable[[Any], list[Any]], rank: int, rows: int, like: Array) -> Array:
@@ -44,10 +53,7 @@ def mapped(allgather: Callable[[Any], list[Any]], rank: int, rows: int, like: Ar
     ConfigurationError
         On all ranks, if any rank cannot access the memory, or `like` is on a device.
     """
-    if namespace(like) is not np:
-        raise ConfigurationError(
-            "shared memory requires host arrays, but this model is on a device: use allreduce"
-        )
+    require_host(like)
     width = -(-max(like.nbytes, 1) // LINE) * LINE
     memory = _memory(partial(_on_all_ranks, allgather, rows * width), rank, rows * width)
     return np.frombuffer(memory, like.dtype).reshape(rows, -1)[:, : like.size]

@@ -2,7 +2,7 @@
 
 Idea    Non-blocking operations are tracked in transfers.py, which the engine polls. Two duplicates
         isolate them from the user's messages: one for counted traffic, and one for measurements and
-        consistency checks (out_of_band.py). Each bucket has its own range of tags.
+        consistency checks (out_of_band.py). Each bucket has its own tags (tags.py).
 Threads None are used, so any thread level works, including that of a user-initialized MPI.
 """
 
@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import copy
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import cast
+from functools import cache
+from typing import Any, NoReturn, cast
 
 import numpy as np
 from mpi4py import MPI
@@ -20,8 +21,12 @@ from mpi4py import MPI
 from mpiddl.arrays import Array
 from mpiddl.comm import Request, Traffic
 from mpiddl.comm.buffers import require_flat, require_peer, require_target
-from mpiddl.comm.guard import check_launcher, duplicate, guard
-from mpiddl.comm.out_of_band import Aside, crowding
+from mpiddl.comm.cuda import VARIABLE, cuda_aware
+from mpiddl.comm.guard import _abort, check_launcher, duplicate, guard
+from mpiddl.comm.memory import require_host
+from mpiddl.comm.node import Node, Steps
+from mpiddl.comm.out_of_band import Aside, crowding, format_ranks
+from mpiddl.comm.tags import TAGS, Multiplexer, address, direct_tag
 from mpiddl.comm.transfers import (
     Incoming,
     Line,
@@ -34,12 +39,12 @@ from mpiddl.comm.transfers import (
     to_receive,
     to_send,
 )
+from mpiddl.comm.windows import Windows
 from mpiddl.devices import common_device, device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
 
-__all__ = ["MPICommunicator", "opened"]
+__all__ = ["MPICommunicator", "attached", "opened"]
 
-TAGS = 1 << 12  # tags per bucket
 DONE = Request("nothing", done=True)
 
 TYPES = {
@@ -64,13 +69,15 @@ class MPICommunicator(Aside):
         Defaults to COMM_WORLD. It is duplicated, and the caller keeps ownership.
     chunk_bytes : int
         Maximum size of one MPI message, a multiple of 8; longer messages are split.
-    staging : {"staged", "direct"}
+    staging : {"auto", "staged", "direct"}
         Whether device arrays are copied through host memory or passed to a CUDA-aware MPI.
+        "auto" is "direct" if the MPI library of every rank is CUDA-aware.
 
     Raises
     ------
     ConfigurationError
-        If MPI is not running, launcher and library differ, or an option is wrong.
+        If MPI is not running, launcher and library differ, an option is wrong, or `staging` is
+        "direct" without a CUDA-aware MPI.
     """
 
     def __init__(
@@ -78,7 +85,7 @@ class MPICommunicator(Aside):
         comm: MPI.Intracomm | None = None,
         *,
         chunk_bytes: int = 1 << 30,
-        staging: Staging = "staged",
+        staging: Staging = "auto",
     ) -> None:
         require_staging(staging)
         require_chunk(chunk_bytes)
@@ -86,14 +93,33 @@ class MPICommunicator(Aside):
         base = MPI.COMM_WORLD if comm is None else comm
         self._raw = duplicate(base)
         super().__init__(duplicate(base))
-        self.agree("chunk_bytes", chunk_bytes)
-        self._chunk_bytes, self._staging, self._first_tag = chunk_bytes, staging, 0
+        self._chunk_bytes, self.staging = chunk_bytes, self._agree_on(chunk_bytes, staging)
+        self._bucket: int | None = None
         self._lines: dict[tuple[int, int, object], Line] = {}
-        machine = self._beside.Split_type(MPI.COMM_TYPE_SHARED)
-        self.crowding = crowding(machine)
-        machine.Free()
+        self._multiplexers = Multiplexer(self._raw), Multiplexer(self._beside)
+        self.windows = Windows(_machine(self._beside))
+        self._node: list[Node] = []  # filled on first use, for all buckets
+        self.crowding = crowding(self.windows.machine)
         self._transfers = Transfers(MPI.Request.Testsome, self.crowding)
         self._start = time.perf_counter()
+
+    def _agree_on(self, chunk_bytes: int, staging: Staging) -> Staging:
+        """Check the options across ranks and return the staging mode of all."""
+        mine = chunk_bytes, staging, staging != "staged" and cuda_aware()
+        everyone = [mine] * self.size
+        if not self._same_repr(mine):
+            self.agree("chunk_bytes", chunk_bytes)
+            everyone = self.allgather(mine)
+        refused = [
+            r for r, (_, mode, aware) in enumerate(everyone) if mode == "direct" and not aware
+        ]
+        if refused:
+            raise ConfigurationError(
+                f"staging='direct' requires a CUDA-aware MPI, but {self.library} reports no CUDA "
+                f"support on {format_ranks(refused)}: omit staging to copy through pinned host "
+                f"memory, or set {VARIABLE}=1 if the library does support CUDA"
+            )
+        return "direct" if all(aware for _, _, aware in everyone) else "staged"
 
     @property
     def library(self) -> str:
@@ -110,11 +136,15 @@ class MPICommunicator(Aside):
         device, line = device_of(buf), self._line(buf, dest, tag)
         require_flat(buf)
         if device is not None:
-            buf = to_send(buf, device, self._staging, self.traffic)
+            buf = to_send(buf, device, self.staging, self.traffic)
         pieces = chunks(buf, self._chunk_bytes)
-        outgoing = Outgoing(line.sending, self._raw, len(pieces))
+        outgoing = Outgoing(line.sending, self._raw, len(pieces) * (2 if line.multiplexer else 1))
         for piece in pieces:
-            request = self._raw.Isend([piece, line.datatype], dest, line.tag)
+            if line.multiplexer:
+                header, request = line.multiplexer.send([piece, line.datatype], dest, line.tag)
+                self._transfers.send(header, outgoing)
+            else:
+                request = self._raw.Isend([piece, line.datatype], dest, line.tag)
             self.traffic.send(dest, piece.nbytes)
             self._transfers.send(request, outgoing)
         return outgoing
@@ -125,7 +155,7 @@ class MPICommunicator(Aside):
         require_target(buf)
         deliver = None
         if device is not None:
-            buf, deliver = to_receive(buf, device, self._staging, self.traffic)
+            buf, deliver = to_receive(buf, device, self.staging, self.traffic)
         return self._transfers.receive(Incoming(line, buf, self._chunk_bytes, deliver))
 
     def _line(self, buf: Array, peer: int, tag: int) -> Line:
@@ -135,22 +165,111 @@ class MPICommunicator(Aside):
             if buf.dtype not in TYPES:
                 raise BufferMismatch(f"MPI supports {', '.join(map(str, TYPES))}; got {buf.dtype}")
             require_peer(self, peer, tag, TAGS)
-            kind, number = TYPES[buf.dtype], self._first_tag + tag
-            self._lines[key] = Line(self._raw, kind, peer, number, self.traffic)
+            number, multiplexer = direct_tag(self._bucket, tag), None
+            if number is None:
+                number = address(self._bucket, tag)
+                multiplexer = self._multiplexers[self._raw is self._beside]
+                self._transfers.multiplexers.add(multiplexer)
+            kind, name = TYPES[buf.dtype], self._name(tag)
+            self._lines[key] = Line(self._raw, kind, peer, number, self.traffic, name, multiplexer)
         return self._lines[key]
+
+    def _name(self, tag: int) -> str:
+        return f"tag {tag}" if self._bucket is None else f"tag {tag}, bucket {self._bucket}"
+
+    def uncount(self, peer: int, sent: int, received: int) -> None:
+        """Remove messages from the counts, but not their bytes: they were segments of others."""
+        traffic = self.traffic
+        traffic.sent.messages -= sent
+        traffic.to[peer].messages -= sent
+        traffic.received.messages -= received
+        traffic.heard[peer].messages -= received
+
+    def node(self) -> Node:
+        """Return the ranks' placement and this node's buffer; the first call is collective."""
+        if not self._node:
+            self.rendezvous()
+            machine, groups = self.windows.machine, dict[int, list[int]]()
+            for rank, first in enumerate(self._beside.allgather(machine.bcast(self.rank))):
+                groups.setdefault(first, []).append(rank)
+            node = Node(list(groups.values()), self.rank)
+            if len(groups) < self.size:
+                try:
+                    node.attach(self.windows.zeros, self.windows.sync, machine.Iprobe)
+                except ConfigurationError as error:
+                    node.obstacle = str(error)
+                node.obstacle = max(self._beside.allgather(node.obstacle))
+                if node.obstacle:
+                    node.detach()
+            self._node.append(node)
+            self._transfers.nodes.append(node)
+        return self._node[0]
+
+    def on_node(self, x: Array, tag: int, steps: Callable[[], Steps]) -> Request:
+        """Start an operation of `node()` on `x`; like a message, it is matched by its tag."""
+        if not 0 <= tag < TAGS:
+            raise ProtocolError(f"tags must be in [0, {TAGS}), got {tag}")
+        key = 2 * address(self._bucket, tag) + (self._raw is self._beside)
+        return self._node[0].start(key, self._name(tag), x, steps)
+
+    def shared(self, like: Array) -> Array:
+        """Allocate shared zeros (n + 1, b) like `like` (b,); collective. See `sync_memory`.
+
+        Raises
+        ------
+        ConfigurationError
+            On all ranks, if they span several machines or shared memory is insufficient.
+        """
+        require_host(like)
+        if self.windows.machine.size < self.size:
+            raise ConfigurationError(
+                "ranks cannot share memory, because they are on several machines: use "
+                "allreduce:auto"
+            )
+        self.rendezvous()
+        return self.windows.zeros(self.size + 1, like.size, like.dtype)
+
+    def sync_memory(self) -> None:
+        """Order accesses to shared memory; call before and after synchronizing with other ranks."""
+        self.windows.sync()
+
+    def reconcile(self) -> None:
+        """Check that sent and received counts match, and free unused shared memory; collective."""
+        super().reconcile()
+        self.windows.collect()
+
+    @contextmanager
+    def staged(self, x: Array, out: Array) -> Iterator[Array]:
+        """Yield a pinned host copy of the device array `x` (b,), then copy it to `out` (b,)."""
+        device = common_device(x, out)
+        assert device is not None
+        host = to_send(x, device, "staged", self.traffic)
+        yield host
+        device.to_device(out, host)
+        self.traffic.staged_bytes += host.nbytes
 
     def iallreduce(self, x: Array) -> Request:
         """Start an uncounted in-place MPI_Iallreduce of `x` (b,); matched by call order."""
         require_target(x)
-        if device_of(x) is not None or TYPES.get(x.dtype, MPI.BYTE) == MPI.BYTE:
+        if (device := device_of(x)) is not None:
+            raise BufferMismatch(
+                f"the native all-reduce takes only NumPy arrays, but this one is on {device!r}: "
+                "use the collective auto, as in allreduce:auto"
+            )
+        if TYPES.get(x.dtype, MPI.BYTE) == MPI.BYTE:
             raise BufferMismatch(f"MPI sums NumPy float32/64 and int32/64, got {x.dtype}")
-        total = Outgoing("MPI's all-reduce", self._raw)
+        total = Outgoing("MPI's all-reduce with all ranks", self._raw)
+        self.traffic.native_bytes += x.nbytes
         self._transfers.watch(self._raw.Iallreduce(MPI.IN_PLACE, [x, TYPES[x.dtype]]), total)
         return total
 
-    def native_sum(self, x: Array) -> None:
-        """Sum `x` (b,) in place with an uncounted, blocking MPI_Allreduce; collective."""
-        self._raw.Allreduce(MPI.IN_PLACE, x)
+    def native_sum(self, x: Array, out: Array | None = None) -> None:
+        """Sum `x` (b,), in place or into `out`, with a blocking MPI_Allreduce; collective."""
+        self.traffic.native_bytes += x.nbytes
+        if out is None or out is x:
+            self._raw.Allreduce(MPI.IN_PLACE, x)
+        else:
+            self._raw.Allreduce(x, out)
 
     def add(self, target: Array, other: Array) -> Request:
         """Add `other` to `target` in place; raise BufferMismatch if their devices differ."""
@@ -168,16 +287,11 @@ class MPICommunicator(Aside):
         return time.perf_counter() - self._start
 
     def lane(self, index: int) -> MPICommunicator:
-        """Return the communicator of bucket `index`; ConfigurationError if tags run out."""
-        if self._first_tag:
+        """Return the communicator of bucket `index`: separate tags, shared traffic counters."""
+        if self._bucket is not None:
             raise ProtocolError("bucket communicators cannot be nested")
-        lane, largest = copy.copy(self), int(MPI.COMM_WORLD.Get_attr(MPI.TAG_UB) or 0)
-        lane._first_tag, lane._lines = (index + 1) * TAGS, {}
-        if lane._first_tag + TAGS > largest:
-            raise ConfigurationError(
-                f"bucket {index} needs tags beyond {largest}, the limit of this MPI library: split "
-                "the model into fewer buckets"
-            )
+        lane = copy.copy(self)
+        lane._bucket, lane._lines = index, {}
         return lane
 
     def uncounted(self) -> MPICommunicator:
@@ -189,10 +303,23 @@ class MPICommunicator(Aside):
     def split(self, color: int) -> MPICommunicator:
         """Split by `color` into communicators with separate traffic counters; collective."""
         part = cast(MPI.Intracomm, self._beside.Split(color, self.rank))
-        child = MPICommunicator(part, chunk_bytes=self._chunk_bytes, staging=self._staging)
+        child = MPICommunicator(part, chunk_bytes=self._chunk_bytes, staging=self.staging)
         part.Free()
         child._transfers, child._start = self._transfers, self._start  # one engine drives both
         return child
+
+    def duplicate(self) -> MPICommunicator:
+        """Return a communicator with its own pending operations and counters; collective."""
+        return MPICommunicator(self._beside, chunk_bytes=self._chunk_bytes, staging=self.staging)
+
+    @property
+    def running(self) -> bool:
+        """Whether MPI has not been finalized."""
+        return not MPI.Is_finalized()
+
+    def abort(self, code: int) -> NoReturn:
+        """Terminate all ranks of the job with exit status `code`."""
+        _abort(code)
 
     def progress(self) -> bool:
         """Poll if the polling interval has elapsed; return whether any operation completed."""
@@ -213,8 +340,19 @@ class MPICommunicator(Aside):
             self._transfers.drain(self._raw, self._beside)
             self.rendezvous()
             self._transfers.cancel(self._raw, self._beside)
+            self._transfers.multiplexers -= {*self._multiplexers}
+            for node in self._node:
+                self._transfers.nodes.remove(node)
+                node.detach()
+            self.windows.collect()
+            self.windows.machine.Free()
             self._raw.Free()
             super().close()
+
+
+def _machine(comm: MPI.Intracomm) -> MPI.Intracomm:
+    """Return the ranks of `comm` that can share memory with this one, in order; collective."""
+    return cast(MPI.Intracomm, comm.Split_type(MPI.COMM_TYPE_SHARED))
 
 
 @contextmanager
@@ -228,3 +366,49 @@ def opened(comm: MPICommunicator | MPI.Intracomm | None = None) -> Iterator[MPIC
         else:
             with MPICommunicator(raw) as ours:
                 yield ours
+
+
+class _Attached:
+    """An MPICommunicator that is cached on an mpi4py communicator; a reusable `opened`."""
+
+    def __init__(self, raw: MPI.Intracomm) -> None:
+        self._raw, self._guard = raw, guard(raw, reraise=True)
+        self._guard.__enter__()
+        self.comm = MPICommunicator(raw)
+        self._closable = raw not in (MPI.COMM_WORLD, MPI.COMM_SELF)  # freed by MPI_Finalize
+
+    def __enter__(self) -> MPICommunicator:
+        return self.comm
+
+    def __exit__(self, kind: Any, error: BaseException | None, trace: Any) -> None:
+        # Argument errors are raised on all ranks, and leave nothing in flight.
+        if error is not None and not isinstance(error, BufferMismatch | ConfigurationError):
+            self._closable = False
+            self._raw.Delete_attr(_keyval())
+            self._guard.__exit__(kind, error, trace)
+
+    def close(self) -> None:
+        if self._closable:
+            self.comm.close()
+            self._guard.__exit__(None, None, None)
+
+
+@cache
+def _keyval() -> int:
+    return MPI.Comm.Create_keyval(delete_fn=lambda comm, keyval, value: value.close())
+
+
+def attached(comm: MPI.Intracomm | None = None) -> _Attached:
+    """Like `opened`, but keep the MPICommunicator for later calls until `comm` is freed."""
+    raw = MPI.COMM_WORLD if comm is None else comm
+    if not isinstance(raw, MPI.Intracomm) and raw is not MPI.COMM_NULL:
+        raise ConfigurationError(
+            f"comm must be an mpi4py intracommunicator, an MPICommunicator or None, got {comm!r}"
+        )
+    running = raw and MPI.Is_initialized() and not MPI.Is_finalized()
+    usable = running and (MPI.Is_thread_main() or MPI.Query_thread() >= MPI.THREAD_SERIALIZED)
+    found: Any = raw.Get_attr(_keyval()) if usable else None
+    if found is None:
+        found = _Attached(raw)  # raises unless usable
+        raw.Set_attr(_keyval(), found)
+    return cast(_Attached, found)

@@ -17,11 +17,13 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.comm import Traffic
 from mpiddl.comm.memory import mapped
+from mpiddl.comm.transfers import yield_cpu
 from mpiddl.errors import ConfigurationError, ProtocolError
 
-__all__ = ["Aside", "crowding", "patient"]
+__all__ = ["Aside", "crowding", "format_ranks", "patient"]
 
 SHORT = 512  # bytes of text that ranks compare in one call
+EAGER = 2000  # polls without sleeping, where latency matters
 NAP = 0.002  # maximum polling interval in seconds, early in a wait
 DOZE = 0.05  # maximum interval after waiting 20 times this long; many pollers would occupy a core
 
@@ -112,8 +114,22 @@ class Aside:
             else:
                 ranks.append(rank)
         if len(groups) > 1:
-            found = "; ".join(f"{theirs!r} on {_format_ranks(ranks)}" for theirs, ranks in groups)
+            found = "; ".join(f"{theirs!r} on {format_ranks(ranks)}" for theirs, ranks in groups)
             raise ConfigurationError(f"ranks disagree on {what}: {found}")
+
+    def same(self, digest: bytes) -> bool:
+        """Return whether all ranks have the same `digest`, of equal length; a fast barrier."""
+        if not self._beside:
+            raise ConfigurationError("this communicator is closed: create a new one")
+        everyone = bytearray(len(digest) * self.size)
+        request = self._beside.Iallgather(digest, everyone)
+        for _ in range(EAGER):
+            if request.Test():
+                break
+            yield_cpu()
+        else:
+            patient(request)
+        return everyone == digest * self.size
 
     def _same_repr(self, value: object) -> bool:
         """Return whether `value` has the same short repr on all ranks; a fast equality test."""
@@ -162,6 +178,7 @@ def _cores() -> set[int]:
     return set(range(os.cpu_count() or 1))
 
 
-def _format_ranks(ranks: list[int]) -> str:
+def format_ranks(ranks: list[int]) -> str:
+    """Return "rank 3" or "ranks 1, 2", abbreviated after eight."""
     shown = ", ".join(map(str, ranks[:8])) + (" ..." if len(ranks) > 8 else "")
     return f"rank {shown}" if len(ranks) == 1 else f"ranks {shown}"

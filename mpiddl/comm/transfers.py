@@ -13,8 +13,7 @@ Chunks  MPI counts are 32-bit, so a long message is sent as chunks with one tag,
         buffer. Later receives with the same source and tag are queued until then, so that they
         cannot match its chunks.
 Staged  Device buffers are sent through pinned host memory: any MPI, one copy at each end.
-Direct  Device buffers are passed to MPI, which must be CUDA-aware. Other libraries crash, and
-        cannot be detected by a query.
+Direct  Device buffers are passed to MPI, which must be CUDA-aware (cuda.py).
 
 In both modes the device stream is synchronized here, just before MPI is called.
 """
@@ -44,6 +43,7 @@ __all__ = [
     "require_staging",
     "to_receive",
     "to_send",
+    "yield_cpu",
 ]
 
 LARGEST = (1 << 31) - 8  # largest message size in bytes that every MPI supports
@@ -92,16 +92,27 @@ class Line:
         The MPI rank and tag.
     traffic : Traffic
         The traffic counters.
+    name : str
+        The tag and bucket, for labels.
+    multiplexer : Multiplexer or None
+        Carries the messages if `tag` is an address rather than an MPI tag; see tags.py.
     """
 
-    __slots__ = ("datatype", "key", "peer", "raw", "receiving", "sending", "tag", "traffic")
-
-    def __init__(self, raw: Any, datatype: Any, peer: int, tag: int, traffic: Traffic) -> None:
+    def __init__(
+        self,
+        raw: Any,
+        datatype: Any,
+        peer: int,
+        tag: int,
+        traffic: Traffic,
+        name: str = "",
+        multiplexer: Any = None,
+    ) -> None:
         self.raw, self.datatype, self.peer, self.tag = raw, datatype, peer, tag
-        self.traffic = traffic
-        self.key = id(raw), peer, tag  # receives with equal keys match the same messages
-        self.sending = f"send to {peer}, tag {tag}"
-        self.receiving = f"recv from {peer}, tag {tag}"
+        self.traffic, self.multiplexer = traffic, multiplexer
+        self.key = id(multiplexer or raw), peer, tag  # equal keys match the same messages
+        name = name or f"tag {tag}"
+        self.sending, self.receiving = f"send to {peer}, {name}", f"recv from {peer}, {name}"
 
 
 class Incoming(Request):
@@ -132,6 +143,8 @@ class Incoming(Request):
         if self.long:
             start = self._received // piece.itemsize
             piece = piece[start : start + self._chunk_bytes // piece.itemsize]
+        if line.multiplexer:
+            return line.multiplexer.receive([piece, line.datatype], line.peer, line.tag, self)
         return line.raw.Irecv([piece, line.datatype], line.peer, line.tag)
 
     def advance(self, status: Any) -> Any:
@@ -143,6 +156,7 @@ class Incoming(Request):
             return self.post()
         if self._deliver is not None:
             self._deliver(self._received)
+        self._wire = self._deliver = None  # a completed request must not keep its buffer alive
         self.finish(self._received)
         return None
 
@@ -150,9 +164,10 @@ class Incoming(Request):
 LOOK = 100e-6  # polling interval in seconds while tasks can run
 BURST = 20  # consecutive polls, each after yielding the CPU
 SPIN = 50  # empty bursts before the first sleep, with one core per rank
+NODE_SPIN = 20  # the same while a shared-memory operation is pending, whose polls are cheap
 SHORTEST, LONGEST = 20e-6, 200e-6  # range of sleep durations in seconds
 
-_yield_cpu = getattr(os, "sched_yield", lambda: None)  # macOS has none
+yield_cpu = getattr(os, "sched_yield", lambda: None)  # macOS has none
 
 
 class Transfers:
@@ -178,6 +193,8 @@ class Transfers:
         self._statuses: list[Any] = []
         self._queued: dict[tuple[int, int, int], deque[Incoming]] = {}  # behind a long receive
         self._timers: list[tuple[float, int, Request]] = []
+        self.nodes: list[Any] = []  # polled for shared-memory operations; see node.py
+        self.multiplexers: set[Any] = set()  # those in use; see tags.py
         self._timed = 0
         self._look_at = 0.0
         self._idle_calls = 0  # calls of `idle` in this wait
@@ -225,8 +242,9 @@ class Transfers:
         """Cancel the unmatched receives on the communicators `raws`."""
         for operation in self._of(raws):
             index = self._operations.index(operation)
-            self._requests[index].Cancel()
-            self._requests[index].Wait()
+            if self._requests[index]:  # a multiplexed receive may have no request yet
+                self._requests[index].Cancel()
+                self._requests[index].Wait()
             self._remove(index)
 
     def _of(self, raws: tuple[Any, ...]) -> list[Outgoing | Incoming]:
@@ -244,10 +262,11 @@ class Transfers:
             self._idle_calls = 0
             return
         self._idle_calls += 1
-        asleep = self._idle_calls - self._spin
+        sharing = self.nodes and any(node.pending for node in self.nodes)
+        asleep = self._idle_calls - (max(self._spin, NODE_SPIN) if sharing else self._spin)
         if asleep <= 0:
             for _ in range(BURST):
-                _yield_cpu()
+                yield_cpu()
                 if self._poll():
                     self._idle_calls = 0
                     return
@@ -270,12 +289,20 @@ class Transfers:
         return expired
 
     def _poll(self) -> bool:
-        if not self._requests:
-            return False
+        advanced = False
+        for node in self.nodes:
+            advanced |= node.poll()
+        return self._test() or advanced if self._requests else advanced
+
+    def _test(self) -> bool:
+        for multiplexer in self.multiplexers:
+            for incoming, request in multiplexer.match():
+                self._requests[self._operations.index(incoming)] = request
         try:
             ended = self._testsome(self._requests, self._statuses)
         except RuntimeError as error:  # MPI.Exception, such as a message longer than its buffer
-            failed = [index for index, request in enumerate(self._requests) if not request]
+            unmatched = {id(multiplexer.unmatched) for multiplexer in self.multiplexers}
+            failed = [i for i, r in enumerate(self._requests) if not r and id(r) not in unmatched]
             labels = "; ".join(self._operations[index].label for index in failed)
             for index in reversed(failed):
                 self._remove(index)
@@ -312,13 +339,13 @@ class Transfers:
         del self._queued[key]
 
 
-Staging: TypeAlias = Literal["staged", "direct"]
+Staging: TypeAlias = Literal["auto", "staged", "direct"]
 
 
 def require_staging(staging: str) -> None:
     """Raise ConfigurationError for an unknown staging mode."""
-    if staging not in ("staged", "direct"):
-        raise ConfigurationError(f"staging must be 'staged' or 'direct', got {staging!r}")
+    if staging not in ("auto", "staged", "direct"):
+        raise ConfigurationError(f"staging must be 'auto', 'staged' or 'direct', got {staging!r}")
 
 
 def to_send(buf: Array, device: Device, staging: Staging, traffic: Traffic) -> Array:

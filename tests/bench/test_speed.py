@@ -1,4 +1,4 @@
-"""Limits are judged, and the best of several attempts counts."""
+"""Summaries of repetitions, and their limits."""
 
 from __future__ import annotations
 

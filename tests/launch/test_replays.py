@@ -163,7 +163,8 @@ def test_any_variant_can_be_traced(tmp_path):
 SPEED = """
 import sys
 from dataclasses import replace
-from bench.speed import collectives, exchanges, simulator
+from bench.speed import auto, collectives, exchanges, rounds, simulator
+auto.MEMORY, rounds.ROUNDS, rounds.REPETITIONS = 8 << 10, 3, 1
 from mpiddl.bench import main
 
 collectives.CASES = [replace(case, calls=1, repetitions=2) for case in collectives.CASES]

@@ -150,9 +150,7 @@ def test_buckets_and_measurements_have_separate_tags(comm, run):
     assert comm.lane(5).traffic is comm.traffic
 
 
-def test_tag_overflow_and_nested_buckets_are_rejected(comm):
-    with pytest.raises(ConfigurationError, match="fewer buckets"):
-        comm.lane(1 << 40)
+def test_nested_buckets_are_rejected(comm):
     with pytest.raises(ProtocolError):
         comm.lane(1).lane(1)
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import numpy as np
 import pytest
+from mpi4py import MPI
 
+from mpiddl.comm import cuda
 from mpiddl.comm.engine import Engine
 from mpiddl.comm.mpi import MPICommunicator
-from mpiddl.errors import BufferMismatch
+from mpiddl.errors import BufferMismatch, ConfigurationError
 from tests.fake_device import FakeDevice
 
 pytestmark = pytest.mark.mpi(min_size=2)
@@ -20,9 +22,9 @@ def exchange(comm, x, y):
 
 
 @pytest.fixture(params=["staged", "direct"])
-def comm(request):
+def comm(request, monkeypatch):
+    monkeypatch.setenv("MPIDDL_CUDA_AWARE", "1")  # the fake device's memory is on the host
     with MPICommunicator(staging=request.param, chunk_bytes=64) as ours:
-        ours.staging = request.param
         yield ours
 
 
@@ -73,3 +75,28 @@ def test_mixing_host_and_device_arrays_is_rejected(comm):
             comm.add(*pair)
     assert comm.add(x, x).done
     assert x.get().tolist() == [2, 4]
+
+
+@pytest.mark.enough(3)
+def test_direct_needs_a_cuda_aware_mpi_on_every_rank(monkeypatch):
+    monkeypatch.setenv("MPIDDL_CUDA_AWARE", str(int(MPI.COMM_WORLD.rank != 1)))
+    with MPICommunicator() as comm:
+        assert comm.staging == "staged"
+    with pytest.raises(ConfigurationError, match="no CUDA support on rank 1: omit staging"):
+        MPICommunicator(staging="direct")
+
+
+@pytest.mark.parametrize(
+    ("answer", "kinds", "aware"),
+    [(True, "mpi", True), (False, "cuda", False), (None, "cuda", True), (None, "cuda:host", False)],
+)
+def test_the_query_takes_precedence_over_memory_kinds(monkeypatch, answer, kinds, aware):
+    monkeypatch.setattr(cuda, "_query", lambda: answer)
+    monkeypatch.setattr(cuda, "_memory_kinds", lambda: {kinds})
+    assert cuda.cuda_aware() is aware
+
+
+@pytest.mark.enough(2)
+def test_the_native_allreduce_names_the_device_as_the_cause(comm):
+    with pytest.raises(BufferMismatch, match=r"only NumPy arrays.*allreduce:auto"):
+        comm.iallreduce(FakeDevice().array([1, 2]))

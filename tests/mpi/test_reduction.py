@@ -6,8 +6,10 @@ import re
 
 import numpy as np
 import pytest
+from mpi4py import MPI
 
 import mpiddl
+from mpiddl.comm.mpi import attached
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
 pytestmark = pytest.mark.mpi
@@ -88,6 +90,8 @@ def test_mismatched_shapes_are_rejected(comm):
         {"x": np.zeros(3, np.int64)},
         {"x": [0.0, 0.0, 0.0]},
         {"op": "sum"},
+        {"collective": "auto"},
+        {"out": np.zeros(4)},
         {"op": "max"},
         {"collective": "ring"},
         {"collective": "nosuch"},
@@ -100,3 +104,62 @@ def test_mismatched_arguments_are_rejected_on_all_ranks(comm, odd):
     asked = {"x": np.zeros(3)} | (odd if comm.rank == comm.size - 1 else {})
     with pytest.raises(ConfigurationError, match="ranks disagree on the shape, dtype, op"):
         mpiddl.allreduce(comm=comm, **asked)
+
+
+@pytest.mark.enough(3)
+@pytest.mark.parametrize("collective", ["auto", "ring"])
+def test_out_may_have_any_layout_and_overlap_the_input(comm, collective):
+    for b in (0, 5, 200_000):
+        expected, memory = np.arange(b) + (comm.size - 1) / 2, np.zeros(2 * b + 1)
+        x = memory[:b]
+        for out in (np.empty(b), x, memory[1 : b + 1], memory[1::2], x[::-1]):
+            x[...] = np.arange(b) + comm.rank
+            assert mpiddl.allreduce(x, comm, collective=collective, out=out) is out
+            assert np.array_equal(out, expected)
+    assert comm.traffic.native_bytes == (200 if collective == "auto" else 0)
+
+
+@pytest.mark.enough(3)
+def test_an_unsuitable_out_is_rejected(comm):
+    for out in (np.zeros(2), np.zeros((), "f4"), np.broadcast_to(0.0, ()), 0.0, np.float64(0), []):
+        with pytest.raises(BufferMismatch, match="out must be a writable array"):
+            mpiddl.allreduce(np.zeros(()), comm, out=out)
+
+
+@pytest.mark.enough(3)
+def test_numbers(comm):
+    total = mpiddl.allreduce((1, 1.0, np.int64(1))[comm.rank], comm, "sum", "auto")
+    assert type(total) is float
+    assert total == comm.size
+    assert mpiddl.allreduce(np.float32(2), comm).dtype == np.float32
+    with pytest.raises(BufferMismatch, match="exact only"):
+        mpiddl.allreduce(2**53 + 1, comm)
+
+
+@pytest.mark.enough(2)
+def test_cpu_tensors(comm):
+    torch = pytest.importorskip("torch")
+    x = torch.full((2, 3), 2.0, requires_grad=True)
+    assert torch.equal(mpiddl.allreduce(x.T, comm, "sum"), x.T * comm.size)
+    assert mpiddl.allreduce(x.sum(), comm).item() == 12
+    assert mpiddl.allreduce(x, comm, "sum", "auto", out=x) is x
+    assert (x == 2 * comm.size).all()
+    for bad in (x.long(), x.bfloat16(), x.to_sparse(), x.to("meta")):
+        with pytest.raises(BufferMismatch, match=r"pass x\."):
+            mpiddl.allreduce(bad, comm)
+
+
+def test_an_mpi4py_communicator_is_set_up_once_and_released_with_it():
+    raw, x = MPI.COMM_WORLD.Dup(), np.ones(50_000)
+    assert (mpiddl.allreduce(x, raw, "sum", "auto") == raw.size).all()
+    ours = attached(raw).comm
+    if raw.size > 1:  # one rank would call MPI_Allreduce, the others use shared memory
+        with pytest.raises(ConfigurationError, match="disagree"):
+            mpiddl.allreduce(x if raw.rank else x[:3], raw, "sum", "auto")
+    assert mpiddl.allreduce(1, raw) == 1
+    assert attached(raw).comm is ours
+    raw.Free()
+    assert not ours.windows._open
+    for closed in (raw, ours):
+        with pytest.raises(ConfigurationError, match="closed"):
+            mpiddl.allreduce(x, closed)

@@ -8,6 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from mpiddl.architecture import shared
 from mpiddl.comm import memory
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
@@ -43,6 +44,7 @@ def test_memory_is_released_after_a_run(comm):
     try:
         for schedule in ("layerwise", "partitioned:32B,credit=64B"):
             run(job(f"local:2 / shared / identity / {schedule}", comm.size), comm)
+        assert not comm.windows._open
         assert f"{memory.FOLDER}/mpiddl-" not in Path("/proc/self/maps").read_text()
     finally:
         gc.enable()
@@ -77,3 +79,26 @@ def test_an_oversized_allocation_is_rejected(comm):
     much = np.broadcast_to(np.zeros(1), 1 << 47)  # a petabyte view of one number
     with pytest.raises(ConfigurationError, match="shm-size"):
         comm.shared(much)
+
+
+def test_an_array_outlives_its_communicator(comm):
+    with comm.split(0) as other:
+        view = other.shared(np.empty(5))[1, 2:]
+        if comm.rank:
+            view = np.zeros(3)
+    assert other.windows._open
+    assert view.tolist() == [0, 0, 0]
+
+
+def test_every_barrier_is_enclosed_by_window_syncs(comm, monkeypatch):
+    events, barrier = [], shared.barrier
+
+    def logged(comm):
+        yield from barrier(comm)
+        events.append("barrier")
+
+    sync = comm.windows.sync
+    monkeypatch.setattr(shared, "barrier", logged)
+    monkeypatch.setattr(comm.windows, "sync", lambda: (sync(), events.append("sync")))
+    run(job("bsp / shared / identity / whole", comm.size), comm)
+    assert events[-72:] == ["sync", "barrier", "sync"] * 24

@@ -95,7 +95,7 @@ def seconds_by_hand(name, n, b, w, network=DYADIC):
 
 
 def test_every_all_reduce_is_tested():
-    assert set(allreduces) == {*NAMES, "native"}
+    assert set(allreduces) == {*NAMES, "auto", "native"}
 
 
 @pytest.mark.sampled

@@ -60,7 +60,7 @@ def transfers(mpi):
 def clock(monkeypatch):
     fake = FakeTime(tick=1e-6)
     monkeypatch.setattr("mpiddl.comm.transfers.time", fake)
-    monkeypatch.setattr("mpiddl.comm.transfers._yield_cpu", fake.perf_counter)
+    monkeypatch.setattr("mpiddl.comm.transfers.yield_cpu", fake.perf_counter)
     return fake
 
 
@@ -113,7 +113,7 @@ def test_short_wait_completes_without_sleeping(mpi, monkeypatch, crowding):
         if next(polls) == 7:  # another rank did its part while it had the core
             posted.count = 0
 
-    monkeypatch.setattr("mpiddl.comm.transfers._yield_cpu", yield_cpu)
+    monkeypatch.setattr("mpiddl.comm.transfers.yield_cpu", yield_cpu)
     monkeypatch.setattr(time, "sleep", lambda _: pytest.fail("slept"))
     transfers.idle()
     assert send.done
@@ -122,7 +122,7 @@ def test_short_wait_completes_without_sleeping(mpi, monkeypatch, crowding):
 def test_heavily_oversubscribed_rank_sleeps_immediately(mpi, monkeypatch):
     transfers, slept = Transfers(mpi.testsome, crowding=16), []
     transfers.watch(Posted(), Outgoing("send", None))
-    monkeypatch.setattr("mpiddl.comm.transfers._yield_cpu", lambda: pytest.fail("spun"))
+    monkeypatch.setattr("mpiddl.comm.transfers.yield_cpu", lambda: pytest.fail("spun"))
     monkeypatch.setattr(time, "sleep", slept.append)
     transfers.idle()
     assert slept

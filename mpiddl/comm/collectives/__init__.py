@@ -6,6 +6,7 @@ Notation n ranks | b entries | w bytes per entry | m = b w | al, be, ga seconds 
 
 | all-reduce           | time                               | good for                            |
 |----------------------|------------------------------------|-------------------------------------|
+| `auto`               | simulated as `halving_doubling`    | any size; uses shared memory        |
 | `naive`              | 2 (n-1)(al + be m) + (n-1) ga m    | teaching; sums in rank order        |
 | `tree`               | log n (2 al + (2 be + ga) m)       | few messages in total               |
 | `recursive_doubling` | log n (al + be m + ga m)           | short vectors                       |
@@ -26,7 +27,7 @@ Notation n ranks | b entries | w bytes per entry | m = b w | al, be, ga seconds 
 The tables show leading terms; each module gives the exact cost. Compressors that select entries
 jointly also use `broadcast`, `merge` and `alltoall`.
 
-All algorithms are generators over isend and irecv. They accept any n >= 1 and b >= 0, work in place
+The algorithms are generators over isend and irecv. They accept any n >= 1 and b >= 0, work in place
 with one scratch array per call, send a message even for an empty block, and give bitwise identical
 results on all ranks.
 
@@ -50,7 +51,7 @@ from mpiddl.comm.engine import Task
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Registry
 
-__all__ = ["Allgather", "Allreduce", "allgathers", "allreduces", "collective", "total"]
+__all__ = ["Allgather", "Allreduce", "allgathers", "allreduces", "collective", "prepare", "total"]
 
 
 class Allreduce(Protocol):
@@ -130,6 +131,12 @@ def collective(text: str, size: int | None = None) -> Allreduce:
 
         require_groups(size, int(number))
     return cast(Allreduce, partial(cast(Any, algorithm), group=int(number)))
+
+
+def prepare(text: str, comm: Communicator) -> None:
+    """Set up what the all-reduce `text` needs, so that its tasks never block; collective."""
+    if text.strip() == "auto" and comm.size > 1 and hasattr(comm, "node"):
+        comm.node()
 
 
 def total(comm: Communicator, x: Array) -> Task[None]:

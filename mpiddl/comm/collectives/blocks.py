@@ -11,13 +11,15 @@ from __future__ import annotations
 
 from math import isqrt
 
-from mpiddl.arrays import Array
+from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
 from mpiddl.comm.engine import Task
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
 __all__ = ["block", "blocks", "fold_in", "fold_out", "levels", "rank_of"]
-__all__ += ["require_groups", "require_rows", "square_side"]
+__all__ += ["require_groups", "require_rows", "send_and_add", "square_side"]
+
+SEGMENT, SEGMENTS = 1 << 20, 16  # of a long message: least bytes per segment, and most segments
 
 
 def block(x: Array, index: int, blocks: int) -> Array:
@@ -68,8 +70,45 @@ def rank_of(member: int, size: int) -> int:
     return 2 * member if member < extra else member + extra
 
 
-def fold_in(comm: Communicator, x: Array, scratch: Array, tag: int) -> Task[int | None]:
-    """Reduce the first 2 r ranks pairwise; x and scratch have shape (b,).
+def send_and_add(
+    comm: Communicator, sent: Array | None, kept: Array | None, peer: int, tag: int
+) -> Task[None]:
+    """Send `sent` to `peer` and add the array that it sends to `kept`; either may be None.
+
+    Under MPI a long array travels in segments through two small scratch buffers. It still counts
+    as one message, as in the simulator.
+    """
+    uncount = getattr(comm, "uncount", None)
+    sends = [comm.isend(part, peer, tag) for part in _segments(sent, bool(uncount))]
+    parts = _segments(kept, bool(uncount))
+    if len(parts) == 1:
+        buffer = namespace(kept).empty(parts[0].size, parts[0].dtype)
+        yield [*sends, comm.irecv(buffer, peer, tag)]
+        yield comm.add(kept, buffer)
+    else:
+        scratch = [namespace(part).empty(part.size, part.dtype) for part in parts[:2]]
+        receives = [comm.irecv(buffer, peer, tag) for buffer in scratch]
+        for index, part in enumerate(parts):
+            yield receives[index]
+            yield comm.add(part, scratch[index % 2][: part.size])
+            if index + 2 < len(parts):
+                receives.append(comm.irecv(scratch[index % 2], peer, tag))
+        yield sends
+    if uncount and (sends[1:] or parts[1:]):
+        uncount(peer, len(sends[1:]), len(parts[1:]))
+
+
+def _segments(x: Array | None, split: bool) -> list[Array]:
+    if x is None:
+        return []
+    if not split or x.nbytes <= 2 * SEGMENT:
+        return [x]
+    step = max(SEGMENT // x.itemsize, -(-x.size // SEGMENTS))
+    return [x[start : start + step] for start in range(0, x.size, step)]
+
+
+def fold_in(comm: Communicator, x: Array, scratch: Array | None, tag: int) -> Task[int | None]:
+    """Reduce the first 2 r ranks pairwise; x has shape (b,), and `scratch` is not used.
 
     Returns
     -------
@@ -80,10 +119,9 @@ def fold_in(comm: Communicator, x: Array, scratch: Array, tag: int) -> Task[int 
     if comm.rank >= 2 * extra:
         return comm.rank - extra
     if comm.rank % 2:
-        yield comm.isend(x, comm.rank - 1, tag)
+        yield from send_and_add(comm, x, None, comm.rank - 1, tag)
         return None
-    yield comm.irecv(scratch, comm.rank + 1, tag)
-    yield comm.add(x, scratch)
+    yield from send_and_add(comm, None, x, comm.rank + 1, tag)
     return comm.rank // 2
 
 

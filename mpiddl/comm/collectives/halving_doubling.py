@@ -20,30 +20,45 @@ Source  Rabenseifner, "Optimization of collective reduction operations", 2004; T
 
 from __future__ import annotations
 
-from mpiddl.arrays import Array, namespace
+from functools import lru_cache
+
+from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.buffers import require_target
 from mpiddl.comm.collectives import allreduces
-from mpiddl.comm.collectives.blocks import fold_in, fold_out, levels, rank_of
+from mpiddl.comm.collectives.blocks import fold_in, fold_out, levels, rank_of, send_and_add
 from mpiddl.comm.engine import Task
 
-__all__ = ["allreduce"]
+__all__ = ["allreduce", "transfers"]
 
 
 @allreduces.register("halving_doubling")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place."""
     require_target(x)
-    scratch = namespace(x).empty(x.size, x.dtype)
-    member = yield from fold_in(comm, x, scratch, tag)
+    member = yield from fold_in(comm, x, None, tag)
     if member is not None:
-        yield from _among_members(comm, x, scratch, member, tag)
+        yield from _among_members(comm, x, member, tag)
     yield from fold_out(comm, x, tag)
 
 
-def _among_members(
-    comm: Communicator, x: Array, scratch: Array, member: int, tag: int
-) -> Task[None]:
+@lru_cache(maxsize=4096)
+def transfers(rank: int, size: int, entries: int, itemsize: int) -> list[tuple[int, int, int]]:
+    """Return the (peer, messages, bytes) that `rank` sends, and also receives, in an all-reduce."""
+    extra, found = size - (1 << levels(size)), []
+    member = rank - extra
+    if rank < 2 * extra:
+        found.append((rank ^ 1, 1, entries * itemsize))
+        if rank % 2:
+            return found
+        member = rank // 2
+    for level in range(levels(size)):
+        found.append((rank_of(member ^ (1 << level), size), 2, entries * itemsize))
+        entries = (entries + 1 - (member >> level & 1)) // 2
+    return found
+
+
+def _among_members(comm: Communicator, x: Array, member: int, tag: int) -> Task[None]:
     window, history = x, []
     for level in range(levels(comm.size)):
         peer = rank_of(member ^ (1 << level), comm.size)
@@ -51,9 +66,7 @@ def _among_members(
         kept, sent = window[:middle], window[middle:]
         if member >> level & 1:
             kept, sent = sent, kept
-        buffer = scratch[: kept.size]
-        yield [comm.isend(sent, peer, tag), comm.irecv(buffer, peer, tag)]
-        yield comm.add(kept, buffer)
+        yield from send_and_add(comm, sent, kept, peer, tag)
         history.append((peer, kept, sent))
         window = kept
     for peer, kept, sent in reversed(history):

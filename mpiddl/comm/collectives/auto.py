@@ -1,0 +1,94 @@
+"""The all-reduce that follows the hardware: shared memory within nodes, messages between them.
+
+Idea    On one node the vector is summed in shared memory (comm/node.py). On several, each node
+        reduce-scatters it in shared memory, the owners of a shard sum it by messages, and each node
+        all-gathers the shards. Without shared memory, as in the simulator, only messages are used.
+        `mpiddl.allreduce` hands short vectors to MPI_Allreduce instead. A task cannot: MPI matches
+        collectives by call order, and buckets start in any order.
+Cost    2 (n-1) m bytes in total. On one node they are counted as the messages of halving_doubling
+        that they replace; `Traffic.shared_bytes` is the part that went through shared memory.
+Notation n ranks | m bytes of the vector | b entries
+Sums    Bitwise identical to halving_doubling on one node, and on 2^i nodes of 2^j consecutive
+        ranks. Otherwise the order depends on the placement. All ranks get the same result.
+Devices A CUDA-aware MPI gets messages. Otherwise the vector is copied to the host and back once.
+        Either all ranks or none must pass device arrays.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from mpiddl.arrays import Array
+from mpiddl.comm import Communicator
+from mpiddl.comm.buffers import require_target
+from mpiddl.comm.collectives import allreduces, collective, halving_doubling, ring
+from mpiddl.comm.collectives.blocks import blocks
+from mpiddl.comm.collectives.subgroup import among
+from mpiddl.comm.engine import Task
+from mpiddl.comm.node import Node
+
+__all__ = ["allreduce", "between_nodes", "count_shards"]
+
+LONG = 32 << 10  # bytes per rank from which the ring beats folding to a power of two
+
+
+@allreduces.register("auto")
+def allreduce(
+    comm: Communicator, x: Array, tag: int = 0, *, out: Array | None = None, mean: bool = False
+) -> Task[None]:
+    """Sum or average x (b,) over all ranks, in place or into a separate `out` (b,).
+
+    The first call on a communicator blocks until all ranks make it, unless `prepare` came first.
+    """
+    out = x if out is None else out
+    require_target(out)
+    mpi: Any = comm
+    node = mpi.node() if comm.size > 1 and hasattr(comm, "node") else None
+    divisor, on_device = comm.size if mean else 1, not isinstance(x, np.ndarray)
+    if node and on_device and mpi.staging == "staged":
+        with mpi.staged(x, out) as host:
+            yield from allreduce(comm, host, tag, mean=mean)
+    elif not node or not node.shares or on_device:
+        if out is not x:
+            out[...] = x
+        yield from _by_messages(comm, out, tag, len(node.groups) if node else 1)
+        if divisor != 1:
+            out /= divisor
+    elif len(node.groups) == 1:
+        yield mpi.on_node(x, tag, partial(node.allreduce, x, out, divisor))
+        comm.traffic.share(halving_doubling.transfers(comm.rank, comm.size, x.size, x.itemsize))
+    else:
+        shards = blocks(out, node.owners)
+        mine = shards[node.index] if node.index < node.owners else None
+        yield mpi.on_node(x, tag, partial(node.reduce_scatter, blocks(x, node.owners), mine))
+        if mine is not None:
+            yield from between_nodes(comm, node, mine, tag, divisor)
+        yield mpi.on_node(x, tag, partial(node.allgather, shards))
+        count_shards(comm, node, shards)
+
+
+def between_nodes(
+    comm: Communicator, node: Node, shard: Array, tag: int, divisor: int
+) -> Task[None]:
+    """Sum this rank's `shard` with those of the other nodes and divide it by `divisor`."""
+    owners = among(comm, [group[node.index] for group in node.groups])
+    yield from _by_messages(owners, shard, tag, owners.size)
+    if divisor != 1:
+        shard /= divisor
+
+
+def count_shards(comm: Communicator, node: Node, shards: list[Array]) -> None:
+    """Count a reduce-scatter and an all-gather of `shards` within the node."""
+    for index, peer in enumerate(node.ranks):
+        owned = [shards[i].nbytes for i in (index, node.index) if i < len(shards)]
+        if index != node.index and owned:
+            comm.traffic.share([(peer, len(owned), sum(owned))])
+
+
+def _by_messages(comm: Communicator, x: Array, tag: int, nodes: int) -> Task[None]:
+    if nodes > 1 and comm.size.bit_count() > 1 and x.nbytes >= LONG * comm.size:
+        return ring.allreduce(comm, x, tag)
+    return collective("halving_doubling")(comm, x, tag)

@@ -1,0 +1,42 @@
+"""Query whether the MPI library accepts pointers to CUDA memory."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+
+from mpi4py import MPI
+
+from mpiddl.errors import ConfigurationError
+
+__all__ = ["VARIABLE", "cuda_aware"]
+
+VARIABLE = "MPIDDL_CUDA_AWARE"
+
+
+def cuda_aware() -> bool:
+    """Return whether this process's MPI library is CUDA-aware; MPI must be initialized.
+
+    Asks MPIX_Query_cuda_support (Open MPI, MPICH), or else reads the memory kinds of MPI 4.1. For
+    libraries that have neither, MPIDDL_CUDA_AWARE=1 or 0 overrides the answer.
+    """
+    if override := os.environ.get(VARIABLE):
+        if override not in ("0", "1"):
+            raise ConfigurationError(f"{VARIABLE} must be 0 or 1, got {override!r}")
+        return override == "1"
+    answer = _query()
+    return bool({"cuda", "cuda:device"} & _memory_kinds()) if answer is None else answer
+
+
+def _query() -> bool | None:
+    try:  # the symbol lookup includes the libraries that mpi4py's extension module links to
+        return bool(ctypes.CDLL(MPI.__file__).MPIX_Query_cuda_support())
+    except (OSError, AttributeError):
+        return None
+
+
+def _memory_kinds() -> set[str]:
+    info = MPI.COMM_WORLD.Get_info()
+    kinds = info.Get("mpi_memory_alloc_kinds") or ""
+    info.Free()
+    return {kind.strip() for kind in kinds.split(",")}

@@ -1,0 +1,79 @@
+"""Map any number of buckets and their tags to MPI tags up to 32,767, the standard's minimum bound.
+
+Idea    The first `DIRECT` tags of the first 1,791 buckets have MPI tags of their own. Any other
+        message is multiplexed: a header with its address precedes it, and the receiver holds it by
+        a matched probe until its receive is posted. The payload is not copied.
+Cost    One more message of 8 bytes, which like MPI's own envelope is not counted as traffic.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Iterator
+from typing import Any
+
+import numpy as np
+from mpi4py import MPI
+
+__all__ = ["BOUND", "TAGS", "Multiplexer", "address", "direct_tag"]
+
+BOUND = 32_767
+HEADER, PAYLOAD = BOUND - 1, BOUND
+TAGS = 1 << 12  # tags per bucket
+DIRECT = 16
+
+
+def address(bucket: int | None, tag: int) -> int:
+    """Return a number that identifies `tag` of `bucket`; None is the communicator itself."""
+    return tag if bucket is None else (bucket + 1) * TAGS + tag
+
+
+def direct_tag(bucket: int | None, tag: int) -> int | None:
+    """Return the MPI tag reserved for `tag` of `bucket`, or None if it is multiplexed."""
+    if bucket is None:
+        return tag
+    first = TAGS + bucket * DIRECT
+    return first + tag if tag < DIRECT and first + DIRECT <= HEADER else None
+
+
+class Multiplexer:
+    """Matches the multiplexed messages of the MPI communicator `raw` with their receives."""
+
+    unmatched = MPI.REQUEST_NULL  # stands for a receive whose message has not arrived
+
+    def __init__(self, raw: MPI.Intracomm) -> None:
+        self._raw = raw
+        # Both by (source, address), in order; they hold no empty queues.
+        self._arrived: defaultdict[tuple[int, int], deque[Any]] = defaultdict(deque)
+        self.waiting: defaultdict[tuple[int, int], deque[Any]] = defaultdict(deque)
+
+    def send(self, buffer: Any, dest: int, address: int) -> tuple[MPI.Request, MPI.Request]:
+        """Start sending a header and `buffer`; return both requests."""
+        header = self._raw.Isend(np.array([address], np.int64), dest, HEADER)
+        return header, self._raw.Isend(buffer, dest, PAYLOAD)
+
+    def receive(self, buffer: Any, source: int, address: int, owner: object) -> Any:
+        """Return the request of a receive, or `unmatched` if `match` will yield it later."""
+        if (source, address) in self._arrived:
+            return _pop(self._arrived, (source, address)).Irecv(buffer)
+        self.waiting[source, address].append((owner, buffer))
+        return self.unmatched
+
+    def match(self) -> Iterator[tuple[Any, MPI.Request]]:
+        """Start the waiting receives whose messages have arrived; yield owners and requests."""
+        status, header = MPI.Status(), np.empty(1, np.int64)
+        while self.waiting and (message := self._raw.Improbe(MPI.ANY_SOURCE, PAYLOAD, status)):
+            self._raw.Recv(header, status.source, HEADER)  # sent before the payload
+            key = status.source, int(header[0])
+            if key in self.waiting:
+                owner, buffer = _pop(self.waiting, key)
+                yield owner, message.Irecv(buffer)
+            else:
+                self._arrived[key].append(message)
+
+
+def _pop(queues: dict[tuple[int, int], deque[Any]], key: tuple[int, int]) -> Any:
+    first = queues[key].popleft()
+    if not queues[key]:
+        del queues[key]
+    return first

@@ -1,0 +1,90 @@
+"""MPI shared-memory windows, as NumPy arrays.
+
+Order   A window stays in one passive-target epoch. A store is visible to another rank after
+        MPI_Win_sync on the writer, a synchronization of the two, and MPI_Win_sync on the reader.
+Space   MPI may map more than /dev/shm holds, and the job then dies of SIGBUS. A trial allocation
+        (memory.py) comes first, and turns that into an error on all ranks.
+Release Freeing is collective, and would leave arrays dangling. `collect` therefore frees only the
+        windows to which no rank has an array left.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+from mpi4py import MPI
+
+from mpiddl.arrays import Array
+from mpiddl.comm.memory import LINE, mapped
+from mpiddl.errors import ConfigurationError
+
+__all__ = ["Windows"]
+
+SPARE = 8 << 20  # bytes of /dev/shm that must remain for MPI's own segments
+
+
+class Windows:
+    """The windows of `machine`, an MPI communicator whose ranks can share memory."""
+
+    def __init__(self, machine: MPI.Intracomm) -> None:
+        self.machine = machine
+        self._open: list[tuple[MPI.Win, Callable[[], Any]]] = []  # with a weak array reference
+
+    def zeros(self, rows: int, entries: int, dtype: Any) -> Array:
+        """Allocate shared zeros (rows, entries) with aligned rows; collective.
+
+        Raises
+        ------
+        ConfigurationError
+            On all ranks of the machine, if the memory is not available.
+        """
+        self.collect()
+        machine = self.machine
+        width = -(-max(entries * np.dtype(dtype).itemsize, 1) // LINE) * LINE
+        nbytes = rows * width
+        mapped(machine.allgather, machine.rank, 1, np.broadcast_to(np.uint8(0), nbytes + SPARE))
+        window = self._allocate(nbytes + LINE)
+        memory = np.frombuffer(window.Shared_query(0)[0], np.uint8)
+        self._open.append((window, weakref.ref(memory)))  # the base of all views
+        start = -memory.ctypes.data % LINE  # mappings are page-aligned, so equal on all ranks
+        table = memory[start : start + nbytes].reshape(rows, width)
+        table[machine.rank :: machine.size] = 0  # the first touch places a row near its rank
+        window.Sync()
+        machine.Barrier()
+        window.Sync()
+        return table.view(dtype)[:, :entries]
+
+    def _allocate(self, nbytes: int) -> MPI.Win:
+        try:
+            window = MPI.Win.Allocate_shared(0 if self.machine.rank else nbytes, comm=self.machine)
+        except MPI.Exception as error:
+            raise ConfigurationError(
+                f"this MPI library cannot create a shared-memory window ({error}): use allreduce"
+            ) from error
+        if window.model != MPI.WIN_UNIFIED:
+            window.Free()
+            raise ConfigurationError(
+                "shared memory requires MPI's unified memory model, which this library lacks: "
+                "use allreduce"
+            )
+        window.Lock_all(MPI.MODE_NOCHECK)
+        return window
+
+    def sync(self) -> None:
+        """Order this rank's loads and stores in all windows."""
+        for window, _ in self._open:
+            window.Sync()
+
+    def collect(self) -> None:
+        """Free the windows that no rank uses any more; collective."""
+        if not self._open:
+            return
+        used = np.array([array() is not None for _, array in self._open], np.int32)
+        self.machine.Allreduce(MPI.IN_PLACE, used)
+        for index in np.flatnonzero(used == 0)[::-1]:
+            window, _ = self._open.pop(index)
+            window.Unlock_all()
+            window.Free()

@@ -1,0 +1,180 @@
+"""The collective `auto` and its zero-copy form: on one node, on several, and without /dev/shm."""
+
+from __future__ import annotations
+
+import errno
+import os
+import tracemalloc
+
+import numpy as np
+import pytest
+
+import mpiddl
+from mpiddl.comm import mpi, node
+from mpiddl.comm.collectives import auto, blocks, halving_doubling
+from mpiddl.comm.engine import Engine
+from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
+from mpiddl.reduction import SharedGradient
+from tests.fake_device import FakeDevice
+from tests.mpi import test_collectives
+from tests.mpi.comparison import compare
+
+pytestmark = pytest.mark.mpi(min_size=2)
+
+NODES = {
+    "one node": lambda rank: 0,
+    "pairs": lambda rank: rank // 2,
+    "round robin": lambda rank: rank % 2,
+    "apart": lambda rank: rank,
+    "full /dev/shm": lambda rank: rank // 3,  # on the first node only
+}
+
+
+def no_space(*_):
+    raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+
+@pytest.fixture(params=NODES)
+def placed(request, monkeypatch):
+    """A communicator on pretended nodes, with a buffer so small that vectors need many chunks."""
+    monkeypatch.setattr(mpi, "_machine", lambda comm: comm.Split(NODES[request.param](comm.rank)))
+    monkeypatch.setattr(node, "SLOT", 1 << 15)
+    monkeypatch.setattr(node, "SHORT", 1 << 10)
+    monkeypatch.setattr(auto, "LONG", 1 << 10)
+    with mpi.MPICommunicator() as comm:
+        comm.full = request.param == "full /dev/shm"
+        if comm.full and comm.rank == 0:
+            monkeypatch.setattr(os, "posix_fallocate", no_space)
+        assert ("No space" in comm.node().obstacle) == comm.full
+        yield comm
+
+
+def ramp(b, factor, dtype=np.float32):
+    return np.arange(b, dtype=dtype) * dtype(factor)
+
+
+def test_buckets_in_any_order_give_exact_sums_and_counts(placed):
+    comm, engine, n = placed, Engine(placed), placed.size
+    sizes = [0, 1, 7, 7, 1000, 8192, 8193, 20_001]
+    xs = [ramp(b, comm.rank + i, (np.float32, np.float64)[i % 2]) for i, b in enumerate(sizes)]
+
+    def program():
+        random = np.random.default_rng(comm.rank)
+        for i in random.permutation(len(xs)).tolist():
+            engine.start(auto.allreduce(comm.lane(i // 2), xs[i], i % 2))
+            yield comm.spend(random.uniform(-1e-3, 1e-3))
+
+    engine.run(program())
+    for i, x in enumerate(xs):
+        assert np.array_equal(x, ramp(x.size, sum(range(n)) + n * i))
+    comm.reconcile()
+    sent, shared = np.sum(comm.allgather((comm.traffic.sent.bytes, comm.traffic.shared_bytes)), 0)
+    m = sum(x.nbytes for x in xs)
+    assert sent == 2 * (n - 1) * m
+    assert shared == (0 if comm.full else 2 * (n - len(comm.node().groups)) * m)
+
+
+def test_the_zero_copy_form_equals_the_copying_one_on_all_ranks(placed):
+    gradient = SharedGradient((3, 3001), np.float32, placed)
+    assert gradient.zero_copy != placed.full
+    for op in ("mean", "sum"):
+        values = np.random.default_rng(len(op)).standard_normal((placed.size, 3, 3001), np.float32)
+        gradient.array = values[placed.rank]
+        result = gradient.allreduce(op)
+        assert np.allclose(result, getattr(values, op)(axis=0), atol=1e-5)
+        assert np.array_equal(result, mpiddl.allreduce(gradient.array, placed, op, "auto"))
+        assert len(set(placed.allgather(result.tobytes()))) == 1
+        assert not result.flags.writeable
+    placed.reconcile()
+
+
+@pytest.mark.enough(3)
+def test_mismatched_shared_gradients_are_rejected(comm):
+    with pytest.raises(ConfigurationError, match="disagree"):
+        SharedGradient(comm.rank - 1, comm=comm)
+    with pytest.raises(BufferMismatch, match="int32"):
+        SharedGradient(3, "int32", comm)
+    both = [SharedGradient(3, comm=comm) for _ in range(2)]
+    with pytest.raises(ConfigurationError, match="disagree"):
+        both[comm.rank % 2].allreduce()
+
+
+def test_a_bucket_that_one_rank_starts_early_does_not_block_the_others(comm):
+    engine, xs = Engine(comm), np.ones((3, 5))
+
+    def program():
+        early = 2 * (comm.rank % 2)
+        engine.start(auto.allreduce(comm.lane(early), xs[early]))
+        yield from auto.allreduce(comm.lane(1), xs[1])
+        yield from auto.allreduce(comm.lane(2 - early), xs[2 - early])
+
+    engine.run(program())
+    assert (xs == comm.size).all()
+
+
+@pytest.mark.enough(3)
+def test_labels_name_the_late_rank_and_mismatches_raise(comm):
+    engine, last = Engine(comm), comm.size - 1
+    comm.node()
+    task = auto.allreduce(comm.lane(4), np.ones(3 + (comm.rank == last)))
+    handle = None if comm.rank == last else engine.start(task)
+    comm.rendezvous()
+    assert handle is None or f"with rank {last}, tag 0, bucket 4" in str(handle)
+    comm.rendezvous()
+    with pytest.raises(ProtocolError, match=f"4 float64 on rank {last}"):
+        engine.run(task if handle is None else (wait for wait in [handle]))
+
+
+@pytest.mark.enough(3)
+@pytest.mark.parametrize(
+    "line",
+    [
+        "bsp / allreduce:auto / identity / partitioned:32B,credit=64B",
+        "ssp:20 / allreduce:auto / identity / layerwise",
+    ],
+)
+def test_training_matches_the_simulator(comm, line):
+    problem = mpiddl.problem("nc", comm.size, seed=11, d=12, layers=4, zeta2=0.5)
+    compare(comm, mpiddl.Run(mpiddl.Variant.parse(f"{line} / sgd:0.01"), problem, 70, every=70))
+    assert comm.traffic.shared_bytes > 0
+
+
+@pytest.mark.enough(3)
+def test_replicas_agree_under_a_quorum(comm):
+    problem = mpiddl.problem("nc", comm.size, seed=11, d=12, layers=4, zeta2=0.5)
+    line = "ssp:2 / allreduce:auto,quorum=solo / identity / layerwise / sgd:0.1"
+    x = mpiddl.run(mpiddl.Run(mpiddl.Variant.parse(line), problem, 8), comm).x
+    assert len(set(comm.allgather(x.tobytes()))) == 1
+    assert comm.traffic.shared_bytes > 0
+
+
+@pytest.mark.enough(3)
+@pytest.mark.parametrize("aware", "01")
+def test_device_arrays_are_staged_once_or_sent_directly(monkeypatch, aware):
+    monkeypatch.setenv("MPIDDL_CUDA_AWARE", aware)
+    with mpi.MPICommunicator() as comm:
+        x = FakeDevice().array(ramp(100, 1))
+        x *= comm.rank  # a kernel that is still running
+        total = mpiddl.allreduce(x, comm, "sum", "auto")
+        assert np.array_equal(total.get(), ramp(100, sum(range(comm.size))))
+        assert comm.traffic.staged_bytes == (0 if aware == "1" else 2 * x.nbytes)
+
+
+def test_segments_change_neither_sums_nor_counts(comm, monkeypatch):
+    monkeypatch.setattr(blocks, "SEGMENT", 64)
+    for index, b in enumerate([65, 1001]):  # of 65 entries only one half is segmented
+        vectors = test_collectives.floats(comm.size, b, np.float32)
+        test_collectives.compare(comm, halving_doubling.allreduce, vectors, index)
+
+
+@pytest.mark.enough(3)
+@pytest.mark.parametrize("name", ["auto", "halving_doubling"])
+def test_scratch_memory_is_a_small_part_of_a_long_vector(comm, name):
+    x = np.ones(2 << 20)
+    comm.node()
+    tracemalloc.start()
+    mpiddl.allreduce(x, comm, "sum", name, out=x)
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert (x == comm.size).all()
+    assert peak < x.nbytes / 6
