@@ -1,35 +1,65 @@
 """Entry point of the benchmarks, called by the launcher `mpiddl/bench.py`.
 
-All ranks parse the command line and run the command. Only rank 0 evaluates, plots and writes the
-results; the other ranks sleep at the end of the guarded block until it has finished.
+Under MPI, all ranks parse the command line and run the command. Only rank 0 evaluates, plots and
+writes the results; the other ranks sleep at the end of the guarded block until it has finished.
+
+A serial command does not load MPI, so it works without a library and under any launcher. If several
+processes were started, the first runs it and the others exit.
 """
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from importlib import import_module
 
-from mpiddl.comm.guard import guard
+from bench.cli import COMMANDS, Mode, load_plugins, mode_of, parse
+from bench.harness.root import single_process
+from mpiddl import launcher
+from mpiddl.errors import MpiddlError
 
 __all__ = ["main"]
 
 
+def _execute(argv: Sequence[str]) -> None:
+    load_plugins(argv)
+    options = parse(argv)
+    module, _, function = COMMANDS[options.command].where.partition(":")
+    getattr(import_module(module), function)(options)
+
+
+def _execute_without_mpi(argv: Sequence[str]) -> None:
+    """Run the command in this process, with the messages and exit codes of `guard`."""
+    try:
+        with single_process():
+            _execute(argv)
+    except (MpiddlError, KeyboardInterrupt) as error:
+        print(launcher.error_message(error), file=sys.stderr, flush=True)
+        raise SystemExit(launcher.exit_code(error)) from None
+
+
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run the command in `argv` (default: the command line) and return 0.
+    """Run the command in `argv` (default: the command line); return 0, or 2 if MPI is missing.
 
-    Raises SystemExit on all ranks after --help (code 0), a failed check or claim (1) or a usage
-    error (2).
+    Raises SystemExit after --help (code 0), a failed check or claim (1) or a usage error (2).
     """
-    with guard():
-        from importlib import import_module
+    argv = sys.argv[1:] if argv is None else argv
+    mode = mode_of(argv)
+    if mode is Mode.DIAGNOSTIC:
+        _execute_without_mpi(argv)
+    elif mode is Mode.SERIAL and "mpi4py.MPI" not in sys.modules:  # else the caller runs under MPI
+        if launcher.rank() == 0:
+            _execute_without_mpi(argv)
+    elif missing := launcher.lacking():
+        _, processes = launcher.launched() or ("", 1)
+        if mode is Mode.MPI or processes > 1:
+            return launcher.refuse(missing)
+        _execute_without_mpi(argv)
+    else:
+        from mpiddl.comm.guard import guard
 
-        from bench.cli import COMMANDS, load_plugins, parse
-
-        argv = sys.argv[1:] if argv is None else argv
-        load_plugins(argv)
-        options = parse(argv)
-        module, _, function = COMMANDS[options.command].where.partition(":")
-        getattr(import_module(module), function)(options)
+        with guard():
+            _execute(argv)
     return 0
 
 

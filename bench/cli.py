@@ -4,20 +4,24 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Callable, Sequence
+from enum import Enum, auto
 from functools import partial
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 import mpiddl
 from bench.arguments import ADD, add_plugin
-from bench.harness.root import from_root
+from bench.harness.root import communicator, from_root
 from bench.links.arguments import add_links, add_machine
 from bench.options import Options
-from mpiddl.comm.guard import ArgumentParser
+from bench.perfmodel.cluster import MEASURED
+from bench.sweep.options import SweepOptions, add_sweep
 from mpiddl.errors import ConfigurationError
+from mpiddl.launcher import ArgumentParser
 from mpiddl.problems import problems
 from mpiddl.registry import unknown
 
-__all__ = ["COMMANDS", "Options", "load_plugins", "parse"]
+__all__ = ["COMMANDS", "Mode", "Options", "load_plugins", "mode_of", "parse"]
 
 ABOUT = """\
 Trains distributed SGD variants under MPI and checks their loss curves and bytes against theory.
@@ -30,44 +34,79 @@ Trains distributed SGD variants under MPI and checks their loss curves and bytes
                                                   run every theorem's trials under MPI"""
 
 
+class Mode(Enum):
+    """How a command uses MPI."""
+
+    MPI = auto()  # requires it
+    SIMULATED = auto()  # divides simulations among the ranks, and also works without MPI
+    SERIAL = auto()  # runs in one process and does not load it
+    DIAGNOSTIC = auto()  # runs in every process and loads it by itself
+
+
 class Command(NamedTuple):
-    """A subcommand: the MODULE:FUNCTION that all ranks call, its help and its option setup."""
+    """A subcommand: the MODULE:FUNCTION that all ranks call, its help and its option setup.
+
+    A command with options of its own names their subclass of `Options`.
+    """
 
     where: str
     about: str
     add: Callable[[argparse.ArgumentParser], None] = lambda parser: None
+    mode: Mode = Mode.MPI
+    options: type[Options] = Options
 
 
 COMMANDS = {
     "run": Command("bench.run:run", "check loss curves against theory (default)", ADD["run"]),
     "list": Command(
-        "bench.listing:listing", "list variants, recipes, problems, claims, networks, theorems"
+        "bench.listing:listing",
+        "list variants, recipes, problems, claims, networks, theorems",
+        mode=Mode.SERIAL,
     ),
     "verify": Command(
         "bench.verify:verify", "run the trials of every theorem under MPI", ADD["verify"]
     ),
     "report": Command(
-        "bench.report_command:report", "rebuild report.html from a result folder", ADD["report"]
+        "bench.report_command:report",
+        "rebuild report.html from a result folder",
+        ADD["report"],
+        Mode.SERIAL,
     ),
-    "replay": Command("bench.replay:replay", "replay recorded asynchronous runs", ADD["replay"]),
+    "replay": Command(
+        "bench.replay:replay", "replay recorded asynchronous runs", ADD["replay"], Mode.SERIAL
+    ),
     "trace": Command(
-        "bench.replay:trace", "simulate a variant and write a trace file", ADD["trace"]
+        "bench.replay:trace", "simulate a variant and write a trace file", ADD["trace"], Mode.SERIAL
     ),
     "cells": Command(
         "bench.cells.command:cells",
         "compare synchronization modes on every architecture",
         ADD["cells"],
+        Mode.SIMULATED,
+    ),
+    "sweep": Command(
+        "bench.sweep.command:sweep",
+        "test accuracy, bytes and time of algorithms over workers and step sizes",
+        add_sweep,
+        Mode.SIMULATED,
+        SweepOptions,
     ),
     "compressors": Command(
         "bench.compressors.command:compressors",
         "measure each compressor's error, cost and convergence",
         ADD["compressors"],
+        Mode.SIMULATED,
     ),
     "edges": Command(
-        "bench.compressors.edges:edges", "round-trip every compressor on edge-case inputs"
+        "bench.compressors.edges:edges",
+        "round-trip every compressor on edge-case inputs",
+        mode=Mode.SERIAL,
     ),
     "advise": Command(
-        "bench.advise.command:advise", "recommend a method for a model and a cluster", ADD["advise"]
+        "bench.advise.command:advise",
+        "recommend a method for a model and a cluster",
+        ADD["advise"],
+        Mode.SERIAL,
     ),
     "peers": Command(
         "bench.peers.command:peers", "time a training step against PyTorch's", ADD["speed"]
@@ -76,6 +115,7 @@ COMMANDS = {
         "bench.survey.command:survey",
         "predicted and published speed of 7 methods on up to 32 GPUs",
         ADD["survey"],
+        Mode.SERIAL,
     ),
     "speed": Command(
         "bench.speed.command:speed", "check timing ratios against their limits", ADD["speed"]
@@ -89,6 +129,18 @@ COMMANDS = {
         add_links,
     ),
 }
+
+
+def mode_of(argv: Sequence[str]) -> Mode:
+    """Return how `argv` uses MPI. Parsing comes later, since plugins are distributed over MPI."""
+    name = argv[0] if argv and not argv[0].startswith("-") else "run"
+    if name not in COMMANDS or {"-h", "--help", "--version"}.intersection(argv):
+        return Mode.SERIAL
+    words = [word for argument in argv for word in argument.split("=", 1)]
+    for flag, value in pairwise(words):
+        if value == MEASURED and len(flag) > 2 and "--network".startswith(flag):
+            return Mode.MPI
+    return COMMANDS[name].mode
 
 
 def _parser() -> ArgumentParser:
@@ -114,9 +166,8 @@ def load_plugins(argv: Sequence[str]) -> None:
     paths = parser.parse_known_args(argv)[0].plugin
     if paths:
         from bench.inputs import plugins
-        from mpiddl.comm.mpi import MPICommunicator
 
-        with MPICommunicator() as comm:
+        with communicator() as comm:
             for path in paths:
                 source, failure = from_root(comm, partial(plugins.read_source, path)), ""
                 try:
@@ -161,5 +212,7 @@ def parse(argv: Sequence[str]) -> Options:
         values.setdefault("claims", None if values["full"] else ())
         values["save"] = True
         _check_run(parser, values)
-    values.pop("plugin", None)
-    return Options(**values)
+    options = COMMANDS[values["command"]].options
+    if not hasattr(options, "plugin"):
+        values.pop("plugin", None)
+    return options(**values)

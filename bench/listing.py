@@ -7,6 +7,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from bench.cli import Options
+from bench.harness.root import communicator
 from mpiddl.errors import ConfigurationError
 
 __all__ = ["listing"]
@@ -16,9 +17,7 @@ WORKERS = 8  # number of workers for which problem constants are shown
 
 def listing(options: Options) -> None:
     """Print every name that the command line accepts, with a description, on rank 0."""
-    from mpiddl.comm.mpi import MPICommunicator
-
-    with MPICommunicator() as comm:
+    with communicator() as comm:
         if comm.rank == 0:
             _print()
 

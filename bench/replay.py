@@ -18,13 +18,15 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from math import isfinite
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bench.harness.jobs import SENT, TIMED
+from bench.harness.arithmetic import CAUSE, TOLERANCE, close
+from bench.harness.jobs import METRICS, SENT, TIMED
+from bench.harness.root import communicator
 from bench.options import Options
 from bench.output.files import write_text
+from bench.output.numbers import significant
 from bench.perfmodel.cluster import Preset
 from bench.replays import Recorded, load_all
 from mpiddl.architecture.server import PUSH
@@ -97,7 +99,8 @@ def differences(recorded: Recorded, curve: Curve) -> list[str]:
     """Describe the first bitwise difference from the recorded curve in each column.
 
     Times are not compared. Byte and message counts are compared only in the last snapshot, because
-    a server may reply either before or after its own rank takes an earlier one.
+    a server may reply either before or after its own rank takes an earlier one. Rounding errors are
+    allowed if the recorded ranks round differently from this process.
     """
     wrong, again = [], curve.as_dict()
     for name in COLUMNS:
@@ -106,6 +109,8 @@ def differences(recorded: Recorded, curve: Curve) -> list[str]:
             continue
         if len(was) != len(now):
             return [f"{len(was)} rows were recorded, {len(now)} were replayed"]
+        if name in METRICS and not recorded.bitwise and close(was, now):
+            continue
         rows = range(len(was) - 1, len(was)) if name in SENT else range(len(was))
         for row in rows:
             if was[row] != now[row]:
@@ -130,9 +135,8 @@ def replay(options: Options) -> None:
         With code 1 if a replay differs from its recording.
     """
     from bench.run import network_of
-    from mpiddl.comm.mpi import MPICommunicator  # deferred: simulation needs no MPI
 
-    with MPICommunicator() as comm:
+    with communicator() as comm:
         network = None if options.on is None else network_of(comm, options.on)
         first = comm.rank == 0
     if first and not _replay(options, network):
@@ -164,6 +168,10 @@ def _replay(options: Options, network: Preset | None) -> bool:
     for again in replays:
         if again.wrong:
             console.print(f"{again.recorded.name} differs: {again.wrong[0]}", markup=False)
+    if not all(one.bitwise for one in recorded):
+        console.print(f"recorded with {CAUSE}: equal means within {TOLERANCE:g}")
+    if any(again.wrong and not again.recorded.arithmetic for again in replays):
+        console.print(f"{CAUSE} change the last digits: replay on the recording machine")
     return not any(again.wrong for again in replays)
 
 
@@ -193,14 +201,13 @@ def _table(replays: Sequence[Again]) -> Any:
             f"{len(staleness):,}",
             f"{staleness.mean():.2f}, {staleness.max()}" if staleness.size else "-",
             Text("DIFFERS", "bold red") if again.wrong else Text("yes", "green"),
-            *(_number(curve["seconds"][-1], ".2e") for curve in (again.same, again.free)),
-            *(_number(curve["loss"][-1], ".5g") for curve in (again.same, again.free)),
+            *(
+                significant(curve["seconds"][-1], 3, "diverged")
+                for curve in (again.same, again.free)
+            ),
+            *(significant(curve["loss"][-1], 5, "diverged") for curve in (again.same, again.free)),
         )
     return table
-
-
-def _number(value: float, form: str) -> str:
-    return format(float(value), form) if isfinite(value) else "diverged"
 
 
 SEND, RECEIVE, COMPUTE = 0, 1, 2  # track ids; concurrent computations use 3, 4, ...
@@ -312,9 +319,8 @@ def trace(options: Options) -> None:
         If the variant cannot run, the network is unknown, or the file cannot be written.
     """
     from bench.run import network_of
-    from mpiddl.comm.mpi import MPICommunicator  # deferred: simulation needs no MPI
 
-    with MPICommunicator() as comm:
+    with communicator() as comm:
         first, network = comm.rank == 0, network_of(comm, options.network)
     if first:
         _trace(options, network)

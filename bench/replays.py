@@ -7,14 +7,15 @@ log, `services`; the rest follows from variant, problem and seed. Numbers are st
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
-from bench.html.records import Numbers, build
+from bench.harness.arithmetic import fingerprint
+from bench.output.schema import Numbers, build
 from bench.perfmodel.cluster import Preset
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
@@ -47,6 +48,8 @@ class Recorded:
         The recorded curve by column; None replaces non-finite values.
     network : Preset
         The simulated network of the original benchmark.
+    arithmetic : frozenset of str
+        The fingerprints of the ranks' rounding behaviour; empty if they were not recorded.
     """
 
     name: str
@@ -54,6 +57,12 @@ class Recorded:
     services: np.ndarray[Any, np.dtype[np.int64]]
     curve: Mapping[str, Numbers]
     network: Preset
+    arithmetic: frozenset[str] = frozenset()
+
+    @property
+    def bitwise(self) -> bool:
+        """Whether no recorded rank is known to round differently from this process."""
+        return self.arithmetic <= {fingerprint()}
 
     @property
     def free(self) -> Run:
@@ -84,10 +93,16 @@ class _Content:
     gradient_seconds: float = 0.0
     stragglers: str = ""
     dataset: str = ""  # a file beside this one, with a user's data
+    arithmetic: list[str] = field(default_factory=list)
 
 
 def content(
-    run: Run, curve: Curve, services: Any, network: Preset, seconds: float
+    run: Run,
+    curve: Curve,
+    services: Any,
+    network: Preset,
+    seconds: float,
+    arithmetic: Iterable[str] = (),
 ) -> dict[str, Any]:
     """Return the recording of `run` as a JSON object.
 
@@ -101,6 +116,8 @@ def content(
         The simulated network.
     seconds : float
         Simulated seconds per gradient.
+    arithmetic : iterable of str
+        The fingerprints of the other ranks, see `bench.harness.arithmetic`.
     """
     instance = run.problem
     return {
@@ -115,6 +132,7 @@ def content(
         "every": run.every,
         "gradient_seconds": seconds,
         "network": {"name": network.name, **asdict(network.network)},
+        "arithmetic": sorted({fingerprint(), *arithmetic}),
         "curve": curve.as_dict(),
         "services": dict(zip(FIELDS, np.asarray(services).T.tolist(), strict=True)),
     }
@@ -166,7 +184,12 @@ def load(path: Path) -> Recorded:
     rows = np.array([services[name] for name in FIELDS], dtype=np.int64).T
     try:
         return Recorded(
-            path.stem, _run(saved, rows, path.parent), rows, curve, _network(saved.network)
+            path.stem,
+            _run(saved, rows, path.parent),
+            rows,
+            curve,
+            _network(saved.network),
+            frozenset(saved.arithmetic),
         )
     except (MpiddlError, TypeError, KeyError) as error:
         raise ConfigurationError(f"{path} describes an invalid run: {error}") from error

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bench.cli import Options
-from mpiddl.comm.mpi import MPICommunicator
+from bench.harness.root import communicator
 
 __all__ = ["report"]
 
@@ -16,7 +16,7 @@ def report(options: Options) -> None:
     ConfigurationError
         If a result file is missing or invalid.
     """
-    with MPICommunicator() as comm:
+    with communicator() as comm:
         first = comm.rank == 0
     if first and options.out is not None:
         from bench.html import write_report

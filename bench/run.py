@@ -8,14 +8,15 @@ from functools import partial
 from itertools import chain
 from pathlib import Path
 from time import perf_counter
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from bench.cells.runs import Cells, Setting
 from bench.cells.runs import Choice as Chosen
 from bench.claims import Budget, claims, verdicts
 from bench.curves.command import select_rows, train_rows
+from bench.harness.arithmetic import fingerprint, mixed
 from bench.harness.jobs import Found, Job, check
-from bench.harness.root import from_root
+from bench.harness.root import communicator, from_root
 from bench.harness.runner import JobRunner
 from bench.harness.sweep import Choice, Table, Terms, learnt, round_up
 from bench.harness.variants import DEFAULT, SEEDS, STEPS, Entry, entries_of, freed, grid_of
@@ -32,8 +33,10 @@ from bench.perfmodel.machine import (
 )
 from bench.timelines import timelines
 from bench.timelines.bars import Timeline
-from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
 
 __all__ = ["machine_of", "network_of", "opening", "refuse_together", "run", "told"]
 
@@ -79,11 +82,13 @@ def network_of(comm: MPICommunicator, text: str) -> Preset:
 
 def opening(comm: MPICommunicator) -> tuple[Any, dict[str, Any]]:
     """Print the header; return console and header on rank 0, else None and {}; collective."""
-    places = comm.gather(place())
-    if places is None:
+    ranks = comm.gather((place(), fingerprint()))
+    if ranks is None:
         return None, {}
+    places, fingerprints = zip(*ranks, strict=True)
     console = open_console()
     machine = describe(comm.library, comm.thread_level, places)
+    machine["mixed_arithmetic"] = mixed(fingerprints)
     console.print("\n".join(lines(machine)), markup=False)
     return console, machine
 
@@ -232,7 +237,7 @@ def run(options: Options) -> None:
     SystemExit
         With code 1, on rank 0, if a row or a claim fails.
     """
-    with MPICommunicator() as comm:
+    with communicator() as comm:
         refuse_together(comm, options.out)
         network = network_of(comm, options.network)
         budget = Budget(comm.size, options.seeds, options.seed, network.network, options.quick)

@@ -1,8 +1,8 @@
 """Launcher of the benchmarks: `mpirun -np 32 python -m mpiddl.bench`.
 
 It limits BLAS to one thread per rank (which must precede importing NumPy), makes malloc retain
-freed memory, and enables MPICH's single-copy transfers where permitted. It also checks that MPI is
-available and that no other package shadows mpiddl's `bench` and `theory`.
+freed memory, and enables MPICH's single-copy transfers where permitted. It also checks that NumPy
+is available and that no other package shadows mpiddl's `bench` and `theory`.
 """
 
 from __future__ import annotations
@@ -11,18 +11,19 @@ import ctypes
 import errno
 import os
 import sys
-import time
 from collections.abc import Sequence
 from contextlib import suppress
-from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
+
+from mpiddl.launcher import lacking, refuse
+
+__all__ = ["keep_memory", "lacking", "main", "readable", "refuse", "stranger"]
 
 HOME = Path(__file__).resolve().parents[1]
 QUEUE = "MPIR_CVAR_CH4_SHM_POSIX_IQUEUE_NUM_CELLS"  # MPICH: cells of 64 KB that a rank maps
 ONE_COPY = "MPIR_CVAR_CH4_CMA_ENABLE"  # MPICH: off by default, since it needs permission
 THREADS = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
-RANK = ("PMI_RANK", "OMPI_COMM_WORLD_RANK", "PMIX_RANK", "SLURM_PROCID")  # set by MPI launchers
 KEPT = {-1: 64 << 20, -3: 32 << 20}  # M_TRIM_THRESHOLD, M_MMAP_THRESHOLD of mallopt(3), bytes
 
 
@@ -58,32 +59,6 @@ def stranger(name: str) -> str | None:
     )
 
 
-def lacking() -> str | None:
-    """Return an error message if NumPy or MPI cannot be imported, otherwise None."""
-    try:
-        for name in ("numpy", "mpi4py.MPI"):
-            import_module(name)
-    except (ImportError, RuntimeError) as error:
-        reason = str(error).partition("\n")[0]
-        return (
-            f"{sys.executable} cannot run the benchmarks: {reason}. Use the project's environment: "
-            "make .venv/.ready && . .venv/bin/activate; or install the dependencies in this one: "
-            "pip install numpy mpi4py mpich rich scipy sympy"
-        )
-    return None
-
-
-def refuse(message: str) -> int:
-    """Print the startup error on rank 0 and return the exit code on every rank."""
-    if any(os.environ.get(name, "0") != "0" for name in RANK):
-        time.sleep(
-            1.0
-        )  # if another rank exits first, the launcher may kill rank 0 before it prints
-    else:
-        print(f"mpiddl.bench: {message}", file=sys.stderr, flush=True)
-    return 2
-
-
 def main(argv: Sequence[str] | None = None) -> int:
     """Run bench with the options `argv` (default: the command line); return the exit code."""
     if __name__ == "__main__" and not __package__:
@@ -93,7 +68,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     os.environ.setdefault(QUEUE, "8")  # the default of 64 costs each of 32 ranks 10 MB
     os.environ.setdefault(ONE_COPY, str(int(readable())))
     keep_memory()
-    problem = stranger("bench") or stranger("theory") or lacking()
+    problem = stranger("bench") or stranger("theory") or lacking(("numpy",))
     if problem is not None:
         return refuse(problem)
     from bench.__main__ import main as bench

@@ -51,7 +51,7 @@ RULES: dict[str, tuple[str, ...]] = {
     # transport: only the MPI backend and the guard import mpi4py, only devices imports CuPy
     "mpiddl.comm": (*TRANSPORT, "!mpiddl.comm.collectives.*", "mpiddl.devices"),
     "mpiddl.comm.mpi": (*TRANSPORT, "mpiddl.comm.guard", "mpiddl.devices", "mpi4py"),
-    "mpiddl.comm.guard": (*TRANSPORT, "mpi4py"),
+    "mpiddl.comm.guard": (*TRANSPORT, "mpiddl.launcher", "mpi4py"),
     "mpiddl.comm.cuda": (*TRANSPORT, "mpi4py"),
     "mpiddl.comm.tags": (*TRANSPORT, "mpi4py"),
     "mpiddl.comm.windows": (*TRANSPORT, "mpi4py"),
@@ -80,7 +80,8 @@ RULES: dict[str, tuple[str, ...]] = {
     # the loop, the recipes and the examples combine the components
     "mpiddl": (*LIBRARY, "numpy"),
     "mpiddl.reference": ("numpy", "mpi4py"),  # standalone programs
-    "mpiddl.bench": ("bench.*",),
+    "mpiddl.bench": ("bench.*", "mpiddl.launcher"),
+    "mpiddl.launcher": ("mpiddl.errors",),
     # an optional dependency, loaded on demand
     "mpiddl.pytorch": (*LIBRARY, "numpy", "torch"),
     "mpiddl.examples.torch_module": (*LIBRARY, "torch"),
@@ -273,9 +274,9 @@ def test_an_allowed_import_is_not_reported(path: str, line: str):
     ("module", "absent"),
     [
         ("mpiddl", HEAVY | {"numpy", "mpi4py"}),
-        ("bench.__main__", HEAVY),
+        ("bench.__main__", HEAVY | {"mpi4py"}),
         ("mpiddl.train", HEAVY | {"mpi4py"}),
-        ("bench.run", HEAVY),
+        ("bench.run", HEAVY | {"mpi4py"}),
         ("bench.verify", HEAVY | {"mpi4py.MPI"}),
         ("bench.output.console", HEAVY),
         ("bench.advise.ranking", HEAVY),  # advice comes within two seconds

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from bench.advise.advice import Advice
 from bench.advise.methods import Setting, words
 from bench.advise.ranking import Goal
+from bench.harness.root import communicator
 from bench.options import Options
 from bench.perfmodel.cluster import GAMMA, GPU, MEASURED, Cluster, read, shipped
 from bench.perfmodel.cluster import is_file as is_network
 from bench.perfmodel.models import is_file, workload
 from bench.run import network_of, opening, refuse_together, told
-from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.stragglers import parse
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
 
 __all__ = ["advise", "setting_of"]
 
@@ -27,7 +31,7 @@ def advise(options: Options) -> None:
     ConfigurationError
         On all ranks, if the model, the cluster or the straggler model is invalid.
     """
-    with MPICommunicator() as comm:
+    with communicator() as comm:
         refuse_together(comm, options.out)
         cluster = _cluster(comm, options.network)
         # told: compute on rank 0 and broadcast

@@ -12,7 +12,7 @@ from rich.text import Text
 
 from bench.advise.advice import Advice
 from bench.advise.ranking import ERROR
-from bench.html.numbers import seconds as duration
+from bench.output.numbers import seconds as duration
 from bench.output.tables import plain_table, short
 
 __all__ = ["show"]

@@ -6,13 +6,13 @@ from dataclasses import replace
 
 from bench.cells.runs import Cells, Setting
 from bench.harness.jobs import check
+from bench.harness.root import communicator
 from bench.harness.runner import JobRunner
 from bench.harness.sweep import learnt
 from bench.harness.variants import grid_of
 from bench.options import Options
 from bench.output.console import Progress
 from bench.run import network_of, opening, refuse_together, told
-from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.comm.simulated import Network
 from mpiddl.stragglers import parse
 
@@ -28,7 +28,7 @@ def cells(options: Options) -> None:
         On all ranks, before the first run, if an option is invalid.
     """
     parse(options.stragglers, options.seed)  # validate before starting MPI
-    with MPICommunicator() as comm:
+    with communicator() as comm:
         refuse_together(comm, options.out)
         network = network_of(comm, options.network)
         setting = _setting(options, network.network)

@@ -9,8 +9,8 @@ from typing import Any
 from bench.html import NAME, write_report
 from bench.html.cells import panels
 from bench.html.pictures import can_draw, sheet
-from bench.html.records import CellRecord, build
 from bench.output.files import write, write_text
+from bench.output.schema import CellRecord, build
 
 __all__ = ["picture", "save"]
 

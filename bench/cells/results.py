@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from math import inf, isfinite
 from typing import Any
 
@@ -13,6 +13,7 @@ from bench.cells import WHEN, WHOM, Cell
 from bench.cells.runs import Algorithm, Cells, Choice
 from bench.harness.jobs import Found, Outcome
 from bench.harness.targets import Reached, Target, reached
+from bench.output.schema import CellCurve, CellRecord
 
 __all__ = ["Result", "Results"]
 
@@ -72,28 +73,26 @@ class Result:
         `best` marks the best algorithm of its cell; `setting` describes the common configuration.
         """
         (sync, architecture), diverged = self.algorithm.cell, self.outcome == "diverged"
-        return {
-            "synchronization": WHEN[sync],
-            "architecture": WHOM[architecture],
-            "algorithm": self.algorithm.name,
-            "variant": str(self.algorithm.entry.variant(self.gam)),
-            "seconds_to_target": self.took and self.took.seconds,
-            "bytes_to_target": self.took and self.took.bytes,
-            "final_loss": None if diverged else self.loss,
-            "outcome": self.outcome,
-            "best_of_cell": best,
-            "setting": setting,
-            "f_star": self.f_star,
-            "curve": {
-                name: [value if isfinite(value) else None for value in self._mean(name)]
-                for name in ("seconds", "bytes", "loss")
-            },
-        }
+        record = CellRecord(
+            synchronization=WHEN[sync],
+            architecture=WHOM[architecture],
+            algorithm=self.algorithm.name,
+            variant=str(self.algorithm.entry.variant(self.gam)),
+            seconds_to_target=self.took.seconds if self.took else None,
+            bytes_to_target=self.took.bytes if self.took else None,
+            final_loss=None if diverged else self.loss,
+            outcome=self.outcome,
+            best_of_cell=best,
+            setting=setting,
+            f_star=self.f_star,
+            curve=CellCurve(*map(self._mean, ("seconds", "bytes", "loss"))),
+        )
+        return asdict(record)
 
-    def _mean(self, column: str) -> list[float]:
+    def _mean(self, column: str) -> list[float | None]:
         with np.errstate(invalid="ignore", over="ignore"):  # a run may have diverged
             mean = np.mean([run.curve[column] for run in self.runs], axis=0)
-        return [float(value) for value in mean]
+        return [float(value) if isfinite(value) else None for value in mean]
 
 
 class Results:

@@ -13,7 +13,7 @@ from math import inf, isfinite
 
 from bench.cells import CELLS, Cell
 from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.sweep import Sweep, learnt
+from bench.harness.sweep import Sweep, learnt, require_stragglers
 from bench.harness.targets import Target, reached
 from bench.harness.variants import GRIDS, Entry
 from mpiddl.comm.simulated import Network
@@ -102,7 +102,7 @@ class Cells:
         self.setting = setting
         self.wanted: list[Algorithm] = []
         self.left_out: dict[Algorithm, str] = {}
-        self._require_stragglers()
+        require_stragglers(setting.stragglers, setting.workers)
         for cell, lines in CELLS.items():
             for name, line in lines.items():
                 algorithm = Algorithm(cell, name, Entry(f"{line} / identity / whole"))
@@ -112,16 +112,6 @@ class Cells:
                     self.wanted.append(algorithm)
                 except ConfigurationError as error:
                     self.left_out[algorithm] = str(error)
-
-    def _require_stragglers(self) -> None:
-        """Raise ConfigurationError if the straggler model or its worker index is invalid."""
-        setting = self.setting
-        slow = getattr(parse(setting.stragglers, setting.seed).model, "worker", 0)
-        if slow >= setting.workers:
-            raise ConfigurationError(
-                f"{setting.stragglers} slows down worker {slow}, but there are {setting.workers} "
-                f"workers: choose a worker from 0 to {setting.workers - 1}"
-            )
 
     def run(self, algorithm: Algorithm, gam: float, seed: int) -> Run:
         """Return one run."""

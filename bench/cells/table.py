@@ -8,7 +8,7 @@ from rich.text import Text
 
 from bench.cells import WHEN, WHOM
 from bench.cells.results import Result, Results
-from bench.html.numbers import seconds, size
+from bench.output.numbers import seconds, size
 
 __all__ = ["show"]
 

@@ -4,7 +4,8 @@ Theorem     none; each rank executes the same tasks in both, and reductions use 
 Measured    every MPI run against its simulation: rounds, bytes, messages, loss, gradient norm and
             distances at all snapshots, and the final model of every rank. For timing-dependent runs
             the simulator replays the logged arrival order
-Broken if   one bit differs
+Broken if   one bit differs. If the ranks round differently, as on mixed CPUs, curves that agree up
+            to rounding errors leave the claim undecided
 """
 
 from __future__ import annotations
@@ -14,8 +15,9 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from bench.claims import Budget, claims
+from bench.harness.arithmetic import CAUSE, REMEDY, TOLERANCE
 from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, equal
+from bench.harness.judge import Subject, Verdict, equal, undecided
 
 __all__ = ["SameInBothWorlds"]
 
@@ -36,6 +38,10 @@ class SameInBothWorlds:
         """Count the bitwise identical runs."""
         compared = [outcome for outcome in found.values() if outcome.same is not None]
         wrong = [outcome for outcome in compared if not outcome.same]
+        rounded = sum(outcome.rounded for outcome in found.values())
+        if rounded and not wrong:
+            agree = f"{rounded} of {rounded + len(compared)} runs agree only to {TOLERANCE:g}"
+            return undecided(self.subject, f"{agree}, since the ranks have {CAUSE}: {REMEDY}")
         reason = f"runs (of {len(compared)}) identical under MPI and in the simulator"
         if wrong:
             first = wrong[0]

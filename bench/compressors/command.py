@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from bench.compressors.runs import Runs
 from bench.harness.jobs import check
+from bench.harness.root import communicator
 from bench.harness.runner import JobRunner
 from bench.options import Options
 from bench.output.console import Progress
 from bench.run import opening, refuse_together, told
 from bench.speed.compressors import here
-from mpiddl.comm.mpi import MPICommunicator
 
 __all__ = ["compressors"]
 
@@ -24,7 +24,7 @@ def compressors(options: Options) -> None:
     ConfigurationError
         On all ranks, before the first run, if an option is invalid.
     """
-    with MPICommunicator() as comm:
+    with communicator() as comm:
         refuse_together(comm, options.out)
         texts, quick = here(), options.quick
         runs = Runs(texts, STEPS[quick], SEEDS[quick])

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from bench.compressors.promises import heard
+from bench.harness.root import communicator
 from bench.speed.compressors import names
 from mpiddl.compression import Compressor, compressors
 from mpiddl.errors import ConfigurationError
@@ -140,8 +141,6 @@ def page(words: Iterable[str]) -> str:
 
 def edges(options: Options) -> None:
     """Print the page on rank 0, without communication."""
-    from mpiddl.comm.mpi import MPICommunicator
-
-    with MPICommunicator() as comm:
+    with communicator() as comm:
         if comm.rank == 0:
             print(page(names()), end="")

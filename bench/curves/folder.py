@@ -49,7 +49,9 @@ class Folder:
             self._describe(row)
         if outcome.services is not None:
             recorded = outcome.job.run, outcome.real, outcome.services
-            replay = replays.content(*recorded, self.network, table.pace.model.mean)
+            replay = replays.content(
+                *recorded, self.network, table.pace.model.mean, outcome.arithmetic
+            )
             if not isinstance(table.source, str):
                 replay["dataset"] = f"data-{table.source.digest}.npz"
                 table.source.save(path / "replays" / replay["dataset"])

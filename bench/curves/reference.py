@@ -51,7 +51,9 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
         if expected is not None and _diverged(expected, f_star):
             divergence = Check(Status.UNDECIDED, "diverges, as the recursion does: lower the step")
     simulator = Check(Status.NOT_APPLICABLE, "the run was not repeated in the simulator")
-    if outcome.same is not None:
+    if outcome.rounded:
+        simulator = Check(Status.PASSED, "equal up to rounding: the ranks' CPUs or kernels differ")
+    elif outcome.same is not None:
         detail = f"differs in {outcome.differs}" if outcome.differs else "bitwise identical"
         simulator = Check(passed_if(outcome.same), detail)
     return {

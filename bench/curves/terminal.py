@@ -15,6 +15,7 @@ from bench.curves.reference import FLOOR, TOLERANCE
 from bench.curves.rows import CheckedRow
 from bench.curves.tables import Table
 from bench.harness.targets import Target
+from bench.output.numbers import compact, compact_size, exponential
 from bench.perfmodel.cluster import Preset
 
 __all__ = ["Printer"]
@@ -25,24 +26,6 @@ TUNED = {"tuned": 5, "ms": 4, "bytes": 5}
 LINEAR = {"step": 5, "f - f*": 10, "ref": 5, "pred": 4, "rate": 9, "thm": 4, "bound": 7, "sent": 5}
 OTHER = {"step": 5, "f": 12, "accuracy": 9, "ref": 6, "sent": 6}
 WIDTH = 100
-
-
-def _short(value: float, digits: int = 2) -> str:
-    """Return a number in about five characters, such as .044, 30 or 2e-5."""
-    text = f"{float(f'{value:.{digits}g}'):g}".replace("0.", ".", abs(value) < 1)
-    return text if len(text) <= 5 and "e" not in text else _scientific(value, 0)
-
-
-def _scientific(value: float, decimals: int) -> str:
-    return f"{value:.{decimals}e}".replace("e-0", "e-").replace("e+0", "e")
-
-
-def _size(count: float) -> str:
-    for unit in ("", "k", "M", "G"):
-        if count < 999.5:
-            return f"{count:.{1 if unit and count < 9.95 else 0}f}{unit}"
-        count /= 1000
-    return f"{count:.0f}T"
 
 
 class Printer:
@@ -84,24 +67,24 @@ class Printer:
     def row(self, row: CheckedRow) -> None:
         """Print a row and, unless it holds, the reason."""
         gap, error, reached = row.gap, row.checks["reference"].value, row.reached
-        loss = _scientific(gap.value, 1) if isfinite(gap.value) else "diverged"
+        loss = exponential(gap.value, 1) if isfinite(gap.value) else "diverged"
         if gap.high > gap.value > 0:
             loss += f"±{max(0.01, gap.high / gap.value - 1):.0%}"
-        reference = "-" if error is None else _short(error, 1)
+        reference = "-" if error is None else compact(error, 1)
         accuracy = row.record["accuracy"]
         middle = [f"{accuracy:.1%}" if isfinite(accuracy) else "-", reference]
         if row.table.linear:
             middle = [reference, *self._theory(row)]
         mark = {Status.PASSED: "=", Status.FAILED: "!"}.get(row.checks["bytes"].status, "?")
-        tuned = "-" if row.plan.entry.fixed else _short(row.study.tuned) + "^" * row.traffic.edge
+        tuned = "-" if row.plan.entry.fixed else compact(row.study.tuned) + "^" * row.traffic.edge
         cost = ["-", "-"]
         if isfinite(reached.seconds):
-            cost = [_short(1e3 * reached.seconds, 3), _size(reached.bytes)]
+            cost = [compact(1e3 * reached.seconds, 3), compact_size(reached.bytes)]
         cells = [
-            _short(row.study.step),
+            compact(row.study.step),
             loss,
             *middle,
-            _size(row.outcome.sent) + mark,
+            compact_size(row.outcome.sent) + mark,
             tuned,
             *cost,
         ]
@@ -124,7 +107,7 @@ class Printer:
         if bound.status is Status.NOT_APPLICABLE:
             cells[3] = self._note(bound.detail) if bound.value is None else "vacuous"
         elif bound.value is not None:
-            cells[3] = _short(bound.value)
+            cells[3] = compact(bound.value)
         return cells
 
     def _note(self, text: str) -> str:
@@ -137,8 +120,8 @@ class Printer:
         self.text(
             "",
             "f       final value, mean of the reference runs with its 95 % interval",
-            f"ref     MPI run against the reference recursion; limit {_short(TOLERANCE)} relative "
-            f"or {_short(FLOOR)} absolute",
+            f"ref     MPI run against the reference recursion; limit {compact(TOLERANCE)} relative "
+            f"or {compact(FLOOR)} absolute",
         )
         if any(row.table.linear for row in rows):
             self.text(

@@ -1,7 +1,8 @@
 """Benchmark jobs and their outcomes.
 
 Every job is simulated, which is cheap and reproducible. A job with `mpi=True` also runs under MPI,
-and both results must be bitwise identical. `bench.harness.runner.JobRunner` executes jobs.
+and both results must be bitwise identical, unless the ranks round differently (arithmetic.py).
+`bench.harness.runner.JobRunner` executes jobs.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from hashlib import sha256
 
 import numpy as np
 
+from bench.harness.arithmetic import CAUSE, REMEDY, TOLERANCE, close
 from bench.harness.wrappers import Trace
 from mpiddl.arrays import Array, on_host
 from mpiddl.comm.simulated import Network
@@ -23,6 +25,7 @@ __all__ += ["check", "difference", "digest", "exposed", "late", "stale"]
 
 TIMED = ("seconds",)  # columns that necessarily differ between the simulator and MPI
 SENT = ("bytes", "messages")
+METRICS = ("loss", "grad_norm2", "consensus2", "distance2", "accuracy")  # affected by rounding
 
 
 @dataclass(frozen=True)
@@ -75,6 +78,8 @@ class Made:
         The servers' event log (`mpiddl.event_log`), if the run allows staleness.
     exposed : float
         Fraction of the time that workers spent waiting for communication (`mpiddl.train`).
+    arithmetic : frozenset of str
+        The `bench.harness.arithmetic.fingerprint` of each process that computed the result.
     """
 
     curve: Curve
@@ -85,6 +90,7 @@ class Made:
     traces: tuple[Trace, ...] = ()
     services: Array | None = None
     exposed: float = 0.0
+    arithmetic: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)
@@ -111,12 +117,16 @@ class Outcome:
         from `curve`, because the arrival order depends on timing.
     same : bool or None
         Whether both executions are bitwise identical; an asynchronous run is compared with its
-        replay in the simulator. None if the job did not run under MPI.
+        replay in the simulator. None if the job did not run under MPI, or if it is `rounded`.
     differs : str
         A description of the first difference, if any.
     exposed : tuple of float
         Fraction of the time that workers spent waiting for communication: in the simulator, then
         under MPI if the job ran there.
+    rounded : bool
+        Whether the ranks round differently and the executions agree only up to rounding errors.
+    arithmetic : frozenset of str
+        As in `Made`; from the MPI run if there is one.
     """
 
     job: Job
@@ -130,12 +140,20 @@ class Outcome:
     same: bool | None = None
     differs: str = ""
     exposed: tuple[float, ...] = (0.0,)
+    rounded: bool = False
+    arithmetic: frozenset[str] = frozenset()
 
     @classmethod
     def of(cls, job: Job, simulated: Made, real: Made | None, replay: Made | None) -> Outcome:
         """Combine the executions of `job`; `replay` simulates a timing-dependent MPI run `real`."""
         last = real or simulated
-        differs = difference(replay or simulated, real, late(job.run)) if real else ""
+        expected, chance, rounded = replay or simulated, late(job.run), False
+        differs = difference(expected, real, chance) if real else ""
+        if real and differs and len(expected.arithmetic | real.arithmetic) > 1:
+            differs = difference(expected, real, chance, bitwise=False)
+            rounded = not differs
+            if differs:
+                differs += f", by more than {TOLERANCE:g}; the ranks have {CAUSE}: {REMEDY}"
         return cls(
             job,
             simulated.curve,
@@ -145,9 +163,11 @@ class Outcome:
             last.traces,
             last.services,
             real.curve if real else None,
-            not differs if real else None,
+            not differs if real and not rounded else None,
             differs,
             tuple(made.exposed for made in (simulated, real) if made),
+            rounded,
+            last.arithmetic,
         )
 
 
@@ -185,11 +205,12 @@ def digest(x: Array, trace: Trace | None) -> str:
     return checksum.hexdigest()
 
 
-def difference(one: Made, other: Made, chance: bool) -> str:
+def difference(one: Made, other: Made, chance: bool, *, bitwise: bool = True) -> str:
     """Describe the first difference between two executions, or return an empty string.
 
     Set `chance` if the traffic before a snapshot depends on timing, for example on the order of a
-    colocated server's replies. Traffic is then compared only at the last snapshot.
+    colocated server's replies. Traffic is then compared only at the last snapshot. Without
+    `bitwise`, the model's metrics may differ by rounding errors; counts must still be equal.
     """
     if one.diverged or other.diverged:
         return "" if one.diverged == other.diverged else "only one of the two diverged"
@@ -197,6 +218,8 @@ def difference(one: Made, other: Made, chance: bool) -> str:
         first, second = one.curve[name], other.curve[name]
         if chance and name in SENT:
             first, second = first[-1:], second[-1:]
+        if not bitwise and name in METRICS and close(first, second):
+            continue
         if name not in TIMED and not np.array_equal(first, second, equal_nan=True):
             return f"the column {name} of the curve"
     if (one.sent, one.received) != (other.sent, other.received):
@@ -204,4 +227,4 @@ def difference(one: Made, other: Made, chance: bool) -> str:
     wrong = [
         r for r, pair in enumerate(zip(one.digests, other.digests, strict=True)) if len({*pair}) > 1
     ]
-    return f"the model or the trace of rank {wrong[0]}" if wrong else ""
+    return f"the model or the trace of rank {wrong[0]}" if wrong and bitwise else ""

@@ -20,6 +20,7 @@ from typing import Any
 
 import numpy as np
 
+from bench.output.schema import VerdictRecord
 from bench.output.series import Series
 
 __all__ = [
@@ -86,7 +87,7 @@ class Verdict:
     def as_dict(self) -> dict[str, Any]:
         """Return the fields by name, ready for JSON."""
         labels = {"outcome": self.outcome.value, "relation": self.relation.value}
-        return asdict(self) | labels
+        return asdict(VerdictRecord(**vars(self) | labels))
 
     def drawn(self, *series: Series) -> Verdict:
         """Return a copy with `series` attached for plotting."""

@@ -36,8 +36,8 @@ from theory.cost import (
     scattered,
     served,
 )
-from theory.wire import MESSAGE, PAYLOAD, Words
 from theory.shards import shards_of
+from theory.wire import MESSAGE, PAYLOAD, Words
 
 __all__ = ["Formula", "dense", "mean_of", "numbers_of", "per_clock", "words_of"]
 

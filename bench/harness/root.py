@@ -1,18 +1,52 @@
-"""Run a function on rank 0, which alone reads and writes files, and share its result."""
+"""The ranks of a command, and rank 0's part: it alone reads and writes files."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-__all__ = ["from_root"]
+__all__ = ["communicator", "from_root", "single_process"]
 
 T = TypeVar("T")
+_SINGLE = ContextVar("single_process", default=False)
+
+
+class _SingleProcess:
+    """The part of `MPICommunicator` that serial commands and simulations use, for one rank."""
+
+    rank, size = 0, 1
+    library, thread_level = "MPI", "not used"
+
+    def allgather(self, obj: object) -> list[Any]:
+        return [obj]
+
+    gather = allgather
+
+
+@contextmanager
+def single_process() -> Iterator[None]:
+    """Make `communicator` avoid MPI within this block."""
+    token = _SINGLE.set(True)
+    try:
+        yield
+    finally:
+        _SINGLE.reset(token)
+
+
+def communicator() -> AbstractContextManager[MPICommunicator]:
+    """Open the communicator of all ranks, or of this process in `single_process`; collective."""
+    if _SINGLE.get():
+        return nullcontext(cast("MPICommunicator", _SingleProcess()))
+    from mpiddl.comm.mpi import MPICommunicator  # deferred: initializes MPI
+
+    return MPICommunicator()
 
 
 def from_root(comm: MPICommunicator, tell: Callable[[], T]) -> T:

@@ -11,9 +11,11 @@ from __future__ import annotations
 import ctypes
 import gc
 import time
+import warnings
 from collections import defaultdict
-from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
 from functools import partial
 from hashlib import sha256
 from heapq import heapify, heapreplace
@@ -21,9 +23,11 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from bench.harness.arithmetic import fingerprint
 from bench.harness.jobs import Found, Job, Made, Outcome, digest, exposed, stale
 from bench.harness.wrappers import Trace, watched
 from bench.output.console import Progress
+from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.arrays import Array
 from mpiddl.comm.engine import Engine
 from mpiddl.comm.simulated import Network, World
@@ -49,6 +53,7 @@ class Part:
     trace: Trace | None
     services: Array | None
     times: tuple[float, float]
+    arithmetic: str = field(default_factory=fingerprint)
 
 
 def named(jobs: Sequence[Job]) -> str:
@@ -73,6 +78,7 @@ def joined(team: Sequence[Part]) -> Made:
         tuple(part.trace for part in team if part.trace is not None),
         team[0].services,
         exposed(part.times for part in team),
+        frozenset(part.arithmetic for part in team),
     )
 
 
@@ -83,11 +89,19 @@ DECODED = 10  # per gathered payload
 GRADIENT, ENTRY = 30, 0.1  # per step; per vector entry
 
 
+@contextmanager
+def _quiet() -> Iterator[None]:
+    """Suppress warnings about divergence and excess traffic, which the tables report."""
+    with np.errstate(over="ignore", invalid="ignore"), warnings.catch_warnings():
+        warnings.simplefilter("ignore", TrafficWarning)
+        yield
+
+
 def simulated(job: Job) -> Made:
     """Run `job` in the simulator and return its result."""
     task, log = watched(job.run) if job.watched else (job.run, None)
     world = World(job.size, job.network or Network(0.0, 0.0))
-    with np.errstate(over="ignore", invalid="ignore"):  # the result reports divergence
+    with _quiet():
         results = world.run(partial(program, task))
     diverged = results[0].diverged is not None
     traces = [
@@ -107,6 +121,7 @@ def simulated(job: Job) -> Made:
         tuple(trace for trace in traces if trace is not None),
         results[0].services if stale(job.run) else None,  # large, and only needed for stale runs
         exposed((result.exposed, result.worked) for result in results),
+        frozenset([fingerprint()]),
     )
 
 
@@ -284,7 +299,7 @@ class JobRunner:
         task, log = watched(planned) if job.watched else (planned, None)
         sent, received = comm.traffic.sent.bytes, comm.traffic.received.bytes
         engine = Engine(comm)
-        with np.errstate(over="ignore", invalid="ignore"):  # the result reports divergence
+        with _quiet():
             result = engine.run(program(task, comm, engine))
         diverged = result.diverged is not None
         trace = log.trace(comm.rank, result.x) if log is not None and not diverged else None

@@ -1,8 +1,8 @@
 """Step-size sweeps: tune each variant on one seed, then repeat its best run with every seed.
 
 `Sweep` is the procedure, with the score as an argument. `Table` uses it with the late training
-loss, `bench.cells.runs` with the time to a target, and `bench.compressors.runs` with the loss
-within a byte budget.
+loss, `bench.cells.runs` with the time to a target, `bench.compressors.runs` with the loss within a
+byte budget, and `bench.sweep` with the final loss.
 """
 
 from __future__ import annotations
@@ -15,13 +15,14 @@ from typing import Generic, TypeVar
 
 from bench.harness.jobs import Found, Job, Outcome
 from bench.harness.variants import Entry
+from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem, problem
 from mpiddl.synchronization import clocks_of
 from mpiddl.train import Run
 
-__all__ = ["Choice", "Sweep", "Table", "Terms", "gap", "learnt", "round_up"]
+__all__ = ["Choice", "Sweep", "Table", "Terms", "gap", "learnt", "require_stragglers", "round_up"]
 
 SNAPSHOTS = 16  # approximate maximum per run
 HEAVY = 3 << 18  # approximate limit on the values in a run's snapshots, which one process holds
@@ -35,6 +36,16 @@ C = TypeVar("C")  # a candidate setting, usually a step size
 def learnt(name: str, workers: int, seed: int) -> Problem:
     """Return the named problem, cached so that all runs share it."""
     return problem(name, workers, seed)
+
+
+def require_stragglers(text: str, workers: int) -> None:
+    """Raise ConfigurationError if the straggler model or its worker index is invalid."""
+    slow = getattr(stragglers.parse(text, 0).model, "worker", 0)
+    if slow >= workers:
+        raise ConfigurationError(
+            f"{text} slows down worker {slow}, but there are {workers} workers: choose a worker "
+            f"from 0 to {workers - 1}"
+        )
 
 
 def round_up(steps: int, entries: Sequence[Entry]) -> int:

@@ -10,10 +10,10 @@ import numpy as np
 from bench.cells import WHEN, WHOM
 from bench.html.curves import WHEN as COLOURS
 from bench.html.markup import Markup, element, join
-from bench.html.numbers import seconds, size
 from bench.html.pictures import Axes, Stroke, legend, panel
-from bench.html.records import CellRecord
 from bench.html.tables import scrolling
+from bench.output.numbers import seconds, size
+from bench.output.schema import CellRecord
 
 __all__ = ["panels", "section"]
 

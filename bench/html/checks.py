@@ -11,9 +11,9 @@ import numpy as np
 
 from bench.html.markup import Markup, element, join
 from bench.html.pictures import Axes, Stroke, legend, panel
-from bench.html.records import CheckRecord, Row, Series
 from bench.html.results import Bench
 from bench.html.tables import badge
+from bench.output.schema import CheckRecord, Row, Series
 
 __all__ = ["sections", "unfinished_page"]
 

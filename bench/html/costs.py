@@ -6,7 +6,7 @@ import numpy as np
 
 from bench.html.markup import Markup, element
 from bench.html.pictures import DASHES, Axes, Stroke, legend, panel
-from bench.html.records import Network
+from bench.output.schema import Network
 from mpiddl.arrays import Array
 from theory.cost import ALLREDUCE
 

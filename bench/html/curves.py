@@ -16,10 +16,10 @@ from typing import Any
 import numpy as np
 
 from bench.html.markup import Markup, element, join
-from bench.html.numbers import scientific
 from bench.html.pictures import DASHES, Axes, Stroke, legend, panel
-from bench.html.records import CurveRecord, Row
 from bench.html.results import Bench
+from bench.output.numbers import scientific
+from bench.output.schema import CurveRecord, Row
 from mpiddl.architecture import architectures
 from mpiddl.architecture.neighbours import Neighbours
 from mpiddl.architecture.pairwise import Pairwise

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 import numpy as np
 
 from bench.html.markup import Markup, element
-from bench.html.numbers import plain, symbols
 from bench.html.pictures import DASHES, Axes, Stroke, bars, legend, panel
-from bench.html.records import Line, Replay, Series, VerdictRecord
 from bench.html.tables import badge
+from bench.output.numbers import plain, symbols
+from bench.output.schema import Line, Replay, Series, VerdictRecord
 
 __all__ = ["claims", "staleness"]
 

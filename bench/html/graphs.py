@@ -13,7 +13,7 @@ from typing import TypeAlias
 import numpy as np
 
 from bench.html.markup import Markup, element, join
-from bench.html.numbers import plain
+from bench.output.numbers import plain
 from mpiddl.architecture.topology import Matrix, contraction, cycle, edges, find
 from mpiddl.errors import ConfigurationError
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 from bench.html import cells, checks, costs, curves, evidence, graphs, tables, timelines
 from bench.html.markup import Markup, Piece, element, join
-from bench.html.numbers import count, plain, scientific, seconds
 from bench.html.pictures import can_draw, swatch
-from bench.html.records import Machine
 from bench.html.results import Bench
+from bench.output.numbers import count, plain, scientific, seconds
+from bench.output.schema import Machine
 
 __all__ = ["page"]
 

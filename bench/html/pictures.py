@@ -19,7 +19,7 @@ from typing import Any
 import numpy as np
 
 from bench.html.markup import Markup, element, join
-from bench.html.numbers import FORMATS
+from bench.output.numbers import FORMATS
 from mpiddl.arrays import Array
 
 __all__ = [
@@ -35,6 +35,7 @@ __all__ = [
     "number",
     "paint",
     "panel",
+    "set_ticks",
     "sheet",
     "swatch",
 ]
@@ -232,7 +233,7 @@ def _open(axes: Axes, width: float = SMALL, height: float = TALL) -> tuple[Any, 
     return figure, ax
 
 
-def _tick(axis: Any, log: bool, unit: str, whole: bool) -> None:
+def set_ticks(axis: Any, log: bool, unit: str, whole: bool) -> None:
     """Choose ticks for the current range of `axis`."""
     from matplotlib.ticker import FuncFormatter, LogLocator, MaxNLocator, NullLocator
 
@@ -249,8 +250,8 @@ def _tick(axis: Any, log: bool, unit: str, whole: bool) -> None:
 
 def _finish(ax: Any, axes: Axes) -> None:
     """Set the ticks and widen the left margin to fit their labels."""
-    _tick(ax.xaxis, axes.log_x, axes.x_unit, axes.whole)
-    _tick(ax.yaxis, axes.log_y, "plain", axes.whole)
+    set_ticks(ax.xaxis, axes.log_x, axes.x_unit, axes.whole)
+    set_ticks(ax.yaxis, axes.log_y, "plain", axes.whole)
     box, width = ax.get_position(), ax.figure.bbox.width
     left = box.x0 + max(0.0, 1 - ax.yaxis.get_tightbbox().x0) / width
     ax.set_position((left, box.y0, box.x1 - left, box.height))

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
-from bench.html.records import (
+from bench.output.schema import (
     CellRecord,
     CurveRecord,
     Facts,

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from itertools import compress
 
 from bench.html.markup import Markup, Piece, element
-from bench.html.numbers import DASH, interval, plain, scientific, seconds, share, size, symbols
-from bench.html.records import Row, VerdictRecord
+from bench.output.numbers import DASH, interval, plain, scientific, seconds, share, size, symbols
+from bench.output.schema import Row, VerdictRecord
 
 __all__ = ["badge", "scrolling", "variants", "verdicts"]
 

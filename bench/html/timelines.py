@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from bench.html.markup import Markup, element, join
-from bench.html.numbers import seconds, share
+from bench.output.numbers import seconds, share
 from bench.timelines.bars import Bar, Timeline
 
 __all__ = ["section"]

@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING, Any, TextIO, TypeAlias
 import numpy as np
 
 import mpiddl
+from bench.harness.arithmetic import REMEDY, TOLERANCE
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -98,10 +99,15 @@ def open_console() -> Console:
     if terminal is None:
         columns = shutil.get_terminal_size((WIDTH, 24)).columns
         return Console(
-            file=sys.stdout, force_terminal=False, color_system=None, width=columns, highlight=False
+            file=sys.stdout,
+            force_terminal=False,
+            color_system=None,
+            width=columns,
+            highlight=False,
+            emoji=False,
         )
     columns = os.get_terminal_size(terminal.fileno()).columns or 80
-    return Console(file=terminal, force_terminal=True, width=columns, highlight=False)
+    return Console(file=terminal, force_terminal=True, width=columns, highlight=False, emoji=False)
 
 
 class Progress:
@@ -221,6 +227,15 @@ def _blas_threads() -> int | None:
     return None
 
 
+def _version(package: str) -> str:
+    from importlib import metadata  # deferred: slow to import, and only rank 0 needs it
+
+    try:
+        return metadata.version(package)
+    except metadata.PackageNotFoundError:
+        return "missing"
+
+
 def describe(library: str, thread_level: str, places: Sequence[Place]) -> dict[str, Any]:
     """Return the header of a run, ready for JSON.
 
@@ -240,8 +255,6 @@ def describe(library: str, thread_level: str, places: Sequence[Place]) -> dict[s
         because a launcher may bind each rank to one core. "oversubscribed" is true if any host has
         more ranks than cores. "blas_threads" is None if the environment does not set it.
     """
-    from importlib.metadata import version  # deferred: slow to import, and only rank 0 needs it
-
     cores: defaultdict[str, set[int]] = defaultdict(set)
     ranks: defaultdict[str, int] = defaultdict(int)
     for host, own in places:
@@ -257,14 +270,14 @@ def describe(library: str, thread_level: str, places: Sequence[Place]) -> dict[s
         "mpiddl": mpiddl.__version__,
         "python": platform.python_version(),
         "numpy": np.__version__,
-        "mpi4py": version("mpi4py"),
+        "mpi4py": _version("mpi4py"),
         "processor": _processor(),
         "system": platform.platform(),
     }
 
 
 def lines(header: dict[str, Any]) -> list[str]:
-    """Format the header as two lines, plus a warning if ranks share cores."""
+    """Format the header as two lines, plus warnings if ranks share cores or round differently."""
     hosts = header["hosts"]
     cores = sum(host["cores"] for host in hosts.values())
     threads = header["blas_threads"] or "unset"
@@ -280,4 +293,6 @@ def lines(header: dict[str, Any]) -> list[str]:
             f"{header['ranks']} ranks on {cores} cores: seconds are not comparable; "
             "counts, bytes and curves are"
         )
+    if mixed := header.get("mixed_arithmetic"):
+        text.append(f"{mixed}: MPI and the simulator are compared to {TOLERANCE:g}; {REMEDY}")
     return text

@@ -145,7 +145,10 @@ class Report:
         if any(row.gam is None for row in self.rows):
             yield "own: the step size given in the variant string"
         if any(row.heavy for row in self.rows):
-            yield "^ more than an uncompressed all-reduce: the messages need an all-gather"
+            yield (
+                "^ more than an uncompressed all-reduce: the messages need an all-gather; "
+                "use allreduce:auto"
+            )
         if any(row.edge for row in self.rows):
             yield "! the best step size is at the edge of the grid: a better one may lie outside"
         if any(row.staleness for row in self.rows):

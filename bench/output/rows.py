@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from functools import cached_property
 from math import inf, isfinite, nan
 from typing import Any
@@ -18,6 +18,7 @@ from bench.harness.predict import dense, per_clock
 from bench.harness.sweep import Choice, Table, gap
 from bench.harness.targets import Reached, Target, agreed_target, reached
 from bench.harness.variants import Entry
+from bench.output import schema
 from mpiddl.event_log import FIELDS
 from theory.cost import Evaluated
 from theory.empirical.statistics import Estimate, mean
@@ -114,38 +115,38 @@ class Row:
         run, first = self.first.job.run, self.first
         variant, real = run.variant, first.real or first.curve
         took = self.reached or Reached(nan, nan)
-        return {
-            "problem": run.problem.name,
-            "name": self.entry.name,
-            "variant": str(variant),
-            "when": str(variant.sync),
-            "with_whom": str(variant.architecture),
-            "words": str(variant.channel),
-            "step_size": self.gam,
-            "edge": self.edge,
-            "n": run.problem.workers,
-            "servers": variant.architecture.servers,
-            "clocks": run.clocks,
-            "gap": self.gap.value,
-            "gap_low": self.gap.low,
-            "gap_high": self.gap.high,
-            "accuracy": self.accuracy,
-            "bytes_per_clock": first.sent / run.clocks,
-            "bytes_formula": self.formula and self.formula.bytes,
-            "total_bytes": first.sent,
-            "messages": int(real["messages"][-1]),
-            "wall_seconds": float(real["seconds"][-1]),
-            "virtual_seconds": float(first.curve["seconds"][-1]),
-            "exposed": dict(zip(("simulator", "mpi"), first.exposed, strict=False)),
-            "target": self.target and self.target.value,
-            "seconds_to_target": took.seconds,
-            "bytes_to_target": took.bytes,
-            "repeatable": not stale(run),
-            "staleness": self.staleness,
-            "same": first.same,
-            "best": self.best,
-            **summary(self.checks),
-        }
+        record = schema.Row(
+            problem=run.problem.name,
+            name=self.entry.name,
+            variant=str(variant),
+            when=str(variant.sync),
+            with_whom=str(variant.architecture),
+            words=str(variant.channel),
+            step_size=self.gam,
+            edge=self.edge,
+            n=run.problem.workers,
+            servers=variant.architecture.servers,
+            clocks=run.clocks,
+            gap=self.gap.value,
+            gap_low=self.gap.low,
+            gap_high=self.gap.high,
+            accuracy=self.accuracy,
+            bytes_per_clock=first.sent / run.clocks,
+            bytes_formula=None if self.formula is None else self.formula.bytes,
+            total_bytes=first.sent,
+            messages=int(real["messages"][-1]),
+            wall_seconds=float(real["seconds"][-1]),
+            virtual_seconds=float(first.curve["seconds"][-1]),
+            exposed=dict(zip(("simulator", "mpi"), first.exposed, strict=False)),
+            target=self.target.value if self.target else None,
+            seconds_to_target=took.seconds,
+            bytes_to_target=took.bytes,
+            repeatable=not stale(run),
+            staleness=self.staleness,
+            same=first.same,
+            best=self.best,
+        )
+        return asdict(record) | summary(self.checks)
 
 
 def rows(table: Table, choice: Choice, found: Found, given: float | None) -> list[Row]:

@@ -1,5 +1,7 @@
 """The contents of the files in a result folder. Imported on rank 0 only.
 
+`bench.output.schema` declares their fields.
+
 machine.json     hardware and software, and the settings under "run"
 curves.json      every run of the tables, simulated and under MPI: one list per column
 table.json       the rows of all tables
@@ -24,8 +26,9 @@ from bench.harness.sweep import Table
 from bench.harness.variants import Entry
 from bench.options import Options
 from bench.output.rows import Row
+from bench.output.schema import CurveRecord, Facts
 from bench.perfmodel.cluster import Preset
-from mpiddl.record import COLUMNS, Curve
+from mpiddl.record import Curve
 
 __all__ = ["contents", "curve_record", "replay_name"]
 
@@ -66,15 +69,16 @@ def replay_name(entry: Entry, problem: str) -> str:
 
 def _problem(table: Table, rows: Sequence[Row]) -> dict[str, Any]:
     problem, target = table.problem(), rows[0].target if rows else None
-    return {
-        "d": problem.layout.size,
-        "n": problem.workers,
-        "f_star": problem.constants.f_star,
-        "steps": table.steps,
-        "grid": table.grid,
-        "target": target and target.value,
-        "target_meaning": target and target.meaning,
-    }
+    facts = Facts(
+        d=problem.layout.size,
+        n=problem.workers,
+        f_star=problem.constants.f_star,
+        steps=table.steps,
+        grid=table.grid,
+        target=target.value if target else None,
+        target_meaning=target.meaning if target else "",
+    )
+    return asdict(facts)
 
 
 def _curves(table: Table, row: Row, found: Found) -> Iterator[dict[str, Any]]:
@@ -93,25 +97,28 @@ def _curves(table: Table, row: Row, found: Found) -> Iterator[dict[str, Any]]:
 def curve_record(row: Row, outcome: Outcome, curve: Curve, world: str) -> dict[str, Any]:
     """Return one entry of curves.json; `world` is "simulator" or "mpi"."""
     run, cost = outcome.job.run, per_clock(outcome.job.run)
-    columns = curve.as_dict()
-    return {
-        "variant": str(run.variant),
-        "name": row.entry.name,
-        "problem": run.problem.name,
-        "n": run.problem.workers,
-        "servers": run.variant.architecture.servers,
-        "seed": run.problem.seed,
-        "world": world,
-        "step_size": None if row.gam is None else outcome.job.key[3],  # type: ignore[index]
-        "chosen": str(run.variant) == str(row.first.job.run.variant),
-        "diverged": outcome.diverged,
-        **{name: columns[name] for name in COLUMNS},
-        "bytes_predicted": cost and [cost.bytes * float(clock) for clock in curve["clock"]],
-    }
+    columns: dict[str, Any] = curve.as_dict()
+    record = CurveRecord(
+        variant=str(run.variant),
+        name=row.entry.name,
+        problem=run.problem.name,
+        n=run.problem.workers,
+        servers=run.variant.architecture.servers,
+        seed=run.problem.seed,
+        world=world,
+        step_size=None if row.gam is None else outcome.job.key[3],  # type: ignore[index]
+        chosen=str(run.variant) == str(row.first.job.run.variant),
+        diverged=outcome.diverged,
+        **columns,
+        bytes_predicted=(cost.bytes * curve["clock"]).tolist() if cost else None,
+    )
+    return dict(vars(record))  # asdict would copy every number
 
 
 def _replay(table: Table, row: Row, network: Preset) -> dict[str, Any]:
     services, curve = row.first.services, row.first.real  # services: the event log
     assert services is not None
     assert curve is not None
-    return replays.content(row.first.job.run, curve, services, network, table.terms.compute)
+    return replays.content(
+        row.first.job.run, curve, services, network, table.terms.compute, row.first.arithmetic
+    )

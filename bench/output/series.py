@@ -3,50 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 
+from bench.output.schema import Line, Series
+
 __all__ = ["MOST", "Line", "Series", "line", "measured", "met"]
 
 MOST = 60  # maximum points per line
-
-
-@dataclass(frozen=True)
-class Line:
-    """A plotted line.
-
-    Parameters
-    ----------
-    label : str
-        The legend label.
-    x, y : tuple of float, (m,)
-        Its points, at most `MOST`.
-    kind : str
-        "measured", "bound" (must not be crossed) or "theory" (must be matched).
-    low, high : tuple of float, (m,), or None
-        The confidence interval of `y`.
-    """
-
-    label: str
-    x: tuple[float, ...]
-    y: tuple[float, ...]
-    kind: str = "measured"
-    low: tuple[float, ...] | None = None
-    high: tuple[float, ...] | None = None
-
-
-@dataclass(frozen=True)
-class Series:
-    """A plot: lines on one pair of axes."""
-
-    title: str
-    x_label: str
-    y_label: str
-    lines: tuple[Line, ...]
-    log_x: bool = False
-    log_y: bool = False
 
 
 def line(label: str, x: Any, y: Any, kind: str = "measured") -> Line:

@@ -16,6 +16,7 @@ from rich.table import Table
 from rich.text import Text
 
 from bench.harness.judge import Outcome, Verdict, written
+from bench.output.numbers import number, short
 
 if TYPE_CHECKING:
     from bench.output.rows import Row  # imports the cost formulas, which is slow
@@ -29,21 +30,6 @@ HEAD = (
     *("wait\ntime", "ms to\ntarget", "{B} to\ntarget", "rounds\nstale"),
 )
 LONGEST = 21  # characters shown of a variant's name
-
-
-def number(value: float) -> str:
-    """Format `value` with four significant digits, integers in full, and NaN as a dash."""
-    if not isfinite(value):
-        return "-" if isnan(value) else str(value)
-    return f"{int(value):,}" if value == int(value) and abs(value) < 1e15 else f"{value:.4g}"
-
-
-def short(value: float | None, unit: float = 1.0) -> str:
-    """Format `value / unit` with three digits, or as an integer from 100 to 1e9; None is a dash."""
-    if value is None or not isfinite(value):
-        return "-"
-    scaled = value / unit
-    return f"{scaled:,.0f}" if 99.95 <= scaled < 1e9 else f"{scaled:.3g}"
 
 
 def plain_table(*headers: str, narrow: bool = False) -> Table:

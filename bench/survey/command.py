@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from bench.harness.root import communicator
 from bench.options import Options
 from bench.run import opening, refuse_together, told
 from bench.survey.results import Results, compared
-from mpiddl.comm.mpi import MPICommunicator
 
 __all__ = ["survey"]
 
@@ -18,7 +18,7 @@ def survey(options: Options) -> None:
     ConfigurationError
         On all ranks, if the `--table` file is invalid.
     """
-    with MPICommunicator() as comm:
+    with communicator() as comm:
         refuse_together(comm, options.out)
         table = told(comm, lambda: compared(options.table))  # told: compute on rank 0 and broadcast
         console, _ = opening(comm)  # prints the header; console is None except on rank 0

@@ -13,7 +13,6 @@ Exit codes: 2 for a ConfigurationError, as for bad usage; 1 for other errors; 13
 
 from __future__ import annotations
 
-import argparse
 import os
 import sys
 import time
@@ -21,13 +20,14 @@ from contextlib import ContextDecorator
 from enum import IntEnum
 from math import inf
 from types import TracebackType
-from typing import Any, NoReturn
+from typing import NoReturn
 
 import numpy as np
 from mpi4py import MPI
 
 from mpiddl.comm.out_of_band import patient
 from mpiddl.errors import ConfigurationError, MpiddlError
+from mpiddl.launcher import ArgumentParser, error_message, exit_code, library_name, mismatch
 
 __all__ = ["ArgumentParser", "check_launcher", "duplicate", "guard"]
 
@@ -85,26 +85,8 @@ def check_launcher(size: int) -> None:
         If they differ, as when MPICH's mpirun starts a program that uses Open MPI's library: every
         process is then rank 0 of 1.
     """
-    names = ["OMPI_COMM_WORLD_SIZE", "PMI_SIZE"]
-    if "SLURM_STEP_ID" in os.environ:  # only under srun; in a batch script they are unreliable
-        names += ["SLURM_STEP_NUM_TASKS", "SLURM_NTASKS"]
-    name = next((name for name in names if os.environ.get(name, "").isdigit()), None)
-    if name is not None and int(os.environ[name]) != size:
-        library = MPI.Get_library_version().split(",")[0].splitlines()[0]
-        raise ConfigurationError(
-            f"launcher and MPI library differ: the launcher started {os.environ[name]} processes "
-            f"({name}), but {' '.join(library.split())} sees {size}, so these are separate jobs: "
-            "use the mpirun of that library; a pip-installed one is in "
-            f"{os.path.dirname(sys.executable)}"
-        )
-
-
-class ArgumentParser(argparse.ArgumentParser):
-    """Argument parser that prints only on rank 0; use inside `guard` so that all ranks exit."""
-
-    def _print_message(self, message: str, file: Any = None) -> None:
-        if MPI.COMM_WORLD.rank == 0:
-            super()._print_message(message, file)
+    if message := mismatch(size, library_name(MPI.Get_library_version())):
+        raise ConfigurationError(message)
 
 
 class guard(ContextDecorator):
@@ -182,9 +164,9 @@ def _outcome(error: BaseException | None) -> tuple[Fate, int]:
             return Fate.EXIT, 0
         return Fate.EXIT, error.code & 0xFF if isinstance(error.code, int) else 1
     if isinstance(error, KeyboardInterrupt):
-        return Fate.INTERRUPTED, 130
+        return Fate.INTERRUPTED, exit_code(error)
     if isinstance(error, MpiddlError):
-        return Fate.REFUSED, 2 if isinstance(error, ConfigurationError) else 1
+        return Fate.REFUSED, exit_code(error)
     return Fate.CRASHED, 1
 
 
@@ -192,11 +174,8 @@ def _report(error: BaseException | None, where: str) -> None:
     """Print the reason for termination in a single call, including the exception's notes."""
     if isinstance(error, SystemExit):
         text = error.code if isinstance(error.code, str) else ""
-    elif isinstance(error, KeyboardInterrupt):
-        text = "mpiddl: interrupted"
-    elif isinstance(error, MpiddlError):
-        notes = "".join(f" ({note})" for note in getattr(error, "__notes__", ()))
-        text = f"mpiddl: error{where}: {error}{notes}"
+    elif isinstance(error, KeyboardInterrupt | MpiddlError):
+        text = error_message(error, where)
     else:
         import traceback  # lazy import: only needed for errors
 

@@ -17,7 +17,7 @@ from bench.harness.jobs import Outcome
 from bench.harness.runner import simulated
 from bench.harness.targets import Target
 from bench.html.cells import section
-from bench.html.records import CellRecord, build
+from bench.output.schema import CellRecord, build
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 

@@ -47,8 +47,8 @@ from bench.harness.judge import Outcome
 from bench.harness.predict import per_clock
 from bench.harness.runner import simulated as simulate
 from bench.harness.wrappers import SharedNoise
-from bench.html.records import VerdictRecord, build
 from bench.output.files import plain
+from bench.output.schema import VerdictRecord, build
 from bench.output.series import MOST
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.architecture.topology import contraction, topologies

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from mpiddl.launcher import mismatch
+
 ROOT = Path(__file__).resolve().parents[2]
 
 
@@ -51,7 +53,7 @@ def test_running_as_a_script_prints_the_module_command(tmp_path: Path):
 )
 def test_a_missing_dependency_prints_a_remedy(tmp_path: Path, name: str, error: str):
     (tmp_path / f"{name}.py").write_text(f"raise {error}")
-    run = start(tmp_path, "-m", "mpiddl.bench", "list")
+    run = start(tmp_path, "-m", "mpiddl.bench", "--quick")
     assert run.returncode == 2
     assert error.split('"')[1].partition("\\")[0] in run.stderr
     assert ". .venv/bin/activate" in run.stderr
@@ -111,3 +113,58 @@ def test_process_memory_is_unreadable_after_changing_user():
     show = "import os, mpiddl.bench as launcher; os.setuid(65534); print(launcher.readable())"
     run = start(ROOT, "-c", show)
     assert run.stdout == "False\n", run.stderr
+
+
+STEP = {"SLURM_STEP_ID": "0", "SLURM_STEP_NUM_TASKS": "4", "SLURM_PROCID": "0"}
+
+
+def without_mpi(folder: Path, arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    (folder / "mpi4py.py").write_text('raise RuntimeError("cannot load MPI library")')
+    return start(folder, "-m", "mpiddl.bench", *arguments.split(), **variables)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "text"),
+    [
+        ("run --help", 0, "--variant"),
+        ("advise --nodes 2", 0, "resnet50"),
+        ("trace bsp --json trace.json", 0, "written"),
+        ("report missing", 2, "does not exist"),
+        ("advise --net=measured", 2, "cannot load MPI"),
+        ("sweep --quick", 2, "cannot load MPI"),  # four copies would write to one folder
+        pytest.param("list", 0, "theorems", marks=pytest.mark.full),
+        pytest.param("edges", 0, "topk", marks=pytest.mark.full),
+        pytest.param("survey --table missing", 2, "missing", marks=pytest.mark.full),
+        pytest.param("replay missing", 2, "no recorded run", marks=pytest.mark.full),
+    ],
+)
+def test_serial_commands_run_in_a_slurm_step_without_mpi(tmp_path, arguments, code, text):
+    run = without_mpi(tmp_path, arguments, **STEP)
+    assert run.returncode == code, run.stderr
+    assert text in (run.stderr if code else run.stdout)
+
+
+def test_only_the_first_task_runs_a_serial_command(tmp_path):
+    run = without_mpi(tmp_path, "trace bsp --json trace.json", **STEP | {"SLURM_PROCID": "1"})
+    assert (run.returncode, run.stdout, run.stderr) == (0, "", "")
+    assert not (tmp_path / "trace.json").exists()
+
+
+def test_simulations_run_without_mpi(tmp_path):
+    run = without_mpi(tmp_path, "cells --workers 2 --clocks 4 --grid 1 --seeds 1")
+    assert run.returncode == 0, run.stderr
+    assert "AD-PSGD" in run.stdout
+
+
+@pytest.mark.parametrize(
+    ("variables", "library", "remedy"),
+    [
+        (STEP, "Open MPI v4.1.4", "srun --mpi=pmix"),
+        (STEP, "MPICH Version: 5.0.1", "srun --mpi=pmi2"),
+        (STEP | {"OMPI_COMM_WORLD_SIZE": "4"}, "MPICH", "use the mpirun of that library"),
+    ],
+)
+def test_the_remedy_for_a_mismatch_fits_the_launcher(monkeypatch, variables, library, remedy):
+    monkeypatch.setattr(os, "environ", dict(variables))
+    assert remedy in mismatch(1, library)
+    assert mismatch(4, library) is None

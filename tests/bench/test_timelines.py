@@ -8,8 +8,8 @@ from itertools import pairwise
 
 import pytest
 
-from bench.html.records import build
 from bench.html.timelines import section
+from bench.output.schema import build
 from bench.perfmodel.cluster import NETWORKS
 from bench.timelines import simulated
 from bench.timelines.bars import STEPS, Timeline

@@ -1,21 +1,31 @@
-"""Formatting of numbers, units and formulas for the report. Missing values become a dash."""
+"""Formatting of numbers, units and formulas. Missing values become a dash.
+
+`significant` does the rounding. `plain`, `scientific` and `power` typeset exponents for the report;
+`number`, `short` and `compact` write ASCII for terminal columns of decreasing width.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from math import floor, isfinite, log10
+from math import floor, isfinite, isnan, log10
 from re import sub
 
 __all__ = [
     "FORMATS",
     "DASH",
+    "compact",
+    "compact_size",
     "count",
+    "exponential",
     "interval",
+    "number",
     "plain",
     "power",
     "scientific",
     "seconds",
     "share",
+    "short",
+    "significant",
     "size",
     "symbols",
 ]
@@ -37,25 +47,61 @@ SYMBOLS = {
 TIMES = ((1.0, "s"), (1e-3, "ms"), (1e-6, "µs"), (1e-9, "ns"))
 
 
+def significant(
+    value: float | None, digits: int, missing: str = "-", *, integers: bool = False
+) -> str:
+    """Format `value` with `digits` significant digits; with `integers`, these are given in full.
+
+    None, NaN and infinity become `missing`.
+    """
+    if value is None or not isfinite(value):
+        return missing
+    if integers and value == int(value) and abs(value) < 1e15:
+        return f"{int(value):,}"
+    return f"{value:.{digits}g}"
+
+
+def exponential(value: float, decimals: int) -> str:
+    """Format `value` with an unpadded exponent, as in 3.96e-4."""
+    return sub(r"e\+?(-?)0?", r"e\1", f"{value:.{decimals}e}")
+
+
+def number(value: float) -> str:
+    """Format `value` with four significant digits, integers in full, and NaN as a dash."""
+    return significant(value, 4, "-" if isnan(value) else str(value), integers=True)
+
+
+def short(value: float | None, unit: float = 1.0) -> str:
+    """Format `value / unit` with three digits, or as an integer from 100 to 1e9; None is a dash."""
+    scaled = None if value is None else value / unit
+    return number(round(scaled)) if scaled and 99.95 <= scaled < 1e9 else significant(scaled, 3)
+
+
+def compact(value: float, digits: int = 2) -> str:
+    """Format `value` in about five characters, such as .044, 30 or 2e-5."""
+    text = _rounded(value, digits).replace("0.", ".", abs(value) < 1)
+    return text if len(text) <= 5 and "e" not in text else exponential(value, 0)
+
+
+def compact_size(value: float) -> str:
+    """Format bytes in four characters, such as 512, 1.2k or 34M."""
+    unit, name = next((pair for pair in SIZES if value >= 0.9995 * pair[0]), SIZES[-1])
+    return f"{value / unit:.{int(unit > 1 and value < 9.95 * unit)}f}{name[:-1]}"
+
+
 def plain(value: float | None, digits: int = 4) -> str:
     """Format `value` with `digits` significant digits, or in full if it is an integer."""
-    if value is None or not isfinite(value):
-        return DASH
-    if value == int(value) and abs(value) < 1e15:
-        return f"{int(value):,}"
+    if value is None or not isfinite(value) or (value == int(value) and abs(value) < 1e15):
+        return significant(value, digits, DASH, integers=True)
     return f"{value:,.{digits}g}" if 1e-3 <= abs(value) < 1e5 else scientific(value)
 
 
 def scientific(value: float | None) -> str:
     """Format `value` with three significant digits, as in 3.96·10⁻⁴."""
-    if value is None or not isfinite(value):
-        return DASH
-    if value == 0:
-        return "0"
-    if 0.1 <= abs(value) < 1000:
-        return f"{value:.3g}"
-    digits, _, exponent = f"{value:.2e}".partition("e")
-    return f"{digits}·10{str(int(exponent)).translate(RAISED)}"
+    if not value or not isfinite(value) or 0.1 <= abs(value) < 1000:
+        return significant(value, 3, DASH, integers=True)
+    digits, _, exponent = exponential(value, 2).partition("e")
+    return f"{digits}·10{exponent.translate(RAISED)}"
 
 
 def power(value: float) -> str:
@@ -109,8 +155,11 @@ def _with_unit(value: float | None, units: tuple[tuple[float, str], ...], digits
     if value == 0:
         return f"0 {units[-1][1] if units is SIZES else units[0][1]}"
     unit, name = next((pair for pair in units if abs(value) >= pair[0]), units[-1])
-    rounded = float(f"{value / unit:.{digits}g}")  # 1e+03 is 1000
-    return f"{rounded:g} {name}"
+    return f"{_rounded(value / unit, digits)} {name}"
+
+
+def _rounded(value: float, digits: int) -> str:
+    return f"{float(significant(value, digits, str(value))):g}"  # 1e+03 becomes 1000
 
 
 FORMATS: dict[str, Callable[[float], str]] = {"plain": power, "bytes": size, "seconds": seconds}

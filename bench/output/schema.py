@@ -1,0 +1,431 @@
+"""The schema of the result files, for their writers and readers.
+
+Writers construct these records and convert them with `dataclasses.asdict`; `build` validates JSON
+against them. A field with a default may be missing or null, so that folders written by earlier
+versions still open. Give every new field a default and add it at the end.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import MISSING, dataclass, field, fields, is_dataclass
+from types import NoneType, UnionType
+from typing import Any, TypeAlias, TypeVar, get_args, get_origin, get_type_hints
+
+import numpy as np
+
+from mpiddl.arrays import Array
+from mpiddl.errors import ConfigurationError
+
+__all__ = [
+    "CellCurve",
+    "CellRecord",
+    "CheckRecord",
+    "CurveRecord",
+    "Facts",
+    "Host",
+    "IntervalFirstLine",
+    "Line",
+    "Machine",
+    "Network",
+    "Numbers",
+    "PlotRecord",
+    "Replay",
+    "Row",
+    "RunFacts",
+    "Series",
+    "StoredRun",
+    "SweepCurve",
+    "SweepRecord",
+    "SweepRow",
+    "SweepTrial",
+    "VerdictRecord",
+    "build",
+]
+
+T = TypeVar("T")
+Numbers: TypeAlias = Sequence[float | None]
+
+
+@dataclass(frozen=True)
+class CheckRecord:
+    """One check of a row."""
+
+    status: str
+    detail: str
+    value: float | None = None
+    low: float | None = None
+    high: float | None = None
+
+
+@dataclass(frozen=True)
+class Row:
+    """An entry of table.json: one variant on one problem, written by `bench.output.rows`.
+
+    `when` is the synchronization mode, `with_whom` the architecture, `words` the compressor and
+    `clocks` the number of communication rounds.
+    """
+
+    problem: str
+    name: str
+    variant: str
+    when: str
+    with_whom: str
+    words: str
+    n: int
+    clocks: int
+    gap: float | None = None
+    gap_low: float | None = None
+    gap_high: float | None = None
+    step_size: float | None = None
+    edge: bool = False
+    servers: int = 0
+    accuracy: float | None = None
+    bytes_per_clock: float | None = None
+    bytes_formula: float | None = None
+    total_bytes: float | None = None
+    messages: float | None = None
+    wall_seconds: float | None = None
+    virtual_seconds: float | None = None
+    exposed: Mapping[str, float] = field(default_factory=dict)
+    target: float | None = None
+    seconds_to_target: float | None = None
+    bytes_to_target: float | None = None
+    staleness: Mapping[str, float] | None = None
+    same: bool | None = None
+    best: bool = False
+    verdict: str = ""
+    checks: Mapping[str, CheckRecord] = field(default_factory=dict)
+    tuned_step_size: float | None = None
+    repeatable: bool | None = None
+    runs: int | None = None
+    reference_error: float | None = None
+    predicted_gap: float | None = None
+    theorem: str | None = None
+    rate_predicted: float | None = None
+    rate_measured: float | None = None
+    bound_ratio: float | None = None
+
+
+@dataclass(frozen=True)
+class CurveRecord:
+    """An entry of curves.json: one run, as columns of equal length with None for missing values."""
+
+    variant: str
+    name: str
+    problem: str
+    seed: int
+    world: str
+    chosen: bool
+    clock: Numbers
+    bytes: Numbers
+    seconds: Numbers
+    loss: Numbers
+    step_size: float | None = None
+    diverged: bool = False
+    n: int | None = None
+    servers: int = 0
+    step: Numbers | None = None
+    messages: Numbers | None = None
+    grad_norm2: Numbers | None = None
+    consensus2: Numbers | None = None
+    distance2: Numbers | None = None
+    accuracy: Numbers | None = None
+    bytes_predicted: Numbers | None = None
+
+
+@dataclass(frozen=True)
+class Line:
+    """A plotted line, with an optional confidence interval [low, high].
+
+    `kind` is "measured", "bound" (must not be crossed) or "theory" (must be matched).
+    """
+
+    label: str
+    x: Numbers
+    y: Numbers
+    kind: str = "measured"
+    low: Numbers | None = None
+    high: Numbers | None = None
+
+
+class IntervalFirstLine(Line):
+    """`Line` with the argument order of the former `bench.html.records.Line`."""
+
+    def __init__(
+        self,
+        label: str,
+        x: Numbers,
+        y: Numbers,
+        low: Numbers | None = None,
+        high: Numbers | None = None,
+        kind: str = "measured",
+    ) -> None:
+        super().__init__(label, x, y, kind, low, high)
+
+
+@dataclass(frozen=True)
+class Series:
+    """A plot of a claim or a row."""
+
+    title: str
+    x_label: str
+    y_label: str
+    lines: Sequence[Line]
+    log_x: bool = False
+    log_y: bool = False
+
+
+@dataclass(frozen=True)
+class PlotRecord:
+    """The plots of one row, in plots.json."""
+
+    problem: str
+    name: str
+    series: list[Series]
+
+
+@dataclass(frozen=True)
+class VerdictRecord:
+    """An entry of verdicts.json: a claim, its outcome and its plots."""
+
+    claim: str
+    theorem: str
+    outcome: str
+    reason: str
+    predicted: float | None = None
+    measured: float | None = None
+    low: float | None = None
+    high: float | None = None
+    relation: str = "="
+    series: Sequence[Series] = field(default_factory=list)
+    name: str = ""
+
+
+@dataclass(frozen=True)
+class CellCurve:
+    """The mean curve of an algorithm in simulated time, as columns of equal length."""
+
+    seconds: Numbers
+    bytes: Numbers
+    loss: Numbers
+
+
+@dataclass(frozen=True)
+class CellRecord:
+    """One algorithm of one of the twelve cells."""
+
+    synchronization: str
+    architecture: str
+    algorithm: str
+    outcome: str
+    setting: str
+    curve: CellCurve
+    seconds_to_target: float | None = None
+    bytes_to_target: float | None = None
+    final_loss: float | None = None
+    f_star: float | None = None
+    best_of_cell: bool = False
+    variant: str = ""
+
+
+@dataclass(frozen=True)
+class Replay:
+    """The event log (`services`) of an asynchronous run."""
+
+    variant: str
+    problem: str
+    services: Mapping[str, Numbers]
+
+    def column(self, name: str) -> Array:
+        """Return a column of the event log, without the events that had no reply (-1)."""
+        values = np.array(self.services.get(name, []), dtype=np.float64)
+        return values[np.isfinite(values) & (values >= 0)]
+
+
+@dataclass(frozen=True)
+class Network:
+    """The simulated network, in seconds per message, per byte sent and per byte reduced."""
+
+    name: str = ""
+    alpha: float = 0.0
+    beta: float = 0.0
+    gamma: float = 0.0
+
+
+@dataclass(frozen=True)
+class Facts:
+    """The constants and settings of a problem of dimension `d` with `n` workers."""
+
+    d: int | None = None
+    n: int | None = None
+    f_star: float | None = None
+    steps: int | None = None
+    target_meaning: str = ""
+    grid: Numbers = field(default_factory=list)
+    target: float | None = None
+    sharding: str | None = None
+
+
+@dataclass(frozen=True)
+class Host:
+    """Ranks and cores of a machine."""
+
+    ranks: int
+    cores: int
+
+
+@dataclass(frozen=True)
+class RunFacts:
+    """The settings of a benchmark run; `gradient_seconds` is keyed by problem."""
+
+    problems: Mapping[str, Facts] = field(default_factory=dict)
+    gradient_seconds: Mapping[str, float] = field(default_factory=dict)
+    network: Network | None = None
+    seed: int | None = None
+    seeds: int | None = None
+    grid: Numbers | None = None
+    stragglers: str | None = None
+
+
+@dataclass(frozen=True)
+class Machine:
+    """The contents of machine.json; unknown values are None or empty."""
+
+    ranks: int | None = None
+    hosts: Mapping[str, Host] = field(default_factory=dict)
+    oversubscribed: bool = False
+    mpi: str | None = None
+    mpiddl: str | None = None
+    python: str | None = None
+    numpy: str | None = None
+    mpi4py: str | None = None
+    processor: str | None = None
+    run: RunFacts = field(default_factory=RunFacts)
+    finished: bool = True
+    thread_level: str | None = None
+    blas_threads: int | None = None
+    system: str | None = None
+    mixed_arithmetic: str = ""
+    stages: Mapping[str, float] = field(default_factory=dict)
+    peak_mb: Mapping[str, float] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class StoredRun:
+    """A file in a sweep's runs/: one simulation, with the columns `mpiddl.record.COLUMNS`."""
+
+    settings: Mapping[str, str]
+    curve: Mapping[str, Numbers]
+    diverged: bool
+    sent: int
+    received: int
+
+
+@dataclass(frozen=True)
+class SweepTrial:
+    """The final training loss and test accuracy at one step size; None if the run diverged."""
+
+    step_size: float | None = None
+    loss: float | None = None
+    accuracy: float | None = None
+
+
+@dataclass(frozen=True)
+class SweepCurve:
+    """The mean curve over seeds, as columns of equal length."""
+
+    epochs: Numbers
+    seconds: Numbers
+    bytes: Numbers
+    loss: Numbers
+    accuracy: Numbers
+
+
+@dataclass(frozen=True)
+class SweepRow:
+    """One algorithm in one setting: means over seeds, or None if any seed diverged."""
+
+    problem: str
+    sharding: str
+    name: str
+    workers: int
+    variant: str
+    epochs: float
+    step_size: float | None = None
+    edge: bool = False
+    diverged: bool = False
+    loss: float | None = None
+    accuracy: float | None = None
+    accuracy_std: float | None = None
+    seconds: float | None = None
+    bytes: float | None = None
+    target: float | None = None
+    seconds_to_target: float | None = None
+    bytes_to_target: float | None = None
+    trials: list[SweepTrial] = field(default_factory=list)
+    curve: SweepCurve | None = None
+
+
+@dataclass(frozen=True)
+class SweepRecord:
+    """The contents of sweep.json."""
+
+    epochs: float
+    batch: int
+    seeds: list[int]
+    network: Network
+    stragglers: str
+    left_out: list[str]
+    machine: Machine
+    rows: list[SweepRow]
+
+
+def build(kind: type[T], entry: Any, where: str) -> T:
+    """Build the dataclass `kind` from the JSON object `entry`, ignoring unknown keys.
+
+    Fields may be numbers, strings, records, or lists and mappings of these.
+
+    Raises
+    ------
+    ConfigurationError
+        If a field is missing or has the wrong type, or columns differ in length. The message
+        starts with `where`, the location of `entry`.
+    """
+    if not isinstance(entry, Mapping):
+        raise ConfigurationError(f"{where} is not a JSON object: run bench again")
+    hints, given = get_type_hints(kind), {}
+    for part in fields(kind):  # type: ignore[arg-type]
+        value = entry.get(part.name)
+        if value is not None:
+            given[part.name] = _convert(value, hints[part.name], f"{where}, {part.name!r}")
+        elif part.default is MISSING and part.default_factory is MISSING:
+            raise ConfigurationError(f"{where} has no {part.name!r}: run bench again")
+    columns = [name for name in given if Numbers in (hints[name], *get_args(hints[name]))]
+    if len({len(given[name]) for name in columns}) > 1:
+        raise ConfigurationError(f"{where}: {', '.join(columns)} differ in length: run bench again")
+    return kind(**given)
+
+
+def _convert(value: Any, hint: Any, where: str) -> Any:
+    """Validate `value` against the type `hint`, building nested records."""
+    if hint is Any:
+        return value
+    if hint == Numbers and type(value) is list and {*map(type, value)} <= {int, float, NoneType}:
+        return value  # event logs have up to a million numbers
+    if isinstance(hint, UnionType):  # X | None
+        required = next(one for one in get_args(hint) if one is not NoneType)
+        return None if value is None else _convert(value, required, where)
+    if is_dataclass(hint):
+        return build(hint, value, where)  # type: ignore[arg-type]
+    kind, inner = get_origin(hint) or hint, get_args(hint)
+    kind = list if kind is Sequence else kind
+    fits: Any = (int, float) if kind is float else kind
+    if not isinstance(value, fits) or (isinstance(value, bool) and kind is not bool):
+        shown = repr(value)[:40]
+        raise ConfigurationError(f"{where} is {shown}, not {kind.__name__}: run bench again")
+    if kind is list:
+        return [_convert(one, inner[0], where) for one in value]
+    if kind is Mapping:
+        return {name: _convert(one, inner[1], f"{where}, {name!r}") for name, one in value.items()}
+    return value

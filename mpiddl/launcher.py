@@ -1,0 +1,135 @@
+"""The interface to the process launcher (mpirun or srun): ranks, messages and exit codes.
+
+Importing this module loads neither MPI nor NumPy, so it can report that they are missing.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+import time
+from importlib import import_module
+from typing import Any
+
+from mpiddl.errors import ConfigurationError, MpiddlError
+
+__all__ = [
+    "ArgumentParser",
+    "error_message",
+    "exit_code",
+    "lacking",
+    "launched",
+    "library_name",
+    "mismatch",
+    "rank",
+    "refuse",
+    "remedy",
+    "under_srun",
+]
+
+# In order of precedence: the ranks of an mpirun inside a Slurm step inherit Slurm's variables.
+RANK = ("OMPI_COMM_WORLD_RANK", "PMI_RANK", "PMIX_RANK", "PALS_RANKID", "SLURM_PROCID")
+SIZE = ("OMPI_COMM_WORLD_SIZE", "PMI_SIZE")
+STEP_SIZE = ("SLURM_STEP_NUM_TASKS", "SLURM_NTASKS")
+MPIRUN = ("OMPI_COMM_WORLD_SIZE", "MPI_LOCALNRANKS")  # set by Open MPI's and by MPICH's
+LAST_STEP = 0xFFFFFFF0  # Slurm's larger step ids denote batch scripts and salloc's shell
+
+
+def _first(names: tuple[str, ...]) -> tuple[str, int] | None:
+    values = ((name, os.environ.get(name, "")) for name in names)
+    return next(((name, int(text)) for name, text in values if text.isdecimal()), None)
+
+
+def under_srun() -> bool:
+    """Return whether srun started this process, with no mpirun in between."""
+    step = _first(("SLURM_STEP_ID",))
+    return step is not None and step[1] <= LAST_STEP and _first(MPIRUN) is None
+
+
+def launched() -> tuple[str, int] | None:
+    """Return the name and value of the launcher's process count, or None without a launcher."""
+    return _first(SIZE + STEP_SIZE if under_srun() else SIZE)
+
+
+def rank() -> int:
+    """Return the rank that the launcher gave this process; 0 without a launcher."""
+    found = _first(RANK)
+    return found[1] if found else 0
+
+
+def library_name(version: str) -> str:
+    """Shorten the result of MPI_Get_library_version to name and version."""
+    return " ".join(version.splitlines()[0].split(",")[0].split())
+
+
+def remedy(library: str) -> str:
+    """Return how to start a job whose processes have loaded the MPI `library`."""
+    if under_srun():
+        plugin = "pmix" if "Open MPI" in library else "pmi2"
+        return (
+            f"use srun --mpi={plugin} (srun --mpi=list shows the choices), or that library's "
+            "mpirun inside the allocation"
+        )
+    folder = os.path.dirname(sys.executable)
+    return f"use the mpirun of that library; a pip-installed one is in {folder}"
+
+
+def mismatch(size: int, library: str) -> str | None:
+    """Return an error message if the launcher did not start the `size` ranks that MPI sees."""
+    found = launched()
+    if found is None or found[1] == size:
+        return None
+    return (
+        f"launcher and MPI library differ: the launcher started {found[1]} processes "
+        f"({found[0]}), but {library} sees {size}, so these are separate jobs: {remedy(library)}"
+    )
+
+
+def lacking(modules: tuple[str, ...] = ("numpy", "mpi4py.MPI")) -> str | None:
+    """Return an error message if one of `modules` cannot be imported, otherwise None."""
+    try:
+        for name in modules:
+            import_module(name)
+    except (ImportError, RuntimeError) as error:
+        reason = str(error).partition("\n")[0]
+        return (
+            f"{sys.executable} cannot run the benchmarks: {reason}. Use the project's environment: "
+            "make .venv/.ready && . .venv/bin/activate; or install the dependencies in this one: "
+            "pip install numpy mpi4py mpich rich scipy sympy"
+        )
+    return None
+
+
+def refuse(message: str) -> int:
+    """Print the benchmarks' startup error on rank 0 and return the exit code on every rank."""
+    if rank():
+        time.sleep(1.0)  # once a rank has failed, the launcher may kill rank 0 before it prints
+    else:
+        print(f"mpiddl.bench: {message}", file=sys.stderr, flush=True)
+    return 2
+
+
+def error_message(error: MpiddlError | KeyboardInterrupt, where: str = "") -> str:
+    """Return the line that reports `error` and its notes; `where` names the rank."""
+    if isinstance(error, KeyboardInterrupt):
+        return "mpiddl: interrupted"
+    notes = "".join(f" ({note})" for note in getattr(error, "__notes__", ()))
+    return f"mpiddl: error{where}: {error}{notes}"
+
+
+def exit_code(error: MpiddlError | KeyboardInterrupt) -> int:
+    """Return 130 for an interrupt, 2 for a ConfigurationError, as for bad usage, and else 1."""
+    if isinstance(error, KeyboardInterrupt):
+        return 130
+    return 2 if isinstance(error, ConfigurationError) else 1
+
+
+class ArgumentParser(argparse.ArgumentParser):
+    """Argument parser that prints only on rank 0; use inside `guard` so that all ranks exit."""
+
+    def _print_message(self, message: str, file: Any = None) -> None:
+        mpi = sys.modules.get("mpi4py.MPI")
+        running = mpi is not None and mpi.Is_initialized() and not mpi.Is_finalized()
+        if (mpi.COMM_WORLD.rank if mpi and running else rank()) == 0:
+            super()._print_message(message, file)

@@ -1,0 +1,63 @@
+"""Comparisons between processes that round differently."""
+
+from __future__ import annotations
+
+import platform
+import sys
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+import mpiddl
+from bench.claims.same_in_both_worlds import SameInBothWorlds
+from bench.harness.arithmetic import fingerprint, mixed
+from bench.harness.jobs import Job, Outcome
+from bench.harness.runner import simulated
+from bench.replay import differences
+from bench.replays import Recorded
+from mpiddl.record import COLUMNS, Curve
+from tests.launcher import launch
+
+
+@pytest.mark.parametrize(
+    ("other_cpu", "column", "error", "verdict"),
+    [
+        (True, "loss", 0, "HOLDS"),
+        (True, "loss", 1e-14, "UNDECIDED"),
+        (False, "loss", 1e-14, "FAILS"),
+        (True, "loss", 1e-4, "FAILS"),
+        (True, "bytes", 1e-14, "FAILS"),
+    ],
+)
+def test_only_rounding_errors_between_different_cpus_are_allowed(other_cpu, column, error, verdict):
+    variant = mpiddl.Variant.parse("bsp / allreduce / identity / whole / sgd:0.1")
+    job = Job(0, mpiddl.Run(variant, mpiddl.problem("breast_cancer", 2), 2))
+    made, cpus = simulated(job), frozenset(["other" if other_cpu else fingerprint()])
+    rows = np.array(made.curve.rows)
+    rows[-1, COLUMNS.index(column)] *= 1 + error
+    real = replace(made, curve=Curve(tuple(map(tuple, rows))), arithmetic=cpus)
+    found = SameInBothWorlds().judge({0: Outcome.of(job, made, real, None)}, None)
+    assert found.outcome.value == verdict
+    assert ("one node type" in found.reason) == (other_cpu and error > 0)
+    recorded = Recorded("", job.run, None, real.curve.as_dict(), None, cpus)
+    assert bool(differences(recorded, made.curve)) == (verdict == "FAILS")
+
+
+def test_ranks_that_round_differently_are_named():
+    assert not mixed("aaa")
+    assert mixed("abac").startswith("ranks 1, 3 round differently")
+
+
+@pytest.mark.full
+@pytest.mark.skipif(platform.machine() != "x86_64", reason="selects OpenBLAS's SSE3 kernels")
+def test_the_bench_passes_with_other_blas_kernels_on_one_rank(tmp_path):
+    bench = "-m mpiddl.bench --quick --problem digits_mlp --claims same_in_both_worlds".split()
+    bench += ["--out", str(tmp_path)]
+    other = [":", "-np", "1", "env", "OPENBLAS_CORETYPE=Prescott", sys.executable]
+    job = launch(3, [*bench, *other, *bench])
+    assert job.code == 0, job.all
+    assert "rank 3 rounds differently" in job.out
+    assert "1 claim: 0 hold, 0 fail, 1 undecided" in job.out
+    replay = launch(1, ["-m", "mpiddl.bench", "replay", str(tmp_path)])
+    assert replay.code == 0, replay.all
