@@ -42,7 +42,7 @@ def reads_detached(nodes: Iterable[Any], x: Array) -> bool:
     """Return whether a node saved a part of `x` (d,) to which it passes no gradient."""
     memory = range(x.ctypes.data, x.ctypes.data + x.nbytes)
     for node in nodes:
-        for name in _saved_names(type(node)):
+        for name in _saved_names(node.__class__):
             saved = getattr(node, name)
             for one in saved if isinstance(saved, tuple) else (saved,):
                 tensor = getattr(one, "data", None)

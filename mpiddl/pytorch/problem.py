@@ -151,7 +151,7 @@ class TorchProblem(Sampled):
         with self._seeded():
             self._fetch(self.batch(0, 0)[2].rows)  # so that servers too reject a wrong batch type
         both = joined(self._module, self._loss)
-        values = {
+        values: dict[str, Any] = {
             "the submodules of the module and the loss, and their settings": [
                 # other classes may show per-rank values
                 (name, type(one), type(one).__module__.startswith("torch.nn") and _settings(one))
@@ -331,7 +331,7 @@ class TorchProblem(Sampled):
 
     def _trained(self, x: Array) -> Copy:
         """Return a copy with the parameters `x` (d,) and their buffers, in evaluation mode."""
-        x = np.require(x, self.dtype, "CW")
+        x = np.require(x, self.dtype, ("C", "W"))
         if x.shape != self._start.shape:
             raise ConfigurationError(
                 f"x must have shape {self._start.shape}, got {x.shape}: pass the x of a result"

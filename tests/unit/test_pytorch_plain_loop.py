@@ -191,6 +191,7 @@ CASES = {
     "scripted": lambda: torch.jit.script(net(nn.BatchNorm1d(8), nn.Dropout())),
     "traced": lambda: torch.jit.trace(net(), INPUTS),
     "fx": lambda: torch.fx.symbolic_trace(net(nn.BatchNorm1d(8))),
+    "compiled": lambda: torch.compile(net(nn.BatchNorm1d(8)), backend="eager"),
     "tied": lambda: changed(lambda m: setattr(m[1], "weight", m[0].weight)),
     "skipped at random": lambda: net(
         Layer(lambda s, a: a if s.training and torch.rand(()) < 0.5 else s.f(a), f=linear())
@@ -286,7 +287,9 @@ def step_once(problem, x, step):
 
 
 @pytest.mark.parametrize("overlap", [True, False])
-@pytest.mark.parametrize("case", CASES)
+@pytest.mark.parametrize(
+    "case", [pytest.param(c, marks=pytest.mark.full) if c == "compiled" else c for c in CASES]
+)
 def test_training_equals_a_plain_loop(case, overlap):
     given = build(case)
     problem = TorchProblem(*given, LOADER, 2, order="loader", batch_norm="running", overlap=overlap)
