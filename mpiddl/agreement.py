@@ -29,6 +29,7 @@ from mpiddl.arrays import Array, on_host
 from mpiddl.devices import device_of
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.base import Base
+from mpiddl.problems.placement import OnDevice
 
 if TYPE_CHECKING:
     from mpiddl.comm.out_of_band import Aside
@@ -86,6 +87,7 @@ def digests(problem: Any) -> dict[str, str]:
 
 def _values(problem: Any) -> dict[str, Any]:
     local = bool(getattr(problem, "local_data", False))
+    problem = problem.host if isinstance(problem, OnDevice) else problem
     values = {
         "the number of workers": problem.workers,
         "the layer names": problem.layout.names,

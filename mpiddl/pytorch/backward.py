@@ -179,7 +179,7 @@ class Copy:
     def _announce(self, layer: int, _: Any) -> None:
         self._ready.put(layer)
 
-    def _collect(self) -> None:
+    def collect(self) -> None:
         """Move any gradient that a hook or `zero_grad` replaced back into g."""
         for parameter, gradient in zip(self.layers, self._gradients, strict=True):
             if (found := parameter.grad) is not gradient:
@@ -208,11 +208,11 @@ class Copy:
         if thread is None or not self._overlaps:
             self._ready = SimpleQueue()
             run()
-            self._collect()
+            self.collect()
             self._check_unchanged()
             yield from reversed(range(len(self.layers)))
             return
-        self._collect()
+        self.collect()
         self._check_unchanged()
         if not self._hooked:
             self._hooked = True

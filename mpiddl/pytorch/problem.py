@@ -28,7 +28,7 @@ from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
 from mpiddl.agreement import DATA, digest
-from mpiddl.arrays import Array
+from mpiddl.arrays import Array, parts
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Constants, Event
@@ -303,10 +303,10 @@ class TorchProblem(Sampled):
         if rows.size % size and self._needs_full_batches:
             kept = np.resize(rows, (max(1, rows.size // size), size))
             return [*kept], batch._replace(scale=batch.scale * rows.size / kept.size)
-        parts = -(-rows.size // size)
+        count = -(-rows.size // size)
         if size > 1:  # split evenly, since batch norm needs > 1 sample
-            parts = max(1, min(parts, rows.size // 2))
-        return np.array_split(rows, parts), batch
+            count = max(1, min(count, rows.size // 2))
+        return np.array_split(rows, count), batch
 
     @cached_property
     def _needs_full_batches(self) -> bool:
@@ -329,9 +329,9 @@ class TorchProblem(Sampled):
         summed = getattr(self._loss, "reduction", None) == "sum"
         return int(self._batch if summed and self._batch else rows.size)
 
-    def _trained(self, x: Array) -> Copy:
-        """Return a copy with the parameters `x` (d,) and their buffers, in evaluation mode."""
-        x = np.require(x, self.dtype, ("C", "W"))
+    def _trained(self, x: Array, owned: bool = False) -> Copy:
+        """Return a copy in evaluation mode, with views of `x` (d,) and the matching buffers."""
+        x = x if owned else np.array(x, self.dtype)  # the module might write to it
         if x.shape != self._start.shape:
             raise ConfigurationError(
                 f"x must have shape {self._start.shape}, got {x.shape}: pass the x of a result"
@@ -356,13 +356,13 @@ class TorchProblem(Sampled):
     def _copy_at(self, x: Array, state: State) -> Copy:
         copy = self._copy(state)
         for parameter, value in zip(copy.layers, copy.views(x), strict=True):
-            parameter.data = value.clone()  # torch.save would write all of x for a view
+            parameter.data = value
         return copy
 
     @contextmanager
-    def _evaluating(self, x: Array) -> Iterator[Copy]:
+    def _evaluating(self, x: Array, owned: bool = False) -> Iterator[Copy]:
         with _autograd(), self._seeded():
-            copy = self._trained(x)
+            copy = self._trained(x, owned)
             yield copy
             copy.release()
 
@@ -372,13 +372,18 @@ class TorchProblem(Sampled):
         It has the buffers of the run that ended at `x`, or else of the latest run. A new
         TorchProblem trains it in its former modes.
         """
-        with _autograd():
-            return self._trained(x).module
+        return self._exported(x).module
 
     def trained_loss(self, x: Array) -> Any:
         """Return the loss with its parameters from `x` (d,), like `holding` for the module."""
+        return self._exported(x).loss
+
+    def _exported(self, x: Array) -> Copy:
         with _autograd():
-            return self._trained(x).loss
+            copy = self._trained(x)
+            for one in copy.layers:
+                one.data = one.data.clone()  # torch.save would write all of x for a view
+        return copy
 
     def _losses(self, copy: Copy) -> list[float]:
         """Return the weighted loss of every batch."""
@@ -396,18 +401,21 @@ class TorchProblem(Sampled):
 
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x), or grad f_i(x) of one worker; float64 (d,), a new array."""
-        parts, batch = self._parts(worker)
-        with self._evaluating(x) as copy:
-            for one in copy.layers:
-                one.grad = torch.zeros_like(one)
-            for rows in parts:
+        batches, batch = self._parts(worker)
+        out: Array = np.zeros(self.layout.size)
+        if self.dtype == np.float32:  # to save memory, both vectors start as halves of the result
+            values, g = np.split(out.view(np.float32), 2)
+        else:
+            values, g = np.empty_like(out), out
+        values[...] = np.reshape(x, values.shape)
+        with self._evaluating(values, owned=True) as copy:
+            copy.lie_in(values, g)
+            for rows in batches:
                 loss = self._mean(copy.module, rows, copy.loss)
                 differentiate(loss * (self._weight(rows) * batch.scale))
-            gradients = [one.grad for one in copy.layers]
-        out = np.full(self.layout.size, batch.shift)
-        for span, gradient in zip(self._spans, gradients, strict=True):
-            if gradient is not None:
-                out[span] += gradient.detach().to_dense().numpy().ravel()
+            copy.collect()
+        for span in parts(out.size):  # in ascending order, no unread entry is overwritten
+            out[span] = g[span].astype(np.float64) + batch.shift
         return out
 
     def noise2(self, x: Array) -> float:

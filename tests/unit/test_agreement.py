@@ -13,6 +13,7 @@ from mpiddl.agreement import check_problem, comparable
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import problem
+from mpiddl.problems.placement import OnDevice
 from mpiddl.problems.tabular import RidgeRegression
 
 ROWS = np.random.default_rng(0).normal(size=(30_000, 3))
@@ -64,6 +65,7 @@ def edited():
         (ridge, {"rows": edited()}, "the training data"),
         (ridge, {"rows": ROWS[::-1]}, "the training data"),
         (ridge, {"rows": ROWS[1:]}, "the training data"),
+        (lambda **kw: OnDevice(ridge(**kw), None), {"rows": -ROWS}, "the training data"),
         (ridge, {"batch": 8}, "the batch size: 16 on rank 0; 8 on rank 2"),
         (ridge, {"sharding": "disjoint"}, "the sharding"),
         (ridge, {"lam": 0.5}, "the penalty"),

@@ -332,6 +332,15 @@ def test_autocast_around_a_run_casts_the_current_weights():
     assert not np.allclose(x, flat(*plain_loop([build("tied")], loader)), atol=1e-6)
 
 
+def test_full_gradient_of_a_large_float32_module():
+    module = nn.Sequential(nn.Linear(8, 30_000), nn.Linear(30_000, 3)).float()
+    loader = data.DataLoader(data.TensorDataset(INPUTS.float(), LABELS), 6)
+    problem = TorchProblem(module, CE, loader, 1)
+    CE(module(INPUTS.float()), LABELS).backward()
+    expected = torch.cat([one.grad.flatten() for one in module.parameters()])
+    np.testing.assert_allclose(problem.full_gradient(problem.start()), expected, atol=1e-5)
+
+
 def test_a_run_leaves_the_global_generators_alone():
     def draws(between):
         with seeded(5):
