@@ -39,12 +39,14 @@ def _execute_without_mpi(argv: Sequence[str]) -> None:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run the command in `argv` (default: the command line); return 0, or 2 if MPI is missing.
+    """Run the command in `argv` (default: the command line); return 0, or 2 if MPI is unusable.
 
     Raises SystemExit after --help (code 0), a failed check or claim (1) or a usage error (2).
     """
     argv = sys.argv[1:] if argv is None else argv
     mode = mode_of(argv)
+    if mode in (Mode.MPI, Mode.SIMULATED) and (warning := launcher.srun_warning()):
+        print(f"mpiddl: {warning}", file=sys.stderr, flush=True)
     if mode is Mode.DIAGNOSTIC:
         _execute_without_mpi(argv)
     elif mode is Mode.SERIAL and "mpi4py.MPI" not in sys.modules:  # else the caller runs under MPI
@@ -58,6 +60,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     else:
         from mpiddl.comm.guard import guard
 
+        mpi = sys.modules["mpi4py.MPI"]
+        library = launcher.library_name(mpi.Get_library_version())
+        if message := launcher.mismatch(mpi.COMM_WORLD.size, library):
+            return launcher.refuse(message)  # once, whereas each separate job's guard would print
         with guard():
             _execute(argv)
     return 0

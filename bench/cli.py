@@ -63,6 +63,11 @@ COMMANDS = {
         "list variants, recipes, problems, claims, networks, theorems",
         mode=Mode.SERIAL,
     ),
+    "doctor": Command(
+        "bench.doctor.command:doctor",
+        "check MPI, launcher, cores, shared memory and GPUs; run it alone or under the launcher",
+        mode=Mode.DIAGNOSTIC,
+    ),
     "verify": Command(
         "bench.verify:verify", "run the trials of every theorem under MPI", ADD["verify"]
     ),

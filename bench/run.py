@@ -19,7 +19,16 @@ from bench.harness.jobs import Found, Job, check
 from bench.harness.root import communicator, from_root
 from bench.harness.runner import JobRunner
 from bench.harness.sweep import Choice, Table, Terms, learnt, round_up
-from bench.harness.variants import DEFAULT, SEEDS, STEPS, Entry, entries_of, freed, grid_of
+from bench.harness.variants import (
+    DEFAULT,
+    SEEDS,
+    STEPS,
+    Entry,
+    entries_of,
+    freed,
+    grid_of,
+    shared_entry_files,
+)
 from bench.options import Options
 from bench.output.console import Progress, describe, lines, open_console, peak, place
 from bench.perfmodel.cluster import MEASURED, Preset, is_file, preset, read_network
@@ -237,7 +246,7 @@ def run(options: Options) -> None:
     SystemExit
         With code 1, on rank 0, if a row or a claim fails.
     """
-    with communicator() as comm:
+    with communicator() as comm, shared_entry_files(comm, options.entries):
         refuse_together(comm, options.out)
         network = network_of(comm, options.network)
         budget = Budget(comm.size, options.seeds, options.seed, network.network, options.quick)

@@ -63,8 +63,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run bench with the options `argv` (default: the command line); return the exit code."""
     if __name__ == "__main__" and not __package__:
         return refuse("start it as a module: python -m mpiddl.bench")
-    for name in THREADS:
-        os.environ.setdefault(name, "1")
+    argv = sys.argv[1:] if argv is None else argv
+    if "doctor" not in argv[:1]:  # it reports what the user's own programs get
+        for name in THREADS:
+            os.environ.setdefault(name, "1")
     os.environ.setdefault(QUEUE, "8")  # the default of 64 costs each of 32 ranks 10 MB
     os.environ.setdefault(ONE_COPY, str(int(readable())))
     keep_memory()

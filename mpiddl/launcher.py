@@ -18,13 +18,16 @@ __all__ = [
     "ArgumentParser",
     "error_message",
     "exit_code",
+    "in_job",
     "lacking",
     "launched",
     "library_name",
+    "library_version",
     "mismatch",
     "rank",
     "refuse",
     "remedy",
+    "srun_warning",
     "under_srun",
 ]
 
@@ -34,6 +37,13 @@ SIZE = ("OMPI_COMM_WORLD_SIZE", "PMI_SIZE")
 STEP_SIZE = ("SLURM_STEP_NUM_TASKS", "SLURM_NTASKS")
 MPIRUN = ("OMPI_COMM_WORLD_SIZE", "MPI_LOCALNRANKS")  # set by Open MPI's and by MPICH's
 LAST_STEP = 0xFFFFFFF0  # Slurm's larger step ids denote batch scripts and salloc's shell
+VERSION = """
+try:
+    from mpi4py import MPI
+except Exception as error:
+    raise SystemExit(str(error))
+print(MPI.Get_library_version())
+"""
 
 
 def _first(names: tuple[str, ...]) -> tuple[str, int] | None:
@@ -52,10 +62,33 @@ def launched() -> tuple[str, int] | None:
     return _first(SIZE + STEP_SIZE if under_srun() else SIZE)
 
 
+def in_job() -> bool:
+    """Return whether a launcher started this process; Slurm's batch script does not count."""
+    return launched() is not None or _first(RANK[:-1]) is not None
+
+
 def rank() -> int:
     """Return the rank that the launcher gave this process; 0 without a launcher."""
     found = _first(RANK)
     return found[1] if found else 0
+
+
+def library_version() -> str:
+    """Return MPI_Get_library_version from a child process, so that MPI is not initialized.
+
+    Raises
+    ------
+    ConfigurationError
+        If mpi4py or its MPI library cannot be loaded.
+    """
+    import subprocess
+
+    command = [sys.executable, "-W", "ignore", "-c", VERSION]
+    environment = os.environ | {"MPI4PY_RC_INITIALIZE": "0"}
+    child = subprocess.run(command, env=environment, capture_output=True, errors="replace")
+    if child.returncode:
+        raise ConfigurationError(child.stderr.partition("\n")[0] or "importing mpi4py crashes")
+    return child.stdout
 
 
 def library_name(version: str) -> str:
@@ -84,6 +117,22 @@ def mismatch(size: int, library: str) -> str | None:
         f"launcher and MPI library differ: the launcher started {found[1]} processes "
         f"({found[0]}), but {library} sees {size}, so these are separate jobs: {remedy(library)}"
     )
+
+
+def srun_warning() -> str:
+    """Return a warning on rank 0 if srun's plugin is likely to make MPI_Init abort, else "".
+
+    This is not an error, since sites can build either library for the other's plugin.
+    """
+    if not under_srun() or rank():
+        return ""
+    try:
+        version = library_version()
+    except ConfigurationError:
+        return ""
+    offered, name = "PMIX_RANK" in os.environ, library_name(version)
+    doubtful = not offered if "Open MPI" in name else offered and "--with-pmix" not in version
+    return f"if {name} does not start under this srun, {remedy(name)}" if doubtful else ""
 
 
 def lacking(modules: tuple[str, ...] = ("numpy", "mpi4py.MPI")) -> str | None:

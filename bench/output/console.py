@@ -34,7 +34,16 @@ from bench.harness.arithmetic import REMEDY, TOLERANCE
 if TYPE_CHECKING:
     from rich.console import Console
 
-__all__ = ["Place", "Progress", "describe", "lines", "open_console", "peak", "place"]
+__all__ = [
+    "Place",
+    "Progress",
+    "blas_threads",
+    "describe",
+    "lines",
+    "open_console",
+    "peak",
+    "place",
+]
 
 # Process names as in /proc, truncated to 15 characters.
 LAUNCHERS = {
@@ -220,7 +229,8 @@ def _processor() -> str:
     return next(names, platform.machine())
 
 
-def _blas_threads() -> int | None:
+def blas_threads() -> int | None:
+    """Return the number of BLAS threads that the environment sets, or None."""
     for name in ("OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "OMP_NUM_THREADS"):
         if os.environ.get(name, "").isdecimal():
             return int(os.environ[name])
@@ -266,7 +276,7 @@ def describe(library: str, thread_level: str, places: Sequence[Place]) -> dict[s
         "ranks": len(places),
         "hosts": {host: {"ranks": ranks[host], "cores": len(cores[host])} for host in ranks},
         "oversubscribed": any(ranks[host] > len(cores[host]) for host in ranks),
-        "blas_threads": _blas_threads(),
+        "blas_threads": blas_threads(),
         "mpiddl": mpiddl.__version__,
         "python": platform.python_version(),
         "numpy": np.__version__,

@@ -18,6 +18,7 @@ from bench.harness.jobs import Job, Made, Outcome
 from bench.harness.root import communicator, from_root
 from bench.harness.runner import effort, simulated
 from bench.harness.sweep import gap
+from bench.harness.variants import shared_entry_files
 from bench.output.console import Progress
 from bench.run import network_of, opening, refuse_together
 from bench.sweep.options import SweepOptions
@@ -101,7 +102,7 @@ def sweep(options: SweepOptions) -> None:
     """
     out = options.out
     assert out is not None
-    with communicator() as comm:
+    with communicator() as comm, shared_entry_files(comm, options.entries):
         experiment = Experiment(options, network_of(comm, options.network).network)
         search = experiment.sweep
         refuse_together(comm, out / "runs")

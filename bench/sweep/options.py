@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from bench.arguments import WHERE, add_plugin
-from bench.harness.variants import entry
+from bench.arguments import MAX_SEEDS, WHERE, add_plugin, variant_or_plugin
 from bench.options import Options, above, network, reader, steps, whole
+from mpiddl.limits import MAX_SIMULATED_RANKS
 from mpiddl.registry import unknown
 
 __all__ = ["PROBLEMS", "SHARDINGS", "VARIANTS", "SweepOptions", "add_sweep"]
@@ -42,7 +42,7 @@ class SweepOptions(Options):
 
 
 def _worker_counts(text: str) -> tuple[int, ...]:
-    return tuple(sorted({whole(1, item.strip()) for item in text.split(",")}))
+    return tuple(sorted({whole(1, item.strip(), MAX_SIMULATED_RANKS) for item in text.split(",")}))
 
 
 def _shardings(text: str) -> tuple[str, ...]:
@@ -67,10 +67,10 @@ def add_sweep(parser: argparse.ArgumentParser) -> None:
         "sooner. Each run is saved as it finishes. Repeat the command to resume, or change it to "
         "extend the sweep. The exit code is 3 if --time-limit leaves runs unfinished."
     )
-    add, positive = parser.add_argument, partial(whole, 1)
+    add = parser.add_argument
     add("--problem", dest="problems", action="append", default=[], metavar="NAME",
         help=f"a classifier from list; repeatable; default: {' and '.join(PROBLEMS)}")  # fmt: skip
-    add("--variant", dest="entries", type=reader(entry), action="append", default=[],
+    add("--variant", dest="entries", type=reader(variant_or_plugin), action="append", default=[],
         metavar="TEXT", help="a name from list, or a variant string; repeatable; "
         f"default: {', '.join(VARIANTS)}")  # fmt: skip
     add_plugin(parser)
@@ -81,11 +81,11 @@ def add_sweep(parser: argparse.ArgumentParser) -> None:
     add("--grid", type=steps, metavar="A,B,..", help="step sizes to try; default: by problem")
     add("--epochs", type=partial(above, "a number of epochs"), metavar="E",
         help="passes over the training set, by all workers together; default: 5")  # fmt: skip
-    add("--batch", type=positive, default=SweepOptions.batch, metavar="N",
+    add("--batch", type=partial(whole, 1), default=SweepOptions.batch, metavar="N",
         help="samples per worker and gradient; default: %(default)s")  # fmt: skip
     add("--seed", type=partial(whole, 0), default=0, metavar="N",
         help="the first seed, which selects the step size; default: 0")  # fmt: skip
-    add("--seeds", dest="repetitions", type=positive, metavar="N",
+    add("--seeds", dest="repetitions", type=partial(whole, 1, limit=MAX_SEEDS), metavar="N",
         help="runs at the selected step size; default: 2")  # fmt: skip
     add("--network", type=reader(network), default="2e-5,8e-8", metavar=WHERE,
         help="the simulated network; default: %(default)s (100 Mbit/s)")  # fmt: skip

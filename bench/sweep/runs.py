@@ -14,6 +14,7 @@ from typing import Any, cast
 
 import numpy as np
 
+from bench.arguments import MAX_STEPS
 from bench.harness.sweep import Sweep, require_stragglers, round_up
 from bench.harness.variants import Entry, entry, freed, grid_of, with_all
 from bench.sweep.options import PROBLEMS, VARIANTS, SweepOptions
@@ -124,13 +125,20 @@ class Experiment:
     def _case(self, name: str, sharding: str, workers: int, given: Entry) -> Case:
         """Return a validated case."""
         options, samples = self.options, self.samples[name]
-        if workers > samples:
-            raise ConfigurationError(f"{name} has only {samples} samples: use fewer workers")
+        if max(workers, options.batch) > samples:
+            raise ConfigurationError(
+                f"{name} has only {samples} samples: --workers and --batch must not exceed that"
+            )
+        gradients = self.epochs * samples / (workers * options.batch)
+        if gradients > MAX_STEPS:
+            raise ConfigurationError(
+                f"{self.epochs:g} epochs exceed {MAX_STEPS:,} gradients per worker: lower --epochs"
+            )
         instance = _problem(name, sharding, workers, options.batch, options.seed)
         seconds = stragglers.parse(options.stragglers, options.seed).model.mean
         (resolved,) = freed([given], instance, seconds, self.network)
-        periodic = [Entry(with_all([*map(str.strip, split(one.line))])) for one in self.names]
-        steps = round_up(ceil(self.epochs * samples / (workers * options.batch)), periodic)
+        periodic = [Entry(with_all(split(one.line))) for one in self.names]
+        steps = round_up(ceil(gradients), periodic)
         case = Case(name, sharding, workers, self.names[given], resolved, steps)
         run = self._run(case, self._step_sizes(case)[0], options.seed)
         run.check(run.ranks)

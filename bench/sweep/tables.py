@@ -16,6 +16,7 @@ from bench.output.numbers import count, plain, seconds, share, size
 from bench.output.schema import SweepRecord, SweepRow
 from bench.output.tables import plain_table
 from bench.sweep.options import SHARDINGS
+from mpiddl.inputs.errors import csv_text
 
 __all__ = ["save", "settings", "show"]
 
@@ -68,7 +69,7 @@ def save(folder: Path, summary: SweepRecord) -> list[str]:
     columns = [field.name for field in fields(SweepRow) if field.name not in ("trials", "curve")]
     writer = csv.DictWriter(text, columns, extrasaction="ignore", lineterminator="\n")
     writer.writeheader()
-    writer.writerows(contents["rows"])
+    writer.writerows(row | {"problem": csv_text(row["problem"])} for row in contents["rows"])
     write(folder / "sweep.json", contents)
     write_text(folder / "sweep.csv", text.getvalue())
     return ["sweep.json", "sweep.csv"]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mpiddl.launcher import mismatch
+from mpiddl.launcher import mismatch, srun_warning
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -168,3 +168,19 @@ def test_the_remedy_for_a_mismatch_fits_the_launcher(monkeypatch, variables, lib
     monkeypatch.setattr(os, "environ", dict(variables))
     assert remedy in mismatch(1, library)
     assert mismatch(4, library) is None
+
+
+@pytest.mark.parametrize(
+    ("version", "variable", "warns"),
+    [
+        ("Open MPI v4.1.4", "PMI_RANK", True),
+        ("Open MPI v4.1.4", "PMIX_RANK", False),
+        ("MPICH Version: 5.0.1", "PMIX_RANK", True),
+        ("MPICH Version: 5.0.1", "PMI_RANK", False),
+        ("MPICH Version: 5.0.1\nMPICH configure: --with-pmix=/usr", "PMIX_RANK", False),
+    ],
+)
+def test_a_plugin_under_which_mpi_aborts_is_announced(monkeypatch, version, variable, warns):
+    monkeypatch.setattr(os, "environ", STEP | {variable: "0"})
+    monkeypatch.setattr("mpiddl.launcher.library_version", lambda: version)
+    assert ("srun --mpi=" in srun_warning()) == warns

@@ -1,0 +1,39 @@
+"""Writers and readers of result folders share one schema."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict
+from importlib import import_module
+
+import pytest
+
+from bench.html.results import read
+from bench.output.schema import Line
+from tests.launcher import launch
+
+
+def undeclared(written, parsed):
+    """Return the keys of the JSON value `written` that its records dropped."""
+    if isinstance(written, dict):
+        inner = (undeclared(written[key], parsed[key]) for key in written.keys() & parsed.keys())
+        return (written.keys() - parsed.keys()).union(*inner)
+    return set().union(*map(undeclared, written, parsed)) if isinstance(written, list) else set()
+
+
+@pytest.mark.parametrize("flag", ["", pytest.param("--full", marks=pytest.mark.full)])
+def test_the_schema_declares_every_key_that_is_written(tmp_path, flag):
+    options = f"--quick --problem digits_mlp --variant bsp --claims same_in_both_worlds {flag}"
+    job = launch(1, ["-m", "mpiddl.bench", *options.split(), "--out", str(tmp_path)])
+    assert job.code == 0, job.all
+    written = {path.stem: json.loads(path.read_text("utf-8")) for path in tmp_path.glob("*.json")}
+    written["rows"] = written.pop("table")
+    written["rows"][0]["checks"]["bytes"]["control"] = 1
+    assert undeclared(written, asdict(read(tmp_path))) == {"control"}
+
+
+def test_both_released_argument_orders_make_the_same_line():
+    written = import_module("bench.series").Line("a", [1], [2], "bound", [0], [3])
+    parsed = import_module("bench.html.records").Line("a", [1], [2], [0], [3], "bound")
+    assert isinstance(parsed, Line)
+    assert asdict(written) == asdict(parsed)
