@@ -1,6 +1,6 @@
 """Blocking all-reduces of the caller's arrays, CPU tensors and numbers.
 
-Every call starts with an exchange of 8-byte digests of its arguments, so that mismatched calls
+Every call starts with an exchange of digests of its arguments, so that mismatched calls
 raise on all ranks instead of hanging or mixing unrelated data.
 """
 
@@ -16,17 +16,20 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.comm.collectives import auto
+from mpiddl.comm.collectives import auto, halving_doubling
 from mpiddl.comm.collectives import collective as chosen
 from mpiddl.comm.collectives.blocks import blocks
 from mpiddl.comm.engine import Engine
+from mpiddl.comm.node import PROPOSAL
 from mpiddl.comm.out_of_band import Aside
+from mpiddl.comm.summation import divide
 from mpiddl.devices import device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
 __all__ = ["SharedGradient", "allreduce"]
 
 NATIVE = 16 << 10  # bytes up to which `auto` calls MPI_Allreduce
+ARGUMENTS = "the shape, dtype, op and collective of allreduce"
 FLOATS = {np.dtype(np.float32): "float32", np.dtype(np.float64): "float64"}
 _serial = count()  # tells SharedGradients of equal shape apart
 
@@ -69,10 +72,17 @@ def allreduce(
     ConfigurationError
         On all ranks, if they disagree on shape, dtype, `op` or `collective`, or one is unknown.
     """
-    if isinstance(comm, Aside):  # an MPICommunicator
-        return _allreduce(x, comm, op, str(collective).strip(), out)
-    with _attached()(comm) as ours:
-        return _allreduce(x, ours, op, str(collective).strip(), out)
+    attached = None if isinstance(comm, Aside) else _attached()(comm)
+    ours = attached.comm if attached else comm
+    try:
+        if collective == "auto" and (op == "mean" or op == "sum") and _are_plain(x, out):
+            _auto(ours, x, out, op)
+            return out
+        return _allreduce(x, ours, str(op), str(collective).strip(), out)
+    except BaseException as error:
+        if attached:
+            attached.fail(error)
+        raise
 
 
 @cache
@@ -90,17 +100,20 @@ def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None)
         _agree(comm, str(error))
         raise
     on_host = isinstance(source, np.ndarray)
-    where = "" if on_host or collective not in ("auto", "native") else "on a device"
-    _agree(comm, source.shape, FLOATS[source.dtype], str(op), collective, where)
-    mean, xp = _is_mean(op), namespace(source)
     direct = target is not None and target.flags.c_contiguous
-    total: Array = target if direct else xp.empty(source.shape, source.dtype)
-    flat = total.reshape(-1)
-    if collective != "auto" or not on_host or np.may_share_memory(source, total):
-        total[...] = source  # free if they are the same memory
-        _reduce(comm, flat, flat, collective, mean)
+    total: Array = target if direct else namespace(source).empty(source.shape, source.dtype)
+    if collective == "auto" and on_host and op in ("mean", "sum"):
+        if np.may_share_memory(source, total):
+            total[...], source = source, total  # free if they are the same view
+        _auto(comm, source, total, op)
     else:
-        _reduce(comm, source.ravel(), flat, collective, mean)
+        where = () if on_host or collective not in ("auto", "native") else ("on a device",)
+        _agree(comm, source.shape, source.dtype, op, collective, *where)
+        mean, algorithm = _is_mean(op), chosen(collective, comm.size)
+        total[...] = source
+        Engine(comm).run(algorithm(comm, total.reshape(-1)))
+        if mean:
+            total /= comm.size
     if target is not None:
         if not direct:
             target[...] = total
@@ -112,17 +125,35 @@ def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None)
     return float(total) if _is_number(x) else total
 
 
-def _reduce(comm: Any, x: Array, out: Array, collective: str, mean: bool) -> None:
-    """Reduce x (b,) into `out` (b,), which is x unless the collective is `auto`."""
-    if collective != "auto":
-        Engine(comm).run(chosen(collective, comm.size)(comm, out))
-    elif x.nbytes <= NATIVE and isinstance(x, np.ndarray):
-        comm.native_sum(x, out)
+def _are_plain(x: Any, out: Any) -> bool:
+    """Return whether `_auto` takes the arguments as they are; quick, and False if in doubt."""
+    return (
+        type(x) is type(out) is np.ndarray
+        and x.dtype is out.dtype
+        and x.dtype in FLOATS
+        and x.shape == out.shape
+        and out.flags.carray
+        and (x is out or x.base is out.base is None or not np.may_share_memory(x, out))
+    )
+
+
+def _auto(comm: Any, x: Array, out: Array, op: str) -> None:
+    """Reduce a NumPy array into a C-contiguous `out`, which is x or does not overlap it."""
+    text, digest = _signature(x.shape, x.dtype, op, "auto")
+    flat, divisor = out.ravel(), comm.size if op == "mean" else 1
+    source, short = flat if x is out else x.ravel(), x.nbytes <= NATIVE
+    done = None if short else comm.reduce_if_same(digest, source, flat, divisor)
+    if done:
+        comm.traffic.share(halving_doubling.transfers(comm.rank, comm.size, x.size, x.itemsize))
+    elif done is False or not comm.same(digest):
+        comm.agree(ARGUMENTS, text)  # raises
+    elif short:
+        comm.native_sum(source, flat)
+        divide(flat, divisor)
+    elif comm.node(blocking=True).shares:  # the first call has just allocated it
+        _auto(comm, x, out, op)
     else:
-        Engine(comm).run(auto.allreduce(comm, x, out=out, mean=mean))
-        return
-    if mean:
-        out /= comm.size
+        Engine(comm).run(auto.allreduce(comm, source, out=flat, mean=op == "mean"))
 
 
 def _is_mean(op: str) -> bool:
@@ -201,15 +232,15 @@ def _is_broadcast(x: Array) -> bool:
 
 @lru_cache(maxsize=1024)
 def _signature(*arguments: object) -> tuple[str, bytes]:
-    text = " ".join(map(str, arguments)).strip()
-    return text, blake2b(ascii(text).encode(), digest_size=8).digest()
+    text = " ".join(map(str, arguments))
+    return text, blake2b(ascii(text).encode(), digest_size=PROPOSAL.size).digest()
 
 
 def _agree(comm: Any, *arguments: object) -> None:
     """Wait for all ranks; raise ConfigurationError on all unless their `arguments` are equal."""
     text, digest = _signature(*arguments)
     if not comm.same(digest):
-        comm.agree("the shape, dtype, op and collective of allreduce", text)
+        comm.agree(ARGUMENTS, text)
 
 
 class SharedGradient:
@@ -246,7 +277,7 @@ class SharedGradient:
             raise BufferMismatch(message) from error
         self._comm, self._name = ours, f"SharedGradient {like.shape} {like.dtype}"
         _agree(ours, self._name)
-        self._node = node = ours.node()
+        self._node = node = ours.node(blocking=True)
         try:
             table = ours.windows.zeros(node.size + 1, like.size, like.dtype)
         except ConfigurationError:

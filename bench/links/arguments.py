@@ -5,9 +5,9 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
+from bench.arguments import add_json, single_problem
 from bench.links import PARTS
 from bench.options import reader
-from mpiddl.problems import problems
 
 __all__ = ["add_links", "add_machine"]
 
@@ -19,11 +19,6 @@ def _parts(text: str) -> tuple[str, ...]:
     return names
 
 
-def _problem(text: str) -> tuple[str, ...]:
-    problems[text]  # raises for an unknown name
-    return (text,)
-
-
 def add_links(parser: argparse.ArgumentParser) -> None:
     """Add the options of `links`."""
     parser.epilog = (
@@ -31,14 +26,14 @@ def add_links(parser: argparse.ArgumentParser) -> None:
     )
     parts_help = f"checks to run, from {', '.join(PARTS)}; default: all"
     parser.add_argument("--only", type=_parts, default=(), metavar="NAME,..", help=parts_help)
-    parser.add_argument("--json", dest="out", type=Path, metavar="FILE", help="save the results")
+    add_json(parser)
 
 
 def add_machine(parser: argparse.ArgumentParser) -> None:
     """Add the options of `machine`."""
     parser.epilog = "Needs two ranks: mpirun -np 2 python -m mpiddl.bench machine"
     add = parser.add_argument
-    add("--problem", dest="problems", type=reader(_problem), default=("digits_mlp",),
+    add("--problem", dest="problems", type=reader(single_problem), default=("digits_mlp",),
         metavar="NAME", help="problem to profile; default: digits_mlp")  # fmt: skip
     add("--times", dest="out", type=Path, metavar="FILE",
         help="save per-layer backward times for merged:FILE and planned:FILE")  # fmt: skip

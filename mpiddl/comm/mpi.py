@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
-from typing import Any, NoReturn, cast
+from typing import NoReturn, cast
 
 import numpy as np
 from mpi4py import MPI
@@ -24,8 +24,9 @@ from mpiddl.comm.buffers import require_flat, require_peer, require_target
 from mpiddl.comm.cuda import VARIABLE, cuda_aware
 from mpiddl.comm.guard import _abort, check_launcher, duplicate, guard
 from mpiddl.comm.memory import require_host
-from mpiddl.comm.node import Node, Steps
+from mpiddl.comm.node import Node
 from mpiddl.comm.out_of_band import Aside, crowding, format_ranks
+from mpiddl.comm.slots import Steps
 from mpiddl.comm.tags import TAGS, Multiplexer, address, direct_tag
 from mpiddl.comm.transfers import (
     Incoming,
@@ -98,7 +99,7 @@ class MPICommunicator(Aside):
         self._lines: dict[tuple[int, int, object], Line] = {}
         self._multiplexers = Multiplexer(self._raw), Multiplexer(self._beside)
         self.windows = Windows(_machine(self._beside))
-        self._node: list[Node] = []  # filled on first use, for all buckets
+        self._nodes: dict[bool, Node] = {}  # filled on first use, for all buckets
         self.crowding = crowding(self.windows.machine)
         self._transfers = Transfers(MPI.Request.Testsome, self.crowding)
         self._start = time.perf_counter()
@@ -185,15 +186,18 @@ class MPICommunicator(Aside):
         traffic.received.messages -= received
         traffic.heard[peer].messages -= received
 
-    def node(self) -> Node:
-        """Return the ranks' placement and this node's buffer; the first call is collective."""
-        if not self._node:
+    def node(self, blocking: bool = False) -> Node:
+        """Return the ranks' placement and this node's buffer; the first call is collective.
+
+        Blocking calls have their own buffer, since they may overtake pending tasks.
+        """
+        if blocking not in self._nodes:
             self.rendezvous()
             machine, groups = self.windows.machine, dict[int, list[int]]()
             for rank, first in enumerate(self._beside.allgather(machine.bcast(self.rank))):
                 groups.setdefault(first, []).append(rank)
             node = Node(list(groups.values()), self.rank)
-            if len(groups) < self.size:
+            if len(groups) < self.size and (len(groups) == 1 or not blocking):
                 try:
                     node.attach(self.windows.zeros, self.windows.sync, machine.Iprobe)
                 except ConfigurationError as error:
@@ -201,16 +205,33 @@ class MPICommunicator(Aside):
                 node.obstacle = max(self._beside.allgather(node.obstacle))
                 if node.obstacle:
                     node.detach()
-            self._node.append(node)
+            self._nodes[blocking] = node
             self._transfers.nodes.append(node)
-        return self._node[0]
+        return self._nodes[blocking]
+
+    def same(self, digest: bytes) -> bool:
+        """Return whether all ranks have the same `digest`, of a proposal's size; a fast barrier."""
+        node = self._nodes.get(True)
+        if node and node.shares:
+            return node.run(digest, iter((None,)), self.idle)
+        return super().same(digest)
+
+    def reduce_if_same(self, digest: bytes, x: Array, out: Array, divisor: int) -> bool | None:
+        """Like `same`, and then write the sum of x (b,) over `divisor` to `out` (b,).
+
+        Does nothing and returns None unless `node(blocking=True)` has shared memory for all ranks.
+        """
+        node = self._nodes.get(True)
+        if not node or not node.shares:
+            return None
+        return node.run(digest, node.slots.allreduce(x, out, divisor), self._transfers.idle)
 
     def on_node(self, x: Array, tag: int, steps: Callable[[], Steps]) -> Request:
         """Start an operation of `node()` on `x`; like a message, it is matched by its tag."""
         if not 0 <= tag < TAGS:
             raise ProtocolError(f"tags must be in [0, {TAGS}), got {tag}")
         key = 2 * address(self._bucket, tag) + (self._raw is self._beside)
-        return self._node[0].start(key, self._name(tag), x, steps)
+        return self._nodes[False].start(key, self._name(tag), x, steps)
 
     def shared(self, like: Array) -> Array:
         """Allocate shared zeros (n + 1, b) like `like` (b,); collective. See `sync_memory`.
@@ -341,7 +362,7 @@ class MPICommunicator(Aside):
             self.rendezvous()
             self._transfers.cancel(self._raw, self._beside)
             self._transfers.multiplexers -= {*self._multiplexers}
-            for node in self._node:
+            for node in self._nodes.values():
                 self._transfers.nodes.remove(node)
                 node.detach()
             self.windows.collect()
@@ -369,7 +390,7 @@ def opened(comm: MPICommunicator | MPI.Intracomm | None = None) -> Iterator[MPIC
 
 
 class _Attached:
-    """An MPICommunicator that is cached on an mpi4py communicator; a reusable `opened`."""
+    """An MPICommunicator that is cached on an mpi4py communicator, with its guard."""
 
     def __init__(self, raw: MPI.Intracomm) -> None:
         self._raw, self._guard = raw, guard(raw, reraise=True)
@@ -377,15 +398,13 @@ class _Attached:
         self.comm = MPICommunicator(raw)
         self._closable = raw not in (MPI.COMM_WORLD, MPI.COMM_SELF)  # freed by MPI_Finalize
 
-    def __enter__(self) -> MPICommunicator:
-        return self.comm
-
-    def __exit__(self, kind: Any, error: BaseException | None, trace: Any) -> None:
+    def fail(self, error: BaseException) -> None:
+        """Terminate the job unless all ranks have failed."""
         # Argument errors are raised on all ranks, and leave nothing in flight.
-        if error is not None and not isinstance(error, BufferMismatch | ConfigurationError):
+        if not isinstance(error, BufferMismatch | ConfigurationError):
             self._closable = False
             self._raw.Delete_attr(_keyval())
-            self._guard.__exit__(kind, error, trace)
+            self._guard.__exit__(type(error), error, error.__traceback__)
 
     def close(self) -> None:
         if self._closable:
@@ -399,16 +418,22 @@ def _keyval() -> int:
 
 
 def attached(comm: MPI.Intracomm | None = None) -> _Attached:
-    """Like `opened`, but keep the MPICommunicator for later calls until `comm` is freed."""
+    """Return the MPICommunicator kept for `comm` until it is freed; the first is collective."""
     raw = MPI.COMM_WORLD if comm is None else comm
-    if not isinstance(raw, MPI.Intracomm) and raw is not MPI.COMM_NULL:
+    if isinstance(raw, MPI.Intracomm):
+        if raw and _may_call():
+            found: _Attached | None = raw.Get_attr(_keyval())  # type: ignore[assignment]
+            if found is not None:
+                return found
+    elif raw is not MPI.COMM_NULL:
         raise ConfigurationError(
             f"comm must be an mpi4py intracommunicator, an MPICommunicator or None, got {comm!r}"
         )
-    running = raw and MPI.Is_initialized() and not MPI.Is_finalized()
-    usable = running and (MPI.Is_thread_main() or MPI.Query_thread() >= MPI.THREAD_SERIALIZED)
-    found: Any = raw.Get_attr(_keyval()) if usable else None
-    if found is None:
-        found = _Attached(raw)  # raises unless usable
-        raw.Set_attr(_keyval(), found)
-    return cast(_Attached, found)
+    found = _Attached(raw)  # raises if MPI or `raw` cannot be used
+    raw.Set_attr(_keyval(), found)
+    return found
+
+
+def _may_call() -> bool:
+    running = MPI.Is_initialized() and not MPI.Is_finalized()
+    return running and (MPI.Query_thread() >= MPI.THREAD_SERIALIZED or MPI.Is_thread_main())

@@ -1,8 +1,5 @@
-"""Non-blocking collectives among the ranks of one node, through a shared buffer of fixed size.
+"""Synchronization of the ranks of one node over a shared buffer of fixed size (slots.py).
 
-Idea    A vector passes through the buffer in chunks. Every rank copies its chunk into its slot,
-        sums one shard of all slots into the result slot, and copies the result out. For a short
-        vector every rank sums all slots, which saves one of the two barriers.
 Order   Ranks may start operations in any order, and one gets the buffer only once all have started
         it. Each rank proposes its oldest operation together with the first chunk. If proposals
         differ, each proposes its smallest key that is not below any of the last proposals, until
@@ -11,35 +8,32 @@ Barrier A rank calls MPI_Win_sync, stores the barrier's number in its flag, poll
         value, and calls MPI_Win_sync again. A flag is one byte with one writer, since MPI's unified
         memory model promises no atomicity beyond that. Ranks are at most one barrier apart, so two
         alternating sets of flags, proposals and short slots suffice.
-Source  Graham & Shipman, "MPI support for multi-core architectures: optimized shared memory
-        collectives", EuroPVM/MPI 2008 (sharded reduction).
 """
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Generator, Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Request
 from mpiddl.comm.memory import LINE
-from mpiddl.comm.out_of_band import format_ranks
-from mpiddl.comm.summation import NARROW, RowSum
+from mpiddl.comm.out_of_band import EAGER, format_ranks
+from mpiddl.comm.slots import Slots, Steps
+from mpiddl.comm.summation import RowSum
+from mpiddl.comm.transfers import yield_cpu
 from mpiddl.errors import ProtocolError
 
-__all__ = ["Node", "Steps"]
+__all__ = ["PROPOSAL", "Node"]
 
 SLOT = 1 << 20  # bytes per rank
 SLOTS = 16 << 20  # bytes of all ranks' slots, at most
-SHORT = 256 << 10  # bytes of all ranks' vectors, up to which every rank sums them all
+SHORT = 128 << 10  # bytes of all ranks' vectors, up to which every rank sums them all
 PROPOSAL = struct.Struct("qq8s")  # key, entries, dtype
 NO_KEY = (1 << 63) - 1
-
-# An operation yields at each barrier. Until the first, it only writes to this rank's slots.
-Steps: TypeAlias = Iterator[None]
 
 
 class _Operation(Request):
@@ -91,6 +85,7 @@ class Node:
         self.pending: list[_Operation] = []
         self._running: Iterator[bool] | None = None
         self._barriers = self._polls = 0
+        self._polled: Any = None  # the flags of the current barrier
 
     def attach(
         self,
@@ -101,19 +96,52 @@ class Node:
         """Allocate the buffer with `zeros`; `sync` orders memory and `progress` enters MPI."""
         n = self.size
         slot = max(min(SLOT, SLOTS // n) // LINE, n) * LINE
-        short = max(SHORT // n // LINE, n) * LINE  # the spare row holds flags and proposals
-        table = zeros(n + 1, slot + 2 * short, np.uint8)
-        halves = table[:, slot : slot + short], table[:, slot + short :]
-        self._slots = table[:, :slot]
-        self._short = [half[:n] for half in halves]
-        self._flags = [half[n, :n].data for half in halves]
-        self._proposals = [half[n, -n * PROPOSAL.size :].data for half in halves]
+        short = SHORT // n // LINE * LINE
+        half = n * (short + LINE)  # one of the two sets of short slots, flags and proposals
+        table = zeros(n + 2 + -(-2 * half // slot), slot, np.uint8)
+        halves = table[n + 2 :].reshape(-1)[: 2 * half].reshape(2, half)
+        result, shorts = table[n : n + 2].reshape(-1), halves[:, : n * short].reshape(2, n, short)
+        self.slots = Slots(self.index, table[:n], result, shorts)
+        self._flags = [one[n * short :][:n].data for one in halves]
+        self._proposals = [one[-n * PROPOSAL.size :].data for one in halves]
+        self._mine = slice(self.index * PROPOSAL.size, (self.index + 1) * PROPOSAL.size)
+        self._numbers = [bytes((number,)) * n for number in range(256)]
         self._sync, self._progress, self.shares = sync, progress, True
 
     def detach(self) -> None:
         """Drop the buffer and the pending operations."""
-        self.shares, self._running, self._slots = False, None, None
-        self._short, self._flags, self._proposals, self.pending = [], [], [], []
+        if self.shares:
+            del self.slots, self._flags, self._proposals
+        self.shares, self._running, self._polled, self.pending = False, None, None, []
+
+    def run(self, digest: bytes, steps: Steps, idle: Callable[[], None]) -> bool:
+        """Run `steps` to the end if all ranks give the same `digest`; return whether they did.
+
+        Blocks, and calls `idle` during long waits. Use either `run` or `start` on one node.
+        """
+        proposals = self._proposals[self.slots.turn]
+        proposals[self._mine] = digest
+        for _ in steps:
+            self._enter_barrier()
+            if not self.spin(EAGER):
+                while not self.spin(1):
+                    self._progress()
+                    idle()
+            self._sync()
+            if proposals is not None and proposals.tobytes() != digest * self.size:
+                return False
+            proposals = None
+        return True
+
+    def spin(self, polls: int) -> bool:
+        """Poll the barrier, yielding the CPU in between; return whether all ranks reached it."""
+        flags, expected = self._polled.tobytes, self._expected
+        while flags() != expected:
+            if not polls:
+                return False
+            polls -= 1
+            yield_cpu()
+        return True
 
     def start(self, key: int, name: str, x: Array, steps: Callable[[], Steps]) -> Request:
         """Start an operation on `x`; those with equal `key` are matched in the order of starts."""
@@ -145,21 +173,17 @@ class Node:
             advanced = True
         return advanced
 
-    @property
-    def _polled(self) -> Any:
-        return self._flags[self._barriers & 1]
-
     def _enter_barrier(self) -> None:
-        self._barriers += 1
-        number = self._barriers & 0xFF
-        self._expected = bytes((number,)) * self.size
+        number = self._barriers = (self._barriers + 1) & 0xFF
+        self._polled, self._expected = self._flags[number & 1], self._numbers[number]
+        self.slots.turn ^= 1
         self._sync()
         self._polled[self.index] = number
 
     def awaited(self) -> list[int]:
         """Return the ranks that have not reached this rank's barrier, or else all its peers."""
         flags = zip(self.ranks, self._polled, strict=True) if self.shares else ()
-        late = [rank for rank, flag in flags if flag != self._barriers & 0xFF]
+        late = [rank for rank, flag in flags if flag != self._barriers]
         return late or [rank for rank in self.ranks if rank != self.ranks[self.index]]
 
     def _run(self) -> Iterator[bool]:
@@ -172,15 +196,15 @@ class Node:
 
     def _agree(self) -> Generator[bool, None, tuple[_Operation, Steps]]:
         operation: _Operation | None = self.pending[0]
-        first, at = True, self.index * PROPOSAL.size
+        first = True
         while True:
             if operation is None:
                 mine = PROPOSAL.pack(NO_KEY, 0, b"")
             else:
                 mine, steps = operation.proposal, operation.steps()
                 next(steps)
-            proposals = self._proposals[~self._barriers & 1]
-            proposals[at : at + PROPOSAL.size] = mine
+            proposals = self._proposals[self.slots.turn]
+            proposals[self._mine] = mine
             yield first
             if operation is not None and proposals.tobytes() == mine * self.size:
                 return operation, steps
@@ -200,63 +224,3 @@ class Node:
             for rank, (_, entries, dtype) in zip(self.ranks, found, strict=True)
         )
         return ProtocolError(f"the vectors of an all-reduce differ ({operation.name}): {vectors}")
-
-    def allreduce(self, x: Array, out: Array, divisor: int) -> Steps:
-        """Write the node's sum of x (b,) over `divisor` to `out` (b,), which may be x."""
-        n, me, short = self.size, self.index, self._short[~self._barriers & 1]
-        if x.nbytes <= short.shape[1]:
-            table = short.view(x.dtype)[:, : x.size]
-            table[me] = x
-            yield
-            self.sum(table, out, divisor)
-            return
-        slots = self._slots.view(x.dtype)
-        mine, result = slots[me], slots[n]
-        for start in range(0, x.size, mine.size):
-            chunk = x[start : start + mine.size]
-            size = chunk.size
-            width = -(-chunk.nbytes // (n * LINE)) * LINE // x.itemsize
-            low, high = min(me * width, size), min((me + 1) * width, size)
-            table = slots[:n, low:high]
-            if width * x.itemsize <= NARROW:
-                mine[:size] = chunk
-            else:  # no other rank reads this rank's shard
-                mine[:low], mine[high:size] = chunk[:low], chunk[high:]
-                table = list(table)
-                table[me] = chunk[low:high]
-            yield
-            self.sum(table, result[low:high], divisor)
-            yield
-            out[start : start + size] = result[:size]
-
-    def reduce_scatter(self, shards: list[Array], out: Array | None) -> Steps:
-        """Sum shard i over the node into `out` of its rank i; the first shard is the longest."""
-        for part, cells in self._chunks(shards):
-            for owner, shard in enumerate(shards):
-                if owner != self.index:
-                    cells[owner][self.index] = shard[part]
-            yield
-            if out is not None:
-                rows = list(cells[self.index][: self.size])
-                rows[self.index] = shards[self.index][part]
-                self.sum(rows, out[part])
-            yield
-
-    def allgather(self, shards: list[Array]) -> Steps:
-        """Copy shard i from rank i of the node to its other ranks."""
-        for part, cells in self._chunks(shards):
-            if self.index < len(shards):
-                cells[self.index][self.index] = shards[self.index][part]
-            yield
-            for owner, shard in enumerate(shards):
-                if owner != self.index:
-                    shard[part] = cells[owner][owner]
-            yield
-
-    def _chunks(self, shards: list[Array]) -> Iterator[tuple[slice, list[Array]]]:
-        """Yield consecutive slices of the shards, and for each shard its columns of the slots."""
-        slots = self._slots.view(shards[0].dtype)
-        width = slots.shape[1] // len(shards)
-        for start in range(0, max(shards[0].size, 1), width):
-            part = slice(start, start + width)
-            yield part, [slots[:, i * width :][:, : s[part].size] for i, s in enumerate(shards)]

@@ -5,14 +5,30 @@ With n = 2^k + r rows, the first 2 r are added in pairs, and the 2^k results in 
 
 from __future__ import annotations
 
+from functools import cache
+from typing import Any
+
 import numpy as np
 
 from mpiddl.arrays import Array
 
-__all__ = ["RowSum"]
+__all__ = ["BLOCK", "RowSum", "divide"]
 
-BLOCK = 128 << 10  # bytes per row summed at a time, so that partial sums stay in the cache
-NARROW = 8 << 10  # up to this many bytes per row, NumPy calls cost more than the additions
+BLOCK = 256 << 10  # bytes per row summed at a time, so that partial sums stay in the cache
+
+
+def divide(x: Array, divisor: int) -> None:
+    """Divide `x` in place."""
+    if divisor > 1:
+        operation, operand = _division(divisor, x.dtype)
+        operation(x, operand, x)
+
+
+@cache
+def _division(divisor: int, dtype: Any) -> tuple[Any, Array]:
+    if divisor.bit_count() == 1 and dtype.kind == "f":  # faster, with the same bits
+        return np.multiply, np.array(1 / divisor, dtype)
+    return np.divide, np.array(divisor, dtype)
 
 
 class RowSum:
@@ -41,19 +57,31 @@ class RowSum:
         """Write the sum of `table` (n, b) over `divisor` to `out` (b,), which may be a row."""
         if self._rows == 1:
             np.divide(table[0], divisor, out=out)
-        elif out.nbytes <= NARROW and not isinstance(table, list):
-            self._by_level(table, out, divisor)
         else:
             self._by_block(table, out, divisor)
 
-    def _by_level(self, table: Array, out: Array, divisor: int) -> None:
-        if paired := 2 * self._extra:
-            table = np.concatenate((table[:paired:2] + table[1:paired:2], table[paired:]))
+    def levels(self, table: Array) -> tuple[list[Any], Array, Array]:
+        """Plan the sum of `table` (n > 1, b), of at most `BLOCK` bytes, with one call per level.
+
+        Returns the (left, right, target) of each addition, and the two rows that remain to add.
+        """
+        additions, extra, entries = [], self._extra, table.shape[1]
+        scratch = iter(self._scratch.view(table.dtype))
+
+        def target(rows: int) -> Array:
+            return next(scratch)[: rows * entries].reshape(rows, entries)
+
+        if extra:
+            leaves = target(self._rows - extra)
+            additions.append((table[: 2 * extra : 2], table[1 : 2 * extra : 2], leaves[:extra]))
+            zero = np.array(-0.0).astype(table.dtype)  # adding it copies exactly
+            additions.append((table[2 * extra :], zero, leaves[extra:]))
+            table = leaves
         while len(table) > 2:
-            table = table[::2] + table[1::2]
-        np.add(table[0], table[1], out)
-        if divisor != 1:
-            out /= divisor
+            sums = target(len(table) // 2)
+            additions.append((table[::2], table[1::2], sums))
+            table = sums
+        return additions, table[0], table[1]
 
     def _by_block(self, table: Array, out: Array, divisor: int) -> None:
         scratch, step, add = self._scratch.view(out.dtype), BLOCK // out.itemsize, np.add
@@ -66,5 +94,4 @@ class RowSum:
             for left, right, target in inner:
                 add(operands[left], operands[right], operands[target])
             add(operands[last[0]], operands[last[1]], block)
-            if divisor != 1:
-                block /= divisor
+            divide(block, divisor)

@@ -258,6 +258,10 @@ class Transfers:
 
     def idle(self) -> None:
         """Poll for completed operations, and wait briefly if there are none."""
+        if not (self._requests or self._timers or self._idle_calls):
+            for node in self.nodes:  # nothing else to poll, so a tight loop will do
+                if node.pending and node.spin(BURST) and node.poll():
+                    return
         if self._finish(time.perf_counter()):
             self._idle_calls = 0
             return

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Callable
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 from mpi4py import MPI
@@ -23,6 +23,9 @@ from mpiddl.errors import ConfigurationError
 
 __all__ = ["Windows"]
 
+# Large NumPy arrays start 16 bytes into a page. On AMD Zen 3, memcpy is 17 times slower if the
+# target's offset in its page is just above the source's, so tables start in the middle of a page.
+PAGE, OFFSET = 4096, 2048
 SPARE = 8 << 20  # bytes of /dev/shm that must remain for MPI's own segments
 
 
@@ -46,10 +49,10 @@ class Windows:
         width = -(-max(entries * np.dtype(dtype).itemsize, 1) // LINE) * LINE
         nbytes = rows * width
         mapped(machine.allgather, machine.rank, 1, np.broadcast_to(np.uint8(0), nbytes + SPARE))
-        window = self._allocate(nbytes + LINE)
-        memory = np.frombuffer(window.Shared_query(0)[0], np.uint8)
+        window = self._allocate(nbytes + PAGE)
+        memory = np.frombuffer(cast(bytes, window.Shared_query(0)[0]), np.uint8)
         self._open.append((window, weakref.ref(memory)))  # the base of all views
-        start = -memory.ctypes.data % LINE  # mappings are page-aligned, so equal on all ranks
+        start = (OFFSET - memory.ctypes.data) % PAGE  # the same on all ranks: pages are aligned
         table = memory[start : start + nbytes].reshape(rows, width)
         table[machine.rank :: machine.size] = 0  # the first touch places a row near its rank
         window.Sync()

@@ -171,7 +171,7 @@ def test_segments_change_neither_sums_nor_counts(comm, monkeypatch):
 @pytest.mark.parametrize("name", ["auto", "halving_doubling"])
 def test_scratch_memory_is_a_small_part_of_a_long_vector(comm, name):
     x = np.ones(2 << 20)
-    comm.node()
+    comm.node(blocking=True)
     tracemalloc.start()
     mpiddl.allreduce(x, comm, "sum", name, out=x)
     peak = tracemalloc.get_traced_memory()[1]

@@ -35,7 +35,6 @@ __all__ = ["allreduce", "between_nodes", "count_shards"]
 LONG = 32 << 10  # bytes per rank from which the ring beats folding to a power of two
 
 
-@allreduces.register("auto")
 def allreduce(
     comm: Communicator, x: Array, tag: int = 0, *, out: Array | None = None, mean: bool = False
 ) -> Task[None]:
@@ -58,16 +57,19 @@ def allreduce(
         if divisor != 1:
             out /= divisor
     elif len(node.groups) == 1:
-        yield mpi.on_node(x, tag, partial(node.allreduce, x, out, divisor))
+        yield mpi.on_node(x, tag, partial(node.slots.allreduce, x, out, divisor))
         comm.traffic.share(halving_doubling.transfers(comm.rank, comm.size, x.size, x.itemsize))
     else:
         shards = blocks(out, node.owners)
         mine = shards[node.index] if node.index < node.owners else None
-        yield mpi.on_node(x, tag, partial(node.reduce_scatter, blocks(x, node.owners), mine))
+        yield mpi.on_node(x, tag, partial(node.slots.reduce_scatter, blocks(x, node.owners), mine))
         if mine is not None:
             yield from between_nodes(comm, node, mine, tag, divisor)
-        yield mpi.on_node(x, tag, partial(node.allgather, shards))
+        yield mpi.on_node(x, tag, partial(node.slots.allgather, shards))
         count_shards(comm, node, shards)
+
+
+allreduces.register("auto")(allreduce)  # as a decorator it would hide `out` and `mean` from mypy
 
 
 def between_nodes(

@@ -1,0 +1,170 @@
+"""The data movement of collectives within a node, as steps between the barriers of node.py.
+
+Idea    Every rank copies its vector into its slot, sums one shard of all slots into the result,
+        and copies the result out. For a short vector every rank sums all slots, which saves one of
+        the two barriers. A long vector passes in chunks, and two ranks share a slot: each copies
+        one half in and adds its other half, which costs a third barrier but saves memory traffic.
+Views   Are cached by vector size. After a context switch, making one takes microseconds.
+Source  Graham & Shipman, "MPI support for multi-core architectures: optimized shared memory
+        collectives", EuroPVM/MPI 2008 (sharded reduction).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, TypeAlias
+
+import numpy as np
+
+from mpiddl.arrays import Array
+from mpiddl.comm.memory import LINE
+from mpiddl.comm.summation import BLOCK, RowSum, divide
+
+__all__ = ["Slots", "Steps"]
+
+MEDIUM = 64 << 10  # bytes of a vector, up to which every rank has its own slot
+CACHED = 512  # most sets of views
+
+# An operation yields at each barrier. Until the first, it only writes to its part of the slots.
+Steps: TypeAlias = Iterator[None]
+
+
+class Slots:
+    """The shared bytes of a node of n ranks, as used by its rank `index`.
+
+    `slots` has shape (n, s) and `result` (2 s,). `short` (2, n, t) holds two sets of slots for
+    short vectors; `turn` selects the one that no rank is still reading.
+    """
+
+    def __init__(self, index: int, slots: Array, result: Array, short: Array) -> None:
+        self.index, self.size, self.turn = index, len(slots), 1
+        self._slots, self._result, self._short = slots, result, short
+        self._short_bytes, self._medium_bytes = short.shape[2], min(MEDIUM, slots.shape[1])
+        self._pairs = 1 << max((self.size - 1).bit_length() - 1, 0)  # some may be single ranks
+        self._chunk_bytes = slots.size // self._pairs // LINE * LINE
+        self._sum = RowSum(self.size)
+        self._views: dict[object, Any] = {}
+
+    def _cached(self, make: Callable[[Slots, Array], Any], x: Array) -> Any:
+        key = make, x.size, x.dtype
+        if (views := self._views.get(key)) is None:
+            if len(self._views) == CACHED:
+                self._views.clear()
+            views = self._views[key] = make(self, x)
+        return views
+
+    def allreduce(self, x: Array, out: Array, divisor: int) -> Steps:
+        """Write the sum of x (b,) over n > 1 ranks, over `divisor`, to `out`, which may be x."""
+        if x.nbytes <= self._short_bytes:
+            return self._replicated(x, out, divisor)
+        if x.nbytes <= self._medium_bytes:
+            return self._sharded(x, out, divisor)
+        return self._paired(x, out, divisor)
+
+    def _replicated(self, x: Array, out: Array, divisor: int) -> Steps:
+        mine, additions, left, right = self._cached(Slots._replicated_views, x)[self.turn]
+        mine[...] = x
+        yield
+        for operands in additions:
+            np.add(*operands)
+        divide(np.add(left, right, out), divisor)
+
+    def _replicated_views(self, x: Array) -> Any:
+        tables = self._short.view(x.dtype)[:, :, : x.size]
+        return [(table[self.index], *self._sum.levels(table)) for table in tables]
+
+    def _sharded(self, x: Array, out: Array, divisor: int) -> Steps:
+        mine, shard, result, additions, left, right = self._cached(Slots._sharded_views, x)
+        mine[...] = x
+        yield
+        if shard.size:
+            for operands in additions:
+                np.add(*operands)
+            divide(np.add(left, right, shard), divisor)
+        yield
+        out[...] = result
+
+    def _sharded_views(self, x: Array) -> Any:
+        slots, result = self._slots.view(x.dtype), self._result.view(x.dtype)[: x.size]
+        owners = min(self.size, -(-2 * self.size * x.nbytes // BLOCK))  # as few as fit the cache
+        shard = _shard(x, self.index, owners)
+        return (
+            slots[self.index, : x.size],
+            result[shard],
+            result,
+            *self._sum.levels(slots[:, shard]),
+        )
+
+    def _paired(self, x: Array, out: Array, divisor: int) -> Steps:
+        step, add = self._chunk_bytes // x.itemsize, np.add
+        for start in range(0, x.size, step):
+            chunk = x[start : start + step]
+            views = self._cached(Slots._paired_views, chunk)
+            first, copied, second, added, additions, shard, result = views
+            copied[...] = chunk[first]
+            yield
+            if self.size == 2:
+                add(added, chunk[second], shard)
+            else:
+                add(added, chunk[second], added)
+                yield
+                for operands in additions:
+                    add(*operands)
+            divide(shard, divisor)
+            yield
+            out[start : start + step] = result
+
+    def _paired_views(self, x: Array) -> Any:
+        n, me, count = self.size, self.index, self._pairs
+        slots = (
+            self._slots.reshape(-1)[: count * self._chunk_bytes].reshape(count, -1).view(x.dtype)
+        )
+        if me < 2 * (n - count):  # the pairs of `RowSum`
+            slot, first, second = slots[me // 2], _shard(x, ~me & 1, 2), _shard(x, me & 1, 2)
+        else:
+            slot, first, second = slots[me - n + count], slice(x.size), slice(0)
+        shard, result = _shard(x, me, n), self._result.view(x.dtype)[: x.size]
+        rows, additions = list(slots[:, shard]), list[Any]()
+        while len(rows) > 1:
+            sums = rows[::2] if len(rows) > 2 else [result[shard]]
+            additions += zip(rows[::2], rows[1::2], sums, strict=True)
+            rows = sums
+        return first, slot[first], second, slot[second], additions, result[shard], result
+
+    def reduce_scatter(self, shards: list[Array], out: Array | None) -> Steps:
+        """Sum shard i over the node into `out` of its rank i; the first shard is the longest."""
+        for part, cells in self._chunks(shards):
+            for owner, shard in enumerate(shards):
+                if owner != self.index:
+                    cells[owner][self.index] = shard[part]
+            yield
+            if out is not None:
+                rows = list(cells[self.index])
+                rows[self.index] = shards[self.index][part]
+                self._sum(rows, out[part])
+            yield
+
+    def allgather(self, shards: list[Array]) -> Steps:
+        """Copy shard i from rank i of the node to its other ranks."""
+        for part, cells in self._chunks(shards):
+            if self.index < len(shards):
+                cells[self.index][self.index] = shards[self.index][part]
+            yield
+            for owner, shard in enumerate(shards):
+                if owner != self.index:
+                    shard[part] = cells[owner][owner]
+            yield
+
+    def _chunks(self, shards: list[Array]) -> Iterator[tuple[slice, list[Array]]]:
+        """Yield consecutive slices of the shards, and for each shard its columns of the slots."""
+        slots = self._slots.view(shards[0].dtype)
+        width = slots.shape[1] // len(shards)
+        for start in range(0, max(shards[0].size, 1), width):
+            part = slice(start, start + width)
+            yield part, [slots[:, i * width :][:, : s[part].size] for i, s in enumerate(shards)]
+
+
+def _shard(x: Array, index: int, count: int) -> slice:
+    """Return shard `index` of `count` of x (b,), in whole cache lines; the last may be empty."""
+    width = -(-x.nbytes // (count * LINE)) * LINE // x.itemsize
+    return slice(min(index * width, x.size), min((index + 1) * width, x.size))
