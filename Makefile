@@ -60,7 +60,7 @@ PYTEST := python -m pytest -q -n auto --dist loadgroup --no-loadscope-reorder
 help:  ## this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1 \t/p' Makefile | expand -t 24
 	@echo
-	@echo "  NP=4                ranks (32 for bench, 8 for verify-theory, 4 for cells, 2 for compressors, 4 and 8 for speed, 2 and 4 for peers)"
+	@echo "  NP=4                ranks (32 for bench, 8 for verify-theory, 4 for cells, 2 for compressors, 4, 8 and 32 for speed, 2 and 4 for peers)"
 	@echo "  ARGS='--quick'      options for bench, verify-theory, cells, compressors, speed, pytest; the command of cluster"
 	@echo "  HOSTS=4 BANDWIDTH=1gbit  size and link speed of the emulated cluster, with NP=2 ranks on each host"
 	@echo "  MPI=openmpi|system  an MPI other than the embedded MPICH; see the top of the Makefile"
@@ -87,7 +87,9 @@ survey: $(READY)  ## predict the published speed of seven methods on up to 32 GP
 	python -m mpiddl.bench survey $(ARGS)
 
 speed: $(READY)  ## check microbenchmarks against their limits
-	@for n in $(or $(NP),4 8); do mpirun -np $$n python -m mpiddl.bench speed $(ARGS) || exit; done
+	@code=0; for n in $(or $(NP),4 8 32); do mpirun -np $$n python -m mpiddl.bench speed $(ARGS) || code=1; done; \
+	$(if $(NP)$(ARGS),,python -m bench.cluster --hosts 2 --ranks 2 -- links --only auto || test $$? = 77 || code=1;) \
+	exit $$code
 
 peers: $(READY)  ## time a training step against PyTorch DDP; installs PyTorch if needed
 	@python -c 'import torch' 2>/dev/null || \
@@ -102,6 +104,7 @@ test: check  ## check, then the tests with samples of their sweeps: serial, simu
 	$(PYTEST) $(ARGS)
 
 test-full: check  ## check, then every case of every test: several times as long
+	@python -m pip install -qq --disable-pip-version-check PEPit
 	MPIDDL_TEST_FULL=1 $(PYTEST) $(ARGS)
 
 test-mpi: $(READY)  ## the tests under MPI alone, at n = 1, 2, 3, 5, 8; all cases with MPIDDL_TEST_FULL=1

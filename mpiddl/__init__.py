@@ -7,6 +7,7 @@
     results = mpiddl.simulate(job)      # in one process
     result = mpiddl.run(job)            # under mpirun -np 4
 
+To keep your own loop, use `Trainer` for arrays or `pytorch.DistributedOptimizer`.
 Public names are imported lazily, so each rank loads only the modules it uses.
 """
 
@@ -18,12 +19,15 @@ from typing import TYPE_CHECKING, Any
 from mpiddl import _compat  # noqa: F401 - makes former module paths importable
 
 if TYPE_CHECKING:
+    from mpiddl.architecture.excess import TrafficWarning
+    from mpiddl.checkpoint.folder import has_checkpoint, load_model
     from mpiddl.comm.guard import guard
     from mpiddl.comm.mpi import MPICommunicator
     from mpiddl.comm.simulated import Network
     from mpiddl.problems import problem
-    from mpiddl.reduction import allreduce
+    from mpiddl.reduction import SharedGradient, allreduce
     from mpiddl.train import Result, Run, run, simulate
+    from mpiddl.trainer import Trainer
     from mpiddl.variant import Variant
 
 __version__ = "0.1.0"
@@ -33,9 +37,14 @@ _HOMES = {
     "Network": "mpiddl.comm.simulated",
     "Result": "mpiddl.train",
     "Run": "mpiddl.train",
+    "SharedGradient": "mpiddl.reduction",
+    "TrafficWarning": "mpiddl.architecture.excess",
+    "Trainer": "mpiddl.trainer",
     "Variant": "mpiddl.variant",
     "allreduce": "mpiddl.reduction",
     "guard": "mpiddl.comm.guard",
+    "has_checkpoint": "mpiddl.checkpoint.folder",
+    "load_model": "mpiddl.checkpoint.folder",
     "problem": "mpiddl.problems",
     "run": "mpiddl.train",
     "simulate": "mpiddl.train",
@@ -46,9 +55,14 @@ __all__ = [
     "Network",
     "Result",
     "Run",
+    "SharedGradient",
+    "TrafficWarning",
+    "Trainer",
     "Variant",
     "allreduce",
     "guard",
+    "has_checkpoint",
+    "load_model",
     "problem",
     "run",
     "simulate",
@@ -59,9 +73,12 @@ __all__ = [
 if not TYPE_CHECKING:  # hidden, so that type checkers report misspelled names
 
     def __getattr__(name: str) -> Any:
+        if name == "pytorch":
+            return import_module("mpiddl.pytorch")
         if name not in _HOMES:
             raise AttributeError(f"module 'mpiddl' has no attribute {name!r}")
-        return getattr(import_module(_HOMES[name]), name)
+        globals()[name] = getattr(import_module(_HOMES[name]), name)
+        return globals()[name]
 
 
 def __dir__() -> list[str]:

@@ -2,8 +2,11 @@
 
 MpiddlError
 ├── ConfigurationError   incompatible components or an invalid option; gives cause and remedy
+│   └── CheckpointError  a checkpoint cannot be written, is damaged or belongs to another run
 ├── BufferMismatch       a buffer has the wrong shape, dtype, layout or device
 ├── ProtocolError        a protocol violation: a bug in mpiddl, please report it
+├── PeerFailed           another rank left training with an exception
+├── Timeout              a rank waited longer than the configured timeout
 ├── Deadlock             all simulated ranks are blocked; lists their pending operations
 └── Diverged             an update or a model is non-finite; the curve so far is kept
 """
@@ -12,11 +15,14 @@ from __future__ import annotations
 
 __all__ = [
     "BufferMismatch",
+    "CheckpointError",
     "ConfigurationError",
     "Deadlock",
     "Diverged",
     "MpiddlError",
+    "PeerFailed",
     "ProtocolError",
+    "Timeout",
 ]
 
 
@@ -34,6 +40,18 @@ class BufferMismatch(MpiddlError, TypeError):
 
 class ProtocolError(MpiddlError):
     """A message or state violates the communication protocol."""
+
+
+class CheckpointError(ConfigurationError):
+    """A checkpoint cannot be written, is damaged or belongs to another run; raised on all ranks."""
+
+
+class PeerFailed(MpiddlError):
+    """Another rank left training with an exception."""
+
+
+class Timeout(MpiddlError, TimeoutError):
+    """No communication completed within the configured timeout."""
 
 
 class Deadlock(MpiddlError):

@@ -21,9 +21,11 @@ from mpiddl.comm.engine import Task
 __all__ = [
     "FIELDS",
     "SHOWN",
+    "UNBOUNDED",
     "EventLog",
     "EventRecord",
     "Ledger",
+    "NoRecorder",
     "Script",
     "Service",
     "Witness",
@@ -31,6 +33,7 @@ __all__ = [
 ]
 
 SHOWN = -1  # special bucket index: logs which snapshots of a worker are used in the curve
+UNBOUNDED = 1 << 60  # the number of rounds of a worker that does not know it in advance
 
 Script: TypeAlias = Mapping[tuple[int, int], Sequence[int]]
 
@@ -125,6 +128,23 @@ class Witness(Protocol):
 
     def hold(self, pushes: int, span: slice, x: Array, comm: Communicator) -> None:
         """Record the shard x (b,) at `span` of the global model after `pushes` pushes."""
+
+
+class _DiscardingLog(EventLog):
+    def take_in(self, *fields: int, **named: int) -> list[int]:
+        return [0] * len(FIELDS)
+
+
+class NoRecorder:
+    """The recorder of a user's own loop: `workers` workers without a known end, and no records."""
+
+    def __init__(self, workers: int) -> None:
+        self.clocks = (UNBOUNDED,) * workers
+        self.script: Script | None = None
+        self.ledger: EventLog = _DiscardingLog()
+
+    def hold(self, pushes: int, span: slice, x: Array, comm: Communicator) -> None:
+        """Ignore a server's shard."""
 
 
 def script_of(services: np.ndarray[Any, np.dtype[np.int64]]) -> Script:

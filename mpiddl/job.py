@@ -8,23 +8,41 @@ from functools import cached_property
 from hashlib import sha256
 from math import inf
 from numbers import Integral
-from typing import Any
+from typing import NamedTuple
 
 import numpy as np
 
+from mpiddl.agreement import comparable
 from mpiddl.architecture.scripts import REMEDY, require_choices
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import SHOWN, Script
 from mpiddl.layout import Plan
+from mpiddl.limits import MAX_ROUNDS, require_at_most
 from mpiddl.problems import Problem
 from mpiddl.problems.base import number, whole
 from mpiddl.record import Curve, due_clocks
 from mpiddl.variant import Variant
 
-__all__ = ["Result", "Run"]
+__all__ = ["Progress", "Result", "Run"]
 
 MADE = ", which requires identical files and packages on every host"  # error message suffix
+
+
+class Progress(NamedTuple):
+    """The argument of a run's callback: one worker's state after a round.
+
+    `clock` and `step` count the completed rounds and their steps. `x` (d,) is the worker's model;
+    it must not be modified, and the next round overwrites it. `seconds` and `bytes` are the time
+    taken and the bytes sent by this rank since the call of `run`.
+    """
+
+    rank: int
+    clock: int
+    step: int
+    x: Array
+    seconds: float
+    bytes: int
 
 
 @dataclass(frozen=True)
@@ -74,6 +92,8 @@ class Run:
         parameter server or a timing-dependent variant.
     shares : tuple of float or None
         Relative compute time of each layer, in any unit; None means equal times.
+    curve : bool
+        Whether to take snapshots and evaluate them. If False, `Result.curve` is None.
     """
 
     variant: Variant
@@ -84,6 +104,7 @@ class Run:
     script: Script | None = None
     ends: tuple[int, ...] | None = None
     shares: tuple[float, ...] | None = None
+    curve: bool = True
 
     def __post_init__(self) -> None:
         """Check types early, since ranks compare these fields before `check` runs."""
@@ -92,6 +113,7 @@ class Run:
             ("script", self.script, Mapping | None, "use mpiddl.event_log.script_of(...)"),
             ("ends", self.ends, tuple | list | None, "write a tuple with one number per worker"),
             ("shares", self.shares, tuple | list | None, "write a tuple with one number per layer"),
+            ("curve", self.curve, bool, "write True or False"),
         ):
             if not isinstance(value, kind):
                 raise ConfigurationError(f"{name} = {value!r} has the wrong type: {remedy}")
@@ -118,7 +140,7 @@ class Run:
 
     def check(self, size: int) -> None:
         """Raise ConfigurationError if the run is invalid on `size` ranks; no side effects."""
-        whole("clocks", self.clocks, 1)
+        require_at_most(whole("clocks", self.clocks, 1), MAX_ROUNDS, "rounds")
         if not callable(self.compute):
             number("compute", self.compute)
         if self.shares is not None:
@@ -149,6 +171,8 @@ class Run:
         spans = [bucket.span for bucket in self.plan.buckets]
         own = {at: choices for at, choices in script.items() if at[0] != SHOWN}
         variant.architecture.check_script(own, spans, self.ranks, self.all_clocks, variant.sync)
+        if not self.curve:
+            return
         shown = {at: choices for at, choices in script.items() if at[0] == SHOWN}
         due = due_clocks(self.snapshots, self.clocks)
         # served: servers hold the global model
@@ -200,23 +224,16 @@ class Run:
             "the variant": str(self.variant),
             "the problem and seed": (problem.name, problem.seed),
             "the options": sorted(
-                (name, _comparable(value)) for name, value in problem.options.items()
+                (name, comparable(value)) for name, value in problem.options.items()
             ),
             "the layers": f"{len(layout.names)} of {layout.size} {dtype}, {_digest(layout.shapes)}",
             f"the plan{MADE}": f"{len(ends)} buckets, {_digest(ends)}",
             # agreed: external state that must match on all ranks
             f"the graph{MADE}": self.variant.architecture.agreed(self.ranks),
             "the clocks": self.all_clocks,
-            "the snapshots": self.every,
+            "the snapshots": self.every if self.curve else "none",
             "the script": hash(frozenset((at, *one) for at, one in (self.script or {}).items())),
         }
-
-
-def _comparable(value: Any) -> Any:
-    """Return a comparable form of an option; arrays are hashed, since repr truncates them."""
-    if not isinstance(value, np.ndarray):
-        return value
-    return f"array of shape {value.shape}, {value.dtype}, {_digest(value.tolist())}"
 
 
 def _digest(value: object) -> str:

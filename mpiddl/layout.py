@@ -7,6 +7,7 @@ optimizer state can be kept per bucket.
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
@@ -43,7 +44,7 @@ class Layout:
     @property
     def size(self) -> int:
         """Number of parameters d."""
-        return sum(self.sizes)
+        return self._bounds[-1]
 
     @property
     def sizes(self) -> tuple[int, ...]:
@@ -52,17 +53,22 @@ class Layout:
 
     def within(self, span: slice) -> tuple[slice, ...]:
         """Return the slices of the layers that intersect `span`, relative to its start."""
-        return within((self.span(layer) for layer in range(len(self.names))), span)
+        return within((self.span(layer) for layer in self._near(span)), span)
 
     def whole(self, span: slice) -> tuple[tuple[int, ...], ...]:
         """Return the shapes of the layers in `span`, or () if it splits a layer."""
-        inside = [k for k in range(len(self.names)) if within([self.span(k)], span)]
+        inside = [k for k in self._near(span) if within([self.span(k)], span)]
         cut = sum(prod(self.shapes[k]) for k in inside) != span.stop - span.start
         return () if cut else tuple(self.shapes[k] for k in inside)
 
     def span(self, layer: int) -> slice:
         """Return the slice of the flat vector that holds `layer`."""
         return slice(*self._bounds[layer : layer + 2])
+
+    def _near(self, span: slice) -> range:
+        """Return the layers from the first to the last that can intersect `span`."""
+        first = max(bisect_right(self._bounds, span.start) - 1, 0)
+        return range(first, min(bisect_left(self._bounds, span.stop), len(self.names)))
 
     @cached_property
     def _bounds(self) -> tuple[int, ...]:
@@ -134,7 +140,15 @@ class Plan:
 
     def touching(self, layer: int) -> Iterable[Bucket]:
         """Return the buckets that overlap `layer`."""
-        return (bucket for bucket in self.buckets if layer in bucket.layers)
+        return iter(self._by_layer.get(layer, ()))
+
+    @cached_property
+    def _by_layer(self) -> dict[int, list[Bucket]]:
+        found: dict[int, list[Bucket]] = {}
+        for bucket in self.buckets:
+            for layer in bucket.layers:
+                found.setdefault(layer, []).append(bucket)
+        return found
 
 
 def within(pieces: Iterable[slice], span: slice) -> tuple[slice, ...]:

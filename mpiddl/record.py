@@ -1,7 +1,8 @@
 """Training curves, evaluated after the run from local snapshots.
 
 A snapshot copies x and reads two counters without communicating, so measurement never synchronizes
-the ranks. Messages of the final evaluation are excluded from the traffic counts.
+the ranks. Messages of the final evaluation are excluded from the traffic counts. Large snapshots
+are kept on disk and evaluated one at a time.
 
 With a parameter server, the curve evaluates the global model: each shard is recorded once it has
 received the number of pushes that corresponds to a round. Otherwise it evaluates the mean of the
@@ -13,18 +14,22 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
-from math import isfinite, nan
+from math import inf, isfinite, nan
+from operator import add, sub
 from typing import Any, NamedTuple
 
 import numpy as np
 
-from mpiddl.arrays import Array, on_host
+from mpiddl.arrays import Array
+from mpiddl.checkpoint.state import Decoder, Encoder
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import total
 from mpiddl.comm.engine import Task
-from mpiddl.event_log import SHOWN, EventLog, Script
+from mpiddl.event_log import FIELDS, SHOWN, EventLog, Script
 from mpiddl.problems import Problem
+from mpiddl.snapshots import Snapshots
 
 __all__ = [
     "COLUMNS",
@@ -37,6 +42,8 @@ __all__ = [
     "latest",
     "measure",
 ]
+
+AT_ONCE = 1 << 19  # entries of the snapshots that are averaged in one collective
 
 COLUMNS = (
     "clock",  # communication rounds so far
@@ -132,6 +139,10 @@ class Recorder:
         Whether servers hold the global model.
     script : mapping or None
         Replay script: the order of the workers' pushes by (bucket, server); None for arrival order.
+    snapshots : Snapshots or None
+        Where snapshots are stored; by default in memory and a temporary file.
+    enabled : bool
+        Whether to take snapshots at all.
     """
 
     def __init__(
@@ -141,35 +152,48 @@ class Recorder:
         rank: int,
         served: bool = False,
         script: Script | None = None,
+        snapshots: Snapshots | None = None,
+        enabled: bool = True,
     ) -> None:
         self.clocks, self.served, self.script = tuple(clocks), served, script
         self.ledger = EventLog()
-        self.due_clocks = due_clocks(every, max(self.clocks))
-        self._is_due = frozenset(self.due_clocks).__contains__
+        self.snapshots, self.enabled = snapshots or Snapshots(), enabled
         self.own_clocks = self.clocks[rank] if rank < len(self.clocks) else -1
-        ends = Counter(clocks).items()
-        self._clock_of = {sum(many * min(c, own) for own, many in ends): c for c in self.due_clocks}
-        self._models: dict[int, Array] = {}
-        self._pieces: defaultdict[int, list[tuple[slice, Array]]] = defaultdict(list)
+        self._schedule(due_clocks(every, max(self.clocks)) if enabled else ())
+        # by round; arrays are given by their index in `snapshots`
+        self._models: dict[int, int] = {}
+        self._pieces: defaultdict[int, list[tuple[int, int, int]]] = defaultdict(list)
+        self._buffers: dict[int, tuple[Any, list[int]]] = {}
         self._marks: dict[int, Mark] = {}
         self._held: dict[int, float] = {}
 
+    def _schedule(self, due: Sequence[int]) -> None:
+        self.due_clocks, self._is_due = tuple(due), frozenset(due).__contains__
+        ends = Counter(self.clocks).items()
+        self._clock_of = {sum(many * min(c, own) for own, many in ends): c for c in due}
+
     def due(self, clock: int) -> bool:
         """Return whether this worker takes a snapshot at the start of round `clock`."""
-        return self._is_due(clock) or clock == self.own_clocks
+        return self._is_due(clock) or (clock == self.own_clocks and self.enabled)
 
     def take(self, clock: int, x: Array, comm: Communicator) -> None:
         """Record x (d,) and this worker's traffic at the start of round `clock`."""
-        self._models[clock] = x.copy()
+        self._models[clock] = self.snapshots.put(x)
         self._mark(clock, comm)
         if clock == self.own_clocks:
             self._mark(self.due_clocks[-1], comm)  # this rank may still send as a server
+
+    def take_buffers(self, clock: int, buffers: Any) -> None:
+        """Record the result of `problem.snapshot`: the state besides x that the loss depends on."""
+        encoder = Encoder()
+        tree = encoder.encode(buffers, "snapshot", objects=False)
+        self._buffers[clock] = tree, [self.snapshots.put(array) for array in encoder.arrays]
 
     def hold(self, pushes: int, span: slice, x: Array, comm: Communicator) -> None:
         """Record a server's shard x (b,) if a snapshot is due after `pushes` pushes."""
         clock = self._clock_of.get(pushes)
         if clock is not None:
-            self._pieces[clock].append((span, x.copy()))
+            self._pieces[clock].append((span.start, span.stop, self.snapshots.put(x)))
             self._held[clock] = comm.now()
             if self.own_clocks < 0 or clock == self.due_clocks[-1]:
                 self._mark(clock, comm)
@@ -183,11 +207,37 @@ class Recorder:
         if clock in self._marks:  # absent on a server without shards
             self._marks[clock] = Mark(self._marks[clock].seconds, sent.bytes, sent.messages)
         if x is not None:
-            self._models[clock] = x.copy()
+            self._models[clock] = self.snapshots.put(x)
 
     def _mark(self, clock: int, comm: Communicator) -> None:
         sent = comm.traffic.sent
         self._marks[clock] = Mark(comm.now(), sent.bytes, sent.messages)
+
+    def collect(self, comm: Communicator) -> dict[str, Any]:
+        """Return the records so far for a checkpoint, with times and traffic relative to now."""
+        now = Mark(comm.now(), comm.traffic.sent.bytes, comm.traffic.sent.messages)
+        return {
+            "due": self.due_clocks,
+            "snapshots": self.snapshots.collect(),
+            "models": self._models,
+            "pieces": self._pieces,
+            "buffers": self._buffers,
+            "marks": {clock: tuple(map(sub, mark, now)) for clock, mark in self._marks.items()},
+            "held": {clock: seconds - now.seconds for clock, seconds in self._held.items()},
+            "events": np.array(self.ledger.rows, np.int64).reshape(-1, len(FIELDS)),
+        }
+
+    def restore(self, state: dict[str, Any], clock: int, comm: Communicator) -> None:
+        """Continue from `collect`; the stored snapshot rounds apply up to round `clock`."""
+        now = Mark(comm.now(), comm.traffic.sent.bytes, comm.traffic.sent.messages)
+        past = [due for due in state["due"] if due <= clock]
+        self._schedule(past + [due for due in self.due_clocks if due > clock])
+        self.snapshots.restore(state["snapshots"])
+        self._models, self._buffers = state["models"], state["buffers"]
+        self._pieces = defaultdict(list, state["pieces"])
+        self._marks = {at: Mark(*map(add, mark, now)) for at, mark in state["marks"].items()}
+        self._held = {at: seconds + now.seconds for at, seconds in state["held"].items()}
+        self.ledger.rows = state["events"].tolist()
 
     def evaluate(
         self, problem: Problem, comm: Communicator, start: Callable[[int], int], apart: bool
@@ -206,30 +256,67 @@ class Recorder:
             Whether workers can be in different rounds at the same time.
         """
         shown = (yield from self._shown(comm)) if apart else self.due_clocks
-        models = self._own_models(problem.layout.size, shown)
-        global_models = self._own_pieces(problem.layout.size) if self.served else models.copy()
-        yield from total(comm, global_models.reshape(-1))
-        if not self.served:
-            global_models /= len(self.clocks)
-        sums = np.zeros((3, len(self.due_clocks)))
-        if self.own_clocks >= 0:
-            sums[0] = ((models - global_models) ** 2).sum(axis=1) / len(self.clocks)
         marks = [latest(clock, self._marks, NOTHING) for clock in shown]
         before = latest(0, self._marks, NOTHING)  # earlier runs may have used this communicator
-        sums[1:] = np.array([np.subtract(mark[1:], before[1:]) for mark in marks]).T
-        yield from total(comm, sums.reshape(-1))
+        sent = np.array([np.subtract(mark[1:], before[1:]) for mark in marks], np.float64)
+        yield from total(comm, sent.reshape(-1))
         seconds = np.array([mark.seconds for mark in marks])
         if self.served:
-            seconds = yield from last(comm, [self._held.get(c, 0.0) for c in self.due_clocks])
+            seconds = yield from last(comm, [self._held.get(c, -inf) for c in self.due_clocks])
         elif apart:
             seconds = yield from last(comm, seconds)
+        metrics: list[tuple[float, ...]] = []
+        group = max(1, AT_ONCE // max(problem.layout.size, 1))
+        for first in range(0, len(shown), group):
+            rows = slice(first, first + group)
+            metrics += yield from self._metrics(problem, comm, self.due_clocks[rows], shown[rows])
         if comm.rank != 0:
             return None
-        steps, since = map(start, self.due_clocks), seconds - seconds[0]
-        times = zip(self.due_clocks, steps, since, strict=True)
+        points = zip(self.due_clocks, seconds - seconds[0], sent, metrics, strict=True)
         return Curve(
-            tuple(_row(problem, *row) for row in zip(times, sums.T, global_models, strict=True))
+            tuple(
+                tuple(map(float, (clock, start(clock), since, *traffic, *measured)))
+                for clock, since, traffic, measured in points
+            )
         )
+
+    def _metrics(
+        self, problem: Problem, comm: Communicator, due: Sequence[int], shown: Sequence[int]
+    ) -> Task[list[tuple[float, ...]]]:
+        """Return the last five columns at the rounds `due` on rank 0; collective.
+
+        `shown` are the rounds of this worker's snapshots at those points.
+        """
+        models, consensus2 = np.zeros((len(due), problem.layout.size)), np.zeros(len(due))
+        for model, clock, own in zip(models, due, shown, strict=True):
+            if not self.served:
+                model[...] = self._own_model(own)
+            for begin, end, index in self._pieces.get(clock, ()):
+                model[begin:end] = self.snapshots.get(index)
+        yield from total(comm, models.reshape(-1))
+        if not self.served:
+            models /= len(self.clocks)
+        if self.own_clocks >= 0:
+            for row, own in enumerate(shown):
+                consensus2[row] = _distance2(self._own_model(own), models[row]) / len(self.clocks)
+        yield from total(comm, consensus2)
+        metrics: list[tuple[float, ...]] = []
+        for row, own in enumerate(shown if comm.rank == 0 else ()):
+            with self._restored(problem, own):
+                loss, gradient, distance, accuracy = measure(problem, models[row])
+            metrics.append((loss, gradient, consensus2[row], distance, accuracy))
+        return metrics
+
+    def _own_model(self, clock: int) -> Array:
+        return self.snapshots.get(latest(clock, self._models, None))
+
+    def _restored(self, problem: Any, clock: int) -> Any:
+        """Return a context in which `problem` has its buffers of round `clock`."""
+        if not self._buffers:
+            return nullcontext()
+        tree, indices = latest(clock, self._buffers, None)
+        decoder = Decoder(lambda index: self.snapshots.get(indices[index]), np.empty(0))
+        return problem.restored(decoder.decode(tree))
 
     def _shown(self, comm: Communicator) -> Task[tuple[int, ...]]:
         """Return the round of this worker's latest snapshot at each point of the curve.
@@ -265,26 +352,8 @@ class Recorder:
         until[-1] = made.size - 1  # the last point includes all snapshots
         return [due[comm.rank, place[comm.rank] <= at] for at in until]
 
-    def _own_models(self, d: int, shown: Sequence[int]) -> Array:
-        """Return the models (snapshots, d) of the rounds `shown`; zeros on a dedicated server."""
-        models = np.zeros((len(self.due_clocks), d))
-        if self._models:
-            for row, clock in enumerate(shown):
-                models[row] = on_host(latest(clock, self._models, None))
-            self._models.clear()  # free memory: the simulator holds all ranks' snapshots
-        return models
 
-    def _own_pieces(self, d: int) -> Array:
-        """Return this rank's shards of the global model (snapshots, d), with zeros elsewhere."""
-        pieces = np.zeros((len(self.due_clocks), d))
-        for row, clock in enumerate(self.due_clocks):
-            for span, x in self._pieces[clock]:
-                pieces[row, span] = on_host(x)
-        return pieces
-
-
-def _row(problem: Problem, when: Sequence[float], sums: Array, x: Array) -> tuple[float, ...]:
-    """Return one row of a curve: time, traffic and the metrics at x (d,)."""
-    consensus2, *sent = map(float, sums)
-    loss, gradient, distance, accuracy = measure(problem, x)
-    return (*map(float, when), *sent, loss, gradient, consensus2, distance, accuracy)
+def _distance2(x: Array, y: Array) -> float:
+    """Return |x - y|^2, with a single temporary vector."""
+    difference = x - y
+    return float(np.square(difference, out=difference).sum())

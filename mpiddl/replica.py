@@ -31,7 +31,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator
 from heapq import heappop, heappush
-from typing import Protocol
+from typing import ClassVar, Protocol
 
 from mpiddl.arrays import Array, finite, namespace
 from mpiddl.comm import Communicator, Request
@@ -48,6 +48,9 @@ class Exchange(Protocol):
 
     If `early` is set, the pull happens before a round starts rather than when a layer is needed,
     because the reply may show that this round is already closed.
+
+    Checkpoints save an exchange's attributes (see `mpiddl.checkpoint.state`), so its background
+    tasks must keep no state in local variables while they wait for the next message.
     """
 
     early: bool = False
@@ -69,6 +72,18 @@ class Exchange(Protocol):
         Called once per round. Between steps, only this method writes x and anchor, through the
         outer optimizer.
         """
+
+    def flush(self) -> Generator[Wait, None, None]:
+        """Apply the rounds that earlier pulls left pending; follows this rank's last pull."""
+        yield from ()
+
+    def limits_changed(self) -> None:
+        """Stop waiting for the workers that have reached their `ExchangeContext.limits`."""
+        return
+
+    def settle(self) -> Generator[Wait, None, None]:
+        """Receive what is still in flight once all workers have stopped, without changing x."""
+        yield from ()
 
     def close(self) -> Generator[Wait, None, None]:
         """Complete the communication that peers still expect after this rank's last round.
@@ -99,6 +114,14 @@ class Replica:
         self.g = zeros(x0) if accumulate else self.delta
         self._shares = near is not None
 
+    @classmethod
+    def of_gradient(cls, g: Array) -> Replica:
+        """Return a replica whose four vectors are all `g` (d,), for averaging it in place."""
+        replica = cls(g[:0], accumulate=False, moves=False)
+        replica.x = replica.anchor = replica.g = replica.delta = g
+        replica.said = [g]
+        return replica
+
     def model(self) -> Array:
         """Return x (d,), or a copy if it may be in shared memory."""
         return self.x.copy() if self._shares else self.x
@@ -110,6 +133,8 @@ class BucketState:
     `layers` are the slices of the layers within the bucket, `seats` the inner and outer optimizer,
     and `said` the updates of all ranks that share memory.
     """
+
+    transient: ClassVar[tuple[str, ...]] = ("x", "anchor", "g", "delta", "said", "layers")
 
     def __init__(
         self,
@@ -244,6 +269,8 @@ class Credit:
 
 
 class _CreditLimited(Exchange):
+    transient: ClassVar[tuple[str, ...]] = ("credit",)
+
     def __init__(self, credit: Credit, lane: BucketState) -> None:
         self.credit, self.exchange = credit, lane.exchange
         self.piece, self.nbytes = lane.bucket.index, int(lane.x.nbytes)
@@ -266,6 +293,15 @@ class _CreditLimited(Exchange):
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         yield self.transfer
         yield from self.exchange.pull(at_least)
+
+    def flush(self) -> Generator[Wait, None, None]:
+        yield from self.exchange.flush()
+
+    def limits_changed(self) -> None:
+        self.exchange.limits_changed()
+
+    def settle(self) -> Generator[Wait, None, None]:
+        yield from self.exchange.settle()
 
     def close(self) -> Generator[Wait, None, None]:
         yield from self.exchange.close()

@@ -1,9 +1,8 @@
-"""The training loop, and its entry points for MPI (`run`) and the simulator (`simulate`).
+"""Train a `Problem` under MPI (`run`) or in the simulator (`simulate`).
 
-`work` is shared by all variants. It computes gradients layer by layer. Before a layer of x is read,
-the buckets that overlap it are pulled. Once all gradients of a bucket are ready they are applied or
-accumulated, and in the last step of a round the update is pushed. The loop is a generator and
-blocks only at `yield`.
+`work` feeds the problem's gradients to the training core (core.py) layer by layer. Before a layer
+of x is read, the buckets that overlap it are pulled. The loop is a generator and blocks only at
+`yield`.
 
 Divergence: a worker with a non-finite update stops computing and sends NaN in all later messages,
 bypassing residuals and reference vectors. Receivers then do the same. No message is omitted, so no
@@ -20,25 +19,31 @@ Notation `lane` a bucket's state | `anchor` the last synchronized model | `clock
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
+from os import PathLike
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
 
-from mpiddl.architecture import ExchangeContext
+from mpiddl.agreement import check_problem
 from mpiddl.arrays import finite
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import total
 from mpiddl.comm.engine import Engine, Task
-from mpiddl.compression import Key
-from mpiddl.errors import Diverged
-from mpiddl.job import Result, Run
+from mpiddl.comm.watchdog import WARN_AFTER, Watchdog
+from mpiddl.core import Core, replica_for
+from mpiddl.errors import ConfigurationError, Diverged
+from mpiddl.job import Progress, Result, Run
+from mpiddl.limits import MAX_SIMULATED_RANKS, require_at_most
 from mpiddl.problems import NEED
 from mpiddl.record import Recorder
-from mpiddl.replica import BucketState, Credit, Lanes, Replica
+from mpiddl.shared_files import shared_files
 
 if TYPE_CHECKING:
     from mpiddl.comm.simulated import Network, Span
+    from mpiddl.resume import Checkpoints
 
 __all__ = ["Result", "Run", "first_divergence", "refuse_divergence", "run", "simulate", "timed"]
 
@@ -90,61 +95,59 @@ def timed(task: Task[T], comm: Communicator) -> Task[tuple[T, float, float]]:
         waited += comm.now() - began
 
 
-def program(job: Run, comm: Communicator, engine: Engine) -> Task[Result]:
+def program(
+    job: Run,
+    comm: Communicator,
+    engine: Engine,
+    callback: Callable[[Progress], object] | None = None,
+    checkpoints: Checkpoints | None = None,
+) -> Task[Result]:
     """Run one rank: set up buckets and exchanges, train or serve, then evaluate the curve."""
     variant, problem = job.variant, job.problem
     # served: servers hold the global model
     served, timing_dependent = variant.architecture.served, variant.left_to_chance
     asynchronous = timing_dependent and not served
-    local_updates = variant.seats.inner is not None  # seats: the inner and outer optimizers
-    accumulate = local_updates or variant.sync.period > 1
-    # sees: ranks read each other's updates from shared memory
-    shared_comm = comm if variant.architecture.sees else None
-    replica = Replica(problem.start(), accumulate, local_updates, shared_comm)
+    replica = replica_for(variant, problem.start(), comm)
+    snapshots = checkpoints.snapshots(comm.rank) if checkpoints else None
     # script: the event order to replay, if any
-    recorder = Recorder(job.snapshots, job.all_clocks, comm.rank, served, job.script)
-    lanes = _bucket_states(job, replica, accumulate)
-    credit = None if lanes.credit is None else Credit(engine, lanes.credit, len(lanes.all))
-    for lane in lanes:
-        index = lane.bucket.index
-        shapes = problem.layout.whole(lane.bucket.span)
-        # speakers: the number of senders
-        key = Key(problem.seed, comm.rank, index, speakers=problem.workers, shapes=shapes)
-        lane.exchange = variant.architecture.open(
-            ExchangeContext(
-                comm.lane(index), engine, lane, variant.channel, key, variant.sync, recorder
-            )
-        )
-        if credit:
-            lane.exchange = credit.over(lane)
+    recorder = Recorder(
+        job.snapshots, job.all_clocks, comm.rank, served, job.script, snapshots, job.curve
+    )
+    core = Core(variant, problem.layout, job.plan, replica, comm, engine, recorder, problem.seed)
+    if core.is_worker and hasattr(problem, "begin"):
+        problem.begin(comm.rank, overlap=len(job.plan.buckets) > 1 or timing_dependent)
+    if checkpoints:
+        yield from checkpoints.resume(core, recorder)
     diverged_at, from_peer, exposed, worked = None, False, 0.0, 0.0
-    if comm.rank < problem.workers:
-        working = work(job, comm, replica, lanes, recorder)
+    if core.is_worker:
+        working = work(job, core, recorder, callback, checkpoints)
         (diverged_at, from_peer), exposed, worked = yield from timed(working, comm)
-    for lane in lanes:
-        yield from lane.exchange.close()
-    if timing_dependent:
+    if checkpoints:
+        yield from checkpoints.close()
+    yield from core.close()
+    core.release()
+    if timing_dependent and job.curve:
         recorder.settle(comm, replica.x if asynchronous else None)
-    uncounted = comm.uncounted()
+    x, uncounted, curve = replica.model(), comm.uncounted(), None
+    if core.is_worker and hasattr(problem, "finish"):
+        problem.finish(comm.rank, x)
+    del core, replica
     diverged = yield from first_divergence(uncounted, diverged_at, from_peer)
-    curve = yield from recorder.evaluate(problem, uncounted, variant.sync.start, asynchronous)
+    engine.watchdog = None  # rank 0 may take long to evaluate
+    if job.curve:
+        curve = yield from recorder.evaluate(problem, uncounted, variant.sync.start, asynchronous)
     logged = served or timing_dependent
     # ledger: the event log
     services = (yield from recorder.ledger.collect(uncounted)) if logged else None
-    return Result(replica.model(), curve, diverged, services, exposed, worked)
-
-
-def _bucket_states(job: Run, replica: Replica, accumulate: bool) -> Lanes:
-    layout, optimizers = job.problem.layout, job.variant.seats
-    lanes = (
-        BucketState(replica, b, layout.within(b.span), optimizers, accumulate)
-        for b in job.plan.buckets
-    )
-    return Lanes(job.plan, lanes)
+    return Result(x, curve, diverged, services, exposed, worked)
 
 
 def work(
-    job: Run, comm: Communicator, replica: Replica, lanes: Lanes, recorder: Recorder
+    job: Run,
+    core: Core,
+    recorder: Recorder,
+    callback: Callable[[Progress], object] | None,
+    checkpoints: Checkpoints | None,
 ) -> Task[tuple[int | None, bool]]:
     """Train; return the first round with a non-finite value (or None) and whether it was received.
 
@@ -152,70 +155,70 @@ def work(
     the divergence and no rank hangs. A non-finite final model is attributed to the round after the
     last. The final pull waits for all updates.
     """
-    sync, clocks = job.variant.sync, job.all_clocks[comm.rank]
+    comm, x, problem = core.comm, core.replica.x, job.problem
+    first, clocks = core.clock, job.all_clocks[comm.rank]
+    began, sent_before = comm.now(), comm.traffic.sent.bytes
     diverged_at: int | None = None
     from_peer = False
-    order: dict[int, BucketState] = {}  # buckets in send order: MPI collectives match by order
-    early = any(lane.exchange.early for lane in lanes)
-    for clock in range(clocks + 1):
-        last = clock - 1
-        if early or diverged_at is not None or recorder.due(clock):
-            for lane in lanes:
-                yield from lane.pull(last, last if clock == clocks else sync.at_least(last))
-        if recorder.due(clock):
-            recorder.take(clock, replica.x, comm)
+    early = callback is not None or any(lane.exchange.early for lane in core.lanes)
+    for clock in range(first, clocks + 1):
+        if checkpoints:
+            yield from checkpoints.after_round(save=clock > first)
         if clock == clocks:
-            if diverged_at is None and not finite(replica.x):
-                return clock, True
-            return diverged_at, from_peer
-        if diverged_at is not None:
-            for lane in order.values():
-                lane.push(clock, lost=True)
-        elif all(lane.exchange.closed(clock) for lane in lanes):
-            for lane in lanes:
-                lane.skip(clock)
-        elif not (yield from _run_round(job, comm, replica, lanes, clock, order)):
-            diverged_at, from_peer = clock, not finite(replica.anchor)
+            yield from core.pull(at_least=clock - 1)
+        elif early or not core.finite or recorder.due(clock):
+            yield from core.pull()
+        if recorder.due(clock):
+            recorder.take(clock, x, comm)
+            if comm.rank == 0 and hasattr(problem, "snapshot"):
+                recorder.take_buffers(clock, problem.snapshot(0))
+        if callback is not None and clock > first:
+            sent = comm.traffic.sent.bytes - sent_before
+            callback(Progress(comm.rank, clock, core.step, x, comm.now() - began, sent))
+        if clock == clocks:
+            break
+        if not core.finite:
+            core.end_round(lost=True)
+        elif not core.skip_if_closed():
+            while core.clock == clock:
+                yield from _step(job, core)
+            if not core.finite:
+                diverged_at, from_peer = clock, not finite(core.replica.anchor)
+    if diverged_at is None and not finite(x):
+        return clocks, True
     return diverged_at, from_peer
 
 
-def _run_round(
-    job: Run,
-    comm: Communicator,
-    replica: Replica,
-    lanes: Lanes,
-    clock: int,
-    order: dict[int, BucketState],
-) -> Task[bool]:
-    """Run the steps of round `clock` and push the update; return whether it is finite.
+def _step(job: Run, core: Core) -> Task[None]:
+    """Compute one gradient, pulling each layer of x when it is needed."""
+    comm, problem, replica, step = core.comm, job.problem, core.replica, core.step
+    batch = problem.batch(comm.rank, step)
+    forward, backward = job.passes(comm.rank, step)
+    for event, layer in problem.gradient(replica.x, batch, replica.g):
+        if event is NEED:  # NEED: a layer of x is about to be read
+            yield from core.pull(layer)
+            if forward[layer]:
+                yield comm.spend(forward[layer], f"forward {layer}")
+                forward[layer] = 0.0  # NEED may be yielded again for this layer
+            if core.lanes.all[-1].pulled < core.clock - 1:
+                yield None  # progress the transfers of later layers
+            continue
+        if backward[layer]:
+            yield comm.spend(backward[layer], f"backward {layer}")
+        core.ready(layer)
+        yield None  # progress pending communication
+    core.end_step()
 
-    Buckets are added to `order` as they become ready.
-    """
-    sync, problem, all_finite = job.variant.sync, job.problem, True
-    steps, at_least = sync.steps(clock), sync.at_least(clock - 1)
-    for h in range(steps):
-        step = sync.start(clock) + h
-        batch = problem.batch(comm.rank, step)
-        forward, backward = job.passes(comm.rank, step)
-        for event, layer in problem.gradient(replica.x, batch, replica.g):
-            if event is NEED:  # NEED: a layer of x is about to be read
-                for lane in lanes.touching(layer):
-                    yield from lane.pull(clock - 1, at_least)
-                if forward[layer]:
-                    yield comm.spend(forward[layer], f"forward {layer}")
-                    forward[layer] = 0.0  # NEED may be yielded again for this layer
-                if lanes.all[-1].pulled < clock - 1:
-                    yield None  # progress the transfers of later layers
-                continue
-            if backward[layer]:
-                yield comm.spend(backward[layer], f"backward {layer}")
-            for lane in lanes.completed_by(layer):
-                lane.absorb(step, h, steps)
-                order[lane.bucket.index] = lane
-                if h == steps - 1:
-                    all_finite &= lane.push(clock)
-            yield None  # progress pending communication
-    return all_finite
+
+def _ignore(progress: Progress) -> None:
+    """Do nothing."""
+
+
+def _require_callable(callback: object) -> None:
+    if callback is not None and not callable(callback):
+        raise ConfigurationError(
+            f"callback must be a function of one argument, got {callback!r}: use callback=print"
+        )
 
 
 def simulate(
@@ -224,6 +227,7 @@ def simulate(
     *,
     shuffle: int | None = None,
     trace: list[Span] | None = None,
+    callback: Callable[[Progress], object] | None = None,
 ) -> list[Result]:
     """Run in one process with virtual time; return one result per rank.
 
@@ -237,6 +241,8 @@ def simulate(
         Seed for random message delays; None disables them.
     trace : list or None
         If given, a `Span` is appended for every transfer and computation.
+    callback : callable or None
+        As in `run`.
 
     Raises
     ------
@@ -246,15 +252,26 @@ def simulate(
     from mpiddl.comm.simulated import Network, World  # lazy import: not needed under MPI
 
     size = job.ranks
+    require_at_most(size, MAX_SIMULATED_RANKS, "simulated ranks")
     job.check(size)
+    _require_callable(callback)
     with np.errstate(over="ignore", invalid="ignore"):  # divergence is reported by Diverged
         world = World(size, network or Network(0.0, 0.0), shuffle=shuffle, trace=trace)
-        results = world.run(partial(program, job))
+        results = world.run(partial(program, job, callback=callback))
     refuse_divergence(job, results[0])
     return results
 
 
-def run(job: Run, comm: Any = None) -> Result:
+def run(
+    job: Run,
+    comm: Any = None,
+    *,
+    callback: Callable[[Progress], object] | None = None,
+    checkpoint: str | PathLike[str] | None = None,
+    checkpoint_every: int | None = None,
+    warn_after: float | None = WARN_AFTER,
+    timeout: float | None = None,
+) -> Result:
     """Run under MPI, on every rank of `comm`; collective.
 
     Parameters
@@ -263,6 +280,16 @@ def run(job: Run, comm: Any = None) -> Result:
         The run, identical on all ranks.
     comm : MPICommunicator or mpi4py.MPI.Intracomm or None
         The communicator; defaults to COMM_WORLD.
+    callback : callable or None
+        Called with a `mpiddl.job.Progress` after each of this worker's rounds.
+    checkpoint : path or None
+        A folder that all ranks share. The run resumes from it if it holds a checkpoint, and saves
+        to it periodically, after the last round and on a termination signal.
+    checkpoint_every : int or None
+        Rounds between checkpoints; None gives about ten per run.
+    warn_after, timeout : float or None
+        Seconds without progress after which a waiting rank reports whom it waits for, and after
+        which it ends the job.
 
     Returns
     -------
@@ -275,15 +302,32 @@ def run(job: Run, comm: Any = None) -> Result:
         On all ranks, before the first message, if the run is invalid or differs between ranks.
     Diverged
         On all ranks, after the last round, if an update or a model was non-finite.
+    CheckpointError
+        On all ranks, if a checkpoint cannot be written or does not belong to this run.
+    SystemExit
+        On all ranks, with code 128 + the signal's number, after saving on a termination signal.
     """
     from mpiddl.comm.mpi import opened  # lazy import: the simulator needs no MPI
 
-    with opened(comm) as ours:
+    with opened(comm) as ours, shared_files(ours, job.variant):
         ours.agree("the run", job.signature)
         job.check(ours.size)
-        engine = Engine(ours)
-        with np.errstate(over="ignore", invalid="ignore"):
-            result = engine.run(program(job, ours, engine))
-        ours.reconcile()
+        check_problem(ours, job.problem)
+        _require_callable(callback)
+        watchdog = Watchdog(ours.rank, warn_after, timeout)
+        ours.agree("checkpoint and checkpoint_every", (checkpoint is not None, checkpoint_every))
+        if any(ours.allgather(callback is not None)) and callback is None:
+            callback = _ignore  # a callback changes the order of pulls, which ranks must share
+        with ExitStack() as stack, np.errstate(over="ignore", invalid="ignore"):
+            checkpoints = None
+            if checkpoint is not None or checkpoint_every is not None:
+                from mpiddl.resume import Checkpoints
+
+                checkpoints = stack.enter_context(Checkpoints(job, checkpoint, checkpoint_every))
+                # closing a private communicator cancels the receives that stay posted
+                ours = stack.enter_context(ours.duplicate())
+            engine = Engine(ours, watchdog)
+            result = engine.run(program(job, ours, engine, callback, checkpoints))
+            ours.reconcile()
     refuse_divergence(job, result)
     return result

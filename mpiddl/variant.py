@@ -6,12 +6,12 @@
 `Variant.parse` reads this string and `str` prints it. Optimizers are written INNER>OUTER, as in
 ``sgd:0.1>sgd:1`` or ``none>sgd:0.1``: the inner one takes local steps and the outer one applies the
 aggregated update. A single ``sgd:0.1`` is the outer optimizer if gradients are exchanged (one step
-per round, no gossip, no error feedback), and the inner one otherwise.
+per round, no gossip, no error feedback on updates), and the inner one otherwise. Trailing parts may
+be left out; they default to ``allreduce / identity / whole / sgd:0.1``.
 """
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -28,6 +28,7 @@ from mpiddl.layout import Plan
 from mpiddl.optim import Optimizers, Pair, Rule, optimizers
 from mpiddl.optim.sgd import SGD
 from mpiddl.schedule import Schedule, schedules
+from mpiddl.spelling import DEFAULT_PARTS, normalized_parts, split
 from mpiddl.synchronization import Synchronization, synchronizations
 
 __all__ = ["Variant", "check_warmup", "parse_channel", "split"]
@@ -65,6 +66,7 @@ def check_warmup(
 
 GRAMMAR = "SYNCHRONIZATION / ARCHITECTURE / CHANNEL / SCHEDULE / OPTIMIZER"
 EXAMPLE = "bsp / allreduce / ef+topk:0.01 / whole / sgd:0.1"
+DEFAULTS = (*DEFAULT_PARTS[:4], "sgd:0.1")
 
 
 @dataclass(frozen=True)
@@ -84,14 +86,15 @@ class Variant:
         Raises
         ------
         ConfigurationError
-            If the string does not have five parts or a part is unknown.
+            If the string has more than five parts or a part is unknown.
         """
-        parts = [part.strip() for part in split(text)]
-        if len(parts) != 5:
+        parts = normalized_parts(text)
+        if len(parts) > 5:
             raise ConfigurationError(
-                f"a variant has five parts, {GRAMMAR}, got {len(parts)} in {text!r}: "
+                f"a variant has at most five parts, {GRAMMAR}, got {len(parts)} in {text!r}: "
                 f"write for example {EXAMPLE!r}"
             )
+        parts += DEFAULTS[len(parts) :]
         sync = synchronizations.parse(parts[0])
         architecture = architectures.parse(parts[1])
         channel = parse_channel(parts[2])
@@ -149,11 +152,7 @@ class Variant:
                 f"{self.architecture} on {size} ranks has {workers}: create it with "
                 f"workers={workers}"
             )
-        if self.channel.remembers and self.seats.inner is None:  # remembers: keeps a residual
-            raise ConfigurationError(
-                f"{self.channel} requires an inner optimizer, because error feedback accumulates "
-                f"model updates: use {self.seats.outer}>sgd:1"
-            )
+        self._check_feedback()
         if clocks := getattr(self.seats.outer, "warmup", 0):
             check_warmup(self.seats.outer, clocks, self.sync, self.architecture, self.channel)
         self._check_compressor()
@@ -161,6 +160,20 @@ class Variant:
         self.architecture.check(self.channel, self.seats, self.sync, size)
         if self.plan(problem).credit is not None:
             self._check_credit()
+
+    def _check_feedback(self) -> None:
+        channel, inner = self.channel, self.seats.inner
+        if _accumulates_updates(channel) and inner is None:
+            raise ConfigurationError(
+                f"{channel} requires an inner optimizer, because error feedback accumulates "
+                f"model updates: use {self.seats.outer}>sgd:1, or efg+{channel.compressor} for "
+                "feedback on gradients"
+            )
+        if getattr(channel, "on_gradients", False) and inner is not None:
+            raise ConfigurationError(
+                f"{channel} is error feedback on gradients, but {self.sync} / {self.architecture} "
+                f"with a local optimizer sends model updates: use ef+{channel.compressor}"
+            )
 
     def _check_compressor(self) -> None:
         compressor, waits = self.channel.compressor, not self.sync.staleness
@@ -221,9 +234,9 @@ class Variant:
         return self.schedule.plan(problem.layout, np.dtype(problem.dtype).itemsize)
 
 
-def split(text: str) -> list[str]:
-    """Split a variant string; if any slash has spaces around it, the others belong to paths."""
-    return re.split(r"\s/\s" if re.search(r"\s/\s", text) else "/", text)
+def _accumulates_updates(channel: Channel) -> bool:
+    """Return whether `channel` keeps a residual of model updates rather than of gradients."""
+    return channel.remembers and not getattr(channel, "on_gradients", False)
 
 
 def natural_seats(
@@ -235,5 +248,5 @@ def natural_seats(
     """
     if isinstance(rule, Pair):
         return Optimizers(rule, rule)
-    gradients = sync.period == 1 and architecture.gradients and not channel.remembers
+    gradients = sync.period == 1 and architecture.gradients and not _accumulates_updates(channel)
     return Optimizers(None, rule) if gradients else Optimizers(rule, SGD(1))

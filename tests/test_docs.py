@@ -181,10 +181,11 @@ def test_bench_commands_and_variants_parse(page: Path):
         if ">>> " not in code and page.stem != "LICENSE-data"  # its block shows the data's origin
     ],
 )
-def test_python_blocks_run(code: str, monkeypatch):
+def test_python_blocks_run(code: str, monkeypatch, tmp_path):
     if "import torch" in code:
         pytest.importorskip("torch")
-    if "mpiddl.run(" in code:
+    if re.search(r"mpiddl\.(run|Trainer)\(|DistributedOptimizer\(", code):
+        code = f"import os; os.chdir({str(tmp_path)!r})\n{code}"
         if mpirun() is None:
             pytest.skip("no mpirun")
         loss = [float(value) for value in run_python(2, "-c", code).strip("[]\n").split()]

@@ -18,11 +18,12 @@ INNER = [
 pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Python nor on PATH")
 
 
+PYTORCH = ["tests/mpi/test_pytorch.py", "tests/mpi/test_distributed_optimizer.py"]
 # `make test` runs every file, most of them on three ranks; `make test-full` all on every number.
 FILES = {
     1: ["tests/mpi/test_communicator.py", "tests/mpi/test_bench.py", "tests/mpi/test_reduction.py"],
-    2: ["tests/mpi/test_pytorch.py", "tests/mpi/test_shared.py"],
-    3: ["tests/mpi", "--ignore=tests/mpi/test_pytorch.py"],
+    2: [*PYTORCH, "tests/mpi/test_shared.py"],
+    3: ["tests/mpi", *(f"--ignore={file}" for file in PYTORCH)],
     5: ["tests/mpi/test_parameter_server.py", "-k", "match_the_simulator or simulator_replays"],
     8: ["tests/mpi/test_collectives.py", "-k", "groups or allgather"],
 }

@@ -23,7 +23,7 @@ An architecture opens one `Exchange` per bucket and rank from an `ExchangeContex
 and optimizers only through their protocols. `clock` is the index of a worker's communication round.
 Reading order:
 
-- All-reduce: allreduce.py, means.py; shared.py, eager.py, dynamic.py.
+- All-reduce: allreduce.py, means.py, scatter.py, excess.py; shared.py, eager.py, dynamic.py.
 - Parameter server: parameter_server.py, server.py, worker.py; backup.py, staleness_aware.py,
   dc_asgd.py, easgd.py.
 - Decentralized: topology.py, weights.py, graphs/, neighbours.py, gossip.py, gossip_exchange.py;
@@ -74,6 +74,9 @@ class ExchangeContext:
         The communication period and the staleness bound.
     recorder : Witness
         Records server shards and events.
+    limits : sequence of int
+        The rounds of each worker that others may wait for; by default `recorder.clocks`. An entry
+        is lowered in place while that worker has stopped; see `mpiddl.coordinator`.
     """
 
     comm: Communicator
@@ -83,6 +86,11 @@ class ExchangeContext:
     key: Key
     sync: Synchronization
     recorder: Witness  # the protocol of `mpiddl.record.Recorder`
+    limits: Sequence[int] = ()
+
+    def __post_init__(self) -> None:
+        if not self.limits:
+            object.__setattr__(self, "limits", getattr(self.recorder, "clocks", ()))
 
     def line(self, like: Array, start: Array | None = None, shard: int = 0) -> ChannelState:
         """Return channel state for vectors like `like` (b,), with initial reference `start`."""

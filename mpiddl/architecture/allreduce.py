@@ -36,8 +36,9 @@ from mpiddl.architecture import ExchangeContext, Peers, architectures
 from mpiddl.architecture.eager import EagerExchange, require_rounds
 from mpiddl.architecture.means import Mean, Means
 from mpiddl.architecture.scatter import reduction, require_scatter
+from mpiddl.arrays import Array
 from mpiddl.comm import Request
-from mpiddl.comm.collectives import allgathers, collective
+from mpiddl.comm.collectives import allgathers, collective, prepare
 from mpiddl.comm.collectives.native import require_tags
 from mpiddl.comm.engine import Wait
 from mpiddl.compression import Channel
@@ -71,6 +72,8 @@ class Pipelined(Exchange):
     def __init__(self, station: ExchangeContext, means: Means) -> None:
         self.lane, self.engine, self.means = station.lane, station.engine, means
         self.under_way: deque[_Round] = deque()
+        # earlier rounds, completed by `settle`: the round, its mean and the reference after it
+        self.settled: deque[tuple[int, Array, Array]] = deque()
 
     def push(self, clock: int, finite: bool) -> None:
         """Start the all-reduce of this round."""
@@ -85,12 +88,42 @@ class Pipelined(Exchange):
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         """Wait for and apply exactly the all-reduces of rounds <= `at_least`."""
+        while self.settled and self.settled[0][0] <= at_least:
+            clock, direction, reference = self.settled.popleft()
+            self._reference()[...] = reference
+            self.lane.outer.apply(self.lane.anchor, direction, clock)
         while self.under_way and self.under_way[0].clock <= at_least:
             clock, mean, travelled = self.under_way.popleft()
             yield travelled
             direction = yield from mean.take()
             self.lane.outer.apply(self.lane.anchor, direction, clock)
         self.lane.x[...] = self.lane.anchor
+
+    def flush(self) -> Generator[Wait, None, None]:
+        """Drain the pipeline."""
+        if self.settled or self.under_way:
+            yield from self.pull(self.lane.pushed)
+
+    def settle(self) -> Generator[Wait, None, None]:
+        """Complete the all-reduces in flight and keep their means until they are due."""
+        if not self.under_way:
+            return
+        current = self._reference().copy()
+        if self.settled:
+            self._reference()[...] = self.settled[-1][2]
+        while self.under_way:
+            clock, mean, travelled = self.under_way.popleft()
+            yield travelled
+            direction = yield from mean.take()
+            self.settled.append((clock, direction.copy(), self._reference().copy()))
+        self._reference()[...] = current
+
+    def _reference(self) -> Array:
+        """Return the mean reference vector of difference compression, or an empty vector.
+
+        Taking a mean moves it and a later push may read it, so it must not move before it is due.
+        """
+        return getattr(getattr(self.means, "line", None), "mean", self.lane.x[:0])
 
 
 def need(quorum: str | int, size: int) -> int:
@@ -226,6 +259,7 @@ class AllReduce(Peers):
     def open(self, station: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
         depth = 1 + int(station.sync.staleness) if self.quorum == "all" else 1
+        prepare(self.collective, station.comm)
         collectives = collective(self.collective), allgathers[self.gather]
         form = reduction(self.reduce, self.collective)
         means = Means(station, *collectives, depth, form, warn=not self.reduce)

@@ -81,6 +81,8 @@ class Latecomer(ShardClient):
 class Backup(Turns):
     """Server with backup workers; a push belongs to the round after the worker's last reply."""
 
+    transient: ClassVar[tuple[str, ...]] = ("letters",)
+
     def __init__(self, station: ExchangeContext, shard: Shard, down: Channel, spare: int) -> None:
         super().__init__(station, shard, down)
         self.spare, self.round = spare, 0
@@ -107,8 +109,12 @@ class Backup(Turns):
             self._reply(worker, row, push, False)
             return
         self.joined[worker] = row, push
-        active = sum(self.round < end for end in self.clocks)
-        if len(self.joined) == max(1, active - self.spare):
+        self.limits_changed()
+
+    def limits_changed(self) -> None:
+        """Close the round if enough of the active workers have joined it."""
+        active = sum(self.round < end for end in self.station.limits)
+        if len(self.joined) >= max(1, active - self.spare):
             self._close()
 
     def _close(self) -> None:

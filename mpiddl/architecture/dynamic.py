@@ -24,8 +24,9 @@ import numpy as np
 
 from mpiddl.architecture import ExchangeContext, Peers, architectures
 from mpiddl.architecture.means import Means
+from mpiddl.architecture.scatter import reduction, require_scatter
 from mpiddl.arrays import Array, on_host
-from mpiddl.comm.collectives import allgathers, collective
+from mpiddl.comm.collectives import allgathers, collective, prepare
 from mpiddl.comm.collectives.native import require_tags
 from mpiddl.comm.engine import Handle, Task, Wait
 from mpiddl.compression import Channel
@@ -49,7 +50,7 @@ class Dynamic(Peers):
     ----------
     threshold : float
         Delta, nonnegative: the mean squared distance above which workers synchronize.
-    collective, gather : str
+    collective, gather, reduce : str
         As in `AllReduce`.
 
     Raises
@@ -61,6 +62,7 @@ class Dynamic(Peers):
     threshold: float
     collective: str = field(default="halving_doubling", kw_only=True)
     gather: str = field(default="bruck", kw_only=True)
+    reduce: str = field(default="", kw_only=True)
 
     gradients: ClassVar[bool] = False  # workers update their own models between synchronizations
     one_mean: ClassVar[bool] = True  # whether all ranks compute the same mean
@@ -73,10 +75,13 @@ class Dynamic(Peers):
             )
         collective(str(self.collective))  # raises for an unknown name
         allgathers[str(self.gather)]
+        reduction(self.reduce, self.collective)
 
     def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
         """Require a valid group size, zero staleness and an inner optimizer."""
         collective(self.collective, size)
+        if self.reduce == "scatter":
+            require_scatter(channel.compressor)
         if sync.staleness:
             raise ConfigurationError(
                 f"{self} makes a collective decision in every round, but {sync} allows staleness: "
@@ -88,7 +93,10 @@ class Dynamic(Peers):
 
     def open(self, station: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        means = Means(station, collective(self.collective), allgathers[self.gather])
+        prepare(self.collective, station.comm)
+        collectives = collective(self.collective), allgathers[self.gather]
+        form = reduction(self.reduce, self.collective)
+        means = Means(station, *collectives, reduce=form, warn=not self.reduce)
         return _Exchange(station, means, self.threshold)
 
 

@@ -34,6 +34,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 from itertools import pairwise
 from math import inf
+from typing import ClassVar
 
 import numpy as np
 
@@ -71,6 +72,8 @@ class Agreed:
     until : int or None
         Maximum number of rounds to apply for now; None for no limit.
     """
+
+    transient: ClassVar[tuple[str, ...]] = ("clocks",)
 
     def __init__(self, lane: BucketState, clocks: Sequence[int], until: int | None) -> None:
         self.x, self.outer, self.clocks, self.until = lane.anchor.copy(), lane.outer, clocks, until
@@ -125,6 +128,8 @@ class Calls:
         The cumulative updates per rank to replay in each round; None for arrival order.
     """
 
+    transient: ClassVar[tuple[str, ...]] = ("clocks",)
+
     def __init__(
         self,
         comm: Communicator,
@@ -153,6 +158,10 @@ class Calls:
 
     def _count_push(self, worker: int) -> None:
         self.pushed[worker] += 1
+        self.start_if_ready()
+
+    def start_if_ready(self) -> None:
+        """Start the next round if rank 0 waits for a quorum and has one."""
         if not self.begin.done and self._enough():
             self.begin.finish()
 
@@ -209,6 +218,8 @@ class EagerExchange(Exchange):
         Number of ranks that must have a pending update.
     """
 
+    transient: ClassVar[tuple[str, ...]] = ("clocks", "limits", "ledger", "news", "nothing")
+
     def __init__(self, station: ExchangeContext, means: Means, quorum: int) -> None:
         lane, comm, engine, recorder = station.lane, station.comm, station.engine, station.recorder
         # ledger: the event log
@@ -222,9 +233,10 @@ class EagerExchange(Exchange):
             self.due = [int(number) for number in recorder.script[self.reads]]
         self.news, self.known = lane.x.copy(), True
         self.nothing = namespace(lane.x).zeros_like(lane.x)
-        self.pushed = self.read = 0  # updates pushed; rounds in x
-        self.agreed = Agreed(lane, self.clocks, self.due[0] if self.due else None)
-        self.calls = Calls(comm, engine, self.clocks, quorum, script)
+        self.pushed = self.sent = self.read = 0  # updates pushed and contributed; rounds in x
+        self.limits = station.limits
+        self.agreed = Agreed(lane, self.limits, self.due[0] if self.due else None)
+        self.calls = Calls(comm, engine, self.limits, quorum, script)
         self.rounds = engine.start(self._participate(), "rounds of the all-reduce")
 
     def push(self, clock: int, finite: bool) -> None:
@@ -233,17 +245,16 @@ class EagerExchange(Exchange):
         self.calls.push()
 
     def _participate(self) -> Task[None]:
-        sent, rounds, counts = 0, 0, [0] * len(self.clocks)
-        while counts != list(self.clocks):
+        while self.calls.counts != list(self.clocks):
             counts = yield from self.calls.next()
-            number, new = counts[self.me], counts[self.me] > sent
+            number, new = counts[self.me], counts[self.me] > self.sent
             # say: encode, and return the pending mean
             mean = self.means.say(*((self.news, self.known) if new else (self.nothing, True)))
-            delay = rounds - self.read if new else -1
+            delay = self.calls.rounds - 1 - self.read if new else -1
             # take_in: add a row to the event log
             self.ledger.take_in(*self.says, number, self.me, number - 1, delay, mean.nbytes)
             yield from mean.travel()  # travel: run the collective
-            sent, rounds = number, rounds + 1
+            self.sent = number
             self.agreed.put((yield from mean.take()), counts)
 
     def _pull_ready(self, at_least: int) -> bool:
@@ -268,6 +279,15 @@ class EagerExchange(Exchange):
     def _apply(self) -> None:
         self.lane.anchor[...] = self.agreed.x
         self.lane.x[...] = self.agreed.x
+
+    def limits_changed(self) -> None:
+        """Exclude stopped workers from the staleness bound and the quorum."""
+        self.agreed.slowest = slowest(self.agreed.counts, self.limits)
+        self.calls.start_if_ready()
+
+    def settle(self) -> Generator[Wait, None, None]:
+        """Participate in rounds until the global model includes every update."""
+        yield lambda: list(self.agreed.counts) == list(self.limits)
 
     def close(self) -> Generator[Wait, None, None]:
         """Participate in the remaining rounds, then set x to the final global model."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass
+from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.topology import Matrix
@@ -58,6 +59,8 @@ class Mixer:
     gamma : float
         Consensus step size.
     """
+
+    transient: ClassVar[tuple[str, ...]] = ("boxes", "mixed", "part")
 
     def __init__(
         self, station: ExchangeContext, start: Array, matrices: Sequence[Matrix], gamma: float = 1.0
@@ -129,6 +132,8 @@ class GossipExchange(Exchange):
     adapt_later : bool
         Whether to mix the models from before the step and apply the step afterwards (cta).
     """
+
+    transient: ClassVar[tuple[str, ...]] = ("part",)
 
     def __init__(
         self, station: ExchangeContext, matrices: Sequence[Matrix], gamma: float, adapt_later: bool

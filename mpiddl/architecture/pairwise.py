@@ -89,6 +89,34 @@ def _sample_partners(links: bytes, seed: int, clocks: tuple[int, ...]) -> list[A
     return chosen
 
 
+DRAWS = 4096  # partners drawn at a time
+
+
+class _Partners:
+    """A worker's partners, drawn block by block so that memory does not grow with the rounds.
+
+    `first` (rounds,) holds the first partners. Later ones are drawn from `neighbours`.
+    """
+
+    def __init__(self, first: Array, neighbours: Array, seed: int, worker: int) -> None:
+        self.first, self.neighbours, self.seed, self.worker = first, neighbours, seed, worker
+        self.size, self.index, self.block = first.size, -1, first
+
+    def __getitem__(self, clock: int) -> int:
+        if clock < self.size:
+            return int(self.first[clock])
+        index, offset = divmod(clock, DRAWS)
+        if not 0 <= self.index <= index:
+            self.index, self.random = -1, stream(self.seed, Purpose.PARTNERS, self.worker)
+        while self.index < index:
+            self.block = self.neighbours[self.random.integers(self.neighbours.size, size=DRAWS)]
+            self.index += 1
+        return int(self.block[offset])
+
+    def __contains__(self, rank: int) -> bool:
+        return bool(rank in (self.first if self.size < DRAWS else self.neighbours))
+
+
 def require_meetings(script: Script, asked: Sequence[Any]) -> None:
     """Raise ConfigurationError unless all ranks finish under the event order of `script`.
 
@@ -178,6 +206,8 @@ class PairwiseExchange(Exchange):
         Each worker's partner in each round; shape (0,) without neighbours.
     """
 
+    transient: ClassVar[tuple[str, ...]] = ("ledger", "partners", "asked", "clocks", "part", "box")
+
     def __init__(self, station: ExchangeContext, asked: Sequence[Array]) -> None:
         lane, self.comm, self.me = station.lane, station.comm, station.comm.rank
         # ledger: the event log
@@ -189,13 +219,14 @@ class PairwiseExchange(Exchange):
         self.model, self.part = lane.x.copy(), xp.empty_like(lane.x)
         self.models, self.halves = station.line(lane.x), station.line(lane.x, shard=1)
         self.box = xp.empty(self.models.capacity, xp.uint8)  # the receive buffer
-        self.asked, self.end = asked[self.me].tolist(), station.recorder.clocks[self.me]
+        self.partners, self.asked, self.clocks = asked, asked[self.me], station.recorder.clocks
+        self.served = [0] * len(asked)  # by requester: all requests before this round are answered
         self.clock = -1  # the last round applied to the model
         self.met = self.met_when_read = 0  # replies sent: in total, and at the last read
         self.answers = [
-            self.engine.start(self._reply(requester, clocks), f"replies to rank {requester}")
+            self.engine.start(self._reply(requester), f"replies to rank {requester}")
             for requester, partner in enumerate(asked)
-            if (clocks := (partner == self.me).nonzero()[0].tolist())
+            if self.me in partner
         ]
 
     def push(self, clock: int, finite: bool) -> None:
@@ -208,7 +239,7 @@ class PairwiseExchange(Exchange):
         self.model -= self.lane.delta
         self.clock = clock
         self._log(self.me, self.me, clock, self.met - self.met_when_read)
-        if not self.asked:
+        if not self.asked.size:
             self.gate.over()
             return 0
         reply = self.comm.irecv(self.box, self.asked[clock], ANSWER)
@@ -217,12 +248,21 @@ class PairwiseExchange(Exchange):
         yield reply
         return reply.nbytes
 
-    def _reply(self, requester: int, clocks: Sequence[int]) -> Task[None]:
+    def _next_request(self, requester: int) -> int:
+        """Return the next round in which `requester` chooses this rank, or its number of rounds."""
+        chosen, end = self.partners[requester], self.clocks[requester]
+        while self.served[requester] < end and chosen[self.served[requester]] != self.me:
+            self.served[requester] += 1
+        return self.served[requester]
+
+    def _reply(self, requester: int) -> Task[None]:
         buffer = self.xp.empty_like(self.box)
-        for clock in clocks:
+        while self._next_request(requester) < self.clocks[requester]:
             request = self.comm.irecv(buffer, requester, QUESTION)
             yield request
             yield self.gate.turn(requester)
+            clock = self._next_request(requester)
+            self.served[requester] += 1
             theirs = self.models.receive(requester, buffer[: request.nbytes])
             self.xp.subtract(self.model, theirs, out=self.part)
             self.part *= 0.5
@@ -230,7 +270,7 @@ class PairwiseExchange(Exchange):
             self.model -= self.halves.said()  # said(): the last message sent, decompressed
             self.met += 1
             row = self._log(requester, requester, clock, -1, request.nbytes)
-            missing = min(clock + 1, self.end) - (self.clock + 1)
+            missing = min(clock + 1, self.clocks[self.me]) - (self.clock + 1)
             # answer: log the staleness and the reply's size
             self.ledger.answer(row, max(0, missing), payload.nbytes)
             reply = buffer[: payload.size]
@@ -243,8 +283,8 @@ class PairwiseExchange(Exchange):
         """Wait for the reply and apply the averaged model through the outer optimizer."""
         yield self.handle
         yield self.gate.turn(self.me)
-        lane, partner = self.lane, self.asked[self.clock] if self.asked else self.me
-        if self.asked:
+        lane, partner = self.lane, self.asked[self.clock] if self.asked.size else self.me
+        if self.asked.size:
             self.model += self.halves.receive(partner, self.box[: self.handle.value])
         self.xp.subtract(lane.anchor, self.model, out=self.part)
         lane.outer.apply(lane.anchor, self.part, self.clock)
@@ -334,7 +374,13 @@ class Pairwise(Peers):
     def open(self, station: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket; ConfigurationError if the script is infeasible."""
         clocks, script = station.recorder.clocks, station.recorder.script
-        chosen = partners(self.links(len(clocks)), station.key.seed, clocks)
+        links, seed = self.links(len(clocks)), station.key.seed
         if script is not None and station.lane.bucket.index == 0:
-            require_meetings(script, chosen)
+            require_meetings(script, partners(links, seed, clocks))
+        chosen = partners(links, seed, [min(end, DRAWS) for end in clocks])
+        if max(clocks) > DRAWS:
+            chosen = [
+                _Partners(first, np.flatnonzero(links[worker]), seed, worker)
+                for worker, first in enumerate(chosen)
+            ]
         return PairwiseExchange(station, chosen)

@@ -1,7 +1,7 @@
 """The server side of a parameter server: each `Server` holds one shard of one bucket.
 
-A server replies to each push with its shard. It knows every worker's number of rounds, so no
-termination message is needed and finished workers block nobody.
+A server replies to each push with its shard. It does not wait for workers that have reached their
+limit of rounds, so finished workers block nobody.
 
 A bucket of b = q S + r entries gives each of the S servers q consecutive entries, and r of them one
 more. The extra entries are assigned round-robin across buckets, so the servers' totals differ by at
@@ -128,6 +128,7 @@ class Server:
     """
 
     models: ClassVar[bool] = False  # whether workers send models; references then start at x0
+    transient: ClassVar[tuple[str, ...]] = ("recorder", "clocks", "mean", "told", "boxes", "mine")
 
     def __init__(self, station: ExchangeContext, shard: Shard, down: Channel) -> None:
         self.station, self.shard, self.down, self.comm = station, shard, down, station.comm
@@ -163,6 +164,9 @@ class Server:
 
     def hear_own(self) -> None:
         """Handle a push from the co-located worker."""
+
+    def limits_changed(self) -> None:
+        """Stop waiting for the workers that have reached their limit of rounds."""
 
     def heard(self, worker: int, nbytes: int) -> Array:
         """Decode the last push of `worker`; the result (b,) must not be modified."""
@@ -276,13 +280,19 @@ class AsyncServer(Turns):
         self.waiting[worker] = self.take_in(worker, clock, delay, nbytes)
         self.heard_of[worker] += 1
         if clock == self.slowest:
-            counts = zip(self.heard_of, self.clocks, strict=True)
-            self.slowest = min(
-                (received for received, end in counts if received < end), default=inf
-            )
+            self._find_slowest()
         push.finish(nbytes)
         self._release_workers()
         self.hold(self.taken)
+
+    def limits_changed(self) -> None:
+        """Reply to the workers that only stopped ones held back."""
+        self._find_slowest()
+        self._release_workers()
+
+    def _find_slowest(self) -> None:
+        counts = zip(self.heard_of, self.station.limits, strict=True)
+        self.slowest = min((received for received, end in counts if received < end), default=inf)
 
     def move(self, worker: int, delay: int, nbytes: int) -> None:
         """Apply the push (`nbytes` bytes) of `worker`, whose model was `delay` updates old."""
@@ -310,11 +320,19 @@ class SyncServer(Server):
     def __init__(self, station: ExchangeContext, shard: Shard, down: Channel) -> None:
         super().__init__(station, shard, down)
         self.spoken: Request  # completes when the co-located worker has pushed
+        self.round, self.replies = 0, self.line()
         self.tasks = [station.engine.start(self._serve(), f"server {shard.server}")]
 
     def hear_own(self) -> None:
         """Signal that the co-located worker has pushed."""
         self.spoken.finish()
+
+    def limits_changed(self) -> None:
+        """Close the current round if only stopped workers are missing."""
+        self.tasks[0].wake()
+
+    def _active(self) -> list[int]:
+        return [worker for worker, end in enumerate(self.station.limits) if self.round < end]
 
     def _expect(self, worker: int) -> Request:
         if worker != self.comm.rank:
@@ -323,13 +341,17 @@ class SyncServer(Server):
         return self.spoken
 
     def _serve(self) -> Task[None]:
-        line, sends = self.line(), list[Request]()
-        for clock in range(max(self.clocks)):
-            active = [worker for worker, end in enumerate(self.clocks) if clock < end]
+        sends: list[Request] = []  # the last reply to a finished worker may be pending
+        while active := self._active():
             pushes = {worker: self._expect(worker) for worker in active}
-            yield [*pushes.values(), *sends]  # the last reply to a finished worker may be pending
-            sizes = {worker: push.nbytes for worker, push in pushes.items()}
-            encoded = self.agree(sizes, clock, line)
+            while not all(one.done for one in sends + [pushes[worker] for worker in active]):
+                yield sends + [pushes[worker] for worker in active]
+                active = self._active()
+            if not active:
+                return
+            sizes = {worker: pushes[worker].nbytes for worker in active}
+            clock, self.round = self.round, self.round + 1
+            encoded = self.agree(sizes, clock, self.replies)
             rows = {worker: self.take_in(worker, clock, 0, sizes[worker]) for worker in active}
             first = self.shard.server % len(active)
             rotated = active[first:] + active[:first]  # servers start with different workers

@@ -23,6 +23,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Sequence
 from itertools import pairwise
+from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.gossip_exchange import GossipExchange, Round
@@ -51,6 +52,8 @@ class Heard:
         The rounds of the models to replay, in order; if None, only the latest model is kept.
     """
 
+    transient: ClassVar[tuple[str, ...]] = ("spare",)
+
     def __init__(self, source: int, start: Array, choices: Sequence[int] | None) -> None:
         self.source, self.newest = source, -1
         self.kept = {-1: (start.copy(), 0)}
@@ -68,7 +71,12 @@ class Heard:
             copy = self.spare.pop() if self.spare else namespace(model).empty_like(model)
             copy[...] = model
             self.kept[clock] = copy, nbytes
-        if not self.request.done and clock >= self.due:
+        self.expect_at_most(self.due)
+
+    def expect_at_most(self, clock: int) -> None:
+        """Wait for no model after round `clock`."""
+        self.due = min(self.due, clock)
+        if not self.request.done and self.newest >= self.due:
             self.request.finish()
 
     def reached(self, at_least: int) -> Request:
@@ -82,9 +90,10 @@ class Heard:
         """Return the round, the model (b,) to mix (valid until `put`) and its message size."""
         clock = self.order.popleft() if self.order else self.newest
         model, nbytes = self.kept[clock]
-        self.left[clock] -= 1
-        if self.order is not None and not self.left[clock]:
-            self._drop(clock)
+        if self.order is not None:
+            self.left[clock] -= 1
+            if not self.left[clock]:
+                self._drop(clock)
         return clock, model, nbytes
 
     def _drop(self, clock: int) -> None:
@@ -100,11 +109,13 @@ class StaleGossipExchange(GossipExchange):
     computed at the local model. A replay script fixes the rounds that each pull mixes.
     """
 
+    transient: ClassVar[tuple[str, ...]] = ("recorder", "limits", "sends", "spoken")
+
     def __init__(
         self, station: ExchangeContext, w: Matrix, gamma: float, adapt_later: bool
     ) -> None:
         super().__init__(station, [w], gamma, adapt_later)
-        self.comm, self.recorder = station.comm, station.recorder
+        self.comm, self.recorder, self.limits = station.comm, station.recorder, station.limits
         self.place = station.lane.bucket.index, station.comm.rank
         self.staleness = station.sync.staleness
         self.turn = self.mixer.rounds[0]
@@ -145,25 +156,38 @@ class StaleGossipExchange(GossipExchange):
 
     def _listen(self, source: int) -> Task[None]:
         buffer = self.mixer.boxes[source]  # boxes: receive buffers by sender
-        for clock in range(self.recorder.clocks[source]):
+        received = self.heard[source]
+        while received.newest + 1 < self.recorder.clocks[source]:
             message = self.comm.irecv(buffer, source)
             yield message
             model = self.mixer.line.receive(source, buffer[: message.nbytes])
-            self.heard[source].put(clock, model, message.nbytes)
+            received.put(received.newest + 1, model, message.nbytes)
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         """Wait for every neighbour's model of round `at_least` or later, then mix."""
-        last = {source: self.recorder.clocks[source] - 1 for source in self.heard}
-        yield [one.reached(min(at_least, last[source])) for source, one in self.heard.items()]
+        yield self._reached(at_least)
         mixer, me = self.mixer, self.comm.rank
         mixer.begin()
         for source in sorted([me, *self.heard]):
             if source == me:
                 sent = self.line.said()  # said(): the last message sent, decompressed
             else:
-                sent = self._take(source, last[source])
+                sent = self._take(source, self.limits[source] - 1)
             mixer.add(self.turn.weights[source], sent)
         self.move(mixer.end(self.line, self.spoken))
+
+    def _reached(self, clock: int) -> list[Request]:
+        """Return requests for each neighbour's model of round `clock`, or its last one."""
+        return [one.reached(min(clock, self.limits[one.source] - 1)) for one in self.heard.values()]
+
+    def limits_changed(self) -> None:
+        """Use the last model of a stopped neighbour."""
+        for source, received in self.heard.items():
+            received.expect_at_most(self.limits[source] - 1)
+
+    def settle(self) -> Generator[Wait, None, None]:
+        """Receive all models that the neighbours have sent."""
+        yield self._reached(max(self.limits))
 
     def _take(self, source: int, last: int) -> Array:
         """Return and log the model (b,) of `source` to mix now."""

@@ -38,6 +38,7 @@ class ShardClient:
     may_be_late: ClassVar[bool] = False
     models: ClassVar[bool] = False  # whether workers send models; references then start at x0
     head: ClassVar[int] = 0  # header bytes of a reply
+    transient: ClassVar[tuple[str, ...]] = ("x", "anchor", "delta", "box", "near", "spoken")
 
     def __init__(
         self, station: ExchangeContext, shard: Shard, down: Channel, near: Server | None = None
@@ -50,7 +51,7 @@ class ShardClient:
         self.spoken: ChannelState = self.up  # the channel state of the last push
         xp = namespace(self.anchor)
         self.box = xp.empty(self.head + self.down.capacity, xp.uint8)  # the receive buffer
-        self.answer: Request  # the reply to the last push
+        self.answer = Request(done=True)  # the reply to the last push
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the update."""
@@ -109,6 +110,11 @@ class ServedExchange(Exchange):
         yield from self.arrive()
         for client in self.ends:
             client.pull()
+
+    def limits_changed(self) -> None:
+        """Notify the servers on this rank."""
+        for server in self.servers:
+            server.limits_changed()
 
     def close(self) -> Generator[Wait, None, None]:
         """Wait until the servers on this rank have replied to all pushes."""

@@ -19,9 +19,12 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Any, Generic, Protocol, TypeAlias, TypeVar, cast
 
 from mpiddl.comm import Request
+from mpiddl.comm.watchdog import Watchdog
 from mpiddl.errors import ProtocolError
 
 __all__ = ["Engine", "Handle", "Task", "Wait"]
+
+POLLS_PER_CHECK = 16  # idle polls between two checks of the watchdog
 
 T = TypeVar("T")
 Wait: TypeAlias = Request | Sequence[Request] | Callable[[], bool] | None
@@ -74,6 +77,25 @@ class Handle(Request, Generic[T]):
         if not self._missing:
             self._engine.ready.append(self)
 
+    def wake(self) -> None:
+        """Resume a task that waits for requests, although they have not all completed."""
+        if self._missing:
+            self._detach()
+            self._engine.ready.append(self)
+
+    def cancel(self) -> None:
+        """End a task that waits for requests, without resuming it."""
+        self._detach()
+        self.task.close()
+        self._engine.alive.discard(self)
+        self.finish()
+
+    def _detach(self) -> None:
+        wait, self._missing = self.waits_for, 0
+        if not callable(wait):
+            for request in (wait,) if isinstance(wait, Request) else wait or ():
+                request.waiter = None
+
     def advance(self) -> None:
         """Run the task until it blocks or returns."""
         while True:
@@ -115,10 +137,14 @@ class Engine:
     ----------
     transport : Transport or None
         Completes requests while `run` waits; None if the simulator drives the engine.
+    watchdog : Watchdog or None
+        Reports the waiting tasks if none runs for a long time.
     """
 
-    def __init__(self, transport: Transport | None = None) -> None:
-        self.transport = transport
+    def __init__(
+        self, transport: Transport | None = None, watchdog: Watchdog | None = None
+    ) -> None:
+        self.transport, self.watchdog = transport, watchdog
         self.ready: deque[Handle[Any]] = deque()
         self.polite: list[Handle[Any]] = []  # yielded None; resumed when nothing else can run
         self.watching: list[tuple[Callable[[], bool], Handle[Any]]] = []
@@ -155,14 +181,47 @@ class Engine:
             else:
                 self.watching.append((condition, handle))
 
+    def cancel_others(self) -> None:
+        """End all tasks but the calling one."""
+        for handle in [one for one in self.alive if not cast(Any, one.task).gi_running]:
+            handle.cancel()
+        self.ready.clear()
+        self.polite.clear()
+        self.watching.clear()
+
+    def poll(self) -> bool:
+        """Run the tasks that can proceed and return whether there was any; never blocks."""
+        transport, resumed = self._transport(), False
+        transport.progress()
+        while self.step():
+            resumed = True
+            transport.progress()
+        return resumed
+
     def run(self, task: Task[T], name: str = "main") -> T:
         """Run `task` and all tasks it starts to completion; return its value."""
+        return self._drive(task, name, everything=True)
+
+    def wait(self, task: Task[T], name: str = "main") -> T:
+        """Run until `task` completes and return its value; other tasks stay alive."""
+        return self._drive(task, name, everything=False)
+
+    def _transport(self) -> Transport:
         if self.transport is None:
             raise ProtocolError("this engine has no transport: it is driven by the simulator")
+        return self.transport
+
+    def _drive(self, task: Task[T], name: str, everything: bool) -> T:
+        transport, idle_polls = self._transport(), 0
         handle = self.start(task, name)
-        while self.alive:
+        while self.alive if everything else self.ready or not handle.done:
             if self.polite and not self.ready:  # poll before resuming computation
-                self.transport.progress()
-            if not ((self.ready or self.watching or self.polite) and self.step()):
-                self.transport.idle()
+                transport.progress()
+            if (self.ready or self.watching or self.polite) and self.step():
+                idle_polls = 0
+                continue
+            transport.idle()
+            idle_polls += 1
+            if not idle_polls % POLLS_PER_CHECK and self.watchdog and not self.ready:
+                self.watchdog.check(self.alive, restart=idle_polls == POLLS_PER_CHECK)
         return handle.value

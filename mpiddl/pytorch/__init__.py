@@ -1,9 +1,9 @@
-"""Train any PyTorch module; its parameters become zero-copy views of mpiddl's flat vectors.
+"""Train PyTorch modules, in your own loop or as a problem for `mpiddl.run`.
 
-    torch.manual_seed(0)                                      # same weights on every rank
-    problem = TorchProblem(module, loss, loader, workers=4)   # use like any other problem
+    opt = DistributedOptimizer(model, torch.optim.AdamW(model.parameters()), "bsp / allreduce:auto")
+    problem = TorchProblem(module, loss, loader, workers=4)
 
-Reading order: backward.py, where autograd's hooks become events; problem.py.
+Reading order: optimizer.py, reducer.py and flat.py; problem.py and backward.py.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ except ImportError as error:
         f"mpiddl.pytorch requires PyTorch, which failed to import ({error}): pip install torch"
     ) from error
 
+from mpiddl.pytorch.optimizer import DistributedOptimizer
 from mpiddl.pytorch.problem import TorchProblem
 
-__all__ = ["TorchProblem"]
+__all__ = ["DistributedOptimizer", "TorchProblem"]

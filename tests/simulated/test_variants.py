@@ -11,7 +11,7 @@ from math import ceil
 import numpy as np
 import pytest
 
-from mpiddl import train
+from mpiddl import core
 from mpiddl.architecture.topology import contraction, topologies
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import Diverged, ProtocolError
@@ -354,7 +354,7 @@ def test_aliasing_model_and_anchor_preserves_the_result(line, monkeypatch):
         made.append(moves)
         return Replica(x0, accumulate, True, near)
 
-    monkeypatch.setattr(train, "Replica", apart)
+    monkeypatch.setattr(core, "Replica", apart)
     for one, other in zip(shared, simulate(job, NETWORK), strict=True):
         assert np.array_equal(one.x, other.x)
     assert made == [False] * len(shared)

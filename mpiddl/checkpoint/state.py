@@ -1,0 +1,242 @@
+"""Convert training state to JSON and arrays, and restore it into existing objects.
+
+Compressors, optimizers and exchanges, including a user's own, need no checkpoint code: their
+attributes are saved recursively. Arrays are restored in place, so views stay valid, and two
+attributes that refer to one array or object do so again. Loading never imports or calls anything
+that the file names.
+
+Not saved are configuration (frozen dataclasses, functions, slices, dtypes), the transport,
+attributes named `scratch`, and those that a class lists in `transient`. Arrays and containers may
+be created lazily. Other objects must exist before loading, except in a dictionary whose owner has a
+method `create_state(key)`.
+
+A node of the JSON tree is a scalar or a pair [kind, content].
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable, Mapping
+from enum import Enum
+from functools import partial
+from inspect import isroutine
+from types import ModuleType
+from typing import Any
+
+import numpy as np
+
+from mpiddl.arrays import Array, namespace
+from mpiddl.comm import Request
+from mpiddl.comm.engine import Engine
+from mpiddl.devices import device_of
+from mpiddl.errors import BufferMismatch, CheckpointError
+
+__all__ = ["Decoder", "Encoder"]
+
+KEEP = ["keep", None]  # the node of a value that is not saved
+CONFIGURATION = (Request, Engine, ModuleType, type, partial, slice, range, np.dtype, np.ufunc)
+SEQUENCES: dict[str, Any] = {
+    "list": list,
+    "tuple": tuple,
+    "deque": deque,
+    "set": set,
+    "frozenset": frozenset,
+}
+MAPPINGS: dict[str, Any] = {"counter": Counter, "ordered": OrderedDict, "dict": dict}
+ALWAYS_TRANSIENT = frozenset({"scratch", "xp", "comm"})
+
+
+def _is_array(value: object) -> bool:
+    try:
+        return hasattr(value, "dtype") and (
+            device_of(value) is not None or isinstance(value, np.ndarray)
+        )
+    except BufferMismatch:
+        return False
+
+
+def _is_configuration(value: object) -> bool:
+    parameters = getattr(type(value), "__dataclass_params__", None)
+    return (
+        isinstance(value, CONFIGURATION)
+        or isroutine(value)
+        or getattr(parameters, "frozen", False)
+        or (callable(value) and type(value).__module__.startswith(("numpy", "cupy")))
+    )
+
+
+def _attributes(value: object) -> dict[str, Any]:
+    """Return the attributes of `value` that hold state."""
+    classes = [vars(one) for one in type(value).__mro__]
+    skipped = ALWAYS_TRANSIENT.union(*(one.get("transient", ()) for one in classes))
+    slots = [name for one in classes for name in one.get("__slots__", ()) if name[:2] != "__"]
+    names = [*getattr(value, "__dict__", ()), *(name for name in slots if hasattr(value, name))]
+    return {name: getattr(value, name) for name in names if name not in skipped}
+
+
+class Encoder:
+    """Builds JSON trees; `arrays` collects the arrays that they refer to, without copies."""
+
+    def __init__(self) -> None:
+        self.arrays: list[Array] = []
+        self._seen: dict[int, tuple[int, object]] = {}  # holds the objects, so ids stay unique
+
+    def encode(self, value: Any, path: str, objects: bool = True) -> Any:
+        """Return the node of `value`, named `path` in errors; only plain data unless `objects`."""
+        if isinstance(value, np.generic):
+            return ["scalar", self._store(np.asarray(value), path)]
+        if value is None or isinstance(value, bool | int | float | str):
+            return value
+        if isinstance(value, bytes):
+            return ["bytes", value.hex()]
+        for kind, container in SEQUENCES.items():
+            if isinstance(value, container):
+                items = [self.encode(one, f"{path}[{i}]", objects) for i, one in enumerate(value)]
+                return KEEP if items and all(one is KEEP for one in items) else [kind, items]
+        for kind, container in MAPPINGS.items():
+            if isinstance(value, container):
+                pairs = [
+                    [self.encode(key, path, False), self.encode(one, f"{path}[{key!r}]", objects)]
+                    for key, one in value.items()
+                ]
+                return [kind, pairs]
+        if objects and _is_configuration(value):
+            return KEEP
+        if id(value) in self._seen:
+            return ["same", self._seen[id(value)][0]]
+        number = len(self._seen)
+        self._seen[id(value)] = number, value
+        kind, content = self._mutable(value, path, objects)
+        return [kind, [number, content]]
+
+    def _store(self, array: Array, path: str) -> int:
+        if array.dtype.hasobject:
+            raise CheckpointError(f"cannot save {path}, an array of Python objects: use a list")
+        self.arrays.append(array)
+        return len(self.arrays) - 1
+
+    def _mutable(self, value: Any, path: str, objects: bool) -> tuple[str, Any]:
+        if _is_array(value):
+            return "array" if isinstance(value, np.ndarray) else "device", self._store(value, path)
+        if isinstance(value, np.random.Generator):
+            return "generator", self.encode(value.bit_generator.state, path, False)
+        if isinstance(value, np.random.RandomState):
+            return "random_state", self.encode(value.get_state(), path, False)
+        if isinstance(value, random.Random):
+            return "random", self.encode(value.getstate(), path, False)
+        if objects and hasattr(value, "load_state_dict"):
+            return "stateful", self.encode(value.state_dict(), path, False)
+        opaque = isinstance(value, Enum) or hasattr(value, "__dlpack__")
+        if objects and not opaque and (hasattr(value, "__dict__") or hasattr(value, "__slots__")):
+            found = _attributes(value).items()
+            nodes = {name: self.encode(one, f"{path}.{name}") for name, one in found}
+            return "object", {name: node for name, node in nodes.items() if node is not KEEP}
+        raise CheckpointError(
+            f"cannot save {path}, of type {type(value).__name__}: use arrays, numbers, strings, "
+            "lists and dicts, or an object with state_dict() and load_state_dict()"
+        )
+
+
+class Decoder:
+    """Restores JSON trees in the order in which they were encoded.
+
+    Parameters
+    ----------
+    read : callable
+        Returns the stored array with a given index.
+    like : array
+        New device arrays are allocated on its device.
+    """
+
+    def __init__(self, read: Callable[[int], Array], like: Array) -> None:
+        self._read, self._xp = read, namespace(like)
+        self._restored: dict[int, Any] = {}
+        self._used: set[int] = set()  # ids of restored objects, which no other node may overwrite
+
+    def decode(self, node: Any, current: Any = None, owner: Any = None) -> Any:
+        """Return the value of `node`, reusing `current`, an attribute of `owner`, if possible."""
+        if not isinstance(node, list):
+            return node
+        kind, content = node
+        if kind == "keep":
+            return current
+        if kind == "same":
+            return self._restored[content]
+        if kind == "scalar":
+            return self._read(content)[()]
+        if kind == "bytes":
+            return bytes.fromhex(content)
+        if kind in SEQUENCES:
+            return self._sequence(kind, content, current)
+        if kind in MAPPINGS:
+            return self._mapping(kind, content, current, owner)
+        number, content = content
+        if id(current) in self._used:
+            current = None
+        if kind in ("array", "device"):
+            current = self._array(self._read(content), current, kind == "device")
+        elif kind in ("generator", "random_state", "random"):
+            current = _generator(kind, self.decode(content), current)
+        elif current is None:
+            raise CheckpointError(
+                f"the checkpoint holds an object that {type(owner).__name__} does not have yet: "
+                "create it in __init__"
+            )
+        self._restored[number] = current
+        self._used.add(id(current))
+        if kind == "stateful":
+            current.load_state_dict(self.decode(content))
+        elif kind == "object":
+            self._object(content, current)
+        return current
+
+    def _object(self, nodes: Mapping[str, Any], target: Any) -> None:
+        for name, value in _attributes(target).items():
+            if name not in nodes and _is_array(value):
+                delattr(target, name)  # created lazily, after the checkpoint
+        for name, node in nodes.items():
+            setattr(target, name, self.decode(node, getattr(target, name, None), target))
+
+    def _array(self, stored: Array, current: Any, on_device: bool) -> Array:
+        if _is_array(current) and (current.shape, current.dtype) == (stored.shape, stored.dtype):
+            if not isinstance(current, np.ndarray) or current.flags.writeable:
+                current[...] = namespace(current).asarray(stored)
+                return current
+        return self._xp.asarray(stored) if on_device else stored
+
+    def _sequence(self, kind: str, nodes: list[Any], current: Any) -> Any:
+        old = iter(list(current) if isinstance(current, list | tuple | deque) else ())
+        items = [self.decode(node, next(old, None)) for node in nodes]
+        if kind == "tuple" and hasattr(current, "_make"):
+            return current._make(items)
+        if kind == "deque" and isinstance(current, deque):
+            return deque(items, current.maxlen)
+        return SEQUENCES[kind](items)
+
+    def _mapping(self, kind: str, pairs: list[Any], current: Any, owner: Any) -> Any:
+        target = current if isinstance(current, dict) else MAPPINGS[kind]()
+        old = dict(target)
+        target.clear()
+        for key_node, node in pairs:
+            key = self.decode(key_node)
+            missing = key not in old and isinstance(node, list) and node[0] == "object"
+            if missing and hasattr(owner, "create_state"):
+                old[key] = owner.create_state(key)
+            target[key] = self.decode(node, old.get(key), owner)
+        return target
+
+
+def _generator(kind: str, state: Any, current: Any) -> Any:
+    """Return `current`, or a new random generator of this `kind`, set to `state`."""
+    if kind == "random":
+        current = current or random.Random()
+        current.setstate(state)
+    elif kind == "random_state":
+        current = current or np.random.RandomState()
+        current.set_state(state)
+    else:
+        kinds = {one.__name__: one for one in np.random.BitGenerator.__subclasses__()}
+        current = current or np.random.Generator(kinds[state["bit_generator"]]())
+        current.bit_generator.state = state
+    return current

@@ -1,0 +1,288 @@
+"""Stop, save and load without knowing the workers' numbers of steps in advance.
+
+Idea    A worker that closes, saves or loads announces to all ranks how many rounds it has sent.
+        Exchanges that can proceed without it lower its entry of `Core.limits` and stop waiting for
+        it. Once every worker has stopped, each rank receives what is still in flight. The ranks'
+        states then form a consistent cut: every update is in exactly one of them. Dedicated servers
+        and closed workers take part in the others' checkpoints.
+Errors  Where a round needs every worker, one that goes beyond a stopped worker's last round would
+        wait forever. It announces a failure instead, which all ranks raise.
+Signals A rank that receives a signal announces it. Each worker replies with the first step that it
+        has not completed, and all save and stop after the largest of these steps.
+Cost    no message during training; n - 1 short, uncounted messages per announcement
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import sys
+from collections.abc import Callable
+from typing import Any, NamedTuple, NoReturn
+
+import numpy as np
+
+from mpiddl import errors
+from mpiddl.checkpoint.collective import Owner, load, on_all, save
+from mpiddl.checkpoint.signals import Signals
+from mpiddl.comm.engine import Task
+from mpiddl.comm.watchdog import BACKGROUND
+from mpiddl.core import Core
+from mpiddl.errors import CheckpointError, ConfigurationError, MpiddlError, PeerFailed
+
+__all__ = ["Coordinator", "folder_name", "require_interval"]
+
+TAG = 1  # uncounted collectives use tag 0
+LONGEST = 1 << 15  # bytes of an announcement: an escaped path or error message
+CLOSE, SAVE, LOAD = "close", "save", "load"
+
+
+class Stop(NamedTuple):
+    """A worker's announcement that it has stopped after sending `rounds` rounds."""
+
+    action: str
+    rounds: int
+    folder: str = ""
+    signal: int = 0  # if nonzero, training ends after this save
+    finite: bool = True
+
+
+def folder_name(folder: object) -> str:
+    """Return the absolute path of a checkpoint folder."""
+    if not isinstance(folder, str | os.PathLike) or not 0 < len(os.fsencode(folder)) < 4096:
+        raise ConfigurationError(
+            f"a checkpoint folder must be a path, got {folder!r:.80}: pass 'checkpoints/run1'"
+        )
+    return os.path.abspath(os.path.expanduser(folder))
+
+
+def require_interval(name: str, every: object) -> None:
+    """Raise ConfigurationError unless `every` is a positive integer or None."""
+    if every is None:
+        return
+    if isinstance(every, bool) or not isinstance(every, int | np.integer) or every < 1:
+        raise ConfigurationError(
+            f"{name} must be a positive integer or None, got {every!r}: use {name}=100"
+        )
+
+
+class Coordinator:
+    """One rank's side of the protocol.
+
+    Parameters
+    ----------
+    core : Core
+        The training state.
+    owner : Owner
+        The rest of a checkpoint.
+    """
+
+    def __init__(self, core: Core, owner: Owner) -> None:
+        self.core, self.owner, self.comm = core, owner, core.comm.uncounted()
+        self.signals = Signals()
+        self.failure: MpiddlError | None = None  # the failure that all ranks know of
+        self.stopped_by = 0  # the signal that ended training
+        self.saved = ""  # the folder of the last save
+        self.finished = False
+        self.position = 0  # the last position at which `stop_signal` decided to continue
+        self.rounds: list[int] = []  # of each worker, when all last stopped
+        self.stops: dict[int, Stop] = {}
+        self._proposals: dict[int, int] = {}
+        self._signal = 0
+        self._autosaves = False
+        for source in range(self.comm.size):
+            if source != self.comm.rank:
+                core.engine.start(self._listen(source), BACKGROUND)
+
+    def save(self, folder: str, finite: bool = True, signal: int = 0) -> Task[None]:
+        """Save a checkpoint, unless a worker's state is not `finite`; collective."""
+        yield from self._stop(Stop(SAVE, self.core.clock, folder, signal, finite))
+
+    def load(self, folder: str) -> Task[None]:
+        """Load a checkpoint; collective."""
+        yield from self._stop(Stop(LOAD, self.core.clock, folder))
+
+    def close(self, on_error: Callable[[CheckpointError], None]) -> Task[None]:
+        """Serve the other ranks until all have closed; `on_error` gets their failed checkpoints."""
+        if self.core.is_worker and not self.finished:
+            self._announce("stop", Stop(CLOSE, self.core.clock))
+        while not self.finished:
+            try:
+                yield from self._meet()
+            except CheckpointError as error:
+                on_error(error)
+
+    def defer_signals(self) -> None:
+        """Make all ranks defer termination signals from now on."""
+        self.signals.install()
+        if not self._autosaves:
+            self._announce("autosave", None)
+
+    def stop_signal(self, position: int, together: bool = True) -> Task[int]:
+        """Return the signal for which this worker must stop at step `position`, or 0.
+
+        If `together`, all workers stop at the same position.
+        """
+        self._notice_signal()
+        if self._signal and together:
+            yield from self._wait_for(self._without_proposal, "a reply to the signal")
+        if self._signal and (not together or position >= max(self._proposals.values())):
+            return self._signal
+        self.position = position
+        return 0
+
+    def exit_if_stopped(self) -> None:
+        """Raise SystemExit if a signal ended training."""
+        if self.stopped_by:
+            if self.comm.rank == 0:
+                name = signal.Signals(self.stopped_by).name
+                saved = f"saved a checkpoint in {self.saved}" if self.saved else "saved nothing"
+                print(f"mpiddl: stopped by {name}; {saved}", file=sys.stderr, flush=True)
+            raise SystemExit(128 + self.stopped_by)
+
+    def report(self, error: BaseException) -> None:
+        """Make the other ranks raise `error`, unless they know of a failure."""
+        if self.failure is None and not self.finished:
+            if isinstance(error, MpiddlError) and type(error).__name__ in errors.__all__:
+                self.failure = error
+            else:
+                self.failure = PeerFailed(f"rank {self.comm.rank} left training with {error!r}")
+            self._send("failure", (type(self.failure).__name__, str(self.failure)[:2000]))
+
+    def _fail(self, error: MpiddlError) -> NoReturn:
+        self.report(error)
+        raise error
+
+    def _send(self, kind: str, content: Any) -> None:
+        message = np.frombuffer(json.dumps([kind, content]).encode(), np.uint8)
+        for dest in range(self.comm.size):
+            if dest != self.comm.rank:
+                self.comm.isend(message, dest, TAG)
+
+    def _announce(self, kind: str, content: Any) -> None:
+        self._send(kind, content)
+        self._handle(self.comm.rank, kind, content)
+
+    def _listen(self, source: int) -> Task[None]:
+        buffer = np.empty(LONGEST, np.uint8)
+        while True:
+            message = self.comm.irecv(buffer, source, TAG)
+            yield message
+            self._handle(source, *json.loads(buffer[: message.nbytes].tobytes()))
+
+    def _handle(self, source: int, kind: str, content: Any) -> None:
+        if kind == "failure":
+            self.failure = failure = getattr(errors, content[0])(content[1])
+            raise failure
+        if kind == "autosave":
+            self._autosaves = True
+        elif kind == "signal":
+            first, (self._signal, self._proposals[source]) = not self._signal, content
+            if first and self.comm.rank in self._without_proposal():
+                self._announce("signal", (self._signal, self.position + 1))
+        else:
+            stop = self.stops[source] = Stop(*content)
+            if self._may_outrun(stop):
+                self._set_limits({source: stop.rounds})
+            else:
+                self.core.engine.start(self._watch(source, stop), BACKGROUND)
+
+    def _notice_signal(self) -> None:
+        if self._autosaves:
+            self.signals.install()
+        if self.signals.received and not self._signal:
+            self._announce("signal", (self.signals.received, self.position + 1))
+
+    def _without_proposal(self) -> list[int]:
+        closed = {worker for worker, stop in self.stops.items() if stop.action == CLOSE}
+        return sorted({*range(self.core.workers)} - closed - {*self._proposals})
+
+    def _running(self) -> list[int]:
+        return [worker for worker in range(self.core.workers) if worker not in self.stops]
+
+    def _wait_for(self, missing: Callable[[], list[int]], what: str) -> Task[None]:
+        while ranks := missing():
+
+            def changed(ranks: list[int] = ranks) -> bool:
+                self._notice_signal()
+                return missing() != ranks
+
+            changed.__qualname__ = f"{what} on rank {', '.join(map(str, ranks))}"  # stall reports
+            yield changed
+
+    def _may_outrun(self, stop: Stop) -> bool:
+        """Return whether other workers can complete more rounds than the one that stopped."""
+        variant = self.core.variant
+        # left_to_chance: results depend on timing; served: servers hold the global model
+        return variant.left_to_chance or (variant.architecture.served and stop.action == CLOSE)
+
+    def _set_limits(self, limits: dict[int, int]) -> None:
+        for worker, rounds in limits.items():
+            self.core.limits[worker] = rounds
+        for lane in self.core.lanes:
+            lane.exchange.limits_changed()
+
+    def _watch(self, source: int, stop: Stop) -> Task[None]:
+        yield lambda: self.stops.get(source) is not stop or self.core.begun > stop.rounds
+        if self.stops.get(source) is stop:
+            self._fail(self._unequal(source, self.comm.rank))
+
+    def _unequal(self, stopped: int, ahead: int) -> ConfigurationError:
+        stop, variant = self.stops[stopped], self.core.variant
+        return ConfigurationError(
+            f"rank {stopped} called {stop.action}() after {stop.rounds} rounds, but rank {ahead} "
+            f"takes more steps, and {variant.sync} / {variant.architecture} needs every worker in "
+            f"each round: call {stop.action}() on all workers after the same number of steps, or "
+            "use ssp or asp with ps, gossip or a quorum"
+        )
+
+    def _stop(self, stop: Stop) -> Task[None]:
+        if self.core.is_worker:
+            self._announce("stop", stop)
+        yield from self._meet()
+
+    def _meet(self) -> Task[None]:
+        """Wait until all workers have stopped and nothing is in flight, then act together."""
+        core = self.core
+        yield from self._wait_for(self._running, "close(), save() or load()")
+        stops = dict(sorted(self.stops.items()))
+        ahead = max(stops, key=lambda worker: stops[worker].rounds)
+        for worker, stop in stops.items():
+            if stop.rounds < stops[ahead].rounds and not self._may_outrun(stop):
+                self._fail(self._unequal(worker, ahead))
+        for lane in core.lanes:
+            yield from lane.exchange.settle()
+        paused = {worker: stop for worker, stop in stops.items() if stop.action != CLOSE}
+        # A rank resumes only after a collective below, so this precedes its next message.
+        for worker in paused:
+            del self.stops[worker]
+        self.rounds = [stop.rounds for stop in stops.values()]
+        self._set_limits({worker: core.recorder.clocks[worker] for worker in paused})
+        if paused:
+            self.stopped_by = max(stop.signal for stop in paused.values())
+            yield from on_all(self.comm, lambda: _require_agreement(stops, paused))
+            first = next(iter(paused.values()))
+            if first.action == LOAD:
+                yield from load(core, self.owner, first.folder)
+            elif all(stop.finite for stop in paused.values()):
+                yield from save(core, self.owner, first.folder)
+                self.saved = first.folder
+            else:
+                self.saved = ""
+        if not paused or self.stopped_by:
+            yield from on_all(self.comm, lambda: None)
+            yield None  # let the engine finish its pass over the other tasks
+            self.finished = True
+            core.engine.cancel_others()
+
+
+def _require_agreement(stops: dict[int, Stop], paused: dict[int, Stop]) -> None:
+    """Raise CheckpointError unless the paused workers made the same call; all must load."""
+    worker, first = next(iter(paused.items()))
+    for other, stop in (stops if first.action == LOAD else paused).items():
+        if (stop.action, stop.folder) != (first.action, first.folder):
+            raise CheckpointError(
+                f"rank {worker} called {first.action}({first.folder}), but rank {other} called "
+                f"{stop.action}({stop.folder}): make the same call on all workers"
+            )

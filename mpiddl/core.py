@@ -1,0 +1,218 @@
+"""The training core: one rank's buckets and exchanges, and its position in the schedule of rounds.
+
+`run`, `simulate`, `Trainer` and `DistributedOptimizer` differ only in where gradients come from.
+Each takes a step like this:
+
+    yield from core.pull()       apply the last round to x; or layer by layer, just before use
+    core.ready(layer)            for each layer, once its gradient is in `replica.g`
+    core.end_step()
+
+`ready` applies or accumulates a bucket's gradient and, in the last step of a round, starts sending
+the update. Methods that wait are generators, so the same code runs under MPI and in the simulator.
+
+Notation `lane` a bucket's state | `anchor` the last synchronized model | `clock` round index |
+        `seats` the inner and outer optimizers
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from mpiddl.architecture import ExchangeContext
+from mpiddl.arrays import Array
+from mpiddl.comm import Communicator
+from mpiddl.comm.collectives import total
+from mpiddl.comm.engine import Engine, Task
+from mpiddl.compression import Key
+from mpiddl.event_log import Witness
+from mpiddl.layout import Layout, Plan
+from mpiddl.replica import BucketState, Credit, Lanes, Replica
+from mpiddl.variant import Variant
+
+__all__ = ["Core", "replica_for"]
+
+
+def replica_for(variant: Variant, x0: Array, comm: Communicator) -> Replica:
+    """Return the vectors that `variant` needs, with the initial model `x0` (d,); collective."""
+    local_updates = variant.seats.inner is not None
+    accumulate = local_updates or variant.sync.period > 1
+    # sees: ranks read each other's updates from shared memory
+    return Replica(x0, accumulate, local_updates, comm if variant.architecture.sees else None)
+
+
+class Core:
+    """The training state of one worker or server.
+
+    Parameters
+    ----------
+    variant : Variant
+        The algorithm, already validated.
+    layout, plan : Layout, Plan
+        The layers and the buckets of the flat vector.
+    replica : Replica
+        The model and the gradient.
+    comm, engine : Communicator, Engine
+        This rank's transport and task scheduler.
+    recorder : Witness
+        Knows the planned rounds of each worker, and records events.
+    seed : int
+        Seed of the compressors and the gossip partners.
+    """
+
+    def __init__(
+        self,
+        variant: Variant,
+        layout: Layout,
+        plan: Plan,
+        replica: Replica,
+        comm: Communicator,
+        engine: Engine,
+        recorder: Witness,
+        seed: int,
+    ) -> None:
+        self.variant, self.sync, self.layout, self.replica = variant, variant.sync, layout, replica
+        self.comm, self.engine, self.recorder, self.seed = comm, engine, recorder, seed
+        self.workers, self.limits = len(recorder.clocks), list(recorder.clocks)
+        self.is_worker = comm.rank < self.workers
+        self.clock = self.local_step = 0  # the current round, and the steps completed in it
+        self.begun = 0  # rounds in which a bucket has been pushed
+        self.finite = True  # whether all updates so far were finite
+        accumulate = replica.g is not replica.delta
+        self.lanes = Lanes(
+            plan,
+            (
+                BucketState(replica, bucket, layout.within(bucket.span), variant.seats, accumulate)
+                for bucket in plan.buckets
+            ),
+        )
+        self._order: dict[int, BucketState] = {}  # in send order: MPI collectives match by order
+        self._credit = None
+        if plan.credit is not None:
+            self._credit = Credit(engine, plan.credit, len(plan.buckets))
+        self._comms = [comm.lane(bucket.index) for bucket in plan.buckets]
+        for lane in self.lanes:
+            self.open(lane)
+
+    def open(self, lane: BucketState) -> None:
+        """Give the bucket `lane` a new exchange, with initial compressor state."""
+        index, shapes = lane.bucket.index, self.layout.whole(lane.bucket.span)
+        # speakers: the number of senders
+        key = Key(self.seed, self.comm.rank, index, speakers=self.workers, shapes=shapes)
+        comm, channel = self._comms[index], self.variant.channel
+        lane.exchange = self.variant.architecture.open(
+            ExchangeContext(
+                comm, self.engine, lane, channel, key, self.sync, self.recorder, self.limits
+            )
+        )
+        if self._credit:
+            lane.exchange = self._credit.over(lane)
+
+    @property
+    def step(self) -> int:
+        """The index of the current step."""
+        return self.sync.start(self.clock) + self.local_step
+
+    @property
+    def ends_round(self) -> bool:
+        """Whether the current step is the last of its round."""
+        return self.local_step == self.sync.steps(self.clock) - 1
+
+    def pull(self, layer: int | None = None, at_least: int | None = None) -> Task[None]:
+        """Apply the last round to `layer` of x, or to all of x, unless already done.
+
+        `at_least` overrides the oldest round of the peers that the staleness bound waits for.
+        """
+        last = self.clock - 1
+        if at_least is None:
+            at_least = self.sync.at_least(last)
+        for lane in self.lanes.all if layer is None else self.lanes.touching(layer):
+            yield from lane.pull(last, at_least)
+
+    def ready(self, layer: int) -> None:
+        """Process the buckets that the gradient of `layer` completes."""
+        for lane in self.lanes.completed_by(layer):
+            steps = self.sync.steps(self.clock)
+            lane.absorb(self.step, self.local_step, steps)
+            self._order[lane.bucket.index] = lane
+            if self.local_step == steps - 1:
+                self.begun = self.clock + 1
+                self.finite &= lane.push(self.clock)
+
+    def end_step(self) -> bool:
+        """Count a step and return whether it completed a round."""
+        self.local_step += 1
+        if self.local_step == self.sync.steps(self.clock):
+            self.clock, self.local_step = self.clock + 1, 0
+        return not self.local_step
+
+    def end_round(self, lost: bool = False) -> None:
+        """Send the update of the steps taken so far in this round, or NaN if `lost`."""
+        for lane in self._order.values() or reversed(self.lanes.all):
+            self.finite &= lane.push(self.clock, lost)
+        self.begun = self.clock = self.clock + 1
+        self.local_step = 0
+
+    def skip_if_closed(self) -> bool:
+        """Skip the current round if it closed without this worker; return whether it did."""
+        for lane in self.lanes.all:
+            if not lane.exchange.closed(self.clock):
+                return False
+        for lane in self.lanes:
+            lane.skip(self.clock)
+        self.begun = self.clock = self.clock + 1
+        return True
+
+    def take_step(self) -> Task[None]:
+        """Take a step with the whole gradient, and leave x up to date."""
+        for layer in reversed(range(len(self.layout.names))):
+            self.ready(layer)
+        yield from self.finish_step()
+
+    def finish_step(self) -> Task[None]:
+        """End a step whose layers are all ready, and leave x up to date."""
+        if self.end_step():
+            yield from self.pull()
+            while self.skip_if_closed():
+                pass
+
+    def flush(self) -> Task[None]:
+        """Complete an unfinished round and apply all pending ones."""
+        if self.local_step:
+            self.end_round()
+        yield from self.pull()
+        for lane in self.lanes:
+            yield from lane.exchange.flush()
+
+    def close(self) -> Task[None]:
+        """Complete the communication that peers still expect."""
+        for lane in self.lanes:
+            yield from lane.exchange.close()
+
+    def read_servers(self, out: Array) -> Task[None]:
+        """Assemble the servers' global model in `out` (d,) on every rank; collective."""
+        out[...] = 0
+        for lane in self.lanes:
+            exchange: Any = getattr(lane.exchange, "exchange", lane.exchange)  # under a credit
+            for server in exchange.servers:
+                out[server.span] = server.x
+        yield from total(self.comm.uncounted(), out)
+
+    def release(self) -> None:
+        """Free the buffers of exchanges and optimizers without waiting for garbage collection."""
+        for lane in self.lanes:
+            del lane.exchange, lane.inner, lane.outer
+
+    def state(self) -> dict[str, Any]:
+        """Return the objects that a checkpoint saves and restores in place, except the model x."""
+        replica = self.replica
+        state: dict[str, Any] = {"position": (self.clock, self.local_step)}
+        if replica.anchor is not replica.x:
+            state["anchor"] = replica.anchor
+        elif replica.delta is not replica.g:
+            state["accumulated"] = replica.delta
+        return state | {"buckets": self.lanes.all}
+
+    def resume(self, state: dict[str, Any]) -> None:
+        """Continue from the position in a restored `state`."""
+        self.clock, self.local_step = state["position"]
+        self.begun = self.clock

@@ -1,0 +1,75 @@
+"""Run a rank's engine from blocking calls, and from a thread while the user's code computes.
+
+MPI makes no progress by itself, and servers and gossip partners answer only when polled. The thread
+polls under the same lock as the blocking calls, so one thread at a time is inside mpiddl.
+Background tasks never write the model.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from typing import Any, TypeVar
+
+import numpy as np
+
+from mpiddl.comm.engine import Engine, Task
+
+__all__ = ["Driver"]
+
+T = TypeVar("T")
+BUSY = 1e-4  # seconds between polls while messages arrive
+
+
+class Driver:
+    """Drives `engine`. A task's first exception is kept in `error` and raised by every call."""
+
+    def __init__(self, engine: Engine) -> None:
+        self.engine = engine
+        self.error: BaseException | None = None
+        self.lock = threading.RLock()
+        self._thread: threading.Thread | None = None
+        self._stopping = False
+
+    def wait(self, task: Task[T], name: str) -> T:
+        """Run the engine until `task` completes and return its value."""
+        return self.call(lambda: self.engine.wait(task, name))
+
+    def call(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Call a function that uses the engine or the communicator."""
+        with self.lock, np.errstate(over="ignore", invalid="ignore"):
+            if self.error is not None:
+                raise self.error
+            try:
+                return function(*arguments)
+            except BaseException as error:
+                self.error = error
+                raise
+
+    def start_thread(self, interval: float, context: AbstractContextManager[Any]) -> None:
+        """Poll in the background at least every `interval` seconds, inside `context`."""
+        if self._thread is None:
+            self._thread = threading.Thread(
+                target=self._poll, args=(interval, context), name="mpiddl progress", daemon=True
+            )
+            self._thread.start()
+
+    def stop_thread(self) -> None:
+        """End the background thread, if there is one."""
+        with self.lock:
+            self._stopping = True
+
+    def _poll(self, interval: float, context: AbstractContextManager[Any]) -> None:
+        pause = interval
+        with context:
+            while True:
+                time.sleep(pause)
+                with self.lock:
+                    if self._stopping or self.error is not None:
+                        return
+                    try:
+                        pause = BUSY if self.call(self.engine.poll) else min(2 * pause, interval)
+                    except Exception:  # kept in `error` for the main thread
+                        return

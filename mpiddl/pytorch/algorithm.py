@@ -1,0 +1,175 @@
+"""The variant that a `DistributedOptimizer` runs, given its variant string and outer optimizer.
+
+The user's optimizer steps outside the training core. Where gradients are averaged, the core's outer
+optimizer only delivers the mean. Where updates are exchanged, its inner optimizer does nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from dataclasses import dataclass, replace
+from inspect import signature
+from typing import Any, ClassVar
+
+import torch
+
+from mpiddl.architecture.allreduce import AllReduce
+from mpiddl.arrays import Array
+from mpiddl.compression import ChannelState, Key
+from mpiddl.compression.direct import Direct, DirectLine
+from mpiddl.compression.identity import Identity
+from mpiddl.errors import ConfigurationError
+from mpiddl.optim import Optimizers, Rule, optimizers
+from mpiddl.optim.sgd import SGD
+from mpiddl.pytorch.state import to_arrays, to_tensors
+from mpiddl.pytorch.tensors import as_tensor
+from mpiddl.spelling import normalized_parts
+from mpiddl.synchronization.post_local import PostLocal
+from mpiddl.variant import DEFAULTS, Variant, parse_channel
+
+__all__ = ["Algorithm", "Deliver"]
+
+BUCKETS = "fused:25MB"  # the default schedule, with DDP's bucket size
+
+
+@dataclass(frozen=True)
+class _External:
+    """The inner optimizer of the core: the user's optimizer has already moved x."""
+
+    whole_layers: ClassVar[bool] = False
+
+    def __str__(self) -> str:
+        return "torch"
+
+    def open(self, like: Array, layers: tuple[slice, ...]) -> Any:
+        return self
+
+    def apply(self, x: Array, direction: Array, t: int) -> None:
+        pass
+
+
+@dataclass(frozen=True)
+class Deliver(_External):
+    """An outer optimizer that copies the mean gradient into `out`, by default into x."""
+
+    out: Array = None
+
+    def apply(self, x: Array, direction: Array, t: int) -> None:
+        """Copy `direction` (b,); this costs nothing if it was averaged in place."""
+        (x if self.out is None else self.out)[...] = direction
+
+
+@dataclass(frozen=True)
+class _TorchRule:
+    """An outer optimizer from PyTorch: `build(parameters)` is called for each bucket or shard."""
+
+    build: Callable[[list[Any]], Any]
+
+    whole_layers: ClassVar[bool] = False
+
+    def __str__(self) -> str:
+        built = self.build([torch.zeros(1)])
+        options = ",".join(f"{name}={value}" for name, value in built.defaults.items() if value)
+        return f"{type(built).__name__}({options})"
+
+    def open(self, like: Array, layers: tuple[slice, ...]) -> Any:
+        return _TorchOuter(self.build, like)
+
+
+class _TorchOuter:
+    def __init__(self, build: Callable[[list[Any]], Any], like: Array) -> None:
+        self.parameter = as_tensor(like)
+        self.optimizer = build([self.parameter])
+
+    def apply(self, x: Array, direction: Array, t: int) -> None:
+        self.parameter.data, self.parameter.grad = as_tensor(x), as_tensor(direction).clone()
+        self.optimizer.step()
+        self.parameter.grad = None
+
+    def state_dict(self) -> Any:
+        return to_arrays(self.optimizer.state_dict())
+
+    def load_state_dict(self, state: Any) -> None:
+        self.optimizer.load_state_dict(to_tensors(state))
+
+
+@dataclass(frozen=True)
+class _InPlace(Identity):
+    """No compression and no copy: a synchronous all-reduce overwrites the update with the mean."""
+
+    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
+        return _InPlaceState(self, like[:0], key)
+
+
+class _InPlaceState(DirectLine):
+    def rounds(self, v: Array) -> Generator[Array, Array, Array]:
+        return (yield v)
+
+
+class Algorithm:
+    """A parsed variant string.
+
+    Attributes
+    ----------
+    text : str
+        The four parts of the variant, with defaults filled in.
+    checked, variant : Variant
+        The variant to validate, and the one to run.
+    collective : bool
+        Whether every round ends with an all-reduce that all ranks wait for.
+    averages_gradients : bool
+        Whether gradients rather than updates are exchanged.
+    warmup : int
+        The number of first steps in which post-local SGD averages gradients instead of updates.
+    """
+
+    def __init__(self, text: str, outer: Any) -> None:
+        parts = normalized_parts(text) if isinstance(text, str) else DEFAULTS
+        if len(parts) > 4:
+            raise ConfigurationError(
+                f"the variant must be a string of at most four parts, since the PyTorch optimizer "
+                f"takes the steps, got '{text}': leave out the optimizer, or pass it as outer="
+            )
+        parsed = Variant.parse(" / ".join([*parts, *(*DEFAULTS[:3], BUCKETS)[len(parts) :]]))
+        sync, architecture, channel = parsed.sync, parsed.architecture, parsed.channel
+        if getattr(architecture, "name", "") in ("tracking", "dc_asgd"):
+            raise ConfigurationError(
+                f"{architecture} corrects raw gradients, but here the PyTorch optimizer's updates "
+                "are sent: use gossip, d2 or ps, or mpiddl.Trainer"
+            )
+        self.collective = isinstance(architecture, AllReduce) and not sync.staleness
+        self.averages_gradients = self.collective and sync.period == 1 and outer is None
+        seats = Optimizers(_External(), _outer(outer))
+        self.checked = self.variant = replace(parsed, seats=seats)
+        if self.averages_gradients:
+            if str(channel).startswith(("ef+", "ef:")):
+                channel = parse_channel("efg" + str(channel)[2:])
+            self.variant = replace(parsed, channel=channel, seats=Optimizers(None, Deliver()))
+            if getattr(channel, "on_gradients", False) or not channel.remembers:
+                self.checked = self.variant
+        self.text = f"{sync} / {architecture} / {channel} / {parsed.schedule}"
+        self.warmup = 0
+        if self.collective and str(channel) == "identity":
+            self.variant = replace(self.variant, channel=Direct(_InPlace()))
+            if isinstance(sync, PostLocal) and outer is None and not self.averages_gradients:
+                self.warmup = max(sync.after - 1, 0)
+
+
+def _outer(outer: Any) -> Rule:
+    if outer is None:
+        return SGD(1)
+    if isinstance(outer, str) or hasattr(outer, "whole_layers"):
+        rule: Rule = optimizers.parse(outer) if isinstance(outer, str) else outer
+        return rule
+    if isinstance(outer, torch.optim.Optimizer) and len(outer.param_groups) == 1:
+        kind, group = type(outer), outer.param_groups[0]
+        options = {
+            name: group[name] for name in outer.defaults if name in signature(kind).parameters
+        }
+        return _TorchRule(lambda parameters: kind(parameters, **options))
+    if callable(outer) and isinstance(outer([torch.zeros(1)]), torch.optim.Optimizer):
+        return _TorchRule(outer)
+    raise ConfigurationError(
+        f"outer must be a string, a PyTorch optimizer with one parameter group, or a function that "
+        f"builds one, got {type(outer).__name__}: use outer='momentum:0.7,nesterov=yes'"
+    )

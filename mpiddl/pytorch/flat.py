@@ -1,0 +1,114 @@
+"""The correspondence between a model's parameters and mpiddl's flat vectors."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, TypeAlias
+
+import torch
+
+from mpiddl.arrays import Array
+from mpiddl.comm.engine import Task
+from mpiddl.errors import ConfigurationError
+from mpiddl.layout import Layout
+from mpiddl.pytorch.tensors import as_array, as_tensor
+
+__all__ = ["FlatParameters", "broadcast_tensors", "can_alias"]
+
+Tensor: TypeAlias = Any
+COALESCE = 1 << 22  # bytes of small tensors that are broadcast together
+
+
+def can_alias(parameter: Tensor, view: Tensor) -> bool:
+    """Return whether `view` can replace the data or the gradient of `parameter`."""
+    return bool(parameter.dtype == view.dtype and parameter.stride() == view.stride())
+
+
+class FlatParameters:
+    """Trainable parameters by name, laid out in one vector.
+
+    The vector is float64 if any parameter is, and float32 otherwise. Parameters with its dtype and
+    layout share its memory; others, such as bfloat16 or channels-last ones, are copied.
+    """
+
+    def __init__(self, named: Mapping[str, Tensor]) -> None:
+        if not named:
+            raise ConfigurationError("the model has no trainable parameter: set requires_grad")
+        self.parameters = list(named.values())
+        self.device = self.parameters[0].device
+        for name, parameter in named.items():
+            if not parameter.is_floating_point() or parameter.layout != torch.strided:
+                raise ConfigurationError(
+                    f"parameter {name} is {parameter.dtype} with layout {parameter.layout}: use a "
+                    "dense tensor of real numbers"
+                )
+            if parameter.device != self.device or self.device.type not in ("cpu", "cuda"):
+                raise ConfigurationError(
+                    f"parameter {name} is on {parameter.device}: move the whole model to the CPU "
+                    "or to one CUDA device"
+                )
+        double = any(one.dtype == torch.float64 for one in self.parameters)
+        self.dtype = torch.float64 if double else torch.float32
+        self.layout = Layout(tuple(named), tuple(tuple(one.shape) for one in self.parameters))
+
+    def zeros(self) -> Array:
+        """Return a new flat vector (d,)."""
+        return as_array(torch.zeros(self.layout.size, dtype=self.dtype, device=self.device))
+
+    def views(self, vector: Array) -> list[Tensor]:
+        """Return a view of `vector` (d,) for each parameter, each with a storage of its own."""
+        spans = map(self.layout.span, range(len(self.parameters)))
+        return [
+            as_tensor(vector[span]).view(shape)
+            for span, shape in zip(spans, self.layout.shapes, strict=True)
+        ]
+
+    def move_into(self, views: list[Tensor]) -> None:
+        """Copy the parameters into `views`, and make them share that memory where possible."""
+        for parameter, view in zip(self.parameters, views, strict=True):
+            if parameter.data_ptr() != view.data_ptr():
+                view.copy_(parameter.data)
+                if can_alias(parameter, view):
+                    parameter.data = view
+
+    def update_from(self, views: list[Tensor]) -> None:
+        """Copy `views` into the parameters that do not share their memory."""
+        for parameter, view in zip(self.parameters, views, strict=True):
+            if parameter.data_ptr() != view.data_ptr():
+                parameter.data.copy_(view)
+
+
+def broadcast_tensors(
+    tensors: Iterable[Tensor], broadcast: Callable[[Array], Task[Array]]
+) -> Task[None]:
+    """Overwrite dense `tensors` of any dtype with those of rank 0; collective."""
+    groups: list[list[Tensor]] = []
+    nbytes = 0
+    for tensor in tensors:
+        if tensor.layout != torch.strided or not tensor.numel():
+            continue
+        nbytes += tensor.nbytes
+        if not groups or nbytes > COALESCE or tensor.device != groups[-1][0].device:
+            groups.append([])
+            nbytes = tensor.nbytes
+        groups[-1].append(tensor.data)
+    for group in groups:
+        parts = [_as_bytes(tensor) for tensor in group]
+        message = torch.cat(parts)
+        received = yield from broadcast(as_array(message))
+        if received.size != message.numel():
+            raise ConfigurationError(
+                "the model's buffers have other shapes than on rank 0: use broadcast_buffers=False"
+            )
+        pieces = message.split([part.numel() for part in parts])
+        for tensor, part, piece in zip(group, parts, pieces, strict=True):
+            part.copy_(piece)
+            if part.data_ptr() != tensor.data_ptr():
+                # an expanded tensor is written through one entry of each repeated dimension
+                once = tuple(slice(None if stride else 1) for stride in tensor.stride())
+                tensor[once].copy_(part.view(tensor.dtype).view(tensor.shape)[once])
+
+
+def _as_bytes(tensor: Tensor) -> Tensor:
+    """Return the bytes of `tensor` in row-major order, without a copy if it is contiguous."""
+    return tensor.contiguous().as_strided((tensor.numel(),), (1,)).view(torch.uint8)

@@ -1,0 +1,406 @@
+"""Any variant in the user's own PyTorch loop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, NoReturn
+
+import torch
+
+from mpiddl.arrays import Array, finite
+from mpiddl.comm.engine import Task
+from mpiddl.comm.watchdog import WARN_AFTER
+from mpiddl.errors import ConfigurationError, Diverged
+from mpiddl.pytorch.algorithm import Algorithm, Deliver
+from mpiddl.pytorch.flat import FlatParameters, broadcast_tensors
+from mpiddl.pytorch.reducer import Reducer, after_backward
+from mpiddl.pytorch.state import readable, to_arrays, to_tensors
+from mpiddl.pytorch.tensors import on_stream
+from mpiddl.replica import Replica
+from mpiddl.session import Session
+
+__all__ = ["DistributedOptimizer"]
+
+
+class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc]
+    """Make a PyTorch optimizer distributed. Construction is collective.
+
+        opt = DistributedOptimizer(model, torch.optim.AdamW(model.parameters()), "bsp / allreduce")
+        for batch in loader:
+            opt.zero_grad()
+            loss(model, batch).backward()
+            opt.step()
+        opt.close()
+
+    With ``bsp / allreduce`` and no `outer`, gradients are averaged during `backward`, and error
+    feedback applies to them. Otherwise `optimizer` takes local steps and its updates are exchanged.
+
+    Parameters
+    ----------
+    model : torch.nn.Module
+        On its final device. Rank 0's parameters and buffers are copied to all ranks.
+    optimizer : torch.optim.Optimizer
+        Shares its parameter groups, state and hooks with this object.
+    variant : str
+        SYNCHRONIZATION / ARCHITECTURE / CHANNEL / SCHEDULE. Trailing parts default to
+        ``allreduce / identity / fused:25MB``.
+    comm, seed, warn_after, timeout
+        As in `mpiddl.Trainer`.
+    outer : str or torch.optim.Optimizer or callable or None
+        The optimizer that applies the mean update, such as ``momentum:0.7,nesterov=yes`` for
+        DiLoCo. Of a PyTorch optimizer, which must be elementwise, the type and options are copied;
+        a callable builds one from a list of parameters.
+    broadcast_buffers : bool
+        Whether rank 0's buffers replace the others' after each synchronous all-reduce and in
+        `close`.
+
+    Raises
+    ------
+    ConfigurationError
+        On all ranks, if an argument is invalid or differs between ranks.
+    """
+
+    _step_supports_amp_scaling = False  # a GradScaler unscales first, also for a fused optimizer
+
+    def __init__(
+        self,
+        model: Any,
+        optimizer: Any,
+        variant: str = "bsp / allreduce:auto",
+        comm: Any = None,
+        *,
+        outer: Any = None,
+        broadcast_buffers: bool = True,
+        seed: int = 0,
+        warn_after: float | None = WARN_AFTER,
+        timeout: float | None = None,
+    ) -> None:
+        Session.__init__(self, comm, warn_after, timeout)
+        self.model, self.optimizer = model, optimizer
+        with self._on_all_ranks():
+            self._algorithm = algorithm = Algorithm(variant, outer)
+            self._named = named = _parameters(model, optimizer)
+            trainable = {name: one for name, one in named.items() if one.requires_grad}
+            self._flat = flat = FlatParameters(trainable)
+            with on_stream(flat.device):
+                vector = flat.zeros()
+        self.variant = algorithm.text
+        tensors = named | dict(model.named_buffers() if broadcast_buffers else ())
+        self._require_same("the model", [_describe(*item) for item in tensors.items()])
+        self._require_same("the optimizer", self._groups(options=algorithm.averages_gradients))
+        self._has_buffers = len(tensors) > len(named)
+        self._managed = {id(parameter) for parameter in flat.parameters}
+        self._sync, self._in_backward, self._reduced = True, False, False
+        plan = self._plan(algorithm.checked, flat.layout, vector, seed)
+        with on_stream(flat.device):
+            initial = broadcast_tensors(tensors.values(), self._broadcast)
+            self._driver.wait(initial, "the broadcast of the parameters")
+            self._start(algorithm.variant, flat.layout, plan, self._replica(vector), seed)
+            self._reducer = Reducer(flat, self._core)
+        self._local = [(lane.inner, lane.outer) for lane in self._core.lanes]
+        self._hooks = [
+            parameter.register_post_accumulate_grad_hook(partial(self._on_gradient, layer))
+            for layer, parameter in enumerate(flat.parameters)
+            if self._averages_gradients
+        ]
+
+    def _replica(self, vector: Array) -> Replica:
+        """Return the core's vectors. Only if updates are sent do the parameters live in x."""
+        self._views: list[Any] = []
+        if self._algorithm.averages_gradients:
+            return Replica.of_gradient(vector)
+        self._flat.move_into(self._flat.views(vector))
+        # sees: ranks read each other's updates from shared memory
+        shared = self._comm if self._algorithm.variant.architecture.sees else None
+        replica = Replica(vector, accumulate=False, moves=True, near=shared)
+        self._views = self._flat.views(replica.x)
+        self._flat.move_into(self._views)
+        return replica
+
+    def _groups(self, options: bool) -> list[str]:
+        """Describe the optimizer and its parameter groups, optionally with their options."""
+        names = {id(parameter): name for name, parameter in self._named.items()}
+        found = [type(self.optimizer).__name__]
+        for index, group in enumerate(self.param_groups):
+            found += [f"{names.get(id(one))} in group {index}" for one in group["params"]]
+            numbers = (item for item in group.items() if isinstance(item[1], int | float | tuple))
+            found += [f"{name}={value} in group {index}" for name, value in numbers if options]
+        return found
+
+    def __getattr__(self, name: str) -> Any:
+        """Share `param_groups`, `state`, `defaults` and the hooks with the wrapped optimizer."""
+        if "optimizer" not in vars(self):
+            raise AttributeError(name)
+        return getattr(self.optimizer, name)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        shared = name in ("param_groups", "state", "defaults")
+        object.__setattr__(self.optimizer if shared else self, name, value)
+
+    def __getstate__(self) -> NoReturn:
+        raise TypeError("a DistributedOptimizer cannot be pickled or copied: use save(folder)")
+
+    def __repr__(self) -> str:
+        return f"DistributedOptimizer({self.optimizer!r}, {self.variant!r})"
+
+    def state_dict(self) -> Any:
+        """Return the wrapped optimizer's state; only `save` includes residuals and servers."""
+        return self.optimizer.state_dict()
+
+    def load_state_dict(self, state_dict: Any) -> None:
+        """Load the wrapped optimizer's state."""
+        self.optimizer.load_state_dict(state_dict)
+
+    def add_param_group(self, param_group: dict[str, Any]) -> None:
+        """Add a group of parameters that were trainable when this object was constructed."""
+        self.optimizer.add_param_group(param_group)
+
+    def zero_grad(self, set_to_none: bool = True) -> None:
+        """Reset the gradients."""
+        self.optimizer.zero_grad(set_to_none)
+        self._reduced = False
+
+    @contextmanager
+    def no_sync(self) -> Iterator[None]:
+        """Accumulate gradients locally; the next `backward` outside, or `step`, averages them."""
+        previous, self._sync = self._sync, False
+        try:
+            yield
+        finally:
+            self._sync = previous
+
+    @property
+    def _averages_gradients(self) -> bool:
+        return self._algorithm.averages_gradients or self.steps < self._algorithm.warmup
+
+    @contextmanager
+    def _active(self, call: str) -> Iterator[None]:
+        with super()._active(call), on_stream(self._flat.device):
+            yield
+
+    def _on_gradient(self, layer: int, parameter: Any) -> None:
+        if not self._averages_gradients or parameter.grad is None:
+            return
+        self._reducer.accumulated(layer)
+        self._reduced = False
+        if self._sync:
+            with self._active("backward"):
+                if not self._in_backward:
+                    self._begin_reduction()
+                    after_backward(self._end_reduction)
+                self._driver.call(self._reducer.ready, layer)
+
+    def _begin_reduction(self) -> None:
+        self._in_backward = True
+        if self._algorithm.warmup:
+            for lane in self._core.lanes:
+                lane.inner, lane.outer = None, Deliver(lane.g)
+            self._rewind()
+
+    def _end_reduction(self) -> None:
+        with self._active("backward"):
+            self._driver.wait(self._reducer.finish(), "backward()")
+            if self._has_buffers:
+                self._driver.wait(self._broadcast_buffers(), "the broadcast of the buffers")
+        if self._algorithm.warmup:
+            for lane, optimizers in zip(self._core.lanes, self._local, strict=True):
+                lane.inner, lane.outer = optimizers
+        self._in_backward, self._reduced = False, True
+
+    def _rewind(self) -> None:
+        """During the warm-up, make the model the anchor and count one round per step."""
+        core = self._core
+        self._flat.move_into(self._views)
+        core.replica.anchor[...] = core.replica.x
+        core.begun = core.clock = self.steps
+        for lane in core.lanes:
+            lane.skip(self.steps - 1)
+
+    def _broadcast_buffers(self) -> Task[None]:
+        return broadcast_tensors(self.model.buffers() if self._has_buffers else (), self._broadcast)
+
+    def step(self, closure: Callable[[], Any] | None = None) -> Any:
+        """Take one step, and exchange updates if it ends a round; return the closure's value.
+
+        Raises
+        ------
+        ConfigurationError
+            If a worker that this one needs has closed, or a parameter became trainable later.
+        Diverged
+            If an update that is to be sent is not finite.
+        """
+        with self._active("step"):
+            self._require_worker()
+            self._driver.call(self._require_managed)
+            averages = self._averages_gradients
+            if averages and not self._reduced and closure is None:
+                self._reduce_now()
+            loss = self.optimizer.step() if closure is None else self.optimizer.step(closure)
+            if not averages:
+                self._driver.wait(self._exchange_update(), "step()")
+            self.steps, self._reduced = self.steps + 1, False
+            if averages and self._algorithm.warmup:
+                self._rewind()
+                for parameter in self._flat.parameters:  # the gradient's buffer will hold updates
+                    if parameter.grad is not None and not self._averages_gradients:
+                        parameter.grad = parameter.grad.clone()
+        return loss
+
+    def _require_managed(self) -> None:
+        if self._in_backward:
+            raise ConfigurationError(
+                f"a backward pass on rank {self.rank} ended with an exception after its gradients "
+                "were partly sent: restart from the last checkpoint"
+            )
+        for group in self.param_groups:
+            for parameter in group["params"]:
+                if id(parameter) not in self._managed and parameter.grad is not None:
+                    names = (name for name, one in self._named.items() if one is parameter)
+                    raise ConfigurationError(
+                        f"parameter {next(names, tuple(parameter.shape))} was frozen or absent "
+                        "when the DistributedOptimizer was constructed, so it is not averaged: "
+                        "close() it and construct a new one"
+                    )
+
+    def _reduce_now(self) -> None:
+        """Average gradients that were assigned by hand or accumulated under `no_sync`."""
+        for layer, parameter in enumerate(self._flat.parameters):
+            if parameter.grad is not None:
+                self._reducer.accumulated(layer)
+        self._begin_reduction()
+        self._end_reduction()
+
+    def _exchange_update(self) -> Task[None]:
+        core = self._core
+        if not core.ends_round:
+            core.end_step()
+            return
+        self._take_parameters()
+        yield from core.take_step()
+        self._flat.update_from(self._views)
+        if self._algorithm.collective:
+            yield from self._broadcast_buffers()
+
+    def _take_parameters(self) -> None:
+        self._flat.move_into(self._views)
+        if not finite(self._core.replica.x):
+            raise Diverged(
+                f"{self.variant}: rank {self.rank} has non-finite parameters in step {self.steps}; "
+                "a smaller learning rate may help"
+            )
+
+    def _flush(self) -> Task[None]:
+        if self._views:
+            self._take_parameters()
+            yield from self._core.flush()
+            self._flat.update_from(self._views)
+
+    def _finish(self) -> Task[None]:
+        if self._views:
+            self._flat.update_from(self._views)
+        yield from self._broadcast_buffers()
+
+    def _detach(self) -> None:
+        super()._detach()
+        for hook in self._hooks:
+            hook.remove()
+
+    def _finite(self) -> bool:
+        nonempty = (one.data for one in self._flat.parameters if one.numel())
+        return all(end.isfinite() for one in nonempty for end in torch.aminmax(one))
+
+    def _settings(self) -> dict[str, Any]:
+        return {
+            "interface": "DistributedOptimizer",
+            "tensor": [
+                f"{name} {tuple(one.shape)} {one.dtype}" for name, one in self._tensors().items()
+            ],
+            "optimizer": self._groups(options=False),
+        }
+
+    def _tensors(self) -> dict[str, Any]:
+        entries = (self.model.state_dict() | self._named).items()
+        return {name: one for name, one in entries if isinstance(one, torch.Tensor)}
+
+    def _model(self) -> dict[str, Array]:
+        return {name: readable(tensor) for name, tensor in self._tensors().items()}
+
+    def _collect(self) -> dict[str, Any]:
+        device, parameters = self._flat.device, self._flat.parameters
+        pending = self._reduced or self._reducer.used.any()
+        saved = self.model.state_dict().items()
+        state = super()._collect() | {
+            "parameters": self._named,
+            "buffers": dict(self.model.named_buffers()),
+            "module state": {name: one for name, one in saved if name.endswith("_extra_state")},
+            "optimizer": self.optimizer.state_dict(),
+            "gradients": [parameter.grad if pending else None for parameter in parameters],
+            "reduction": (self._reduced, self._reducer.used),
+            "torch random": torch.get_rng_state(),
+            "cuda random": torch.cuda.get_rng_state(device) if device.type == "cuda" else None,
+        }
+        return dict(to_arrays(state))
+
+    def _restore(self, state: dict[str, Any]) -> None:
+        state, device = to_tensors(state), self._flat.device
+        for name, parameter in self._named.items():
+            parameter.data.copy_(state["parameters"].pop(name))
+        for name, saved in state["buffers"].items():
+            _restore_buffer(self.model, name, saved, device)
+        for name, saved in state["module state"].items():
+            self.model.get_submodule(name.rpartition(".")[0]).set_extra_state(saved)
+        self.optimizer.load_state_dict(state["optimizer"])
+        for parameter, gradient in zip(self._flat.parameters, state["gradients"], strict=True):
+            parameter.grad = None if gradient is None else gradient.to(device)
+        self._reduced, self._reducer.used[...] = state["reduction"]
+        if self._views:
+            self._flat.move_into(self._views)
+        super()._restore(state)
+        torch.set_rng_state(state["torch random"])
+        if state["cuda random"] is not None and device.type == "cuda":
+            torch.cuda.set_rng_state(state["cuda random"], device)
+
+
+def _parameters(model: Any, optimizer: Any) -> dict[str, Any]:
+    """Return the parameters of the model, then the optimizer's others, by name."""
+    if not isinstance(model, torch.nn.Module) or not isinstance(optimizer, torch.optim.Optimizer):
+        raise ConfigurationError(
+            f"expected a module and an optimizer, got {type(model).__name__} and "
+            f"{type(optimizer).__name__}: use DistributedOptimizer(model, optimizer, variant)"
+        )
+    if isinstance(model, torch.nn.parallel.DistributedDataParallel) or isinstance(
+        optimizer, Session
+    ):
+        raise ConfigurationError(
+            "the model or the optimizer is already distributed: pass the unwrapped one"
+        )
+    named = dict(model.named_parameters())
+    for name, tensor in (named | dict(model.named_buffers())).items():
+        if torch.nn.parameter.is_lazy(tensor):
+            raise ConfigurationError(f"{name} is not initialized: run one forward pass first")
+    known = {id(parameter) for parameter in named.values()}
+    optimized = [one for group in optimizer.param_groups for one in group["params"]]
+    others = [one for one in optimized if id(one) not in known]
+    if len(others) == len(optimized) and any(one.requires_grad for one in named.values()):
+        raise ConfigurationError(
+            "the optimizer has none of the model's parameters: build it from model.parameters()"
+        )
+    return named | {f"optimizer.{index}": one for index, one in enumerate(others)}
+
+
+def _describe(name: str, tensor: Any) -> str:
+    return f"{name} {tuple(tensor.shape)} {tensor.dtype}{' trainable' * tensor.requires_grad}"
+
+
+def _restore_buffer(model: Any, name: str, saved: Any, device: Any) -> None:
+    path, _, attribute = name.rpartition(".")
+    module = model.get_submodule(path)
+    current = getattr(module, attribute, None)
+    if current is not None and current.layout != torch.strided:
+        setattr(module, attribute, saved.to_sparse(layout=current.layout).to(current.device))
+    elif current is not None and current.shape == saved.shape and 0 not in current.stride():
+        current.data.copy_(saved)
+    else:
+        setattr(module, attribute, saved.to(device))

@@ -1,0 +1,130 @@
+"""Average `.grad` during the backward pass, as DistributedDataParallel does.
+
+Idea    A hook moves each finished gradient into the flat vector, and `.grad` becomes a view of it.
+        Layers are handed to the training core from last to first on every rank, so a bucket starts
+        as soon as it and the later ones are complete. At the end of the pass, unused parameters
+        contribute zeros; those that no rank used keep their `.grad`, usually None.
+Cost    one vector (d,); per pass, one uncounted all-reduce of an integer per parameter
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+import torch
+
+from mpiddl.arrays import finite
+from mpiddl.comm.collectives import collective
+from mpiddl.comm.engine import Task
+from mpiddl.compression.identity import Identity
+from mpiddl.core import Core
+from mpiddl.errors import ConfigurationError
+from mpiddl.pytorch.flat import FlatParameters, can_alias
+
+__all__ = ["Reducer", "after_backward"]
+
+USED = 3  # tag on the uncounted communicator
+DENSE, SPARSE = 1, 1 << 32  # what a rank adds to a parameter's entry of `used`
+
+
+def after_backward(function: Any) -> None:
+    """Call `function` at the end of the outermost backward pass; use from an autograd hook."""
+
+    def finished() -> None:
+        # Reentrant checkpointing runs a nested pass inside a node of the outer one.
+        outer = torch._C._current_autograd_node()
+        later = [node for node, _ in getattr(outer, "next_functions", ()) if node is not None]
+        if not later:
+            function()
+            return
+
+        def resumed(gradients: object) -> None:
+            handle.remove()
+            after_backward(function)
+
+        handle = later[0].register_prehook(resumed)
+
+    torch.autograd.Variable._execution_engine.queue_callback(finished)
+
+
+class Reducer:
+    """Feeds the gradients of `flat` to `core`, whose outer optimizer writes the mean into g."""
+
+    def __init__(self, flat: FlatParameters, core: Core) -> None:
+        self.parameters, self.core, self.comm = flat.parameters, core, core.comm.uncounted()
+        self.views = flat.views(core.replica.g)
+        self.used = np.zeros(len(self.views), np.int64)  # since the last reduction
+        self.done: set[int] = set()  # the layers whose gradient this pass has finished
+        self.next = len(self.views) - 1  # the next layer for the core
+        self.allreduce = collective("recursive_doubling")
+
+    def accumulated(self, layer: int) -> None:
+        """Note that `layer` has a local gradient."""
+        self.used[layer] = SPARSE if self.parameters[layer].grad.is_sparse else DENSE
+
+    def ready(self, layer: int) -> None:
+        """Take the gradient of `layer`, and start the buckets that are complete."""
+        core = self.core
+        if layer > self.next and any(
+            one.pushed == core.clock for one in core.lanes.touching(layer)
+        ):
+            raise ConfigurationError(
+                f"parameter {core.layout.names[layer]} got a second gradient in one backward pass, "
+                "after its bucket was sent: use checkpoint(..., use_reentrant=False)"
+            )
+        self._take(layer)
+        self.done.add(layer)
+        while self.next in self.done:
+            core.ready(self.next)
+            self.next -= 1
+        core.engine.poll()
+
+    def _take(self, layer: int) -> None:
+        parameter, view = self.parameters[layer], self.views[layer]
+        gradient = parameter.grad
+        if gradient is None:
+            view.zero_()
+        elif gradient.requires_grad:
+            raise ConfigurationError(
+                "backward(create_graph=True) cannot be averaged: use torch.autograd.grad for the "
+                "inner derivative"
+            )
+        elif gradient.is_sparse:
+            view.zero_().add_(gradient)
+        elif gradient.data_ptr() != view.data_ptr():
+            view.copy_(gradient)
+            if can_alias(parameter, view):
+                parameter.grad = view.detach()
+
+    def finish(self) -> Task[None]:
+        """Send the remaining buckets, wait for all means and assign them to `.grad`."""
+        core = self.core
+        for layer in range(self.next, -1, -1):
+            if layer not in self.done:
+                self._take(layer)
+            core.ready(layer)
+        counted = core.engine.start(self.allreduce(self.comm, self.used, USED), "used parameters")
+        yield from core.finish_step()
+        yield counted
+        for parameter, view, used in zip(
+            self.parameters, self.views, self.used.tolist(), strict=True
+        ):
+            if used and not used % SPARSE:
+                parameter.grad = view.to(parameter.dtype).to_sparse(1)
+            elif used and not can_alias(parameter, view):
+                parameter.grad = torch.empty_like(parameter).copy_(view)
+            elif used and (parameter.grad is None or parameter.grad.is_sparse):
+                parameter.grad = view.detach()
+        self._recover_from_overflow()
+        self.used[...], self.next = 0, len(self.views) - 1
+        self.done.clear()
+
+    def _recover_from_overflow(self) -> None:
+        """Reset the compressor of each bucket with a non-finite mean, which a GradScaler skips."""
+        core, channel = self.core, self.core.variant.channel
+        core.finite = True
+        if channel.refers or not isinstance(channel.compressor, Identity):
+            for lane in core.lanes:
+                if not finite(lane.g):
+                    core.open(lane)

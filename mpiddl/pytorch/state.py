@@ -1,0 +1,62 @@
+"""Convert PyTorch state dicts to and from the plain data that checkpoints store."""
+
+from __future__ import annotations
+
+from copy import copy
+from typing import Any
+
+import torch
+
+__all__ = ["readable", "to_arrays", "to_tensors"]
+
+TENSOR, GENERATOR = "torch.Tensor", "torch.Generator"  # keys that mark a converted value
+
+
+def readable(tensor: Any) -> Any:
+    """Return `tensor` as a dense NumPy array; dtypes that NumPy lacks become float32, exactly."""
+    tensor = tensor.detach().to_dense()
+    if tensor.is_floating_point() and tensor.element_size() < 4 and tensor.dtype != torch.float16:
+        tensor = tensor.float()
+    return tensor.numpy(force=True)
+
+
+def to_arrays(value: Any) -> Any:
+    """Replace the tensors and generators in nested containers; CPU tensors are not copied."""
+    if isinstance(value, torch.Generator):
+        return {GENERATOR: readable(value.get_state()), "device": value.device.type}
+    if not isinstance(value, torch.Tensor):
+        return _map(to_arrays, value)
+    if value.is_sparse:  # not coalesced, which would change the order of later sums
+        parts = to_arrays((value._indices(), value._values(), tuple(value.shape)))
+        return {TENSOR: parts, "coalesced": value.is_coalesced()}
+    dtype = str(value.dtype).removeprefix("torch.")
+    strides = torch.empty_like(value.to_dense(), device="meta").stride()
+    return {TENSOR: readable(value), "dtype": dtype, "strides": strides}
+
+
+def to_tensors(value: Any) -> Any:
+    """Undo `to_arrays`; the tensors are on the CPU."""
+    if isinstance(value, dict) and GENERATOR in value:
+        return torch.Generator(value["device"]).set_state(torch.from_numpy(value[GENERATOR]))
+    if not (isinstance(value, dict) and TENSOR in value):
+        return _map(to_tensors, value)
+    if "coalesced" in value:
+        parts = to_tensors(value[TENSOR])
+        return torch.sparse_coo_tensor(
+            *parts, is_coalesced=value["coalesced"], check_invariants=True
+        )
+    tensor = torch.from_numpy(value[TENSOR]).to(dtype=getattr(torch, value["dtype"]))
+    if tensor.stride() == value["strides"]:
+        return tensor
+    return tensor.new_empty_strided(tensor.shape, value["strides"]).copy_(tensor)
+
+
+def _map(function: Any, value: Any) -> Any:
+    if isinstance(value, dict):
+        mapped = copy(value)  # keeps the type, such as the Counter of MultiStepLR
+        for key, item in value.items():
+            mapped[key] = function(item)
+        return mapped
+    if isinstance(value, list | tuple):
+        return (list if isinstance(value, list) else tuple)(map(function, value))
+    return value

@@ -1,0 +1,140 @@
+"""Checkpoints of `mpiddl.run`: when to save, and the state besides that of the training core.
+
+A checkpoint is taken between rounds and before the pipeline is drained, so a finished run can be
+continued with more rounds. A problem with state of its own provides `state_dict(worker)` and
+`load_state_dict(worker, state)`.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, NoReturn, Self
+
+from mpiddl.agreement import digests
+from mpiddl.arrays import Array, finite, namespace
+from mpiddl.checkpoint.collective import on_all
+from mpiddl.checkpoint.folder import has_checkpoint
+from mpiddl.comm.engine import Task
+from mpiddl.coordinator import Coordinator, folder_name, require_interval
+from mpiddl.core import Core
+from mpiddl.errors import CheckpointError, ConfigurationError
+from mpiddl.job import Run
+from mpiddl.record import Recorder
+from mpiddl.snapshots import Snapshots
+
+__all__ = ["Checkpoints"]
+
+
+class Checkpoints:
+    """The checkpoints of `job` on one rank, saved to `folder` every `every` rounds."""
+
+    def __init__(self, job: Run, folder: object, every: int | None) -> None:
+        require_interval("checkpoint_every", every)
+        if job.script is not None:
+            raise ConfigurationError("a replayed run cannot take checkpoints: omit one of the two")
+        self.job, self.folder = job, folder_name(folder)
+        self.every = every or max(1, job.clocks // 10)
+        self._settings = {
+            "problem": job.problem.name,
+            "options": str(job.signature["the options"]),
+            "curve": job.curve,
+            **{f"hash of {name}": value for name, value in digests(job.problem).items()},
+        }
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        if hasattr(self, "coordinator"):
+            self.coordinator.signals.restore()
+
+    def snapshots(self, rank: int) -> Snapshots:
+        """Return the storage for the curve's snapshots."""
+        return Snapshots(Path(self.folder) / f"mpiddl-snapshots-{rank}.bin")
+
+    def resume(self, core: Core, recorder: Recorder) -> Task[None]:
+        """Load the folder's checkpoint if there is one; collective."""
+        self.core, self.recorder = core, recorder
+        self.coordinator = Coordinator(core, self)
+        self.coordinator.signals.install()
+
+        def inspect() -> bool:
+            Path(self.folder).mkdir(parents=True, exist_ok=True)  # fail before training
+            return has_checkpoint(self.folder)
+
+        if any((yield from on_all(core.comm.uncounted(), inspect))):
+            yield from self.coordinator.load(self.folder)
+
+    def after_round(self, save: bool) -> Task[None]:
+        """Save if that is due and `save` allows it, or if a signal ends the run."""
+        core, clock = self.core, self.core.clock
+        if clock == self.recorder.own_clocks and core.variant.left_to_chance:
+            yield from core.pull(at_least=clock - 1)  # the last pull, as without checkpoints
+        signal = yield from self.coordinator.stop_signal(clock, not core.variant.left_to_chance)
+        if signal or (save and (clock % self.every == 0 or clock == self.job.clocks)):
+            yield from core.pull()
+            is_finite = core.finite and finite(core.replica.x)
+            yield from self.coordinator.save(self.folder, is_finite, signal)
+            self.coordinator.exit_if_stopped()
+        if clock == self.recorder.own_clocks:
+            yield from core.flush()
+
+    def close(self) -> Task[None]:
+        """Take part in the other workers' checkpoints until all have finished."""
+        yield from self.coordinator.close(_raise)
+        self.coordinator.signals.restore()
+        self.coordinator.exit_if_stopped()
+
+    def settings(self) -> dict[str, Any]:
+        """Return the settings of the problem that a checkpoint must match."""
+        return {"interface": "run", **self._settings}
+
+    def model(self) -> dict[str, Array]:
+        """Return the layers of x by name, numbered if names repeat."""
+        layout, x = self.core.layout, self.core.replica.x
+        unique = len(set(layout.names)) == len(layout.names)
+        return {
+            name if unique else f"{layer}.{name}": x[layout.span(layer)].reshape(shape)
+            for layer, (name, shape) in enumerate(zip(layout.names, layout.shapes, strict=True))
+        }
+
+    def collect(self) -> dict[str, Any]:
+        """Return the model, the records of the curve and the problem's state."""
+        core, problem = self.core, self.job.problem
+        state = {
+            "x": core.replica.x,
+            "planned": self._planned(),
+            "rounds": self.coordinator.rounds,
+            "records": self.recorder.collect(core.comm),
+        }
+        if core.is_worker and hasattr(problem, "state_dict"):
+            state["problem"] = problem.state_dict(core.comm.rank)
+        return state
+
+    def _planned(self) -> list[int]:
+        return [self.job.snapshots, *self.job.all_clocks]
+
+    def validate(self, state: dict[str, Any]) -> None:
+        """Accept other numbers of rounds only if all workers continue from the same round."""
+        rounds, (every, *clocks) = state["rounds"], state["planned"]
+        extends = min(rounds) == max(rounds) < min(self.job.all_clocks)
+        if state["planned"] != self._planned() and not extends:
+            raise CheckpointError(
+                f"the checkpoint in {self.folder} is after round {max(rounds)} of a run with "
+                f"clocks={max(clocks)} and every={every}, and cannot be continued with "
+                f"clocks={self.job.clocks} and every={self.job.snapshots}: use the original "
+                "clocks, ends and every, or another folder"
+            )
+        self.recorder.snapshots.validate(state["records"]["snapshots"])
+
+    def restore(self, state: dict[str, Any]) -> None:
+        """Restore what `collect` returned."""
+        core, problem = self.core, self.job.problem
+        core.replica.x[...] = namespace(core.replica.x).asarray(state["x"])
+        self.recorder.restore(state["records"], max(state["rounds"]), core.comm)
+        if "problem" in state and hasattr(problem, "load_state_dict"):
+            problem.load_state_dict(core.comm.rank, state["problem"])
+
+
+def _raise(error: CheckpointError) -> NoReturn:
+    raise error

@@ -1,0 +1,413 @@
+"""What `Trainer` and `DistributedOptimizer` share: set-up, checkpoints, failures and closing."""
+
+from __future__ import annotations
+
+import atexit
+import random
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, nullcontext
+from os import PathLike
+from types import SimpleNamespace
+from typing import Any, Self, cast
+
+import numpy as np
+
+from mpiddl.arrays import Array, finite
+from mpiddl.checkpoint.collective import Owner
+from mpiddl.comm.collectives.broadcast import broadcast
+from mpiddl.comm.engine import Engine, Task
+from mpiddl.comm.watchdog import Watchdog
+from mpiddl.coordinator import Coordinator, folder_name, require_interval
+from mpiddl.core import Core
+from mpiddl.devices import device_of
+from mpiddl.driver import Driver
+from mpiddl.errors import CheckpointError, ConfigurationError, MpiddlError
+from mpiddl.event_log import NoRecorder
+from mpiddl.layout import Layout, Plan
+from mpiddl.problems.base import whole
+from mpiddl.replica import Replica
+from mpiddl.shared_files import shared_files
+from mpiddl.variant import Variant
+
+__all__ = ["Session"]
+
+Folder = str | PathLike[str]
+SERVING, LISTENING = 0.001, 0.02  # seconds between background polls: for peers; for signals only
+BROADCAST = 2  # tag on the uncounted communicator
+TRACEBACKS = 1.0  # seconds for the other ranks to print their errors before the job is aborted
+
+# Open and failed sessions. A failed one stays here, since MPI may still use its buffers.
+_unclosed: list[Session] = []
+
+
+class Session:
+    """Base class for training in the user's own loop.
+
+    Attributes
+    ----------
+    rank, size : int
+        This rank, and the number of ranks.
+    workers : int
+        The number of workers, which are the first ranks; the others are dedicated servers.
+    is_worker : bool
+        False on a dedicated server, which calls `serve` instead of `step`.
+    steps : int
+        The steps that this worker has taken, including those of a loaded checkpoint.
+    """
+
+    def __init__(self, comm: Any, warn_after: float | None, timeout: float | None) -> None:
+        from mpiddl.comm.mpi import MPICommunicator  # lazy import: it initializes MPI
+
+        self._comm = (
+            comm.duplicate() if isinstance(comm, MPICommunicator) else MPICommunicator(comm)
+        )
+        self._uncounted = self._comm.uncounted()
+        self.rank, self.size, self.steps = self._comm.rank, self._comm.size, 0
+        self._closed = self._closing = self._abandoned = self._resumed_closed = False
+        self._autosaved = self._sent_before = 0
+        self._extra: Mapping[str, Any] = {}
+        self._loaded: dict[str, Any] = {}
+        with self._on_all_ranks():
+            self._driver = Driver(Engine(self._comm, Watchdog(self.rank, warn_after, timeout)))
+
+    @contextmanager
+    def _on_all_ranks(self) -> Iterator[None]:
+        """Raise an error of the set-up on all ranks, even if only some of them have it."""
+        own: Exception | None = None
+        try:
+            yield
+        except Exception as error:
+            own = error
+        text = own and (str(own) if isinstance(own, MpiddlError) else repr(own))
+        for rank, theirs in enumerate(self._comm.allgather(text)):
+            if theirs:
+                self._comm.close()
+                raise own or ConfigurationError(f"rank {rank}: {theirs}")
+
+    def _require_same(self, what: str, items: list[str]) -> None:
+        """Raise ConfigurationError on all ranks with the first difference in `items`, if any."""
+        lists = self._comm.allgather([*items, "nothing"])
+        for rank, theirs in enumerate(lists):
+            for first, other in zip(lists[0], theirs, strict=False):
+                if first != other:
+                    self._comm.close()
+                    raise ConfigurationError(
+                        f"ranks disagree on {what}: rank 0 has {first} where rank {rank} has "
+                        f"{other}; pass the same on every rank"
+                    )
+
+    def _plan(self, variant: Variant, layout: Layout, x: Array, seed: int) -> Plan:
+        """Validate the configuration for a model like `x` and return its buckets; collective."""
+        self._require_same("the variant and the seed", [str(variant), f"seed={seed!r}"])
+        self._require_same("the device", ["cpu" if device_of(x) is None else "cuda"])
+        self.workers = self.size - variant.architecture.servers
+        self.is_worker = self.rank < self.workers
+        model = SimpleNamespace(name="model", workers=self.workers, layout=layout, dtype=x.dtype)
+        with ExitStack() as files:
+            files.enter_context(shared_files(self._comm, variant))  # as rank 0 reads them
+            with self._on_all_ranks():
+                whole("seed", seed, 0)
+                variant.check(model, self.size)
+                plan = variant.plan(model)
+            ends = [f"a bucket up to entry {bucket.span.stop}" for bucket in plan.buckets]
+            graph = f"the graph {variant.architecture.agreed(self.size)}"
+            self._require_same("the graph and the buckets", [graph, *ends])
+            self._files = files.pop_all()
+        return plan
+
+    def _broadcast(self, x: Array) -> Task[Array]:
+        """Overwrite `x` (b,) with that of rank 0."""
+        return broadcast(self._uncounted, x, 0, BROADCAST)
+
+    def _start(
+        self, variant: Variant, layout: Layout, plan: Plan, replica: Replica, seed: int
+    ) -> None:
+        """Open the exchanges and start serving peers."""
+        engine, recorder = self._driver.engine, NoRecorder(self.workers)
+        self._core = Core(variant, layout, plan, replica, self._comm, engine, recorder, seed)
+        owner = SimpleNamespace(
+            settings=self._settings,
+            model=self._model,
+            collect=self._collect,
+            validate=self._validate,
+            restore=self._restore,
+        )
+        self._coordinator = Coordinator(self._core, cast(Owner, owner))
+        self._comm.sync_memory()
+        self._comm.rendezvous()  # in shared memory, every rank has now written the initial model
+        self._comm.sync_memory()
+        _unclosed.append(self)
+        atexit.unregister(_close_at_exit)  # run before the exit handlers registered so far
+        atexit.register(_close_at_exit)
+        if variant.sync.staleness or variant.architecture.served:
+            self._start_thread(SERVING)
+
+    def _start_thread(self, interval: float) -> None:
+        if self.size > 1 and self._comm.thread_level == "MULTIPLE":
+            device = device_of(self._core.replica.x)
+            self._driver.start_thread(interval, getattr(device, "current", nullcontext)())
+
+    @property
+    def bytes_sent(self) -> int:
+        """The bytes of gradients, updates and models that this rank has sent in all its steps."""
+        return self._sent_before + self._comm.traffic.sent.bytes
+
+    @contextmanager
+    def _active(self, call: str) -> Iterator[None]:
+        """Run part of the public method `call`; an exception ends training on all ranks."""
+        if self._closed:
+            raise ConfigurationError(f"{call}() was called after close(): call it before closing")
+        try:
+            yield
+        except BaseException as error:
+            self._abandon(error)
+            raise
+
+    def _abandon(self, error: BaseException) -> None:
+        self._abandoned = True
+        with self._driver.lock:
+            self._driver.error = self._driver.error or error
+            self._coordinator.report(error)
+        self._detach()
+
+    def _require_worker(self) -> None:
+        if not self.is_worker:
+            raise ConfigurationError(
+                f"rank {self.rank} is a dedicated server and takes no steps: call serve() where "
+                "is_worker is false"
+            )
+        if self._resumed_closed and not self._core.variant.left_to_chance:
+            raise ConfigurationError(
+                f"rank {self.rank} had closed when the checkpoint was saved, and cannot rejoin "
+                "synchronous rounds: call close() on it"
+            )
+
+    def progress(self) -> None:
+        """Answer peers now. Only needed if MPI was initialized without THREAD_MULTIPLE."""
+        with self._active("progress"):
+            self._driver.call(self._driver.engine.poll)
+
+    def serve(self) -> None:
+        """On a dedicated server, serve the workers and their checkpoints until all have closed."""
+        if self.is_worker:
+            with self._active("serve"):
+                raise ConfigurationError(
+                    f"rank {self.rank} is a worker: call serve() only where is_worker is false"
+                )
+        self.close()
+
+    def save(self, folder: Folder, extra: Mapping[str, Any] | None = None) -> None:
+        """Write all training state to `folder`, replacing its checkpoint atomically.
+
+        Every worker that has not closed must call this, between two steps.
+
+        Parameters
+        ----------
+        folder : path
+            A folder that all ranks share.
+        extra : mapping or None
+            This rank's own state by name: plain data, arrays, random generators, or objects with
+            `state_dict` and `load_state_dict`, such as a learning rate scheduler.
+
+        Raises
+        ------
+        CheckpointError
+            On all ranks, if a file cannot be written. Training can continue.
+        """
+        if self.is_worker or not (self._closed and self._coordinator.saved):  # saved in serve()
+            self._save(folder, extra, 0)
+
+    def autosave(
+        self, folder: Folder, every: int | None = None, extra: Mapping[str, Any] | None = None
+    ) -> None:
+        """Save every `every` steps, and on a termination signal; call it after each iteration.
+
+        From the first call on, SIGTERM, SIGINT, SIGUSR1 and SIGUSR2 make all workers save after the
+        same step, close, and raise SystemExit with code 128 + the signal's number.
+        """
+        with self._active("autosave"):
+            self._require_worker()
+            require_interval("every", every)
+            folder, self._extra = folder_name(folder), _named(extra)
+            self._start_thread(LISTENING)
+            self._driver.call(self._coordinator.defer_signals)
+            signal = self._driver.wait(self._coordinator.stop_signal(self.steps), "autosave()")
+        if signal or (every and self.steps // every > self._autosaved // every):
+            self._autosaved = self.steps
+            self._save(folder, extra, signal)
+
+    def _save(self, folder: Folder, extra: Mapping[str, Any] | None, signal: int) -> None:
+        coordinator = self._coordinator
+        self._checkpoint(
+            "save", extra, lambda: coordinator.save(folder_name(folder), self._finite(), signal)
+        )
+        if not coordinator.saved:
+            raise CheckpointError(
+                f"a worker's model is not finite, so the checkpoint in {folder} was not replaced: "
+                "load it and use a smaller step size"
+            )
+
+    def load(self, folder: Folder, extra: Mapping[str, Any] | None = None) -> dict[str, Any]:
+        """Restore the checkpoint in `folder` and return its extra state; called by all workers.
+
+        Random generators in `extra`, and objects with a `load_state_dict`, are restored in place.
+
+        Raises
+        ------
+        CheckpointError
+            On all ranks, with nothing changed, if the checkpoint is missing, damaged, or from
+            another variant, model or number of ranks.
+        """
+        self._checkpoint("load", extra, lambda: self._coordinator.load(folder_name(folder)))
+        return self._loaded
+
+    def _checkpoint(self, call: str, extra: Any, start: Callable[[], Task[None]]) -> None:
+        def attempt() -> Task[CheckpointError | None]:
+            try:
+                yield from start()
+            except CheckpointError as error:  # all ranks have it, and can continue
+                return error
+            return None
+
+        with self._active(call):
+            self._extra = _named(extra)
+            error = self._driver.wait(attempt(), f"{call}()")
+        if error is not None:
+            raise error
+        if self._coordinator.finished:
+            self.close()
+
+    def close(self) -> None:
+        """Send and apply all pending updates, then serve the other ranks until all have closed.
+
+        Later calls, and calls after a failure, do nothing.
+        """
+        if self._closed or self._abandoned:
+            return
+        with self._active("close"):
+            self._driver.stop_thread()
+            self._driver.wait(self._close(), "close()")
+            self._comm.reconcile()
+            self._comm.close()
+        self._closed = True
+        _unclosed.remove(self)
+        self._core.release()
+        self._detach()
+        self._coordinator.exit_if_stopped()
+
+    def _close(self) -> Task[None]:
+        core, coordinator = self._core, self._coordinator
+        if self.is_worker and not coordinator.finished:
+            yield from self._flush()
+        self._closing = True
+        yield from coordinator.close(lambda error: None)  # the workers that save report errors
+        if coordinator.stopped_by:
+            return
+        yield from core.close()
+        architecture = core.variant.architecture
+        outdated = core.variant.left_to_chance or len(set(coordinator.rounds)) > 1
+        if architecture.served and architecture.gradients:
+            model = core.replica.x if outdated or not self.is_worker else core.replica.delta
+            yield from core.read_servers(model)
+        yield from self._finish()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if error is None or (isinstance(error, SystemExit) and not error.code):
+            self.close()
+        elif not self._closed:
+            self._abandon(error)
+
+    # Subclasses extend the following; see `mpiddl.checkpoint.collective.Owner`.
+
+    def _flush(self) -> Task[None]:
+        return self._core.flush()
+
+    def _finish(self) -> Task[None]:
+        """Complete `close`, once x is the final model."""
+        yield from ()
+
+    def _detach(self) -> None:
+        """Undo the changes to the process and the model, after closing or a failure."""
+        self._coordinator.signals.restore()
+        self._files.close()
+
+    def _finite(self) -> bool:
+        return finite(self._core.replica.x)
+
+    def _settings(self) -> dict[str, Any]:
+        raise NotImplementedError
+
+    def _model(self) -> Mapping[str, Array]:
+        raise NotImplementedError
+
+    def _collect(self) -> dict[str, Any]:
+        return {
+            "steps": self.steps,
+            "bytes": self.bytes_sent,
+            "closed": self._closing,
+            "random": (random.getstate(), np.random.get_state()),  # noqa: NPY002
+            "extra": {
+                name: value.state_dict() if _stateful(value) else value
+                for name, value in self._extra.items()
+            },
+        }
+
+    def _validate(self, state: dict[str, Any]) -> None:
+        for name in self._extra:
+            if name not in state["extra"] and not state["closed"]:
+                raise CheckpointError(
+                    f"the checkpoint has no extra state {name!r}, only {list(state['extra'])}: "
+                    "pass the same names to save() and load()"
+                )
+
+    def _restore(self, state: dict[str, Any]) -> None:
+        self._autosaved = self._coordinator.position = self.steps = state["steps"]
+        self._sent_before += state["bytes"] - self.bytes_sent
+        self._resumed_closed, self._loaded = state["closed"], state["extra"]
+        random.setstate(state["random"][0])
+        np.random.set_state(state["random"][1])  # noqa: NPY002
+        for name, saved in self._loaded.items():
+            target = self._extra.get(name)
+            if target is not None and _stateful(target):
+                target.load_state_dict(saved)
+            elif isinstance(target, np.random.Generator):
+                target.bit_generator.state = saved.bit_generator.state
+            elif isinstance(target, random.Random):
+                target.setstate(saved.getstate())
+            elif target is not None and hasattr(target, "set_state"):
+                target.set_state(saved.get_state())
+
+
+def _stateful(value: object) -> bool:
+    return hasattr(value, "state_dict") and hasattr(value, "load_state_dict")
+
+
+def _named(extra: object) -> Mapping[str, Any]:
+    if extra is not None and not isinstance(extra, Mapping):
+        raise ConfigurationError(
+            f"extra must be a dict, got {type(extra).__name__}: use extra={{'epoch': epoch}}"
+        )
+    return extra or {}
+
+
+def _close_at_exit() -> None:
+    """Close open sessions; after an uncaught exception, end the job so that no rank hangs."""
+    error = None if hasattr(sys, "ps1") else getattr(sys, "last_value", None)
+    for session in [one for one in _unclosed if one._comm.running]:
+        if error is None:
+            try:
+                session.close()
+                continue
+            except MpiddlError as failure:
+                print(f"mpiddl: error: {failure}", file=sys.stderr)
+                error = failure
+        session._abandon(error)
+        if session.size > 1:
+            sys.stdout.flush()
+            time.sleep(TRACEBACKS)
+            session._comm.abort(2 if isinstance(error, ConfigurationError) else 1)

@@ -1,0 +1,120 @@
+"""Storage for model snapshots: the first few megabytes in memory, the rest on disk."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import zlib
+from pathlib import Path
+from typing import IO, Any
+from weakref import WeakValueDictionary, finalize
+
+import numpy as np
+
+from mpiddl.arrays import Array, on_host
+from mpiddl.errors import CheckpointError, ConfigurationError
+
+__all__ = ["Snapshots"]
+
+IN_MEMORY = 4 << 20  # bytes per rank
+
+
+class _File:
+    """An append-only file of arrays, closed with its last reference."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self.descriptor, self.end = file.fileno(), 0
+        finalize(self, file.close)
+
+    def append(self, x: Array) -> dict[str, Any]:
+        data = x.reshape(-1).view(np.uint8)
+        offset, self.end, done = self.end, self.end + data.size, 0
+        while done < data.size:
+            done += os.pwrite(self.descriptor, data[done:], offset + done)
+        return {"offset": offset, "shape": x.shape, "dtype": x.dtype.str, "crc": zlib.crc32(data)}
+
+    def read(self, entry: dict[str, Any]) -> Array | None:
+        """Return the array of `entry`, or None if it is truncated or damaged."""
+        x = np.empty(entry["shape"], entry["dtype"])
+        data, done = x.reshape(-1).view(np.uint8), 0
+        while count := os.preadv(self.descriptor, [data[done:].data], entry["offset"] + done):
+            done += count
+        return x if done == data.size and zlib.crc32(data.data) == entry["crc"] else None
+
+
+# By process. Simulated ranks share one file, since there can be more of them than descriptors.
+_temporary: WeakValueDictionary[int, _File] = WeakValueDictionary()
+
+
+class Snapshots:
+    """Arrays by index.
+
+    Parameters
+    ----------
+    path : Path or None
+        A file in a checkpoint folder, so that checkpoints need not copy earlier snapshots. If None,
+        an unnamed temporary file is used.
+    """
+
+    def __init__(self, path: Path | None = None) -> None:
+        self.path = path
+        self._entries: list[Any] = []  # an array, or its location in the file
+        self._held = 0
+        self._file: _File | None = None
+
+    def put(self, x: Array) -> int:
+        """Store a copy of `x` and return its index."""
+        if self._held + x.nbytes <= IN_MEMORY:
+            self._held += x.nbytes
+            self._entries.append(on_host(x).copy())
+            return len(self._entries) - 1
+        try:
+            self._entries.append(self._opened().append(np.asarray(on_host(x), order="C")))
+        except OSError as error:
+            where = self.path or "the temporary directory (TMPDIR)"
+            raise ConfigurationError(
+                f"cannot write a snapshot of {x.nbytes} bytes to {where} ({error}): free some "
+                "space, or take fewer snapshots with Run(every=...) or Run(curve=False)"
+            ) from None
+        return len(self._entries) - 1
+
+    def get(self, index: int) -> Array:
+        """Return the array with this `index`, on the host; it must not be modified."""
+        return self._read(self._entries[index])
+
+    def _read(self, entry: Any) -> Array:
+        if not isinstance(entry, dict):
+            return entry
+        if (x := self._opened().read(entry)) is None:
+            raise CheckpointError(
+                f"{self.path or 'the snapshot file'} is truncated or damaged: restore it from a "
+                "copy; mpiddl.load_model(folder) reads the model alone"
+            )
+        return x
+
+    def _opened(self) -> _File:
+        if self._file is None and self.path is not None:
+            self.path.parent.mkdir(parents=True, exist_ok=True)
+            self.path.touch()
+            self._file = _File(self.path.open("r+b"))
+            self._file.end = self.path.stat().st_size  # a checkpoint may refer to all of it
+        elif self._file is None:
+            self._file = _temporary.get(os.getpid()) or _File(tempfile.TemporaryFile())
+            _temporary[os.getpid()] = self._file
+        return self._file
+
+    def collect(self) -> list[Any]:
+        """Make the file durable and return the entries for a checkpoint."""
+        if self._file is not None:
+            os.fsync(self._file.descriptor)
+        return self._entries
+
+    def validate(self, entries: list[Any]) -> None:
+        """Raise CheckpointError unless the file holds all `entries`."""
+        for entry in entries:
+            self._read(entry)
+
+    def restore(self, entries: list[Any]) -> None:
+        """Continue with the `entries` of a checkpoint."""
+        self._entries = entries
+        self._held = sum(getattr(entry, "nbytes", 0) for entry in entries)

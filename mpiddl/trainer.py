@@ -1,0 +1,174 @@
+"""Any variant in the user's own loop, on NumPy or CuPy arrays."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+
+from mpiddl.arrays import Array, finite, namespace
+from mpiddl.comm.watchdog import WARN_AFTER
+from mpiddl.core import replica_for
+from mpiddl.devices import common_device
+from mpiddl.errors import BufferMismatch, ConfigurationError, Diverged
+from mpiddl.layout import Layout
+from mpiddl.session import Session
+from mpiddl.variant import Variant
+
+__all__ = ["Trainer"]
+
+SINGLE = "params"  # the name of the parameters if they are one array
+
+
+class Trainer(Session):
+    """Distributed training with gradients that the caller computes. Construction is collective.
+
+        with mpiddl.Trainer(params, "ssp:3 / ps / qsgd:4 / whole / sgd:0.1") as t:
+            for batch in batches:
+                t.step(gradient(t.params, batch))
+
+    Parameters
+    ----------
+    params : array or dict of arrays
+        The initial parameters, all float32 or all float64. Those of rank 0 are copied to every
+        rank's `params`; the argument is not modified.
+    variant : str or Variant
+        The algorithm.
+    comm : mpi4py.MPI.Intracomm or MPICommunicator or None
+        Defaults to COMM_WORLD.
+    seed : int
+        Seed of random compressors and gossip partners.
+    warn_after, timeout : float or None
+        Seconds without progress after which a waiting rank reports whom it waits for, and after
+        which it raises `Timeout`.
+
+    Raises
+    ------
+    ConfigurationError
+        On all ranks, if an argument is invalid or differs between ranks.
+    """
+
+    def __init__(
+        self,
+        params: Array | Mapping[str, Array],
+        variant: str | Variant,
+        comm: Any = None,
+        *,
+        seed: int = 0,
+        warn_after: float | None = WARN_AFTER,
+        timeout: float | None = None,
+    ) -> None:
+        super().__init__(comm, warn_after, timeout)
+        self._single = not isinstance(params, Mapping)
+        with self._on_all_ranks():
+            self.variant = variant if isinstance(variant, Variant) else Variant.parse(variant)
+            named = _arrays({SINGLE: params} if self._single else params)
+            _require_floats(named)
+        described = [f"{name} {array.shape} {array.dtype}" for name, array in named.items()]
+        self._require_same("the parameters", described)
+        layout = Layout(tuple(map(str, named)), tuple(array.shape for array in named.values()))
+        flat = [array.reshape(-1) for array in named.values()]
+        x0 = namespace(flat[0]).concatenate(flat)
+        plan = self._plan(self.variant, layout, x0, seed)
+        self._driver.wait(self._broadcast(x0), "the broadcast of the parameters")
+        replica = replica_for(self.variant, x0, self._comm)
+        self._params, self._gradients = (
+            {name: v[layout.span(k)].reshape(layout.shapes[k]) for k, name in enumerate(named)}
+            for v in (replica.x, replica.g)
+        )
+        self._shown = dict(self._params)
+        self._start(self.variant, layout, plan, replica, seed)
+
+    @property
+    def params(self) -> Any:
+        """The current parameters, structured as given. `step`, `load` and `close` update them."""
+        return self._params[SINGLE] if self._single else self._shown
+
+    def step(self, gradient: Array | Mapping[str, Array]) -> None:
+        """Take one step with this worker's `gradient`, which has the structure of `params`.
+
+        Raises
+        ------
+        ConfigurationError
+            If the gradient does not match the parameters, or if a worker that this one needs has
+            closed.
+        Diverged
+            If a worker's gradient or update is not finite.
+        """
+        with self._active("step"):
+            self._require_worker()
+            self._copy(gradient)
+            core = self._core
+            if is_finite := finite(core.replica.g):
+                self._driver.wait(core.take_step(), "step()")
+            if not (is_finite and core.finite):
+                raise Diverged(
+                    f"{self.variant}: rank {self.rank} has a non-finite gradient or update in step "
+                    f"{self.steps}; a smaller step size may help"
+                )
+            self.steps += 1
+
+    def _copy(self, gradient: Any) -> None:
+        named = gradient if isinstance(gradient, Mapping) else {SINGLE: gradient}
+        if named.keys() != self._gradients.keys():
+            expected = "one array" if self._single else f"a dict with keys {list(self._params)}"
+            found = f"keys {list(named)}" if named is gradient else type(gradient).__name__
+            raise ConfigurationError(
+                f"the gradient on rank {self.rank} must be {expected}, like params, got {found}"
+            )
+        for name, array in _arrays(named, self._core.replica.g).items():
+            target = self._gradients[name]
+            if array.shape != target.shape or array.dtype.kind not in "fiu":
+                raise ConfigurationError(
+                    f"the gradient of {name!r} on rank {self.rank} has shape {array.shape} and "
+                    f"dtype {array.dtype}: pass real numbers of shape {target.shape}"
+                )
+            if self._shown.get(name) is not self._params[name]:
+                raise ConfigurationError(
+                    f"params[{name!r}] was replaced by another array, which would not be trained: "
+                    f"assign in place, as in params[{name!r}][...] = value"
+                )
+            target[...] = array
+
+    def _settings(self) -> dict[str, Any]:
+        return {"interface": "Trainer"}
+
+    def _model(self) -> dict[str, Array]:
+        return {str(name): array for name, array in self._params.items()}
+
+    def _collect(self) -> dict[str, Any]:
+        return super()._collect() | {"x": self._core.replica.x}
+
+    def _restore(self, state: dict[str, Any]) -> None:
+        super()._restore(state)
+        x = self._core.replica.x
+        x[...] = namespace(x).asarray(state["x"])
+
+
+def _arrays(named: Mapping[str, Any], like: Array = None) -> dict[str, Array]:
+    """Return the values as arrays, and require them to be on one device with `like`."""
+    arrays = {}
+    for name, value in named.items():
+        array = np.asarray(value) if isinstance(value, float | np.generic | np.matrix) else value
+        like = array if like is None else like
+        try:
+            common_device(like, array)
+        except BufferMismatch as error:
+            raise ConfigurationError(
+                f"cannot use {name!r} ({error}): pass a NumPy or CuPy array or a flat dict of "
+                "them; for tensors, use mpiddl.pytorch.DistributedOptimizer"
+            ) from None
+        arrays[name] = array
+    return arrays
+
+
+def _require_floats(named: Mapping[str, Array]) -> None:
+    if not sum(array.size for array in named.values()):
+        raise ConfigurationError("params is empty: pass an array or a dict of arrays")
+    dtypes = sorted({str(array.dtype) for array in named.values()})
+    if dtypes not in (["float32"], ["float64"]):
+        raise ConfigurationError(
+            f"params must be all float32 or all float64, got {' and '.join(dtypes)}: convert them "
+            "with astype"
+        )

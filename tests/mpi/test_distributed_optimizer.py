@@ -1,0 +1,355 @@
+"""`DistributedOptimizer` against DDP, its hooks and PostLocalSGDOptimizer, in float64."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from copy import deepcopy
+
+import numpy as np
+import pytest
+
+import mpiddl
+from mpiddl.errors import CheckpointError, ConfigurationError
+
+torch = pytest.importorskip("torch")
+nn = torch.nn
+pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.enough(3)]
+STEPS = 20
+
+
+@pytest.fixture(scope="module")
+def gloo(tmp_path_factory):
+    from mpi4py.MPI import COMM_WORLD as world
+
+    store = world.bcast(tmp_path_factory.mktemp("gloo") / "store")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("GLOO_SOCKET_IFNAME", "lo")
+        torch.distributed.init_process_group(
+            "gloo", init_method=store.as_uri(), rank=world.rank, world_size=world.size
+        )
+    yield nn.parallel.DistributedDataParallel
+    torch.distributed.destroy_process_group()
+
+
+@pytest.fixture
+def folder(comm, tmp_path):
+    return comm.allgather(tmp_path)[0]
+
+
+def distributed(*arguments, **options):
+    return mpiddl.pytorch.DistributedOptimizer(*arguments, **options)
+
+
+def mlp():
+    return nn.Sequential(nn.Linear(12, 16), nn.Tanh(), nn.Linear(16, 12))
+
+
+class Mixed(nn.Module):
+    """Buffers, dropout, and tied, frozen, unused and sometimes unused parameters."""
+
+    def __init__(self):
+        super().__init__()
+        self.first, self.tied = nn.Linear(12, 12), nn.Linear(12, 12)
+        self.tied.weight = self.first.weight
+        self.frozen = nn.Linear(12, 12).requires_grad_(False)
+        self.norm, self.sometimes = nn.BatchNorm1d(12), nn.Linear(12, 12)
+        self.never, self.scale = nn.Linear(2, 2), nn.Parameter(torch.ones(()))
+        self.spectral = nn.utils.parametrizations.spectral_norm(nn.Linear(12, 12))
+
+    def forward(self, x):
+        h = nn.functional.dropout(self.norm(self.first(x).tanh()), 0.1)
+        h = self.sometimes(h) if x[0, 0] > 0 else h
+        return self.scale * self.tied(self.frozen(self.spectral(h)))
+
+
+class Recomputed(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.first, self.last = mlp(), mlp()
+
+    def forward(self, x):
+        from torch.utils.checkpoint import checkpoint
+
+        return checkpoint(self.last, self.first(x), use_reentrant=True)
+
+
+def channels_last():
+    layers = nn.Unflatten(1, (3, 2, 2)), nn.Conv2d(3, 3, 3, padding=1), nn.Flatten()
+    return nn.Sequential(*layers).to(memory_format=torch.channels_last)
+
+
+class Sparse(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.table = nn.Embedding(40, 12, sparse=True)
+
+    def forward(self, x):
+        return self.table((x[:, 0].abs() * 100).long() % 40)
+
+
+def built(build, seed, dtype=torch.float64):
+    torch.manual_seed(seed)
+    return build().to(dtype)
+
+
+def adamw(model):
+    weights = [one for one in model.parameters() if one.ndim > 1]
+    others = [one for one in model.parameters() if one.ndim < 2]
+    groups = [{"params": weights}, {"params": others, "weight_decay": 0, "lr": 0.02}]
+    return torch.optim.AdamW(groups, lr=0.01, weight_decay=0.1)
+
+
+def loss_of(model):
+    x = torch.randn(8, 12).to(next(model.parameters()).dtype)
+    return (model(x) - x.roll(1, 1)).square().mean()
+
+
+def train(model, opt, steps=STEPS, scheduler=None, no_sync=None, clip=True, to_none=True):
+    for _ in range(steps):
+        opt.zero_grad(to_none)
+        if no_sync:
+            with no_sync():
+                loss_of(model).backward()
+        loss_of(model).backward()
+        if clip:
+            nn.utils.clip_grad_norm_(model.parameters(), 0.3)
+        opt.step()
+        if scheduler:
+            scheduler.step()
+
+
+def distance(ours, theirs):
+    pairs = zip(ours.parameters(), theirs.parameters(), strict=True)
+    return np.max([(a - b).abs().max().item() for a, b in pairs])
+
+
+def schedule(opt):
+    return torch.optim.lr_scheduler.MultiStepLR(opt, [5, 9], 0.5)
+
+
+@pytest.mark.filterwarnings("error:.*lr_scheduler")
+@pytest.mark.parametrize(
+    "build, variant, accumulate, to_none",
+    [
+        (mlp, "bsp / allreduce:auto", None, False),
+        (mlp, "bsp / allreduce / ef+identity / partitioned:256B,credit=512B", "no_sync", True),
+        (Mixed, "bsp / allreduce:native / identity / layerwise", None, True),
+        (Mixed, "bsp", "no_sync", True),
+        (Mixed, "bsp", "twice", False),
+        (Recomputed, "bsp / allreduce / identity / layerwise", None, True),
+        (channels_last, "bsp", "no_sync", True),
+    ],
+)
+def test_equals_ddp(comm, gloo, build, variant, accumulate, to_none):
+    theirs = gloo(built(build, comm.rank), find_unused_parameters=build is Mixed)
+    opt, modes = adamw(theirs), {None: None, "twice": nullcontext}
+    train(theirs, opt, STEPS, schedule(opt), modes.get(accumulate, theirs.no_sync), True, to_none)
+    ours = built(build, comm.rank)
+    with distributed(ours, adamw(ours), variant) as opt:
+        assert isinstance(opt, torch.optim.Optimizer)
+        train(ours, opt, STEPS, schedule(opt), modes.get(accumulate, opt.no_sync), True, to_none)
+    assert distance(ours, theirs) < 1e-12
+    assert opt._core.clock == STEPS * (1 + (accumulate == "twice"))
+    for own, expected in zip(ours.buffers(), comm.allgather([*theirs.buffers()])[0], strict=True):
+        torch.testing.assert_close(own, expected, rtol=0, atol=1e-12)
+
+
+def test_averaging_updates_differs_from_ddp(comm, gloo):
+    theirs = gloo(built(mlp, comm.rank))
+    train(theirs, adamw(theirs))
+    ours = built(mlp, comm.rank)
+    with distributed(ours, adamw(ours), "bsp", outer="sgd:1") as opt:
+        train(ours, opt)
+    assert distance(ours, theirs) > 1e-3
+
+
+def test_sparse_gradients_equal_ddp(comm, gloo):
+    theirs = gloo(built(Sparse, comm.rank))
+    train(theirs, torch.optim.SparseAdam(theirs.parameters()), clip=False)
+    ours = built(Sparse, comm.rank)
+    with distributed(ours, torch.optim.SparseAdam(ours.parameters())) as opt:
+        train(ours, opt, clip=False)
+    assert distance(ours, theirs) < 1e-12
+
+
+@pytest.mark.parametrize("warmup, variant", [(3, "post_local:4,after=4"), (None, "local:4")])
+def test_equals_post_local_sgd(comm, gloo, warmup, variant):
+    from torch.distributed.algorithms.ddp_comm_hooks import post_localSGD_hook as hooks
+    from torch.distributed.algorithms.model_averaging.averagers import PeriodicModelAverager
+    from torch.distributed.optim import PostLocalSGDOptimizer
+
+    theirs = gloo(built(mlp, comm.rank))
+    state = hooks.PostLocalSGDState(None, None, warmup or 0, post_local_gradient_allreduce=False)
+    theirs.register_comm_hook(state, hooks.post_localSGD_hook)
+    train(theirs, PostLocalSGDOptimizer(adamw(theirs), PeriodicModelAverager(4, 3)), to_none=False)
+    ours = built(mlp, comm.rank)
+    with distributed(ours, adamw(ours), variant) as opt:
+        train(ours, opt, to_none=False)
+    assert distance(ours, theirs) < 1e-12
+
+
+def test_equals_the_powersgd_hook(comm, gloo, monkeypatch):
+    from torch.distributed.algorithms.ddp_comm_hooks import powerSGD_hook as hooks
+
+    def q_for(columns):
+        return np.random.default_rng(columns).normal(size=(2, columns))
+
+    def randn(*shape, draw=torch.randn, **options):
+        return torch.from_numpy(q_for(shape[-2]).T).reshape(shape) if options else draw(*shape)
+
+    initial = np.concatenate([q_for(12).ravel(), q_for(16).ravel()])
+    monkeypatch.setattr("mpiddl.compression.powersgd.directions", lambda like, key: initial)
+    monkeypatch.setattr(torch, "randn", randn)
+    theirs = gloo(built(mlp, comm.rank))
+    state = hooks.PowerSGDState(None, 2, start_powerSGD_iter=2, min_compression_rate=1)
+    theirs.register_comm_hook(state, hooks.powerSGD_hook)
+    train(theirs, adamw(theirs))
+    ours = built(mlp, comm.rank)
+    with distributed(ours, adamw(ours), "bsp / allreduce / ef+after:2*powersgd:2") as opt:
+        train(ours, opt)
+    assert "efg+" in opt.variant and distance(ours, theirs) < 1e-12
+
+
+def nesterov(parameters):
+    return torch.optim.SGD(parameters, lr=0.7, momentum=0.9, nesterov=True)
+
+
+@pytest.mark.parametrize("form", ["string", "function", "instance"])
+def test_outer_optimizer_gives_diloco(comm, form):
+    theirs = built(channels_last, 0)
+    ours, shared, inner = deepcopy(theirs), deepcopy(theirs), adamw(theirs)
+    outer = nesterov(shared.parameters())
+    torch.manual_seed(comm.rank)
+    for steps in (4, 4, 2):  # close() completes the last round
+        train(theirs, inner, steps)
+        for old, new in zip(shared.parameters(), theirs.parameters(), strict=True):
+            old.grad = sum(comm.allgather(old.data - new.data)) / comm.size
+        outer.step()
+        theirs.load_state_dict(shared.state_dict())
+    forms = {"string": "momentum:0.7,nesterov=yes", "function": nesterov, "instance": outer}
+    torch.manual_seed(comm.rank)
+    with distributed(ours, adamw(ours), "local:4", outer=forms[form]) as opt:
+        train(ours, opt, 10)
+    assert distance(ours, theirs) < 1e-12
+
+
+def test_buckets_are_sent_during_the_backward_pass(comm):
+    model, sent = built(mlp, 0), []
+    model[0].weight.register_hook(lambda gradient: sent.append(opt.bytes_sent))
+    with distributed(model, adamw(model), "bsp / allreduce / identity / layerwise") as opt:
+        train(model, opt, 1)
+    assert 0 < sum(comm.allgather(sent[0])) < sum(comm.allgather(opt.bytes_sent))
+
+
+@pytest.mark.parametrize("channel", ["identity", "ef+powersgd:2", "diff+topk:0.2"])
+def test_autocast_and_an_overflow_on_one_rank(comm, channel):
+    model = built(mlp, comm.rank, torch.float32)
+    scaler, fused = (
+        torch.amp.GradScaler("cpu", 8.0),
+        torch.optim.Adam(model.parameters(), fused=True),
+    )
+    with distributed(model, fused, f"bsp / allreduce / {channel}") as opt:
+        for step in range(6):
+            opt.zero_grad()
+            with torch.autocast("cpu", torch.bfloat16):
+                loss = loss_of(model) * (torch.inf if (step, comm.rank) == (2, 1) else 1)
+            scaler.scale(loss).backward()
+            scaler.step(opt)
+            scaler.update()
+    assert (opt.steps, scaler.get_scale()) == (5, 4)
+    assert distance(model, comm.allgather(model)[0]) == 0
+
+
+@pytest.mark.parametrize(
+    "variant",
+    [
+        *(f"{sync} / {on}" for sync in ("bsp", "local:3", "ssp:1") for on in ("ps", "gossip:ring")),
+        "ssp:1 / allreduce / ef+topk:0.3",
+        "bsp / allreduce / mc+topk:0.3",
+        "bsp / shared",
+        "asp / allreduce:quorum=solo",
+        "asp / ps:servers=1 / qsgd:16 / layerwise",
+        "asp / pairwise:ring",
+    ],
+)
+def test_every_cell_trains(comm, variant):
+    model = built(mlp, comm.rank, torch.float32)
+    with distributed(model, adamw(model), variant) as opt:
+        train(model, opt, 80) if opt.is_worker else opt.serve()
+    assert np.mean([loss_of(model).item() for _ in range(20)]) < 0.7  # initially above 1
+
+
+@pytest.mark.parametrize(
+    "build, variant, outer, dtype",
+    [
+        (Mixed, "bsp / allreduce:auto / ef+powersgd:2", None, torch.float32),
+        (Mixed, "local:4 / allreduce / ef+sign", nesterov, torch.float32),
+        (mlp, "post_local:2,after=9", None, torch.float32),
+        (channels_last, "ssp:2", None, torch.float64),
+        (mlp, "local:2 / ps / qsgd:4", "momentum:0.5", torch.bfloat16),
+    ],
+)
+def test_resume_is_bitwise_identical(comm, folder, build, variant, outer, dtype):
+    models = []
+    for mode in ("uninterrupted", "save", "load"):
+        model = built(build, 99 if mode == "load" else comm.rank, dtype)
+        with distributed(model, adamw(model), variant, outer=outer) as opt:
+            scheduler = schedule(opt)
+            if mode == "load":
+                opt.load(folder, {"scheduler": scheduler})
+            train(model, opt, 7 - opt.steps, scheduler)
+            if mode == "save":
+                opt.save(folder, {"scheduler": scheduler})
+                alone = {k: torch.from_numpy(v) for k, v in mpiddl.load_model(folder).items()}
+                copy = deepcopy(model)
+                copy.load_state_dict(alone)
+                assert comm.rank or distance(copy, model) == 0
+            train(model, opt, 6, scheduler)
+        models.append(model.state_dict())
+        torch.testing.assert_close(models[-1], models[0], rtol=0, atol=0)
+    with distributed(model, nesterov(model.parameters()), variant, outer=outer) as opt:
+        with pytest.raises(CheckpointError, match="optimizer 'AdamW' there, 'SGD' here"):
+            opt.load(folder)
+
+
+def test_gradients_without_a_synchronized_backward_are_averaged_in_step(comm):
+    model = nn.Linear(1, 1, bias=False).double()
+    with distributed(model, torch.optim.SGD(model.parameters(), lr=1)) as opt:
+        before = model.weight.item()
+        if comm.rank == 1:
+            model.weight.grad = torch.full_like(model.weight, comm.size)
+        opt.step()
+    assert model.weight.item() == before - 1
+
+
+def test_a_parameter_unfrozen_later_is_refused(comm):
+    model = built(Mixed, 0)
+    with pytest.raises(ConfigurationError, match="frozen.weight was frozen"):
+        with distributed(model, adamw(model)) as opt:
+            train(model.requires_grad_(), opt, 1)
+
+
+def test_unequal_steps_raise_on_all_ranks(comm):
+    model = built(mlp, 0)
+    with pytest.raises(ConfigurationError, match=r"rank 0 called close\(\) after 2 rounds"):
+        with distributed(model, adamw(model)) as opt:
+            train(model, opt, 2 + bool(comm.rank))
+
+
+@pytest.mark.parametrize(
+    "change, message",
+    [
+        (lambda m: {"variant": "bsp / ps / sign / whole / sgd:1"}, "leave out the optimizer"),
+        (lambda m: {"variant": "bsp / tracking:ring"}, "raw gradients"),
+        (lambda m: {"outer": 0.7}, "outer must be"),
+        (lambda m: {"optimizer": adamw(mlp())}, "none of the model's"),
+        (lambda m: {"optimizer": torch.optim.SGD(m.parameters(), lr=2)}, "rank 1 has lr=2"),
+        (lambda m: {"model": m.append(nn.LazyLinear(2))}, "not initialized"),
+        (lambda m: {"model": m.append(nn.Linear(2, 2))}, "nothing where rank 1 has 3.weight"),
+    ],
+)
+def test_a_bad_argument_on_one_rank_raises_on_all(comm, change, message):
+    model = mlp()
+    good = {"model": model, "optimizer": torch.optim.SGD(model.parameters(), lr=1)}
+    with pytest.raises(ConfigurationError, match=message):
+        distributed(**(good | change(model) if comm.rank == 1 else good))

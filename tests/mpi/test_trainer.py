@@ -1,0 +1,196 @@
+"""`Trainer` under MPI: equal to `run`, with unequal step counts, checkpoints and bad input."""
+
+from __future__ import annotations
+
+import errno
+import time
+
+import numpy as np
+import pytest
+
+import mpiddl
+from mpiddl.errors import CheckpointError, ConfigurationError, Diverged, PeerFailed
+
+pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.enough(5)]
+
+
+@pytest.fixture
+def folder(comm, tmp_path):
+    return comm.allgather(tmp_path)[0]
+
+
+def setting(comm, text):
+    variant = mpiddl.Variant.parse(text)
+    problem = mpiddl.problem("nc", comm.size - variant.architecture.servers, seed=0, layers=3)
+    return variant, problem
+
+
+def by_layer(problem, v):
+    return {name: v[problem.layout.span(k)] for k, name in enumerate(problem.layout.names)}
+
+
+def flat(trainer):
+    return np.concatenate(list(trainer.params.values()))
+
+
+def train(trainer, problem, until):
+    g = problem.start()
+    while trainer.steps < until:
+        list(problem.gradient(flat(trainer), problem.batch(trainer.rank, trainer.steps), g))
+        trainer.step(by_layer(problem, g))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "bsp",
+        "bsp / allreduce:auto / efg+topk:0.2 / layerwise / adamw:0.01",
+        "bsp / allreduce / ef+powersgd:1",
+        "bsp / allreduce / qsgd:4 / partitioned:64B,credit=128B",
+        "local:3 / allreduce / identity / whole / none>sgd:0.1",
+        "local:3 / shared / identity / whole / adam:0.01>momentum:0.7",
+        "ssp:2 / allreduce / ef+sign / layerwise",
+        "bsp / ps:down=diff+topk:0.5 / qsgd:4 / layerwise / momentum:0.05",
+        "local:3 / ps:servers=1 / ef+sign",
+        "bsp / gossip:ring,gamma=0.3 / diff+topk:0.3",
+        "local:3 / gossip:ring",
+    ],
+)
+def test_trainer_equals_run_with_and_without_a_restart(comm, folder, text):
+    variant, problem = setting(comm, text)
+    expected = mpiddl.run(mpiddl.Run(variant, problem, 12 // variant.sync.period), comm).x
+    for restarted in (False, True):
+        start = by_layer(problem, problem.start() + comm.rank + restarted)
+        with mpiddl.Trainer(start, text, comm) as trainer:
+            if not trainer.is_worker:
+                trainer.serve()
+                continue
+            if restarted:
+                assert trainer.load(folder) == {"rank": comm.rank} and trainer.steps == 7
+            else:
+                train(trainer, problem, 7)
+                trainer.save(folder, extra={"rank": comm.rank})
+            train(trainer, problem, 12)
+        assert flat(trainer).tobytes() == expected.tobytes()
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        "ssp:1 / ps",
+        "asp:period=4 / ps:servers=1",
+        "ssp:1 / allreduce:quorum=majority",
+        "asp / allreduce:quorum=solo",
+        "asp / pairwise:ring",
+    ],
+)
+def test_unequal_steps_all_reach_the_model(comm, folder, cell):
+    for restarted in (False, True):
+        with mpiddl.Trainer(np.zeros(comm.size), f"{cell} / identity / whole / sgd:1") as trainer:
+            if restarted:
+                trainer.load(folder)
+            while trainer.is_worker and trainer.steps < 6 + 7 * comm.rank:
+                trainer.step(-trainer.workers * np.eye(comm.size)[comm.rank])
+                trainer.autosave(folder, every=5)
+        counts = np.mean(comm.allgather(trainer.params), axis=0)[: trainer.workers]
+        np.testing.assert_allclose(counts, 6 + 7 * np.arange(trainer.workers), atol=1e-12)
+
+
+@pytest.mark.parametrize("cell", ["ssp:1 / gossip:ring", "asp / gossip:ring", "local:2 / ps"])
+def test_other_cells_train_with_unequal_steps(comm, cell):
+    with mpiddl.Trainer(np.ones(5), cell) as trainer:
+        for _ in range(9 + 4 * comm.rank):
+            trainer.step(trainer.params)
+    assert ((trainer.params > 0) & (trainer.params < 0.99)).all()
+
+
+@pytest.mark.parametrize("cell", ["asp / ps", "asp / allreduce:quorum=solo", "asp / pairwise:ring"])
+def test_a_busy_rank_keeps_serving(comm, folder, cell):
+    with mpiddl.Trainer(np.ones(9), cell) as trainer:
+        while comm.rank == 0 and not (folder / "done").exists():
+            time.sleep(0.005)
+        for _ in range(20):
+            trainer.step(trainer.params)
+        (folder / "done").touch()
+    assert trainer.steps == 20
+
+
+@pytest.mark.parametrize("cell", ["bsp", "ssp:2", "local:2 / gossip:ring", "bsp / allreduce:auto"])
+@pytest.mark.parametrize("entries", [3, 100_000])
+def test_unequal_steps_in_lockstep_raise_on_all_ranks(comm, cell, entries):
+    with pytest.raises(ConfigurationError, match=r"rank 1 called close\(\) after"):
+        with mpiddl.Trainer(np.ones(entries), cell) as trainer:
+            for _ in range(2 if comm.rank == 1 else 9):
+                trainer.step(trainer.params)
+
+
+@pytest.mark.parametrize(
+    "gradient, error, message",
+    [
+        (np.ones(1), ConfigurationError, r"on rank 1 has shape \(1,\)"),
+        (np.ones(3) * 1j, ConfigurationError, "real numbers"),
+        ({"w": np.ones(3)}, ConfigurationError, "must be one array"),
+        (None, ConfigurationError, "NumPy or CuPy array"),
+        (np.full(3, np.nan), Diverged, "rank 1 has a non-finite gradient"),
+    ],
+)
+def test_a_bad_gradient_on_one_rank_raises_on_all(comm, gradient, error, message):
+    with pytest.raises(error, match=message), mpiddl.Trainer(np.ones(3), "bsp") as trainer:
+        trainer.step(gradient if comm.rank == 1 else np.ones(3))
+    assert trainer.params.tolist() == [1, 1, 1]
+
+
+def test_an_exception_on_one_rank_reaches_the_others(comm):
+    with pytest.raises(KeyError if comm.rank == 1 else PeerFailed, match="label"):
+        with mpiddl.Trainer(np.ones(3), "asp / ps"):
+            if comm.rank == 1:
+                raise KeyError("label")
+
+
+@pytest.mark.parametrize(
+    "arguments, message",
+    [
+        (
+            {"params": np.ones(4)},
+            r"rank 0 has params \(3,\) float64 where rank 1 has params \(4,\)",
+        ),
+        ({"params": np.ones(3, int)}, "all float32 or all float64"),
+        ({"params": {}}, "empty"),
+        ({"params": {"a": {"b": np.ones(3)}}}, "flat dict"),
+        ({"variant": "local:2"}, "disagree on the variant"),
+        ({"variant": "bps"}, "bps"),
+        ({"seed": 1}, "seed=1"),
+        ({"timeout": -1}, "positive number of seconds"),
+    ],
+)
+def test_a_bad_argument_on_one_rank_raises_on_all(comm, arguments, message):
+    good = {"params": np.ones(3), "variant": "bsp"}
+    with pytest.raises(ConfigurationError, match=message):
+        mpiddl.Trainer(**(good | arguments if comm.rank == 1 else good))
+
+
+def test_training_continues_after_failed_checkpoints(comm, folder, monkeypatch):
+    def full(*arguments, **options):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    rng = np.random.default_rng(comm.rank)
+    with mpiddl.Trainer(np.ones(3), "bsp / ps") as trainer:
+        with pytest.raises(CheckpointError, match="holds no mpiddl checkpoint"):
+            trainer.load(folder)
+        trainer.save(folder, {"rng": rng})
+        draw = rng.random()
+        trainer.step(np.ones(3))
+        with monkeypatch.context() as patch, pytest.raises(CheckpointError, match="1 .*No space"):
+            if comm.rank == 1:
+                patch.setattr(np.lib.format, "write_array", full)
+            trainer.save(folder)
+        with pytest.raises(CheckpointError, match=r"\['f'\], of type function"):
+            trainer.save(folder, {"f": full})
+        with pytest.raises(CheckpointError, match="make the same call"):
+            trainer.save(folder / str(comm.rank))
+        trainer.step(np.ones(3))
+        trainer.load(folder, {"rng": rng})
+    assert (trainer.steps, trainer.params.tolist(), rng.random()) == (0, [1, 1, 1], draw)
+    assert len(list(folder.glob("mpiddl-state-*"))) == 1
+    with pytest.raises(ConfigurationError, match="after close"):
+        trainer.step(np.ones(3))
