@@ -70,3 +70,14 @@ def test_training_matches_distributed_data_parallel(comm):
                 assert ours < start
                 assert ours == pytest.approx(theirs.value(), rel=1e-5)
                 assert ours != pytest.approx(early, rel=1e-3)  # detects a missing step
+
+
+def test_different_data_is_rejected_unless_it_is_local(comm):
+    if comm.size == 1:
+        pytest.skip("one rank cannot disagree")
+    this = job(comm, "bsp / allreduce / identity / whole / sgd:0.1")
+    this.problem._loader.dataset.tensors[0][40, 3] += comm.rank
+    with pytest.raises(ConfigurationError, match="disagree on the training data"):
+        run(this, comm)
+    this.problem.local_data = True
+    assert len({*comm.allgather(run(this, comm).x.tobytes())}) == 1

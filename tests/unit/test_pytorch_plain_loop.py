@@ -643,3 +643,10 @@ def test_ranks_compare_the_settings_of_the_module_and_the_loss():
     losses = of(nn.ReLU(), reduction="sum"), of(nn.ReLU(), weight=torch.ones(3))
     assert len({*map(of, layers), *losses}) == 6
     assert of(nn.ReLU()) == of(nn.ReLU())
+
+
+def test_each_run_and_curve_point_has_its_own_buffers():
+    problem = TorchProblem(*build("stateful"), LOADER, 2)
+    short, long = train(problem, steps=2, every=1), train(problem, every=1)
+    assert np.array_equal(short.curve["loss"], long.curve["loss"][:3])
+    assert [problem.holding(one.x)[1].calls for one in (short, long)] == [3, 5]
