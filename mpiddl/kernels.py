@@ -61,6 +61,7 @@ _OPERATORS = {  # ufunc: Python method, C operator
 _EXPRESSIONS = {
     **{name: f"{{0}} {symbol} {{1}}" for name, (_, symbol) in _OPERATORS.items()},
     **{name: f"{name}({{0}})" for name in ("sqrt", "rint", "log", "cos", "isfinite")},
+    "logical_not": "!{0}",
     "negative": "-{0}",
     "ldexp": "ldexp({0}, (int){1})",
     "maximum": "{0} > {1} || {0} != {0} ? {0} : {1}",  # NaN propagates
@@ -178,9 +179,12 @@ class _Trace:
         dtype = np.result_type(getattr(a, "dtype", a), getattr(b, "dtype", b))
         return self.emit(f"{condition.name} ? {_operand(a, dtype)} : {_operand(b, dtype)}", dtype)
 
-    def arange(self, size: None, dtype: Any = "int64") -> _Value:
-        """Return the index of the current entry, for ``xp.arange(x.size)``."""
-        return self.emit("i", dtype)
+    def copyto(self, target: _Value, value: Any, where: _Value) -> None:
+        target[...] = self.where(where, value, target)
+
+    def arange(self, size: _Value | None, dtype: Any = "int64") -> _Value:
+        """Return the entry's index along the last axis, whose length is `size` or ``x.size``."""
+        return self.emit("i" if size is None else f"i % {size.name}", dtype)
 
 
 class _Value:

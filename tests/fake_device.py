@@ -29,6 +29,7 @@ INFIX = (
 PREFIX = "neg pos abs invert".split()
 METHODS = (
     "sum mean min max any all argmin argmax astype view reshape transpose copy fill ravel dot take"
+    " sort"
 ).split()
 PROPERTIES = "dtype shape ndim size nbytes itemsize strides".split()
 
@@ -40,7 +41,7 @@ FUNCTIONS = """
     isfinite isnan isin ldexp less lib.stride_tricks.as_strided linalg.norm linalg.qr linalg.svd log
     matmul max maximum may_share_memory mean min minimum multiply negative ones ones_like packbits
     partition repeat rint searchsorted sign signbit sort sqrt square stack std subtract sum swapaxes
-    take tanh triu union1d unique unpackbits where zeros zeros_like
+    take tanh triu union1d unique unpackbits where zeros zeros_like logical_not
 """.split()
 # These accept Python lists; others need device arrays.
 TAKE_LISTS = """

@@ -185,12 +185,12 @@ def write(chosen: Array, b: int, packed: Array) -> int:
     if not k:
         return 0
     low, lows, rest = _parts(b, k)
-    marks = xp.zeros(8 * rest, "uint8")
+    bits = xp.zeros(8 * (lows + rest), "uint8")
+    marks = bits[8 * lows :]
     marks[_unary(xp, chosen, low) if low else chosen] = 1
     if low:
-        bits = _bit(xp, chosen[:, None], xp.arange(low))
-        packed[:lows] = xp.packbits(bits.reshape(-1))
-    packed[lows : lows + rest] = xp.packbits(marks)
+        _low_bits(xp, chosen[:, None], low, bits[: k * low].reshape(k, low))
+    packed[: lows + rest] = xp.packbits(bits)
     return lows + rest
 
 
@@ -200,11 +200,12 @@ def read(packed: Array, b: int, k: int) -> Array:
     if not k:
         return xp.arange(0)
     low, lows, _ = _parts(b, k)
-    marks = _ones(xp.unpackbits(packed[lows:]), k)
+    bits = xp.unpackbits(packed)
+    marks = _ones(bits[8 * lows :], k)
     if not low:
         return marks
-    bits = xp.unpackbits(packed[:lows])[: k * low].reshape(k, low)
-    return _joined(xp, marks, _weighted(xp, bits, xp.arange(low)).sum(axis=1), low)
+    bits = bits[: k * low].reshape(k, low)
+    return _joined(xp, marks, _weighted(xp, bits, low).sum(axis=1), low)
 
 
 def _ones(bits: Array, k: int) -> Array:
@@ -221,13 +222,13 @@ def _unary(xp: Any, indices: Array, low: int) -> Array:
 
 
 @fused
-def _bit(xp: Any, numbers: Array, position: Array) -> Array:
-    return (numbers >> position & 1).astype("uint8")
+def _low_bits(xp: Any, numbers: Array, low: int, bits: Array) -> None:
+    bits[...] = numbers >> xp.arange(low) & 1
 
 
 @fused
-def _weighted(xp: Any, bits: Array, position: Array) -> Array:
-    return bits.astype("int64") << position
+def _weighted(xp: Any, bits: Array, low: int) -> Array:
+    return bits.astype("int64") << xp.arange(low)
 
 
 @fused

@@ -27,6 +27,7 @@ from mpiddl.compression import BaseCompressor, Key, Unbiased, compressors
 from mpiddl.compression.coding import pack, powers, unpack
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.wire import Wire
+from mpiddl.kernels import fused
 
 __all__ = ["Natural"]
 
@@ -51,8 +52,7 @@ class Natural(BaseCompressor):
         for part, block, scratch in blocks(v):
             scratch[...] = block
             code = powers(scratch, generator).astype("uint16")
-            xp.copyto(code, 0, where=code == nan_code)  # a tiny negative entry rounded to -0
-            xp.copyto(code, nan_code, where=~xp.isfinite(block))
+            _mark_nan(xp, code, block, nan_code)
             codes[part] = code
         pack(codes, 1 + np.finfo(v.dtype).nexp, wire.views(payload).packed)
         return wire.nbytes
@@ -67,3 +67,9 @@ class Natural(BaseCompressor):
             bits <<= kind.nmant
             xp.clip(bits.view(out.dtype), kind.min, kind.max, out=block)
             xp.copyto(block, np.nan, where=codes[part] == 2**kind.nexp)
+
+
+@fused
+def _mark_nan(xp: Any, code: Array, v: Array, nan_code: int) -> None:
+    xp.copyto(code, 0, where=code == nan_code)  # a tiny negative entry rounded to -0
+    xp.copyto(code, nan_code, where=xp.logical_not(xp.isfinite(v)))

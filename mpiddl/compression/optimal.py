@@ -46,7 +46,7 @@ class Optimal(Sparsifier):
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Sample entries of `v` (b,) and encode them."""
         xp = namespace(v)
-        peak = greatest(v) if v.size else 0
+        peak = greatest(v) if v.size else xp.zeros((), v.dtype)
         scaled = xp.abs(v) / xp.where(peak > 0, peak, 1).astype(v.dtype)
         scaled = xp.where(xp.isfinite(peak), scaled, 0)  # sample nothing if v is not finite
         unit = _unit(scaled, self.count(v.size))

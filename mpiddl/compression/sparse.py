@@ -97,7 +97,9 @@ def largest(v: Array, k: int) -> Array:
         return xp.arange(v.size)
     if xp is not np:
         bits = xp.ascontiguousarray(v).view(f"int{8 * v.itemsize}")
-        return xp.sort(xp.argsort(_sort_key(xp, bits), kind="stable")[:k])
+        chosen = xp.argsort(_sort_key(xp, bits), kind="stable")[:k]
+        chosen.sort()
+        return chosen
     step = v.size // SAMPLE | 1  # an odd stride avoids aliasing with even matrix widths
     sample = _magnitude(v[::step])
     index = sample.size - int(k / step + 4 * sqrt(k / step) + 4)

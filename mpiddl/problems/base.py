@@ -30,6 +30,7 @@ from mpiddl.arrays import Array
 from mpiddl.devices import device_of
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
+from mpiddl.limits import MAX_WORKERS, require_at_most
 
 __all__ = ["QUIET", "Base", "number", "whole"]
 
@@ -115,6 +116,7 @@ class Base:
     ) -> None:
         self.name = name
         self.workers = whole("workers", workers, 1)
+        require_at_most(self.workers, MAX_WORKERS, "workers")
         self.seed = whole("seed", seed, 0)
         self.layout = layout
         self.options: Mapping[str, Any] = {}

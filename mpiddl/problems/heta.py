@@ -28,6 +28,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, Purpose, namespace, stream
 from mpiddl.errors import ConfigurationError
+from mpiddl.limits import MAX_WORKERS, require_at_most
 from mpiddl.problems import NEED, READY, Event, problems
 from mpiddl.problems.base import QUIET, number, whole
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
@@ -133,6 +134,7 @@ def heta(
     """
     a = np.array(spectrum_of(spectrum, above=True))
     n, d = whole("workers", workers, 1), len(a)
+    require_at_most(n, MAX_WORKERS, "workers")
     matrices, centres = np.empty((n, d, d)), np.empty((n, d))
     for i in range(n):
         draws = stream(0, Purpose.PROBLEM, i)

@@ -1,0 +1,59 @@
+"""Launches, host synchronizations and uploads for 25 million entries; ``-s`` prints them."""
+
+from __future__ import annotations
+
+import cupy
+import numpy as np
+import pytest
+
+from mpiddl.arrays import parts
+from mpiddl.compression import Key, compressors
+from mpiddl.optim import optimizers, sgd
+from tests.cupy.mock_runtime import MAX_LIVE_BYTES, counted
+
+SIZE = 25_000_000
+
+
+def check_limits(text, size=SIZE, dtype="float32"):
+    """Count one optimizer step, or one encode and one decode together."""
+    x, v = cupy.empty(size, dtype), cupy.empty(size, dtype)
+    if text.partition(":")[0] in optimizers:
+        optimizer = optimizers.parse(text).open(x, (slice(0, size),))
+        with counted() as found:
+            optimizer.apply(x, v, 0)
+    else:
+        compressor, key = compressors.parse(text), Key(0, 0, 0)
+        payload = cupy.empty(compressor.wire(size, dtype).nbytes, "uint8")
+        with counted() as found:
+            compressor.decode(payload[: compressor.encode(v, payload, key)], x, key)
+    print(text, size, dtype, {name: found[name] for name in ("launch", "synchronize", "uploaded")})
+    assert 0 < found["launch"] <= 30
+    assert found["synchronize"] <= 2
+    assert found["uploaded"] == found["download"] == 0
+
+
+@pytest.mark.parametrize(("size", "dtype"), [(SIZE, "float32"), (SIZE + 1, "float64")])
+@pytest.mark.parametrize(
+    "text",
+    "sgd:0.1 momentum:0.1 adam:0.1 adamw:0.1 lamb:0.1 fp16 int8 sign qsgd:4 qsgd:3 qsgd:127 "
+    "topk:0.01 topk:0.5 terngrad natural randk:0.01".split(),
+)
+def test_limits(text, size, dtype):
+    check_limits(text, size, dtype)
+
+
+def test_cache_blocking_would_exceed_the_limit(monkeypatch):
+    monkeypatch.setattr(sgd, "parts_of", lambda x: parts(x.size))
+    with pytest.raises(AssertionError, match="191 <= 30"):
+        check_limits("sgd:0.1")
+
+
+def test_uploads_and_implicit_synchronizations_are_counted():
+    with counted() as found:
+        cupy.flatnonzero(cupy.asarray(np.zeros(100)))
+    assert (found["uploaded"], found["synchronize"]) == (800, 1)
+
+
+def test_allocations_are_capped():
+    with pytest.raises(cupy.cuda.runtime.CUDARuntimeError, match="MemoryAllocation"):
+        cupy.empty(MAX_LIVE_BYTES + 1, "uint8")

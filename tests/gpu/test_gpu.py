@@ -1,0 +1,65 @@
+"""NumPy against CuPy on a real GPU; skipped without one."""
+
+from __future__ import annotations
+
+import os
+
+import numpy as np
+import pytest
+
+from mpiddl.devices import select
+from mpiddl.errors import ConfigurationError
+from mpiddl.optim import optimizers
+from tests import device_checks as checks
+from tests.launcher import launch
+
+pytestmark = pytest.mark.gpu
+SIZE = int(os.environ.get("GPU_CHECK_SIZE", 25_000_000))
+
+
+@pytest.fixture(scope="module")
+def gpu():
+    try:
+        return select("cuda")
+    except ConfigurationError as error:
+        pytest.skip(str(error))
+
+
+@pytest.mark.parametrize("text", checks.COMPRESSORS)
+def test_compressor(gpu, text):
+    for dtype in checks.DTYPES:
+        checks.check_compressor(gpu, text, checks.vector(dtype), exact=False)
+        checks.check_compressor(gpu, text, np.zeros(301, dtype))
+
+
+@pytest.mark.parametrize("text", checks.OPTIMIZERS)
+def test_optimizer(gpu, text):
+    for dtype in checks.DTYPES:
+        checks.check_optimizer(gpu, text, dtype, exact=False)
+
+
+@pytest.mark.parametrize("name", checks.PROBLEMS)
+def test_problem(gpu, name, clothes):
+    checks.check_problem(gpu, name, "float64", exact=False)
+
+
+@pytest.mark.parametrize("text", ["fp16", "int8", "sign", "qsgd:4", "topk:0.01"])
+def test_compressor_on_a_long_vector(gpu, text):
+    checks.check_compressor(gpu, text, checks.vector("float64", SIZE // 10), exact=False)
+    v = gpu.namespace.asarray(checks.vector("float32", SIZE))
+    print(checks.bandwidth(gpu, v, lambda: checks.round_trip(gpu.namespace, text, v)))
+
+
+@pytest.mark.parametrize("text", ["sgd:0.1", "adam:0.1"])
+def test_optimizer_on_a_long_vector(gpu, text):
+    x, g = gpu.namespace.zeros(SIZE, "float32"), gpu.namespace.ones(SIZE, "float32")
+    optimizer = optimizers.parse(text).open(x, (slice(0, SIZE),))
+    optimizer.apply(x, g, 0)
+    checks.assert_same(x, np.full(SIZE, -0.1, "float32"), exact=False)
+    print(checks.bandwidth(gpu, x, lambda: optimizer.apply(x, g, 0)))
+
+
+def test_collectives_and_training_on_two_ranks(gpu):
+    job = launch(2, ["-m", "tests.gpu.two_ranks", str(SIZE)], limit=900)
+    assert job.code == 0, job.all
+    print(job.out)
