@@ -98,6 +98,9 @@ def read(path: Path) -> LayerList:
         model, rows = _json_rows(path, parse_json(path, text), notices)
     else:
         model, rows = _Row(path, None, "the model", {}), _table_rows(path, text, notices)
+    for key in ("batch", "seconds"):
+        if key in model.values and model.get(key) is None:
+            raise model.error(f"has an empty {key}", "Give a number, or remove the key")
     batch = model.number("batch")
     if batch is not None and (batch < 1 or batch % 1):
         raise model.error(f"has a batch of {batch:g}", "Use an integer batch of at least 1")
@@ -123,6 +126,12 @@ def read(path: Path) -> LayerList:
             notices.append(f"{row.where}, counts as a layer")
         found.layers.append(
             (str(row.get("name")), shape, 2.0 * prod(shape) if work is None else work)
+        )
+    estimated = [row for row in rows if row.get(used) is None]
+    if estimated and any(used in row.values for row in rows):
+        notices.append(
+            f"2 operations per parameter are assumed for {len(estimated)} layer(s) without flop, "
+            f"from {estimated[0].where}"
         )
     if sum(prod(shape) for _, shape, _ in found.layers) > MAX_PARAMETERS:
         raise model.error(

@@ -49,7 +49,7 @@ def match_fields(
 
 
 def parse_json(path: Path, text: str) -> Any:
-    """Return a JSON document; ConfigurationError if it is malformed or a key has two values."""
+    """Parse JSON with comment lines; ConfigurationError if malformed or a key has two values."""
 
     def unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         found = dict(pairs)
@@ -59,7 +59,7 @@ def parse_json(path: Path, text: str) -> Any:
         return found
 
     try:
-        return json.loads(text, object_pairs_hook=unique)
+        return json.loads(re.sub(r"(?m)^[ \t]*(#|//|```).*", "", text), object_pairs_hook=unique)
     except (ValueError, RecursionError) as error:
         cause = f"the JSON cannot be read ({getattr(error, 'msg', error)})"
         raise file_error(path, getattr(error, "lineno", None), cause, "Correct it") from error

@@ -132,7 +132,8 @@ def _from_array(path: Path, array: Array) -> GraphFile:
 def _matrix_market(path: Path, text: str) -> GraphFile:
     from scipy.io import mminfo, mmread
 
-    lines = [line.strip() for line in text.split("\n")]
+    check_entries(path, (text.count("\n"),), 2 * MAX_EDGES)
+    lines = [" ".join(line.split()) for line in text.split("\n")]
     for number, line in enumerate(lines, 1):
         if not line.startswith("%") and re.search(r"[^-+.\deE \t]", line):  # SciPy reads 0,5 as 0
             cause = f"expected numbers with decimal points, found {quoted(line)}"
@@ -220,7 +221,7 @@ def _notify_attributes(path: Path, unused: set[str]) -> None:
 def _adjacency_list(path: Path, text: str) -> GraphFile:
     """Read lines of a node and its neighbours. Unlike NetworkX, keep lines and repeated edges."""
     edges, lines = [], []
-    for number, line in tables.split_lines(path, re.sub("#.*", "", text), MAX_EDGES)[0]:
+    for number, line in tables.split_lines(path, tables.without_comments(text), MAX_EDGES)[0]:
         nodes = [_node(path, number, cell) for cell in re.findall(r"[^\s,;:]+", line)]
         edges += [(nodes[0], neighbour) for neighbour in nodes[1:]]
         lines += [number] * len(nodes[1:])
@@ -241,7 +242,7 @@ def _from_text(path: Path, text: str) -> GraphFile:
                 cause = f"the edge attributes {quoted(attributes[2])} cannot be read"
                 raise file_error(path, number, cause, "Write {'weight': 0.25}") from error
             line = attributes[1] + "".join(map(repr, _weight(path, number, found, unused)))
-        line = line.partition("#")[0]
+        line = tables.without_comments(line)
         if arrow := ARROW.fullmatch(line):
             line = f"{arrow[1]} {arrow[3]}"
             if arrow[2] in (">", "->"):
@@ -288,10 +289,9 @@ def _from_table(table: Table) -> GraphFile:
         if _rank_order(first) is not None and graph.values[1:].max() <= 1:
             notify(path, f"line {table.lines[0]} is read as column names")
             header, graph = first, replace(graph, values=graph.values[1:], lines=table.lines[1:])
-    if header and len(graph.values) == len(columns) and graph.values.max() <= 1:
-        return _in_rank_order(graph, index, header)
-    if header and len(graph.values) == len(columns) > 3:
-        return _in_rank_order(graph, index, header)
+    if header and len(graph.values) == len(columns):
+        if len(columns) > 3 or graph.values.max() <= 1:  # otherwise two or three edges
+            return _in_rank_order(graph, index, header)
     if len(header) == 3 and field_key(header[2]) not in ("2", "v3", "weight", "weights", "w"):
         cause = f"cannot tell what the columns {listed(header)} mean"
         raise file_error(path, table.header_line, cause, "Name them source, target and weight")

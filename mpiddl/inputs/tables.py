@@ -46,6 +46,7 @@ __all__ = [
     "read_bytes",
     "read_text",
     "split_lines",
+    "without_comments",
 ]
 
 Array: TypeAlias = Any
@@ -56,7 +57,8 @@ SEPARATORS = "\t;|, "  # the comma comes late because it is also a decimal mark
 MISSING = frozenset({"", "?", "na", "n/a", "nan", "null", "<na>", "#n/a"})
 BOOLEANS = {"false": "0", "true": "1"}
 INDEX_NAME = re.compile(r"|unnamed: \d+(\.\d+)?|index|id|#")
-COMMENT = re.compile(r"\s*(#(?!N/A|NAME\?|[A-Z/0]+!)|%|//)")  # not a spreadsheet's #DIV/0!
+HASH = r"#(?!N/A|NAME\?|(DIV/0|REF|VALUE|NUM|NULL|SPILL|CALC)!)"  # not a spreadsheet's error value
+COMMENT = re.compile(rf"\s*({HASH}|%|//|```)")
 NUMBER = {  # by decimal mark
     mark: re.compile(
         rf"[-+\u2212]?(([1-9]\d{{0,2}}([{group}_'\u2019\s]\d{{3}})+|\d+)([{mark}]\d*)?|[{mark}]\d+)"
@@ -141,6 +143,11 @@ def split_lines(path: Path, text: str, max_rows: int) -> tuple[list[Line], list[
             if len(lines) > max_rows + SAMPLE:
                 raise _too_large(path, max_rows, "rows")
     return content, comments
+
+
+def without_comments(text: str) -> str:
+    """Remove everything from # to the end of each line, for formats that hold only numbers."""
+    return re.sub(f"{HASH}.*", "", text)
 
 
 def _too_large(path: Path, limit: int, unit: str) -> ConfigurationError:
@@ -354,12 +361,14 @@ def _has_text_header(sample: Sequence[_Record]) -> bool:
     first = sample[0].cells
     if len(sample) == 1:
         return not any(map(is_numeric, first))
-    second = sample[1].cells
-    if not first[0] and second[0]:  # the corner above an index
-        return True
     if not any(map(is_numeric, first)):
         return any(map(_is_text, first))
-    return _is_text(first[0]) and first[1:] == [record.cells[0] for record in sample[1:]]
+    corner, *labels = first  # perhaps above an index
+    if not corner and sample[1].cells[0] and labels == [str(j) for j in range(len(labels))]:
+        return True
+    index = [record.cells[0] for record in sample[1:]]
+    distinct = len({*labels}) == len(labels) and len({*index}) == len(index)
+    return not is_numeric(corner) and distinct and {*index} <= {*labels}
 
 
 def _has_header(sample: Sequence[_Record], names: Collection[str], notices: list[str]) -> bool:
@@ -432,9 +441,12 @@ def parse_table(
         raise _no_rows(path)
     width = Counter(len(record.cells) for record in reversed(sample)).most_common(1)[0][0]
     skip = _title_rows(sample, width)
-    if width == 1:  # a title is as wide as the table; the last line of text is the header
-        texts = next((k for k, record in enumerate(sample) if not _is_text(record.cells[0])), 0)
-        skip = max(0, texts - 1)
+    # A title can be as wide as the table; then the last row of text is the header.
+    texts = next((k for k, row in enumerate(sample) if not all(map(_is_text, row.cells))), 0)
+    if texts > 1 and (
+        width == 1 or {*map(normalized, sample[texts - 1].cells)} & {*map(normalized, names)}
+    ):
+        skip = texts - 1
     notices = _title_notices(sample[:skip])
     sample = sample[skip:]
 

@@ -68,7 +68,7 @@ def read_times(path: Path, data: bytes) -> LayerTimes:
         if array.squeeze().ndim > 1:
             raise file_error(path, None, f"the array has shape {array.shape}", "Save a vector")
         return LayerTimes(path, array.ravel().astype(np.float64))
-    text = re.sub("#.*", "", tables.decode(path, data))
+    text = tables.without_comments(_uncommented_header(tables.decode(path, data)))
     if text.lstrip().startswith(("[", "{")):
         document = parse_json(path, text)
         names = list(document) if isinstance(document, dict) else []
@@ -81,11 +81,24 @@ def read_times(path: Path, data: bytes) -> LayerTimes:
         text,
         max_rows=MAX_ROWS,
         max_cells=20 * MAX_ROWS,
+        names=(*BACKWARD, "seconds", "time"),
         separator=_separator(path, text),
         numeric_header=False,
     )
     notify(path, *table.notices)
     return _from_table(table)
+
+
+def _uncommented_header(text: str) -> str:
+    """Keep a first line such as ``# time_ms``, which numpy.savetxt writes as a comment."""
+    first, _, rest = text.partition("\n")
+    names, row = first.lstrip("# "), tables.without_comments(rest.partition("\n")[0])
+    if first.startswith("#") and row.strip():
+        width = len(re.split(r"[,;\s]+", row.strip()))
+        cells = re.split(r"[,;\s]+", names.strip()) if width > 1 else [names]
+        if len(cells) == width and {*map(field_key, cells)} & {*BACKWARD, *TIME}:
+            return f"{names}\n{rest}"
+    return text
 
 
 def _separator(path: Path, text: str) -> str | None:

@@ -84,6 +84,11 @@ def test_the_cost_column_is_read_in_its_unit(saved, columns, cells, work, flop):
     assert found.layers == (Layer("%conv", (5,), work, flop),)
 
 
+def test_a_missing_operation_count_draws_a_notice(saved, caplog):
+    assert workload(str(saved(LAYERS.replace("1024000", "")))).layers[1].flop == 2 * 5120
+    assert "without flop, from layer 2, 'head'" in caplog.text
+
+
 def test_json_keys_have_several_spellings(saved, caplog):
     layers = [{"Name": x.name, "shape": x.shape, "FLOPs": x.flop, "kind": 1} for x in EXPECTED]
     text = json.dumps({"batch_size": 256, "time_ms": 250, "Layers": layers})
@@ -103,6 +108,7 @@ def test_json_keys_have_several_spellings(saved, caplog):
         (LAYERS.replace("flop", "flop,FLOP"), "line 1: flop is given more than once"),
         (LAYERS.replace("10x512", "9999999999x9999999999"), "exceeds the limit"),
         ("name,shape,seconds\na,3,\nb,3,1\n", "line 3: layer 2, 'b' has seconds, unlike"),
+        ('{"batch": null, "layers": [{"name": "a", "shape": 3}]}', "empty batch"),
         ('{"global_batch": 8, "layers": []}', "'global_batch' is unknown"),
         ('{"batch": 2.5, "layers": [{"name": "a", "shape": 3}]}', "integer batch"),
         ('[{"name": "a", "shape": 3, "shape": 4}]', "'shape' occurs twice"),

@@ -162,6 +162,8 @@ MARKET = "%%MatrixMarket matrix coordinate real general\n"
     [
         ("0 1\n1 2 3\n2 3\n", "line 2: expected 2 cells, found 3"),
         ("0 1 .2\n1 2\n2 3 .2\n", "line 2: column 3 has a missing value"),
+        ("#REF!,1\n1,2\n2,3\n", "line 1: column 1 holds '#REF!'"),
+        (",1\n1,2\n2,3\n", "line 1: column 1 has a missing value"),
         ("0 l\n1 2\n2 3\n", "line 1: column 2 holds 'l'"),
         ("0 1\n1 2.5\n2 3\n", "line 2: the edge 1 2.5"),
         ("0 1 .2\n1 0 .3\n", "line 1: .*opposite direction"),

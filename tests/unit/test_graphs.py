@@ -413,7 +413,7 @@ def test_two_ranks_may_have_a_matrix_with_decimal_points(tmp_path):
         ("1 0 0\n0 1 0\n0 0 1\n", r"shape \(3, 3\), but 4 ranks"),
         ("1 0 0 0\n0 1 0 0\n", r"shape \(2, 4\), but 4 ranks need \(4, 4\)"),
         ("0 1\n2 3\n", r"disconnected: no edge joins \{0, 1\}, \{2, 3\}"),
-        ("", r"disconnected: no edge joins \{0\}, \{1\}, \{2\}, \{3\}"),
+        ("", "the file has no edges"),
         ("0 1 0 0\n1 0 0 0\n0 0 0 1\n0 0 1 0\n", "disconnected"),
         ("0.4 0.6 0 0\n0 0.4 0.6 0\n0 0 0.4 0.6\n0 0.6 0 0.4\n", "column 0 sums to 0.4"),
     ],

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 __all__ = ["FromFile"]
 
 SCALING_STEPS = 10_000
+SCALING_WORK = 10**9  # matrix entries over all steps
 
 
 @dataclass(frozen=True)
@@ -115,6 +116,8 @@ def _from_edges(graph: GraphFile, n: int) -> Matrix:
     if graph.values.shape[1] not in (2, 3):
         cause = f"an edge has 2 or 3 cells, found {graph.values.shape[1]}"
         raise graph.error(0, cause, "Write source, target and optionally a weight")
+    if n > 1 and not len(graph.values):
+        raise file_error(graph.path, None, "the file has no edges", "Write two ranks per line")
     rows = _edge_rows(graph, n)
     weighted = (graph.values[:, 2:] != 1).any()
     w = np.zeros((n, n))
@@ -136,6 +139,8 @@ def _from_edges(graph: GraphFile, n: int) -> Matrix:
             cause = f"{_edge(graph, rows[i, j])} has another weight in the opposite direction"
             raise graph.error(rows[i, j], cause, "Write directed edges as i > j WEIGHT")
     others = [i for i in range(n) if i not in loops]
+    if others:
+        notify(graph.path, "the edge weights are mixing weights; each rank keeps the remainder")
     w[others, others] = np.maximum(1 - w.sum(axis=0), 0)[others]
     return _repaired(graph, w)
 
@@ -173,7 +178,7 @@ def _doubly_stochastic(w: Matrix) -> Matrix | None:
     symmetric = np.array_equal(w, w.T)
     left = right = np.ones(len(w))
     with np.errstate(all="ignore"):  # the factors diverge if there is no solution
-        for _ in range(SCALING_STEPS):
+        for _ in range(max(100, min(SCALING_STEPS, SCALING_WORK // w.size))):
             if symmetric:
                 left = right = np.sqrt(right / (w * right).sum(axis=1))
             else:
