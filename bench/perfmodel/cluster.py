@@ -250,7 +250,6 @@ class Cluster:
                 f"nodes, gpus and nics must each be at least 1, got {self.nodes}, "
                 f"{self.gpus} and {self.nics}"
             )
-        require_at_most(self.workers, MAX_WORKERS, "workers", "use fewer nodes")
         if self.gpus > 1 and not self.bus:
             raise ConfigurationError(
                 f'{self.gpus} GPUs per node require a bus: set bus = "pcie3", or any of '
@@ -439,6 +438,7 @@ def _config_errors(config: dict[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def _cluster(stem: str, config: dict[str, Any]) -> Cluster:
+    require_at_most(config.get("nodes", 1) * config.get("gpus", 1), MAX_WORKERS, "workers")
     gamma = float(config.get("gamma", GPU if "bus" in config else GAMMA))
     if "gbit" in config:
         link = wire(config["protocol"], config["gbit"], gamma)

@@ -13,6 +13,7 @@ import bz2
 import codecs
 import csv
 import gzip
+import io
 import lzma
 import re
 import unicodedata
@@ -86,9 +87,10 @@ def read_bytes(path: Path, max_bytes: int) -> bytes:
     try:
         if path.stat().st_size <= max_bytes:
             with OPENERS.get(path.suffix.lower(), open)(path, "rb") as file:
-                data: bytes = file.read(max_bytes + 1)
-            if len(data) <= max_bytes:
-                return data
+                data = io.BytesIO()  # one large read would allocate `max_bytes`
+                while data.tell() <= max_bytes:
+                    if not data.write(file.read(io.DEFAULT_BUFFER_SIZE)):
+                        return data.getvalue()
     except (OSError, EOFError, lzma.LZMAError, zlib.error) as error:
         cause = f"the file cannot be read ({getattr(error, 'strerror', None) or error})"
         raise file_error(path, None, cause, "Check the path and the file") from error
