@@ -277,6 +277,13 @@ def add_json(parser: argparse.ArgumentParser) -> None:
     )
 
 
+def _add_peers(parser: argparse.ArgumentParser) -> None:
+    add_json(parser)
+    parser.add_argument("--only", type=_names, default=(), metavar="NAME,..",
+        help="parts to run, from numpy, step, setup, memory, gpt2, target; "
+        "default: the first four, or target on several hosts")  # fmt: skip
+
+
 ADD = {
     "run": _add_run,
     "verify": _add_verify,
@@ -287,5 +294,6 @@ ADD = {
     "compressors": _add_compressors,
     "advise": _add_advise,
     "survey": add_survey,
+    "peers": _add_peers,
     "speed": add_json,
 }

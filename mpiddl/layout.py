@@ -15,6 +15,7 @@ from itertools import accumulate
 from math import prod
 
 from mpiddl.errors import ConfigurationError
+from mpiddl.limits import MAX_LAYERS, require_at_most
 
 __all__ = ["Bucket", "Layout", "Plan", "within"]
 
@@ -35,6 +36,7 @@ class Layout:
     shapes: tuple[tuple[int, ...], ...]
 
     def __post_init__(self) -> None:
+        require_at_most(len(self.names), MAX_LAYERS, "layers", "merge adjacent ones")
         if len(self.names) != len(self.shapes) or not self.names:
             raise ConfigurationError(
                 f"a layout needs one shape per name and at least one layer, "

@@ -10,7 +10,6 @@ components keep their spelling. Unknown names are left for the parsers to report
 from __future__ import annotations
 
 import re
-from typing import Any
 
 from mpiddl.architecture import architectures
 from mpiddl.architecture.topology import is_path, topologies
@@ -19,7 +18,7 @@ from mpiddl.compression import compressors, memories
 from mpiddl.compression.channels import split_channel
 from mpiddl.optim import optimizers
 from mpiddl.optim.rates import factors
-from mpiddl.registry import Registry, split_unquoted
+from mpiddl.registry import split_unquoted
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import normalized_size
 from mpiddl.synchronization import synchronizations
@@ -28,13 +27,7 @@ __all__ = ["DEFAULT_PARTS", "normalized_parts", "part_position", "split"]
 
 DEFAULT_PARTS = ("bsp", "allreduce", "identity", "whole")
 CHANNEL, SCHEDULE, OPTIMIZER = 2, 3, 4
-REGISTRIES: tuple[tuple[Registry[Any], ...], ...] = (
-    (synchronizations,),
-    (architectures,),
-    (compressors, memories),
-    (schedules,),
-    (optimizers,),
-)
+REGISTRIES = (synchronizations, architectures, compressors, schedules, optimizers)
 
 
 def normalized_parts(text: str) -> list[str]:
@@ -101,8 +94,12 @@ def part_position(part: str, first: int = 0) -> int | None:
         return OPTIMIZER if ">" in part else first
     if name.lower() == "signs" and ":" in part:  # the compressor of this name takes no argument
         return OPTIMIZER
-    positions = range(first, len(REGISTRIES))
-    return next((k for k in positions if any(r.resolve(name) for r in REGISTRIES[k])), None)
+    for position in range(first, len(REGISTRIES)):
+        # A failed lookup imports a whole package, so ask only the registry that can have the name.
+        has_memory = position == CHANNEL and split_channel(part)[1]
+        if (memories if has_memory else REGISTRIES[position]).resolve(name):
+            return position
+    return None
 
 
 def _part(text: str, position: int) -> str:
@@ -113,7 +110,7 @@ def _part(text: str, position: int) -> str:
             "none" if rule.strip().lower() == "none" else optimizers.normalized(rule, _option)
             for rule in text.split(">")
         )
-    return REGISTRIES[position][0].normalized(text, _option) if position < OPTIMIZER else text
+    return REGISTRIES[position].normalized(text, _option) if position < OPTIMIZER else text
 
 
 def _channel(text: str) -> str:

@@ -84,6 +84,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl.launcher": ("mpiddl.errors",),
     # an optional dependency, loaded on demand
     "mpiddl.pytorch": (*LIBRARY, "numpy", "torch"),
+    "mpiddl.examples.finetune_gpt2": (*LIBRARY, "numpy", "torch", "transformers"),
     "mpiddl.examples.torch_module": (*LIBRARY, "torch"),
     # theory is independent of the library; only bench imports both
     "theory": ("theory.*", "numpy", "sympy", "mpmath", "scipy", "rich"),

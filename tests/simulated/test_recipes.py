@@ -110,7 +110,7 @@ def test_recipes_differ_away_from_the_limit(one, other, objective):
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("s-sgd", "unknown recipe 's-sgd'"),
+        ("s_sdg", "unknown recipe 's_sdg'"),
         ("choco_sgd:0.1,delta=1", "choco_sgd takes rate, gamma, ratio, graph"),
         ("local_sgd:0.1,period=0", "at least 1"),
         ("mem_sgd:-1", "finite, positive number"),

@@ -21,9 +21,7 @@ from mpiddl.spelling import normalized_parts
 from mpiddl.synchronization import synchronizations
 from mpiddl.variant import Variant
 
-
-def parse(text):
-    return Variant.parse(" / ".join(normalized_parts(text)))
+parse = Variant.parse
 
 
 @pytest.mark.parametrize(
@@ -102,7 +100,7 @@ def test_text_options_of_a_plugin_keep_their_spelling():
     assert registry.parse(text) == Plugin("True", 1, 2)
 
 
-PATHS = ["My Graph.txt", "/a/Sign/b.csv", "n=4,p=2.txt", 'a "b".txt', "./1%", "0.5"]
+PATHS = ["My Graph.txt", "/a/Sign/b.csv", "n=4,p=2.txt", 'a / "b".txt', "./1%", "0.5"]
 TEXTS = {
     "graph": ["ring", "random_regular:4;seed=1", "erdos_renyi:0.5,seed=2", *PATHS],
     "backward": [0.25, *PATHS],
