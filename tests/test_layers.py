@@ -101,6 +101,7 @@ RULES: dict[str, tuple[str, ...]] = {
 }
 RULES["bench.peers"] = (*RULES["bench"], "torch")  # the baseline
 RULES["bench.speed"] = (*RULES["bench"], "mpi4py")  # the baseline
+RULES["theory.questions.plot"] = (*RULES["theory"], "matplotlib")
 RULES["theory.curve_file"] = (*RULES["theory"], "mpiddl.inputs.*", "mpiddl.errors")  # the reader
 HEAVY = {
     "cupy",

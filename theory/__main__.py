@@ -1,4 +1,4 @@
-"""Inspect and verify the theorems: python -m theory {list, show NAME, verify}."""
+"""Inspect and verify the theorems, and apply them to your own constants and training logs."""
 
 from __future__ import annotations
 
@@ -26,12 +26,15 @@ except ModuleNotFoundError as error:
     sys.exit(2)
 from theory.compressors import CONSTANTS
 from theory.compressors.outcomes import all_objections
+from theory.questions import cli
 from theory.report import Report, as_json, show, table, verify
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line; return 0 on success and 1 if a check failed."""
     options = _parser().parse_args(arguments)
+    if options.command in cli.COMMANDS:
+        return cli.run(options)
     console = Console()
     if options.command == "list":
         console.print(_listed(), _compressors(), sep="\n")
@@ -74,6 +77,7 @@ def _parser() -> argparse.ArgumentParser:
     check_all.add_argument("--json", type=Path, metavar="FILE", help="write all results to FILE")
     check_all.add_argument("--quick", action="store_true", help="skip mutants and slopes")
     check_all.add_argument("--quiet", action="store_true", help="progress only, no table")
+    cli.add_commands(commands)
     return parser
 
 

@@ -1,0 +1,113 @@
+"""The table of rates and the page of theorems follow from the catalogue."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from itertools import product
+from pathlib import Path
+
+import pytest
+import sympy as sp
+
+from theory.__main__ import main
+from theory.catalogue import THEOREMS
+from theory.questions.bound import evaluate, names
+from theory.report import as_json, verify
+from theory.summary.formats import FORMATS, read_exponents
+from theory.summary.latex import latex
+from theory.summary.orders import order, rescaled
+from theory.summary.page import page
+from theory.summary.table import CENTRAL, Setting, rows
+from theory.symbols import symbol
+
+
+@pytest.fixture(scope="module")
+def table():
+    return {row.setting: row for row in rows()}
+
+
+def test_the_page_is_current():
+    written = (Path(__file__).parents[2] / "docs/theorems.md").read_text("utf-8")
+    current = written == page() + "\n"
+    assert current, "run: python -m theory page > docs/theorems.md"
+    assert all(f"### {name}\n" in written for name in THEOREMS)
+
+
+def test_formulas_use_the_usual_notation():
+    gam, sigma2, mu = map(symbol, ("gam", "sigma2", "mu"))
+    assert latex(sigma2**2 < 1 - gam * mu) == r"\sigma^{4} \lt 1 - \gamma \mu"
+
+
+@pytest.mark.parametrize(
+    ("setting", "theorem", "after"),
+    [
+        ((CENTRAL, "BSP", "none"), "bsp-nonconvex", "n"),
+        ((CENTRAL, "local SGD", "none"), "local-sgd-nonconvex", "H**4*n**3"),
+        ((CENTRAL, "BSP", "sparsification"), "ef-sgd-nonconvex", "n**3/delta**4"),
+        (("PS", "ASP", "none"), "asgd-nonconvex", "tau"),
+        (("gossip", "BSP", "none"), "dpsgd-nonconvex-atc", "n**3/p**4"),
+        (("gossip", "local SGD", "sparsification"), "choco-sgd", "H**4*n**3/(delta**4*p**8)"),
+    ],
+)
+def test_iterations_before_linear_speedup(table, setting, theorem, after):
+    (result,) = table[Setting(*setting)].nonconvex
+    assert (result.theorem, str(sum(result.speedup_after))) == (theorem, after)
+
+
+def test_the_regret_bound_shows_no_speedup(table):
+    assert table[Setting("PS", "SSP", "none")].convex[-1].speedup_after is None
+
+
+def test_bytes_per_round(table):
+    traffic = table[Setting(CENTRAL, "BSP", "sparsification")].traffic
+    found = {name: evaluate(x, {"n": 8, "B": 1000, "C": 10}) for name, x in traffic.items()}
+    assert found == {"PS": 8 * 1010, "all-reduce": 8 * 7 * 10}
+
+
+def test_a_new_theorem_fills_its_cell_and_no_other():
+    new = replace(THEOREMS["dpsgd-nonconvex-atc"], name="new")
+    (row,) = (row for row in rows([new]) if row.convex or row.nonconvex)
+    assert (row.setting, row.nonconvex[0].theorem) == (Setting("gossip", "BSP", "none"), "new")
+
+
+def largest_ratio(value, terms) -> float:
+    variables = sorted(names(value) - {"T"})
+    ranges = [(1e-6, 1e6) if x in ("sigma", "zeta", "G") else (2, 1e8) for x in variables]
+    points = (dict(zip(["T", *variables], x, strict=True)) for x in product((10, 1e40), *ranges))
+    return max(evaluate(value, point) / evaluate(sp.Add(*terms), point) for point in points)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", [x for x in THEOREMS if THEOREMS[x].tuned and x != "dcd-psgd"])
+def test_an_order_bounds_its_rate_up_to_a_constant(name):
+    """dcd-psgd is undefined for large omega; the table only names it."""
+    theorem, gc = THEOREMS[name], (1 - symbol("lam")) * symbol("delta") / 16
+    value = rescaled(theorem.written(theorem.tuned.value).subs(symbol("gc"), gc))
+    assert 0.1 < largest_ratio(value, order(value)) < 1000
+
+
+def test_an_order_without_its_last_term_is_no_bound():
+    value = rescaled(THEOREMS["local-sgd-nonconvex"].tuned.value)
+    assert largest_ratio(value, order(value)) < 100 < 1000 < largest_ratio(value, order(value)[:-1])
+
+
+def test_every_format_has_the_rates_and_the_measured_exponents(table, tmp_path):
+    report = tmp_path / "theory.json"
+    report.write_text(json.dumps([as_json(verify("bsp-convex"))]))
+    exponents = read_exponents(report)
+    assert [one.value for one in exponents] == pytest.approx([-0.5, -0.5], abs=0.15)
+    some = [table[Setting(CENTRAL, "BSP", "none")], table[Setting("all-reduce", "ASP", "none")]]
+    texts = {name: write(some, exponents) for name, write in FORMATS.items()}
+    first, second = json.loads(texts.pop("json"))["rows"]
+    assert first["nonconvex"][0]["rate"] == "O(sigma/sqrt(T*n) + 1/T)"
+    assert second["convex"] == "open"
+    for text in texts.values():
+        assert all(x in text for x in ("bsp-nonconvex", "open", f"{exponents[0].value:.2f} ["))
+
+
+def test_a_bad_report_is_refused(tmp_path, capsys):
+    (tmp_path / "other.json").write_text('{"a": 1}')
+    for name in ("other.json", "absent.json"):
+        assert main(["table", "--report", str(tmp_path / name)]) == 2
+        assert "verify --json" in capsys.readouterr().err

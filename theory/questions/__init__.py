@@ -1,0 +1,9 @@
+"""Questions about a user's own constants and logs: `python -m theory ask` and `check`.
+
+constants, bound   the values of `--set`, and a theorem's bound at those values
+ask                step size, iterations and dominating term
+quantities         from a logged column to the quantity that a theorem bounds
+trend, fit         whether a curve falls at all; its floor and exponent
+comparison         a curve against the bound
+check, plot        the verdict and its figure
+"""

@@ -1,0 +1,214 @@
+"""What a theorem promises for given constants: step size, iterations and the dominating term."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field
+
+import sympy as sp
+from scipy.optimize import minimize_scalar
+
+from theory.questions.bound import INITIAL, MAX_STEPS, STABILITY, Bound, evaluate, names
+from theory.questions.constants import InputError, described, find_theorem, validated
+from theory.statement import Assumption
+
+__all__ = ["Answer", "Term", "ask"]
+
+CAUSES = {
+    "gradient noise": {"sigma2", "ss", "s1"},
+    "gradient size": {"G2"},
+    "heterogeneity": {"zeta2", "zs"},
+    "local steps": {"H"},
+    "staleness": {"tau", "taumax", "tauavg", "s", "Pw"},
+    "compression": {"omega", "delta"},
+    "graph": {"lam", "nu", "m"},
+    "momentum": {"mom"},
+}
+
+
+@dataclass(frozen=True)
+class Term:
+    """A summand of a bound, what causes it, and its fraction of the sum."""
+
+    formula: str
+    cause: str
+    fraction: float
+
+
+@dataclass
+class Answer:
+    """The result of `ask`; a field is None where it does not apply.
+
+    Parameters
+    ----------
+    theorem, quantity : str
+        The theorem's name and what it bounds.
+    admissible, largest_step
+        The step sizes that meet the conditions, as text, and their supremum.
+    step, tuned
+        The step size, and whether it was chosen to minimize the bound.
+    schedule
+        The step sizes, where the theorem prescribes them.
+    epsilon, iterations
+        The target and the first T at which the bound reaches it.
+    T, bound, floor
+        The given T or else `iterations`, the bound there, and its limit at this step size.
+    formula_step, formula_iterations
+        The same for the theorem's closed-form step size and rate, which are more conservative.
+    terms
+        Summands of the closed-form rate if it is used, else of the bound; the largest is first.
+    """
+
+    theorem: str
+    quantity: str
+    admissible: str | None = None
+    largest_step: float | None = None
+    step: float | None = None
+    tuned: bool = False
+    schedule: str | None = None
+    epsilon: float | None = None
+    iterations: int | None = None
+    T: int | None = None
+    bound: float | None = None
+    floor: float | None = None
+    formula_step: float | None = None
+    formula_iterations: int | None = None
+    terms: list[Term] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+    @property
+    def unreachable(self) -> bool:
+        """Whether the bound stays above the target."""
+        return self.epsilon is not None and self.iterations is None
+
+
+def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answer:
+    """Return the step size and iterations with which a theorem's bound reaches `epsilon`.
+
+    The step size is tuned unless `gam` is given. With `T`, the bound is evaluated there.
+
+    Raises
+    ------
+    InputError
+        If constants are missing or violate a condition; the message names all of them.
+    """
+    found, values = find_theorem(theorem), validated(constants)
+    if epsilon is None:
+        epsilon = values.pop("eps", None)
+    if epsilon is not None and not 0 < epsilon < math.inf:
+        raise InputError(f"--epsilon must be a positive number, got {epsilon:g}")
+    notes = []
+    for condition in found.conditions:
+        if isinstance(condition, sp.Ge) and str(condition.lhs) == "a" and "a" not in values:
+            if names(condition.rhs) <= set(values):
+                values["a"] = evaluate(condition.rhs, values)
+                notes.append(f"a = {values['a']:g} gives the largest admissible steps: {condition}")
+    bound = Bound(found, values)
+    _require_applicable(bound)
+    answer = Answer(found.name, found.measure.value, bound.admissible or None, bound.largest_step)
+    answer.notes += notes
+    if unused := sorted(set(bound.values) - bound.symbols - {"L"}):
+        answer.notes.append(f"{found.name} does not use {', '.join(unused)}")
+    if "gam" in bound.symbols:
+        answer.step, answer.tuned = values.get("gam"), "gam" not in values
+    else:
+        answer.schedule = found.statement
+    if found.measure in STABILITY:
+        answer.notes.append("this theorem states which step sizes are stable; it gives no rate")
+        return answer
+    on_server = bound.symbols & {"Pw", "tauC", "tau"} and "n" not in bound.symbols
+    if on_server or Assumption.BY_LOT in found.assumes:
+        answer.notes.append("T counts the gradients of all workers together")
+
+    def best(steps: int) -> dict[str, float]:
+        return {"T": steps, "gam": _best_step(bound, steps)} if answer.tuned else {"T": steps}
+
+    if epsilon is not None:
+        answer.epsilon = epsilon
+        answer.iterations = bound.first(lambda steps: bound(**best(steps)) <= epsilon * (1 + 1e-12))
+    answer.T = int(values["T"]) if "T" in values else answer.iterations
+    if answer.unreachable:
+        limit = best(bound.round_up(MAX_STEPS))
+        answer.terms = _terms(bound.expression, bound.values | limit)
+        remedy = "; leave out gam to have it tuned" if answer.step else ""
+        answer.notes.append(
+            f"after {MAX_STEPS:.0e} steps the bound is still {bound(**limit):.4g}{remedy}"
+        )
+    elif answer.T is None:
+        answer.notes.append("give --epsilon or --set T=... for the tuned step size and the bound")
+    if answer.T is None:
+        answer.floor = bound.floor
+        return answer
+    point = bound.values | best(answer.T)
+    answer.bound, answer.floor = bound(**point), Bound(found, point).floor
+    answer.terms = _terms(bound.expression, point)
+    if answer.tuned:
+        answer.step = point["gam"]
+        _add_closed_form(answer, bound)
+    return answer
+
+
+def _require_applicable(bound: Bound) -> None:
+    problems = bound.violated()
+    if missing := [name for name in bound.missing if name != "gam"]:
+        example = " ".join(f"{name}=..." for name in missing)
+        problems.append(f"missing constants: {described(missing)}. Add --set {example}")
+    if problems:
+        if bound.admissible:
+            problems.append(f"admissible step sizes: {bound.admissible}")
+        raise InputError("\n  ".join([f"{bound.theorem.name} cannot be evaluated:", *problems]))
+
+
+def _best_step(bound: Bound, steps: int) -> float:
+    """Minimize the bound over admissible step sizes: by decades, then by Brent's method."""
+    largest = min(bound.largest_step or math.inf, 1e12 / bound.values.get("L", 1))
+    if "<=" not in bound.admissible:
+        largest *= 1 - 1e-5
+
+    def objective(decades: float) -> float:
+        value = bound(T=steps, gam=largest * 10.0**-decades)
+        return math.log(min(max(value, 1e-300), 1e300))
+
+    coarse = min(range(0, 42, 2), key=objective)
+    limits = (max(coarse - 2, 0), coarse + 2)
+    fine = minimize_scalar(objective, bounds=limits, method="bounded", options={"xatol": 1e-8})
+    return float(largest * 10.0 ** -min(coarse, fine.x, key=objective))
+
+
+def _add_closed_form(answer: Answer, bound: Bound) -> None:
+    """Add the theorem's own tuning, where its conditions hold.
+
+    Its terms show the regime. Those of the bound do not, since tuning balances them.
+    """
+    tuned, written, epsilon = bound.theorem.tuned, bound.theorem.written, answer.epsilon
+    if tuned is None or names(written(tuned.value), *tuned.assuming) - {"T", *bound.values}:
+        return
+    rate = written(tuned.value)
+
+    def value(steps: int) -> float:
+        point = bound.values | {"T": steps}
+        valid = all(evaluate(c.lts - c.gts, point) <= 0 for c in tuned.assuming)
+        return evaluate(rate, point) if valid else math.inf
+
+    steps = answer.T
+    if epsilon is not None and "T" not in bound.values:
+        steps = bound.first(lambda steps: value(steps) <= epsilon)
+    if steps is not None and math.isfinite(value(steps)):
+        point = bound.values | {"T": steps}
+        answer.formula_step, answer.formula_iterations = evaluate(written(tuned.step), point), steps
+        answer.terms = _terms(rate, point)
+
+
+def _terms(expression: sp.Expr, values: dict[str, float]) -> list[Term]:
+    """Split a sum, or a quotient with a sum as numerator, into terms."""
+    top, bottom = sp.fraction(expression)
+    parts = {part: evaluate(part / bottom, values) for part in sp.Add.make_args(top)}
+    total, terms = sum(parts.values()), []
+    for part, value in parts.items():
+        present = {name for name in names(part) if values[name]}
+        causes = [cause for cause, symbols in CAUSES.items() if symbols & present]
+        if present & INITIAL and not present & {"sigma2", "ss", "G2", "zeta2"}:
+            causes.insert(0, "initial error")
+        if 0 < value < math.inf:
+            terms.append(Term(str(part / bottom), ", ".join(causes) or "step size", value / total))
+    return sorted(terms, key=lambda term: -term.fraction)

@@ -1,0 +1,385 @@
+"""Judge a logged curve by a theorem.
+
+The evidence is taken in order of strength: divergence, the bound, the trend, then floor and
+exponent. The last two are asymptotic statements, so they cannot fail a run that meets the bound.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import NamedTuple
+
+import numpy as np
+
+from theory.curve_file import Log, Run
+from theory.questions.bound import INITIAL, STABILITY, Bound, names
+from theory.questions.comparison import Comparison, compare
+from theory.questions.constants import InputError, find_theorem, validated
+from theory.questions.fit import Exponent, Fit, fit
+from theory.questions.quantities import Conversion, Curve, conversion, curve, factor
+from theory.questions.trend import ABRUPT, frozen_from, trend
+from theory.theorem import Theorem
+
+__all__ = ["Evidence", "Finding", "Verdict", "check"]
+
+MIN_POINTS, MIN_STEPS, MIN_SPAN = 10, 50, 8  # span: last step / first step
+OVERFLOW = 1e100
+EXPLOSION = 1e3  # growth over the start that counts as divergence
+TOLERANCE = 0.15  # on exponents: a factor log T adds 0.14 at T = 1000
+STALLED, PROGRESS = 0.02, 0.1  # relative decreases: none to speak of, and enough to judge
+
+
+class Verdict(Enum):
+    """The outcome; the value is the exit status."""
+
+    HOLDS = 0
+    FAILS = 1
+    UNDECIDED = 3
+
+
+class Finding(NamedTuple):
+    """A verdict, its reason, and what would decide or change it."""
+
+    verdict: Verdict
+    reason: str
+    advice: str = ""
+
+
+@dataclass
+class Evidence:
+    """What was measured; `missing` lists the constants that the bound still needs."""
+
+    bound: Bound
+    conversion: Conversion
+    curve: Curve | None = None
+    fit: Fit | None = None
+    comparison: Comparison | None = None
+    missing: list[str] = field(default_factory=list)
+    violated: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+    def more(self, otherwise: str = "run 10 times longer") -> str:
+        """Return advice: `otherwise`, or the missing constants."""
+        constants = " ".join(f"{name}=..." for name in self.missing)
+        return f"{otherwise}, or add --set {constants}" if constants else otherwise
+
+    def within_floor(self, level: float) -> bool:
+        """Whether the given constants permit a logged `level` forever, up to sampling error."""
+        lower = factor(self.conversion.lower, self.bound.values)
+        if not (lower and self.bound.floor and self.curve and self.curve.absolute):
+            return False
+        return lower * level <= 2 * self.bound.floor
+
+
+def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence]:
+    """Return the verdict on a log, and the measurements behind it.
+
+    Raises
+    ------
+    InputError
+        If a constant is invalid, or no logged column is related to the theorem's quantity.
+    """
+    found, values = find_theorem(theorem), validated(constants)
+    logged = {column: runs for column, runs in log.columns.items() if column != "lr"}
+    chosen, notes = conversion(found, logged, values), list(dict.fromkeys(log.notices))
+    bound = _bound(found, values, log, notes)
+    evidence = Evidence(bound, chosen, violated=bound.violated(), notes=notes)
+    needed = names(*(x for x in (chosen.lower, chosen.upper) if x is not None))
+    needed |= {"f_star"} if chosen.column == "loss" else set()
+    evidence.missing = list(dict.fromkeys([*bound.missing, *sorted(needed - set(values))]))
+
+    f_star, runs = values.get("f_star"), [_finite(run) for run in logged[chosen.column]]
+    if all(len(run.steps) for run in runs):
+        evidence.curve = curve(chosen.column, runs, f_star, chosen.power)
+    if overflow := _overflow(logged):
+        return overflow, evidence
+    main = evidence.curve
+    assert main is not None
+    if any(len(run.steps) != len(main.t) for run in runs):
+        notes.append("the runs log different steps; their mean covers the range that they share")
+    loss = curve("loss", logged["loss"], f_star) if "loss" in logged else None
+    if loss and f_star is not None:
+        _require_minimum(loss, f_star)
+    if main.absolute and not (bound.missing or evidence.violated or found.measure in STABILITY):
+        evidence.comparison = compare(main, chosen, bound)
+    if _long_enough(main):
+        shift = max(values.get("a", 1) - 1, 0) if "a" in bound.symbols else 0
+        evidence.fit = fit(main, shift)
+        if shift:
+            notes.append("exponents and their ranges are in terms of step + a")
+
+    findings = filter(None, (_broken_run(evidence, logged), _judge(evidence, main, loss)))
+    finding = min(findings, key=lambda one: one.verdict is not Verdict.FAILS)
+    if finding.verdict is not Verdict.FAILS and evidence.violated:
+        reason = f"the theorem does not cover this run: {'; '.join(evidence.violated)}"
+        steps = f" ({bound.admissible})" if bound.admissible else ""
+        advice = f"rerun within the conditions{steps}, or leave out the constants to check the rate"
+        finding = Finding(Verdict.UNDECIDED, reason, advice)
+    elif finding.verdict is Verdict.HOLDS and log.blank_from is not None:
+        reason = f"values are empty from step {log.blank_from}, which is how pandas writes NaN"
+        finding = Finding(Verdict.UNDECIDED, reason, "write nan there, or remove those rows")
+    return finding, evidence
+
+
+def _bound(theorem: Theorem, given: dict[str, float], log: Log, notes: list[str]) -> Bound:
+    """Return the bound, with the constants that the log itself determines."""
+    bound = Bound(theorem, given)
+    values, symbols = bound.values, bound.symbols
+    if unused := sorted(set(values) - (symbols - {"T"}) - {"f_star", "L", "mu", "d"}):
+        notes.append(f"constants not used: {', '.join(unused)}")
+    values.pop("T", None)
+    if "lr" in log.columns and "gam" in symbols:
+        rates = np.concatenate([run.values for run in log.columns["lr"]])
+        if not np.allclose(rates, rates[0], rtol=1e-6, atol=0):
+            values.pop("gam", None)
+            notes.append("lr varies, but the bound is for a constant gam, so it is not evaluated")
+        elif "gam" in values and not math.isclose(values["gam"], rates[0], rel_tol=0.01):
+            notes.append(f"gam={values['gam']:g} is used, although the logged lr is {rates[0]:g}")
+        elif "gam" not in values and 0 < rates[0] < OVERFLOW:
+            values["gam"] = float(rates[0])
+            notes.append(f"gam={rates[0]:g} is taken from the column lr")
+    for name, column in (("Delta", "loss"), ("R2", "distance2"), ("C0", "consensus")):
+        runs, zero = log.columns.get(column), values.get("f_star") if column == "loss" else 0
+        if name in symbols - set(values) and runs and zero is not None:
+            start = float(np.mean([run.values[0] for run in runs])) - zero
+            if all(run.steps[0] <= 1 for run in runs) and 0 <= start < OVERFLOW:
+                values[name] = start
+                notes.append(f"{name}={start:.4g} is taken from the first {column}")
+    if set(bound.missing) - INITIAL == {"n"} and not symbols & {"H", "lam", "nu", "m", "omega"}:
+        values["n"] = 1
+        notes.append("n=1 is assumed, which gives the weakest bound")
+    return Bound(theorem, values)
+
+
+def _finite(run: Run) -> Run:
+    """Return a run up to its first overflow."""
+    keep = np.logical_and.accumulate(np.abs(run.values) < OVERFLOW)
+    return Run(run.steps[keep], run.values[keep], run.label)
+
+
+def _subject(column: str, run: Run) -> str:
+    return f"{column} of {run.label}" if run.label else column
+
+
+def _overflow(logged: dict[str, list[Run]]) -> Finding | None:
+    for column, runs in logged.items():
+        for run in runs:
+            if (index := len(_finite(run).steps)) < len(run.steps):
+                what = f"{_subject(column, run)} is {run.values[index]:.3g}"
+                return Finding(Verdict.FAILS, f"diverged: {what} at step {run.steps[index]:.0f}")
+    return None
+
+
+def _require_minimum(loss: Curve, f_star: float) -> None:
+    """Reject an f_star that the loss stays below; single minibatch losses may be lower."""
+    late = loss.mean[-max(len(loss.t) // 4, 10) :]
+    if len(late) >= 10 and late.mean() + 6 * late.std() / len(late) ** 0.5 < -2 * loss.resolution:
+        raise InputError(
+            f"the loss ends at {late.mean() + f_star:.7g}, below f_star={f_star:.7g}. "
+            "Give the minimum of the logged loss, or leave out f_star"
+        )
+
+
+def _long_enough(one: Curve) -> bool:
+    return bool(len(one.t) >= MIN_POINTS and one.t[-1] >= max(MIN_STEPS, MIN_SPAN * one.t[0]))
+
+
+def _broken_run(evidence: Evidence, logged: dict[str, list[Run]]) -> Finding | None:
+    """Find a run that explodes or freezes, which the mean over runs could hide."""
+    chosen, doubt = evidence.conversion, None
+    for column in dict.fromkeys((chosen.column, "loss")):
+        for run in logged.get(column, ()):
+            one = curve(column, [run], evidence.bound.values.get("f_star"))
+            y, subject = run.values, _subject(column, run)
+            permitted = evidence.curve and evidence.within_floor(evidence.curve.mean[-1])
+            early = np.abs(y[: max(2, len(y) // 10)]).max()
+            climbs = len(y) > 4 and (np.diff(y[-4:]) > 0).all() and y[-1] == y.max()
+            limit = 10 if climbs and not column.startswith("grad") else EXPLOSION
+            if y[-1] > limit * early > 0 and not permitted:
+                reason = f"diverged: {subject} grows from {y[0]:.3g} to {y[-1]:.3g}"
+                return Finding(Verdict.FAILS, reason)
+            index = frozen_from(one) if _long_enough(one) else None
+            if index == 0 or (index and not permitted):
+                where = f"{y[-1]:.6g} from step {run.steps[index]:.0f} on"
+                if not 0 < index < ABRUPT:
+                    return Finding(Verdict.FAILS, f"stalled: {subject} is exactly {where}")
+                reason = f"{subject} is exactly {where}: it has either converged or stalled"
+                doubt = Finding(Verdict.UNDECIDED, reason, evidence.more("log every early step"))
+    return doubt
+
+
+def _judge(evidence: Evidence, main: Curve, loss: Curve | None) -> Finding:
+    compared, bound = evidence.comparison, evidence.bound
+    if compared and compared.status == "violated":
+        reason = f"the bound is violated: {compared.low:.4g} against {compared.bound:.4g}"
+        advice = "this assumes that the constants and the step size are those of the whole run"
+        if main.column == "grad_norm2":
+            advice += ", and that grad_norm2 is of the full gradient, not of a minibatch"
+        return Finding(Verdict.FAILS, reason, advice)
+    if evidence.fit is None:
+        reason = f"the curve is too short: {len(main.t)} points, up to step {main.t[-1]:.0f}"
+        steps = max(MIN_STEPS, MIN_SPAN * main.t[0])
+        advice = f"log at least {MIN_POINTS} points, up to step {steps:.0f} or more"
+        return Finding(Verdict.UNDECIDED, reason, advice)
+
+    # Without convexity the gradient may grow while training proceeds; the loss shows progress.
+    by_loss = evidence.conversion.target.startswith("grad") and loss and _long_enough(loss)
+    symptom = _by_trend(evidence, loss if loss and by_loss else main)
+    finding = symptom or _by_rate(evidence, evidence.fit, main, descends=bool(by_loss))
+    if compared and compared.status == "exceeded" and finding.verdict is not Verdict.FAILS:
+        reason = "the curve is above the bound, but by an amount that chance could explain"
+        return Finding(Verdict.UNDECIDED, reason, f"log {max(5, 4 * len(main.runs))} seeds")
+    shape, met = trend(main), compared is not None and compared.status == "met"
+    permitted = evidence.within_floor(float(main.mean[len(main.t) // 2 :].mean()))
+    if compared and met and not compared.vacuous:
+        if permitted or not (finding.verdict is Verdict.FAILS or (symptom and shape.rise)):
+            return Finding(Verdict.HOLDS, "the curve meets the bound")
+    if finding.verdict is Verdict.HOLDS or (symptom and loss and by_loss and trend(loss).rise):
+        return finding
+    if permitted:
+        reason = "the run is within the permitted noise floor, but shows too little descent to it"
+        return Finding(Verdict.UNDECIDED, reason, "start farther from the optimum, or reduce gam")
+    if met and not (symptom and shape.rise):
+        level = shape.end * (factor(evidence.conversion.upper, bound.values) or 1)
+        crossing = bound.first(lambda steps: bound(T=steps) <= level / 2)
+        advice = finding.advice or "run 10 times longer"
+        if crossing and crossing > main.t[-1]:
+            advice = f"run {crossing:,} steps, where the bound is half of the present level"
+        return Finding(Verdict.UNDECIDED, f"{finding.reason}; the bound still allows this", advice)
+    return finding
+
+
+def _by_trend(evidence: Evidence, one: Curve) -> Finding | None:
+    """Return a finding unless the curve makes clear progress."""
+    shape = trend(one)
+    name = "loss - f*" if one.column == "loss" and one.absolute else one.column
+    floor_possible = evidence.bound.floor != 0
+    may_rise = one.column.startswith("grad") and evidence.conversion.target.startswith("grad")
+    fall = shape.fall / max(abs(shape.end + shape.fall), abs(shape.end), one.resolution)
+    if one.absolute and np.abs(one.mean).max() <= one.resolution:
+        return Finding(Verdict.UNDECIDED, f"{name} is 0 throughout", "start away from the optimum")
+    if shape.above_start and not (may_rise and fall > PROGRESS and shape.end < 3 * shape.start):
+        reason = f"{name} rises from {shape.start:.4g} to {shape.end:.4g}"
+        fluctuates = shape.noise > 0.02 * abs(shape.end) and not shape.growing
+        steady = evidence.fit and evidence.fit.steady
+        if may_rise and shape.end < (10 if shape.growing else 100) * shape.start and not steady:
+            if fluctuates or not (evidence.fit and evidence.fit.plateau):
+                reason += ", as it may while a non-convex loss falls"
+                return Finding(Verdict.UNDECIDED, reason, evidence.more("log the loss too"))
+        from_optimum = (one.column != "loss" and not may_rise) or abs(shape.start) <= one.resolution
+        if floor_possible and fluctuates and from_optimum and not shape.rise:
+            reason += " and stays there, which may be a noise floor"
+            return Finding(Verdict.UNDECIDED, reason, evidence.more("reduce the step size"))
+        return Finding(Verdict.FAILS, f"diverging: {reason}")
+    if shape.rise > STALLED * abs(shape.end):
+        reason = f"{name} falls to {shape.best:.4g}, then rises to {shape.end:.4g}"
+        if not may_rise and shape.rise > 0.25 * (shape.start - shape.best):
+            return Finding(Verdict.FAILS, f"diverging: {reason}")
+        if shape.end > 10 * shape.best > 0:
+            return Finding(Verdict.UNDECIDED, reason, evidence.more())
+    if fall >= PROGRESS:
+        return None
+    if fall >= STALLED or (fall and not one.absolute and _levels_off(one)):
+        return Finding(Verdict.UNDECIDED, f"{name} falls by only {fall:.1%}", evidence.more())
+    reason = f"{name} stays at {shape.end:.4g}"
+    if one.t[0] > 1 and not fall and (floor_possible or not one.absolute):
+        reason += f", but may have fallen before step {one.t[0]:.0f}"
+        return Finding(Verdict.UNDECIDED, reason, evidence.more("log from step 0"))
+    if shape.unclear or (one.column != "loss" and shape.noise > 0.25 * abs(shape.end)):
+        reason += ", with noise that could hide a trend"
+        return Finding(Verdict.UNDECIDED, reason, evidence.more("log the full-batch loss"))
+    advice = "if the run starts at its noise floor, " + evidence.more("start farther away")
+    return Finding(Verdict.FAILS, f"stalled: {reason}", advice if floor_possible else "")
+
+
+def _levels_off(one: Curve) -> bool:
+    """Whether the last third adds less than a tenth of the decrease."""
+    _, middle, last = (part.mean() for part in np.array_split(one.mean, 3))
+    return bool(middle - last < 0.1 * (one.mean[0] - last))
+
+
+def _reaches(exponent: Exponent | None, predicted: float) -> bool:
+    if exponent is None:
+        return False
+    consistent = exponent.low <= predicted and exponent.high <= predicted / 2
+    return consistent or (exponent.value <= predicted + TOLERANCE and exponent.high < 0)
+
+
+def _by_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> Finding:
+    """Judge floor and exponent. `descends`: a gradient theorem, and the loss is known to fall."""
+    bound, chosen, floor = evidence.bound, evidence.conversion, measured.floor
+    geometric = bound.exponent == -math.inf
+    predicted = -1.5 if geometric else bound.exponent  # geometric decay outruns every power
+    rate = "geometric decay" if geometric else f"{predicted:g}"
+    can_fail = main.absolute and chosen.lower is not None
+    raw, overall, shape = measured.raw, measured.overall, trend(main)
+    slow_start = f"an ill-conditioned problem can look like this for long: {evidence.more()}"
+
+    flattens = floor and raw and floor.low > 0.7 * shape.end and raw.high - raw.low < 0.3
+    if (
+        can_fail
+        and (measured.plateau or (flattens and not bound.floor))
+        and bound.floor is not None
+    ):
+        known = bound.floor == 0 or factor(chosen.lower, bound.values)
+        lasting = bound.floor or (raw and raw.low > predicted / 2)
+        if known and lasting and not evidence.within_floor(floor.low if floor else shape.best):
+            permits = f"a floor of {bound.floor:.4g}" if bound.floor else "no floor"
+            reason = f"the curve levels off at {shape.end:.4g}, but the theorem permits {permits}"
+            return Finding(Verdict.FAILS, reason, slow_start)
+    if measured.steady and overall and can_fail and not (floor or descends):
+        reason = f"the exponent stays at {overall.value:.2f} for two decades, against {rate}"
+        # Where a floor is allowed, correct runs are slow while they approach it, but their slope
+        # changes. The logistic loss on separable data is the exception, at about t^-0.2.
+        limit = -TOLERANCE if main.column == "loss" and predicted > -1 else predicted
+        unexplained = bound.floor == 0 or (measured.power_law and overall.low > limit)
+        if unexplained and overall.low > predicted + 1.5 * TOLERANCE:
+            return Finding(Verdict.FAILS, f"too slow: {reason}", slow_start)
+    if chosen.upper is None and not descends:
+        reason = f"{chosen.column} falls, but without strong convexity it does not bound the loss"
+        return Finding(Verdict.UNDECIDED, reason, f"log {chosen.target}, or add --set mu=...")
+    if bound.floor == 0 and not main.absolute and not descends:
+        reason = "the loss falls, but the theorem requires that its limit is the minimum"
+        return Finding(Verdict.UNDECIDED, reason, "add --set f_star=...")
+    if measured.converged:
+        return Finding(Verdict.HOLDS, "the curve falls to zero, within its noise and rounding")
+
+    exponents = [measured.exponent, measured.average if chosen.averaged else None]
+    if bound.floor == 0 and main.absolute:
+        slows = (measured.plateau or floor) and not (raw and raw.low <= predicted + TOLERANCE)
+        exponents = [raw, None if slows else overall]
+    if raw and measured.tail and measured.tail.high < raw.value:  # it is still steepening
+        exponents.append(measured.tail)
+    fast = any(_reaches(exponent, predicted) for exponent in exponents)
+    if (
+        floor
+        and bound.floor != 0
+        and (main.absolute or fast or shape.end - floor.value < shape.fall / 4)
+    ):
+        upper = factor(chosen.upper, bound.values)
+        if main.absolute and upper and bound.floor and upper * floor.low <= bound.floor:
+            return Finding(Verdict.HOLDS, "the curve falls to a floor that the theorem permits")
+        if not main.absolute or floor.value < shape.fall:
+            how = "at least as fast as predicted, " if fast else ""
+            reason = f"the curve falls {how}towards a floor, as the theorem allows"
+            advice = "the floor's height is not verified, and a biased gradient also causes one: "
+            direct = chosen.column == chosen.target or evidence.missing
+            advice += evidence.more(
+                "see if it falls with gam" if direct else f"log {chosen.target}"
+            )
+            return Finding(Verdict.HOLDS, reason, advice)
+        if not descends:
+            reason = f"the curve levels off at {floor.value:.4g}, over half of its initial value"
+            return Finding(Verdict.UNDECIDED, reason, evidence.more("reduce the step size"))
+    elif fast:
+        return Finding(Verdict.HOLDS, "the curve falls at least as fast as predicted")
+    if descends:
+        reason = "the loss falls, as the descent inequality behind the theorem requires"
+        advice = "the gradient's exponent is not confirmed: " + evidence.more(
+            "run 10 times longer" if main.column == chosen.target else f"log {chosen.target}"
+        )
+        return Finding(Verdict.HOLDS, reason, advice)
+    reason = f"the curve falls, but its exponent has neither reached {rate} nor settled"
+    return Finding(Verdict.UNDECIDED, reason, evidence.more("run 10 times longer with 5 seeds"))

@@ -1,0 +1,140 @@
+"""The commands table, page, ask and check. Each imports its modules only when it runs."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from collections.abc import Iterable
+from dataclasses import asdict
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+from theory.questions.constants import InputError, number, parse_constants
+
+__all__ = ["COMMANDS", "add_commands", "run"]
+
+
+def add_commands(commands: Any) -> None:
+    """Add the parsers to the result of `ArgumentParser.add_subparsers`."""
+    table = commands.add_parser("table", help="rates by architecture, synchronization, compression")
+    formats = ("terminal", "markdown", "latex", "json")
+    table.add_argument("--format", type=str.lower, choices=formats, default="terminal")
+    table.add_argument(
+        "--report", type=Path, metavar="FILE", help="add the exponents from verify --json FILE"
+    )
+    commands.add_parser("page", help="print every theorem as Markdown with LaTeX formulas")
+    ask = commands.add_parser(
+        "ask",
+        help="step size and iterations for your constants",
+        epilog="Exit status: 0 answered, 1 the bound never reaches the target, 2 bad input.",
+    )
+    ask.add_argument("theorem", metavar="THEOREM", help="a name from the list command")
+    ask.add_argument("--epsilon", type=number, help="target for the bounded quantity")
+    check = commands.add_parser(
+        "check",
+        help="judge a logged curve by a theorem",
+        epilog="Exit status: 0 HOLDS, 1 FAILS, 2 bad input, 3 UNDECIDED.",
+    )
+    check.add_argument(
+        "files",
+        nargs="+",
+        type=Path,
+        metavar="CURVE.csv",
+        help="columns step and loss, grad_norm2 or distance2, optionally seed and lr; or "
+        "TensorBoard's CSV export. Several files are runs with different seeds",
+    )
+    check.add_argument("--theorem", required=True, metavar="NAME", help="see the list command")
+    pairs: dict[str, Any] = {"nargs": "+", "action": "extend", "default": []}
+    check.add_argument(
+        "--column", metavar="ROLE=NAME", help="other column names: step=it loss=nll", **pairs
+    )
+    plot = check.add_mutually_exclusive_group()
+    plot.add_argument("--plot", type=Path, metavar="FILE", help="default: out/CURVE-NAME.png")
+    plot.add_argument("--no-plot", action="store_true", help="write no plot")
+    for parser in (ask, check):
+        parser.add_argument(
+            "--set", metavar="NAME=VALUE", help="constants: L=1 sigma2=1 n=32 gam=0.1", **pairs
+        )
+        parser.add_argument(
+            "--format", type=str.lower, choices=("terminal", "json"), default="terminal"
+        )
+
+
+def run(options: argparse.Namespace) -> int:
+    """Run one of COMMANDS and return its exit status."""
+    try:
+        return COMMANDS[options.command](options)
+    except InputError as error:
+        print(f"theory {options.command}: {error}", file=sys.stderr)
+        return 2
+
+
+def _print(form: str, lines: Iterable[tuple[str, str]], record: dict[str, Any]) -> None:
+    from theory.curve_file import escaped
+
+    if form == "json":  # JSON has no infinity, so it becomes a string
+        print(json.dumps(json.loads(json.dumps(record), parse_constant=str), indent=1))
+    else:
+        print("\n".join(f"{label:<16} {escaped(text)}" for label, text in lines))
+
+
+def _table(options: argparse.Namespace) -> int:
+    from theory.summary.formats import FORMATS, read_exponents
+    from theory.summary.table import rows
+
+    exponents = read_exponents(options.report) if options.report else None
+    print(FORMATS[options.format](rows(), exponents))
+    return 0
+
+
+def _page(options: argparse.Namespace) -> int:
+    from theory.summary.page import page
+
+    print(page())
+    return 0
+
+
+def _ask(options: argparse.Namespace) -> int:
+    from theory.questions.ask import ask
+    from theory.questions.output import answer_lines
+
+    answer = ask(options.theorem, options.epsilon, **parse_constants(options.set))
+    _print(options.format, answer_lines(answer), asdict(answer))
+    return int(answer.unreachable)
+
+
+def _check(options: argparse.Namespace) -> int:
+    from theory.curve_file import read_log
+    from theory.questions.check import check
+    from theory.questions.output import check_json, check_lines
+    from theory.questions.plot import figure
+
+    constants = parse_constants(options.set)
+    if not all("=" in pair for pair in options.column):
+        raise InputError("--column takes ROLE=NAME, such as loss=train_nll")
+    log = read_log(options.files, dict(pair.split("=", 1) for pair in options.column))
+    finding, evidence = check(log, options.theorem, **constants)
+    written: dict[str, str] = {}
+    if not options.no_plot and not find_spec("matplotlib"):
+        evidence.notes.append("the plot needs Matplotlib: pip install matplotlib")
+    elif not options.no_plot and evidence.curve:
+        name = f"{options.files[0].stem}-{evidence.bound.theorem.name}.png"
+        path = options.plot or Path("out", name)
+        drawn = figure(evidence.curve, finding, evidence)
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            drawn.savefig(path, format=path.suffix[1:] or "png", dpi=130)
+            written["plot"] = str(path)
+        except (OSError, ValueError) as error:
+            problem = f"cannot write the plot {str(path)!r} ({error}). Choose another with --plot"
+            if options.plot:
+                raise InputError(problem) from error
+            evidence.notes.append(problem)
+    lines = [*check_lines(finding, evidence), *written.items()]
+    _print(options.format, lines, check_json(finding, evidence) | written)
+    return finding.verdict.value
+
+
+COMMANDS = {"table": _table, "page": _page, "ask": _ask, "check": _check}

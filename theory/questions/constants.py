@@ -1,0 +1,103 @@
+"""Parse and validate the constants given as NAME=VALUE."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from difflib import get_close_matches
+
+from theory import catalogue
+from theory.evaluation import Evaluated, slackened
+from theory.symbols import LOCALS, MEANING, RANGE
+from theory.theorem import Theorem
+
+__all__ = ["InputError", "described", "find_theorem", "number", "parse_constants", "validated"]
+
+MEANINGS = {**MEANING, "f_star": "the minimum of the loss"}
+ALIASES = {
+    "lr": "gam",
+    "gamma": "gam",
+    "step_size": "gam",
+    "lambda": "lam",
+    "momentum": "mom",
+    "workers": "n",
+    "fstar": "f_star",
+    "f*": "f_star",
+    "epsilon": "eps",
+}
+LARGEST = 1e30
+LIMITS = {"H": 1e5, "m": 100}
+
+
+class InputError(ValueError):
+    """A question cannot be answered as asked; the message gives the cause and the remedy."""
+
+
+def _suggestion(name: str, known: Iterable[str]) -> str:
+    close = get_close_matches(name, list(known))
+    return f" Did you mean {' or '.join(close)}?" if close else ""
+
+
+def find_theorem(name: str) -> Theorem:
+    """Return the theorem with this name, in any letter case."""
+    for theorem in catalogue.THEOREMS.values():
+        if theorem.name.lower() == name.strip().lower().replace("_", "-"):
+            return theorem
+    hint = _suggestion(name, catalogue.THEOREMS)
+    raise InputError(f"unknown theorem {name!r}.{hint} See: python -m theory list")
+
+
+def described(names: Iterable[str]) -> str:
+    """Return the names of constants with their meanings."""
+    return ", ".join(f"{name} ({MEANINGS[name]})" for name in names)
+
+
+def number(text: str) -> float:
+    """Parse 0.01, 1e-2, 1/100 or 1%."""
+    top, slash, bottom = text.replace("\u2212", "-").removesuffix("%").partition("/")
+    try:
+        return float(top) / (float(bottom) if slash else 1) / (100 if text.endswith("%") else 1)
+    except (ValueError, ZeroDivisionError):
+        raise InputError(f"{text!r} is not a number. Write 0.01, 1e-2, 1/100 or 1%") from None
+
+
+def parse_constants(arguments: Sequence[str]) -> dict[str, float]:
+    """Parse NAME=VALUE pairs, separated by spaces or commas."""
+    text = re.sub(r"\s*=\s*", "=", " ".join(arguments))
+    values: dict[str, float] = {}
+    for pair in filter(None, re.split(r"\s+|[,;](?!\d)", text)):
+        name, equals, value = pair.partition("=")
+        if not equals:
+            raise InputError(f"--set takes NAME=VALUE, such as L=1, but got {pair!r}")
+        alike = [known for known in MEANINGS if known.lower() == name.lower()]
+        name = alike[0] if len(alike) == 1 else ALIASES.get(name.lower(), name)
+        if name in values and values[name] != number(value):
+            raise InputError(f"{name!r} is set twice, to different values. Keep one")
+        values[name] = number(value)
+    return validated(values)
+
+
+def validated(values: Mapping[str, float]) -> dict[str, float]:
+    """Return the constants, with counts as integers; InputError if one is unknown or impossible."""
+    result = dict(values)
+    for name, value in values.items():
+        if name not in MEANINGS:
+            hint = _suggestion(name, MEANINGS)
+            raise InputError(f"unknown constant {name!r}.{hint} See: python -m theory show THEOREM")
+        low, high = -LARGEST if name == "f_star" else 0, LIMITS.get(name, LARGEST)
+        if not (math.isfinite(value) and low <= value <= high):
+            raise InputError(f"{name} must be between {low:g} and {high:g}, got {value:g}")
+        if name != "f_star" and 0 < value < 1 / LARGEST:
+            raise InputError(f"{name}={value:g} is below the limit of {1 / LARGEST:g}. Rescale it")
+        if name in LOCALS and LOCALS[name].is_integer:
+            if value != int(value):
+                raise InputError(f"{described([name])} must be an integer, got {value:g}")
+            result[name] = int(value)
+    for name in values:
+        for fact in RANGE.get(name, ()):
+            test = Evaluated(name, slackened(fact))
+            if set(test.letters) <= set(values) and not test(values):
+                given = ", ".join(f"{x}={values[x]:g}" for x in test.letters)
+                raise InputError(f"the condition {fact} is violated by {given}")
+    return result

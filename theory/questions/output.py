@@ -1,0 +1,125 @@
+"""The results of `ask` and `check` as labelled lines and as JSON."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from dataclasses import asdict
+from typing import Any
+
+from theory.questions.ask import Answer
+from theory.questions.check import Evidence, Finding, Verdict
+from theory.questions.comparison import Comparison
+
+__all__ = ["answer_lines", "check_json", "check_lines"]
+
+Lines = Iterator[tuple[str, str]]
+STATUS = {
+    "met": "met",
+    "violated": "violated",
+    "exceeded": "exceeded, but not significantly",
+    "unresolved": "the conversion is too loose to compare them",
+}
+
+
+def answer_lines(answer: Answer) -> Lines:
+    """Yield the label and text of each line of an answer."""
+    yield "theorem", f"{answer.theorem} bounds {answer.quantity}"
+    if answer.admissible:
+        yield "admissible step", answer.admissible
+    if answer.schedule:
+        yield "algorithm", answer.schedule
+    if answer.step is not None:
+        yield "tuned step" if answer.tuned else "given step", f"gam = {answer.step:.6g}"
+    if answer.unreachable:
+        yield "iterations", f"the bound does not reach {answer.epsilon:g}"
+    elif answer.iterations:
+        yield "iterations", f"T = {answer.iterations} to reach {answer.epsilon:g}"
+    if answer.bound is not None:
+        yield "bound", f"{answer.bound:.6g} at T = {answer.T}"
+    if answer.floor:
+        yield "noise floor", f"{answer.floor:.6g} at this step size"
+    if answer.formula_step is not None:
+        tuning = f"gam = {answer.formula_step:.6g}, T = {answer.formula_iterations}"
+        yield "closed form", f"{tuning}, by the simplified rate with these terms:"
+    for index, term in enumerate(answer.terms):
+        label = "other term" if index else "dominating term"
+        yield label, f"{term.fraction:.1%} {term.cause}: {term.formula}"
+    yield from (("note", note) for note in answer.notes)
+
+
+def _compared(compared: Comparison) -> str:
+    low, high, status = compared.low, compared.high, STATUS[compared.status]
+    if low is not None and low == high:
+        measured = f"{low:.4g} (ratio {low / compared.bound:.3g})"
+    else:
+        limits = (("at least", low), ("at most", high))
+        measured = " and ".join(f"{word} {x:.4g}" for word, x in limits if x is not None)
+    if compared.status == "met" and high and high > compared.bound:
+        status += " within noise and rounding"
+    if compared.vacuous and compared.status != "violated":
+        status += "; vacuous, since it is above the initial value"
+    measured = f", measured {measured}" if measured else ""
+    return f"{compared.bound:.4g} at step {compared.step}{measured}: {status}"
+
+
+def check_lines(finding: Finding, evidence: Evidence) -> Lines:
+    """Yield the label and text of each line of a check; the verdict comes last."""
+    bound, chosen, curve, fit = evidence.bound, evidence.conversion, evidence.curve, evidence.fit
+    yield "theorem", f"{bound.theorem.name} bounds {bound.theorem.measure.value}"
+    if curve:
+        runs = f"{len(curve.runs)} runs" if len(curve.runs) > 1 else "1 run"
+        yield "curve", f"{curve.column}: {runs}, {len(curve.t)} points in {curve.t[-1]:.0f} steps"
+    if chosen.column != chosen.target:
+        yield "conversion", str(chosen)
+    geometric = bound.exponent == -math.inf
+    rate = "geometric decay" if geometric else f"exponent {bound.exponent:g} or steeper"
+    yield "predicted", f"{rate}, in {chosen.target}"
+    if fit and curve:
+        above = ", above the floor" if fit.floor else ""
+        if fit.exponent:
+            yield "fitted exponent", f"{fit.exponent}{above}"
+        if fit.raw and (not fit.exponent or (fit.floor and curve.absolute and bound.floor == 0)):
+            yield "fitted exponent", f"{fit.raw}, including the floor"
+        elif not fit.exponent:
+            yield "fitted exponent", "too few points during the descent; log early steps more often"
+        if fit.raw and fit.tail and not fit.floor and fit.tail.high < min(fit.raw.value, 0) - 0.005:
+            yield "steepening to", str(fit.tail)
+        if chosen.averaged and fit.average:
+            yield "of the average", f"{fit.average}{above}"
+        floor = "none visible"
+        if fit.floor:
+            floor = f"{fit.floor.value:.4g} [{fit.floor.low:.4g}, {fit.floor.high:.4g}]"
+            floor += "" if curve.absolute else ", including the unknown f*"
+        if bound.floor is not None:
+            floor += f"; the theorem permits {bound.floor:.4g} in {chosen.target}"
+        yield "noise floor", floor
+    yield from (("condition", text) for text in evidence.violated)
+    if evidence.comparison:
+        yield "bound", _compared(evidence.comparison)
+    elif evidence.missing:
+        yield "bound", f"not evaluated; missing constants: {', '.join(evidence.missing)}"
+    yield from (("note", note) for note in evidence.notes)
+    yield finding.verdict.name, finding.reason
+    if finding.advice:
+        yield "to decide" if finding.verdict is Verdict.UNDECIDED else "caveat", finding.advice
+
+
+def check_json(finding: Finding, evidence: Evidence) -> dict[str, Any]:
+    """Return a check as a dictionary."""
+    bound = evidence.bound
+    return {
+        "theorem": bound.theorem.name,
+        "verdict": finding.verdict.name,
+        "reason": finding.reason,
+        "advice": finding.advice,
+        "column": evidence.conversion.column,
+        "constants": bound.values,
+        "predicted_exponent": bound.exponent,
+        "permitted_floor": bound.floor,
+        "fit": evidence.fit and asdict(evidence.fit),
+        "bound": evidence.comparison and asdict(evidence.comparison),
+        "missing": evidence.missing,
+        "violated": evidence.violated,
+        "notes": evidence.notes,
+    }

@@ -1,0 +1,63 @@
+"""The figure of `check`: the curve, its running mean, floor, fitted and predicted slope, bound."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+import numpy as np
+
+from theory.questions.check import Evidence, Finding
+from theory.questions.comparison import bound_along
+from theory.questions.fit import binned
+from theory.questions.quantities import Curve, factor, running_mean
+
+__all__ = ["figure"]
+
+MAX_POINTS = 4000
+
+
+def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
+    """Return a Matplotlib figure, in the units of the logged column."""
+    from matplotlib.figure import Figure  # an optional dependency
+
+    drawn = Figure(figsize=(7.5, 4.8), layout="constrained")
+    axes, chosen, fit = drawn.subplots(), evidence.conversion, evidence.fit
+    shown = np.unique(np.geomspace(1, len(curve.t), MAX_POINTS).round().astype(int)) - 1
+    t, bins = curve.t[shown], binned(curve.t, curve.runs)
+    axes.set_xscale("log")
+    if bins.y.min() > 0 or (curve.absolute and bins.y.max() > 0):
+        axes.set_yscale("log", nonpositive="mask")
+    axes.plot(t, curve.mean[shown], color="0.8", linewidth=0.7, label="logged")
+    axes.plot(bins.t, bins.y, "o", color="C0", markersize=3, label="mean of each bin")
+    if chosen.averaged:
+        average = running_mean(curve.t, curve.mean)
+        axes.plot(t, average[shown], color="C0", label="mean over steps so far")
+    lowest = axes.get_ylim()[0]
+    floor = fit.floor.value if fit and fit.floor else 0.0
+    if floor:
+        axes.axhline(floor, color="0.3", linestyle=":", label=f"floor {floor:.3g}")
+    if fit and (fitted := fit.exponent):
+        x = np.geomspace(fitted.first, fitted.last, 30)
+        excess = np.maximum(np.interp(x - fit.shift, bins.t, bins.y) - floor, curve.resolution)
+        start = np.exp(np.mean(np.log(excess) - fitted.value * np.log(x / x[0])))
+        lines = (("fitted", fitted.value, "C1-"), ("predicted", evidence.bound.exponent, "C2--"))
+        for name, power, style in lines:
+            if math.isfinite(power):
+                y = floor + start * (x / x[0]) ** power
+                axes.plot(x - fit.shift, y, style, label=f"{name} exponent {power:.2f}")
+    values = evidence.bound.values
+    scale = factor(chosen.lower, values) or factor(chosen.upper, values)
+    if evidence.comparison and scale:
+        label = "bound" if chosen.column == chosen.target else "bound, converted"
+        axes.plot(t, bound_along(evidence.bound, t, chosen.averaged) / scale, "C3", label=label)
+        if axes.get_yscale() == "log":
+            axes.set_ylim(bottom=max(axes.get_ylim()[0], lowest / 1e3))
+    name = "loss - f*" if curve.column == "loss" and curve.absolute else curve.column
+    axes.set(
+        xlabel="step, counted from 1",
+        ylabel=name if chosen.power == 1 else f"sqrt({name})",
+        title=f"{evidence.bound.theorem.name}: {finding.verdict.name}",
+    )
+    axes.legend(fontsize="small")
+    return drawn

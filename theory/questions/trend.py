@@ -1,0 +1,115 @@
+"""The coarse shape of a curve: whether it falls, rises, stays level or freezes."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+import numpy as np
+from scipy.signal import detrend
+from scipy.stats import linregress
+
+from theory.questions.quantities import Curve
+from theory.testbed import Floats
+
+__all__ = ["ABRUPT", "Trend", "frozen_from", "trend"]
+
+ABRUPT = 4  # changes before a constant stretch that show whether the curve slowed down
+SIGMAS = 4.0  # standard errors that make a difference significant
+
+
+@dataclass(frozen=True)
+class Trend:
+    """A comparison of the end of a curve with its earlier parts.
+
+    Parameters
+    ----------
+    start, end, best : float
+        The first value, the mean of the last tenth, and the lowest mean of any tenth.
+    noise : float
+        The standard deviation of one value near the end.
+    fall, rise : float
+        The largest significant decrease and increase from an earlier level to the end; else 0.
+    unclear : bool
+        Whether noise could hide a substantial change.
+    above_start : bool
+        Whether the curve ends significantly above its start.
+    growing : bool
+        Whether it increases throughout its second half.
+    """
+
+    start: float
+    end: float
+    best: float
+    noise: float
+    fall: float
+    rise: float
+    unclear: bool
+    above_start: bool
+    growing: bool
+
+
+def _scatter(y: Floats) -> float:
+    """Return the standard deviation about a straight line."""
+    return float(detrend(y).std(ddof=2))
+
+
+def trend(curve: Curve) -> Trend:
+    """Describe a curve of at least 10 points."""
+    y = curve.mean
+    tenths = np.array([part.mean() for part in np.array_split(y, 10)])
+    size = len(y) // 10
+    noise = _scatter(y[-max(len(y) // 4, 7) :])
+    end, error = float(tenths[-1]), noise / math.sqrt(size)
+    heads = [(float(y[: 2**k].mean()), 2**k) for k in range((len(y) // 3).bit_length())]
+    falls = [
+        level - end
+        for level, count in [*heads, *((float(level), size) for level in tenths[:5])]
+        if level - end > SIGMAS * math.hypot(noise / math.sqrt(count), error) + curve.resolution
+        and (count > 1 or level > y[len(y) // 2 :].max() + 2 * noise)  # noise may be skewed
+    ]
+    line, span = linregress(np.log(curve.t), y), math.log(curve.t[-1] / curve.t[0])
+    drop, doubt = -float(line.slope) * span, float(np.nan_to_num(line.stderr)) * span
+    if drop > SIGMAS * doubt + curve.resolution and y[0] - end > noise:
+        falls.append(min(drop, float(y[0]) - end))
+    suggested = drop > 2 * doubt + 0.05 * abs(end) or abs(y[0] - end) > 2 * noise + 0.2 * abs(end)
+    early = min(noise, float(np.diff(y[:20], 2).std()) / math.sqrt(6))
+    growing = bool((np.diff(tenths[4:]) > curve.resolution).all())
+    above_start = all(end > level for level, _ in heads[:3]) and any(
+        end - level > SIGMAS * math.hypot(early / math.sqrt(count), 0 if growing else error)
+        for level, count in heads
+    )
+    above_start |= bool(y[len(y) // 2 :].min() > 3 * y[0] > 0)  # however wildly it oscillates
+    rise = end - float(tenths.min())
+    # Values at a noise floor are correlated, so a rise must exceed the scatter of single values.
+    significant = rise > SIGMAS * (error if growing else noise) + curve.resolution
+    return Trend(
+        start=float(y[0]),
+        end=end,
+        best=float(tenths.min()),
+        noise=noise,
+        fall=max(falls, default=0.0),
+        rise=rise if significant else 0.0,
+        unclear=bool(suggested or doubt > 0.3 * abs(end)),
+        above_start=above_start and end - y[0] > 0.05 * abs(y[0]),
+        growing=growing,
+    )
+
+
+def frozen_from(curve: Curve) -> int | None:
+    """Return the index from which the value stays identical, unless it converged there.
+
+    A converging curve changes less and less until rounding hides it. A frozen one stops abruptly.
+    """
+    y = curve.mean
+    if abs(y[-1]) <= 10 * curve.resolution:
+        return None
+    changes = np.flatnonzero(np.diff(y))
+    if not len(changes):
+        return 0 if curve.absolute or curve.t[0] == 1 else None
+    index = int(changes[-1]) + 1
+    recent = np.abs(np.diff(y[: index + 1]))[-ABRUPT:]
+    if len(y) - index < max(5, len(y) // 5):
+        return None
+    abrupt = recent.min() > 20 * curve.resolution and recent[-2:].sum() > 0.1 * recent[:2].sum()
+    return index if abrupt else None

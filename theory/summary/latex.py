@@ -1,0 +1,157 @@
+"""Symbols, measures and assumptions in LaTeX, in the subset that Markdown renderers leave intact.
+
+A measure or assumption without an entry here is shown as plain text.
+"""
+
+from __future__ import annotations
+
+import re
+
+import sympy as sp
+from sympy.printing.latex import LatexPrinter
+
+from theory.statement import Assumption, Measure
+from theory.symbols import symbol
+
+__all__ = ["assumption", "escape", "latex", "measure"]
+
+SYMBOLS = {
+    "gam": r"\gamma",
+    "gc": r"\gamma_c",
+    "lam": r"\lambda",
+    "neg": r"\lambda_{-}",
+    "mom": r"\beta",
+    "bW": r"\beta_W",
+    "Pw": "P",
+    "Tp": "T_p",
+    "Fd": "F",
+    "Lmax": r"L_{\max}",
+    "Ltil": r"\tilde{L}",
+    "taumax": r"\tau_{\max}",
+    "tauavg": r"\bar{\tau}",
+    "tauC": r"\tau_C",
+    "skew": r"\chi",
+}
+SQUARES = {
+    "sigma2": r"\sigma",
+    "zeta2": r"\zeta",
+    "ss": r"\sigma_{\star}",
+    "zs": r"\zeta_{\star}",
+    "R2": "R",
+    "G2": "G",
+}
+# In the two tables, |...| is a norm, E an expectation, and AVG_t and AVG_i are means.
+SHORTHAND = {
+    r"\|(.*?)\|": r"\\lVert \1 \\rVert",
+    r"\bE\b": r"\\mathbb{E}",
+    "AVG_t": r"\\frac{1}{T} \\sum_{t=0}^{T-1}",
+    "AVG_i": r"\\frac{1}{n} \\sum_i",
+    r"\*": r"^\\star",
+}
+MEASURES = {
+    "GRADSQ": r"AVG_t E |\nabla f(v_t)|^2",
+    "GRADSQ_X": r"AVG_t E |\nabla f(x_t)|^2",
+    "GRAD1": r"AVG_t E |\nabla f(v_t)|_1",
+    "CUT": r"AVG_t \min(|\nabla f(v_t)|, c) |\nabla f(v_t)|",
+    "GAP": "AVG_t E f(v_t) - f*",
+    "GAP_X": "AVG_t E f(x_t) - f*",
+    "LAST_GAP": "f(x_T) - f*",
+    "DIST": "E |v_T - x*|^2",
+    "DIST_X": "AVG_i E |x_{i,T} - x*|^2",
+    "CONSENSUS": "|X_T - J X_0|_F",
+    "GROWTH": r"\limsup_{t \to \infty} |x_t - x*|^{1/t}",
+    "GROWTH_X": r"\limsup_{t \to \infty} \max_i |x_{i,t} - x*|^{1/t}",
+}
+ASSUMPTIONS = {
+    "SMOOTH": "$f$ is $L$-smooth, and so is every $f_i$ where workers hold different models",
+    "SMOOTH_BY_ENTRY": r"$f(x + z) \le f(x) + \langle \nabla f(x), z \rangle + \frac{1}{2} \sum_j "
+    r"\ell_j z_j^2$, and $L_1 = \sum_j \ell_j$",
+    "CONVEX": "$f$ is convex",
+    "STRONGLY_CONVEX": r"$f$ is $\mu$-strongly convex, and so is every $f_i$ where workers hold "
+    "different models",
+    "EACH_CONVEX": "every $f_i$ is convex and $L$-smooth",
+    "EQUAL": "$f_i = f$ for every worker",
+    "VARIANCE": r"the noise of a worker has variance at most $\sigma^2$",
+    "VARIANCE_BY_ENTRY": r"a worker's noise in entry $j$ has standard deviation at most "
+    r"$\sigma_j$; $s_1 = \sum_j \sigma_j$",
+    "HETEROGENEITY": r"$AVG_i |\nabla f_i(x) - \nabla f(x)|^2 \le \zeta^2$",
+    "DRAWN": r"each gradient comes from a uniformly sampled loss $f_j$; "
+    r"$f = \frac{1}{m} \sum_j f_j$",
+    "SMOOTH_LOSSES": r"every $f_j$ is convex and $L_{\max}$-smooth",
+    "NOISE_AT_MINIMUM": r"$\frac{1}{m} \sum_j |\nabla f_j(x*)|^2 \le \sigma_\star^2$",
+    "MIXING": r"$W$ is doubly stochastic and $|W - J|_2 = \lambda$",
+    "PULLING": r"$|I - W|_2 = \beta_W$",
+    "POSITIVE": "$W$ is symmetric and positive semidefinite",
+    "SYMMETRIC": r"$W$ is symmetric and doubly stochastic, with eigenvalues in $[-\lambda_{-}, 1)$ "
+    "besides one 1",
+    "SHARING": r"columns of $P$ add up to 1, $P \phi = \phi \gt 0$, and $\lambda = "
+    r"|P - \phi 1^\top|_2$ with the norm $\sum_i x_i^2 / \phi_i$",
+    "WEIGHTS": r"$w_0 = 1$, and $\chi^2$ is the ratio of the largest to the smallest "
+    r"$w_i^2 / \phi_i$ over the run",
+    "APART_AT_MINIMUM": r"$AVG_i |\nabla f_i(x*)|^2 \le \zeta_\star^2$",
+    "ALIKE": r"$f_i = f + \langle s_i, x \rangle$: workers differ by linear terms",
+    "DELAYS": r"delays are at most $\tau_{\max}$ and on average $\bar\tau$, at most $\tau_C$ other "
+    "gradients are in flight, and the schedule is independent of the noise",
+    "CONTRACTION": r"$E |C(x) - x|^2 \le (1 - \delta) |x|^2$",
+    "FAITHFUL": r"$E C(x) = x$ given $x$, and $E |C(x) - x|^2 \le \omega |x|^2$",
+    "SECOND_MOMENT": r"$AVG_i E |g_i|^2 \le G^2$ at every step",
+    "LATE": r"gradients are delayed by $\tau$ steps (at most $\tau$ if all workers share one "
+    "model), independently of the noise",
+    "REACH": r"$\frac{1}{2} E |x_t - x*|^2 \le F^2$ for all $t \le T$",
+    "MEETINGS": r"$W$ is random, independent of the past, doubly stochastic, and "
+    r"$|E W^\top W - J|_2 = \nu$",
+    "ONE_MASK": "$C$ is linear and shared by all workers: $AVG_i C(x_i) = C(AVG_i x_i)$",
+    "SMOOTH_ON_AVERAGE": r"$AVG_i |\nabla f_i(x) - \nabla f_i(y)|^2 \le \tilde{L}^2 |x - y|^2$",
+}
+_ROOTS = {name: sp.Symbol(f"{name}root", positive=True) for name in SQUARES}
+_NAMES = {symbol(name): text for name, text in SYMBOLS.items()}
+_NAMES |= {_ROOTS[name]: text for name, text in SQUARES.items()}
+
+
+def latex(expression: sp.Basic) -> str:
+    """Return a formula or condition in the usual notation: sigma2 as sigma squared, and so on."""
+    for rest in expression.atoms(sp.Mod):
+        return rf"{latex(rest.args[1])} \text{{ divides }} {latex(rest.args[0])}"
+    if isinstance(expression, sp.Rel):
+        relation = {"<": r"\lt", ">": r"\gt", "<=": r"\le", ">=": r"\ge", "==": "=", "!=": r"\ne"}
+        return f"{latex(expression.lhs)} {relation[expression.rel_op]} {latex(expression.rhs)}"
+    if isinstance(expression, sp.Min):  # substituting would compare the arguments, which is slow
+        return rf"\min\left({', '.join(sorted(map(latex, expression.args), key=_size))}\right)"
+    squared = expression.xreplace({symbol(name): root**2 for name, root in _ROOTS.items()})
+    text = _Printer({"symbol_names": _NAMES, "fold_frac_powers": True}).doprint(squared)
+    return str(text).replace("|", r"\vert ")
+
+
+def _size(text: str) -> tuple[int, str]:
+    return len(text), text
+
+
+class _Printer(LatexPrinter):  # type: ignore[misc]
+    """Write positive terms first: 1 - gamma mu."""
+
+    def _as_ordered_terms(self, expr: sp.Expr, order: str | None = None) -> list[sp.Expr]:
+        return sorted(expr.as_ordered_terms(), key=lambda term: term.could_extract_minus_sign())
+
+
+def _expanded(text: str) -> str:
+    for pattern, replacement in SHORTHAND.items():
+        text = re.sub(pattern, replacement, text)
+    return text
+
+
+def measure(quantity: Measure) -> str:
+    """Return the bounded quantity as a formula."""
+    known = MEASURES.get(quantity.name)
+    return _expanded(known) if known else rf"\text{{{escape(quantity.value)}}}"
+
+
+def assumption(hypothesis: Assumption) -> str:
+    """Return an assumption as Markdown with inline formulas."""
+    known = ASSUMPTIONS.get(hypothesis.name)
+    return _expanded(known) if known else re.sub(r"([*_<|])", r"\\\1", hypothesis.value)
+
+
+def escape(text: str) -> str:
+    """Return plain text for LaTeX."""
+    special = {"\\": r"\textbackslash{}", "^": r"\^{}", "~": r"\~{}"}
+    return re.sub(r"[\\^~&%$#_{}]", lambda match: special.get(match[0], "\\" + match[0]), text)

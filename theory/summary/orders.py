@@ -1,0 +1,143 @@
+"""Reduce a rate to its order: a sum of monomials, without constant and logarithmic factors.
+
+Every parameter is rewritten as a variable that is at least 1 and grows with the difficulty, such
+as 1 / (1 - lam). A monomial is then dropped if another has no smaller exponent in any of them.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable
+from functools import cache
+from itertools import combinations, product
+
+import sympy as sp
+
+from theory.evaluation import Precise
+from theory.symbols import symbol
+
+__all__ = ["SHOWN", "exponent", "order", "rescaled", "transient"]
+
+n, T = symbol("n"), symbol("T")
+GAP, RATIO, VARIANCE, MEMORY = sp.symbols("GAP RATIO VARIANCE MEMORY", positive=True)
+NOISE = sigma, zeta, G = sp.symbols("sigma zeta G", positive=True)  # of any size
+RESCALED = {
+    **dict.fromkeys(("L", "Lmax", "Ltil", "mu", "a", "Delta", "R2", "Fd", "G0"), sp.Integer(1)),
+    **dict.fromkeys(("sigma2", "ss"), sigma**2),
+    **dict.fromkeys(("zeta2", "zs"), zeta**2),
+    **dict.fromkeys(("lam", "nu"), 1 - 1 / GAP),
+    "G2": G**2,
+    "delta": 1 / RATIO,
+    "omega": VARIANCE - 1,
+    "mom": 1 - 1 / MEMORY,
+    "bW": sp.Integer(2),  # its largest value
+}
+SHOWN = {
+    GAP: 1 / sp.Symbol("p", positive=True),
+    RATIO: 1 / symbol("delta"),
+    VARIANCE: sp.Symbol("q", positive=True),
+    MEMORY: 1 / (1 - symbol("mom")),
+}
+
+
+def rescaled(expression: sp.Expr) -> sp.Expr:
+    """Rewrite in the variables of this module; problem constants and logarithms become 1."""
+    expression = expression.xreplace(dict.fromkeys(expression.atoms(sp.log), sp.Integer(1)))
+    return expression.xreplace({symbol(name): value for name, value in RESCALED.items()})
+
+
+def exponent(monomial: sp.Expr, variable: sp.Symbol) -> sp.Rational:
+    """Return the power of `variable` in a monomial."""
+    return sp.Rational(monomial.as_powers_dict().get(variable, 0))
+
+
+def _pruned(monomials: Iterable[sp.Expr]) -> tuple[sp.Expr, ...]:
+    """Drop each monomial that is at most another, or the geometric mean of two others."""
+    kept = sorted(set(monomials), key=lambda x: (-exponent(x, T), sp.default_sort_key(x)))
+    powers = {x: Counter({} if x == 1 else x.as_powers_dict()) for x in kept}
+    bases = {base for x in kept for base in powers[x]}
+
+    def dominated(x: sp.Expr, y: sp.Expr, z: sp.Expr) -> bool:
+        gaps = ((base, powers[y][base] + powers[z][base] - 2 * powers[x][base]) for base in bases)
+        return all(k == 0 or (k > 0 and base.is_Symbol and base not in NOISE) for base, k in gaps)
+
+    for x in powers:
+        others = [y for y in kept if y != x]
+        pairs = combinations([y for y in others if powers[y][T] == powers[x][T]], 2)
+        if any(dominated(x, y, y) for y in others) or any(dominated(x, *pair) for pair in pairs):
+            kept = others
+    return tuple(kept)
+
+
+def _monomial(total: sp.Expr) -> sp.Expr | None:
+    """Return the monomial that is within a constant factor of a sum, if there is one.
+
+    Terms may cancel, as in 1 - sqrt(1 - 1/x), so the exponents are measured, and then confirmed at
+    every combination of small and large values.
+    """
+    variables = sorted(total.free_symbols, key=str)
+    function = Precise("a sum", total)
+
+    def size(decades: Iterable[int]) -> float:
+        point = {str(x): 2 * 10.0**k for x, k in zip(variables, decades, strict=True)}
+        return math.log10(function(point))
+
+    try:
+        corners = {corner: size(corner) for corner in product((0, 9), repeat=len(variables))}
+        far = corners[(9,) * len(variables)]
+        sixths = [round(6 * (size(9 + (x == y) for y in variables) - far)) for x in variables]
+    except (ValueError, TypeError, ZeroDivisionError):  # not positive everywhere
+        return None
+    errors = [
+        value - sum(k * power / 6 for k, power in zip(corner, sixths, strict=True))
+        for corner, value in corners.items()
+    ]
+    if max(errors) - min(errors) > 2:
+        return None
+    return sp.Mul(*(x ** sp.Rational(k, 6) for x, k in zip(variables, sixths, strict=True)))
+
+
+@cache
+def order(expression: sp.Expr) -> tuple[sp.Expr, ...]:
+    """Return monomials whose sum bounds a rescaled expression, the slowest in T first.
+
+    A denominator that is no monomial is kept as it is.
+    """
+    if expression.is_number:
+        return (sp.Integer(1),) if expression else ()
+    if expression.is_Add and not expression.has(*NOISE):
+        if (single := _monomial(expression)) is not None:
+            return (single,)
+    if expression.is_Add or isinstance(expression, sp.Max | sp.Abs):
+        return _pruned(x for term in expression.args for x in order(term))
+    if expression.is_Mul:
+        return _pruned(sp.Mul(*factors) for factors in product(*map(order, expression.args)))
+    if expression.is_Pow and expression.exp.is_Rational:
+        base, power = expression.args
+        if power > 0:
+            return _pruned(sp.powdenest(x**power, force=True) for x in order(base))
+        if isinstance(base, sp.Min):
+            return _pruned(x for term in base.args for x in order(term**power))
+        if not base.has(*NOISE) and (single := _monomial(base)) is not None:
+            return (single**power,)
+    return (expression,)
+
+
+def transient(rate: Iterable[sp.Expr], also: Iterable[sp.Expr] = ()) -> tuple[sp.Expr, ...] | None:
+    """Return the order of T from which the leading term dominates, for noise of order 1.
+
+    `also` are other lower limits on T. The result is None if there is no linear speed-up, that is,
+    if the leading term is not a function of n T.
+    """
+    terms = _pruned(x.xreplace(dict.fromkeys(NOISE, sp.Integer(1))) for x in rate)
+    slowest = exponent(terms[0], T)
+    leading = [x for x in terms if exponent(x, T) == slowest]
+    if any(exponent(x, n) != slowest for x in leading):
+        return None
+    limits = [
+        sp.powdenest((x / leading[0]).subs(T, 1) ** (1 / (slowest - exponent(x, T))), force=True)
+        for x in terms
+        if x not in leading
+    ]
+    return _pruned([*limits, *also]) or (sp.Integer(1),)
