@@ -91,10 +91,14 @@ speed: $(READY)  ## check microbenchmarks against their limits
 	$(if $(NP)$(ARGS),,python -m bench.cluster --hosts 2 --ranks 2 -- links --only auto || test $$? = 77 || code=1;) \
 	exit $$code
 
-peers: $(READY)  ## time a training step against PyTorch DDP; installs PyTorch if needed
+peers: $(READY)  ## time and memory against PyTorch DDP; installs PyTorch, downloads distilgpt2
 	@python -c 'import torch' 2>/dev/null || \
 	    python -m pip install -qq --disable-pip-version-check '$(TORCH)'
-	@for n in $(or $(NP),2 4); do mpirun -np $$n python -m mpiddl.bench peers $(ARGS) || exit; done
+	@python -m pip install -qq --disable-pip-version-check transformers
+	@code=0; for n in $(or $(NP),2 4); do mpirun -np $$n python -m mpiddl.bench peers $(ARGS) || code=1; done; \
+	$(if $(NP)$(ARGS),,mpirun -np 2 python -m mpiddl.bench peers --only gpt2 || code=1; \
+	    python -m bench.cluster --hosts 2 --ranks 1 -- peers || test $$? = 77 || code=1;) \
+	exit $$code
 
 cluster: $(READY)  ## run a bench command on an emulated cluster
 	@python -m bench.cluster --hosts $(HOSTS) --bandwidth $(BANDWIDTH) --ranks $(or $(NP),2) -- $(ARGS) \

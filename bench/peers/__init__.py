@@ -1,4 +1,4 @@
-"""`peers`: compare the step times of mpiddl and PyTorch DDP on the same ranks in one run.
+"""`peers`: compare the time and memory of mpiddl and PyTorch DDP on the same ranks in one run.
 
     mpirun -np 2 python -m mpiddl.bench peers        (make peers installs PyTorch)
 
@@ -9,7 +9,9 @@ mpiddl runs its regular training loop with `shared` (shared memory) and with `al
 as between machines). PyTorch runs DistributedDataParallel over Gloo with its default options, to
 which the limit applies, and with its fastest options.
 
-Reading order: models.py, ours.py, theirs.py, command.py.
+Reading order: command.py; models.py, ours.py and theirs.py for NumPy models. The other parts train
+one PyTorch module both ways (loops.py): own_loop.py, memory.py, language_model.py and
+time_to_target.py.
 """
 
 import mpiddl.pytorch  # noqa: F401 - imported first for its error message if PyTorch is missing

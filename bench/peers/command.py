@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import platform
 from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
 
 from bench.options import Options
+from bench.peers.language_model import language_model
+from bench.peers.memory import memory
 from bench.peers.models import MODELS, Model
 from bench.peers.ours import MESSAGES, adapted, seconds, value
+from bench.peers.own_loop import setup_time, step_time
 from bench.peers.theirs import Theirs, gloo
+from bench.peers.time_to_target import time_to_target
 from bench.run import opening, refuse_together
 from bench.speed.command import conclude
 from bench.speed.measure import Measure, judged, of_repetitions
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
+from mpiddl.registry import unknown
 
 __all__ = ["peers"]
 
@@ -41,13 +47,37 @@ def peers(options: Options) -> None:
             raise ConfigurationError(
                 "peers needs at least two ranks: mpirun -np 2 python -m mpiddl.bench peers"
             )
+        parts = _parts(comm, options.only)
         refuse_together(comm, options.out, file=True)
         console, machine = opening(comm)  # prints the header; console is None except on rank 0
         with gloo(comm):
-            pairs = [Pairs(comm, model) for model in MODELS]
-            measures = [row for one in pairs for row in one.measures()]
+            measures = [row for name in parts for row in PARTS[name](comm)]
     if console is not None:
         conclude(console, machine, comm.size, measures, 1, options.out)
+
+
+def _numpy_models(comm: MPICommunicator) -> Iterator[Measure]:
+    for pairs in [Pairs(comm, model) for model in MODELS]:
+        yield from pairs.measures()
+
+
+PARTS = {
+    "numpy": _numpy_models,
+    "step": step_time,
+    "setup": setup_time,
+    "memory": memory,
+    "gpt2": language_model,
+    "target": time_to_target,
+}
+
+
+def _parts(comm: MPICommunicator, chosen: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the `chosen` parts, by default those that suit the hosts and download nothing."""
+    for name in chosen:
+        if name not in PARTS:
+            raise ConfigurationError(unknown("part", name, PARTS))
+    one_host = len(set(comm.allgather(platform.node()))) == 1
+    return chosen or (("numpy", "step", "setup", "memory") if one_host else ("target",))
 
 
 class Pairs:

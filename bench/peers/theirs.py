@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import tempfile
 import time
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ from torch import distributed
 from torch.nn.parallel import DistributedDataParallel
 
 from bench.peers.models import Model, arranged, images
+from mpiddl.errors import ConfigurationError
 from mpiddl.problems.network import Network
 
 if TYPE_CHECKING:
@@ -29,11 +31,17 @@ FASTEST = {"gradient_as_bucket_view": True, "static_graph": True}
 
 @contextmanager
 def gloo(comm: MPICommunicator) -> Iterator[None]:
-    """Open a Gloo process group on the ranks of `comm`, which must share a machine; collective."""
-    os.environ.setdefault("GLOO_SOCKET_IFNAME", "lo")
+    """Open a Gloo process group on the ranks of `comm`, which must share TMPDIR; collective."""
+    interfaces = [name for _, name in socket.if_nameindex()]
+    if len(set(comm.allgather(socket.gethostname()))) == 1:
+        os.environ.setdefault("GLOO_SOCKET_IFNAME", "lo")
+    elif "eth0" in interfaces:  # as on emulated hosts
+        os.environ.setdefault("GLOO_SOCKET_IFNAME", "eth0")
     torch.set_num_threads(1)
     with tempfile.TemporaryDirectory() as folder:
         path = Path(comm.allgather(folder)[0]) / "store"
+        if not all(comm.allgather(path.parent.is_dir())):
+            raise ConfigurationError("Gloo needs a folder that all hosts share: set TMPDIR to one")
         store = distributed.FileStore(str(path), comm.size)
         distributed.init_process_group("gloo", store=store, rank=comm.rank, world_size=comm.size)
         try:

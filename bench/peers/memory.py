@@ -1,0 +1,81 @@
+"""Peak resident memory of training, above that of the process before the model is built."""
+
+from __future__ import annotations
+
+import ctypes
+import gc
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+from torch import nn
+from torch.utils.data import DataLoader, TensorDataset
+
+from bench.peers.loops import Loop, Method, Workload, ddp, distributed
+from bench.speed.measure import Measure, of_repetitions
+from mpiddl.comm.mpi import MPICommunicator
+from mpiddl.pytorch import TorchProblem
+from mpiddl.train import Run, run
+from mpiddl.variant import Variant
+
+__all__ = ["OF_DDP", "memory", "peak"]
+
+WIDTH, SAMPLES, REPETITIONS = 1024, 16, 3
+MODEL_BYTES = 2 * 4 * WIDTH * (WIDTH + 1)  # 8.4 MB
+OF_DDP, MODELS_IN_RUN, GROWTH = 1.25, 16, 1.05  # limits
+
+
+def _status(field: str) -> int:
+    lines = Path("/proc/self/status").read_text("utf-8").splitlines()
+    return next(int(line.split()[1]) * 1024 for line in lines if line.startswith(field))
+
+
+def peak(comm: MPICommunicator, work: Callable[[], object]) -> int:
+    """Return the most bytes by which `work` raises the resident memory of a rank; collective."""
+    gc.collect()
+    getattr(ctypes.CDLL(None), "malloc_trim", int)(0)  # glibc keeps freed pages otherwise
+    Path("/proc/self/clear_refs").write_text("5", "utf-8")  # resets this process's peak
+    before = _status("VmRSS")
+    work()
+    return int(max(comm.allgather(_status("VmHWM") - before)))
+
+
+def _module() -> Any:
+    torch.manual_seed(0)
+    return nn.Sequential(nn.Linear(WIDTH, WIDTH), nn.ReLU(), nn.Linear(WIDTH, WIDTH))
+
+
+def memory(comm: MPICommunicator) -> Iterator[Measure]:
+    """Yield the peaks for an 8.4 MB model with Adam; collective."""
+    torch.manual_seed(0)
+    inputs, targets = torch.randn(2, SAMPLES, WIDTH)
+    loss = nn.MSELoss()
+    workload = Workload(_module, torch.optim.Adam, lambda module, _: loss(module(inputs), targets))
+
+    def own_loop(method: Method, steps: int) -> None:
+        with Loop(workload, method) as loop:
+            loop.train(steps)
+
+    def with_curve(rounds: int) -> None:
+        loader = DataLoader(TensorDataset(inputs, targets), SAMPLES)
+        problem = TorchProblem(_module(), loss, loader, comm.size)
+        run(Run(Variant.parse("bsp / allreduce / identity / whole / adam:0.001"), problem, rounds))
+
+    def models(work: Callable[[int], None], steps: int) -> Any:
+        work(1)  # imports and caches are not counted
+        peaks = [peak(comm, partial(work, steps)) for _ in range(REPETITIONS)]
+        return np.array(peaks) / MODEL_BYTES
+
+    theirs = models(partial(own_loop, ddp), 10)
+    yield of_repetitions("memory, DDP", "models", theirs)
+    for architecture in ("allreduce", "allreduce:auto"):
+        work = partial(own_loop, distributed(f"bsp / {architecture}"))
+        ours = models(work, 10)
+        yield of_repetitions(f"memory, {architecture}", "x DDP", ours / theirs, OF_DDP)
+    yield of_repetitions("memory, 10x the steps", "x", models(work, 100) / ours, GROWTH)
+    short, long = models(with_curve, 5), models(with_curve, 50)
+    yield of_repetitions("memory, run with curve", "models", long, MODELS_IN_RUN)
+    yield of_repetitions("memory, run, 10x the rounds", "x", long / short, GROWTH)
