@@ -40,9 +40,11 @@ for folder in ("resumed", "whole"):
 
 def test_each_method_resumes_to_the_same_weights(tmp_path):
     killed = launch(2, ["-c", SCRIPT, str(tmp_path), "first"])
-    assert killed.code != 0 and "Traceback" not in killed.err, killed.all
+    assert killed.code != 0, killed.all
+    assert "Traceback" not in killed.err, killed.all
     job = launch(2, ["-c", SCRIPT, str(tmp_path), "second"])
     assert job.code == 0, job.all
     assert (job.out.count("step 6:"), job.out.count("step 7:")) == (3, 6)
     finals = [line for line in job.out.splitlines() if "weights" in line]
-    assert finals[:3] == finals[3:] and len(set(finals)) == 3
+    assert finals[:3] == finals[3:]
+    assert len(set(finals)) == 3

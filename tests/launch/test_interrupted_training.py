@@ -69,11 +69,12 @@ def assert_resumes(interface, text, folder, after):
     problem = mpiddl.problem("nc", 3 - variant.architecture.servers, seed=0, layers=2)
     expected = mpiddl.simulate(mpiddl.Run(variant, problem, ROUNDS))[0].x
     first, digest = job.out.split()
-    assert int(first) > after and digest == sha256(expected).hexdigest()
+    assert int(first) > after
+    assert digest == sha256(expected).hexdigest()
 
 
 @pytest.mark.sampled(most=1)
-@pytest.mark.parametrize("interface, variant", [("run", SERVED), ("Trainer", PIPELINED)])
+@pytest.mark.parametrize(("interface", "variant"), [("run", SERVED), ("Trainer", PIPELINED)])
 def test_resume_after_kill_9_at_random_moments(interface, variant, tmp_path):
     for attempt in range(sweep(quick=1, full=5)):
         job = start(interface, variant, tmp_path, 1, signal.SIGKILL, attempt % 3, at=2)
@@ -87,7 +88,8 @@ def test_resume_after_kill_9_at_random_moments(interface, variant, tmp_path):
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGUSR1])
 def test_a_signal_to_one_rank_saves_on_all(interface, variant, number, tmp_path):
     job = start(interface, variant, tmp_path, 1000, number, victim=2, at=9)
-    assert job.code == 128 + number and "Traceback" not in job.err, job.all
+    assert job.code == 128 + number, job.all
+    assert "Traceback" not in job.err, job.all
     assert job.err.count(f"stopped by {number.name}; saved a checkpoint") == 1, job.all
     assert_resumes(interface, variant, tmp_path, after=8)
 
@@ -104,7 +106,7 @@ STEP = "t.step(t.params)"
 
 
 @pytest.mark.parametrize(
-    "options, fault, others, message",
+    ("options", "fault", "others", "message"),
     [
         ("", "raise KeyError('label')", "world.Barrier()", "KeyError: 'label'"),
         ("", "sys.exit(0)", STEP, "rank 1 called close() after 0 rounds"),
@@ -113,10 +115,12 @@ STEP = "t.step(t.params)"
 )
 def test_a_rank_that_leaves_or_stalls_ends_the_job(options, fault, others, message):
     job = launch(2, ["-c", LEAVE.format(options, fault, others)])
-    assert job.code != 0 and message in job.err, job.all
+    assert job.code != 0, job.all
+    assert message in job.err, job.all
     if options:
         report = next(line for line in job.err.splitlines() if line.startswith("mpiddl: rank 0"))
-        assert "no progress" in report and "recv from" in report, job.all
+        assert "no progress" in report, job.all
+        assert "recv from" in report, job.all
 
 
 def test_a_forgotten_close_is_made_at_exit():

@@ -129,7 +129,7 @@ def schedule(opt):
 
 @pytest.mark.filterwarnings("error:.*lr_scheduler")
 @pytest.mark.parametrize(
-    "build, variant, accumulate, to_none",
+    ("build", "variant", "accumulate", "to_none"),
     [
         (mlp, "bsp / allreduce:auto", None, False),
         (mlp, "bsp / allreduce / ef+identity / partitioned:256B,credit=512B", "no_sync", True),
@@ -172,7 +172,7 @@ def test_sparse_gradients_equal_ddp(comm, gloo):
     assert distance(ours, theirs) < 1e-12
 
 
-@pytest.mark.parametrize("warmup, variant", [(3, "post_local:4,after=4"), (None, "local:4")])
+@pytest.mark.parametrize(("warmup", "variant"), [(3, "post_local:4,after=4"), (None, "local:4")])
 def test_equals_post_local_sgd(comm, gloo, warmup, variant):
     from torch.distributed.algorithms.ddp_comm_hooks import post_localSGD_hook as hooks
     from torch.distributed.algorithms.model_averaging.averagers import PeriodicModelAverager
@@ -207,7 +207,8 @@ def test_equals_the_powersgd_hook(comm, gloo, monkeypatch):
     ours = built(mlp, comm.rank)
     with distributed(ours, adamw(ours), "bsp / allreduce / ef+after:2*powersgd:2") as opt:
         train(ours, opt)
-    assert "efg+" in opt.variant and distance(ours, theirs) < 1e-12
+    assert "efg+" in opt.variant
+    assert distance(ours, theirs) < 1e-12
 
 
 def nesterov(parameters):
@@ -280,7 +281,7 @@ def test_every_cell_trains(comm, variant):
 
 
 @pytest.mark.parametrize(
-    "build, variant, outer, dtype",
+    ("build", "variant", "outer", "dtype"),
     [
         (Mixed, "bsp / allreduce:auto / ef+powersgd:2", None, torch.float32),
         (Mixed, "local:4 / allreduce / ef+sign", nesterov, torch.float32),
@@ -337,7 +338,7 @@ def test_unequal_steps_raise_on_all_ranks(comm):
 
 
 @pytest.mark.parametrize(
-    "change, message",
+    ("change", "message"),
     [
         (lambda m: {"variant": "bsp / ps / sign / whole / sgd:1"}, "leave out the optimizer"),
         (lambda m: {"variant": "bsp / tracking:ring"}, "raw gradients"),

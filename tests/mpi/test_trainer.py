@@ -66,7 +66,8 @@ def test_trainer_equals_run_with_and_without_a_restart(comm, folder, text):
                 trainer.serve()
                 continue
             if restarted:
-                assert trainer.load(folder) == {"rank": comm.rank} and trainer.steps == 7
+                assert trainer.load(folder) == {"rank": comm.rank}
+                assert trainer.steps == 7
             else:
                 train(trainer, problem, 7)
                 trainer.save(folder, extra={"rank": comm.rank})
@@ -118,14 +119,17 @@ def test_a_busy_rank_keeps_serving(comm, folder, cell):
 @pytest.mark.parametrize("cell", ["bsp", "ssp:2", "local:2 / gossip:ring", "bsp / allreduce:auto"])
 @pytest.mark.parametrize("entries", [3, 100_000])
 def test_unequal_steps_in_lockstep_raise_on_all_ranks(comm, cell, entries):
-    with pytest.raises(ConfigurationError, match=r"rank 1 called close\(\) after"):
+    def loop():
         with mpiddl.Trainer(np.ones(entries), cell) as trainer:
             for _ in range(2 if comm.rank == 1 else 9):
                 trainer.step(trainer.params)
 
+    with pytest.raises(ConfigurationError, match=r"rank 1 called close\(\) after"):
+        loop()
+
 
 @pytest.mark.parametrize(
-    "gradient, error, message",
+    ("gradient", "error", "message"),
     [
         (np.ones(1), ConfigurationError, r"on rank 1 has shape \(1,\)"),
         (np.ones(3) * 1j, ConfigurationError, "real numbers"),
@@ -143,12 +147,11 @@ def test_a_bad_gradient_on_one_rank_raises_on_all(comm, gradient, error, message
 def test_an_exception_on_one_rank_reaches_the_others(comm):
     with pytest.raises(KeyError if comm.rank == 1 else PeerFailed, match="label"):
         with mpiddl.Trainer(np.ones(3), "asp / ps"):
-            if comm.rank == 1:
-                raise KeyError("label")
+            ({} if comm.rank == 1 else {"label": 0}).pop("label")
 
 
 @pytest.mark.parametrize(
-    "arguments, message",
+    ("arguments", "message"),
     [
         (
             {"params": np.ones(4)},
@@ -180,10 +183,11 @@ def test_training_continues_after_failed_checkpoints(comm, folder, monkeypatch):
         trainer.save(folder, {"rng": rng})
         draw = rng.random()
         trainer.step(np.ones(3))
-        with monkeypatch.context() as patch, pytest.raises(CheckpointError, match="1 .*No space"):
+        with monkeypatch.context() as patch:
             if comm.rank == 1:
                 patch.setattr(np.lib.format, "write_array", full)
-            trainer.save(folder)
+            with pytest.raises(CheckpointError, match="1 .*No space"):
+                trainer.save(folder)
         with pytest.raises(CheckpointError, match=r"\['f'\], of type function"):
             trainer.save(folder, {"f": full})
         with pytest.raises(CheckpointError, match="make the same call"):

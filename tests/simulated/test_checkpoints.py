@@ -236,7 +236,8 @@ def test_unequal_steps_around_a_checkpoint_lose_and_repeat_no_update(cell, tmp_p
         for some in (plans, again):  # rolled back in the same job; resumed in a new one
             counts = open_ended(cell, some, tmp_path, seed)
             if any(name in cell for name in ("gossip", "backup", "easgd", "dc_asgd")):
-                assert np.isfinite(counts).all() and counts.any()  # these preserve no sum
+                assert np.isfinite(counts).all()
+                assert counts.any()
             else:
                 np.testing.assert_allclose(counts, np.add(before, after), atol=1e-12)
 
@@ -320,7 +321,8 @@ def test_a_crash_at_any_stage_of_a_save_leaves_a_checkpoint(tmp_path, monkeypatc
         results, rounds = checkpointed(job, copy)
         assert_same(results, expected)
         starts.add(min(rounds))
-        assert len(list(copy.glob("mpiddl-state-*"))) == 1 and (copy / "notes.txt").exists()
+        assert len(list(copy.glob("mpiddl-state-*"))) == 1
+        assert (copy / "notes.txt").exists()
     assert starts == {2, 3}
 
 
@@ -346,6 +348,7 @@ def test_callback_sees_every_round_without_a_curve(variant):
         replace(job, curve=False), callback=lambda p: seen.append(p._replace(x=p.x.copy()))
     )
     own = [one for one in seen if one.rank == 0]
-    assert len(seen) == 12 and [(one.clock, one.step) for one in own] == [(1, 2), (2, 4), (3, 6)]
+    assert len(seen) == 12
+    assert [(one.clock, one.step) for one in own] == [(1, 2), (2, 4), (3, 6)]
     assert results[0].curve is None
     assert own[-1].x.tobytes() == results[0].x.tobytes() == simulate(job)[0].x.tobytes()
