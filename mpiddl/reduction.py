@@ -22,7 +22,7 @@ from mpiddl.comm.collectives.blocks import blocks
 from mpiddl.comm.engine import Engine
 from mpiddl.comm.node import PROPOSAL
 from mpiddl.comm.out_of_band import Aside
-from mpiddl.comm.summation import divide
+from mpiddl.comm.summation import divide, sum_in_one_pass
 from mpiddl.devices import device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
@@ -302,7 +302,8 @@ class SharedGradient:
     def allreduce(self, op: str = "mean") -> Array:
         """Return the "mean" or "sum" of all ranks' `array`, which is unchanged; collective.
 
-        The result is read-only, and the next call overwrites it.
+        The result is read-only, and the next call overwrites it. It is bitwise identical on all
+        ranks, but may be rounded differently from that of `mpiddl.allreduce`.
         """
         comm, node, table = self._comm, self._node, self._table
         self._barrier(op)
@@ -314,10 +315,11 @@ class SharedGradient:
         if node.index < node.owners:
             mine, start = shards[node.index], sum(shard.size for shard in shards[: node.index])
             rows = table[:-1, start : start + mine.size]
+            add = sum_in_one_pass if node.size >= 4 else node.sum
             if len(node.groups) == 1:
-                node.sum(rows, mine, divisor)
+                add(rows, mine, divisor)
             else:
-                node.sum(rows, mine)
+                add(rows, mine, 1)
                 Engine(comm).run(auto.between_nodes(comm, node, mine, 0, divisor))
         auto.count_shards(comm, node, shards)
         self._barrier(op)

@@ -27,7 +27,7 @@ from mpiddl.comm.memory import require_host
 from mpiddl.comm.node import Node
 from mpiddl.comm.out_of_band import Aside, crowding, format_ranks
 from mpiddl.comm.slots import Steps
-from mpiddl.comm.tags import TAGS, Multiplexer, address, direct_tag
+from mpiddl.comm.tags import STREAMS, TAGS, Multiplexer, address, direct_tag
 from mpiddl.comm.transfers import (
     Incoming,
     Line,
@@ -96,9 +96,11 @@ class MPICommunicator(Aside):
         super().__init__(duplicate(base))
         self._chunk_bytes, self.staging = chunk_bytes, self._agree_on(chunk_bytes, staging)
         self._bucket: int | None = None
+        self._stream = 0
         self._lines: dict[tuple[int, int, object], Line] = {}
         self._multiplexers = Multiplexer(self._raw), Multiplexer(self._beside)
         self.windows = Windows(_machine(self._beside))
+        self.local_ranks = frozenset(self.windows.machine.allgather(self.rank))  # on this node
         self._nodes: dict[bool, Node] = {}  # filled on first use, for all buckets
         self.crowding = crowding(self.windows.machine)
         self._transfers = Transfers(MPI.Request.Testsome, self.crowding)
@@ -167,8 +169,8 @@ class MPICommunicator(Aside):
                 raise BufferMismatch(f"MPI supports {', '.join(map(str, TYPES))}; got {buf.dtype}")
             require_peer(self, peer, tag, TAGS)
             number, multiplexer = direct_tag(self._bucket, tag), None
-            if number is None:
-                number = address(self._bucket, tag)
+            if number is None or self._stream:
+                number = address(self._bucket, tag, self._stream)
                 multiplexer = self._multiplexers[self._raw is self._beside]
                 self._transfers.multiplexers.add(multiplexer)
             kind, name = TYPES[buf.dtype], self._name(tag)
@@ -194,7 +196,7 @@ class MPICommunicator(Aside):
         if blocking not in self._nodes:
             self.rendezvous()
             machine, groups = self.windows.machine, dict[int, list[int]]()
-            for rank, first in enumerate(self._beside.allgather(machine.bcast(self.rank))):
+            for rank, first in enumerate(self._beside.allgather(min(self.local_ranks))):
                 groups.setdefault(first, []).append(rank)
             node = Node(list(groups.values()), self.rank)
             if len(groups) < self.size and (len(groups) == 1 or not blocking):
@@ -230,7 +232,7 @@ class MPICommunicator(Aside):
         """Start an operation of `node()` on `x`; like a message, it is matched by its tag."""
         if not 0 <= tag < TAGS:
             raise ProtocolError(f"tags must be in [0, {TAGS}), got {tag}")
-        key = 2 * address(self._bucket, tag) + (self._raw is self._beside)
+        key = 2 * address(self._bucket, tag, self._stream) + (self._raw is self._beside)
         return self._nodes[False].start(key, self._name(tag), x, steps)
 
     def shared(self, like: Array) -> Array:
@@ -314,6 +316,13 @@ class MPICommunicator(Aside):
         lane = copy.copy(self)
         lane._bucket, lane._lines = index, {}
         return lane
+
+    def streams(self) -> list[MPICommunicator]:
+        """Return communicators for concurrent parts of one collective; their tags are separate."""
+        clones = [copy.copy(self) for _ in range(1, STREAMS)]
+        for index, clone in enumerate(clones, 1):
+            clone._stream, clone._lines = index, {}
+        return [self, *clones]
 
     def uncounted(self) -> MPICommunicator:
         """Return a communicator with separate tags and traffic counters, for measurements."""

@@ -15,17 +15,18 @@ from typing import Any
 import numpy as np
 from mpi4py import MPI
 
-__all__ = ["BOUND", "TAGS", "Multiplexer", "address", "direct_tag"]
+__all__ = ["BOUND", "STREAMS", "TAGS", "Multiplexer", "address", "direct_tag"]
 
 BOUND = 32_767
 HEADER, PAYLOAD = BOUND - 1, BOUND
 TAGS = 1 << 12  # tags per bucket
 DIRECT = 16
+STREAMS = 3  # independent message sequences within one tag; all but the first are multiplexed
 
 
-def address(bucket: int | None, tag: int) -> int:
+def address(bucket: int | None, tag: int, stream: int = 0) -> int:
     """Return a number that identifies `tag` of `bucket`; None is the communicator itself."""
-    return tag if bucket is None else (bucket + 1) * TAGS + tag
+    return (tag if bucket is None else (bucket + 1) * TAGS + tag) * STREAMS + stream
 
 
 def direct_tag(bucket: int | None, tag: int) -> int | None:

@@ -41,6 +41,8 @@ def placed(request, monkeypatch):
     monkeypatch.setattr(node, "SLOT", 1 << 15)
     monkeypatch.setattr(node, "SHORT", 1 << 10)
     monkeypatch.setattr(auto, "LONG", 1 << 10)
+    monkeypatch.setattr(auto, "PIECE", 40_000)
+    monkeypatch.setattr(auto, "MESSAGE", 1)
     with mpi.MPICommunicator() as comm:
         comm.full = request.param == "full /dev/shm"
         if comm.full and comm.rank == 0:
@@ -82,7 +84,7 @@ def test_the_zero_copy_form_equals_the_copying_one_on_all_ranks(placed):
         gradient.array = values[placed.rank]
         result = gradient.allreduce(op)
         assert np.allclose(result, getattr(values, op)(axis=0), atol=1e-5)
-        assert np.array_equal(result, mpiddl.allreduce(gradient.array, placed, op, "auto"))
+        assert np.allclose(result, mpiddl.allreduce(gradient.array, placed, op, "auto"), atol=1e-5)
         assert len(set(placed.allgather(result.tobytes()))) == 1
         assert not result.flags.writeable
     placed.reconcile()

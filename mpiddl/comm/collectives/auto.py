@@ -3,6 +3,7 @@
 Idea    On one node the vector is summed in shared memory (comm/node.py). On several, each node
         reduce-scatters it in shared memory, the owners of a shard sum it by messages, and each node
         all-gathers the shards. Without shared memory, as in the simulator, only messages are used.
+        Between nodes, several pieces of a long vector are in flight, which keeps the link busy.
         `mpiddl.allreduce` hands short vectors to MPI_Allreduce instead. A task cannot: MPI matches
         collectives by call order, and buckets start in any order.
 Cost    2 (n-1) m bytes in total. On one node they are counted as the messages of halving_doubling
@@ -16,6 +17,7 @@ Devices A CUDA-aware MPI gets messages. Otherwise the vector is copied to the ho
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
@@ -24,14 +26,15 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.buffers import require_target
-from mpiddl.comm.collectives import allreduces, collective, halving_doubling, ring
+from mpiddl.comm.collectives import allreduces, collective, halving_doubling
 from mpiddl.comm.collectives.blocks import blocks
 from mpiddl.comm.collectives.subgroup import among
-from mpiddl.comm.engine import Task
+from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.node import Node
 
 __all__ = ["allreduce", "between_nodes", "count_shards"]
 
+PIECE, MESSAGE = 2 << 20, 128 << 10  # least bytes of a pipelined piece, and of its part per rank
 LONG = 32 << 10  # bytes per rank from which the ring beats folding to a power of two
 
 
@@ -47,29 +50,58 @@ def allreduce(
     mpi: Any = comm
     node = mpi.node() if comm.size > 1 and hasattr(comm, "node") else None
     divisor, on_device = comm.size if mean else 1, not isinstance(x, np.ndarray)
-    if node and on_device and mpi.staging == "staged":
-        with mpi.staged(x, out) as host:
-            yield from allreduce(comm, host, tag, mean=mean)
-    elif not node or not node.shares or on_device:
-        if out is not x:
-            out[...] = x
-        yield from _by_messages(comm, out, tag, len(node.groups) if node else 1)
-        if divisor != 1:
-            out /= divisor
-    elif len(node.groups) == 1:
+    nodes = len(node.groups) if node else 1
+    if node and node.shares and nodes == 1 and not on_device:
         yield mpi.on_node(x, tag, partial(node.slots.allreduce, x, out, divisor))
         comm.traffic.share(halving_doubling.transfers(comm.rank, comm.size, x.size, x.itemsize))
+    elif node and on_device and mpi.staging == "staged":
+        with mpi.staged(x, out) as host:
+            yield from allreduce(comm, host, tag, mean=mean)
+    elif nodes == 1 or on_device:
+        yield from _by_messages(comm, x, out, tag, divisor, nodes)
+    elif (count := x.nbytes // max(PIECE, MESSAGE * comm.size)) < 2:
+        yield from _across_nodes(comm, [(x, out)], tag, divisor)
     else:
-        shards = blocks(out, node.owners)
-        mine = shards[node.index] if node.index < node.owners else None
-        yield mpi.on_node(x, tag, partial(node.slots.reduce_scatter, blocks(x, node.owners), mine))
-        if mine is not None:
-            yield from between_nodes(comm, node, mine, tag, divisor)
-        yield mpi.on_node(x, tag, partial(node.slots.allgather, shards))
-        count_shards(comm, node, shards)
+        pieces, streams = [*zip(blocks(x, count), blocks(out, count), strict=True)], mpi.streams()
+        yield from _concurrently(
+            _across_nodes(stream, pieces[index :: len(streams)], tag, divisor)
+            for index, stream in enumerate(streams)
+        )
 
 
 allreduces.register("auto")(allreduce)  # as a decorator it would hide `out` and `mean` from mypy
+
+
+def _across_nodes(
+    comm: Any, pieces: list[tuple[Array, Array]], tag: int, divisor: int
+) -> Task[None]:
+    node = comm.node()
+    for x, out in pieces:
+        if not node.shares:
+            yield from _by_messages(comm, x, out, tag, divisor, len(node.groups))
+            continue
+        shards = blocks(out, node.owners)
+        mine = shards[node.index] if node.index < node.owners else None
+        yield comm.on_node(x, tag, partial(node.slots.reduce_scatter, blocks(x, node.owners), mine))
+        if mine is not None:
+            yield from between_nodes(comm, node, mine, tag, divisor)
+        yield comm.on_node(x, tag, partial(node.slots.allgather, shards))
+        count_shards(comm, node, shards)
+
+
+def _concurrently(tasks: Iterable[Task[None]]) -> Task[None]:
+    """Run `tasks`, which wait only for requests, inside the calling task."""
+    engine = Engine()
+    for task in tasks:
+        engine.start(task, "a piece")
+
+    def runnable() -> bool:
+        return bool(engine.ready)
+
+    while engine.alive:
+        runnable.__qualname__ = f"({'; '.join(map(str, engine.alive))})"  # shown in stall reports
+        yield runnable
+        engine.step()
 
 
 def between_nodes(
@@ -77,9 +109,7 @@ def between_nodes(
 ) -> Task[None]:
     """Sum this rank's `shard` with those of the other nodes and divide it by `divisor`."""
     owners = among(comm, [group[node.index] for group in node.groups])
-    yield from _by_messages(owners, shard, tag, owners.size)
-    if divisor != 1:
-        shard /= divisor
+    return _by_messages(owners, shard, shard, tag, divisor, owners.size)
 
 
 def count_shards(comm: Communicator, node: Node, shards: list[Array]) -> None:
@@ -90,7 +120,12 @@ def count_shards(comm: Communicator, node: Node, shards: list[Array]) -> None:
             comm.traffic.share([(peer, len(owned), sum(owned))])
 
 
-def _by_messages(comm: Communicator, x: Array, tag: int, nodes: int) -> Task[None]:
-    if nodes > 1 and comm.size.bit_count() > 1 and x.nbytes >= LONG * comm.size:
-        return ring.allreduce(comm, x, tag)
-    return collective("halving_doubling")(comm, x, tag)
+def _by_messages(
+    comm: Communicator, x: Array, out: Array, tag: int, divisor: int, nodes: int
+) -> Task[None]:
+    if out is not x:
+        out[...] = x
+    ring = nodes > 1 and comm.size.bit_count() > 1 and x.nbytes >= LONG * comm.size
+    yield from collective("ring" if ring else "halving_doubling")(comm, out, tag)
+    if divisor != 1:
+        out /= divisor

@@ -10,6 +10,7 @@ Notation n ranks | m bytes of the vector | al seconds per message | be seconds p
 from __future__ import annotations
 
 from math import isqrt
+from typing import Any, cast
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
@@ -75,12 +76,12 @@ def send_and_add(
 ) -> Task[None]:
     """Send `sent` to `peer` and add the array that it sends to `kept`; either may be None.
 
-    Under MPI a long array travels in segments through two small scratch buffers. It still counts
-    as one message, as in the simulator.
+    Within a node, a long array travels in segments through two small scratch buffers, and still
+    counts as one message. Between nodes, the segments' handshakes would leave the link idle.
     """
-    uncount = getattr(comm, "uncount", None)
-    sends = [comm.isend(part, peer, tag) for part in _segments(sent, bool(uncount))]
-    parts = _segments(kept, bool(uncount))
+    split = peer in getattr(comm, "local_ranks", ())
+    sends = [comm.isend(part, peer, tag) for part in _segments(sent, split)]
+    parts = _segments(kept, split)
     if len(parts) == 1:
         buffer = namespace(kept).empty(parts[0].size, parts[0].dtype)
         yield [*sends, comm.irecv(buffer, peer, tag)]
@@ -94,8 +95,8 @@ def send_and_add(
             if index + 2 < len(parts):
                 receives.append(comm.irecv(scratch[index % 2], peer, tag))
         yield sends
-    if uncount and (sends[1:] or parts[1:]):
-        uncount(peer, len(sends[1:]), len(parts[1:]))
+    if len(sends) > 1 or len(parts) > 1:
+        cast(Any, comm).uncount(peer, len(sends[1:]), len(parts[1:]))
 
 
 def _segments(x: Array | None, split: bool) -> list[Array]:

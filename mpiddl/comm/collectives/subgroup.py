@@ -18,8 +18,6 @@ class _Subgroup:
         self._comm, self._ranks = comm, ranks
         self.rank, self.size = ranks.index(comm.rank), len(ranks)
         self.add = comm.add
-        if uncount := getattr(comm, "uncount", None):
-            self.uncount = lambda peer, sent, received: uncount(ranks[peer], sent, received)
 
     def isend(self, buf: Array, dest: int, tag: int = 0) -> Request:
         return self._comm.isend(buf, self._ranks[dest], tag)
