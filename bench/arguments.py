@@ -121,6 +121,9 @@ def _add_run(parser: argparse.ArgumentParser) -> None:
     add("--variant", type=reader(variant_or_plugin), action="append", metavar="TEXT",
         help="a name from list, or a variant string; without an optimizer, the bench chooses "
         "the step size; repeatable; default: by problem")  # fmt: skip
+    add("--device", default="cpu", metavar="cpu|cuda|cuda:N",
+        help="where the variants train; cuda chooses a GPU by node-local rank; "
+        "default: cpu")  # fmt: skip
     add("--clocks", type=partial(whole, 1, limit=MAX_STEPS), metavar="N",
         help=f"gradients per worker; default: 128, for neural networks 32, "
         f"with --full {STEPS[0]}")  # fmt: skip

@@ -116,6 +116,7 @@ class Options:
     loss: str | None = None
     sharding: str | None = None
     pace: str | None = None
+    device: str = "cpu"
 
     @property
     def claimed(self) -> tuple[str, ...]:

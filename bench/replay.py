@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bench.harness.arithmetic import CAUSE, TOLERANCE, close
+from bench.harness.arithmetic import CAUSE, GPU, TOLERANCE, close
 from bench.harness.jobs import METRICS, SENT, TIMED
 from bench.harness.root import communicator
 from bench.options import Options
@@ -30,6 +30,7 @@ from bench.output.numbers import significant
 from bench.perfmodel.cluster import Preset
 from bench.replays import Recorded, load_all
 from mpiddl.architecture.server import PUSH
+from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.record import COLUMNS, Curve
 from mpiddl.train import Run, simulate
@@ -91,8 +92,9 @@ def outcome(run: Run, network: Network, spans: list[Span] | None = None) -> Curv
 def made_again(recorded: Recorded, network: Preset | None = None) -> Again:
     """Replay `recorded` on `network` (default: the recorded network)."""
     where, spans = network or recorded.network, list[Any]()
-    same = outcome(recorded.run, where.network, spans)
-    return Again(recorded, where, same, outcome(recorded.free, where.network), spans)
+    with device_draws(GPU in recorded.arithmetic):
+        same = outcome(recorded.run, where.network, spans)
+        return Again(recorded, where, same, outcome(recorded.free, where.network), spans)
 
 
 def differences(recorded: Recorded, curve: Curve) -> list[str]:

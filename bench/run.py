@@ -15,6 +15,7 @@ from bench.cells.runs import Choice as Chosen
 from bench.claims import Budget, claims, verdicts
 from bench.curves.command import select_rows, train_rows
 from bench.harness.arithmetic import fingerprint, mixed
+from bench.harness.device import require_device
 from bench.harness.jobs import Found, Job, check
 from bench.harness.root import communicator, from_root
 from bench.harness.runner import JobRunner
@@ -89,8 +90,9 @@ def network_of(comm: MPICommunicator, text: str) -> Preset:
     return from_root(comm, lambda: read_network(Path(text)) if is_file(text) else preset(text))
 
 
-def opening(comm: MPICommunicator) -> tuple[Any, dict[str, Any]]:
+def opening(comm: MPICommunicator, device: str = "cpu") -> tuple[Any, dict[str, Any]]:
     """Print the header; return console and header on rank 0, else None and {}; collective."""
+    gpus = require_device(comm, device)
     ranks = comm.gather((place(), fingerprint()))
     if ranks is None:
         return None, {}
@@ -98,6 +100,8 @@ def opening(comm: MPICommunicator) -> tuple[Any, dict[str, Any]]:
     console = open_console()
     machine = describe(comm.library, comm.thread_level, places)
     machine["mixed_arithmetic"] = mixed(fingerprints)
+    if gpus:
+        machine["gpus"] = gpus
     console.print("\n".join(lines(machine)), markup=False)
     return console, machine
 
@@ -109,6 +113,7 @@ def _tables(
     tables, left_out = list[Table](), dict[Entry, str]()
     for name in options.problems or DEFAULT:
         whole = learnt(name, comm.size, options.seed)  # learnt: the named problem, cached
+        require_device(comm, options.device, whole)
         compute = options.compute
         if compute is None:
             compute = from_root(comm, partial(gradient_seconds, whole))
@@ -185,7 +190,7 @@ def _curves(
 ) -> int:
     """Check every row's curve against theory; return the exit code on rank 0."""
     rows, notices = select_rows(comm, options, network)
-    console, machine = opening(comm)
+    console, machine = opening(comm, options.device)
     options, results, began = _with_folder(comm, options, console), None, perf_counter()
     if console is not None:
         from bench.curves.results import Results
@@ -215,14 +220,16 @@ def _full(
     grid = _cells(options, network)
     trials = [*chain(*(table.trials() for table in tables)), *(grid.trials() if grid else ())]
     check(trials)
-    console, machine = opening(comm)
+    placed = partial(replace, device=options.device)
+    console, machine = opening(comm, options.device)
     options = _with_folder(comm, options, console)
     with Progress(console) as progress:
         runner = JobRunner(comm, progress)
-        found = runner.make("claims and step sizes", [*tests, *trials])
+        found = runner.make("claims and step sizes", [*tests, *map(placed, trials)])
         choices, cells = _chosen(comm, found, tables, grid)
         finals = [one.finals(steps) for one, steps in zip(tables, choices, strict=True)]
-        runner.make("variants", [*chain(*finals), *(cells[0].finals(cells[1]) if cells else ())])
+        jobs = chain(*finals, cells[0].finals(cells[1]) if cells else ())
+        runner.make("variants", [*map(placed, jobs)])
         drawn = _drawn(comm, options, network, progress)
         machine |= _memory(comm)
         if console is None:
@@ -247,6 +254,7 @@ def run(options: Options) -> None:
         With code 1, on rank 0, if a row or a claim fails.
     """
     with communicator() as comm, shared_entry_files(comm, options.entries):
+        require_device(comm, options.device)
         refuse_together(comm, options.out)
         network = network_of(comm, options.network)
         budget = Budget(comm.size, options.seeds, options.seed, network.network, options.quick)

@@ -11,6 +11,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.compression import Key, Unbiased, compressors
+from mpiddl.compression.draws import generator_for
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import FIELDS
 from mpiddl.problems import Problem
@@ -111,8 +112,9 @@ class RunDraws(Draws):
         self.seed, self.seeds, self.recorded = seed, [seed], recorded or {}
         self.own: dict[tuple[int, int, int], list[Array]] = {}
 
-    def _stream(self, link: Link, turn: int, *sender: int) -> np.random.Generator:
-        return stream(self.seed, Purpose.COMPRESSION, link.bucket, link.number, turn, *sender)
+    def _stream(self, link: Link, turn: int, *sender: int) -> Any:
+        key = link.bucket, link.number, turn, *sender
+        return generator_for(np, stream(self.seed, Purpose.COMPRESSION, *key))
 
     def batches(self, workers: Array, steps: Array, sizes: Array, batch: int) -> Array:
         """Return the run's batches."""

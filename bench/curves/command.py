@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from bench.curves.study import Plan, Study, study
 from bench.curves.tables import Table, default_entries, default_steps, problem_options
+from bench.harness.device import require_device
 from bench.harness.jobs import Job, Made
 from bench.harness.root import from_root
 from bench.harness.runner import JobRunner
@@ -72,6 +73,8 @@ def select_rows(
         notices += getattr(source, "notices", ())
         own = from_root(comm, partial(problem_options, source, comm.size, options.sharding))
         table = Table(source, own, comm.size, options.seed, network.network, pace, 1, options.quick)
+        table.device = options.device
+        require_device(comm, table.device, table.problem())
         free = partial(freed, options.entries, table.problem(), pace.model.mean, network.network)
         asked, entries = from_root(comm, free), []
         for entry in asked or default_entries(table.linear, options.quick):

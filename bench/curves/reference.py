@@ -13,6 +13,7 @@ from bench.curves.traffic import check_bytes
 from bench.curves.translate import algorithm_of, missing_reference
 from bench.harness.jobs import Outcome
 from mpiddl.arrays import Array
+from mpiddl.compression.draws import device_draws
 from theory.curves.algorithm import Algorithm
 from theory.curves.draws import Draws
 from theory.curves.objective import Objective
@@ -41,7 +42,8 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
             )
         reference = Check(Status.UNDECIDED, missing)
         if not missing:
-            reference, expected = _compare(outcome, algorithm, order)
+            with device_draws(outcome.job.device != "cpu"):
+                reference, expected = _compare(outcome, algorithm, order)
     except RuleViolation as violation:
         rules = Check(Status.FAILED, str(violation))
         reference = Check(Status.UNDECIDED, "the log cannot be followed")
@@ -107,7 +109,7 @@ def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tup
     draws = unguided_draws = RunDraws(run.problem.seed)
     expected, scale = unguided = follow(objective, draws)
     if errors(measured, *unguided).max() > TOLERANCE and not algorithm.up.lossless:
-        draws = RunDraws(draws.seed, compressor_inputs(run, outcome.services))
+        draws = RunDraws(draws.seed, compressor_inputs(outcome.job.placed, outcome.services))
         expected, scale = follow(objective, draws)
     differences = errors(measured, expected, scale)
     error = float(differences.max())

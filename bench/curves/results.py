@@ -41,7 +41,8 @@ def _outcome(job: Job, virtual: Made, real: Made, replayed: bool) -> Outcome:
     if not replayed:
         return replace(outcome, same=None, differs="")
     try:
-        replay = simulated(Job(job.key, replace(job.run, script=script_of(real.services))))
+        scripted = replace(job.run, script=script_of(real.services))
+        replay = simulated(Job(job.key, scripted, device=job.device))
     except (MpiddlError, LookupError) as error:  # the log of a faulty library: the row fails
         differs = f"its log, which cannot be replayed ({error!r:.80})"
         return replace(outcome, same=False, differs=differs)

@@ -95,6 +95,7 @@ class Table:
     quick: bool = False
     _problems: dict[int, Problem] = field(default_factory=dict, repr=False)
     _objectives: dict[int, Objective] = field(default_factory=dict, repr=False)
+    device: str = "cpu"
 
     @property
     def name(self) -> str:
@@ -139,4 +140,5 @@ class Table:
         rounds = max(1, clocks_of(variant.sync, self.steps))
         points = max(2, min(POINTS, SNAPSHOT_ENTRIES // (made.layout.size * self.ranks)))
         run = Run(variant, made, rounds, -(-rounds // points), self.pace)
-        return Job(("curve", self.name, entry, step), run, mpi=True, network=self.network)
+        key, device = ("curve", self.name, entry, step), self.device if seed is None else "cpu"
+        return Job(key, run, mpi=True, network=self.network, device=device)

@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 
 from bench.harness.jobs import Job
 from bench.harness.runner import simulated
-from mpiddl.arrays import Array
+from mpiddl.arrays import Array, on_host
 from mpiddl.compression import Key
 from mpiddl.compression.direct import opened
 from mpiddl.event_log import script_of
@@ -53,9 +53,9 @@ class _RecordingCompressor(_Proxy):
 
 class _RecordingState(_Proxy):
     def send(self, v: Array) -> Any:
-        self._inputs.append(v.copy())
+        self._inputs.append(on_host(v).copy())
         return self._wrapped.send(v)
 
     def rounds(self, v: Array) -> Any:
-        self._inputs.append(v.copy())
+        self._inputs.append(on_host(v).copy())
         return self._wrapped.rounds(v)

@@ -13,11 +13,12 @@ from typing import Any
 
 import numpy as np
 
-__all__ = ["CAUSE", "REMEDY", "TOLERANCE", "close", "fingerprint", "mixed"]
+__all__ = ["CAUSE", "GPU", "REMEDY", "TOLERANCE", "close", "fingerprint", "mixed"]
 
 TOLERANCE = 1e-6  # relative to the largest value of a curve's column
 FLOOR = 1e-20  # absolute: the consensus error of identical replicas is pure rounding error
-CAUSE = "different CPUs, BLAS kernels or thread counts"
+GPU = "gpu"  # added to the fingerprints of a run on GPUs, whose sums have no fixed order
+CAUSE = "different CPUs, GPUs, BLAS kernels or thread counts"
 REMEDY = (
     "for bitwise checks use one node type (srun --constraint=...) and the same NumPy and BLAS "
     "settings on all ranks"

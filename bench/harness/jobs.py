@@ -8,15 +8,16 @@ and both results must be bitwise identical, unless the ranks round differently (
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 
 import numpy as np
 
-from bench.harness.arithmetic import CAUSE, REMEDY, TOLERANCE, close
+from bench.harness.arithmetic import CAUSE, GPU, REMEDY, TOLERANCE, close
 from bench.harness.wrappers import Trace
 from mpiddl.arrays import Array, on_host
 from mpiddl.comm.simulated import Network
+from mpiddl.problems import to_device
 from mpiddl.record import COLUMNS, Curve
 from mpiddl.train import Run
 
@@ -44,6 +45,8 @@ class Job:
         Whether to also run under MPI and compare the results.
     network : Network or None
         The simulated network; None makes communication instantaneous.
+    device : str
+        Where to train; `run.problem` stays on the host, for the checks.
     """
 
     key: Hashable
@@ -51,6 +54,14 @@ class Job:
     watched: bool = False
     mpi: bool = False
     network: Network | None = None
+    device: str = "cpu"
+
+    @property
+    def placed(self) -> Run:
+        """The run with its problem on `device`."""
+        if self.device == "cpu":
+            return self.run
+        return replace(self.run, problem=to_device(self.run.problem, self.device))
 
     @property
     def size(self) -> int:
@@ -147,9 +158,10 @@ class Outcome:
     def of(cls, job: Job, simulated: Made, real: Made | None, replay: Made | None) -> Outcome:
         """Combine the executions of `job`; `replay` simulates a timing-dependent MPI run `real`."""
         last = real or simulated
+        arithmetic = last.arithmetic if job.device == "cpu" else last.arithmetic | {GPU}
         expected, chance, rounded = replay or simulated, late(job.run), False
         differs = difference(expected, real, chance) if real else ""
-        if real and differs and len(expected.arithmetic | real.arithmetic) > 1:
+        if real and differs and len(expected.arithmetic | arithmetic) > 1:
             differs = difference(expected, real, chance, bitwise=False)
             rounded = not differs
             if differs:
@@ -167,7 +179,7 @@ class Outcome:
             differs,
             tuple(made.exposed for made in (simulated, real) if made),
             rounded,
-            last.arithmetic,
+            arithmetic,
         )
 
 

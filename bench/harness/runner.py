@@ -99,7 +99,7 @@ def _quiet() -> Iterator[None]:
 
 def simulated(job: Job) -> Made:
     """Run `job` in the simulator and return its result."""
-    task, log = watched(job.run) if job.watched else (job.run, None)
+    task, log = watched(job.run) if job.watched else (job.placed, None)
     world = World(job.size, job.network or Network(0.0, 0.0))
     with _quiet():
         results = world.run(partial(program, task))
@@ -200,7 +200,7 @@ class JobRunner:
         wanted = [job for job in jobs if job.mpi]
         real, scripts = self._under_mpi(f"{title}, under MPI", wanted)
         replay_jobs = [
-            Job(job.key, replace(job.run, script=scripts[job.key]), job.watched)
+            Job(job.key, replace(job.run, script=scripts[job.key]), job.watched, device=job.device)
             for job in wanted
             if job.key in scripts
         ]
@@ -295,7 +295,7 @@ class JobRunner:
 
     def _one(self, job: Job, comm: MPICommunicator, groups: int) -> Part:
         """Run one job on all ranks of `comm`; synchronous jobs skip the emulated compute time."""
-        planned = job.run if stale(job.run) else replace(job.run, compute=0.0)
+        planned = job.placed if stale(job.run) else replace(job.placed, compute=0.0)
         task, log = watched(planned) if job.watched else (planned, None)
         sent, received = comm.traffic.sent.bytes, comm.traffic.received.bytes
         engine = Engine(comm)

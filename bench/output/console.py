@@ -303,6 +303,8 @@ def lines(header: dict[str, Any]) -> list[str]:
             f"{header['ranks']} ranks on {cores} cores: seconds are not comparable; "
             "counts, bytes and curves are"
         )
+    if gpus := header.get("gpus"):
+        text.append(f"ranks: {gpus}; references, ensembles and claims are computed on the CPU")
     if mixed := header.get("mixed_arithmetic"):
         text.append(f"{mixed}: MPI and the simulator are compared to {TOLERANCE:g}; {REMEDY}")
     return text

@@ -1,0 +1,41 @@
+"""--device: the rows' runs train on a GPU; references, ensembles and claims stay on the CPU."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING, Any
+
+from mpiddl.devices import select
+from mpiddl.errors import ConfigurationError
+from mpiddl.problems import Problem, to_device
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+__all__ = ["require_device"]
+
+
+def require_device(comm: MPICommunicator, device: str, problem: Problem | None = None) -> str:
+    """Select `device` on all ranks and describe their GPUs; empty for the CPU; collective.
+
+    Raises
+    ------
+    ConfigurationError
+        On all ranks, if one has no GPU or cannot compute a gradient of `problem` on it.
+    """
+    if device == "cpu":
+        return ""
+    name = failure = ""
+    try:
+        gpu: Any = select(device)
+        name = f"{gpu} ({gpu.name})"
+        if problem is not None:
+            placed = to_device(problem, gpu)
+            list(placed.gradient(placed.start(), placed.batch(0, 0), placed.start()))
+    except ConfigurationError as error:
+        failure = str(error)
+    names, failures = zip(*comm.allgather((name, failure)), strict=True)
+    for rank, failure in enumerate(failures):
+        if failure:
+            raise ConfigurationError(failure if all(failures) else f"rank {rank}: {failure}")
+    return ", ".join(f"{ranks} on {name}" for name, ranks in Counter(names).items())
