@@ -85,6 +85,7 @@ class Cuda:
 
         self._empty_pinned = cupyx.empty_pinned
         self.index = index
+        self._stream: Any = None
         self._kernels: dict[tuple[str, ...], Any] = {}
 
     def __repr__(self) -> str:
@@ -118,6 +119,16 @@ class Cuda:
         stream = SimpleNamespace(__cuda_stream__=lambda: (0, handle))
         with self._cupy.cuda.Device(self.index):
             return self._entered(self._cupy.cuda.Stream.from_external(stream))
+
+    def order_streams(self) -> None:
+        """Wait for the stream of the previous call, if this thread's current stream is another.
+
+        Threads that take turns on the same buffers call it at the start of each turn.
+        """
+        previous, self._stream = self._stream, self._cupy.cuda.get_current_stream(self.index)
+        if previous is not None and previous.ptr != self._stream.ptr:
+            with self._cupy.cuda.Device(self.index):
+                previous.synchronize()
 
     @contextmanager
     def _entered(self, stream: Any) -> Iterator[None]:

@@ -102,6 +102,27 @@ def check_training(device, text, exact=True, run=lambda job: mpiddl.simulate(job
     assert_same(trained(device), expected, exact)
 
 
+def check_trainer(device, text, folder, comm=None, exact=True):
+    """A Trainer that is saved and resumed on the device equals an uninterrupted one on the host."""
+
+    def trained(xp, steps, save=False, load=False):
+        params = {"w": xp.ones((12, 12)), "b": xp.zeros(3)}
+        with mpiddl.Trainer(params, text, comm) as t:
+            if load:
+                t.load(folder)
+            while t.steps < steps:
+                noise = xp.asarray(vector("float64", 144, 10 * t.steps + t.rank)).reshape(12, 12)
+                t.step({"w": t.params["w"] + noise, "b": t.params["b"] - 1})
+            if save:
+                t.save(folder)
+        return t.params["w"]
+
+    with device_draws():
+        expected = trained(np, 6)
+    trained(device.namespace, 3, save=True)
+    assert_same(trained(device.namespace, 6, load=True), expected, exact)
+
+
 def bandwidth(device, x, operation):
     """Describe the throughput of `operation` on `x`, and its time in copies of `x`."""
 

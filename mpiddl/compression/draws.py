@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from contextvars import ContextVar
 from math import tau
 from typing import Any
 
@@ -22,22 +21,22 @@ __all__ = ["CounterGenerator", "device_draws", "generator_for"]
 
 INCREMENT = 0x9E3779B97F4A7C15
 SHUFFLE_ROUNDS = 24
-_EVERYWHERE = ContextVar("device_draws", default=False)
+_EVERYWHERE = [False]  # a stack, shared with progress threads
 
 
 def generator_for(xp: Any, generator: np.random.Generator) -> Any:
     """Return a generator of `xp` arrays that is determined by the host's `generator`."""
-    return generator if xp is np and not _EVERYWHERE.get() else CounterGenerator(xp, generator)
+    return generator if xp is np and not _EVERYWHERE[-1] else CounterGenerator(xp, generator)
 
 
 @contextmanager
 def device_draws(enabled: bool = True) -> Iterator[None]:
     """Compress NumPy arrays with the random numbers of a device, to compare the two."""
-    token = _EVERYWHERE.set(enabled)
+    _EVERYWHERE.append(enabled)
     try:
         yield
     finally:
-        _EVERYWHERE.reset(token)
+        _EVERYWHERE.pop()
 
 
 class CounterGenerator:

@@ -108,6 +108,7 @@ HANDLERS = {
     "cudaStreamIsCapturing": lambda stream, p, *_: _store(p, 0),
     "cudaDeviceCanAccessPeer": lambda p, *_: _store(p, 0),
     "cuFuncGetAttribute": lambda p, *_: _store(p, 1024),
+    "cudaGetDeviceProperties": lambda p, *_: _store(p, b"mock GPU", ctypes.c_char * 256),
     "cudaPointerGetAttributes": _pointer_attributes,
     "cudaMemcpy": _blocking_copy,
     "cudaMemcpyAsync": _copy,
@@ -149,7 +150,9 @@ class _Blas(ModuleType):
     def __getattr__(self, name):
         if name.startswith("__"):
             raise AttributeError(name)
-        return 0 if name.isupper() else lambda *_: counts.update(launch="gemm" in name) or 0
+        if "gemm" in name:
+            return lambda *_: counts.update(["launch"])
+        return 0 if name.isupper() else lambda *_: 0
 
 
 def _replace_libraries():

@@ -66,6 +66,11 @@ def test_training(device, text):
     checks.check_training(device, text, exact="powersgd" not in text)
 
 
+@pytest.mark.parametrize("text", checks.VARIANTS)
+def test_trainer_resumes(device, text, tmp_path):
+    checks.check_trainer(device, text, tmp_path, exact="powersgd" not in text)
+
+
 def nvrtc(source):
     args, kwargs = mock_runtime.sources[source]
     mock_runtime.compile_with_nvrtc(source, *args, **kwargs)

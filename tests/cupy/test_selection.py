@@ -43,6 +43,7 @@ def test_buffers_are_allocated_on_the_gpu_of_the_array():
     assert namespace(x).zeros_like(x).device.id == 1
     assert device_of(x) is select("cuda:1")
     assert cuda() is cuda(0)
+    assert cuda(1).name == "mock GPU"
 
 
 def test_an_index_beyond_the_visible_gpus_is_refused():
@@ -87,3 +88,12 @@ def test_copies_through_pinned_memory(shape):
     x, host = cupy.empty(shape), np.full(shape, 2.5)
     cuda(0).to_device(x, host)
     assert np.array_equal(on_host(x), host)
+
+
+def test_only_a_change_of_stream_waits_for_the_previous_one():
+    cuda(0).order_streams()
+    with counted():
+        for handle in (0, 4096, 4096, 0):
+            with cuda(0).on_stream(handle):
+                cuda(0).order_streams()
+    assert events == [("synchronize", 0, 0), ("synchronize", 0, 4096)]

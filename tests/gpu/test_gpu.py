@@ -63,3 +63,10 @@ def test_collectives_and_training_on_two_ranks(gpu):
     job = launch(2, ["-m", "tests.gpu.two_ranks", str(SIZE)], limit=900)
     assert job.code == 0, job.all
     print(job.out)
+
+
+def test_cuda_modules_on_two_ranks(gpu):
+    if not pytest.importorskip("torch").cuda.is_available():
+        pytest.skip("this PyTorch has no CUDA support")
+    job = launch(2, ["-m", "tests.gpu.two_ranks", "pytorch"], limit=900)
+    assert job.code == 0, job.all

@@ -43,3 +43,26 @@ def test_collectives_and_training_with_both_stagings():
     program = ["-m", "tests.fake_cuda", "tests.gpu.two_ranks", "1000"]
     job = launch(2, program, extra={"MPIDDL_CUDA_AWARE": "1"})
     assert (job.code, job.out.count("on fake:0 and fake:1 equals NumPy")) == (0, 2), job.all
+
+
+MODULES = """
+import numpy as np, torch
+from mpiddl.comm.mpi import MPICommunicator
+from mpiddl.pytorch import flat
+from tests.fake_device import FakeArray, FakeDevice
+from tests.gpu.two_ranks import MODULE_VARIANTS, train_module
+
+with MPICommunicator() as comm:
+    expected, device = [train_module(comm, text, "cpu") for text in MODULE_VARIANTS], FakeDevice()
+    flat.as_array = lambda tensor: FakeArray(tensor.detach().numpy(), device)  # in place of DLPack
+    flat.as_tensor = lambda array: torch.from_numpy(array.storage)
+    assert np.array_equal([train_module(comm, text, "cpu") for text in MODULE_VARIANTS], expected)
+    assert {"linalg.qr", "to_host"} <= {*device.log}
+"""
+
+
+@pytest.mark.full
+def test_distributed_optimizer_works_on_device_arrays():
+    pytest.importorskip("torch")
+    job = launch(2, ["-c", MODULES], extra=STAGED)
+    assert job.code == 0, job.all
