@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from enum import IntEnum
+from math import isfinite
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -74,6 +75,8 @@ def on_host(x: Array) -> Any:
 
 def finite(v: Array) -> bool:
     """Return whether all entries of `v` (b,) are finite, using |v|^2 as a fast first test."""
+    if type(v) is np.ndarray and isfinite(v.dot(v)):
+        return True
     total = on_host((v @ v).reshape(1))
     return bool(np.isfinite(total[0])) or bool(
         on_host(namespace(v).isfinite(v).all().reshape(1))[0]

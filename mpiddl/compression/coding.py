@@ -162,6 +162,9 @@ def write_signs(minus: Array, part: slice, packed: Array) -> None:
 def read_signs(packed: Array, ends: Array, out: Array) -> None:
     """Overwrite `out` (b,) with ends[bit], `ends` (2,), for every bit of `packed`."""
     xp = namespace(out)
+    if xp is np and out.size <= 2048:  # no longer than the table
+        out[...] = ends.take(np.unpackbits(packed)[: out.size])
+        return
     every = xp.unpackbits(xp.arange(256).astype("uint8"))
     look_up(ends[every.astype("int64")].reshape(256, 8), packed, out)
 

@@ -117,4 +117,4 @@ class DirectLine:
     def _next(self, sender: int) -> Key:
         turn = self.turns[sender]
         self.turns[sender] += 1
-        return self.key._replace(speaker=sender, turn=turn)
+        return Key(self.key.seed, sender, self.key.bucket, turn, *self.key[4:])  # _replace is slow

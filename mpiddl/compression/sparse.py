@@ -37,6 +37,7 @@ __all__ = [
     "number",
 ]
 
+SHORT = 256  # up to this many entries, sorting is faster than the calls that avoid it
 SAMPLE = 2**14  # approximate sample size for estimating the top-k threshold
 
 
@@ -98,6 +99,10 @@ def largest(v: Array, k: int) -> Array:
     if xp is not np:
         bits = xp.ascontiguousarray(v).view(f"int{8 * v.itemsize}")
         chosen = xp.argsort(_sort_key(xp, bits), kind="stable")[:k]
+        chosen.sort()
+        return chosen
+    if v.size <= SHORT:
+        chosen = np.fmax(-np.abs(v), -np.inf).argsort(kind="stable")[:k]  # NaN counts as infinite
         chosen.sort()
         return chosen
     step = v.size // SAMPLE | 1  # an odd stride avoids aliasing with even matrix widths

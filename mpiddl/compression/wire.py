@@ -6,6 +6,7 @@ Devices require aligned access, so declare fields with wider dtypes first.
 
 from __future__ import annotations
 
+from functools import lru_cache
 from types import SimpleNamespace
 from typing import Any
 
@@ -26,18 +27,31 @@ class Wire:
     """
 
     def __init__(self, **fields: tuple[Any, int]) -> None:
-        self.fields = {name: (np.dtype(kind), int(count)) for name, (kind, count) in fields.items()}
+        self._layout, self._nbytes = _layout(*fields.items())
+
+    @property
+    def fields(self) -> dict[str, tuple[np.dtype[Any], int]]:
+        """The dtype and number of elements of each field."""
+        return {name: (kind, count) for name, kind, count, _ in self._layout}
 
     @property
     def nbytes(self) -> int:
         """Capacity of the record in bytes."""
-        return sum(kind.itemsize * count for kind, count in self.fields.values())
+        return self._nbytes
 
     def views(self, payload: Array) -> Any:
         """Return the fields of `payload`, uint8 (at least nbytes,), as attributes; no copies."""
-        views, start = {}, 0
-        for name, (kind, count) in self.fields.items():
-            end = start + kind.itemsize * count
-            views[name] = payload[start:end].view(kind)
-            start = end
-        return SimpleNamespace(**views)
+        views = SimpleNamespace()
+        for name, kind, _, span in self._layout:
+            setattr(views, name, payload[span].view(kind))
+        return views
+
+
+@lru_cache(maxsize=1024)  # compressors describe their format for every message
+def _layout(*fields: tuple[str, tuple[Any, int]]) -> tuple[list[tuple[str, Any, int, slice]], int]:
+    """Return the name, dtype, count and byte range of each field, and the total size."""
+    layout, stop = [], 0
+    for name, (kind, count) in fields:
+        start, stop = stop, stop + np.dtype(kind).itemsize * int(count)
+        layout.append((name, np.dtype(kind), int(count), slice(start, stop)))
+    return layout, stop

@@ -36,6 +36,8 @@ def spectrum_of(values: Any, *, above: bool = False) -> list[float]:
         If there are none, or one is out of range.
     """
     entries = np.atleast_1d(np.array(values, dtype=object))  # ragged input is rejected below
+    if entries.size and all(type(value) is float and 0 < value < np.inf for value in entries):
+        return list(entries)  # long spectra: the general check is ten times slower
     found = [number("spectrum", value, above=above) for value in entries]
     if not found:
         raise ConfigurationError("spectrum = (): needs at least one number")
