@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bench.harness.arithmetic import CAUSE, GPU, TOLERANCE, close
+from bench.harness.arithmetic import CAUSE, GPU, TOLERANCE, close, fingerprint
 from bench.harness.jobs import METRICS, SENT, TIMED
 from bench.harness.root import communicator
 from bench.options import Options
@@ -172,8 +172,8 @@ def _replay(options: Options, network: Preset | None) -> bool:
             console.print(f"{again.recorded.name} differs: {again.wrong[0]}", markup=False)
     if not all(one.bitwise for one in recorded):
         console.print(f"recorded with {CAUSE}: equal means within {TOLERANCE:g}")
-    if any(again.wrong and not again.recorded.arithmetic for again in replays):
-        console.print(f"{CAUSE} change the last digits: replay on the recording machine")
+    if any(again.wrong and again.recorded.arithmetic != {fingerprint()} for again in replays):
+        console.print(f"{CAUSE} change the rounding: replay on the recording machine")
     return not any(again.wrong for again in replays)
 
 

@@ -4,8 +4,8 @@ Theorem     none; each rank executes the same tasks in both, and reductions use 
 Measured    every MPI run against its simulation: rounds, bytes, messages, loss, gradient norm and
             distances at all snapshots, and the final model of every rank. For timing-dependent runs
             the simulator replays the logged arrival order
-Broken if   one bit differs. If the ranks round differently, as on mixed CPUs, curves that agree up
-            to rounding errors leave the claim undecided
+Broken if   one bit differs. If the ranks round differently, as on mixed CPUs, only unequal counts
+            fail; other differences leave the claim undecided
 """
 
 from __future__ import annotations
@@ -38,10 +38,14 @@ class SameInBothWorlds:
         """Count the bitwise identical runs."""
         compared = [outcome for outcome in found.values() if outcome.same is not None]
         wrong = [outcome for outcome in compared if not outcome.same]
-        rounded = sum(outcome.rounded for outcome in found.values())
+        rounded = [outcome for outcome in found.values() if outcome.rounded]
         if rounded and not wrong:
-            agree = f"{rounded} of {rounded + len(compared)} runs agree only to {TOLERANCE:g}"
-            return undecided(self.subject, f"{agree}, since the ranks have {CAUSE}: {REMEDY}")
+            far = sum(bool(outcome.differs) for outcome in rounded)
+            return undecided(
+                self.subject,
+                f"{len(rounded)} of {len(rounded) + len(compared)} runs differ, {far} by more than "
+                f"{TOLERANCE:g}; the ranks have {CAUSE}: {REMEDY}",
+            )
         reason = f"runs (of {len(compared)}) identical under MPI and in the simulator"
         if wrong:
             first = wrong[0]

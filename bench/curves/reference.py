@@ -53,7 +53,9 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
         if expected is not None and _diverged(expected, f_star):
             divergence = Check(Status.UNDECIDED, "diverges, as the recursion does: lower the step")
     simulator = Check(Status.NOT_APPLICABLE, "the run was not repeated in the simulator")
-    if outcome.rounded:
+    if outcome.rounded and outcome.differs:
+        simulator = Check(Status.UNDECIDED, f"differs in {outcome.differs}")
+    elif outcome.rounded:
         simulator = Check(Status.PASSED, "equal up to rounding: the ranks' CPUs or kernels differ")
     elif outcome.same is not None:
         detail = f"differs in {outcome.differs}" if outcome.differs else "bitwise identical"

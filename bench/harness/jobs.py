@@ -135,7 +135,8 @@ class Outcome:
         Fraction of the time that workers spent waiting for communication: in the simulator, then
         under MPI if the job ran there.
     rounded : bool
-        Whether the ranks round differently and the executions agree only up to rounding errors.
+        Whether the ranks round differently and only models and metrics differ. `differs` is then
+        empty if the curves are close. Some methods amplify rounding errors, so neither case fails.
     arithmetic : frozenset of str
         As in `Made`; from the MPI run if there is one.
     """
@@ -164,8 +165,10 @@ class Outcome:
         if real and differs and len(expected.arithmetic | arithmetic) > 1:
             differs = difference(expected, real, chance, bitwise=False)
             rounded = not differs
+            if rounded and not all(close(expected.curve[c], real.curve[c]) for c in METRICS):
+                differs = f"the curve by more than {TOLERANCE:g}, which rounding errors can reach"
             if differs:
-                differs += f", by more than {TOLERANCE:g}; the ranks have {CAUSE}: {REMEDY}"
+                differs += f"; the ranks have {CAUSE}: {REMEDY}"
         return cls(
             job,
             simulated.curve,
@@ -222,7 +225,7 @@ def difference(one: Made, other: Made, chance: bool, *, bitwise: bool = True) ->
 
     Set `chance` if the traffic before a snapshot depends on timing, for example on the order of a
     colocated server's replies. Traffic is then compared only at the last snapshot. Without
-    `bitwise`, the model's metrics may differ by rounding errors; counts must still be equal.
+    `bitwise`, only the counts are compared, not the models and their metrics.
     """
     if one.diverged or other.diverged:
         return "" if one.diverged == other.diverged else "only one of the two diverged"
@@ -230,7 +233,7 @@ def difference(one: Made, other: Made, chance: bool, *, bitwise: bool = True) ->
         first, second = one.curve[name], other.curve[name]
         if chance and name in SENT:
             first, second = first[-1:], second[-1:]
-        if not bitwise and name in METRICS and close(first, second):
+        if not bitwise and name in METRICS:
             continue
         if name not in TIMED and not np.array_equal(first, second, equal_nan=True):
             return f"the column {name} of the curve"

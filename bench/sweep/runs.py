@@ -61,7 +61,7 @@ class _WithoutGradientNorm:
 
 @cache
 def _problem(name: str, sharding: str, workers: int, batch: int | None, seed: int) -> Problem:
-    shards = {"sharding": "disjoint", "sort": sharding == "sorted", "batch": batch}
+    shards: dict[str, Any] = {"sharding": "disjoint", "sort": sharding == "sorted", "batch": batch}
     instance = problem(name, workers, seed, dtype="float32", **shards, **OPTIONS.get(name, {}))
     return cast(Problem, _WithoutGradientNorm(instance))
 

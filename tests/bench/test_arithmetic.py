@@ -26,7 +26,7 @@ from tests.launcher import launch
         (True, "loss", 0, "HOLDS"),
         (True, "loss", 1e-14, "UNDECIDED"),
         (False, "loss", 1e-14, "FAILS"),
-        (True, "loss", 1e-4, "FAILS"),
+        (True, "loss", 1e-4, "UNDECIDED"),
         (True, "bytes", 1e-14, "FAILS"),
     ],
 )
@@ -40,8 +40,9 @@ def test_only_rounding_errors_between_different_cpus_are_allowed(other_cpu, colu
     found = SameInBothWorlds().judge({0: Outcome.of(job, made, real, None)}, None)
     assert found.outcome.value == verdict
     assert ("one node type" in found.reason) == (other_cpu and error > 0)
+    assert ("1 by more than" in found.reason) == (error > 1e-6)
     recorded = Recorded("", job.run, None, real.curve.as_dict(), None, cpus)
-    assert bool(differences(recorded, made.curve)) == (verdict == "FAILS")
+    assert bool(differences(recorded, made.curve)) == (verdict == "FAILS" or error > 1e-6)
 
 
 def test_ranks_that_round_differently_are_named():
@@ -52,7 +53,8 @@ def test_ranks_that_round_differently_are_named():
 @pytest.mark.full
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="selects OpenBLAS's SSE3 kernels")
 def test_the_bench_passes_with_other_blas_kernels_on_one_rank(tmp_path):
-    bench = "-m mpiddl.bench --quick --problem digits_mlp --claims same_in_both_worlds".split()
+    bench = "-m mpiddl.bench --quick --claims same_in_both_worlds --variant asp".split()
+    bench += ["--variant", "power-sgd", "--problem", "digits_mlp", "--clocks", "128"]
     bench += ["--out", str(tmp_path)]
     other = [":", "-np", "1", "env", "OPENBLAS_CORETYPE=Prescott", sys.executable]
     job = launch(3, [*bench, *other, *bench])
