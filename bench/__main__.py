@@ -16,7 +16,7 @@ from importlib import import_module
 from bench.cli import COMMANDS, Mode, load_plugins, mode_of, parse
 from bench.harness.root import single_process
 from mpiddl import launcher
-from mpiddl.errors import MpiddlError
+from mpiddl.errors import ConfigurationError, MpiddlError
 
 __all__ = ["main"]
 
@@ -25,7 +25,12 @@ def _execute(argv: Sequence[str]) -> None:
     load_plugins(argv)
     options = parse(argv)
     module, _, function = COMMANDS[options.command].where.partition(":")
-    getattr(import_module(module), function)(options)
+    try:
+        getattr(import_module(module), function)(options)
+    except MemoryError as error:
+        detail = f" ({error})" if str(error) else ""
+        remedy = "use fewer workers or steps, or a smaller problem"
+        raise ConfigurationError(f"out of memory{detail}: {remedy}") from error
 
 
 def _execute_without_mpi(argv: Sequence[str]) -> None:

@@ -114,7 +114,7 @@ COMMANDS = {
         Mode.SERIAL,
     ),
     "peers": Command(
-        "bench.peers.command:peers", "time a training step against PyTorch's", ADD["speed"]
+        "bench.peers.command:peers", "time a training step against PyTorch's", ADD["peers"]
     ),
     "survey": Command(
         "bench.survey.command:survey",

@@ -10,8 +10,6 @@ from pathlib import Path
 from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
-from bench.cells.runs import Cells, Setting
-from bench.cells.runs import Choice as Chosen
 from bench.claims import Budget, claims, verdicts
 from bench.curves.command import select_rows, train_rows
 from bench.harness.arithmetic import fingerprint, mixed
@@ -46,6 +44,8 @@ from bench.timelines.bars import Timeline
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
+    from bench.cells.runs import Cells
+    from bench.cells.runs import Choice as Chosen
     from mpiddl.comm.mpi import MPICommunicator
 
 __all__ = ["machine_of", "network_of", "opening", "refuse_together", "run", "told"]
@@ -144,6 +144,8 @@ def _cells(options: Options, network: Preset) -> Cells | None:
     """Return the twelve cells; None with --quick, --variant or --problem."""
     if options.quick or options.entries or options.problems:
         return None
+    from bench.cells.runs import Cells, Setting  # deferred: only --full needs them
+
     return Cells(Setting(network.network, seed=options.seed))
 
 

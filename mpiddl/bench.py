@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ctypes
 import errno
+import gc
 import os
 import sys
 from collections.abc import Sequence
@@ -70,6 +71,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     os.environ.setdefault(QUEUE, "8")  # the default of 64 costs each of 32 ranks 10 MB
     os.environ.setdefault(ONE_COPY, str(int(readable())))
     keep_memory()
+    gc.set_threshold(20_000)  # imports and simulations allocate many objects but few cycles
     problem = stranger("bench") or stranger("theory") or lacking(("numpy",))
     if problem is not None:
         return refuse(problem)

@@ -16,12 +16,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, replace
 from enum import Enum
 from math import isfinite, isnan, nan
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from bench.output.schema import VerdictRecord
-from bench.output.series import Series
+if TYPE_CHECKING:
+    from bench.output.schema import Series
 
 __all__ = [
     "Outcome",
@@ -86,6 +86,8 @@ class Verdict:
 
     def as_dict(self) -> dict[str, Any]:
         """Return the fields by name, ready for JSON."""
+        from bench.output.schema import VerdictRecord  # rank 0 only
+
         labels = {"outcome": self.outcome.value, "relation": self.relation.value}
         return asdict(VerdictRecord(**vars(self) | labels))
 

@@ -184,3 +184,14 @@ def test_a_plugin_under_which_mpi_aborts_is_announced(monkeypatch, version, vari
     monkeypatch.setattr(os, "environ", STEP | {variable: "0"})
     monkeypatch.setattr("mpiddl.launcher.library_version", lambda: version)
     assert ("srun --mpi=" in srun_warning()) == warns
+
+
+def test_running_out_of_memory_is_one_line(tmp_path):
+    program = (
+        "import bench.listing, mpiddl.bench\n"
+        "bench.listing.listing = lambda options: bytearray(1 << 60)\n"
+        "mpiddl.bench.main(['list'])"
+    )
+    run = start(tmp_path, "-c", program)
+    assert (run.returncode, run.stderr.count("\n")) == (2, 1), run.stderr
+    assert "out of memory" in run.stderr
