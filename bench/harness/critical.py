@@ -155,7 +155,8 @@ class Map:
         every = list(points.values())
         costs = [one.costs()[one.predicted(one.bound)].value for one in every]
         reason = (
-            f"points (of {len(every)}) as predicted, n = {', '.join(map(str, self.workers))}, "
+            f"points (of {len(every)}) as predicted within one grid value, "
+            f"n = {', '.join(map(str, self.workers))}, "
             f"sigma2 = {', '.join(map('{:g}'.format, self.noise))}; largest error ratio "
             f"{max(costs):.2f}, limit {1 + SHARE:g}; {len(every[0].errors)} seeds, simulated"
         )

@@ -20,6 +20,7 @@ from bench.harness.runner import effort, simulated
 from bench.harness.sweep import gap
 from bench.harness.variants import shared_entry_files
 from bench.output.console import Progress
+from bench.output.numbers import count
 from bench.run import network_of, opening, refuse_together
 from bench.sweep.options import SweepOptions
 from bench.sweep.runs import Experiment
@@ -117,7 +118,7 @@ def sweep(options: SweepOptions) -> None:
     if console is None:
         return
     if not finished:
-        saved = f"{len(runner.found)} runs are saved in {out}"
+        saved = f"{count(len(runner.found), 'run')} saved in {out}"
         console.print(f"time limit: {saved}; repeat the command to resume", markup=False)
         raise SystemExit(UNFINISHED)
     from bench.sweep import plots, results, tables  # rank 0 only
