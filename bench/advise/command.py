@@ -39,15 +39,18 @@ def advise(options: Options) -> None:
         console, _ = opening(comm)  # prints the header; console is None except on rank 0
     if console is None:
         return
+    from bench.advise.accuracy import describe, public_errors
     from bench.advise.table import show  # rank 0 only
 
     goal = None if options.epsilon is None else Goal(options.epsilon, options.noise)
     advice = Advice(setting, goal)
     show(console, advice)
+    errors = public_errors()
+    console.print(f"\n{describe(errors)}", markup=False)
     if options.out is not None:
         from bench.output.files import write
 
-        write(options.out / "advice.json", advice.as_dict())
+        write(options.out / "advice.json", advice.as_dict() | {"model_error": errors})
         console.print(f"\nwritten to {options.out}: advice.json", markup=False)
 
 

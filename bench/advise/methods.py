@@ -18,12 +18,16 @@ Notation C computation | K encoding and decoding | M total communication | E exp
 
 Under SSP and ASP, dedicated servers overlap replies to some workers with pushes from others.
 
+Payloads that cannot be summed are all-gathered or, on more than two nodes, averaged by shards
+(`reduce=scatter`). Both forms are ranked: shards need fewer bytes but more messages.
+
 Compression times are multiples of a memory copy of the vector, measured on one core by
 `make compressors`. Error feedback costs two more copies, to add and to update the residual.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -34,7 +38,7 @@ import numpy as np
 
 from bench.advise.waiting import alone, beside, stale, together
 from bench.perfmodel.cluster import Cluster
-from bench.perfmodel.collectives import Seconds, gathered, neighbours, served, summed, within
+from bench.perfmodel.collectives import Line, Seconds, gathered, neighbours, served, summed, within
 from bench.perfmodel.step import Costs, Step, step
 from bench.perfmodel.workload import WIDTH, Workload
 from mpiddl.arrays import Purpose, stream
@@ -64,6 +68,7 @@ COPIES = {  # encoding and decoding time, in memory copies
     "ef+scalecom:0.01": (7.3, 2.4),
     "ef+powersgd:4": (4.1, 1.1),
 }
+SCATTER = "allreduce:reduce=scatter"
 ENTRIES = 2**16  # length of the Gaussian vector used to estimate compression error
 
 
@@ -173,10 +178,12 @@ def exchanges(cluster: Cluster, word: Word, nbytes: int) -> Iterator[Exchange]:
     graphs = {"gossip:ring": (1, nodes - 1), "gossip:exponential": _powers(nodes)}
     for text, operation in idle.items():
         kind = text.partition(":")[0]
-        if kind == "allreduce" and text not in best:
+        if kind == "allreduce" and word.sums and text not in best:
             continue
         offsets = graphs.get(text, ())
         payloads = len(offsets) or (1 if word.sums or kind != "allreduce" else nodes)
+        if text == SCATTER:
+            payloads = 2  # one shard from every node, in each of the two phases
         channel = word.between_neighbours if offsets else word.text
         servers = nodes if "servers" in text else 0
         spec = f"{text},gamma=0.2" if offsets and word != PLAIN else text
@@ -191,7 +198,10 @@ def _all(cluster: Cluster, word: Word) -> dict[str, Seconds]:
         found = {f"allreduce:{name}": _with_second_round(one, word) for name, one in sums.items()}
     else:
         # saying: the cost when compressed to this fraction
-        found = {"allreduce": inside + gathered(cluster).saying(share)}
+        gather = "allreduce:reduce=gather" if share * nodes > 2 else "allreduce"  # avoids a warning
+        found = {gather: inside + gathered(cluster).saying(share)}
+        if nodes > 2:
+            found[SCATTER] = inside + _scattered(cluster).saying(share)
     if nodes == 1 or word.joint:
         return found
     for text, servers in (("ps", 0), (f"ps:servers={nodes}", nodes)):
@@ -204,6 +214,15 @@ def _all(cluster: Cluster, word: Word) -> dict[str, Seconds]:
         "gossip:ring": inside + neighbours(cluster, 2).saying(share),
         "gossip:exponential": inside + neighbours(cluster, len(_powers(nodes))).saying(share),
     }
+
+
+def _scattered(cluster: Cluster) -> Line:
+    """Return the cost of an all-to-all of shards, followed by their all-gather."""
+    push_and_pull, gather = served(cluster, 0), gathered(cluster)
+    return Line(
+        push_and_pull.start / 2 + gather.start,
+        push_and_pull.slope / 2 + gather.slope / cluster.nodes,
+    )
 
 
 def _with_second_round(seconds: Seconds, word: Word) -> Seconds:
@@ -273,11 +292,16 @@ class Method:
 
     @property
     def named(self) -> str:
-        """A short name that omits the schedule and the all-reduce algorithm."""
-        architecture = (
-            self.kind if self.kind == "allreduce" else self.architecture.partition(",")[0]
+        """The variant string without the schedule and the all-reduce algorithm."""
+        architecture = re.sub(r"^allreduce:[^=,]+(,|$)", "allreduce:", self.architecture).rstrip(
+            ":"
         )
         return " / ".join((self.sync, architecture, self.channel)).removesuffix(" / identity")
+
+    @property
+    def scatters(self) -> bool:
+        """Whether the mean is computed by shards and compressed a second time."""
+        return self.architecture.startswith(SCATTER)
 
     @property
     def period(self) -> int:
@@ -320,6 +344,8 @@ def _scheduled(
     """Yield the BSP step with a single message, and with optimally merged layers."""
     copy = cluster.link.gamma / cluster.gpus  # each GPU compresses its own slice
     encode, decode = word.encode * copy, exchange.heard * word.decode * copy
+    if exchange.text == SCATTER:
+        encode *= 1 + 1 / cluster.nodes  # the mean of the own shard
     costs = Costs(
         exchange.operation,
         exchange.busy,

@@ -42,6 +42,8 @@ def promise(method: Method, workers: int, nodes: int, epsilon: float, noise: flo
 
 def _theorem(method: Method, n: int, nodes: int) -> tuple[str, dict[str, float]] | None:
     """Return the applicable theorem's name and the values of its symbols, or None."""
+    if method.scatters:
+        return None  # the theorems compress once
     sync, _, number = method.sync.partition(":")
     many = {"n": float(n)}
     # word: the compressor; lost: its relative squared error

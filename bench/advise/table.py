@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from math import isinf
+from textwrap import wrap
 
 from rich import box
 from rich.console import Console
@@ -20,7 +21,9 @@ __all__ = ["show"]
 ABOUT = f"""\
 * recommended: the simplest of the methods (=) within {ERROR:.0%} of the fastest
 {{}}: step time; enc, send, dec: encoding, sending and decoding time, overlapped or not;
-idle: waiting time. Compressed methods are shown only if they are faster"""
+idle: waiting time. Compressed methods are shown only if they are faster.
+Each method is a valid --variant; its time is for its best collective and schedule (see --out)"""
+LABEL = 13  # columns of the labels of the reasons
 UNITS = (("ms", 1e-3), ("us", 1e-6))
 SHORT = 5e-3  # iterations shorter than this many seconds are shown in microseconds
 
@@ -37,15 +40,46 @@ def show(console: Console, advice: Advice) -> None:
         f"{cluster.between.alpha * 1e6:.3g} us latency\n",
         markup=False,
     )
-    console.print(_methods(advice))
+    _with_variants(console, _methods(advice), "method", _marked(advice))
     console.print(ABOUT.format(_unit(advice)[0]), markup=False)
-    lines = Table.grid(padding=(0, 2, 0, 0))
+    console.print()
     for what, line in reasons(advice):
-        lines.add_row(Text(what, "bold"), Text(line))
+        prose, variant = (line, "") if " / " not in line else line.rpartition(": ")[::2]
+        *first, last = wrap(prose, max(20, console.width - LABEL)) or [""]
+        for part in first:
+            console.print(Text.assemble((what.ljust(LABEL), "bold"), part))
+            what = ""
+        start = Text.assemble((what.ljust(LABEL), "bold"), last, ": " if last and variant else "")
+        _with_variant(console, start, Text(variant))
     console.print()
-    console.print(lines)
-    console.print()
-    console.print(_upgrades(advice))
+    names = [Text(best.method.named) for _, _, best in advice.upgrades]
+    _with_variants(console, _upgrades(advice), "recommended", names)
+
+
+def _with_variant(console: Console, start: Text, variant: Text) -> None:
+    """Print `variant` after `start`, or below it, but unbroken so that it can be copied."""
+    if variant and len(start) + len(variant) > console.width:
+        start.rstrip()
+        indent = console.width - len(variant)
+        start += " " * (indent - len(start)) if indent > len(start) else "\n" + " " * indent
+    console.print(start + variant, soft_wrap=True)
+
+
+def _with_variants(console: Console, table: Table, title: str, variants: list[Text]) -> None:
+    """Print a table with a last column of variant strings."""
+    rendered = console.render_lines(table, console.options.update_width(1000), pad=False)
+    header, rule, *rows = ("".join(segment.text for segment in line) for line in rendered)
+    header += f"  {title}"
+    console.print(Text.assemble((header, "bold"), "\n", rule[0] * len(header)), soft_wrap=True)
+    for row, variant in zip(rows, variants, strict=True):
+        _with_variant(console, Text(f"{row}  "), variant)
+
+
+def _marked(advice: Advice) -> list[Text]:
+    """Return the names of the shown methods, marked as recommended or tied."""
+    best, *others = advice.shown
+    names = (f"{'=' if one in advice.ties else ' '} {one.method.named}" for one in others)
+    return [Text(f"* {best.method.named}", "bold"), *map(Text, names)]
 
 
 def _unit(advice: Advice) -> tuple[str, float]:
@@ -59,14 +93,11 @@ def _methods(advice: Advice) -> Table:
     if goal:
         titles[1:2] = ["steps", "hours"]
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, header_style="bold")
-    table.padding = (0, 1, 0, 0)
+    table.padding = (0, 0, 0, 0)
     for title in titles:
         table.add_column(title, justify="right", no_wrap=True)
-    table.add_column("method", overflow="fold")
-    ties = {id(one) for one in advice.ties}
     for one in advice.shown:
         method = one.method
-        mark = "*" if one is advice.best else "=" if id(one) in ties else " "
         parts = (method.encoding, method.sending, method.decoding, method.waiting)
         rate = f"{setting.cluster.workers * setting.workload.batch / method.seconds:,.0f}"
         table.add_row(
@@ -75,7 +106,6 @@ def _methods(advice: Advice) -> Table:
             f"{setting.workload.seconds / method.seconds:.0%}",
             *(_tenths(part / unit) for part in parts),
             f"{setting.cluster.nodes + method.servers:,}",
-            Text(f"{mark} {method.named}", "bold" if mark == "*" else ""),
         )
     return table
 
@@ -137,13 +167,12 @@ def _compression(advice: Advice) -> Iterator[tuple[str, str]]:
 
 
 def _upgrades(advice: Advice) -> Table:
-    table = plain_table("hardware upgrade", "plain step", "gain", "recommended")
+    table = plain_table("hardware upgrade", "plain step", "gain")
     before = advice.plain.seconds
-    for text, plain, best in advice.upgrades:
+    for text, plain, _ in advice.upgrades:
         table.add_row(
             text,
             duration(plain.method.seconds),
             f"{before / plain.seconds:.2f}x",
-            best.method.named,
         )
     return table

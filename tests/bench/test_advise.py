@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 from dataclasses import replace
 from functools import cache
 
@@ -11,21 +12,25 @@ import pytest
 from rich.console import Console
 
 from bench.advise import methods
+from bench.advise.accuracy import describe, error_ranges, public_errors
 from bench.advise.advice import Advice
 from bench.advise.changes import upgrades
 from bench.advise.methods import Setting, words
 from bench.advise.ranking import ERROR, Goal, ranked
 from bench.advise.table import show
 from bench.advise.waiting import alone, beside, stale, together
+from bench.harness.variants import entry
 from bench.perfmodel.cluster import Cluster, FatTree, read, shipped
 from bench.perfmodel.collectives import Line
 from bench.perfmodel.models import workload
+from bench.survey.results import Figure
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
 from mpiddl.stragglers import parse
 from mpiddl.variant import Variant
 from tests.cost import lines_executed
+from theory.cost import scattered
 
 GPU = 2.5e-12
 
@@ -149,6 +154,42 @@ def test_every_method_is_a_valid_variant():
     for sync in ("bsp", "local", "ssp", "asp"):
         for architecture in ("allreduce", "ps", "gossip"):
             assert any(line.startswith(sync) and f"/ {architecture}" in line for line in lines)
+
+
+@pytest.mark.parametrize("options", [{"gbit": 0.1}, {"stragglers": "slow:0.36,factor=4"}])
+def test_every_printed_variant_is_accepted_by_the_bench(options):
+    text = printed(advice(**options))
+    lines = re.findall(r"\S+ / .*", text)
+    assert len(lines) > 10
+    assert {one.method.named for one in advice(**options).shown} <= set(lines)
+    for line in lines:
+        variant = entry(line).plain
+        variant.check(problem("iso", 8, 0), 8 + variant.architecture.servers)
+
+
+def test_shards_are_ranked_above_an_all_gather_and_cost_what_the_formula_gives():
+    result = advice(gbit=0.1)
+    ending = "/ ef+int8 / whole"
+    rows = (one.method for one in result.rows if one.method.line.startswith("bsp / allreduce"))
+    best, other = (method for method in rows if method.line.endswith(ending))
+    assert (best.scatters, other.architecture) == (True, "allreduce:reduce=gather")
+    shard, link = (
+        round(best.word.share * result.setting.workload.bytes / 8),
+        result.setting.cluster.link,
+    )
+    assert best.sending == pytest.approx(
+        scattered("bruck", 8, [shard] * 8, link.alpha, link.beta).time
+    )
+
+
+def test_the_stated_error_follows_from_the_figures():
+    figures = [Figure("A, x", "s", 10, 12), Figure("A, y", "s", 10, 7), Figure("B", "s", 2, 3)]
+    assert "-30% to +20% for A, +50% to +50% for B" in describe(error_ranges(figures))
+
+
+@pytest.mark.full
+def test_the_largest_public_error_is_that_of_byteps():
+    assert public_errors()["BytePS"][0] == pytest.approx(-0.46, abs=0.01)
 
 
 def test_with_an_epsilon_methods_are_ranked_by_their_bounds():
