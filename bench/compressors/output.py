@@ -24,7 +24,9 @@ from bench.html.pictures import Axes, Stroke, can_draw, panel, sheet
 from bench.output.files import write, write_text
 from bench.output.tables import plain_table, short
 from bench.speed.compressors import Bench
-from mpiddl.compression import compressors
+from mpiddl.architecture.scatter import scatters
+from mpiddl.arrays import Array
+from mpiddl.compression import Compressor, compressors
 
 __all__ = ["Result", "advice", "picture", "results", "save", "show"]
 
@@ -58,6 +60,8 @@ class Result:
         return own | {
             "name": compressors.parse(self.text).name,
             "sums": self.price.sums,
+            "scatters": {str(n): n in self.price.sharded for n in RANKS},
+            "bytes_over_float32": {str(n): self.price.ratio(n) for n in RANKS},
             "breakeven_gbps": {str(n): self.price.breakeven(n) for n in RANKS},
             "loss_at_equal_bytes": {
                 name: one and one.loss[-1] for name, one in self.learnt.items()
@@ -81,7 +85,13 @@ def results(
         # word: time a compressor
         encode, decode = np.median(bench.word(text, REPETITIONS[quick]), axis=0).tolist()
         sent: float = used
-        price = Price(like.nbytes, {"gathered": used}, encode * copy, decode * copy)
+        price = Price(
+            like.nbytes,
+            {"gathered": used},
+            encode * copy,
+            decode * copy,
+            _sharded(compressor, like),
+        )
         if compressor.linear:
             found = travelled(compressor, like)  # the simulated cost of one averaging
             sent, price = found.bytes, Price(like.nbytes, found.ways, found.seconds, 0)
@@ -98,6 +108,15 @@ def results(
             price,
             {problem: learnt.get((problem, text)) for problem in DEFAULT},
         )
+
+
+def _sharded(compressor: Compressor, like: Array) -> dict[int, float]:
+    """Return the payload bytes of all shards, from the first, for each n at which `auto` shards."""
+    return {
+        n: n * heard(compressor, like[: like.size // n])[1].size
+        for n in RANKS
+        if scatters("auto", compressor, (), like.size, like.dtype, n)
+    }
 
 
 COLOURS = ("blue", "green", "orange", "purple", "red")
@@ -153,7 +172,8 @@ all-reduce causes the same traffic
 encode, decode: time for one rank's message, in multiples of the time to copy the vector
 """,
     """
-n = ..: break-even bandwidth in Gbit/s on n ranks; compression saves time only below it
+messages, bytes: on 32 ranks, the form that allreduce:auto takes and its bytes / dense float32
+n=..: break-even bandwidth in Gbit/s on n ranks; compression saves time only below it
 breast_cancer: f - f*, digits_mlp: f, both at equal bytes on 4 workers; * marks the lowest
 """,
 )
@@ -177,14 +197,15 @@ def show(console: Console, rows: Sequence[Result]) -> None:
     console.print(table)
     console.print(ABOUT[0])
     second = plain_table(
-        *("compressor", "messages", *(f"n = {n:,}" for n in RANKS)), *map(str, DEFAULT)
+        *("compressor", "messages", "bytes", *(f"n={n:,}" for n in RANKS)), *map(str, DEFAULT)
     )
     best = {name: min(_loss(row, name) for row in rows) for name in DEFAULT}
     for row in rows:
         losses = (_loss(row, name) for name in DEFAULT)
         second.add_row(
             Text(row.text),
-            "summed" if row.price.sums else "gathered",
+            "summed" if row.price.sums else "sharded" if 32 in row.price.sharded else "gathered",
+            short(row.price.ratio(32)),
             *(_breakeven(row, n) for n in RANKS),
             *(
                 "-" if loss == float("inf") else f"{'* ' if loss == best[name] else ''}{loss:.2e}"

@@ -2,8 +2,8 @@
 
 Uncompressed vectors are averaged by an all-reduce. Linear compressors use an all-reduce too, or
 their own sequence of collectives, which `travelled` measures. Other messages are all-gathered, so
-each rank decodes n payloads. Compression saves time when sending the saved bytes would take longer
-than encoding and decoding.
+each rank decodes n payloads, or averaged by shards if that sends less. Compression saves time when
+sending the saved bytes would take longer than encoding and decoding.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 from collections.abc import Callable, Generator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import count
 from math import ceil, log2
 from typing import Any
@@ -50,26 +50,39 @@ class Price:
         Compressed bytes, by communication pattern (the keys of `WAYS`).
     encode, decode : float
         Seconds for a rank to encode its message, and to decode each received payload.
+    sharded : mapping
+        By number of ranks, the total bytes of the shards' payloads, where `reduce=auto` shards.
     """
 
     plain: int
     said: Mapping[str, float]
     encode: float
     decode: float
+    sharded: Mapping[int, float] = field(default_factory=dict)
 
     @property
     def sums(self) -> bool:
         """Whether messages are reduced, so that each rank receives one vector instead of n."""
         return "gathered" not in self.said
 
+    def sent(self, n: int) -> float:
+        """Return the bytes on the critical path."""
+        if n in self.sharded:
+            return WAYS["summed"](n) * self.sharded[n]
+        return sum(WAYS[pattern](n) * nbytes for pattern, nbytes in self.said.items())
+
+    def ratio(self, n: int) -> float:
+        """Return `sent` as a fraction of that of an uncompressed all-reduce."""
+        return self.sent(n) / (WAYS["summed"](n) * self.plain)
+
     def saved(self, n: int) -> float:
         """Return the bytes saved on the critical path, relative to an uncompressed all-reduce."""
-        return WAYS["summed"](n) * self.plain - sum(
-            WAYS[pattern](n) * nbytes for pattern, nbytes in self.said.items()
-        )
+        return WAYS["summed"](n) * self.plain - self.sent(n)
 
     def seconds(self, n: int) -> float:
-        """Return the seconds that each rank spends encoding and decoding."""
+        """Return each rank's seconds of encoding and decoding, taken as linear in the length."""
+        if n in self.sharded:
+            return (1 + 1 / n) * self.encode + 2 * self.decode
         return self.encode + n * self.decode
 
     def breakeven(self, n: int) -> float | None:

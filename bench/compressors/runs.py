@@ -45,11 +45,11 @@ def ways(text: str, gam: float) -> Iterator[str]:
     """Yield the variant strings to try for the compressor `text` at step size `gam`."""
     guarantee = kind(compressors.parse(text))
     if guarantee != "contraction":
-        yield f"bsp / allreduce / {text} / whole / sgd:{gam:g}"
+        yield f"bsp / allreduce:reduce=auto / {text} / whole / sgd:{gam:g}"
     if guarantee != "neither" and text != PLAIN:
-        yield f"bsp / allreduce / ef+{text} / whole / sgd:{gam:g}"
+        yield f"bsp / allreduce:reduce=auto / ef+{text} / whole / sgd:{gam:g}"
     if guarantee == "neither":
-        yield f"bsp / allreduce / {text} / whole / signs:{LENGTH * gam:g}"
+        yield f"bsp / allreduce:reduce=auto / {text} / whole / signs:{LENGTH * gam:g}"
 
 
 class Runs:

@@ -184,8 +184,15 @@ def test_the_break_even_bandwidth_balances_bytes_and_encoding_time():
     assert merged.saved(1024) == 2 * 1023 / 1024 * 8000 - 20 * 250  # ten rounds up, ten down
 
 
+def test_the_cheaper_form_is_priced_against_float32(rows):
+    sign = rows[1].as_dict()
+    assert [*sign["scatters"].values()] == [False, True, True, True]
+    assert sign["bytes_over_float32"]["32"] == pytest.approx(1 / 32, rel=0.3)
+    assert sign["breakeven_gbps"]["1024"] > 0
+
+
 def test_compressors_that_save_no_time_are_reported(rows):
-    lines = [*advice(rows)]
+    lines = [*advice([replace(row, price=replace(row.price, sharded={})) for row in rows])]
     assert any(line.startswith("1,024 ranks, any network") and "sign" in line for line in lines)
     assert not any("identity" in line for line in lines)
 
