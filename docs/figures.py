@@ -1,4 +1,4 @@
-"""Draw the manual's pictures from the result folder of a default bench run."""
+"""Draw the manual's pictures from the result folder of a default bench run, and the simulator."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from matplotlib.figure import Figure
-from matplotlib.ticker import LogLocator
+from matplotlib.ticker import EngFormatter, LogLocator
+
+import mpiddl
 
 PROBLEM = "breast_cancer"
 COLUMNS = 3
@@ -19,8 +21,10 @@ PICTURES = {
     "staleness": ("pipe-1", "ssp-3", "asp"),
     "gossip": ("bsp", "gossip-ring", "sgp"),
     "unbiased-compression": ("ps-2", "ps-2-qsgd", "rand-k"),
-    "error-feedback": ("bsp", "ps-2-top-k", "ef-top-k"),
+    "error-feedback": ("ps-2", "ps-2-top-k", "ps-2-ef-top-k"),
 }
+CHANNELS = ("fp16", "int8", "qsgd:4", "ef+sign", "ef+topk:0.01")
+RANKS, ENTRIES = (2, 4, 8, 16, 32), 10**5
 STYLES: dict[str, dict[str, Any]] = {
     "measured": {"color": "#5aa9f0", "linewidth": 2.5},
     "theory": {"color": "black", "linestyle": "--", "linewidth": 1.2},
@@ -55,8 +59,38 @@ def draw(plots: dict[str, Any]) -> Figure:
     return figure
 
 
+def bytes_per_rank(architecture: str, channel: str, n: int) -> float:
+    """Return the bytes that a rank sends in one simulated round on ENTRIES float32 values."""
+    variant = mpiddl.Variant.parse(f"bsp / {architecture} / {channel} / whole / sgd:0.1")
+    problem = mpiddl.problem("iso", n, 0, d=ENTRIES, dtype="float32")
+    curve = mpiddl.simulate(mpiddl.Run(variant, problem, 1))[0].curve
+    assert curve is not None
+    return float(curve["bytes"][-1]) / n
+
+
+def draw_bytes() -> Figure:
+    """Return the plot of bytes per rank against n, for both forms of the compressed all-reduce."""
+    figure = Figure(figsize=(9, 3.4), layout="constrained")
+    dense = [bytes_per_rank("allreduce", "identity", n) for n in RANKS]
+    forms = ("allreduce:reduce=gather", "allreduce:reduce=scatter")
+    for axes, form in zip(figure.subplots(1, 2, sharey=True), forms, strict=True):
+        axes.loglog(RANKS, dense, "k--", label="dense float32")
+        for channel, marker in zip(CHANNELS, "os^Dv", strict=True):
+            sent = [bytes_per_rank(form, channel, n) for n in RANKS]
+            axes.plot(RANKS, sent, marker=marker, markersize=4, label=channel)
+        axes.set(title=form, xlabel="ranks n", ylabel="bytes per rank and round")
+        axes.set_xticks(RANKS, labels=map(str, RANKS))
+        axes.yaxis.set_major_formatter(EngFormatter("B"))
+        axes.minorticks_off()
+        axes.spines[["top", "right"]].set_visible(False)
+        axes.grid(color="0.92")
+        axes.label_outer()
+    figure.legend(handles=figure.axes[0].lines, loc="outside right center", frameon=False)
+    return figure
+
+
 def main() -> None:
-    """Write one PNG file per entry of PICTURES."""
+    """Write one PNG file per entry of PICTURES, and bytes-per-rank.png."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path, metavar="RESULT_FOLDER")
     images = Path(__file__).with_name("images")
@@ -72,6 +106,7 @@ def main() -> None:
     options.out.mkdir(parents=True, exist_ok=True)
     for picture, names in PICTURES.items():
         draw({name: plots[name] for name in names}).savefig(options.out / f"{picture}.png", dpi=120)
+    draw_bytes().savefig(options.out / "bytes-per-rank.png", dpi=120)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
 """The sequence of the default run, on all ranks.
 
 Rows are processed in waves. Rank 0 plans the rows of a wave, several ranks study one each, and then
-all ranks train each row under MPI. Rank 0 judges and prints them while the next wave is studied.
+all ranks train each row under MPI. While a wave is studied, rank 0 judges and prints the last one
+and plans the next.
 """
 
 from __future__ import annotations
@@ -117,10 +118,11 @@ def train_rows(
         progress.estimate()
 
     progress.stage("checking rows", len(rows))
-    for wave in waves:
-        plans, own = from_root(comm, partial(plan_wave, wave)), comm.size - 1 - comm.rank
+    planned, own = from_root(comm, partial(plan_wave, waves[0])), comm.size - 1 - comm.rank
+    for wave, following in zip(waves, [*waves[1:], ()], strict=True):
         judge()
-        mine = study(wave[own][0], plans[own]) if own < len(wave) else None
+        mine = study(wave[own][0], planned[own]) if own < len(wave) else None
+        plans, planned = planned, from_root(comm, partial(plan_wave, following))
         steps, studies = comm.allgather(mine and mine.step), comm.gather(mine)
         for k, (table, entry) in enumerate(wave):
             job = table.job(entry, steps[-1 - k])

@@ -81,7 +81,9 @@ class CheckedRow:
     @property
     def reached(self) -> Reached:
         """Simulated seconds and bytes until the target at the tuned step size; NaN for never."""
-        below = np.flatnonzero(self.study.tuned_gaps <= (self.target.value if self.target else nan))
+        target = self.target.value if self.target else nan
+        # The default target is a point of BSP's own curve, computed on another rank.
+        below = np.flatnonzero(self.study.tuned_gaps <= target + 1e-9 * abs(target))
         if not below.size:
             return Reached(nan, nan)
         curve = self.study.tuned_curve

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any
 
 from bench.curves.adapters import linear_loss, objective_of
@@ -19,14 +20,15 @@ from theory.curves.objective import Objective
 
 __all__ = ["BATCH", "Table", "default_entries", "default_steps", "problem_options"]
 
-# Most compressors run on servers: after an all-gather every rank decodes n messages per round.
+# In the linear table, payloads that cannot be summed go to servers. With about as many parameters
+# as ranks, an all-gather sends more than no compression, and so do shards of one entry.
 LINEAR = (
-    "bsp local-4 local-16 pipe-1 eager-majority rand-k ef-top-k local-4-ef-top-k "
-    "ps-2 ps-2-qsgd ps-2-top-k ps-2-ef-sign fedavg-4 easgd-4 ssp-3 asp "
-    "gossip-ring sgp local-4-gossip stale-gossip-3 ad-psgd"
+    "bsp local-4 local-16 pipe-1 eager-majority rand-k "
+    "ps-2 ps-2-qsgd ps-2-top-k ps-2-ef-top-k ps-2-ef-sign fedavg-4 fedavg-4-ef-top-k "
+    "easgd-4 ssp-3 asp gossip-ring sgp local-4-gossip stale-gossip-3 ad-psgd"
 )
-LINEAR_QUICK = "bsp ef-top-k local-4 pipe-1 ps-2 easgd-4 asp gossip-ring stale-gossip-3"
-NETWORK = "bsp power-sgd ps-2-ef-sign local-4 gossip-exponential"
+LINEAR_QUICK = "bsp local-4 pipe-1 ps-2 ps-2-ef-top-k easgd-4 asp gossip-ring stale-gossip-3"
+NETWORK = "bsp ef-sign-auto power-sgd local-4 gossip-exponential"
 NETWORK_QUICK = "bsp power-sgd"
 SHARDINGS: dict[str, dict[str, Any]] = {
     "replicated": {"sharding": "replicated"},
@@ -35,6 +37,7 @@ SHARDINGS: dict[str, dict[str, Any]] = {
 }
 BATCH = 4  # rows per gradient of a linear model; with many more, noise would hardly show
 POINTS = 32  # on a curve, at most
+DRAWS = 1 << 12  # batches and gradient times that a rank keeps for the next row
 SNAPSHOT_ENTRIES = 3 << 19  # in all snapshots of a run, approximately
 
 
@@ -82,7 +85,7 @@ class Table:
     """What the rows of one table share. Every rank has an equal copy.
 
     `ranks` counts workers and servers, `pace` gives the seconds of each gradient, and `steps` the
-    gradients per worker.
+    gradients per worker. All rows train on the same batches, with the same gradient times.
     """
 
     source: str | Dataset
@@ -96,6 +99,9 @@ class Table:
     _problems: dict[int, Problem] = field(default_factory=dict, repr=False)
     _objectives: dict[int, Objective] = field(default_factory=dict, repr=False)
     device: str = "cpu"
+
+    def __post_init__(self) -> None:
+        self._seconds = lru_cache(DRAWS)(self.pace.__call__)
 
     @property
     def name(self) -> str:
@@ -122,7 +128,10 @@ class Table:
                 "use ps, where every worker also serves"
             )
         if workers not in self._problems:
-            self._problems[workers] = _build(self.source, workers, self.seed, **self.options)
+            made: Any = _build(self.source, workers, self.seed, **self.options)
+            if linear_loss(made):  # drawing a batch takes longer than its gradient
+                made.batch = lru_cache(DRAWS)(made.batch)
+            self._problems[workers] = made
         return self._problems[workers]
 
     def objective(self, entry: Entry | None = None) -> Objective:
@@ -139,6 +148,6 @@ class Table:
             made = _build(self.source, made.workers, seed, **self.options)
         rounds = max(1, clocks_of(variant.sync, self.steps))
         points = max(2, min(POINTS, SNAPSHOT_ENTRIES // (made.layout.size * self.ranks)))
-        run = Run(variant, made, rounds, -(-rounds // points), self.pace)
+        run = Run(variant, made, rounds, -(-rounds // points), self._seconds)
         key, device = ("curve", self.name, entry, step), self.device if seed is None else "cpu"
         return Job(key, run, mpi=True, network=self.network, device=device)

@@ -16,6 +16,7 @@ from bench.curves.rows import CheckedRow
 from bench.curves.tables import Table
 from bench.harness.targets import Target
 from bench.output.numbers import compact, compact_size, exponential
+from bench.output.rows import excess_warning
 from bench.perfmodel.cluster import Preset
 
 __all__ = ["Printer"]
@@ -24,7 +25,7 @@ NAME = 19
 STYLES = {"HOLDS": "green", "FAILS": "bold red", "UNDECIDED": "yellow"}
 TUNED = {"tuned": 5, "ms": 4, "bytes": 5}
 LINEAR = {"step": 5, "f - f*": 10, "ref": 5, "pred": 4, "rate": 9, "thm": 4, "bound": 7, "sent": 5}
-OTHER = {"step": 5, "f": 12, "accuracy": 9, "ref": 6, "sent": 6}
+OTHER = {"step": 5, "f": 12, "accuracy": 9, "ref": 6, "/fp32": 6, "sent": 6}
 WIDTH = 100
 
 
@@ -73,6 +74,8 @@ class Printer:
         reference = "-" if error is None else compact(error, 1)
         accuracy = row.record["accuracy"]
         middle = [f"{accuracy:.1%}" if isfinite(accuracy) else "-", reference]
+        ratio = row.traffic.over_float32
+        middle.append("-" if ratio is None else compact(ratio))
         if row.table.linear:
             middle = [reference, *self._theory(row)]
         mark = {Status.PASSED: "=", Status.FAILED: "!"}.get(row.checks["bytes"].status, "?")
@@ -91,6 +94,8 @@ class Printer:
         self._line(row.name, cells, row.verdict)
         if row.verdict != "HOLDS":
             self.text(f"  {reasons(row.checks)}")
+        if warning := excess_warning(row.traffic):
+            self.text(f"  warning: {warning}")
 
     def _theory(self, row: CheckedRow) -> list[str]:
         prediction, rate, bound = (row.checks[name] for name in ("prediction", "rate", "bound"))
@@ -129,6 +134,10 @@ class Printer:
                 "rate    exponent of T in mean |grad f|^2 (thm -1: |x - x*|^2), and the theorem's;",
                 "        measured at step sizes that may exceed the theorem's conditions",
                 "bound   measured / bound at an admissible step size; limit 1",
+            )
+        if not all(row.table.linear for row in rows):
+            self.text(
+                "/fp32   bytes sent / a dense float32 all-reduce at every step; float64 gives 2"
             )
         self.text(
             "sent    bytes of all ranks: = as the formula, ! different, ? no formula",

@@ -112,6 +112,12 @@ NAMED = {
     "ef-scalecom": "bsp / allreduce / ef+scalecom:0.1 / whole",
     "power-sgd": "bsp / allreduce / ef+powersgd:2 / whole",
     "ef21": "bsp / allreduce / diff+topk:0.1 / whole",
+    # the same in the form that sends less: by shards, unless the model or the job is tiny
+    "fp16-auto": "bsp / allreduce:reduce=auto / fp16 / whole",
+    "qsgd-auto": "bsp / allreduce:reduce=auto / qsgd:4 / whole",
+    "ef-top-k-auto": "bsp / allreduce:reduce=auto / ef+topk:0.1 / whole",
+    "ef-sign-auto": "bsp / allreduce:reduce=auto / ef+sign / whole",
+    "local-4-ef-top-k-auto": "local:4 / allreduce:reduce=auto / ef+topk:0.1 / whole",
     # local SGD
     "local-4": "local:4 / allreduce / identity / whole",
     "local-16": "local:16 / allreduce / identity / whole",
@@ -126,10 +132,12 @@ NAMED = {
     "ps-2": "bsp / ps:servers=2 / identity / whole",
     "ps-2-qsgd": "bsp / ps:servers=2 / qsgd:4 / whole",
     "ps-2-top-k": "bsp / ps:servers=2 / topk:0.1 / whole",
+    "ps-2-ef-top-k": "bsp / ps:servers=2 / ef+topk:0.1 / whole",
     "ps-2-ef-sign": "bsp / ps:servers=2 / ef+sign / whole",
     "majority-vote": "bsp / ps:servers=2,down=diff+sign / signs / whole / signs:0.03",
     "local-4-ps": "local:4 / ps / identity / whole",
     "fedavg-4": "local:4 / ps:servers=2 / identity / whole",
+    "fedavg-4-ef-top-k": "local:4 / ps:servers=2 / ef+topk:0.1 / whole",
     "ps-2-backup": "bsp / ps:servers=2,backup=2 / identity / whole",
     "easgd-4": "local:4 / easgd:servers=2 / identity / whole",
     "ssp-3": "ssp:3 / ps:servers=2 / identity / whole",
@@ -158,9 +166,9 @@ TELLING = {  # rows of --full by problem: (with --quick, without)
         "stale-gossip-3 async-gossip ad-psgd choco local-4-gossip-ring",
     ),
     "digits_mlp": (
-        "bsp ef-top-k local-4 asp gossip-exponential",
-        "bsp layerwise fp16 ef-top-k ef-sign ef-scalecom power-sgd local-4 local-4-ef-top-k "
-        "pipe-1 ps-2 ssp-3 asp asp-qsgd gossip-exponential ad-psgd choco",
+        "bsp ef-top-k-auto local-4 asp gossip-exponential",
+        "bsp layerwise fp16-auto ef-top-k-auto ef-sign-auto ef-scalecom power-sgd local-4 "
+        "local-4-ef-top-k-auto pipe-1 ps-2 ssp-3 asp asp-qsgd gossip-exponential ad-psgd choco",
     ),
 }
 GRIDS = {  # step sizes, chosen to bracket the optimum

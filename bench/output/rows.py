@@ -19,11 +19,13 @@ from bench.harness.sweep import Choice, Table, gap
 from bench.harness.targets import Reached, Target, agreed_target, reached
 from bench.harness.variants import Entry
 from bench.output import schema
+from mpiddl.architecture.allreduce import AllReduce
+from mpiddl.architecture.scatter import scatters
 from mpiddl.event_log import FIELDS
 from theory.cost import Evaluated
 from theory.empirical.statistics import Estimate, mean
 
-__all__ = ["Row", "rows"]
+__all__ = ["Row", "excess_warning", "rows"]
 
 COVERAGE = 0.95
 
@@ -90,6 +92,15 @@ class Row:
         per_worker = self.first.sent / (run.problem.workers * run.clocks)
         return self.entry.compressed and per_worker > dense(run)
 
+    @property
+    def over_float32(self) -> float | None:
+        """Bytes sent / those of a float32 all-reduce at every step; None for one worker."""
+        run = self.first.job.run
+        per_step = 2 * (run.problem.workers - 1) * 4 * run.problem.layout.size
+        return (
+            self.first.sent / (per_step * run.variant.sync.start(run.clocks)) if per_step else None
+        )
+
     @cached_property
     def reached(self) -> Reached | None:
         """The time and bytes needed to reach the target, or None."""
@@ -134,6 +145,7 @@ class Row:
             bytes_per_clock=first.sent / run.clocks,
             bytes_formula=None if self.formula is None else self.formula.bytes,
             total_bytes=first.sent,
+            bytes_over_float32=self.over_float32,
             messages=int(real["messages"][-1]),
             wall_seconds=float(real["seconds"][-1]),
             virtual_seconds=float(first.curve["seconds"][-1]),
@@ -147,6 +159,20 @@ class Row:
             best=self.best,
         )
         return asdict(record) | summary(self.checks)
+
+
+def excess_warning(row: Row) -> str:
+    """Return the warning for an all-gather that sends more than no compression, or ""."""
+    run, architecture = row.first.job.run, row.first.job.run.variant.architecture
+    compressor, problem = run.variant.channel.compressor, run.problem
+    by_default = isinstance(architecture, AllReduce) and not architecture.reduce
+    if not (by_default and row.heavy) or compressor.linear:
+        return ""
+    remedy = "compress more, or use identity"
+    shards = scatters("auto", compressor, (), problem.layout.size, problem.dtype, problem.workers)
+    if shards and getattr(architecture, "collective", "") != "auto":
+        remedy = "use allreduce:auto or allreduce:reduce=scatter"
+    return f"sends more than a dense all-reduce: {remedy}"
 
 
 def rows(table: Table, choice: Choice, found: Found, given: float | None) -> list[Row]:

@@ -105,6 +105,7 @@ class Row:
     rate_predicted: float | None = None
     rate_measured: float | None = None
     bound_ratio: float | None = None
+    bytes_over_float32: float | None = None
 
 
 @dataclass(frozen=True)

@@ -11,11 +11,16 @@ import pytest
 from bench.curves.checks import Check, Status, verdict
 from bench.curves.convergence import check_bound, check_compressor, check_prediction, check_rate
 from bench.curves.planning import plan_row
+from bench.curves.rows import CheckedRow
 from bench.curves.study import Sampler, study
 from bench.curves.tables import Table, default_entries, problem_options
-from bench.harness.variants import entry
+from bench.harness.jobs import Outcome
+from bench.harness.predict import per_clock
+from bench.harness.runner import simulated
+from bench.harness.variants import entries_of, entry
 from bench.html.pictures import Axes, Stroke, panel
 from bench.inputs.dataset import Dataset
+from bench.output.rows import Row, excess_warning
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
 from theory.curves.algorithm import Algorithm, Channel, Optimizer
@@ -178,6 +183,50 @@ def test_top_k_without_feedback_misses_the_rate_that_it_has_with_feedback():
     assert check_rate(stalled, found).status is Status.FAILED
     stalled.rate_experiment = replace(stalled.rate_experiment, transient=1000)
     assert check_rate(stalled, found).status is Status.UNDECIDED
+
+
+def test_divergence_of_other_seeds_is_undecided_and_fails_at_an_admissible_step_size():
+    table = table_of("logistic")
+    plan, found = plan_row(table, entry("local-4"), None)
+    samples = study(table, plan)
+    outcome = Outcome.of(table.job(plan.entry, samples.step), samples.simulated, None, None)
+
+    def divergence(step):
+        row = CheckedRow(table, plan, found, replace(samples, step=step), outcome, None)
+        return row.checks["divergence"].status, row.checks["divergence"].detail
+
+    admissible = found.experiment.step
+    assert divergence(admissible)[0] is Status.PASSED
+    samples.gaps[-1, -1] = 1e120
+    assert divergence(1e3) == (Status.UNDECIDED, "other seeds diverge: lower the step")
+    assert divergence(admissible) == (Status.FAILED, "diverged at an admissible step size")
+
+
+@pytest.mark.parametrize("ranks", [4, 32])
+def test_no_default_row_sends_more_than_its_uncompressed_twin(ranks):
+    def saves(name, row):
+        parts, table = row.line.split(" / "), table_of(name, ranks)
+        twin = entry(" / ".join([*parts[:2], "identity", *parts[3:]]))
+        sent, dense = (per_clock(table.job(one, 1.0).run).bytes for one in (row, twin))
+        return sent < dense
+
+    for quick in (False, True):
+        network = [*default_entries(False, quick), *entries_of("digits_mlp", quick)]
+        assert all(saves("digits_mlp", row) for row in network if row.compressed)
+        assert all(
+            saves("breast_cancer", row) for row in default_entries(True, quick) if row.compressed
+        )
+    assert saves("digits_mlp", entry("fp16")) is (ranks == 4)
+
+
+@pytest.mark.parametrize(
+    ("name", "ratio"), [("bsp", 2), ("local-4", 0.5), ("fp16-auto", 0.5), ("fp16", 2.25)]
+)
+def test_rows_state_bytes_against_float32_and_warn_of_a_costly_all_gather(name, ratio):
+    job = table_of("digits_mlp", 9, steps=4).job(entry(name), 0.1)
+    row = Row(entry(name), 0.1, False, [Outcome.of(job, simulated(job), None, None)], None)
+    assert row.as_dict()["bytes_over_float32"] == pytest.approx(ratio, rel=0.02)
+    assert ("reduce=scatter" in excess_warning(row)) is (name == "fp16")
 
 
 def test_noisy_evidence_is_undecided():

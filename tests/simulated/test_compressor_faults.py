@@ -50,7 +50,7 @@ def test_non_finite_value_stops_all_ranks(word):
 
 
 @pytest.mark.sampled(most=4)
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error", "ignore::mpiddl.architecture.excess.TrafficWarning")
 @every_word
 def test_rank_with_zero_gradients_receives_other_updates(word):
     """Payloads may then differ in size, or be empty."""

@@ -110,7 +110,7 @@ def test_replicas_are_bitwise_identical_and_reproducible(line, n):
     assert np.array_equal(x, models(line, problem, 12))
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error", "ignore::mpiddl.architecture.excess.TrafficWarning")
 @pytest.mark.parametrize("line", LINES)
 def test_zero_gradients_leave_the_model_unchanged(line):
     problem = problems["nc"](3, seed=0, sigma2=0.0, radius=0.0, layers=2)

@@ -164,6 +164,7 @@ def test_auto_takes_the_form_that_sends_less(channel, n, d):
         job(channel, n, f"allreduce:reduce={form}", rounds=1, d=d, layers=3)
         for form in ("gather", "scatter", "auto")
     ]
+    assert finish(job(channel, n, "allreduce:auto", rounds=1, d=d, layers=3)) == finish(runs[2])
     *forms, auto = found = [finish(run) for run in runs]
     assert auto == min(forms, key=lambda result: result[1])
     assert [sent for _, sent in found] == [per_clock(run).bytes for run in runs]

@@ -311,7 +311,7 @@ def test_gradient_that_omits_a_layer_is_an_error(line, schedule):
 
 
 @pytest.mark.sampled
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error", "ignore::mpiddl.architecture.excess.TrafficWarning")
 @pytest.mark.parametrize("line", RECURSIONS)
 @pytest.mark.parametrize("n", [1, 3])
 def test_zero_gradients_leave_the_model_unchanged(line, n):

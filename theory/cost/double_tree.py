@@ -20,7 +20,7 @@ Notation n ranks | b entries | w bytes per entry | al seconds per message |
 from __future__ import annotations
 
 from collections import defaultdict
-from fractions import Fraction
+from math import lcm
 from typing import Any, NamedTuple
 
 import sympy as sp
@@ -63,10 +63,11 @@ class double_tree_time(sp.Function):  # type: ignore[misc]  # named as it prints
         if not all(each.is_Rational for each in args):
             return None
         n, b, w, count = (int(each) for each in args[:4])
-        al, be, ga = (Fraction(int(each.p), int(each.q)) for each in args[4:])
+        ticks = lcm(*(int(each.q) for each in args[4:]))  # per second: all times are integers
+        al, be, ga = (int(each * ticks) for each in args[4:])
         halves = _cut(b, 2)
         sizes = [[w * size for size in _cut(half, count)] for half in halves]
-        plan, ready = _plan(n), [Fraction(0)] * n
+        plan, ready = _plan(n), [0] * n
         for first, down in ((plan.up, False), (plan.down, True)):
             steps = defaultdict(list)
             for (tree, child), step in first.items():
@@ -74,19 +75,15 @@ class double_tree_time(sp.Function):  # type: ignore[misc]  # named as it prints
                 for index, size in enumerate(sizes[tree]):
                     steps[step + 2 * index].append((*(ends[::-1] if down else ends), size))
             for step in sorted(steps):
-                ready = _after(ready, steps[step], al, be, Fraction(0) if down else ga)
-        return sp.Rational(*max(ready).as_integer_ratio())
+                ready = _after(ready, steps[step], al, be, 0 if down else ga)
+        return sp.Rational(max(ready), ticks)
 
 
 def _after(
-    ready: list[Fraction],
-    step: list[tuple[int, int, int]],
-    al: Fraction,
-    be: Fraction,
-    ga: Fraction,
-) -> list[Fraction]:
+    ready: list[int], step: list[tuple[int, int, int]], al: int, be: int, ga: int
+) -> list[int]:
     """Return each rank's finish time after one step of (source, dest, bytes) transfers."""
-    after, added = list(ready), [Fraction(0)] * len(ready)
+    after, added = list(ready), [0] * len(ready)
     for source, dest, size in step:
         until = max(ready[source], ready[dest]) + al + be * size
         after[source], after[dest] = max(after[source], until), max(after[dest], until)

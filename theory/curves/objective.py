@@ -99,7 +99,9 @@ class LinearModel:
         z = a @ x.reshape(*x.shape[:2], -1, self.outputs)
         slopes = self.dphi(z, self.targets.take(rows, axis=0))
         slopes *= (self.weights[workers] / self.batch)[:, None, None, None]
-        return (a.mT @ slopes).reshape(x.shape) + self.ridge * x
+        gradients = (a.mT @ slopes).reshape(x.shape)
+        gradients += self.ridge * x
+        return gradients
 
     def _forward(self, a: Array, x: Array) -> Array:
         """Return the outputs (m, S, C) of the models x (S, d) on the rows a (m, p)."""
