@@ -106,7 +106,7 @@ def order(expression: sp.Expr) -> tuple[sp.Expr, ...]:
     """
     if expression.is_number:
         return (sp.Integer(1),) if expression else ()
-    if expression.is_Add and not expression.has(*NOISE):
+    if isinstance(expression, sp.Add | sp.Abs) and not expression.has(*NOISE):
         if (single := _monomial(expression)) is not None:
             return (single,)
     if expression.is_Add or isinstance(expression, sp.Max | sp.Abs):

@@ -179,6 +179,9 @@ def _result(theorem: Theorem, at: Substitution, others: Iterable[str]) -> Result
     remarks += ["exact gradients"] * (A.UNBIASED not in theorem.assumes)
     if A.LATE in theorem.assumes and not _on_server(theorem) and tau not in at:
         remarks.append("fixed delay")
+    mixes = A.MIXING in theorem.assumes and A.PULLING not in theorem.assumes and lam not in at
+    if mixes and A.CONTRACTION in theorem.assumes and at.get(delta) != 1:
+        remarks.append("compresses updates but mixes full models")
     remarks += [f"{name}={value}".replace(" ", "") for name, value in at.items()]
     common = {"Pw": n, "tauC": n - 1, "tauavg": n - 1, "taumax": tau, "gc": (1 - lam) * delta / 16}
     if _on_server(theorem) or A.BY_LOT in theorem.assumes:  # these count single gradients
