@@ -114,7 +114,7 @@ COMMANDS = {
         Mode.SERIAL,
     ),
     "peers": Command(
-        "bench.peers.command:peers", "time a training step against PyTorch's", ADD["peers"]
+        "bench.peers.command:peers", "compare time and memory with PyTorch DDP", ADD["peers"]
     ),
     "survey": Command(
         "bench.survey.command:survey",

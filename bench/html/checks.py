@@ -19,7 +19,14 @@ __all__ = ["sections", "unfinished_page"]
 
 LOOKS = {"measured": ("blue", ""), "reference": ("orange", "5 2"), "theory": ("ink", "3 3")}
 MARKS = {"passed": ("✓", "right"), "failed": ("✗", "wrong"), "undecided": ("?", "star")}
-ALWAYS = ("reference", "prediction", "rate", "bound", "bytes")  # other checks: only with news
+ALWAYS = (
+    "reference",
+    "prediction",
+    "rate",
+    "bound",
+    "distance",
+    "bytes",
+)  # other checks: only with news
 
 
 def sections(bench: Bench, draws: bool) -> Iterator[tuple[str, str, Markup]]:
