@@ -260,7 +260,6 @@ class Coordinator:
         self.rounds = [stop.rounds for stop in stops.values()]
         self._set_limits({worker: core.recorder.clocks[worker] for worker in paused})
         if paused:
-            self.stopped_by = max(stop.signal for stop in paused.values())
             yield from on_all(self.comm, lambda: _require_agreement(stops, paused))
             first = next(iter(paused.values()))
             if first.action == LOAD:
@@ -270,6 +269,7 @@ class Coordinator:
                 self.saved = first.folder
             else:
                 self.saved = ""
+            self.stopped_by = max(stop.signal for stop in paused.values())
         if not paused or self.stopped_by:
             yield from on_all(self.comm, lambda: None)
             yield None  # let the engine finish its pass over the other tasks

@@ -134,7 +134,16 @@ class BucketState:
     and `said` the updates of all ranks that share memory.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("x", "anchor", "g", "delta", "said", "layers")
+    transient: ClassVar[tuple[str, ...]] = (
+        "x",
+        "anchor",
+        "g",
+        "delta",
+        "said",
+        "layers",
+        "checks_finite",
+    )
+    checks_finite = True  # False where the caller handles a non-finite mean
 
     def __init__(
         self,
@@ -168,7 +177,7 @@ class BucketState:
         """Send this round's update (NaN if `lost`, i.e. diverged); return whether it is finite."""
         if self.inner is not None:
             namespace(self.x).subtract(self.anchor, self.x, out=self.delta)
-        is_finite = not lost and finite(self.delta)
+        is_finite = not lost and (not self.checks_finite or finite(self.delta))
         if not is_finite:
             self.delta[...] = float("nan")  # so that any compressor propagates the divergence
         self.pushed = clock

@@ -128,14 +128,13 @@ def load(core: Core, owner: Owner, path: str) -> Task[None]:
 
     def verify() -> None:
         manifest = folder.manifest()
-        _require_settings(path, manifest["settings"], settings_of(core) | owner.settings())
-        if comm.rank == 0:
+        if comm.rank == 0:  # the others agree with it, up to their CPUs' rounding of the data
+            _require_settings(path, manifest["settings"], settings_of(core) | owner.settings())
             folder.verified(manifest, MODEL)
         file = folder.verified(manifest, f"rank-{comm.rank}.npz")
         opened["archive"] = np.load(file, allow_pickle=False)
         opened["tree"] = json.loads(opened["archive"]["tree"].tobytes())
         opened["owner"] = decoder.decode(opened["tree"]["owner"])
-        owner.validate(opened["owner"])
 
     def restore() -> None:
         core.resume(decoder.decode(opened["tree"]["core"], core.state()))
@@ -145,6 +144,7 @@ def load(core: Core, owner: Owner, path: str) -> Task[None]:
 
     try:
         yield from on_all(comm, verify)
+        yield from on_all(comm, lambda: owner.validate(opened["owner"]))
         yield from on_all(comm, restore)
     finally:
         if "archive" in opened:

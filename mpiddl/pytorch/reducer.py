@@ -17,7 +17,6 @@ import torch
 from mpiddl.arrays import finite
 from mpiddl.comm.collectives import collective
 from mpiddl.comm.engine import Task
-from mpiddl.compression.identity import Identity
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.flat import FlatParameters, can_alias
@@ -57,7 +56,11 @@ class Reducer:
         self.used = np.zeros(len(self.views), np.int64)  # since the last reduction
         self.done: set[int] = set()  # the layers whose gradient this pass has finished
         self.next = len(self.views) - 1  # the next layer for the core
-        self.allreduce = collective("recursive_doubling")
+        auto = getattr(core.variant.architecture, "collective", "") == "auto"
+        self.allreduce = collective("auto" if auto else "recursive_doubling")
+        self.compresses = str(core.variant.channel) != "identity"
+        for lane in core.lanes:
+            lane.checks_finite = self.compresses  # a plain sum propagates an overflow by itself
 
     def accumulated(self, layer: int) -> None:
         """Note that `layer` has a local gradient."""
@@ -122,9 +125,9 @@ class Reducer:
 
     def _recover_from_overflow(self) -> None:
         """Reset the compressor of each bucket with a non-finite mean, which a GradScaler skips."""
-        core, channel = self.core, self.core.variant.channel
+        core = self.core
         core.finite = True
-        if channel.refers or not isinstance(channel.compressor, Identity):
+        if self.compresses:
             for lane in core.lanes:
                 if not finite(lane.g):
                     core.open(lane)

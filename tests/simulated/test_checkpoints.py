@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from dataclasses import replace
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -202,7 +203,8 @@ class Model:
 
 def open_ended(cell, plans, folder, shuffle):
     """Each worker follows its plan of step counts and calls; gradients count its steps."""
-    variant, n = Variant.parse(f"{cell} / identity / layerwise / sgd:1"), len(plans)
+    text = cell if cell.count("/") > 1 else f"{cell} / identity / layerwise / sgd:1"
+    variant, n = Variant.parse(text), len(plans)
     layout = Layout(("a", "b"), ((1,), (n - 1,)))
 
     def rank(comm, engine):
@@ -254,6 +256,30 @@ def test_synchronous_server_continues_without_closed_workers_but_not_paused_ones
     assert counts.tolist() == [1, 1 + 2 * 3]
     with pytest.raises(ConfigurationError, match=r"rank 0 called save\(\) after 1 rounds"):
         open_ended("bsp / ps", [[1, "save"], [3, "save"]], tmp_path, 0)
+
+
+STORED = [
+    "ssp:2 / allreduce:reduce=scatter / ef+sign / whole / adam:0.1",
+    "ssp:1 / allreduce / mc+after:1*topk:0.5",
+    "bsp / allreduce / efg+powersgd:1 / whole / lamb:0.1",
+    "local:2 / ps:down=diff+sign / diana+qsgd:4 / whole / sgd:0.1>momentum:0.5",
+    "bsp / gossip:ring / diff+topk:0.5 / whole / quasi_global:0.1",
+    *(f"bsp / {name}:ring / identity" for name in ("d2", "dcd", "ecd", "tracking", "push_sum")),
+    *ASYNCHRONOUS,
+]
+
+
+def test_checkpoints_of_format_1_still_resume(tmp_path):
+    """The archive holds `open_ended(STORED[k], [[3, "save"]] * 3, k, None)`; never regenerate it.
+
+    Attribute names are part of the format, so renaming one needs a migration.
+    """
+    shutil.unpack_archive(Path(__file__).parent / "checkpoints-format-1.zip", tmp_path)
+    for index, variant in enumerate(STORED):
+        open_ended(variant, [[3, "save"]] * 3, tmp_path / "new", None)
+        expected = open_ended(variant, [["load", 4]] * 3, tmp_path / "new", None)
+        found = open_ended(variant, [["load", 4]] * 3, tmp_path / str(index), None)
+        np.testing.assert_allclose(found, expected, rtol=1e-9, err_msg=variant)
 
 
 def test_partners_drawn_in_blocks_equal_those_drawn_at_once(monkeypatch):
