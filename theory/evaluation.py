@@ -6,6 +6,7 @@ Notation gam step size
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from typing import Any
 
 import mpmath
@@ -26,13 +27,21 @@ def slackened(condition: sp.Rel) -> sp.Rel:
     return condition
 
 
+@lru_cache(maxsize=1024)
+def _compiled(letters: tuple[str, ...], expression: sp.Basic, module: str) -> Callable[..., Any]:
+    function: Callable[..., Any] = sp.lambdify(letters, expression, module, docstring_limit=0)
+    return function
+
+
 class Evaluated:
     """An expression compiled for NumPy, called with a mapping of symbol names to values."""
+
+    _module = "numpy"
 
     def __init__(self, name: str, expression: sp.Basic) -> None:
         self.name = name
         self.letters = sorted(str(x) for x in expression.free_symbols)
-        self.function: Callable[..., Any] = sp.lambdify(self.letters, expression, "numpy")
+        self.function = _compiled(tuple(self.letters), expression, self._module)
 
     def __call__(self, values: Mapping[str, float]) -> Any:
         """Return the value; raise ValueError if a symbol has no value."""
@@ -45,9 +54,7 @@ class Evaluated:
 class Precise(Evaluated):
     """An expression evaluated with 50 digits, to avoid cancellation in terms like 1 - rho^(2T)."""
 
-    def __init__(self, name: str, expression: sp.Basic) -> None:
-        super().__init__(name, expression)
-        self.function = sp.lambdify(self.letters, expression, "mpmath")
+    _module = "mpmath"
 
     def __call__(self, values: Mapping[str, float]) -> float:
         """Return the value; raise ValueError if a symbol has no value."""

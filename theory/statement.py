@@ -18,11 +18,16 @@ class Status(Enum):
 
 @dataclass(frozen=True)
 class Step:
-    """One line of a derivation: a claim, its reason and its status."""
+    """One line of a derivation: a claim, the rule or axiom behind it, and its status.
+
+    `reason` explains the inference in words, and `scope` says at which steps the claim holds.
+    """
 
     claim: str
     because: str
     status: Status
+    reason: str = ""
+    scope: str = ""
 
 
 @dataclass(frozen=True)

@@ -20,6 +20,7 @@ from theory.symbols import RANGE
 
 if TYPE_CHECKING:
     from theory.proof.derivation import Proof
+    from theory.proof.setting import Setting
 
 __all__ = ["Case", "Kind", "Limit", "Measure", "Source", "Theorem", "Tuned"]
 
@@ -120,6 +121,9 @@ class Theorem:
         Whether some problem meets the bound with equality.
     equivalent : Mapping
         Proof mutants that are expected to leave the result unchanged, with the reason.
+    setting : Setting, optional
+        The recursion, and what the names in the proof mean on its runs. The default is that of
+        the catalogue's theorem with the same statement.
     """
 
     name: str
@@ -137,6 +141,7 @@ class Theorem:
     cases: tuple[Case, ...] = (Case(),)
     attained: bool = False
     equivalent: Mapping[str, str] = field(default_factory=dict)
+    setting: Setting | None = field(default=None, repr=False)
 
     @cached_property
     def requirements(self) -> tuple[sp.Rel, ...]:

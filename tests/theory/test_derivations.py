@@ -8,11 +8,11 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from tests.sampling import full_if
 from theory.axioms import AXIOMS
 from theory.catalogue import THEOREMS
 from theory.proof import lemmas
 from theory.proof.algebra import same
+from theory.proof.basis import axiom_problems
 from theory.proof.check import check
 from theory.proof.derivation import Proof, Refused
 from theory.proof.forms import ONE, Claim, Form, Inner, Scalar, Vector, inner
@@ -20,7 +20,7 @@ from theory.proof.identities import IDENTITIES
 from theory.proof.lemmas import NOISE, sq
 from theory.proof.positivity import Domain
 from theory.proof.rules import average, geometric, telescope, unroll, unroll_weighted
-from theory.samplers import SAMPLERS, sample
+from theory.samplers import SAMPLERS
 from theory.statement import Assumption, Status
 from theory.symbols import LOCALS, MEANING, RANGE, symbol
 
@@ -77,6 +77,13 @@ NAMES = {
     "choco",
     "choco-sgd",
     "dcd-psgd",
+    "local-sgd-sc",
+    "dpsgd-sc-atc",
+    "composition-sc",
+    "one-peer-sc",
+    "asgd-sc",
+    "qsgd-sc",
+    "qsgd-sc-shared",
 }
 
 # A point in the domain of every theorem.
@@ -134,14 +141,7 @@ def test_the_catalogue_is_complete():
     assert set(THEOREMS) == NAMES
 
 
-# Seconds each; `make verify-theory ARGS=--quick` derives these too.
-LONG = {
-    *("choco-sgd", "composition-G", "dcd-psgd", "dpsgd-nonconvex-atc", "dpsgd-nonconvex-cta"),
-    *("local-sgd-nonconvex", "momentum-nonconvex", "gradient-tracking", "ef-sgd-sc", "d2"),
-}
-
-
-@pytest.mark.parametrize("name", [pytest.param(x, marks=full_if(x in LONG)) for x in sorted(NAMES)])
+@pytest.mark.parametrize("name", sorted(NAMES))
 def test_derived_bound_equals_the_stated_bound(name):
     report = check(THEOREMS[name], mutants=False)
     assert report.ok, report.problems
@@ -304,33 +304,10 @@ def test_identity(name):
     assert IDENTITIES[name]()
 
 
-def draws(name: str) -> list[dict[str, float]]:
-    rng = np.random.default_rng(7)
-    return [sample(name, rng) for _ in range(60)]
-
-
-def violated(name: str, slack: list[float], scale: float) -> bool:
-    worst = max(map(abs, slack)) if AXIOMS[name].equality else -min(slack)
-    return worst > 1e-9 * max(scale, 1.0)
-
-
 @pytest.mark.parametrize("name", sorted(AXIOMS))
 def test_axioms_hold_and_are_sharp(name):
-    if AXIOMS[name].status is Status.ASSUMED:
-        assert name not in SAMPLERS
-        return
-    drawn = draws(name)
-    scale = max(abs(term) for terms in drawn for term in terms.values())
-    slack = [sum(terms.values()) for terms in drawn]
-    assert not violated(name, slack, scale)
-    if len(drawn[0]) == 1:
-        return
-    for label in drawn[0]:  # every term has a mutation that violates the axiom
-        changed = (
-            [s + (factor - 1) * terms[label] for s, terms in zip(slack, drawn, strict=True)]
-            for factor in (2, 0, -1)
-        )
-        assert any(violated(name, values, scale) for values in changed), label
+    assert (name in SAMPLERS) == (AXIOMS[name].status is not Status.ASSUMED)
+    assert axiom_problems(name) == []
 
 
 def test_biased_noise_is_not_orthogonal():
@@ -511,6 +488,9 @@ def test_mean_and_deviation_are_orthogonal():
     [
         (1 - 1 / n, (), True),
         (1 - 2 / n, (), False),
+        (sp.log(gam), (), False),
+        (sp.sin(gam), (), False),
+        (sp.Symbol("unknown"), (), False),
         (1 - lam**2, (), True),
         (1 - gam * L / 2, (gam * L < 2,), True),
         (1 - gam * L, (gam * L < 2,), False),

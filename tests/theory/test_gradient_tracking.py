@@ -9,7 +9,7 @@ import pytest
 import sympy as sp
 
 from theory.catalogue import THEOREMS
-from theory.dynamics import decentralized, graph_constants
+from theory.dynamics import graph_constants
 from theory.dynamics.decentralized import inside, largest, modes
 from theory.dynamics.simulate import simulate
 from theory.empirical.trial import BENT, Trial
@@ -98,7 +98,7 @@ def test_proof_requires_the_stability_criterion(monkeypatch: pytest.MonkeyPatch)
     domain = Domain(THEOREMS["d2-stability"].conditions)
     assert inside()
     assert modes(Proof(domain))
-    monkeypatch.setattr(decentralized, "inside", lambda: False)
+    monkeypatch.setattr("theory.proof.roots.inside", lambda: False)
     with pytest.raises(Refused, match="criterion"):
         modes(Proof(domain))
 

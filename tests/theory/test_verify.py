@@ -10,10 +10,12 @@ import pytest
 
 from theory import report as reporting
 from theory.__main__ import main
+from theory.axioms import AXIOMS
 from theory.catalogue import THEOREMS
 from theory.compressors import CONSTANTS
 from theory.empirical.suite import TRIALS
 from theory.empirical.trial import Control, Trial
+from theory.proof.identities import IDENTITIES
 from theory.report import Report, as_json, verify
 
 NAME = "bsp-sc-const"
@@ -30,6 +32,7 @@ def test_verify_writes_a_json_report(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert found["name"] == NAME
     assert found["ok"]
     assert found["slopes"] is None
+    assert all(found["symbolic"]["basis"][x] for x in ("assumed", "sampled", "proved"))
     names = [stage["name"] for stage in found["runs"][0]["stages"]]
     assert names == [
         *("conditions", "identity", "noise", "unbiased", "descent"),
@@ -40,7 +43,7 @@ def test_verify_writes_a_json_report(tmp_path: Path, capsys: pytest.CaptureFixtu
         "conditions",
     }
     printed = capsys.readouterr().out
-    assert f"{NAME}: holds" in printed
+    assert f"{NAME}: holds  [1/1, " in printed
     assert "\x1b" not in printed, "no escape codes in a pipe"
 
 
@@ -126,3 +129,16 @@ def test_nonfinite_numbers_produce_valid_json() -> None:
     assert "inf" in text
     assert "Infinity" not in text
     assert "NaN" not in text
+
+
+def test_a_failed_identity_fails_the_theorems_that_use_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(IDENTITIES, "geometric_sum", lambda: False)
+    assert quick().problems == ("identity geometric_sum is not proved",)
+    assert quick("clipped-gd").ok
+
+
+def test_a_false_axiom_fails_the_theorems_that_use_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    true = AXIOMS["exponential"]
+    false = replace(true, terms=lambda x: {**true.terms(x), "exp": true.terms(x / 2)["exp"]})
+    monkeypatch.setitem(AXIOMS, "exponential", false)
+    assert "axiom exponential is violated by a random instance" in quick().problems

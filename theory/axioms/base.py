@@ -1,7 +1,8 @@
 """The `Axiom` class and its registry.
 
 An axiom is a named inequality that the proof engine uses without deriving it. It is linear in
-atoms: inner products, norms and non-negative scalars (see `theory.proof.forms`).
+atoms: inner products, norms and non-negative scalars (see `theory.proof.forms`). Each axiom has a
+side condition on its arguments in `theory.proof.obligations`.
 """
 
 from __future__ import annotations
@@ -37,6 +38,8 @@ class Axiom:
         Builds the terms of the claim, by label, from vectors, scalars and numbers.
     equality : bool
         Whether the sum of the terms is zero rather than non-negative.
+    averaged : bool
+        Whether it holds only on average over t < T.
     """
 
     name: str
@@ -46,6 +49,7 @@ class Axiom:
     needs: frozenset[Assumption]
     terms: Callable[..., Terms]
     equality: bool = False
+    averaged: bool = False
 
     def claim(self, *arguments: object) -> Claim:
         """Return the claim for `arguments`."""
@@ -56,13 +60,15 @@ AXIOMS: dict[str, Axiom] = {}
 
 
 def axiom(
-    status: Status, source: str, *needs: Assumption, equality: bool = False
+    status: Status, source: str, *needs: Assumption, equality: bool = False, averaged: bool = False
 ) -> Callable[[Callable[..., Terms]], Axiom]:
     """Register the decorated function as an axiom; its docstring is the statement."""
 
     def keep(terms: Callable[..., Terms]) -> Axiom:
         name, text = terms.__name__, " ".join((terms.__doc__ or "").split())
-        AXIOMS[name] = Axiom(name, text, source, status, frozenset(needs), terms, equality)
+        AXIOMS[name] = Axiom(
+            name, text, source, status, frozenset(needs), terms, equality, averaged
+        )
         return AXIOMS[name]
 
     return keep

@@ -2,8 +2,8 @@
 
 The gradient applied at step t was computed at x_{t - tau_t}. Its window W_t is the set of steps s
 with t - tau_t <= s < t, during which it is in flight. The number of windows that contain a step is
-the concurrency (`under_way`): the number of other gradients in flight at that step. `counted` and
-`delays_add_up` hold on average over t < T, the other axioms for every t.
+the concurrency (`under_way`): the number of other gradients in flight at that step. Axioms marked
+`averaged` hold on average over t < T, the others for every t.
 
 Notation sigma2 gradient variance | Pw workers of the server | taumax largest delay |
          tauavg mean delay | tauC most other gradients in flight
@@ -31,13 +31,13 @@ def window(total: Vector, within: Scalar, longest: sp.Expr) -> Terms:
     return {"squares": Form.of(within, longest), "sum": -1 * inner(total, total)}
 
 
-@axiom(Status.SAMPLED, SWAPPED)
+@axiom(Status.SAMPLED, SWAPPED, averaged=True)
 def counted(within: Scalar, each: Vector, times: sp.Expr) -> Terms:
     """If every step is in at most m windows, avg_t sum_{s in W_t} |u_s|^2 <= m avg_t |u_t|^2."""
     return {"each": times * inner(each, each), "within": Form.of(within, -1)}
 
 
-@axiom(Status.SAMPLED, SWAPPED)
+@axiom(Status.SAMPLED, SWAPPED, averaged=True)
 def delays_add_up(delay: Scalar, under_way: Scalar) -> Terms:
     """The mean delay avg_t tau_t is at most the maximum concurrency."""
     return {"under way": Form.of(under_way), "delay": Form.of(delay, -1)}
@@ -72,7 +72,7 @@ def most_under_way(under_way: Scalar) -> Terms:
     return {"tauC": Form.of(ONE, tauC), "under way": Form.of(under_way, -1)}
 
 
-@axiom(Status.ASSUMED, "assumption on tauavg", Assumption.DELAYS)
+@axiom(Status.ASSUMED, "assumption on tauavg", Assumption.DELAYS, averaged=True)
 def mean_delay(delay: Scalar) -> Terms:
     """The mean delay is bounded: avg_t tau_t <= tauavg."""
     return {"tauavg": Form.of(ONE, tauavg), "delay": Form.of(delay, -1)}

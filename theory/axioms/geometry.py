@@ -38,7 +38,7 @@ def young(u: Vector, v: Vector, s: sp.Expr) -> Terms:
 
 @axiom(Status.PROVED, "Young's inequality at the optimal s")
 def minkowski(whole: Vector, parts: Vector) -> Terms:
-    """sqrt(E|sum_j c_j u_j|^2) <= sum_j |c_j| sqrt(E|u_j|^2); `whole` names the sum."""
+    """sqrt(E|sum_j c_j u_j|^2) <= sum_j |c_j| sqrt(E|u_j|^2)."""
     (name,) = whole.terms
     roots = {str(b): Form.of(Norm(b), sp.Abs(c)) for b, c in parts.terms.items()}
     return {**roots, "whole": Form.of(Norm(name), -1)}

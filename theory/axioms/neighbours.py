@@ -47,7 +47,12 @@ def root_shrinks(u: Vector, moved: Vector) -> Terms:
     return {"before": inner(u, u), "after": -1 * inner(moved, moved)}
 
 
-@axiom(Status.SAMPLED, "eigenvalues of W below 1 are at most lam", Assumption.MIXING)
+@axiom(
+    Status.SAMPLED,
+    "eigenvalues of W below 1 are at most lam",
+    Assumption.MIXING,
+    Assumption.POSITIVE,
+)
 def root_keeps(u: Vector, moved: Vector) -> Terms:
     """S^2 = I - W >= 1 - lam on deviations: |S u|^2 >= (1 - lam)|u|^2."""
     return {"before": -(1 - lam) * inner(u, u), "after": inner(moved, moved)}

@@ -50,13 +50,13 @@ def views_differ(count: Scalar) -> Terms:
     return {"views": Form.of(ONE, (2 * s + 1) * (Pw - 1)), "count": Form.of(count, -1)}
 
 
-@axiom(Status.SAMPLED, SWAPPED)
+@axiom(Status.SAMPLED, SWAPPED, averaged=True)
 def swapped(steps: Scalar, step: Scalar, times: sp.Expr) -> Terms:
     """If each update is in at most m of the w_t, avg_t sum_{u in w_t} gam_u <= m avg_t gam_t."""
     return {"step": Form.of(step, times), "steps": Form.of(steps, -1)}
 
 
-@axiom(Status.PROVED, "identity `root_sum`")
+@axiom(Status.PROVED, "identity `root_sum`", averaged=True)
 def falling_steps(step: Scalar, first: sp.Expr) -> Terms:
     """The step sizes first/sqrt(t + 1) are at most 2 first/sqrt(T) on average over t < T."""
     return {"root": Form.of(ONE, 2 * first / sp.sqrt(T)), "step": Form.of(step, -1)}

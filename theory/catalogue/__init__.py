@@ -2,7 +2,7 @@
 
 Each module is discovered automatically and defines:
 
-THEOREMS  statements and proofs
+THEOREMS  statements, proofs, and settings: the recursion and what the proof's names mean
 ENTRIES   per-step inequalities, checked numerically on runs; each function returns the left and
           right side of one (notation in `theory.empirical.inequalities`)
 trials()  the runs to check, and negative controls that violate an assumption and must fail
@@ -13,7 +13,7 @@ Suggested reading order:
 Basics          `bsp`, `local_sgd`, `gossip`
 Compression     `error_feedback`, `unbiased`, `ef21`, `diana`
 Past gradients  `delayed`, `momentum`
-Combinations    `second_moment`, `qsparse`, `fedpaq`, `cooperative`
+Combinations    `second_moment`, `qsparse`, `fedpaq`, `cooperative`, `strongly_convex`
 Asynchrony      `pairwise` (AD-PSGD), `ssp_regret`, `stability` (by characteristic roots)
 Heterogeneity   `bias`, and its correction in `d2` and `tracking`
 Other gossip    `push_sum` (directed graphs), `choco` and `dcd` (compressed)

@@ -24,11 +24,16 @@ import sympy as sp
 from theory.empirical.inequalities import Entry, Sides, Values, constant, last, quiet, smoothness
 from theory.empirical.measured import Measured
 from theory.empirical.trial import BENT, NOISY, TOO_FAR, Control, Trial, broken_by
-from theory.proof.algebra import is_zero
-from theory.proof.bounds import norm, pull, rounds, shrink, steep, walk, whole
+from theory.proof.bounds import given, norm, pull, rounds, shrink, steep, walk, whole
 from theory.proof.derivation import Proof
-from theory.proof.forms import Bound, Claim, Form, Vector
-from theory.proof.rules import average, unroll
+from theory.proof.forms import Vector
+from theory.proof.rules import average, contract, repeat, unroll
+from theory.proof.runs import Array, Run, later
+from theory.proof.setting import (
+    NAMES,
+    Meaning,
+    Setting,
+)
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -40,16 +45,78 @@ T, H, k, gam = (symbol(x) for x in ("T", "H", "k", "gam"))
 L, mu, R2, zs = (symbol(x) for x in ("L", "mu", "R2", "zs"))
 lam, rho, sigma2 = (symbol(x) for x in ("lam", "rho", "sigma2"))
 
+# --- Notation of the proofs ---
+
+
+def _descended(r: Run, point: Array) -> Array:
+    return np.asarray(point - r.gam * r.gradients(point))
+
+
+def _from_minimum(r: Run) -> Array:
+    """Return the local models of a round that starts at x*."""
+    point = r.star
+    for step in range(r.trial.H):
+        point = np.where(r.scalar(r.k) > step, _descended(r, point), point)
+    return point
+
+
+def _shifted(r: Run) -> Array:
+    """Return x* + c, where c = W (c - gam g*) has mean 0."""
+    inverse = np.linalg.pinv(np.eye(r.trial.n) - r.matrices[0], 1e-9)
+    return np.asarray(r.star - r.gam * inverse @ r.mix(r.gradients(r.star)))
+
+
+LOCAL_GD = Setting(NAMES, points=(_from_minimum,)).but(
+    "H",
+    names={
+        "y": Meaning(
+            "a_i - x*, where a_i takes local steps from x* in each round",
+            lambda r: _from_minimum(r) - r.star,
+        ),
+        "u": Meaning(
+            "grad f_i(a_i) - grad f_i(x*)",
+            lambda r: r.gradients(_from_minimum(r)) - r.gradients(r.star),
+        ),
+        "q": Meaning("the mean of y", lambda r: _from_minimum(r) - r.star),
+        "q_0": Meaning("q at the start of the round", lambda r: r.start(_from_minimum(r)) - r.star),
+        "q_H": Meaning(
+            "q after H steps", lambda r: r.end(_descended(r, _from_minimum(r))) - r.star
+        ),
+        "z": Meaning("x_i - a_i", lambda r: r.x - _from_minimum(r)),
+        "z_H": Meaning(
+            "z after H steps", lambda r: r.end(r.local - _descended(r, _from_minimum(r)))
+        ),
+        "w": Meaning(
+            "grad f_i(x_i) - grad f_i(a_i)", lambda r: r.exact - r.gradients(_from_minimum(r))
+        ),
+        "s": Meaning("v - x* at the start of the round", lambda r: r.start(r.v) - r.star),
+        "s'": Meaning("v - x* after the round", lambda r: r.end(later(r.v)) - r.star),
+    },
+)
+GOSSIP_GD = Setting(NAMES, points=(_shifted,)).but(
+    names={
+        "c": Meaning(
+            "the solution of c = W (c - gam g*) with mean 0", lambda r: _shifted(r) - r.star
+        ),
+        "z": Meaning("x_i - x* - c_i", lambda r: r.x - _shifted(r)),
+        "z'": Meaning("z after the step", lambda r: later(r.x) - _shifted(r)),
+        "g": Meaning(
+            "grad f_i(x_i) - grad f_i(x* + c_i)", lambda r: r.exact - r.gradients(_shifted(r))
+        ),
+        "u": Meaning(
+            "grad f_i(x* + c_i) - grad f_i(x*)",
+            lambda r: r.gradients(_shifted(r)) - r.gradients(r.star),
+        ),
+    },
+    topology="ring",
+)
+
 # --- Theorems and proofs ---
 
 NOTHING = sp.Integer(0)
 PULL = sp.sqrt(zs)  # norm of the workers' gradients at the minimizer
 # The average of |y_k - x*| over k < H, for local steps y_k that start from x*.
 AWAY = gam * PULL / (1 - rho) * (1 - (1 - rho**H) / (H * (1 - rho)))
-
-
-def _expand_rho(bound: sp.Expr) -> sp.Expr:
-    return bound.subs(rho, 1 - gam * mu)
 
 
 def local(proof: Proof) -> sp.Expr:
@@ -66,24 +133,18 @@ def local(proof: Proof) -> sp.Expr:
     q, after, ubar = Vector.mean("q"), Vector.mean("q'"), Vector.mean("u")
     moves = walk(proof, after, q - gam * ubar, steep(proof, u, y, ubar))
     moves = proof.substitute(moves, mean, norm(y))
-    moved = proof.bounded(
-        norm(q), unroll(proof, moves, norm(q), norm(after), NOTHING, steps=H), "a round from x*"
-    )
+    first, last = Vector.mean("q_0"), Vector.mean("q_H")
+    moves = repeat(proof, moves, norm(q), norm(after), norm(last), norm(first))
+    moves = proof.substitute(moves, given(proof, first, NOTHING), norm(first))
+    moved = proof.bounded(norm(last), proof.isolate(moves, norm(last)), "a round from x*")
 
-    e, z, w, p = Vector.mean("x"), whole("z"), whole("w"), whole("z'")
-    initial = Bound("|x - x*|", positive=True)
-    closer = unroll(proof, shrink(proof, z, w, p), norm(z), norm(p), initial, steps=H)
-    factor = sp.cancel(closer / initial)
-    if factor.has(initial) or not is_zero(factor - rounds(proof)):
-        proof.refuse(f"a round does not contract by rho^H but by {factor}")
-    shorter = proof.root(proof.axiom("shorter", z, Vector.mean("z")))
-    in_a_round = Claim(Form({norm(e): factor, norm(z): sp.Integer(-1)}))
-    shorter = proof.substitute(
-        shorter, proof.record(in_a_round, "H steps from a common model"), norm(z)
-    )
-    claim = walk(proof, Vector.mean("x'"), Vector.mean("z") + q, shorter, moved)
-    final = unroll(proof, claim, norm(e), norm(Vector.mean("x'")), sp.sqrt(R2), steps=T / H)
-    return _expand_rho(final) ** 2
+    z, w, p, end = map(whole, ("z", "w", "z'", "z_H"))
+    s, s_next, end_mean = map(Vector.mean, ("s", "s'", "z_H"))
+    closer = contract(proof, shrink(proof, z, w, p), norm(z), norm(p), norm(end), norm(s))
+    closer = proof.substitute(proof.root(proof.axiom("shorter", end, end_mean)), closer, norm(end))
+    rounds(proof)
+    claim = walk(proof, s_next, end_mean + last, closer, moved)
+    return proof.written(unroll(proof, claim, norm(s), norm(s_next), sp.sqrt(R2), steps=T / H)) ** 2
 
 
 def gossip(proof: Proof) -> sp.Expr:
@@ -92,15 +153,15 @@ def gossip(proof: Proof) -> sp.Expr:
     A step maps x* + c to x* + c - gam W u, where u is the change of the gradients from x* to
     x* + c. The stack z = X - x* - c contracts by rho, and its mean is xbar - x*.
     """
-    c, unmixed, mixed, star = (Vector.deviation(x) for x in ("c", "c - gam g*", "c'", "g*"))
-    claim = proof.root(proof.axiom("mixing", unmixed, mixed))
+    c, unmixed, star = map(Vector.deviation, ("c", "a", "g*"))
+    claim = proof.root(proof.axiom("mixing", unmixed, c))
     to_star = proof.substitute(
         proof.root(proof.axiom("shorter", whole("g*"), star)),
         pull(proof, whole("g*")),
         norm(whole("g*")),
     )
     claim = proof.substitute(claim, walk(proof, unmixed, c - gam * star, to_star), norm(unmixed))
-    c_bound = unroll(proof, claim, norm(c), norm(mixed), NOTHING, forever=True)
+    c_bound = proof.isolate(claim, norm(c))
     c_claim = proof.bounded(norm(c), c_bound, "c is the fixed point")
 
     z, g, p, u, before, after = (whole(x) for x in ("z", "g", "p", "u", "y", "z'"))
@@ -109,12 +170,12 @@ def gossip(proof: Proof) -> sp.Expr:
     claim = proof.substitute(
         proof.root(proof.axiom("no_farther", before, after)), step, norm(before)
     )
-    final = unroll(proof, claim, norm(z), norm(after), sp.sqrt(R2) + c_bound)
-    z_bound = proof.bounded(norm(z), final, "after T steps")
-    mean = proof.substitute(
-        proof.root(proof.axiom("shorter", z, Vector.mean("z"))), z_bound, norm(z)
-    )
-    return _expand_rho(proof.isolate(mean, norm(Vector.mean("z")))) ** 2
+    first, z0, mean = whole("z_start"), whole("z0"), Vector.mean("z'")
+    start = walk(proof, first, z0 - c, given(proof, z0, sp.sqrt(R2)), c_claim)
+    final = unroll(proof, claim, norm(z), norm(after), proof.isolate(start, norm(first)))
+    z_bound = proof.bounded(norm(after), final, "after T steps")
+    claim = proof.substitute(proof.root(proof.axiom("shorter", after, mean)), z_bound, norm(after))
+    return proof.written(proof.isolate(claim, norm(mean))) ** 2
 
 
 # The asymptotic bias of local GD, and the bound on |c| for gossip.
@@ -149,6 +210,7 @@ THEOREMS = (
         bound=(rho**T * sp.sqrt(R2) + (1 - rho**T) * LOCAL) ** 2,
         where={rho: 1 - gam * mu},
         derive=local,
+        setting=LOCAL_GD,
         limits=(Limit("bsp-sc-const", {H: sp.Integer(1)}, target={sigma2: NOTHING}),),
     ),
     Theorem(
@@ -162,6 +224,7 @@ THEOREMS = (
         bound=(rho**T * (sp.sqrt(R2) + BESIDE) + (1 - rho**T) * L / mu * BESIDE) ** 2,
         where={rho: 1 - gam * mu},
         derive=gossip,
+        setting=GOSSIP_GD,
         limits=(Limit("bsp-sc-const", {lam: NOTHING}, target={sigma2: NOTHING}),),
     ),
 )

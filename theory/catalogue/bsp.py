@@ -28,6 +28,9 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector, inner
 from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.rules import telescope, unroll, unroll_weighted
+from theory.proof.setting import (
+    SGD,
+)
 from theory.proof.tuning import K, below, enlarge, log_step, power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
 from theory.symbols import symbol
@@ -118,6 +121,7 @@ THEOREMS = (
         conditions=(gam * L < 2,),
         bound=(2 * Delta / (gam * T) + gam * L * sigma2 / n) / (2 - gam * L),
         derive=nonconvex,
+        setting=SGD,
         tuned=Tuned(
             step=sp.Min(1 / L, sp.sqrt(2 * Delta * n / (L * T * sigma2))),
             value=2 * L * Delta / T + 2 * sp.sqrt(2 * L * Delta * sigma2 / (n * T)),
@@ -138,6 +142,7 @@ THEOREMS = (
         bound=rho ** (2 * T) * R2 + gam**2 * sigma2 / n * (1 - rho ** (2 * T)) / (1 - rho**2),
         where={rho: sp.Max(sp.Abs(1 - gam * mu), sp.Abs(1 - gam * L))},
         derive=strongly_convex,
+        setting=SGD,
         tuned=Tuned(
             step=sp.log(K) / (mu * T),
             value=sigma2 * (1 + sp.log(K)) / (n * mu**2 * T),
@@ -159,6 +164,7 @@ THEOREMS = (
         conditions=(a >= (L / mu + 1) / 2,),
         bound=((a - 1) ** 2 * R2 + T * sigma2 / (n * mu**2)) / (T + a - 1) ** 2,
         derive=decreasing,
+        setting=SGD.but("a"),
         tuned=Tuned(
             step=1 / (mu * (t + a)),
             value=((a - 1) ** 2 * R2 + T * sigma2 / (n * mu**2)) / (T + a - 1) ** 2,
@@ -181,6 +187,7 @@ THEOREMS = (
         conditions=(gam * L <= 1,),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n),
         derive=convex,
+        setting=SGD,
         tuned=Tuned(
             step=sp.Min(1 / L, sp.sqrt(R2 * n / (T * sigma2))),
             value=L * R2 / (2 * T) + sp.sqrt(R2 * sigma2 / (n * T)),

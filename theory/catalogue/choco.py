@@ -47,9 +47,16 @@ from theory.proof.bounds import (
     whole,
 )
 from theory.proof.derivation import Proof
-from theory.proof.forms import Scalar, Vector, tidy
+from theory.proof.forms import Claim, Form, Scalar, Vector
 from theory.proof.lyapunov import Pair, entwined, settled
-from theory.proof.rules import unroll
+from theory.proof.rules import transfer, unroll
+from theory.proof.runs import later
+from theory.proof.setting import (
+    DISPLACEMENT,
+    GOSSIP,
+    TOP_K,
+    Meaning,
+)
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -60,6 +67,32 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 T, lam, delta, bW, gc = (symbol(x) for x in ("T", "lam", "delta", "bW", "gc"))
 C0, B0, r, H, gam = (symbol(x) for x in ("C0", "B0", "r", "H", "gam"))
 L, G2, mom, tau, R0 = (symbol(x) for x in ("L", "G2", "mom", "tau", "R0"))
+
+# --- Notation of the proofs ---
+
+EXCHANGE = GOSSIP.but(
+    "gc",
+    names=DISPLACEMENT
+    | {
+        "x": Meaning("the models X before the exchange", lambda r: r.end(r.local)),
+        "x'": Meaning("the models after the exchange", lambda r: r.end(later(r.x))),
+        "p": Meaning(
+            "X - H, the compressor input", lambda r: r.inputs * (r.gam if r.trial.H == 1 else 1)
+        ),
+        "e": Meaning("p - C(p), the compression error", lambda r: r.end(later(r.e))),
+        "W x": Meaning("x after plain gossip", lambda r: r.mix(r.end(r.local))),
+        "(W - I) x": Meaning(
+            "the change of x in plain gossip", lambda r: r.end(r.mix(r.local) - r.local)
+        ),
+        "(W - I) e": Meaning(
+            "the change of e in plain gossip", lambda r: r.end(later(r.mix(r.e) - r.e))
+        ),
+    },
+    order="choco",
+    refers=1.0,
+    memory=0,
+    **TOP_K,
+)
 
 # --- Theorems and proofs ---
 
@@ -100,7 +133,11 @@ def consensus(proof: Proof) -> sp.Expr:
     """Show that V^2 = |x~|^2 + sqrt(1 - delta) |p|^2 contracts by r^2 per step."""
     # entwined: combine two coupled recursions into one contraction
     claim, weight = entwined(proof, exchange(proof), V, V_NEXT)
-    return proof.written(unroll(proof, claim, V, V_NEXT, sp.sqrt(C0**2 + weight * B0**2)))
+    final = unroll(proof, claim, V, V_NEXT, sp.sqrt(C0**2 + weight * B0**2))
+    spread = norm(Vector.deviation("x'"))
+    part = Claim(Form.of(V_NEXT) - Form.of(spread))  # derived by `entwined`
+    claim = proof.substitute(part, proof.bounded(V_NEXT, final, "after T steps"), V_NEXT)
+    return proof.written(proof.isolate(claim, spread))
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
@@ -109,10 +146,10 @@ def nonconvex(proof: Proof) -> sp.Expr:
     _, d_bound = displacement(proof, gam * g, g_bound)
     spread, _ = settled(proof, exchange(proof), d_bound)
     per_step = gam * sp.sqrt(G2)
-    bound = bounded(proof, Mechanisms(apart=R0 * per_step), R0)
-    proof.letters[R0] = tidy(spread / per_step)  # letters: definitions of auxiliary symbols
-    proof.perturbation = proof.written(proof.perturbation)
-    return proof.written(bound)
+    after, start = norm(Vector.deviation("x'")), norm(Vector.deviation("s"))
+    proof.abbreviate_bound(R0, after, spread, per_step)
+    transfer(proof, after, R0 * per_step, start)
+    return bounded(proof, Mechanisms(apart=R0 * per_step), R0)
 
 
 LOST = sp.sqrt(1 - delta)  # relative compression error
@@ -152,6 +189,7 @@ THEOREMS = (
         bound=r**T * sp.sqrt(C0**2 + LOST * B0**2),
         where={r: R},
         derive=consensus,
+        setting=EXCHANGE.but(start="apart"),
         limits=(Limit("gossip-consensus", {delta: UNIT, gc: UNIT}),),
     ),
     Theorem(
@@ -166,6 +204,7 @@ THEOREMS = (
         bound=leading(gam) + gam**2 * L**2 * G2 * squares(R0),
         where={R0: H * APART},
         derive=nonconvex,
+        setting=EXCHANGE.but("H"),
         perturbation=gam**2 * G2 * squares(R0),
         tuned=tuned(squares(H * APART)),
         limits=(

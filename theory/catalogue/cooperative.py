@@ -22,6 +22,9 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.lemmas import sq
 from theory.proof.rules import average_line, repeat, unroll
+from theory.proof.setting import (
+    GOSSIP,
+)
 from theory.proof.tuning import power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
 from theory.symbols import symbol
@@ -40,11 +43,11 @@ HALF = sp.Rational(1, 2)
 def convex_iid(proof: Proof) -> sp.Expr:
     """Follow local-sgd-convex-iid, starting each round at the consensus error left by gossip."""
     # parting: the consensus error bound after one local step
-    step, mixed = parting(proof), Vector.deviation("x'")
-    last = Vector.deviation("x")
-    whole_round = repeat(proof, step, sq(z_dev), D_NEXT, sq(last))
+    step, mixed = parting(proof), Vector.deviation("s'")
+    first, last = Vector.deviation("s"), Vector.deviation("x_H")
+    whole_round = repeat(proof, step, sq(z_dev), D_NEXT, sq(last), sq(first))
     claim = proof.substitute(proof.axiom("mixing", last, mixed), whole_round, sq(last))
-    left = unroll(proof, claim, sq(z_dev), sq(mixed), sp.Integer(0), forever=True)
+    left = unroll(proof, claim, sq(first), sq(mixed), sp.Integer(0), forever=True)
     d_bound = unroll(proof, step, sq(z_dev), D_NEXT, left, steps=k)
     per_step = gam**2 * sigma2 * (1 - 1 / n)
     initial = per_step * lam**2 * H / (1 - lam**2)
@@ -78,6 +81,7 @@ THEOREMS = (
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * DRIFT,
         derive=convex_iid,
+        setting=GOSSIP.but("H"),
         perturbation=APART,
         tuned=Tuned(
             step=sp.Min(1 / L, sp.sqrt(R2 * n / (T * sigma2)), sp.cbrt(R2 / (2 * DRIFT * T))),

@@ -40,11 +40,17 @@ from theory.empirical.measured import Measured
 from theory.empirical.trial import BENT, FLAT, FROZEN, LOPSIDED, TOO_FAR, Control, Trial, broken_by
 from theory.proof import lemmas
 from theory.proof.algebra import is_zero
-from theory.proof.bounds import is_read, whole
+from theory.proof.bounds import component, is_read, whole
 from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Atom, Claim, Inner, Scalar, Vector
 from theory.proof.lemmas import NOISE, sq
 from theory.proof.rules import unroll
+from theory.proof.runs import Array, Run, later
+from theory.proof.setting import (
+    NAMES,
+    Meaning,
+    Setting,
+)
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -55,6 +61,40 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 n, T, gam, L = (symbol(x) for x in ("n", "T", "gam", "L"))
 mu, lam, R2, zs = (symbol(x) for x in ("mu", "lam", "R2", "zs"))
 sigma2, neg, r, tau = (symbol(x) for x in ("sigma2", "neg", "r", "tau"))
+
+# --- Notation of the proofs ---
+
+
+def _uncorrected(r: Run) -> Array:
+    return np.asarray(r.x - r.star - r.gam * (r.sampled - r.gradients(r.star)))
+
+
+def _dual(r: Run) -> Array:
+    """Return y, where S y_0 = gam g* and y' = y + S q."""
+    first, step = np.linalg.pinv(r.root, 1e-9) @ r.gradients(r.star)[0], _uncorrected(r)
+    return r.iterate(r.gam * first, lambda y, t: y + r.root @ (step[t] - r.root @ y))
+
+
+def _corrected(r: Run) -> Array:
+    return np.asarray(_uncorrected(r) - r.root @ _dual(r))
+
+
+EXACT = Setting(NAMES, {"topology": "ring,gamma=0.5", "order": "d2"})
+SETTING = EXACT.but(
+    "sigma2",
+    names={
+        "g": Meaning("grad f_i(x_i) - grad f_i(x*)", lambda r: r.exact - r.gradients(r.star)),
+        "z'": Meaning("z after the step", lambda r: later(r.x) - r.star),
+        "y": Meaning("the dual variable: S y0 = gam g* and y' = y + S q", _dual),
+        "y0": Meaning("y at the start", lambda r: r.initial(_dual(r))),
+        "y'": Meaning("y after the step", lambda r: later(_dual(r))),
+        "S y": Meaning(
+            "the correction; S is the square root of I - W", lambda r: r.root @ _dual(r)
+        ),
+        "S q": Meaning("S applied to q = z - gam (g + xi) - S y", lambda r: r.root @ _corrected(r)),
+        "S S q": Meaning("(I - W) q", lambda r: r.root @ r.root @ _corrected(r)),
+    },
+)
 
 # --- Theorems and proofs ---
 
@@ -106,7 +146,12 @@ def _unroll_lyapunov(proof: Proof, claim: Claim, z: Vector, y: Vector) -> sp.Exp
     first = proof.axiom("root_keeps", y0, gam * dev)
     first = proof.substitute(first, proof.axiom("shorter", star, dev), sq(dev))
     first = proof.substitute(first, proof.axiom("pull_at_minimum", star), sq(star))
-    return unroll(proof, claim, V, V_NEXT, R2 + proof.isolate(first, sq(y0)))
+    initial, z0, z_next = Scalar("V0"), whole("z0"), whole("z'")
+    first = proof.substitute(proof.define(initial, z0, y0), first, sq(y0))
+    first = proof.substitute(first, proof.known(sq(z0), R2), sq(z0))
+    final = unroll(proof, claim, V, V_NEXT, proof.isolate(first, initial))
+    parts = proof.define(V_NEXT, z_next, Vector.deviation("y'"))
+    return component(proof, parts, V_NEXT, final, sq(z_next))
 
 
 def stability(proof: Proof) -> sp.Expr:
@@ -156,6 +201,7 @@ THEOREMS = (
         bound=r**T * (R2 + gam**2 * zs / (1 - lam)) + gam**2 * sigma2 * (1 - r**T) / (1 - r),
         where={r: sp.Max((1 - gam * mu) ** 2, lam)},
         derive=d2,
+        setting=SETTING,
         limits=(
             Limit("bsp-sc-const", ONE_MODEL, target={n: sp.Integer(1)}),
             Limit("bsp-sc-const", ONE_MODEL, Kind.IMPLIED_BY),
@@ -172,6 +218,7 @@ THEOREMS = (
         conditions=(3 * neg <= 1, gam * L < 2),
         bound=sp.Integer(1),
         derive=stability,
+        setting=EXACT,
         limits=(Limit("delay-stability", {neg: NOTHING}, target={tau: NOTHING}),),
         attained=True,
     ),

@@ -32,10 +32,16 @@ from theory.proof.bounds import (
     whole,
 )
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Inner, Scalar, Vector, tidy
+from theory.proof.forms import Claim, Inner, Scalar, Vector
 from theory.proof.lemmas import LOSS, sq
 from theory.proof.lyapunov import hypotenuse
 from theory.proof.rules import unroll
+from theory.proof.setting import (
+    DISPLACEMENT,
+    GOSSIP,
+    UNBIASED,
+    Meaning,
+)
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.theorem import Limit, Theorem
@@ -46,6 +52,21 @@ n, H, gam, L, lam = (symbol(x) for x in ("n", "H", "gam", "L", "lam"))
 bW, omega, sigma2, G2, R0 = (symbol(x) for x in ("bW", "omega", "sigma2", "G2", "R0"))
 r, delta, mom, tau = (symbol(x) for x in ("r", "delta", "mom", "tau"))
 
+# --- Notation of the proofs ---
+
+SETTING = GOSSIP.but(
+    "H",
+    names=DISPLACEMENT
+    | {
+        "W s": Meaning("s after plain gossip", lambda r: r.mix(r.start(r.x))),
+        "(W - I) s": Meaning(
+            "the change of s in plain gossip", lambda r: r.start(r.mix(r.x) - r.x)
+        ),
+    },
+    order="dcd",
+    **UNBIASED,
+)
+
 # --- Theorems and proofs ---
 
 ZERO, UNIT = sp.Integer(0), sp.Integer(1)
@@ -53,27 +74,27 @@ PACE = gam * sp.sqrt(G2)  # bound on the norm of one step
 
 
 def exchange(proof: Proof, moved: Claim) -> tuple[Claim, Claim]:
-    """Bound the new consensus error x'~ and the compressor input z by the previous error x~.
+    """Bound the new consensus error s'~ and the compressor input p by the previous error s~.
 
-    With the local update d and the compression error q, z = W x - x - d and x' = W x - d + q.
+    With the local update d and the compression error q, p = W s - s - d and s' = W s - d + q.
     """
-    x, mixed, y, d_dev = (Vector.deviation(one) for one in ("x", "W x", "y", "d"))
+    x, mixed, y, d_dev = (Vector.deviation(one) for one in ("s", "W s", "y", "d_H"))
     after, z, x_update, q = (
-        Vector.deviation("x'"),
-        whole("z"),
-        whole("(W - I) x"),
+        Vector.deviation("s'"),
+        whole("p"),
+        whole("(W - I) s"),
         Vector.stack("q"),
     )
     y_bound = proof.axiom("minkowski", y, mixed - d_dev)
     y_bound = proof.substitute(y_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
-    y_bound = part(proof, y_bound, d_dev, whole("d"), moved)
-    z_bound = proof.axiom("minkowski", z, x_update - whole("d"))
+    y_bound = part(proof, y_bound, d_dev, whole("d_H"), moved)
+    z_bound = proof.axiom("minkowski", z, x_update - whole("d_H"))
     z_bound = proof.substitute(
         z_bound, proof.root(proof.axiom("pulled", x, x_update)), norm(x_update)
     )
-    z_bound = proof.substitute(z_bound, moved, norm(whole("d")))
+    z_bound = proof.substitute(z_bound, moved, norm(whole("d_H")))
 
-    total, variance, q_dev = Scalar("|x'~|^2"), Scalar("Var q"), q.part("deviation")
+    total, variance, q_dev = Scalar("D'"), Scalar("Var q"), q.part("deviation")
     claim = proof.define(total, y + q_dev)
     claim = proof.substitute(claim, proof.define(total, after), total)
     cross = Inner(*sorted((*y.terms, *q_dev.terms)))
@@ -89,24 +110,19 @@ def nonconvex(proof: Proof) -> sp.Expr:
     g, g_bound = steepness(proof)  # |g| <= sqrt(G2)
     d, d_bound = displacement(proof, gam * g, g_bound)
     claim, z_bound = exchange(proof, proof.bounded(norm(d), d_bound, "within a round"))
-    x, after = Vector.deviation("x"), Vector.deviation("x'")
+    x, after = Vector.deviation("s"), Vector.deviation("s'")
     x_bound = unroll(proof, claim, norm(x), norm(after), ZERO, forever=True)
 
-    h, variance, z = Vector.mean("h"), Scalar("Var q"), whole("z")
-    increase = proof.axiom("descent", lemmas.F_NEXT, lemmas.F_LAST, h, LOSS)
+    h, variance, z = Vector.mean("h_H"), Scalar("Var q"), whole("p")
+    increase = proof.axiom("descent", lemmas.F_ROUND, lemmas.F_LAST, h, LOSS)
     increase = lemmas.drop_loss(proof, increase)
     increase = proof.substitute(increase, proof.axiom("own_losses", LOSS, variance), sq(LOSS))
     increase = proof.substitute(increase, proof.axiom("relative_loss", z, variance), variance)
-    upper = proof.substitute(
-        z_bound, proof.bounded(norm(x), R0 * PACE, "definition of R0"), norm(x)
-    )
+    upper = proof.substitute(z_bound, proof.abbreviate_bound(R0, norm(x), x_bound, PACE), norm(x))
     size = proof.isolate(upper, norm(z)) ** 2
     increase = proof.substitute(increase, proof.bounded(sq(z), size, "for all t"), sq(z))
 
-    bound = bounded(proof, Mechanisms(apart=R0 * PACE), R0, exchange=increase)
-    proof.letters[R0] = tidy(x_bound / PACE)  # letters: definitions of auxiliary symbols
-    proof.perturbation = proof.written(proof.perturbation)
-    return proof.written(bound)
+    return bounded(proof, Mechanisms(apart=R0 * PACE), R0, exchange=increase)
 
 
 TANG = Source(
@@ -142,6 +158,7 @@ THEOREMS = (
         bound=leading(gam, noise(R0)) + gam**2 * L**2 * G2 * squares(R0),
         where={R0: START},
         derive=nonconvex,
+        setting=SETTING,
         perturbation=gam**2 * G2 * squares(R0),
         tuned=tuned(squares(START), noise=noise(START)),
         limits=(

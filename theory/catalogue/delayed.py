@@ -56,6 +56,7 @@ from theory.proof.bounds import (
     BOUNDED,
     DELAY,
     PHI,
+    accumulated,
     lag,
     leading,
     nonconvex,
@@ -68,7 +69,17 @@ from theory.proof.derivation import Proof, Refused
 from theory.proof.forms import Claim, Scalar, Vector
 from theory.proof.lemmas import sq
 from theory.proof.positivity import Domain
-from theory.proof.rules import unroll
+from theory.proof.rules import transfer, unroll
+from theory.proof.runs import Array, Run, earlier, later, square
+from theory.proof.setting import (
+    DELAYED,
+    LAG,
+    SGD,
+    TOP_K,
+    UNBIASED,
+    Meaning,
+    partial_sums,
+)
 from theory.proof.tuning import Prepare, below, power_step
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
@@ -90,6 +101,53 @@ T, gam, L, Delta, sigma2 = (symbol(x) for x in ("T", "gam", "L", "Delta", "sigma
 zeta2, taumax, tauC, tauavg, n = (symbol(x) for x in ("zeta2", "taumax", "tauC", "tauavg", "n"))
 s, Pw, omega, H, G2 = (symbol(x) for x in ("s", "Pw", "omega", "H", "G2"))
 tau, delta, lam, mom = (symbol(x) for x in ("tau", "delta", "lam", "mom"))
+
+# --- Notation of the proofs ---
+
+
+def _residuals(r: Run) -> Array:
+    """Return the residual of each worker j, from the changes of their sum."""
+    return earlier((r.senders * (later(r.e) - r.e)).cumsum(axis=1))
+
+
+SERVER = SGD.but(
+    "Pw",
+    names=DELAYED
+    | {
+        "concurrency": Meaning(
+            "the largest number of other gradients in flight", lambda r: r.scalar(r.concurrency)
+        ),
+        "sum g": Meaning(
+            "the sum of the exact gradients applied since the read", lambda r: r.window_sum(r.exact)
+        ),
+        "sum e": Meaning(
+            "the sum of their noise and compression errors",
+            lambda r: r.window_sum(r.noise + r.errors),
+        ),
+        "sum|g|^2": Meaning(
+            "the sum of the squared terms of sum g", lambda r: r.window_sum(square(r.exact))
+        ),
+        "sum|e|^2": Meaning(
+            "the sum of the squared terms of sum e",
+            lambda r: r.window_sum(square(r.noise + r.errors)),
+        ),
+    },
+)
+SERVER_FEEDBACK = SGD.but(
+    "Pw",
+    names={
+        **LAG,
+        **partial_sums(
+            "E", "the sum of all residuals at the read", lambda r: r.read(_residuals(r))
+        ),
+        "e_j": Meaning("the residual of worker j at the read", lambda r: r.read(_residuals(r))),
+        "e": Meaning("the sender's residual", lambda r: (r.senders * _residuals(r)).sum(axis=0)),
+        "e'": Meaning(
+            "the sender's new residual", lambda r: (r.senders * later(_residuals(r))).sum(axis=0)
+        ),
+    },
+    **TOP_K,
+)
 
 # --- Theorems and proofs ---
 
@@ -194,6 +252,7 @@ DELAY_THEOREMS = (
         conditions=(gam * L + 2 * gam**2 * L**2 * taumax * tauC <= 1,),
         bound=START + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * tauavg,
         derive=asynchronous,
+        setting=SERVER,
         tuned=_tuned(tauavg, FEW),
         limits=(
             Limit(
@@ -214,6 +273,7 @@ DELAY_THEOREMS = (
         conditions=(gam * L * (1 + omega) + 2 * gam**2 * L**2 * (taumax + omega) * tauC <= 1,),
         bound=START + gam * L * (1 + 2 * gam * L * tauavg) * (1 + omega) * sigma2,
         derive=quantized,
+        setting=SERVER.but(**UNBIASED),
         tuned=_tuned(tauavg, FEW_LOSSY, 1 + omega),
         limits=(
             Limit("asgd-nonconvex", {omega: ZERO}),
@@ -235,6 +295,7 @@ DELAY_THEOREMS = (
         conditions=(gam * L + 2 * gam**2 * L**2 * (2 * s + 1) * (Pw - 1) ** 2 <= 1,),
         bound=START + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * (Pw - 1),
         derive=stale,
+        setting=SERVER,
         tuned=_tuned(Pw - 1, STALE),
         limits=(
             Limit(
@@ -260,9 +321,9 @@ def with_feedback(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, g_bound, norm(g))
     e_bound = unroll(proof, claim, norm(e), norm(error), ZERO, forever=True)
 
-    w = Vector.mean("w")
-    claim = proof.axiom("minkowski", r, Pw * e - w)
-    claim = proof.substitute(claim, proof.bounded(norm(e), e_bound, "for all t"), norm(e))
+    w, total, one = Vector.mean("w"), Vector.mean("E"), whole("e_j")
+    residuals = accumulated(proof, "E", one, transfer(proof, norm(error), e_bound, norm(one)), Pw)
+    claim = proof.substitute(proof.axiom("minkowski", r, total - w), residuals, norm(total))
     claim = proof.substitute(claim, lag(proof, gam, g_bound), norm(w))
     far = proof.isolate(claim, norm(r))
     proof.perturbation = far**2
@@ -293,6 +354,7 @@ FEEDBACK_THEOREMS = (
         conditions=(gam * L <= 1,),
         bound=leading(gam, ALONE) + gam**2 * L**2 * G2 * FAR**2,
         derive=with_feedback,
+        setting=SERVER_FEEDBACK,
         perturbation=gam**2 * G2 * FAR**2,
         tuned=replace(tuned(FAR**2, noise=ALONE), rate_n=ZERO),
         limits=(

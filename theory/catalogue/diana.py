@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import numpy as np
 import sympy as sp
 
 from theory.catalogue.unbiased import faithful, own
@@ -25,12 +26,18 @@ from theory.empirical.inequalities import Values, average, entry, heard, last
 from theory.empirical.measured import Measured
 from theory.empirical.trial import BENT, BIASED, SHARED, TOO_FAR, Control, Trial, broken_by
 from theory.proof import lemmas
-from theory.proof.bounds import whole
+from theory.proof.bounds import component, whole
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector, inner
 from theory.proof.lemmas import LOSS, LOSSES, NOISE, F, sq
 from theory.proof.lyapunov import potential
 from theory.proof.rules import unroll
+from theory.proof.runs import Array, Run
+from theory.proof.setting import (
+    SGD,
+    UNBIASED,
+    Meaning,
+)
 from theory.proof.tuning import below, forgetting, log_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import symbol
@@ -41,6 +48,28 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 n, T, gam, L, mu = (symbol(x) for x in ("n", "T", "gam", "L", "mu"))
 omega, R2, sigma2, zs = (symbol(x) for x in ("omega", "R2", "sigma2", "zs"))
+
+# --- Notation of the proofs ---
+
+
+def _shifts(r: Run) -> Array:
+    """Return the shifts h_i, from the messages of earlier steps."""
+    return r.iterate(
+        np.zeros(r.y.shape[1:]), lambda h, t: h + r.trial.refers * (r.decompressed[t] - h)
+    )
+
+
+SETTING = SGD.but(
+    "omega",
+    names={
+        "u": Meaning("grad f_i(x) - grad f_i(x*)", lambda r: r.exact - r.gradients(r.star)),
+        "d": Meaning(
+            "h_i - grad f_i(x*), the error of the shifts",
+            lambda r: _shifts(r) - r.gradients(r.star),
+        ),
+    },
+    **UNBIASED,
+)
 
 # --- Theorems and proofs ---
 
@@ -103,13 +132,10 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = _absorb_gradients(proof, proof.substitute(claim, _shift_step(proof), WRONG_NEXT))
     claim = proof.substitute(claim, before, sq(z))
     claim = proof.absorb(claim, WRONG, at={mu: SHARE / (2 * gam)})
-    first = whole("grad f(x*)")
+    first = whole("g*")
     heterogeneity = proof.isolate(proof.axiom("pull_at_minimum", first), sq(first))
     reached = unroll(proof, claim, V, V_NEXT, R2 + weight * heterogeneity, forever=True)
-    last = proof.absorb(Claim(-1 * after.form), WRONG_NEXT)
-    return proof.isolate(
-        proof.substitute(last, proof.bounded(V_NEXT, reached, "after T steps"), V_NEXT), X_NEXT
-    )
+    return component(proof, after, V_NEXT, reached, X_NEXT)
 
 
 MISHCHENKO = Source(
@@ -145,6 +171,7 @@ THEOREMS = (
         conditions=(gam * L * (1 + 6 * omega / n) <= 1, 2 * gam * mu * (1 + omega) <= 1),
         bound=(1 - gam * mu) ** T * (R2 + START) + gam * NOISE_OF_ALL / (n * mu),
         derive=strongly_convex,
+        setting=SETTING,
         tuned=Tuned(
             step=sp.log(K) / (mu * T),
             value=NOISE_OF_ALL * (1 + sp.log(K)) / (n * mu**2 * T)

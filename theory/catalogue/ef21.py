@@ -32,6 +32,13 @@ from theory.proof.forms import Scalar, Vector, inner
 from theory.proof.lemmas import F_NEXT, F, sq
 from theory.proof.lyapunov import potential, step
 from theory.proof.rules import telescope
+from theory.proof.runs import later
+from theory.proof.setting import (
+    NAMES,
+    TOP_K,
+    Meaning,
+    Setting,
+)
 from theory.proof.tuning import longest_step
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
@@ -42,6 +49,19 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 T, gam, L, Ltil, delta = (symbol(x) for x in ("T", "gam", "L", "Ltil", "delta"))
 Delta, G0, theta, sigma2 = (symbol(x) for x in ("Delta", "G0", "theta", "sigma2"))
+
+# --- Notation of the proofs ---
+
+SETTING = Setting(NAMES).but(
+    names={
+        "s": Meaning("the gradient estimates h_i", lambda r: r.decompressed),
+        "d": Meaning("h_i - grad f_i(x), the error of the estimates", lambda r: r.errors),
+        "d'": Meaning("d at the next step", lambda r: later(r.errors)),
+        "u": Meaning("the change of grad f_i(x) in the step", lambda r: later(r.exact) - r.exact),
+    },
+    refers=1.0,
+    **TOP_K,
+)
 
 # --- Theorems and proofs ---
 
@@ -109,6 +129,7 @@ THEOREMS = (
         bound=2 * Delta / (gam * T) + G0 / (theta * T),
         where={theta: 1 - LEFT},
         derive=nonconvex,
+        setting=SETTING,
         tuned=Tuned(
             step=1 / (L + Ltil * STALE),
             value=2 * Delta * (L + Ltil * STALE) / T + G0 / ((1 - LEFT) * T),

@@ -49,11 +49,20 @@ from theory.empirical.trial import (
     broken_by,
 )
 from theory.proof import lemmas
+from theory.proof.bounds import component
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector, inner
 from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.lyapunov import potential, step
 from theory.proof.rules import telescope, unroll
+from theory.proof.setting import (
+    AT_MODEL,
+    NAMES,
+    SGD,
+    TOP_K,
+    Meaning,
+    gap_at,
+)
 from theory.proof.tuning import K, enlarge, log_step, power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import symbol
@@ -72,6 +81,18 @@ __all__ = [
 
 n, T, gam, L, delta = (symbol(x) for x in ("n", "T", "gam", "L", "delta"))
 Delta, sigma2, zeta2, mu, R2 = (symbol(x) for x in ("Delta", "sigma2", "zeta2", "mu", "R2"))
+
+# --- Notation of the proofs ---
+
+FEEDBACK = SGD.but(
+    names=AT_MODEL
+    | {
+        "z": NAMES["zv"],
+        "u": Meaning("grad f(x) - grad f(v)", lambda r: r.gradient(r.x) - r.gradient(r.v)),
+    },
+    **TOP_K,
+)
+CONVEX_FEEDBACK = FEEDBACK.but(names={"F": gap_at("f(x) - f*", lambda r: r.x), "F(v)": NAMES["F"]})
 
 # --- Theorems and proofs ---
 
@@ -126,6 +147,7 @@ NONCONVEX_THEOREMS = (
         conditions=(gam * L + KEPT < 1,),
         bound=BOUND,
         derive=nonconvex,
+        setting=FEEDBACK,
         perturbation=gam**2 * (1 - delta) * (4 * (BOUND + zeta2) / delta**2 + 2 * sigma2 / delta),
         tuned=Tuned(
             step=sp.Min(
@@ -200,10 +222,7 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     max_step = (sp.sqrt(1 + 32 * (1 - delta) / delta**2) - 1) * delta**2 / (16 * L * (1 - delta))
     claim = proof.absorb(claim, sq(h), at={gam: max_step})
     reached = unroll(proof, claim, V, V_NEXT, R2, forever=True)
-    last = proof.absorb(Claim(-1 * after.form), RESIDUAL_NEXT)
-    return proof.isolate(
-        proof.substitute(last, proof.bounded(V_NEXT, reached, "after T steps"), V_NEXT), X_NEXT
-    )
+    return component(proof, after, V_NEXT, reached, X_NEXT)
 
 
 STICH = Source(
@@ -241,6 +260,7 @@ CONVEX_THEOREMS = (
         conditions=(2 * gam * L + 16 * KEPT_CONVEX <= 1,),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * L * ADDED,
         derive=convex,
+        setting=CONVEX_FEEDBACK,
         tuned=Tuned(
             step=sp.Min(
                 delta / (4 * L),
@@ -267,6 +287,7 @@ CONVEX_THEOREMS = (
         + gam * sigma2 / (n * mu)
         + 4 * gam**2 * (L / mu) * (1 - delta) * (sigma2 / delta + 2 * zeta2 / delta**2),
         derive=strongly_convex,
+        setting=CONVEX_FEEDBACK,
         tuned=Tuned(
             step=sp.log(K) / (mu * T),
             value=sigma2 * (1 + sp.log(K)) / (n * mu**2 * T)

@@ -45,6 +45,11 @@ from theory.proof.bounds import (
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector
 from theory.proof.lemmas import LOSS, sq
+from theory.proof.setting import (
+    DISPLACEMENT,
+    SGD,
+    UNBIASED,
+)
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.theorem import Limit, Theorem
@@ -58,9 +63,9 @@ omega, sigma2, zeta2, G2 = (symbol(x) for x in ("omega", "sigma2", "zeta2", "G2"
 
 
 def _exchange(proof: Proof) -> Claim:
-    """F'' <= F' + (L/2) E|mean q|^2, since the compression error q is orthogonal to h."""
-    h, variance = Vector.mean("h"), Scalar("Var q")
-    claim = proof.axiom("descent", lemmas.F_NEXT, lemmas.F_LAST, h, LOSS)
+    """F'' <= F_H + (L/2) E|mean q|^2, since the compression error q is orthogonal to h."""
+    h, variance = Vector.mean("h_H"), Scalar("Var q")
+    claim = proof.axiom("descent", lemmas.F_ROUND, lemmas.F_LAST, h, LOSS)
     claim = lemmas.drop_loss(proof, claim)
     claim = proof.substitute(claim, proof.axiom("own_losses", LOSS, variance), sq(LOSS))
     g, g_bound = steepness(proof)  # |g| <= sqrt(G2)
@@ -97,6 +102,7 @@ THEOREMS = (
         conditions=(gam * L <= 1, ROUNDS),
         bound=leading(gam, NOISE) + L**2 * APART,
         derive=nonconvex,
+        setting=SGD.but("H", names=DISPLACEMENT, **UNBIASED),
         perturbation=APART,
         tuned=tuned(squares(sp.Integer(0)), noise=NOISE),
         limits=(

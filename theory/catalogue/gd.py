@@ -23,10 +23,16 @@ from theory.empirical.inequalities import Values, average, entry, gradients, qui
 from theory.empirical.measured import Measured, Trajectory
 from theory.empirical.trial import LONG, TOO_FAR, Control, Trial, broken_by
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Claim, Form, Scalar, Vector, inner
+from theory.proof.forms import Claim, Scalar, Vector, inner
 from theory.proof.lemmas import F_NEXT, F, sq
-from theory.proof.lyapunov import certificate
-from theory.proof.rules import telescope, unroll
+from theory.proof.lyapunov import certificate, potential
+from theory.proof.rules import at_last_step, telescope, unroll
+from theory.proof.runs import later
+from theory.proof.setting import (
+    NAMES,
+    Meaning,
+    Setting,
+)
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -37,28 +43,33 @@ __all__ = ["ENTRIES", "THEOREMS", "extremal", "trials"]
 T, t, gam = (symbol(x) for x in ("T", "t", "gam"))
 L, R2, Delta = (symbol(x) for x in ("L", "R2", "Delta"))
 
+# --- Notation of the proofs ---
+
+EXACT = Setting(NAMES).but(
+    names={
+        "g'": Meaning("the gradient after the step", lambda r: later(r.exact)),
+        "k": Meaning("the clipped gradient", lambda r: (r.v - later(r.v)) / r.gam),
+    }
+)
+
 # --- Theorems and proofs ---
 
 V, V_NEXT = Scalar("V"), Scalar("V'")
 
 
-def _potential(proof: Proof, s: sp.Expr, z: Vector, gap: Scalar, g: Vector) -> Form:
+def _potential(proof: Proof, name: Scalar, s: sp.Expr, z: Vector, gap: Scalar, g: Vector) -> Claim:
     """|x - x*|^2 + 2 s (f(x) - f*) + s (s + 1/L)|grad f(x)|^2 after s / gam steps."""
-    terms = {
-        "distance": inner(z, z),
-        "gap": Form.of(gap, 2 * s),
-        "gradient": s * (s + 1 / L) * inner(g, g),
-    }
-    kinds = ("doubled", "dropped", "negated")
-    return Form.total(proof.mutated(proof.visit("potential"), terms, kinds))
+    return potential(proof, name, {sq(z): sp.Integer(1), gap: 2 * s, sq(g): s * (s + 1 / L)})
 
 
 def convex_last(proof: Proof) -> sp.Expr:
     """Certify that a Lyapunov function decreases; at T it bounds (4 T gam + 2/L) times the gap."""
     z, g, g_next = Vector.mean("z"), Vector.mean("g"), Vector.mean("g'")
     s = gam * (t + 1)
-    before = _potential(proof, gam * t, z, F, g)
-    after = _potential(proof, s, z - gam * g, F_NEXT, g_next)
+    z_next = Vector.mean("z'")
+    before = _potential(proof, V, gam * t, z, F, g)
+    after = _potential(proof, V_NEXT, s, z_next, F_NEXT, g_next)
+    stepped = proof.substitute(after, proof.identify(z_next, z - gam * g), sq(z_next))
     back = 2 * s * (s + 1 / L - gam) / gam
     parts = {
         "(x_t, x*)": (2 * gam, proof.axiom("convex_smooth_gap", F, g, z)),
@@ -72,18 +83,15 @@ def convex_last(proof: Proof) -> sp.Expr:
             proof.axiom("square", g_next - g),
         ),
     }
-    decreases = certificate(proof, before - after, parts)
-    named = Claim(decreases.form - before + Form.of(V) + after - Form.of(V_NEXT))
-    proof.record(Claim(before - Form.of(V), equality=True), "definition of V")
-    start = Form({atom: c.subs(t, 0) for atom, c in before.terms.items()})[sq(z)] * R2
-    reached = unroll(proof, named, V, V_NEXT, start)
-
-    s = gam * T
-    claim = Claim(Form.of(ONE, reached) - _potential(proof, s, z, F, g))
-    claim = proof.substitute(claim, proof.axiom("square", z - (s + 1 / L) * g), sq(z))
-    (cross,) = inner(z, g).terms
-    claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", F, g, z), cross)
-    return proof.isolate(claim, F)
+    claim = certificate(proof, (before.form - stepped.form).without(V, V_NEXT), parts)
+    claim = proof.substitute(proof.substitute(claim, before, F), stepped, F_NEXT)
+    claim = proof.bounded(V_NEXT, unroll(proof, claim, V, V_NEXT, R2), "after T steps")
+    claim = proof.substitute(claim, at_last_step(proof, after), V_NEXT)
+    completed = proof.axiom("square", z_next - (gam * T + 1 / L) * g_next)
+    claim = proof.substitute(claim, completed, sq(z_next))
+    (cross,) = inner(z_next, g_next).terms
+    claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", F_NEXT, g_next, z_next), cross)
+    return proof.isolate(claim, F_NEXT)
 
 
 def clipped(proof: Proof) -> sp.Expr:
@@ -119,6 +127,7 @@ THEOREMS = (
         conditions=(gam * L <= 1,),
         bound=L * R2 / (4 * T * gam * L + 2),
         derive=convex_last,
+        setting=EXACT,
         # The bound depends on T and gam only through their product.
         limits=(
             Limit(
@@ -139,6 +148,7 @@ THEOREMS = (
         conditions=(gam * L < 2,),
         bound=2 * Delta / (gam * T * (2 - gam * L)),
         derive=clipped,
+        setting=EXACT.but(rule="clipped", clip=0.6),
         # Halving the step size and doubling T does not increase the bound.
         limits=(Limit("clipped-gd", {}, Kind.IMPLIED_BY, target={T: 2 * T, gam: gam / 2}),),
         attained=True,

@@ -35,6 +35,9 @@ from theory.proof import lemmas
 from theory.proof.derivation import Proof
 from theory.proof.forms import Norm, Vector
 from theory.proof.rules import unroll
+from theory.proof.setting import (
+    GOSSIP,
+)
 from theory.proof.tuning import enlarge, power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import symbol
@@ -114,6 +117,7 @@ THEOREMS = (
         conditions=(),
         bound=lam**T * C0,
         derive=contraction,
+        setting=GOSSIP.but(start="apart"),
         limits=(Limit("gossip-consensus", {T: 2 * T}, target={C0: lam**T * C0}),),
         attained=True,
     ),
@@ -128,6 +132,7 @@ THEOREMS = (
         bound=LEADING + L**2 * APART,
         where={r: REACH},
         derive=nonconvex_atc,
+        setting=GOSSIP,
         perturbation=APART,
         tuned=Tuned(
             step=sp.Min(
@@ -163,6 +168,7 @@ THEOREMS = (
         bound=LEADING + L**2 * APART_CTA,
         where={r: REACH_CTA},
         derive=nonconvex_cta,
+        setting=GOSSIP.but(order="cta"),
         perturbation=APART_CTA,
         tuned=Tuned(
             step=sp.Min(

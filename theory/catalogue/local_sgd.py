@@ -32,6 +32,9 @@ from theory.proof.forms import Claim, Scalar, Vector, inner
 from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.positivity import Domain
 from theory.proof.rules import average, telescope, unroll
+from theory.proof.setting import (
+    SGD,
+)
 from theory.proof.tuning import K, enlarge, log_step, power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import symbol
@@ -136,6 +139,7 @@ NONCONVEX_THEOREMS = (
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
         bound=BSP + L**2 * APART,
         derive=nonconvex,
+        setting=SGD.but("H"),
         perturbation=APART,
         tuned=Tuned(
             step=sp.Min(
@@ -166,6 +170,7 @@ NONCONVEX_THEOREMS = (
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
         bound=BSP + L**2 * APART_IID,
         derive=nonconvex_iid,
+        setting=SGD.but("H"),
         perturbation=APART_IID,
         limits=(
             Limit("bsp-nonconvex", {H: 1}, Kind.IMPLIED_BY),
@@ -261,6 +266,7 @@ CONVEX_THEOREMS = (
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * DRIFT_CONVEX,
         derive=convex_iid,
+        setting=SGD.but("H"),
         perturbation=APART_CONVEX,
         tuned=Tuned(
             step=sp.Min(
@@ -295,6 +301,7 @@ CONVEX_THEOREMS = (
         + gam * sigma2 / (n * mu)
         + gam**2 * (L / mu) * (1 + gam * L) * sigma2 * (H - 1) * (1 - 1 / n),
         derive=strongly_convex_iid,
+        setting=SGD.but("H"),
         tuned=Tuned(
             step=sp.log(K) / (mu * T),
             value=sigma2 * (1 + sp.log(K)) / (n * mu**2 * T)

@@ -32,6 +32,10 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector, inner, tidy
 from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.rules import telescope, unroll
+from theory.proof.setting import (
+    SGD,
+    Meaning,
+)
 from theory.proof.tuning import below, power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import symbol
@@ -42,6 +46,18 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 n, T, gam, eta = (symbol(x) for x in ("n", "T", "gam", "eta"))
 mom, L, Delta, sigma2 = (symbol(x) for x in ("mom", "L", "Delta", "sigma2"))
+
+# --- Notation of the proofs ---
+
+SETTING = SGD.but(
+    "mom",
+    names={
+        "p": Meaning(
+            "the part of the momentum due to exact gradients", lambda r: r.momentum(r.exact)
+        ),
+        "r": Meaning("the part of the momentum due to noise", lambda r: r.momentum(r.noise)),
+    },
+)
 
 # --- Theorems and proofs ---
 
@@ -81,9 +97,7 @@ def _noise(proof: Proof) -> sp.Expr:
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v; the term -(1 - eta L)|g|^2 absorbs the distance to x."""
-    if not proof.domain.nonnegative(1 - USED.subs(eta, ETA), strict=True):
-        proof.refuse(f"{USED} < 1 is not proved")
-    proof.domain = proof.domain.also(USED < 1)
+    proof.abbreviate(eta, ETA, USED < 1)
     h = Vector.mean("h")
     claim = lemmas.descent(proof, slope=h, step=_virtual_step(g + XI))
     (cross,) = inner(h, g).terms
@@ -96,7 +110,6 @@ def nonconvex(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, r_bound, sq(r))
     claim = proof.substitute(claim, _gradients(proof), sq(p))
     bound = proof.isolate(claim, sq(g))
-    proof.letters[eta] = ETA  # letters: definitions of auxiliary symbols
     return proof.written(bound)
 
 
@@ -123,6 +136,7 @@ THEOREMS = (
         bound=(2 * Delta / (eta * T) + eta * L * sigma2 / n + NOISY) / (1 - USED),
         where={eta: ETA},
         derive=nonconvex,
+        setting=SETTING,
         tuned=Tuned(
             step=sp.Min(SHORT, (1 - mom) * sp.sqrt(4 * Delta * n / (3 * L * T * sigma2))),
             value=8 * L * Delta / ((1 - mom) * T) + 4 * sp.sqrt(3 * L * Delta * sigma2 / (n * T)),

@@ -30,9 +30,15 @@ from theory.empirical.inequalities import Entry, Sides, Values, average, gradien
 from theory.empirical.measured import Measured
 from theory.empirical.trial import FROZEN, Control, Trial, broken_by
 from theory.proof.derivation import Proof
-from theory.proof.forms import Base, Claim, Norm, Scalar, Vector, inner
+from theory.proof.forms import Base, Norm, Scalar, Vector, inner
 from theory.proof.lemmas import F_NEXT, NOISE, F, drop_noise, sq
 from theory.proof.rules import Growth, pq_unroll, telescope
+from theory.proof.setting import (
+    GOSSIP,
+    NAMES,
+    STOCHASTIC,
+    Meaning,
+)
 from theory.proof.tuning import power_step
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
@@ -43,6 +49,17 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 n, T, gam, L = (symbol(x) for x in ("n", "T", "gam", "L"))
 nu, Delta, G2, sigma2 = (symbol(x) for x in ("nu", "Delta", "G2", "sigma2"))
+
+# --- Notation of the proofs ---
+
+SETTING = GOSSIP.but(
+    names=STOCHASTIC
+    | {
+        "u": Meaning("n g_i for the active worker, 0 for the others", lambda r: r.applied),
+        "d": NAMES["u"],
+    },
+    order="pairs",
+)
 
 # --- Theorems and proofs ---
 
@@ -65,10 +82,8 @@ def _consensus(proof: Proof) -> Growth:
     claim = proof.substitute(claim, proof.define(spread, after), sq(after))
     (cross,) = inner(z, u).terms
     claim = proof.substitute(claim, proof.axiom("by_lot", z, u, g), cross)
-    there = z - STEP * g
-    named = Claim(inner(y, y) - inner(there, there), equality=True)
     (cross,) = inner(z, g).terms
-    claim = proof.substitute(claim, proof.record(named, "definition of y"), cross)
+    claim = proof.substitute(claim, proof.identify(y, z - STEP * g), cross)
     claim = proof.substitute(claim, proof.axiom("others_stay", u, ALL), sq(u))
     claim = proof.absorb(claim, sq(g))
     claim = proof.substitute(claim, g_bound, sq(ALL))
@@ -128,6 +143,7 @@ THEOREMS = (
         conditions=(),
         bound=2 * n * Delta / (gam * T) + gam * L * G2 / n + gam**2 * SPREAD,
         derive=sync,
+        setting=SETTING,
         perturbation=(gam / n) ** 2 * G2 * RADIUS**2,
         tuned=Tuned(
             step=sp.Min(

@@ -22,6 +22,11 @@ from theory.empirical.trial import Control, Trial, broken_by
 from theory.proof.bounds import given, norm, whole
 from theory.proof.derivation import Proof
 from theory.proof.rules import unroll
+from theory.proof.runs import later
+from theory.proof.setting import (
+    Meaning,
+    Setting,
+)
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -31,19 +36,35 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
 T, lam, C0, skew = (symbol(x) for x in ("T", "lam", "C0", "skew"))
 
+# --- Notation of the proofs ---
+
+SETTING = Setting(
+    {
+        "z0": Meaning("x_i - xbar at the start", lambda r: r.initial(r.y - r.v)),
+        "z'": Meaning("x_i / w_i - xbar after the step", lambda r: later(r.y - r.v)),
+        "s": Meaning(
+            "(x_i - w_i xbar) / sqrt(phi_i), divided by the least w_i / sqrt(phi_i)",
+            lambda r: r.weights * (r.y - r.v),
+        ),
+        "s0": Meaning("s at the start", lambda r: r.initial(r.weights * (r.y - r.v))),
+        "s'": Meaning("s after the step", lambda r: later(r.weights * (r.y - r.v))),
+    },
+    {"topology": "one_way", "order": "share", "start": "apart"},
+)
+
 # --- Theorems and proofs ---
 
 
 def reading(proof: Proof) -> sp.Expr:
     """Show that s = (x - w xbar)/sqrt(phi) contracts, then use z - xbar = s sqrt(phi)/w."""
-    s, mixed, z, first = (whole(name) for name in ("s", "s'", "z", "z0"))
+    s, mixed, s0, z, first = map(whole, ("s", "s'", "s0", "z'", "z0"))
     claim = proof.root(proof.axiom("sharing", s, mixed))
     begin = proof.substitute(
-        proof.root(proof.axiom("written_in", s, first)), given(proof, first, C0), norm(first)
+        proof.root(proof.axiom("written_in", s0, first)), given(proof, first, C0), norm(first)
     )
-    distance = unroll(proof, claim, norm(s), norm(mixed), proof.isolate(begin, norm(s)))
-    s_bound = proof.bounded(norm(s), distance, "after T steps")
-    z_bound = proof.substitute(proof.root(proof.axiom("read_out", s, z)), s_bound, norm(s))
+    distance = unroll(proof, claim, norm(s), norm(mixed), proof.isolate(begin, norm(s0)))
+    s_bound = proof.bounded(norm(mixed), distance, "after T steps")
+    z_bound = proof.substitute(proof.root(proof.axiom("read_out", mixed, z)), s_bound, norm(mixed))
     return proof.isolate(z_bound, norm(z))
 
 
@@ -66,6 +87,7 @@ THEOREMS = (
         conditions=(),
         bound=skew * lam**T * C0,
         derive=reading,
+        setting=SETTING,
         # If P is doubly stochastic, w stays 1 and push-sum reduces to gossip.
         limits=(Limit("gossip-consensus", {skew: sp.Integer(1)}),),
     ),

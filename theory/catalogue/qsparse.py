@@ -31,6 +31,11 @@ from theory.empirical.trial import (
 )
 from theory.proof.bounds import BOUNDED, PHI, ROUNDS, Mechanisms, bounded, leading, squares, tuned
 from theory.proof.derivation import Proof
+from theory.proof.setting import (
+    DISPLACEMENT,
+    SGD,
+    TOP_K,
+)
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.theorem import Limit, Theorem
@@ -72,6 +77,7 @@ THEOREMS = (
         conditions=(gam * L <= 1, ROUNDS),
         bound=leading(gam) + L**2 * APART,
         derive=nonconvex,
+        setting=SGD.but("H", names=DISPLACEMENT, **TOP_K),
         perturbation=APART,
         tuned=tuned(squares(KEPT)),
         limits=(

@@ -20,10 +20,15 @@ from theory.empirical.inequalities import Values, average, entry, last
 from theory.empirical.measured import Measured
 from theory.empirical.trial import SHARED, TOO_FAR, Trial, broken_by
 from theory.proof import lemmas
+from theory.proof.bounds import whole
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector, inner
 from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.rules import unroll
+from theory.proof.setting import (
+    SGD,
+    Meaning,
+)
 from theory.proof.tuning import forgetting, log_step
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
@@ -34,6 +39,19 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 n, T, gam, L, mu = (symbol(x) for x in ("n", "T", "gam", "L", "mu"))
 Lmax, R2, ss, sigma2 = (symbol(x) for x in ("Lmax", "R2", "ss", "sigma2"))
+
+# --- Notation of the proofs ---
+
+SETTING = SGD.but(
+    names={
+        "moved": Meaning(
+            "grad f_j(x) - grad f_j(x*) for the sampled j",
+            lambda r: r.sampled - r.stochastic(r.star),
+        ),
+        "still": Meaning("grad f_j(x*) for the sampled j", lambda r: r.stochastic(r.star)),
+    },
+    problem="least_squares",
+)
 
 # --- Theorems and proofs ---
 
@@ -51,7 +69,7 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, averaged, sq(NOISE.part("mean")))
 
     # grad f_j(x) = moved + still, still = grad f_j(x*)
-    moved, still = Vector.mean("moved"), Vector.mean("still")
+    moved, still = whole("moved"), whole("still")
     claim = proof.substitute(claim, proof.axiom("drawn", moved + still, g, total), total)
     (cross,) = inner(moved, still).terms
     claim = proof.substitute(claim, proof.axiom("young", moved, still, sp.Integer(1)), cross)
@@ -96,6 +114,7 @@ THEOREMS = (
         conditions=(gam * SEEN <= 1,),
         bound=(1 - gam * mu) ** T * R2 + 2 * gam * ss / (n * mu),
         derive=strongly_convex,
+        setting=SETTING,
         tuned=Tuned(
             step=sp.log(K) / (mu * T),
             value=2 * ss * (1 + sp.log(K)) / (n * mu**2 * T),

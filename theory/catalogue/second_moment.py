@@ -51,11 +51,21 @@ from theory.proof.bounds import (
     squares,
     steepness,
     tuned,
+    whole,
 )
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.lemmas import sq
-from theory.proof.rules import unroll
+from theory.proof.rules import transfer, unroll
+from theory.proof.runs import Array, Run, earlier
+from theory.proof.setting import (
+    DISPLACEMENT,
+    LAG,
+    SGD,
+    STOCHASTIC,
+    TOP_K,
+    Meaning,
+)
 from theory.proof.tuning import enlarge
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
@@ -63,6 +73,9 @@ from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
 __all__ = [
+    "COMPOSED",
+    "ONE_PEER",
+    "one_peer_radius",
     "COMPOSED_THEOREMS",
     "ENTRIES",
     "ONE_PEER_THEOREMS",
@@ -77,6 +90,42 @@ n, T, Tp, H, tau = (symbol(x) for x in ("n", "T", "Tp", "H", "tau"))
 gam, L, mom, lam, delta = (symbol(x) for x in ("gam", "L", "mom", "lam", "delta"))
 sigma2, G2, eta, R0, taumax = (symbol(x) for x in ("sigma2", "G2", "eta", "R0", "taumax"))
 tauC, tauavg, m = (symbol(x) for x in ("tauC", "tauavg", "m"))
+
+# --- Notation of the proofs ---
+
+
+def _recent(r: Run) -> Array:
+    """Return the gradients of the last m - 1 steps."""
+    return np.stack([earlier(r.sampled, ago) for ago in range(len(r.matrices) - 1, 0, -1)])
+
+
+def _accumulated(r: Run) -> Array:
+    """Return the effect of the first j of these gradients on the models, for j = 0 .. m - 1."""
+    found = [np.zeros(r.y.shape)]
+    for j, g in enumerate(_recent(r), 1):
+        found.append(r.mix(found[-1] - r.gam * g, ago=len(r.matrices) - j))
+    return np.stack(found)
+
+
+PERIODIC = SGD.but("H", names=DISPLACEMENT)
+COMPOSED = PERIODIC.but("tau", names=LAG, topology="ring", **TOP_K)
+ONE_PEER = SGD.but(
+    "m",
+    names=STOCHASTIC
+    | {
+        "g_j": Meaning("the gradients of the j-th of the last m - 1 steps", _recent),
+        "a_j": Meaning(
+            "the part of the models due to the first j of these steps",
+            lambda r: _accumulated(r)[:-1],
+        ),
+        "a_j'": Meaning("a_j for j + 1", lambda r: _accumulated(r)[1:]),
+        "a": Meaning(
+            "the part of the models due to the last m - 1 steps", lambda r: _accumulated(r)[-1]
+        ),
+        "left": Meaning("the older part of the models", lambda r: r.x - _accumulated(r)[-1]),
+    },
+    topology="one_peer_exponential",
+)
 
 # --- Theorems and proofs ---
 
@@ -150,6 +199,7 @@ COMPOSED_THEOREMS = (
         conditions=(gam * L <= 1, ROUNDS),
         bound=leading(gam) + L**2 * APART,
         derive=local,
+        setting=PERIODIC,
         perturbation=APART,
         tuned=tuned(squares(ZERO)),
         limits=(Limit("bsp-nonconvex", {H: UNIT}, Kind.IMPLIED_BY),),
@@ -163,6 +213,7 @@ COMPOSED_THEOREMS = (
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T - Tp, H), 0)),
         bound=leading(gam) + SHARE * L**2 * APART,
         derive=post_local,
+        setting=PERIODIC.but("Tp"),
         perturbation=SHARE * APART,
         tuned=tuned(squares(ZERO), prepare=enlarge((SHARE, UNIT))),
         limits=(
@@ -182,6 +233,7 @@ COMPOSED_THEOREMS = (
         bound=leading(eta) + eta**2 * L**2 * G2 * squares(AHEAD),
         where={eta: ETA},
         derive=momentum,
+        setting=PERIODIC.but("mom"),
         perturbation=eta**2 * G2 * squares(AHEAD),
         tuned=tuned(squares(AHEAD), 1 - mom),
         limits=(
@@ -202,6 +254,7 @@ COMPOSED_THEOREMS = (
         bound=leading(eta) + eta**2 * L**2 * G2 * squares(R0),
         where={eta: ETA, R0: START},
         derive=composition,
+        setting=COMPOSED.but("mom"),
         perturbation=eta**2 * G2 * squares(R0),
         tuned=tuned(squares(START), 1 - mom),
         limits=(
@@ -220,24 +273,29 @@ COMPOSED_THEOREMS = (
 )
 
 
-def nonconvex(proof: Proof) -> sp.Expr:
+def one_peer_radius(proof: Proof) -> sp.Expr:
     """Bound the consensus error on the one-peer exponential graph by the last m - 1 steps.
 
-    In x~ = left~ + z~, the older part left~ has been averaged to zero, and z~ comes from these
+    In x~ = left~ + a~, the older part left~ has been averaged to zero, and a~ comes from these
     steps, each mixed at least once. For a single worker (m = 0) the bound holds trivially.
     """
-    g, g_bound = steepness(proof)  # |g| <= sqrt(G2)
-    z, y, mixed, g_dev = (Vector.deviation(name) for name in ("z", "y", "z'", "g"))
+    _, g_bound = steepness(proof)  # |g| <= sqrt(G2)
+    z, y, mixed, g_dev = (Vector.deviation(name) for name in ("a_j", "y", "a_j'", "g_j"))
     claim = proof.root(proof.axiom("no_longer", y, mixed))
-    moved = part(proof, proof.axiom("minkowski", y, z - gam * g_dev), g_dev, g, g_bound)
+    moved = part(proof, proof.axiom("minkowski", y, z - gam * g_dev), g_dev, whole("g_j"), g_bound)
     claim = proof.substitute(claim, moved, norm(y))
     added = unroll(proof, claim, norm(z), norm(mixed), sp.Integer(0), steps=m - 1)
 
-    x, left = Vector.deviation("x"), Vector.deviation("left")
-    claim = proof.axiom("minkowski", x, left + z)
+    x, left, a = map(Vector.deviation, ("x", "left", "a"))
+    claim = proof.axiom("minkowski", x, left + a)
     claim = proof.substitute(claim, proof.axiom("averaged", left), norm(left))
-    claim = proof.substitute(claim, proof.bounded(norm(z), added, "m - 1 steps"), norm(z))
-    x_bound = proof.isolate(claim, norm(x))
+    claim = proof.substitute(claim, transfer(proof, norm(mixed), added, norm(a)), norm(a))
+    return proof.isolate(claim, norm(x))
+
+
+def nonconvex(proof: Proof) -> sp.Expr:
+    """Apply the descent lemma at the mean model; only the last m - 1 steps separate the models."""
+    x, x_bound = Vector.deviation("x"), one_peer_radius(proof)
     proof.perturbation = x_bound**2
     return lemmas.perturbed(proof, proof.bounded(sq(x), x_bound**2, "for all t"), sq(x))
 
@@ -262,6 +320,7 @@ ONE_PEER_THEOREMS = (
         conditions=(gam * L <= 1, sp.Eq(n, 2**m)),
         bound=leading(gam) + L**2 * APART_ONE_PEER,
         derive=nonconvex,
+        setting=ONE_PEER,
         perturbation=APART_ONE_PEER,
         tuned=tuned((m - 1) ** 2),
         limits=(

@@ -32,6 +32,11 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector, inner
 from theory.proof.lemmas import F_NEXT, F
 from theory.proof.rules import telescope
+from theory.proof.runs import dot, later
+from theory.proof.setting import (
+    SGD,
+    Meaning,
+)
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -41,6 +46,22 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
 n, T, gam = (symbol(x) for x in ("n", "T", "gam"))
 Delta, L1, s1 = (symbol(x) for x in ("Delta", "L1", "s1"))
+
+# --- Notation of the proofs ---
+
+SETTING = SGD.but(
+    names={
+        "s": Meaning("the signs that the step follows", lambda r: np.sign(r.v - later(r.v))),
+        "|h|_1": Meaning(
+            "the 1-norm of h", lambda r: dot(r.gradient(r.v), np.sign(r.gradient(r.v)))
+        ),
+        "w": Meaning(
+            "the sum of the |h_j| whose sign s_j is wrong",
+            lambda r: dot(abs(r.gradient(r.v)), r.gradient(r.v) * (later(r.v) - r.v) > 0),
+        ),
+    },
+    rule="signs",
+)
 
 # --- Theorems and proofs ---
 
@@ -100,6 +121,7 @@ THEOREMS = (
         conditions=(),
         bound=STEPS + s1 / sp.sqrt(n),
         derive=of_the_mean,
+        setting=SETTING,
         limits=(Limit("sign-sgd", {s1: sp.sqrt(n) * s1}, target={n: 1}),),
         attained=True,
     ),
@@ -121,6 +143,7 @@ THEOREMS = (
         conditions=(),
         bound=STEPS + sp.sqrt(3) * s1 / sp.sqrt(n),
         derive=majority,
+        setting=SETTING.but(compressor="signs", memory=0),
         # Equal to the bound of sign-sgd with the noise scaled by sqrt(3).
         limits=(Limit("sign-sgd", {s1: s1 / sp.sqrt(3)}, target={}),),
     ),

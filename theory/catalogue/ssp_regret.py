@@ -39,6 +39,12 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Claim, Form, Scalar, Vector, inner
 from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.rules import add_up
+from theory.proof.setting import (
+    SGD,
+    STOCHASTIC,
+    Meaning,
+    gap_at,
+)
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -49,6 +55,28 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 n, T, t, s = (symbol(x) for x in ("n", "T", "t", "s"))
 Pw, Fd, G2, L = (symbol(x) for x in ("Pw", "Fd", "G2", "L"))
 gam, R2, sigma2 = (symbol(x) for x in ("gam", "R2", "sigma2"))
+
+# --- Notation of the proofs ---
+
+SETTING = SGD.but(
+    "Pw",
+    "Fd",
+    names=STOCHASTIC
+    | {
+        "F": gap_at("f(y_t) - f* at the view y_t", lambda r: r.y),
+        "z": Meaning("x_t - x*, where x_t contains all updates before t", lambda r: r.v - r.star),
+        "w": Meaning("y_t - x_t, the updates that the view misplaces", lambda r: r.y - r.v),
+        "step": Meaning("the step size gam_t", lambda r: r.scalar(r.trial.steps())),
+        "sum gam_u": Meaning(
+            "the sum of the step sizes of the updates in w",
+            lambda r: r.scalar(abs(r.misplaced) @ r.trial.steps()),
+        ),
+        "affected views": Meaning(
+            "the largest number of views that misplace one update",
+            lambda r: r.scalar(abs(r.misplaced).sum(axis=0).max()),
+        ),
+    },
+)
 
 # --- Theorems and proofs ---
 
@@ -116,6 +144,7 @@ THEOREMS = (
         conditions=(),
         bound=Fd * sp.sqrt(G2) * (2 * N + 1 + 2 * M) / sp.sqrt(2 * N * T),
         derive=regret,
+        setting=SETTING,
         # For one worker and R2 = 2 Fd^2, a constant step size equal to the last one does better.
         limits=(
             Limit(
@@ -136,6 +165,7 @@ THEOREMS = (
         conditions=(),
         bound=4 * Fd * sp.sqrt(2 * G2 * N / T),
         derive=published,
+        setting=SETTING,
         limits=(Limit("ssp-regret", {}, Kind.IMPLIED_BY),),
     ),
 )

@@ -38,8 +38,14 @@ from theory.empirical.measured import Measured
 from theory.empirical.trial import LONG, TOO_FAR, Control, Trial, broken_by
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Claim, Form, Scalar
-from theory.proof.lyapunov import boundary
+from theory.proof.forms import Scalar
+from theory.proof.lyapunov import boundary, modes
+from theory.proof.runs import Array, Run
+from theory.proof.setting import (
+    NAMES,
+    Meaning,
+    Setting,
+)
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -48,6 +54,23 @@ from theory.theorem import Limit, Theorem
 __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
 gam, L, tau = (symbol(x) for x in ("gam", "L", "tau"))
+
+# --- Notation of the proofs ---
+
+
+def _inside(r: Run, step: float) -> Array:
+    return r.scalar(np.sum(modes(r.trial.late, step * r.values["L"]) < 1).item())
+
+
+SETTING = Setting(NAMES).but(
+    "tau",
+    names={
+        "inside": Meaning(
+            "the number of characteristic roots inside the unit circle", lambda r: _inside(r, r.gam)
+        ),
+        "inside at small gam": Meaning("that number as gam tends to 0", lambda r: _inside(r, 1e-6)),
+    },
+)
 
 # --- Theorems and proofs ---
 
@@ -62,7 +85,7 @@ def stable(proof: Proof) -> sp.Expr:
     slack = stated.gts - stated.lts
     if not isinstance(stated, sp.Lt) or not is_zero(slack - (limit - gam) * L):
         proof.refuse(f"{stated} is not gam < {limit}")
-    every = proof.record(Claim(Form({ONE: tau + 1, BEGIN: sp.Integer(-1)}), True), "small gam")
+    every = proof.known(BEGIN, tau + 1)
     claim = proof.substitute(proof.axiom("modes_stay", BEGIN, INSIDE), every, BEGIN)
     if not is_zero(proof.isolate(claim, INSIDE) - tau - 1):
         proof.refuse("not all roots are inside the unit circle")
@@ -88,6 +111,7 @@ THEOREMS = (
         conditions=(gam * L < THRESHOLD * L,),
         bound=sp.Integer(1),
         derive=stable,
+        setting=SETTING,
         # Without delay the condition is gam L < 2, which depends only on the product gam L.
         limits=(Limit("delay-stability", {tau: NONE, gam: gam / 2, L: 2 * L}, target={tau: NONE}),),
         attained=True,

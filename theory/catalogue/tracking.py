@@ -23,11 +23,17 @@ from theory.empirical.inequalities import Entry, Values, average, constant, last
 from theory.empirical.measured import Measured
 from theory.empirical.trial import BENT, LOPSIDED, NOISY, TOO_FAR, Control, Trial, broken_by
 from theory.evaluation import Evaluated
-from theory.proof.bounds import given, is_read, norm, pull, shrink, steep, walk, whole
+from theory.proof.bounds import component, given, is_read, norm, pull, shrink, steep, walk, whole
 from theory.proof.derivation import Proof
 from theory.proof.forms import Atom, Claim, Form, Scalar, Vector
 from theory.proof.lyapunov import potential, step
 from theory.proof.rules import unroll
+from theory.proof.runs import Array, Run, later
+from theory.proof.setting import (
+    NAMES,
+    Meaning,
+    Setting,
+)
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -37,6 +43,27 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
 T, gam, L, mu = (symbol(x) for x in ("T", "gam", "L", "mu"))
 lam, R2, zs, rho = (symbol(x) for x in ("lam", "R2", "zs", "rho"))
+
+# --- Notation of the proofs ---
+
+
+def _tracker(r: Run) -> Array:
+    g = r.sampled
+    return r.iterate(g[0], lambda y, t: r.matrices[0] @ y + g[t + 1] - g[t])
+
+
+SETTING = Setting(NAMES).but(
+    names={
+        "y": Meaning("the gradient trackers Y", _tracker),
+        "W y": Meaning("y after gossip", lambda r: r.mix(_tracker(r))),
+        "j": Meaning("the change of grad f_i(x_i) in the step", lambda r: later(r.exact) - r.exact),
+        "w": Meaning(
+            "grad f_i(x_0) - grad f_i(x*)", lambda r: r.initial(r.exact) - r.gradients(r.star)
+        ),
+    },
+    topology="ring",
+    order="tracking",
+)
 
 # --- Theorems and proofs ---
 
@@ -58,12 +85,12 @@ def tracking(proof: Proof) -> sp.Expr:
     z_bound = walk(proof, after, p - gam * ubar, shrink(proof, z, h, p), u_bound)
     is_read(proof, z_bound, {norm(z): rho, norm(x): gam * L, norm(after): GONE})
 
-    moved, x_next = Vector.deviation("x - gam y"), Vector.deviation("x'")
+    moved, x_next = Vector.deviation("a"), Vector.deviation("x'")
     x_bound = proof.root(proof.axiom("mixing", moved, x_next))
     x_bound = proof.substitute(x_bound, walk(proof, moved, x - gam * y), norm(moved))
     is_read(proof, x_bound, {norm(x): lam, norm(y): lam * gam, norm(x_next): GONE})
 
-    j, jump, update = whole("j"), Vector.deviation("j"), whole("x' - x")
+    j, jump, update = whole("j"), Vector.deviation("j"), whole("d")
     update_bound = walk(proof, update, x_next - x - gam * h - gam * ubar, x_bound, u_bound)
     update_bound = proof.substitute(update_bound, proof.root(proof.axiom("smooth", h, z)), norm(h))
     j_bound = proof.substitute(steep(proof, j, update, jump), update_bound, norm(update))
@@ -95,20 +122,23 @@ def _unroll_lyapunov(
             proof.refuse("V and V' do not have the expected weights")
     parts = zip(claims, map(norm, there), strict=True)
     claim = step(proof, before, then, norm(here[0]), *parts)
-    claim = Claim(Form({a: e.subs(rho, 1 - gam * mu) for a, e in claim.form.terms.items()}))
+    claim = proof.restate(claim, Form({a: proof.written(e) for a, e in claim.form.terms.items()}))
     for vector in here[1:]:
         claim = proof.absorb(claim, norm(vector))
-    final = unroll(proof, claim, V, V_NEXT, sp.sqrt(R2) + HEADING * _initial_tracker(proof))
-    return final**2
+    final = unroll(proof, claim, V, V_NEXT, _initial_value(proof))
+    return component(proof, then, V_NEXT, final, norm(there[0])) ** 2
 
 
-def _initial_tracker(proof: Proof) -> sp.Expr:
-    """|y_0~| <= L |x_0 - x*| + sqrt(zs) for the gradients at the common initial model."""
+def _initial_value(proof: Proof) -> sp.Expr:
+    """Bound V at the common initial model, where |y~| <= L |x_0 - x*| + sqrt(zs)."""
     g, dev, w, star, z0 = whole("g0"), Vector.deviation("g0"), whole("w"), whole("g*"), whole("z0")
     first = walk(proof, g, w + star, steep(proof, w, z0), pull(proof, star))
     first = proof.substitute(proof.root(proof.axiom("shorter", g, dev)), first, norm(g))
+    initial = Scalar("V0")
+    named = potential(proof, initial, {norm(z0): sp.Integer(1), norm(dev): HEADING})
+    first = proof.substitute(named, first, norm(dev))
     first = proof.substitute(first, given(proof, z0, sp.sqrt(R2)), norm(z0))
-    return proof.isolate(first, norm(dev))
+    return proof.isolate(first, initial)
 
 
 NEDIC = Source(
@@ -135,6 +165,7 @@ THEOREMS = (
         bound=(1 - gam * mu / 2) ** (2 * T)
         * (sp.sqrt(R2) + HEADING * (L * sp.sqrt(R2) + sp.sqrt(zs))) ** 2,
         derive=tracking,
+        setting=SETTING,
         # The bound is invariant under doubling the objectives and halving the step size.
         limits=(
             Limit("gradient-tracking", {gam: gam / 2, L: 2 * L, mu: 2 * mu, zs: 4 * zs}, target={}),

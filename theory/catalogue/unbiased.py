@@ -48,16 +48,49 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector
 from theory.proof.lemmas import LOSS, NOISE, F, sq
 from theory.proof.rules import telescope
+from theory.proof.runs import mean, square
+from theory.proof.setting import (
+    SGD,
+    UNBIASED,
+    Meaning,
+)
 from theory.proof.tuning import enlarge, power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "faithful", "own", "quantized_descent", "trials"]
+__all__ = [
+    "independent_errors",
+    "shared_errors",
+    "ONE",
+    "OWN",
+    "OWN_MASK",
+    "SHARED_MASK",
+    "ENTRIES",
+    "RATES",
+    "THEOREMS",
+    "faithful",
+    "own",
+    "quantized_descent",
+    "trials",
+]
 
 n, T, gam, L = (symbol(x) for x in ("n", "T", "gam", "L"))
 omega, Delta, sigma2, zeta2 = (symbol(x) for x in ("omega", "Delta", "sigma2", "zeta2"))
+
+# --- Notation of the proofs ---
+
+OWN_MASK = SGD.but(**UNBIASED)
+SHARED_MASK = OWN_MASK.but(
+    names={
+        "Var q": Meaning(
+            "the variance of compressing the mean gradient", lambda r: square(mean(r.errors))
+        )
+    },
+    compressor="randk",
+    masks="shared",
+)
 
 # --- Theorems and proofs ---
 
@@ -78,21 +111,31 @@ def _bound(proof: Proof, claim: Claim) -> sp.Expr:
     return proof.isolate(telescope(proof, claim, F, lemmas.F_NEXT, Delta), sq(h))
 
 
-def independent(proof: Proof) -> sp.Expr:
+def independent_errors(proof: Proof, claim: Claim) -> Claim:
     """Bound each compression variance by omega |g_i|^2; averaging divides it by n."""
-    claim = proof.substitute(_descent(proof), proof.axiom("own_losses", LOSS, LOST), sq(LOSS))
+    claim = proof.substitute(claim, proof.axiom("own_losses", LOSS, LOST), sq(LOSS))
     upper = proof.axiom("relative_loss", h + w + NOISE, LOST)
     upper = lemmas.stack_noise(proof, lemmas.drop_noise(proof, upper))
     upper = proof.substitute(upper, proof.axiom("heterogeneity", w), sq(w))
-    return _bound(proof, proof.substitute(claim, upper, LOST))
+    return proof.substitute(claim, upper, LOST)
+
+
+def independent(proof: Proof) -> sp.Expr:
+    """Telescope the descent lemma, with independent compression errors as further noise."""
+    return _bound(proof, independent_errors(proof, _descent(proof)))
+
+
+def shared_errors(proof: Proof, claim: Claim) -> Claim:
+    """With a shared mask, the mean of the messages equals the compressed mean gradient."""
+    claim = proof.substitute(claim, proof.axiom("one_mask", LOSS, LOST), sq(LOSS))
+    upper = proof.axiom("relative_loss", h + NOISE.part("mean"), LOST)
+    upper = lemmas.mean_noise(proof, lemmas.drop_noise(proof, upper))
+    return proof.substitute(claim, upper, LOST)
 
 
 def shared(proof: Proof) -> sp.Expr:
-    """With a shared mask, the mean of the messages equals the compressed mean gradient."""
-    claim = proof.substitute(_descent(proof), proof.axiom("one_mask", LOSS, LOST), sq(LOSS))
-    upper = proof.axiom("relative_loss", h + NOISE.part("mean"), LOST)
-    upper = lemmas.mean_noise(proof, lemmas.drop_noise(proof, upper))
-    return _bound(proof, proof.substitute(claim, upper, LOST))
+    """Telescope the descent lemma, with the error of the compressed mean as further noise."""
+    return _bound(proof, shared_errors(proof, _descent(proof)))
 
 
 ALISTARH = Source(
@@ -143,6 +186,7 @@ THEOREMS = (
         conditions=(gam * L * (1 + omega / n) < 2,),
         bound=(2 * Delta / (gam * T) + gam * L * OWN / n) / (2 - gam * L * (1 + omega / n)),
         derive=independent,
+        setting=OWN_MASK,
         tuned=_tuned(L * (1 + omega / n), OWN),
         limits=(
             Limit("bsp-nonconvex", {omega: 0}),
@@ -161,6 +205,7 @@ THEOREMS = (
         conditions=(gam * L * (1 + omega) < 2,),
         bound=(2 * Delta / (gam * T) + gam * L * ONE / n) / (2 - gam * L * (1 + omega)),
         derive=shared,
+        setting=SHARED_MASK,
         tuned=_tuned(L * (1 + omega), ONE),
         limits=(
             Limit("bsp-nonconvex", {omega: 0}),

@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 from numpy.typing import NDArray
 
+from theory.dynamics.affine import unrolled
 from theory.empirical.measured import Trajectory
 from theory.testbed import Base, Floats, Quadratic
 
@@ -63,6 +64,7 @@ def skewed(noise: Floats, size: float) -> Floats:
 
 
 LOUD = 2.5  # scale factor of `loud`, the deliberately non-contractive top-k
+_TOP_K = {"topk": 1.0, "damped": 0.8, "loud": LOUD}
 
 
 def compress(name: str, k: int, p: Floats, u: Floats | None = None) -> Floats:
@@ -71,8 +73,8 @@ def compress(name: str, k: int, p: Floats, u: Floats | None = None) -> Floats:
     Parameters
     ----------
     name : str
-        topk; loud: 2.5 times topk; sign: scaled by the mean magnitude; signs: 1 and -1; randk:
-        scaled by d/k; qsgd with k levels.
+        topk; damped and loud: 0.8 and 2.5 times topk; sign: scaled by the mean magnitude; signs: 1
+        and -1; randk: scaled by d/k; qsgd with k levels.
     p, u : (..., d)
         The vectors to compress, and uniform random numbers for randk and qsgd.
 
@@ -97,16 +99,18 @@ def compress(name: str, k: int, p: Floats, u: Floats | None = None) -> Floats:
     if name == "randk" and u is not None:
         masked: Floats = p.shape[-1] / k * _largest(u, k, p)
         return masked
-    if name not in ("topk", "loud"):
+    if name not in _TOP_K:
         raise ValueError(f"unknown compressor {name!r}")
-    return (LOUD if name == "loud" else 1.0) * _largest(np.abs(p), k, p)
+    return _TOP_K[name] * _largest(np.abs(p), k, p)
 
 
 def _largest(by: Floats, k: int, p: Floats) -> Floats:
     """Return p with zeros except where `by` is among the k largest of its row."""
-    kept = np.argpartition(by, -k, axis=-1)[..., -k:]
-    decoded = np.zeros_like(p)
-    np.put_along_axis(decoded, kept, np.take_along_axis(p, kept, axis=-1), axis=-1)
+    by = by if by.shape == p.shape else np.broadcast_to(by, p.shape)
+    kept = by.argpartition(-k, axis=-1)[..., -k:].reshape(-1, k)
+    kept = kept + np.arange(0, p.size, p.shape[-1])[:, None]  # indices into the flattened array
+    decoded = np.zeros(p.shape, p.dtype)
+    decoded.put(kept, p.take(kept))
     return decoded
 
 
@@ -142,13 +146,8 @@ def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
 def second_moments(trial: Trial, oracle: Quadratic) -> Floats:
     """Return E x_t^2 by coordinate, (T + 1, d), for random-k without error feedback."""
     n, d, a = trial.n, oracle.d, oracle.a
-    omega, steps = d / trial.k - 1, trial.steps()
+    omega, gam = d / trial.k - 1, trial.steps()[:, None]
     noise, shared = oracle.sigma2 / d, trial.masks == "shared"
-    squares = np.empty((trial.T + 1, d))
-    squares[0] = oracle.x0**2
     apart = 0.0 if shared else (oracle.s**2).mean(axis=0) / n
-    for t, gam in enumerate(steps):
-        slope = a**2 * squares[t]
-        lost = omega * ((slope if shared else slope / n) + apart + noise / n)
-        squares[t + 1] = (1 - gam * a) ** 2 * squares[t] + gam**2 * (noise / n + lost)
-    return squares
+    factors = (1 - gam * a) ** 2 + omega * (gam * a) ** 2 / (1 if shared else n)
+    return unrolled(oracle.x0**2, factors, gam**2 * (noise / n + omega * (apart + noise / n)))

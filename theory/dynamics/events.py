@@ -11,7 +11,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import TypeAlias
 
 import numpy as np
@@ -102,7 +102,7 @@ def _even(n: int, seed: int) -> Durations:
 
 def _random(n: int, seed: int) -> Durations:
     """Independent, exponentially distributed computation times."""
-    return lambda worker, clock: float(_draws(seed, worker, clock).exponential())
+    return lambda worker, clock: _draw("exponential", (), seed, worker, clock)
 
 
 def _slow(n: int, seed: int) -> Durations:
@@ -110,13 +110,14 @@ def _slow(n: int, seed: int) -> Durations:
 
     def durations(worker: int, clock: int) -> float:
         slowdown = 20.0 if 0 < worker == n - 1 else 1.0
-        return slowdown * float(_draws(seed, worker, clock).uniform(0.9, 1.1))
+        return slowdown * _draw("uniform", (0.9, 1.1), seed, worker, clock)
 
     return durations
 
 
-def _draws(*key: int) -> np.random.Generator:
-    return np.random.default_rng([2, *key])
+@lru_cache(maxsize=1 << 16)  # seeding is slow, and trials share their seeds
+def _draw(distribution: str, parameters: tuple[float, ...], *key: int) -> float:
+    return float(getattr(np.random.default_rng([2, *key]), distribution)(*parameters))
 
 
 PACES: dict[str, Callable[[int, int], Durations]] = {

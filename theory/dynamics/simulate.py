@@ -96,7 +96,7 @@ def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     x, m, e = past[0].copy(), np.zeros_like(past[0]), np.zeros_like(past[0])
     inputs, decoded = np.zeros(shape), np.empty(shape)
     residuals = np.zeros((trial.seeds, trial.T + 1, trial.n, oracle.d))
-    synchronized = x
+    synchronized, virtual = x, np.empty_like(past[1:])
     for t in range(trial.T):
         y[:, t] = past[max(t - trial.late, 0)]
         g[:, t] = oracle.stochastic(y[:, t], xi[:, t])
@@ -113,8 +113,8 @@ def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
             synchronized = x = period[number[t] % len(period)] @ x
         residuals[:, t + 1] = e
         past[t + 1] = x
-        pending = steps[t] * trial.mom / (1 - trial.mom) * m
-        v[:, t + 1] = (x - e - pending).mean(axis=1)
+        virtual[t] = x - e - steps[t] * trial.mom / (1 - trial.mom) * m if trial.mom else x - e
+    v[:, 1:] = virtual.mean(axis=2).swapaxes(0, 1)
     if trial.compressor == "identity":
         return Trajectory(y, g, v)
     if trial.memory:
@@ -208,7 +208,6 @@ def _mixed(trial: Trial, oracle: Base | None, x: Floats, drawn: NDArray[Any]) ->
     seeds, n, d = x.shape
     y, g = np.empty((seeds, trial.T, n, d)), np.zeros((seeds, trial.T, n, d))
     v = np.empty((seeds, trial.T + 1, d))
-    v[:, 0] = x.mean(axis=1)
     for t in range(trial.T):
         y[:, t] = x
         if oracle is not None:
@@ -219,7 +218,7 @@ def _mixed(trial: Trial, oracle: Base | None, x: Floats, drawn: NDArray[Any]) ->
         else:
             x = x - steps[t] * g[:, t]
             x = w @ x if mixes else x
-        v[:, t + 1] = x.mean(axis=1)
+    v[:, :-1], v[:, -1] = y.mean(axis=2), x.mean(axis=1)
     return Trajectory(y, g, v)
 
 

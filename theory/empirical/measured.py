@@ -76,23 +76,18 @@ def messages(said: Floats, g: Floats, own: Floats, wanted: Floats, rest: Floats)
     before = np.concatenate((np.zeros_like(said[:, :1]), said[:, :-1]), axis=1)
     aligned = (np.sign(wanted) * loss).sum(axis=1)
     return Messages(
-        lost=_square(loss.mean(axis=2)),
-        size=_square(wanted).mean(axis=-1),
-        mean_size=_square(wanted.mean(axis=2)),
-        bias=(_square(loss.sum(axis=1)) + _square(aligned)).mean(axis=-1) / (2 * g.shape[1]),
-        wrong=_square(loss).mean(axis=-1),
-        news=_square(g - before).mean(axis=-1),
-        heard=_square(mean),
-        heard_wrong=_square(mean - own.mean(axis=2)),
-        change=_square(np.diff(own, axis=1, append=own[:, -1:])).mean(axis=-1),
-        away=_square(own - rest).mean(axis=-1),
-        astray=_square(g - wanted - rest).mean(axis=-1),
+        lost=square(loss.mean(axis=2)),
+        size=square(wanted).mean(axis=-1),
+        mean_size=square(wanted.mean(axis=2)),
+        bias=(square(loss.sum(axis=1)) + square(aligned)).mean(axis=-1) / (2 * g.shape[1]),
+        wrong=square(loss).mean(axis=-1),
+        news=square(g - before).mean(axis=-1),
+        heard=square(mean),
+        heard_wrong=square(mean - own.mean(axis=2)),
+        change=square(np.diff(own, axis=1, append=own[:, -1:])).mean(axis=-1),
+        away=square(own - rest).mean(axis=-1),
+        astray=square(g - wanted - rest).mean(axis=-1),
     )
-
-
-def _square(x: Floats) -> Floats:
-    norm2: Floats = (x**2).sum(axis=-1)
-    return norm2
 
 
 TOLERANCE = 1e-12  # for identities in float64; float32 runs need about 1e-5
@@ -282,7 +277,7 @@ def _message_statistics(run: Trajectory, own: Floats, oracle: Oracle) -> Message
 
 def square(x: Floats) -> Floats:
     """Return |x|^2 over the last axis."""
-    norm2: Floats = (x**2).sum(axis=-1)
+    norm2: Floats = np.einsum("...j,...j->...", x, x)
     return norm2
 
 

@@ -95,13 +95,21 @@ def slopes(theorem: str) -> tuple[Slope, ...]:
     in_t = [replace(base, T=steps) for steps in long]
     in_n = [replace(base, n=workers) for workers in wide]
     rate_t, rate_n = float(tuned.rate_T), float(tuned.rate_n)
-    return _slope("T", long, in_t, rate_t), _slope("n", wide, in_n, rate_n)
+    distinct = {(trial.T, trial.n): trial for trial in (*in_t, *in_n)}  # the two grids cross
+    errors = {point: _left(_tuned(trial)) for point, trial in distinct.items()}
+    return _slope("T", long, in_t, rate_t, errors), _slope("n", wide, in_n, rate_n, errors)
 
 
-def _slope(axis: str, points: tuple[int, ...], trials: Sequence[Trial], rate: float) -> Slope:
+def _slope(
+    axis: str,
+    points: tuple[int, ...],
+    trials: Sequence[Trial],
+    rate: float,
+    errors: dict[tuple[int, int], Floats],
+) -> Slope:
     trials = [_tuned(trial) for trial in trials]
     bounds = [THEOREMS[trial.theorem].at(**trial.values()) for trial in trials]
-    samples = np.stack([_left(trial) for trial in trials], axis=1)
+    samples = np.stack([errors[trial.T, trial.n] for trial in trials], axis=1)
     exact = len(samples) == 1
     measured = exact_slope(points, samples[0]) if exact else slope(points, samples)
     expected = exact_slope(points, bounds).value

@@ -136,6 +136,8 @@ class Trial:
         Independent repetitions, seeds 0 .. seeds - 1.
     control : Control or None
         The injected fault, if this is a negative control.
+    second_moment : float or None
+        The G2 claimed for the run, if the problem's gradients are unbounded.
     """
 
     theorem: str
@@ -166,6 +168,7 @@ class Trial:
     pace: str = "random"
     seeds: int = 12
     control: Control | None = None
+    second_moment: float | None = None
 
     def real(self) -> Trial:
         """Return the configuration to execute, with the negative control's overrides applied."""
@@ -198,6 +201,8 @@ class Trial:
         values |= {"gam": self.gam} if self.offset is None else {"a": self.offset}
         values |= {"mom": self.mom, "Tp": self.after, "tau": self.late, "clip": self.clip}
         values |= self._graph()
+        if self.second_moment is not None:
+            values["G2"] = self.second_moment
         if isinstance(oracle, Heta) and self.order == "atc":
             w = matrix(self.topology, self.n)
             values |= bias.distances(oracle, bias.models(oracle, self.gam, self.H, w))

@@ -36,6 +36,7 @@ from typing import NamedTuple
 import numpy as np
 
 from theory.dynamics import compressed, delayed
+from theory.dynamics.affine import unrolled
 from theory.dynamics.graph_constants import COMPRESSED_ORDERS, TRACKING_ORDERS
 from theory.empirical.trial import Trial
 from theory.exact.noise import second_moments
@@ -155,22 +156,17 @@ def moments(trial: Trial) -> Moments:
 
 def _mixed(real: Trial, oracle: Quadratic) -> Moments:
     """Moments of local steps with periodic mixing by W."""
-    n, a, steps = real.n, oracle.a[:, None], real.steps()
+    n, a, steps = real.n, oracle.a[:, None], real.steps()[:, None, None]
     factors, basis = _modes(matrix(real.topology, n))
     noise = np.full(n, oracle.sigma2 / oracle.d)
     if real.noise == "shared":
         noise = noise * n * (np.arange(n) == 0)
     start, s = np.outer(oracle.x0, basis.sum(axis=0)), oracle.s.T @ basis
-    squares = np.empty((real.T + 1, oracle.d, n))
-    mean, variance = start, np.zeros_like(start)
-    squares[0] = mean**2
-    for t in range(real.T):
-        mixed = factors if (t + 1) % real.H == 0 else np.ones(n)
-        before, after = (mixed, 1.0) if real.order == "cta" else (1.0, mixed)
-        shrink = before - steps[t] * a
-        mean = after * (shrink * mean - steps[t] * s)
-        variance = after**2 * (shrink**2 * variance + steps[t] ** 2 * noise)
-        squares[t + 1] = mean**2 + variance
+    mixed = np.where(np.arange(1, real.T + 1)[:, None, None] % real.H == 0, factors, 1.0)
+    before, after = (mixed, 1.0) if real.order == "cta" else (1.0, mixed)
+    shrink = after * (before - steps * a)
+    mean = unrolled(start, shrink, -after * steps * s)
+    squares = mean**2 + unrolled(np.zeros_like(start), shrink**2, (after * steps) ** 2 * noise)
     average, spread = squares[:, :, 0] / n, squares[:, :, 1:].sum(axis=(1, 2)) / n
     return _of_one(average, spread, oracle)
 

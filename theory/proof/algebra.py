@@ -12,13 +12,27 @@ from __future__ import annotations
 
 import random
 from functools import cache
+from typing import Any
 
+import mpmath
 import sympy as sp
 
-__all__ = ["GENERATORS", "at_point", "at_reference", "canonical", "evaluated", "is_zero"]
+from theory.proof.fractions import Fractions, variables
+
+__all__ = [
+    "factored",
+    "over_generators",
+    "GENERATORS",
+    "at_point",
+    "at_reference",
+    "canonical",
+    "evaluated",
+    "is_zero",
+]
 __all__ += ["reduced", "same"]
 
-LONG = 100  # above this operation count, first try abbreviating common subexpressions
+_MP = mpmath.mp.clone()
+_MP.dps = 80
 
 # generator -> (base, exponent): its value is base**exponent
 GENERATORS: dict[sp.Dummy, tuple[sp.Expr, sp.Expr]] = {}
@@ -51,29 +65,34 @@ def _generator(base: sp.Expr, exponent: sp.Expr) -> sp.Expr:
 @cache
 def at_reference(expression: sp.Expr) -> sp.Expr:
     """Return the value of `expression` at a point inside the domain of every theorem."""
-    values = {}
-    for x in expression.free_symbols:
-        if x in GENERATORS:
-            base, exponent = GENERATORS[x]
-            values[x] = at_reference(base) ** at_reference(exponent)
-        else:
-            values[x] = sp.Rational(_REFERENCE.get(str(x), "1/2"))
-    return sp.N(expression.subs(values))
+    value = _numeric(sp.sympify(expression), None)
+    return sp.Float(float(value.real)) + (sp.I * float(value.imag) if value.imag else 0)
+
+
+@cache
+def _factor_list(expression: sp.Expr) -> tuple[sp.Rational, list[tuple[sp.Expr, int]]]:
+    return Fractions(expression).factor_list()
 
 
 @cache
 def _factors(expression: sp.Expr) -> tuple[sp.Rational, tuple[tuple[sp.Expr, int], ...]]:
     """Return the constant and the irreducible factors, each positive at the reference point."""
-    numerator, denominator = sp.fraction(sp.together(expression))
     constant, factors = sp.Integer(1), []
-    for part, direction in ((numerator, 1), (denominator, -1)):
-        coefficient, found = sp.factor_list(part)
+    for x in sp.Mul.make_args(expression):
+        part, direction = x.args if x.is_Pow and x.exp.is_Integer else (x, 1)
+        coefficient, found = _factor_list(part)
         constant *= coefficient**direction
         for base, multiplicity in found:
-            flip = bool(at_reference(base) < 0)
-            constant *= (-1) ** multiplicity if flip else 1
-            factors.append((sp.expand(-base) if flip else base, direction * multiplicity))
+            flip = bool(_numeric(base, None).real < 0)
+            constant *= (-1) ** (direction * multiplicity % 2) if flip else 1
+            factors.append((-base if flip else base, direction * multiplicity))
     return constant, tuple(factors)
+
+
+def factored(expression: sp.Expr) -> sp.Expr:
+    """Return a product of irreducible factors that are positive in practice, such as 1 - lam."""
+    constant, factors = _factors(expression)
+    return sp.Mul(constant, *(base**power for base, power in factors))
 
 
 def _power(base: sp.Expr, exponent: sp.Expr) -> sp.Expr:
@@ -106,6 +125,8 @@ def canonical(expression: sp.Expr) -> sp.Expr:
         return _power(base, exponent)
     if isinstance(expression, (sp.Add, sp.Mul)):
         return expression.func(*map(canonical, expression.args))
+    if expression.is_Function and (expanded := sp.expand(expression)) != expression:
+        return canonical(expanded)
     return expression
 
 
@@ -131,22 +152,51 @@ def reduced(polynomial: sp.Expr) -> sp.Expr:
 @cache
 def is_zero(expression: sp.Expr) -> bool:
     """Return whether `expression` is identically zero."""
+    expression = sp.sympify(expression)
     if expression.atoms(sp.Sum):
         return _sum_is_zero(expression)
-    if sp.count_ops(expression) > LONG and _vanishes(_abbreviated(expression)):
-        return True
-    return _vanishes(expression)
+    if abs(_numeric(expression, None)) > 1e-30:
+        return False
+    try:
+        return not over_generators(canonical(expression)).numerator()
+    except ZeroDivisionError:
+        return False
 
 
-def _vanishes(expression: sp.Expr) -> bool:
-    numerator, _ = sp.fraction(sp.together(canonical(expression)))
-    return bool(reduced(numerator) == 0)
+def over_generators(expression: sp.Expr) -> Fractions:
+    """Return a `canonical` expression as a fraction in which g^6 is the radicand of a root g."""
+    roots, pending = {}, list(variables(expression))
+    for g in pending:
+        if g in GENERATORS and GENERATORS[g][1].is_Rational and g not in roots:
+            base, exponent = GENERATORS[g]
+            roots[g] = base, exponent.q
+            pending += variables(base)
+    return Fractions(expression, roots)
 
 
-def _abbreviated(expression: sp.Expr) -> sp.Expr:
-    """Replace common subexpressions by symbols. If the result is zero, so is `expression`."""
-    _, (short,) = sp.cse([expression], symbols=iter(sp.Dummy, None))
-    return short
+@cache
+def _numeric(e: sp.Expr, seed: int | None) -> Any:
+    """Evaluate with 80 digits at the point of `at_point`, or at the reference point for None."""
+    if e.is_Rational:
+        return _MP.mpf(e.p) / e.q
+    if e in GENERATORS:
+        return _numeric(sp.Pow(*GENERATORS[e]), seed)
+    if e.is_Symbol:
+        return _numeric(
+            sp.Rational(_REFERENCE.get(e.name, "1/2")) if seed is None else _number(e, seed), seed
+        )
+    if isinstance(e, sp.Sum):
+        ((index, *ends),) = e.limits
+        low, high = (int(_numeric(end, seed)) for end in ends)
+        return _MP.fsum(_numeric(e.function.subs(index, i), seed) for i in range(low, high + 1))
+    if not (e.is_Add or e.is_Mul or e.is_Pow):
+        value = sp.N(e.xreplace({x: sp.Float(_numeric(x, seed), 80) for x in e.free_symbols}), 80)
+        return _MP.mpc(*map(str, value.as_real_imag())) if value.is_finite else _MP.nan
+    parts = [_numeric(x, seed) for x in e.args]
+    try:
+        return _MP.power(*parts) if e.is_Pow else (_MP.fsum if e.is_Add else _MP.fprod)(parts)
+    except ZeroDivisionError:
+        return _MP.nan
 
 
 def _sum_is_zero(expression: sp.Expr) -> bool:
@@ -200,10 +250,8 @@ def at_point(expression: sp.Expr, seed: int) -> sp.Expr:
 
 def same(left: sp.Expr, right: sp.Expr) -> bool:
     """Return whether two bounds are equal, both at random points and symbolically."""
+    left, right = sp.sympify(left), sp.sympify(right)
     for seed in range(2):
-        value = at_point(left, seed) - at_point(right, seed)
-        if value.has(sp.nan, sp.zoo):
-            return False
-        if value != 0 and not abs(sp.N(value, 50)) < sp.Float("1e-40", 50):
+        if not abs(_numeric(left, seed) - _numeric(right, seed)) < 1e-40:  # also if undefined
             return False
     return is_zero(left - right)

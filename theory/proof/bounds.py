@@ -43,7 +43,6 @@ The descent lemma is applied at x_t with a gradient computed at an earlier model
 x_t - y_t = -gam (sum g + sum xi + sum q), summed over the window of t (`theory.axioms.delays`).
 
 Notation h = grad f(x_t) | g = grad f(y_t) | xi the noise | q the compression error, if any
-         g.. the concatenated gradients of a window
 """
 
 from __future__ import annotations
@@ -60,7 +59,6 @@ from theory.proof.forms import (
     ONE,
     Atom,
     Base,
-    Bound,
     Claim,
     Form,
     Norm,
@@ -70,13 +68,24 @@ from theory.proof.forms import (
     tidy,
 )
 from theory.proof.lemmas import LOSS, NOISE, F, sq
-from theory.proof.rules import average_square, late, repeat, telescope, unroll
+from theory.proof.rules import (
+    average_square,
+    late,
+    repeat,
+    rounds,
+    summed,
+    telescope,
+    transfer,
+    unroll,
+)
 from theory.proof.tuning import Prepare, as_stated, power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption
 from theory.symbols import symbol
 from theory.theorem import Tuned
 
 __all__ = [
+    "accumulated",
+    "component",
     "BOUNDED",
     "DELAY",
     "ETA",
@@ -120,7 +129,7 @@ ZERO = sp.Integer(0)
 
 
 def whole(name: str) -> Vector:
-    """Return the stack `name` as a single base vector, valid in norms but not in inner products."""
+    """Return the stack `name` as a single base vector."""
     return Vector.of(Base(name, "whole"))
 
 
@@ -142,9 +151,10 @@ def part(proof: Proof, claim: Claim, of: Vector, stack: Vector, most: Claim) -> 
     `most` must hold for all t, so that it also applies to `stack`.
     """
     claim = proof.substitute(claim, proof.root(proof.axiom("shorter", stack, of)), norm(of))
-    (bounded_atom,) = (atom for atom in most.form.terms if atom != ONE)
-    always = Claim(Form({ONE: most.form[ONE], norm(stack): most.form[bounded_atom]}))
-    return proof.substitute(claim, always, norm(stack))
+    bounded_atom = next((atom for atom in most.form.terms if atom != ONE), norm(stack))
+    if bounded_atom != norm(stack):
+        most = transfer(proof, bounded_atom, proof.isolate(most, bounded_atom), norm(stack))
+    return proof.substitute(claim, most, norm(stack))
 
 
 @dataclass(frozen=True)
@@ -167,17 +177,17 @@ class Mechanisms:
         if not proof.domain.nonnegative(1 - (ETA if self.momentum else gam) * L):
             proof.refuse(f"{step} L <= 1 is not proved")
         if self.momentum:
-            proof.domain = proof.domain.also(eta * L <= 1)
+            proof.abbreviate(eta, ETA, eta * L <= 1)
         return step
 
 
 def _momentum_bound(proof: Proof, g: Vector, g_bound: Claim) -> tuple[Vector, Claim]:
-    """Return the momentum m and the bound |m| <= sqrt(G2) / (1 - mom)."""
+    """Return the updated momentum m' and the bound |m'| <= sqrt(G2) / (1 - mom)."""
     m, after = whole("m"), whole("m'")
     claim = proof.axiom("minkowski", after, mom * m + g)
     claim = proof.substitute(claim, g_bound, norm(g))
     upper = unroll(proof, claim, norm(m), norm(after), ZERO, forever=True)
-    return m, Claim(Form({ONE: upper, norm(m): sp.Integer(-1)}))
+    return after, proof.bounded(norm(after), upper, "for all t")
 
 
 def _step_bound(
@@ -185,18 +195,19 @@ def _step_bound(
 ) -> Claim:
     """Return |moved| <= |start| + |along|, with the last term bounded using `per_step`."""
     claim = proof.axiom("minkowski", moved, start + along)
-    form = {atom: proof.domain.resolve(c) for atom, c in claim.form.terms.items()}
     (base,) = along.terms
     if base.part == "whole":
-        return proof.substitute(Claim(Form(form)), per_step, Norm(base))
-    return part(proof, Claim(Form(form)), Vector.of(base), whole(base.name), per_step)
+        return proof.substitute(claim, per_step, Norm(base))
+    return part(proof, claim, Vector.of(base), whole(base.name), per_step)
 
 
 def displacement(proof: Proof, along: Vector, pace: Claim) -> tuple[Vector, sp.Expr]:
-    """Return the update d = s - x of one round and a bound on |d|."""
-    d, after = whole("d"), whole("d'")
-    walk = _step_bound(proof, after, d, -along, pace)
-    return d, unroll(proof, walk, norm(d), norm(after), ZERO, steps=H)
+    """Return the update d_H = s - x_H of one round and a bound on its norm."""
+    d, after, update = whole("d"), whole("d'"), whole("d_H")
+    walk = _step_bound(proof, after, d, along, pace)
+    bound = unroll(proof, walk, norm(d), norm(after), ZERO, steps=H)
+    transfer(proof, norm(after), bound, norm(update))
+    return update, bound
 
 
 def _residual_bound(proof: Proof, along: Vector, per_step: Claim) -> Claim:
@@ -211,29 +222,36 @@ def _residual_bound(proof: Proof, along: Vector, per_step: Claim) -> Claim:
 
 
 def _start(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Expr:
-    """Bound the consensus distance |z~| after gossip, uniformly over rounds."""
-    z, after, last, mixed = (Vector.deviation(one) for one in ("z", "z'", "x", "x'"))
-    moved = repeat(proof, step, norm(z), norm(after), norm(last))
+    """Bound the consensus distance |s~| after gossip, uniformly over rounds."""
+    z, after, first, last, mixed = map(Vector.deviation, ("z", "z'", "s", "x_H", "s'"))
+    moved = repeat(proof, step, norm(z), norm(after), norm(last), norm(first))
     if e_bound is None:
         claim = proof.root(proof.axiom("mixing", last, mixed))
     else:
-        message, e, error = (Vector.deviation(one) for one in ("s - C(p)", "e", "e'"))
+        message, e, error = (Vector.deviation(one) for one in ("sent", "e", "e'"))
         claim = proof.root(proof.axiom("mixing", message, mixed))
         parts = proof.axiom("minkowski", message, last - e + error)
         parts = part(proof, parts, e, whole("e"), e_bound)
         parts = part(proof, parts, error, whole("e'"), e_bound)
         claim = proof.substitute(claim, parts, norm(message))
     claim = proof.substitute(claim, moved, norm(last))
-    return unroll(proof, claim, norm(z), norm(mixed), ZERO, forever=True)
+    return unroll(proof, claim, norm(first), norm(mixed), ZERO, forever=True)
 
 
 def lag(proof: Proof, step: sp.Expr, steep: Claim) -> Claim:
     """Bound |v_t - v_{t - tau}|, where each step changes v by -step times the mean gradient."""
-    w, after, delay = Vector.mean("w"), Vector.mean("w'"), Scalar("delay")
-    claim = _step_bound(proof, after, w, -step * Vector.mean("g"), steep)
+    g, delay = whole("g"), Scalar("max tau")
+    each = transfer(proof, norm(g), proof.isolate(steep, norm(g)), norm(whole("g_j")))
     steps = proof.isolate(proof.axiom("latest", delay), delay)
-    moved = unroll(proof, claim, norm(w), norm(after), ZERO, steps=steps)
-    return proof.bounded(norm(w), moved, "within the delay")
+    return accumulated(proof, "w", -step * Vector.mean("g_j"), each, steps)
+
+
+def accumulated(proof: Proof, name: str, term: Vector, each: Claim, count: sp.Expr) -> Claim:
+    """Bound the sum `name` of `count` terms by induction on its partial sums, `name`_j."""
+    total, partial, after = (Vector.mean(name + suffix) for suffix in ("", "_j", "_j'"))
+    claim = _step_bound(proof, after, partial, term, each)
+    bound = unroll(proof, claim, norm(partial), norm(after), ZERO, steps=count)
+    return transfer(proof, norm(after), bound, norm(total))
 
 
 def radius(proof: Proof, what: Mechanisms, step: sp.Expr) -> tuple[Vector, sp.Expr]:
@@ -254,14 +272,17 @@ def radius(proof: Proof, what: Mechanisms, step: sp.Expr) -> tuple[Vector, sp.Ex
     e, m, w, r = Vector.mean("e"), Vector.mean("m"), Vector.mean("w"), whole("r")
     parts = z + e if e_bound else z
     parts = parts + step * mom * m if what.momentum else parts
-    parts = parts - w if what.late else parts
-    claim = proof.axiom("minkowski", r, parts)
+    offset = whole("o") if what.late else r
+    claim = proof.axiom("minkowski", offset, parts)
     claim = proof.substitute(claim, proof.bounded(norm(z), deviation, "in a round"), norm(z))
     if e_bound:
         claim = part(proof, claim, e, whole("e"), e_bound)
     if what.momentum:
         claim = part(proof, claim, m, whole("m"), per_step)
     if what.late:
+        read = whole("o_read")
+        then = transfer(proof, norm(offset), proof.isolate(claim, norm(offset)), norm(read))
+        claim = proof.substitute(proof.axiom("minkowski", r, read - w), then, norm(read))
         claim = proof.substitute(claim, lag(proof, step, g_bound), norm(w))
     return r, proof.isolate(claim, norm(r))
 
@@ -349,36 +370,25 @@ def bounded(
         return virtual(proof, what, step, message)
 
     bound = lemmas.perturbed(proof, claim, sq(r), moves, exchange)
-    proof.letters[eta] = ETA  # letters: definitions of auxiliary symbols
     proof.perturbation = proof.written(mean)
     return proof.written(bound)
 
 
-LEFT = Scalar("|z - gam g|^2")
-
-
 def shrink(proof: Proof, z: Vector, g: Vector, p: Vector) -> Claim:
     """Return |p| <= rho |z| for gam (mu + L) <= 2, and add rho < 1 to the domain."""
-    claim = lemmas.gradient_step(proof, proof.define(LEFT, z - gam * g), z, g)
-    claim = proof.substitute(claim, proof.define(LEFT, p), LEFT)
-    factor = 1 - gam * mu
-    if set(claim.form.terms) != {sq(z), sq(p)} or not is_zero(claim.form[sq(z)] - factor**2):
-        proof.refuse(f"{claim} is not a contraction by 1 - gam mu")
-    if claim.form[sq(p)] != -1 or not proof.domain.nonnegative(factor):
-        proof.refuse(f"cannot take the square root of {claim} with the factor 1 - gam mu")
-    proof.domain = proof.domain.also(rho < 1)
-    named = Claim(Form({norm(z): rho, norm(p): sp.Integer(-1)}))
-    return proof.record(named, "square root, rho = 1 - gam mu")
+    claim = lemmas.gradient_step(proof, proof.identify(p, z - gam * g), z, g)
+    proof.abbreviate(rho, 1 - gam * mu, rho < 1)
+    return proof.root(proof.restate(claim, Form({sq(z): rho**2, sq(p): sp.Integer(-1)})))
 
 
-def rounds(proof: Proof) -> sp.Expr:
-    """Return rho^H and add rho^H < 1 to the domain, by induction on H."""
-    if not is_zero(rho ** (H + 1) - rho * rho**H):
-        proof.refuse("the induction step for rho^H fails")
-    if not proof.domain.nonnegative(1 - rho, strict=True):
-        proof.refuse("rho may be 1")
-    proof.domain = proof.domain.also(rho**H < 1)
-    return rho**H
+def component(
+    proof: Proof, definition: Claim, total: Scalar, bound: sp.Expr, atom: Atom
+) -> sp.Expr:
+    """Bound the term `atom` of a Lyapunov function, given its `definition` and total <= bound."""
+    claim = proof.substitute(proof.bounded(total, bound, "after T steps"), definition, total)
+    for other in definition.form.without(total, atom).terms:
+        claim = proof.absorb(claim, other)
+    return proof.isolate(claim, atom)
 
 
 def walk(proof: Proof, after: Vector, parts: Vector, *bounds: Claim) -> Claim:
@@ -415,25 +425,23 @@ def pull(proof: Proof, star: Vector) -> Claim:
 
 
 def given(proof: Proof, vector: Vector, length: sp.Expr) -> Claim:
-    """Return |vector| <= `length`, which holds by the definition of `length`."""
-    variable = Bound(f"{norm(vector)} given", positive=True)
-    proof.letters[variable] = length
-    return Claim(Form({ONE: variable, norm(vector): sp.Integer(-1)}))
+    """Return |vector| = `length`, which holds by the definition of `length`."""
+    return proof.known(norm(vector), length)
 
 
 Mean = Callable[[], Claim]
-DELAY = Scalar("tau")
+DELAY = Scalar("tau_t")
 
 
-def _bound_noise(proof: Proof, claim: Claim, g: Vector, count: Scalar, lossy: bool) -> Claim:
-    """Bound the noise |xi|^2 of `count` messages g + xi and, if `lossy`, their error |q|^2."""
+def _bound_noise(proof: Proof, claim: Claim, g: Vector, lossy: bool) -> Claim:
+    """Bound the noise |xi|^2 of a message g + xi and, if `lossy`, its error |q|^2."""
     xi, noise, lost = NOISE.part("mean"), Scalar("noise"), Scalar("Var q")
     if lossy:
         claim = proof.substitute(claim, proof.define(lost, LOSS), sq(LOSS))
         upper = lemmas.drop_noise(proof, proof.axiom("relative_loss", g + xi, lost))
         claim = proof.substitute(claim, upper, lost)
     claim = proof.substitute(claim, proof.define(noise, xi), sq(xi))
-    return proof.substitute(claim, proof.axiom("summed_variance", noise, count), noise)
+    return proof.substitute(claim, proof.axiom("summed_variance", noise, ONE), noise)
 
 
 def _bound_window(
@@ -441,16 +449,17 @@ def _bound_window(
 ) -> Claim:
     """Bound |sum g + sum e|^2, e = xi + q, by Young's inequality; `within` is sum |g|^2."""
     gradients, noise, noise_squares = Vector.mean("sum g"), Vector.mean("sum e"), Scalar("sum|e|^2")
-    each, e = Vector.mean("g.."), NOISE.part("mean") + (LOSS if lossy else Vector({}))
+    g, e = Vector.mean("g"), NOISE.part("mean") + (LOSS if lossy else Vector({}))
     (cross,) = inner(gradients, noise).terms
     claim = proof.substitute(claim, proof.axiom("young", gradients, noise, sp.Integer(1)), cross)
     claim = proof.substitute(
         claim, proof.axiom("window", gradients, within, longest), sq(gradients)
     )
     claim = proof.substitute(claim, proof.axiom("orthogonal_sum", noise, noise_squares), sq(noise))
-    total = lemmas.drop_loss(proof, proof.define(noise_squares, e))
-    claim = _bound_noise(proof, proof.substitute(claim, total, noise_squares), each, DELAY, lossy)
-    return proof.substitute(claim, proof.define(within, each), sq(each)) if lossy else claim
+    error = Scalar("Var e")
+    each = _bound_noise(proof, lemmas.drop_loss(proof, proof.define(error, e)), g, lossy)
+    total = summed(proof, each, {error: noise_squares, sq(g): within, ONE: DELAY})
+    return proof.substitute(claim, total, noise_squares)
 
 
 def nonconvex(
@@ -464,7 +473,7 @@ def nonconvex(
     message = g + xi + (LOSS if lossy else Vector({}))
     claim = proof.axiom("descent", F, lemmas.F_NEXT, h, -gam * message)
     claim = lemmas.drop_noise(proof, lemmas.drop_loss(proof, claim))
-    claim = _bound_noise(proof, claim, g, ONE, lossy)
+    claim = _bound_noise(proof, claim, g, lossy)
     (cross,) = inner(h, g).terms
     missed = Vector.mean("sum g") + Vector.mean("sum e")
     claim = proof.substitute(claim, proof.axiom("smooth", h - g, gam * missed), cross)

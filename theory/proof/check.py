@@ -1,5 +1,7 @@
 """Symbolic verification: derive a theorem's bound and compare it with the stated one.
 
+`theory.proof.soundness` decides whether the derivation proves the bound that it returns.
+
 Mutation testing confirms that the check detects mistakes. A proof mutant doubles, drops or negates
 one coefficient of an axiom instance or one-step inequality, or skips an inference rule. A statement
 mutant doubles, drops or negates one term of the bound, or relaxes a step size condition by a factor
@@ -15,9 +17,11 @@ import sympy as sp
 
 from theory.limits import objection
 from theory.proof.algebra import same
+from theory.proof.basis import Basis, basis
 from theory.proof.derivation import Mutation, Proof, Refused
 from theory.proof.positivity import Domain
-from theory.proof.tuning import rates
+from theory.proof.soundness import objections
+from theory.proof.tuning import counterexample, rates
 from theory.statement import Step
 from theory.theorem import Case, Limit, Theorem
 
@@ -52,11 +56,14 @@ def run(
         If an inference rule does not apply.
     """
     proof = Proof(domain or Domain((*theorem.conditions, *case.conditions)), mutation)
-    return proof, theorem.derive(proof)
+    try:
+        return proof, sp.sympify(theorem.derive(proof))
+    except ZeroDivisionError as error:
+        raise Refused(str(error)) from error
 
 
 def _stated(theorem: Theorem, case: Case, expression: sp.Expr) -> sp.Expr:
-    return theorem.written(expression.subs(dict(case.where)))
+    return expression.xreplace(case.where).xreplace(theorem.where)
 
 
 def derived(
@@ -70,7 +77,11 @@ def derived(
         proof, bound = run(theorem, case, mutation, domain)
     except Refused:
         return False
-    return as_stated(theorem, case, proof, bound)
+    if proof._facts.gaps or not as_stated(theorem, case, proof, bound):
+        return False
+    return mutation is not None or not objections(
+        theorem, proof, bound
+    )  # a mutant fails by algebra
 
 
 def as_stated(theorem: Theorem, case: Case, proof: Proof, bound: sp.Expr) -> bool:
@@ -162,6 +173,8 @@ class SymbolicReport:
         Equivalent mutants, which cannot change the result, with the reason.
     problems : tuple of str
         Why `ok` is False.
+    basis : Basis
+        What is assumed, sampled and proved. `verify` runs its samplers and identities.
     """
 
     name: str
@@ -174,6 +187,7 @@ class SymbolicReport:
     noticed: int
     excluded: tuple[tuple[str, str], ...]
     problems: tuple[str, ...]
+    basis: Basis = Basis()
 
     @property
     def ok(self) -> bool:
@@ -184,9 +198,7 @@ class SymbolicReport:
 def check(theorem: Theorem, *, mutants: bool = True) -> SymbolicReport:
     """Verify `theorem` symbolically; with ``mutants=False`` skip mutation testing."""
     problems: list[str] = []
-    steps, equal = _derive(theorem, problems)
-    if not equal:
-        problems.append("the derived bound differs from the stated bound")
+    proofs, equal = _derive(theorem, problems)
     problems += _uncovered(theorem)
     limits = tuple((limit, _limit(theorem, limit, problems)) for limit in theorem.limits)
     tuned, rate = _tuned(theorem, problems)
@@ -201,7 +213,7 @@ def check(theorem: Theorem, *, mutants: bool = True) -> SymbolicReport:
     return SymbolicReport(
         name=theorem.name,
         derived=equal,
-        steps=tuple(steps),
+        steps=tuple(step for proof in proofs for step in proof.steps),
         limits=limits,
         tuned=tuned,
         rate=rate,
@@ -209,16 +221,17 @@ def check(theorem: Theorem, *, mutants: bool = True) -> SymbolicReport:
         noticed=sum(x.noticed for x in tried),
         excluded=tuple(excluded.items()),
         problems=tuple(problems),
+        basis=basis(theorem, proofs),
     )
 
 
-def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Step], bool]:
-    """Return the steps of all cases, and whether every case yields the stated bound.
+def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Proof], bool]:
+    """Return the proofs of all cases, and whether every case proves the stated bound.
 
     Each derivation must use exactly the assumptions of the theorem.
     """
-    steps: list[Step] = []
-    equal = True
+    proofs = []
+    equal = sound = True
     for case in theorem.cases:
         try:
             proof, bound = run(theorem, case)
@@ -227,11 +240,16 @@ def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Step], bool]:
             equal = False
             continue
         equal = equal and as_stated(theorem, case, proof, bound)
-        steps += proof.steps
+        proofs.append(proof)
+        unsound = objections(theorem, proof, bound)
+        problems += unsound
+        sound = sound and not unsound
         odd = sorted(x.name for x in proof.used ^ theorem.assumes)
         if odd:
             problems.append(f"used but not assumed, or assumed but not used: {', '.join(odd)}")
-    return steps, equal
+    if not equal:
+        problems.append("the derived bound differs from the stated bound")
+    return proofs, equal and sound
 
 
 def _limit(theorem: Theorem, limit: Limit, problems: list[str]) -> bool:
@@ -267,6 +285,9 @@ def _tuned(theorem: Theorem, problems: list[str]) -> tuple[bool | None, bool | N
     good = same(value, tuned.value) and _same_step(step, tuned.step)
     if not good:
         problems.append(f"tuned: computed {value} at gam = {step}")
+    elif why := counterexample(theorem, tuned):
+        problems.append(f"tuned: {why}")
+        good = False
     found = rates(tuned)
     rate = found == (tuned.rate_T, tuned.rate_n)
     if not rate:

@@ -1,21 +1,27 @@
-"""The proof engine, which combines axioms into one-step inequalities and records each step.
+"""The proof kernel, which combines axioms into one-step inequalities and records each step.
 
 A `Proof` holds the domain of a theorem and applies inference rules to claims. Each rule raises
 `Refused` unless its side conditions are proved: multipliers have the correct sign, no atom is left
 over, and the step size condition suffices. Rules that sum over time are in `theory.proof.rules`. A
 proof run with a `Mutation` must fail or yield a different bound (`theory.proof.check`).
+
+A rule also accepts a claim that the kernel has not derived, so that it can be tried alone. The
+claim is then listed in `Proof.gaps`, and the derivation proves no theorem.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from functools import cache
 from typing import NoReturn
 
 import sympy as sp
 
 from theory.axioms import AXIOMS
+from theory.axioms.base import Axiom, Terms
 from theory.proof.algebra import is_zero
+from theory.proof.facts import Facts, Line, Refused, Scope, at_most, varies
 from theory.proof.forms import (
     ONE,
     Atom,
@@ -31,12 +37,12 @@ from theory.proof.forms import (
 )
 from theory.proof.positivity import Domain
 from theory.statement import Assumption, Status, Step
+from theory.symbols import symbol
 
 __all__ = ["Mutation", "Proof", "Refused"]
 
 
-class Refused(Exception):
-    """An inference rule does not apply: its side condition is false or not proved."""
+_ABBREVIATIONS = {symbol(x) for x in ("eta", "rho", "r", "R0", "theta", "kappa")}
 
 
 @dataclass(frozen=True)
@@ -64,27 +70,53 @@ class Proof:
 
     Attributes
     ----------
-    steps : list of Step
-        The steps recorded so far.
     sites : dict of str to tuple of str
         Where the derivation can be mutated, and how.
-    used : set of Assumption
-        The assumptions of the axioms used so far.
     perturbation : Expr or None
         The bound on the perturbation P, if the derivation has found one.
     letters : dict
-        Definitions of the auxiliary symbols, which `written` substitutes.
+        Further substitutions for `written`. The kernel ignores them: see `abbreviate`.
     """
 
     def __init__(self, domain: Domain, mutation: Mutation | None = None) -> None:
-        self.domain = domain
-        self.mutation = mutation
-        self.steps: list[Step] = []
-        self.sites: dict[str, tuple[str, ...]] = {}
-        self.used: set[Assumption] = set()
-        self.perturbation: sp.Expr | None = None
+        self._facts = Facts(domain)
+        self._mutation = mutation
         self._count: dict[str, int] = {}
+        self.sites: dict[str, tuple[str, ...]] = {}
+        self.perturbation: sp.Expr | None = None
         self.letters: dict[sp.Dummy, sp.Expr] = {}
+
+    @property
+    def mutation(self) -> Mutation | None:
+        """The change under which the derivation is run."""
+        return self._mutation
+
+    @property
+    def domain(self) -> Domain:
+        """The parameter values covered. Adding a condition that does not follow leaves a gap."""
+        return self._facts.domain
+
+    @domain.setter
+    def domain(self, domain: Domain) -> None:
+        for condition in domain.conditions:
+            if not self.domain.implies(condition):
+                self._facts.gap(str(condition))
+        self._facts.domain = self.domain.also(*domain.conditions)
+
+    @property
+    def used(self) -> set[Assumption]:
+        """The assumptions of the axioms used so far."""
+        return {need for name in self._facts.axioms for need in AXIOMS[name].needs}
+
+    @property
+    def steps(self) -> list[Step]:
+        """The steps so far."""
+        return [_step(line) for line in self._facts.lines]
+
+    @property
+    def gaps(self) -> list[Step]:
+        """The steps that were used without being derived."""
+        return [_step(line) for line in self._facts.gaps]
 
     def refuse(self, why: str) -> NoReturn:
         """Raise `Refused`."""
@@ -100,7 +132,7 @@ class Proof:
     def skipped(self, label: str) -> bool:
         """Register the rule application `label` and return whether the mutation skips it."""
         self.sites[label] = ("skipped",)
-        return self.mutation == Mutation(label, "skipped")
+        return self._mutation == Mutation(label, "skipped")
 
     def mutated(self, label: str, terms: Mapping[str, Form], kinds: Iterable[str]) -> list[Form]:
         """Register the terms of `label` as mutation sites and return them, mutated if selected."""
@@ -117,40 +149,111 @@ class Proof:
         """Register the coefficients of a one-step inequality as mutation sites."""
         terms = {str(atom): Form.of(atom, c) for atom, c in claim.form.terms.items()}
         kinds = ("doubled", "dropped", "negated")
-        return Claim(Form.total(self.mutated(label, terms, kinds)))
+        changed = Claim(Form.total(self.mutated(label, terms, kinds)))
+        return self._facts.alias(changed, self._facts.line(claim))
 
     def record(self, claim: Claim, because: str, status: Status = Status.PROVED) -> Claim:
-        """Record `claim` as a proof step and return it."""
-        if self.mutation is None:
-            self.steps.append(Step(str(claim), because, status))
+        """Repeat a derived `claim` as a step. Any other claim leaves a gap, whatever `status`."""
+        line = self._facts.line(claim)
+        if line not in self._facts.gaps:
+            self._facts.add(claim, because, "by {}", [line], line.scope, status)
         return claim
 
     # --- claims -----------------------------------------------------------------------------------
 
     def axiom(self, name: str, *arguments: object) -> Claim:
-        """Return an instance of the axiom `name`."""
-        axiom = AXIOMS[name]
-        self.used |= axiom.needs
-        terms = axiom.terms(*arguments)
+        """Return an instance of the axiom `name`, and note its side condition for the check."""
+        if name not in AXIOMS:
+            self.refuse(f"there is no axiom {name!r}")
+        axiom, facts = AXIOMS[name], self._facts
+        self._real(*arguments)
+        if name == "young" and not self._positive(sp.sympify(arguments[-1])):
+            self.refuse(f"Young's inequality needs s > 0, which is not proved for {arguments[-1]}")
+        terms = _instance(axiom, arguments, self.domain)
         # Doubling c q >= 0 gives an equivalent claim, as does doubling or negating c q = 0.
         single_term = ("dropped",) if axiom.equality else ("dropped", "negated")
         kinds = single_term if len(terms) == 1 else ("doubled", "dropped", "negated")
-        forms = self.mutated(self.visit(name), terms, kinds)
-        return self.record(Claim(Form.total(forms), axiom.equality), name, axiom.status)
+        claim = Claim(_total(*self.mutated(self.visit(name), terms, kinds)), axiom.equality)
+        scope = Scope.AVERAGE if axiom.averaged else Scope.ALWAYS
+        facts.add(claim, name, scope=scope, status=axiom.status)
+        facts.axioms.append(name)
+        match name, arguments:
+            case "minkowski", (Vector() as whole, Vector() as parts):
+                facts.define(next(iter(whole.terms)), parts)
+            case "pythagoras", (_, Scalar() as total):
+                facts.define(total, -1 * claim.form.without(total))
+            case _:
+                facts.require(name, *arguments)
+        return claim
+
+    def _positive(self, value: sp.Expr) -> bool:
+        """Return whether `value` > 0, except on the domain's boundary, where limits are taken."""
+        return not is_zero(value) and (
+            self.domain.nonnegative(value)
+            or all(map(self.domain.nonnegative, value.as_numer_denom()))
+        )
+
+    def _real(self, *arguments: object) -> None:
+        """Refuse coefficients that may be complex, since their squares may be negative."""
+        for argument in arguments:
+            for c in argument.terms.values() if isinstance(argument, Vector) else (argument,):
+                if not isinstance(c, Atom) and not self.domain.real(c):
+                    self.refuse(f"{c} is not proved to be a real number")
 
     def bounded(self, atom: Atom, bound: sp.Expr, because: str) -> Claim:
-        """Record the derived ``atom <= bound`` and return it with a new symbol for `bound`.
+        """Return ``atom <= bound``, which a rule has derived, with a new symbol for `bound`.
 
         The symbol keeps later coefficients short. It is non-negative because the atom is.
         """
-        variable = Bound(f"bound({atom})", positive=True)
-        self.letters[variable] = self.written(bound)
-        self.record(Claim(Form({ONE: bound, atom: sp.Integer(-1)})), because)
-        return Claim(Form({ONE: variable, atom: sp.Integer(-1)}))
+        facts = self._facts
+        line = facts.bounding(atom, bound)
+        value = facts.remember(atom, bound, line)
+        if not atom.nonnegative:
+            self.refuse(f"{atom} may be negative")
+        if varies(value) and line.scope is Scope.ALWAYS:
+            self.refuse(f"the bound {value} depends on the step")
+        variable = _letter(len(facts.letters) + 1)
+        facts.letters[variable] = value
+        claim = at_most(atom, variable)
+        facts.add(claim, because, f"by {{}}, writing {variable} for the bound", [line], line.scope)
+        return claim
 
     def written(self, bound: sp.Expr) -> sp.Expr:
         """Substitute the definitions of the auxiliary symbols into `bound`."""
-        return bound.xreplace(self.letters)
+        return self._facts.expanded(bound).xreplace(self.letters)
+
+    def abbreviate(self, letter: sp.Symbol, value: sp.Expr, *conditions: sp.Rel) -> None:
+        """Write `letter` for `value` >= 0; prove `conditions` on it and add them to the domain."""
+        if not self.domain.nonnegative(value):
+            self.refuse(f"{value} >= 0 is not proved")
+        for condition in conditions:
+            if not _follows(self.domain, condition, letter, value):
+                self.refuse(f"{condition} is not proved")
+        self._abbreviate(letter, value, *conditions)
+
+    def _abbreviate(self, letter: sp.Symbol, value: sp.Expr, *conditions: sp.Rel) -> None:
+        facts = self._facts
+        value = facts.expanded(value)
+        if facts.abbreviations.get(letter) != value:
+            taken = letter in facts.abbreviations or letter in self.domain.symbols
+            if taken or letter not in _ABBREVIATIONS:
+                self.refuse(f"{letter} already has a meaning")
+            if varies(value) or value.free_symbols & _ABBREVIATIONS:
+                self.refuse(f"{value} is not a constant of the theorem")
+            facts.abbreviations[letter] = value
+        if conditions:
+            facts.domain = self.domain.also(*conditions)
+
+    def abbreviate_bound(
+        self, letter: sp.Symbol, atom: Atom, bound: sp.Expr, unit: sp.Expr
+    ) -> Claim:
+        """Return the derived ``atom <= bound``, with `bound` written as `letter` times `unit`."""
+        line = self._facts.bounding(atom, bound)
+        if not (atom.nonnegative and self._positive(unit)):
+            self.refuse(f"{bound} / {unit} may be negative")
+        self._abbreviate(letter, tidy(bound / unit))
+        self._facts.remember(atom, letter * unit, line)
+        return self.bounded(atom, letter * unit, f"definition of {letter}")
 
     # --- inference rules --------------------------------------------------------------------------
 
@@ -160,12 +263,12 @@ class Proof:
         if self.skipped(label):
             return claim
         if by.form[atom] == 0 or claim.form[atom] == 0:
-            self.refuse(f"{atom} is not in both of: {claim}; {by}")
-        factor = tidy(-claim.form[atom] / by.form[atom])
+            self.refuse(f"{atom} is not in both of: {claim.form}; {by.form}")
+        factor = _multiplier(claim.form[atom], by.form[atom])
         if not by.equality and not self.domain.nonnegative(factor):
             self.refuse(f"{atom} cannot be replaced: the multiplier {factor} may be negative")
-        form = (claim.form + factor * by.form).without(atom)
-        return self.record(Claim(form, claim.equality and by.equality), label)
+        result = Claim(_eliminated(claim.form, by.form, atom), claim.equality and by.equality)
+        return self._facts.infer(result, label, f"eliminate {atom} from {{}}", claim, by)
 
     def absorb(
         self, claim: Claim, atom: Atom, at: Mapping[sp.Symbol, sp.Expr] | None = None
@@ -183,9 +286,10 @@ class Proof:
             self.refuse(f"{atom} may be negative")
         if not self.domain.nonnegative(-coefficient):
             self.refuse(f"the coefficient {coefficient} of {atom} may be positive")
-        if at is not None and not is_zero(coefficient.subs(at)):
+        if at is not None and not is_zero(coefficient.xreplace(at)):
             self.refuse(f"the coefficient {coefficient} of {atom} does not vanish at {at}")
-        return self.record(Claim(claim.form.without(atom)), label)
+        reason = f"drop {atom} from {{}}: its coefficient has the right sign"
+        return self._facts.infer(Claim(claim.form.without(atom)), label, reason, claim)
 
     def relax(self, claim: Claim, atom: Atom, factor: sp.Expr) -> Claim:
         """Multiply the coefficient of `atom` by `factor` >= 1, to make it simpler."""
@@ -197,12 +301,40 @@ class Proof:
         if not (atom.nonnegative and all(signs)):
             self.refuse(f"{factor} times {coefficient} {atom} is not proved to be larger")
         larger = Form.of(atom, tidy(factor * coefficient))
-        return self.record(Claim(claim.form.without(atom) + larger), label)
+        reason = f"enlarge the coefficient of {atom} in {{}}"
+        return self._facts.infer(Claim(claim.form.without(atom) + larger), label, reason, claim)
+
+    def restate(self, claim: Claim, form: Form) -> Claim:
+        """Return ``form >= 0``, which must be `claim` up to abbreviations."""
+        if not all(is_zero(self._facts.expanded(c)) for c in (claim.form - form).terms.values()):
+            self.refuse(f"{claim.form} differs from the expected {form}")
+        return self._facts.infer(Claim(form), "restate", "rewrite {}", claim)
 
     def define(self, scalar: Scalar, *vectors: Vector) -> Claim:
         """Define `scalar` as the sum of the squared norms of `vectors`."""
-        form = Form.total(inner(u, u) for u in vectors) - Form.of(scalar)
-        return self.record(Claim(form, equality=True), f"definition of {scalar}")
+        self._real(*vectors)
+        value = _total(*(inner(u, u) for u in vectors))
+        claim = Claim(_total(value, Form.of(scalar, -1)), equality=True)
+        squares = " + ".join(f"|{u}|^2" for u in vectors)
+        self._facts.add(claim, f"definition of {scalar}", f"expand {scalar} = {squares}")
+        self._facts.define(scalar, value)
+        return claim
+
+    def identify(self, name: Vector, value: Vector) -> Claim:
+        """Define the base vector `name` as `value`, and return ``|value|^2 = |name|^2``."""
+        self._real(value)
+        (base,) = name.terms
+        claim = Claim(_total(inner(value, value), Form.of(Inner(base, base), -1)), equality=True)
+        self._facts.add(claim, f"definition of {base}", f"expand {base} = {value}")
+        self._facts.define(base, value)
+        return claim
+
+    def known(self, atom: Atom, value: sp.Expr) -> Claim:
+        """Return ``atom = value``, which holds by the definitions of both, as in |z0|^2 = R2."""
+        claim = Claim(at_most(atom, value).form, equality=True)
+        self._facts.add(claim, f"value of {atom}", "by definition", status=Status.SAMPLED)
+        self._facts.require("value", atom, value)
+        return claim
 
     def root(self, claim: Claim) -> Claim:
         """Take square roots: |v|^2 <= c |u|^2 gives |v| <= sqrt(c) |u|; likewise |v|^2 <= c."""
@@ -211,15 +343,17 @@ class Proof:
         for atom, c in claim.form.terms.items():
             if not atom.nonnegative:
                 self.refuse(f"cannot take the square root of {atom}, which may be negative")
+            if atom != ONE and not isinstance(atom, Inner):
+                self.refuse(f"cannot take the square root of {atom}, which is not a square")
             positive = self.domain.nonnegative(c)
             if not positive and not self.domain.nonnegative(-c):
                 self.refuse(f"the sign of the coefficient {c} of {atom} is unknown")
             value = sp.sqrt(c) if positive else -sp.sqrt(-c)
             roots[Norm(atom.left) if isinstance(atom, Inner) else atom] = value
             signs.append(positive)
-        if sorted(signs) != [False, True]:
+        if sorted(signs) != [False, True] or self._facts.line(claim).scope.averaged:
             self.refuse(f"cannot take the square root of {claim}")
-        return self.record(Claim(Form(roots)), "root")
+        return self._facts.infer(Claim(Form(roots)), "root", "take square roots in {}", claim)
 
     def isolate(self, claim: Claim, atom: Atom) -> sp.Expr:
         """Solve `claim` for `atom`, which must be its only non-constant term."""
@@ -228,6 +362,47 @@ class Proof:
         coefficient = -claim.form[atom]
         if not self.domain.nonnegative(coefficient, strict=True):
             self.refuse(f"the coefficient {coefficient} of {atom} may vanish or be negative")
-        bound = self.written(claim.form[ONE] / coefficient)
-        self.record(Claim(Form({ONE: bound, atom: sp.Integer(-1)})), f"solve for {atom}")
-        return bound
+        line = self._facts.line(claim)
+        bound = self._facts.written(claim.form[ONE] / coefficient)
+        return self._facts.bound(atom, bound, f"solve for {atom}", "solve {}", [line], line.scope)
+
+
+def _step(line: Line) -> Step:
+    reason = line.reason.replace("{}", " and ".join(f"({number})" for number in line.uses))
+    return Step(str(line.claim), line.label, line.status, reason, line.scope.value)
+
+
+# A mutant repeats most steps of the original derivation, so their algebra is memoized.
+
+
+@cache
+def _letter(number: int) -> Bound:
+    return Bound(f"b{number}", positive=True)
+
+
+@cache
+def _instance(axiom: Axiom, arguments: tuple[object, ...], domain: Domain) -> Terms:
+    return {
+        label: Form({atom: domain.resolve(sp.sympify(c)) for atom, c in form.terms.items()})
+        for label, form in axiom.terms(*arguments).items()
+    }
+
+
+@cache
+def _follows(domain: Domain, condition: sp.Rel, letter: sp.Symbol, value: sp.Expr) -> bool:
+    return domain.implies(condition.subs(letter, value))
+
+
+@cache
+def _total(*forms: Form) -> Form:
+    return Form.total(forms)
+
+
+@cache
+def _multiplier(coefficient: sp.Expr, other: sp.Expr) -> sp.Expr:
+    return tidy(-coefficient / other)
+
+
+@cache
+def _eliminated(form: Form, by: Form, atom: Atom) -> Form:
+    return form.without(atom) + _multiplier(form[atom], by[atom]) * by.without(atom)

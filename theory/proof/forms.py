@@ -10,27 +10,57 @@ states that a form is >= 0 (or = 0).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, cached_property
+from types import MappingProxyType
 from typing import NamedTuple
 
 import sympy as sp
+from sympy.printing.str import StrPrinter
 
-from theory.proof.algebra import at_reference
+from theory.proof.algebra import at_reference, factored
+from theory.proof.fractions import Fractions, variables
 
-__all__ = ["ONE", "Atom", "Base", "Bound", "Claim", "Form", "Inner", "Norm", "Scalar", "Vector"]
+__all__ = [
+    "marking_stacks",
+    "ONE",
+    "Atom",
+    "Base",
+    "Bound",
+    "Claim",
+    "Form",
+    "Inner",
+    "Norm",
+    "Scalar",
+    "Vector",
+]
 __all__ += ["inner", "shorter", "tidy"]
 
 
+_STACK_MARK = ContextVar("stack mark", default="")
+
+
+@contextmanager
+def marking_stacks() -> Iterator[None]:
+    """Print a whole stack as u[i], to tell it from its mean u."""
+    token = _STACK_MARK.set("[i]")
+    try:
+        yield
+    finally:
+        _STACK_MARK.reset(token)
+
+
 class Base(NamedTuple):
-    """A base vector: the mean of a stack, its deviation or, in norms only, the whole stack."""
+    """A base vector: the mean of a stack, its deviation or the whole stack."""
 
     name: str
     part: str
 
     def __str__(self) -> str:
-        return f"{self.name}~" if self.part == "deviation" else self.name
+        return self.name + {"deviation": "~", "whole": _STACK_MARK.get()}.get(self.part, "")
 
 
 @dataclass(frozen=True)
@@ -81,6 +111,19 @@ class Vector:
 
     terms: Mapping[Base, sp.Expr]
 
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "terms", MappingProxyType(dict(self.terms)))
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (dict(self.terms),)
+
+    def __hash__(self) -> int:
+        return self._hash
+
+    @cached_property
+    def _hash(self) -> int:
+        return hash(frozenset(self.terms.items()))
+
     @classmethod
     def of(cls, base: Base) -> Vector:
         """Return the base vector `base`."""
@@ -118,12 +161,28 @@ class Vector:
     def __sub__(self, other: Vector) -> Vector:
         return self + (-other)
 
+    def __str__(self) -> str:
+        return _sum((c, base) for base, c in self.terms.items() if c != 0)
+
 
 @dataclass(frozen=True)
 class Form:
     """A linear combination of atoms."""
 
     terms: Mapping[Atom, sp.Expr]
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "terms", MappingProxyType(dict(self.terms)))
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (dict(self.terms),)
+
+    def __hash__(self) -> int:
+        return self._hash
+
+    @cached_property
+    def _hash(self) -> int:
+        return hash(frozenset(self.terms.items()))
 
     @classmethod
     def of(cls, atom: Atom, coefficient: sp.Expr | int = 1) -> Form:
@@ -157,22 +216,44 @@ class Form:
         return Form({a: c for a, c in self.terms.items() if a not in atoms})
 
     def __str__(self) -> str:
-        return " + ".join(_shown(c, a) for a, c in self.terms.items()) or "0"
+        return _sum((c, atom) for atom, c in self.terms.items())
 
 
-def _shown(coefficient: sp.Expr, atom: Atom) -> str:
+def _sum(terms: Iterable[tuple[sp.Expr, Atom | Base]]) -> str:
+    return " + ".join(_shown(sp.sympify(c), x) for c, x in terms).replace("+ -", "- ") or "0"
+
+
+def _shown(coefficient: sp.Expr, atom: Atom | Base) -> str:
     if atom == ONE:
-        return str(coefficient)
+        return _text(coefficient)
     if coefficient == 1:
         return str(atom)
     named = f"({atom})" if " - " in str(atom) else str(atom)
-    return f"({coefficient}) {named}" if coefficient.is_Add else f"{coefficient} {named}"
+    if coefficient == -1:
+        return f"-{named}"
+    return (
+        f"({_text(coefficient)}) {named}" if coefficient.is_Add else f"{_text(coefficient)} {named}"
+    )
 
 
 @cache
 def tidy(coefficient: sp.Expr) -> sp.Expr:
     """Cancel common factors in a coefficient, leaving roots and powers r**T unchanged."""
-    return sp.cancel(sp.together(coefficient))
+    coefficient = sp.sympify(coefficient)
+    if not coefficient.has(sp.Add):
+        return coefficient
+    # Write every half-integer power of a base with one variable, its square root.
+    halves = [x for x in variables(coefficient) if x.is_Pow and (2 * x.exp).is_Integer]
+    marked = coefficient.xreplace({x: _root(x.base) ** (2 * x.exp) for x in halves})
+    bases = {_root(x.base): x.base for x in halves}
+    fractions = Fractions(marked, {g: (x, 2) for g, x in bases.items() if marked.has(g)})
+    top, bottom = map(fractions.as_expr, fractions.cancelled())
+    return (top / bottom).xreplace({g: sp.sqrt(base) for g, base in bases.items()})
+
+
+@cache
+def _root(base: sp.Expr) -> sp.Dummy:
+    return sp.Dummy(f"sqrt({base})", positive=True)
 
 
 class Bound(sp.Dummy):  # type: ignore[misc]
@@ -185,19 +266,33 @@ class Bound(sp.Dummy):  # type: ignore[misc]
 @cache
 def shorter(coefficient: sp.Expr) -> sp.Expr:
     """Factor a coefficient if that gives fewer minus signs or, on a tie, no more characters."""
-    forms = (sp.factor(coefficient), coefficient)
-    return min(forms, key=lambda form: (str(form).count("-"), len(str(form))))
+    if len(variables(coefficient)) > 7:  # slow, and a long bound reads better as derived
+        return coefficient
+    forms = (factored(coefficient), coefficient)
+    return min(forms, key=lambda form: (_text(form).count("-"), len(_text(form))))
+
+
+class _Printer(StrPrinter):  # type: ignore[misc]
+    """Prints the positive terms of a sum first: 1 - gam*mu."""
+
+    def _as_ordered_terms(self, expr: sp.Add, order: str | None = None) -> list[sp.Expr]:
+        return sorted(expr.as_ordered_terms(), key=lambda x: bool(x.as_coeff_Mul()[0] < 0))
+
+
+@cache
+def _text(expression: sp.Expr) -> str:
+    return str(_Printer().doprint(expression))
 
 
 @dataclass(frozen=True)
 class Claim:
-    """`form` >= 0, or `form` = 0 if `equality`."""
+    """`form` >= 0, or `form` = 0 if `equality`. Building a claim does not prove it."""
 
     form: Form
     equality: bool = False
 
     def __str__(self) -> str:
-        minus = {a: -c for a, c in self.form.terms.items() if at_reference(c) < 0}
+        minus = {a: -c for a, c in self.form.terms.items() if at_reference(c).is_negative}
         plus = self.form.without(*minus)
         left, right = (
             Form({a: shorter(c) for a, c in side.items()}) for side in (minus, plus.terms)
@@ -205,12 +300,13 @@ class Claim:
         return f"{left} {'=' if self.equality else '<='} {right}"
 
 
+@cache
 def inner(u: Vector, v: Vector) -> Form:
     """Return <u, v> as a form; products of a mean and a deviation vanish."""
     products = [
         Form({Inner(*sorted((a, b))): x * y})
-        for a, x in u.terms.items()
-        for b, y in v.terms.items()
-        if a.part == b.part and x * y != 0
+        for a, x in sorted(u.terms.items())
+        for b, y in sorted(v.terms.items())
+        if {a.part, b.part} != {"mean", "deviation"} and x * y != 0
     ]
     return Form.total(products)

@@ -21,6 +21,8 @@ from theory.proof.rules import Growth, once_a_round, pq_unroll, telescope
 from theory.symbols import symbol
 
 __all__ = [
+    "F_LOCAL",
+    "F_ROUND",
     "F",
     "F_LAST",
     "F_NEXT",
@@ -41,6 +43,7 @@ __all__ = [
 gam, L, delta = symbol("gam"), symbol("L"), symbol("delta")
 
 F, F_NEXT, F_LAST = Scalar("F"), Scalar("F'"), Scalar("F''")
+F_LOCAL, F_ROUND = Scalar("F+"), Scalar("F_H")  # before communication: any step, a round's last
 NOISE = Vector.stack("xi")
 LOSSES = Vector.stack("q")  # compression errors, drawn after the gradient noise
 LOSS = LOSSES.part("mean")
@@ -98,13 +101,13 @@ def deviation_noise(proof: Proof, claim: Claim) -> Claim:
     return mean_noise(proof, claim)
 
 
-def descent(proof: Proof, slope: Vector, step: Vector) -> Claim:
+def descent(proof: Proof, slope: Vector, step: Vector, there: Scalar = F_NEXT) -> Claim:
     """Return the descent lemma F' <= F + <slope, s> + (L/2)|s|^2 + gam^2 (L/2) sigma2/n.
 
     `slope` is the gradient at the current point, `step` is -gam times the mean stochastic gradient,
     and s is `step` without its noise.
     """
-    claim = proof.axiom("descent", F, F_NEXT, slope, step)
+    claim = proof.axiom("descent", F, there, slope, step)
     return mean_noise(proof, drop_noise(proof, claim))
 
 
@@ -177,18 +180,19 @@ def perturbed(
 
     The mean gradient is h + ubar, |ubar|^2 <= L^2 D, and `bound` bounds the average of D. `step`
     maps a mean gradient to the change of xbar, or of a virtual iterate v; the default multiplies by
-    -gam. `exchange`, of the form F'' <= F' + c, bounds the effect of communication every H steps.
+    -gam. `exchange`, of the form F'' <= F_H + c, bounds the effect of communication every H steps.
     """
     h, u = Vector.mean("h"), Vector.stack("u")
     ubar, z = u.part("mean"), Vector.of(spread.left)
     gradient = h + ubar + NOISE.part("mean")
-    claim = descent(proof, slope=h, step=step(gradient) if step else -gam * gradient)
+    update = step(gradient) if step else -gam * gradient
+    claim = descent(proof, h, update, F_NEXT if exchange is None else F_LOCAL)
     (cross,) = inner(h, ubar).terms
     claim = proof.substitute(claim, proof.axiom("square", h + ubar), cross)
     lipschitz = proof.absorb(proof.axiom("smooth", u, z), sq(u.part("deviation")))
     claim = proof.substitute(claim, lipschitz, sq(ubar))
     if exchange is not None:
-        claim = once_a_round(proof, claim, exchange, F_NEXT, F_LAST)
+        claim = once_a_round(proof, claim, exchange, F_ROUND, F_LAST, (F_LOCAL, F_NEXT))
     claim = telescope(proof, claim, F, F_NEXT, symbol("Delta"))
     return proof.isolate(proof.substitute(claim, bound, spread), sq(h))
 

@@ -42,6 +42,7 @@ import sympy as sp
 
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
+from theory.proof.facts import Line, Root, Scope, varies
 from theory.proof.forms import ONE, Atom, Claim, Form, Inner, Norm, Scalar, shorter, tidy
 from theory.proof.positivity import Domain
 from theory.symbols import symbol
@@ -86,7 +87,11 @@ def certificate(proof: Proof, goal: Form, parts: Parts) -> Claim:
     if rest.terms:
         proof.refuse(f"{label} leaves {rest}")
     because = ", ".join(f"{shorter(m)} times {name}" for name, (m, _) in parts.items())
-    return proof.record(Claim(goal), f"{label}: {because}")
+    premises = (claim for _, claim in parts.values())
+    if any(varies(m) for m, _ in parts.values()):
+        for _, claim in parts.values():
+            proof._facts.line(claim, Scope.ALWAYS)
+    return proof._facts.infer(Claim(goal), f"{label}: {because}", f"add {{}}: {because}", *premises)
 
 
 class Pair(NamedTuple):
@@ -102,6 +107,8 @@ class Pair(NamedTuple):
         The larger eigenvalue is below 1 if m11 < 1 and (1 - m11)(1 - m22) > m12 m21. The second
         inequality must be a condition of the theorem, up to a positive factor.
         """
+        if len({*self.before, *self.after}) != 4:
+            proof.refuse("the coupled norms must be distinct")
         rows = []
         for claim, after in zip(self.claims, self.after, strict=True):
             claim = proof.one_step(f"{label} {after}", claim)
@@ -119,15 +126,30 @@ class Pair(NamedTuple):
         return m
 
 
+def _lines(proof: Proof, *claims: Claim) -> list[Line]:
+    """Return the lines of claims that hold at every step, with constant coefficients."""
+    proof._facts.constant(*claims)
+    return [proof._facts.line(claim, Scope.ALWAYS) for claim in claims]
+
+
 def entwined(proof: Proof, pair: Pair, whole: Scalar, after: Scalar) -> tuple[Claim, sp.Expr]:
-    """Return ``V' <= r V`` and the weight s in V^2 = a^2 + s b^2; add r < 1 to the domain."""
+    """Return ``V' <= r V`` and the weight s in V^2 = a^2 + s b^2; add r < 1 to the domain.
+
+    Also derive ``a' <= V'``.
+    """
     m = pair.matrix(proof, proof.visit("entwined"))
     half, half_gap = (m[0, 0] + m[1, 1]) / 2, (m[0, 0] - m[1, 1]) / 2
-    # letters: definitions of auxiliary symbols
-    proof.letters[r] = half + sp.sqrt(half_gap**2 + m[0, 1] * m[1, 0])
-    proof.domain = proof.domain.also(r < 1)
-    claim = Claim(Form({whole: r, after: sp.Integer(-1)}))
-    return proof.record(claim, "the symmetrized matrix has norm r"), tidy(m[0, 1] / m[1, 0])
+    facts, weight = proof._facts, tidy(m[0, 1] / m[1, 0])
+    proof._abbreviate(r, half + sp.sqrt(half_gap**2 + m[0, 1] * m[1, 0]), r < 1)
+    claim, label = Claim(Form.of(whole, r) - Form.of(after)), "the symmetrized matrix has norm r"
+    facts.add(claim, label, f"by {{}}: {label}", _lines(proof, *pair.claims))
+    facts.identities.append("coupled_lengths")
+    for name, norms in ((whole, pair.before), (after, pair.after)):
+        a, b = (Inner(norm.base, norm.base) for norm in norms)
+        facts.define(name, Root(Form.of(a) + Form.of(b, weight)))
+    part = Claim(Form.of(after) - Form.of(pair.after[0]))
+    facts.add(part, f"definition of {after}", "by definition")
+    return claim, weight
 
 
 def settled(proof: Proof, pair: Pair, added: sp.Expr) -> tuple[sp.Expr, sp.Expr]:
@@ -135,10 +157,13 @@ def settled(proof: Proof, pair: Pair, added: sp.Expr) -> tuple[sp.Expr, sp.Expr]
     m = pair.matrix(proof, proof.visit("settled"))
     if not proof.domain.nonnegative(added):
         proof.refuse(f"{added} may be negative")
-    moved = m * sp.Matrix([added, added])
-    upper = tuple(tidy(x) for x in (sp.eye(2) - m).inv() * moved)
-    for length, bound in zip(pair.after, upper, strict=True):
-        proof.bounded(length, bound, "fixed point of the coupled recursion")
+    facts, label = proof._facts, "fixed point of the coupled recursion"
+    (a, b), (c, d) = m.tolist()
+    determinant = (1 - a) * (1 - d) - b * c
+    upper = tuple(tidy(added * (x / determinant - 1)) for x in (1 - d + b, 1 - a + c))
+    for before, after, bound in zip(pair.before, pair.after, upper, strict=True):
+        facts.bound(after, bound, label, f"{label} {{}}", _lines(proof, *pair.claims), Scope.ALWAYS)
+        facts.require("between_rounds", before, after, added)
     return upper
 
 
@@ -149,6 +174,7 @@ def hypotenuse(proof: Proof, squares: Claim, whole: Norm, start: Norm, *legs: Cl
     triangle inequality in the plane (identity `lengths_in_a_plane`).
     """
     label, slope, rest, used = proof.visit("hypotenuse"), sp.Integer(0), sp.Integer(0), set()
+    uses = _lines(proof, squares, *legs)
     squares = proof.one_step(label, squares)
     for claim in legs:
         bounded = [x for x, c in claim.form.terms.items() if isinstance(x, Norm) and c == -1]
@@ -164,8 +190,10 @@ def hypotenuse(proof: Proof, squares: Claim, whole: Norm, start: Norm, *legs: Cl
     square = Inner(whole.base, whole.base)
     if set(squares.form.terms) != {square, *used} or squares.form[square] != -1:
         proof.refuse(f"{squares} does not bound {whole} by the given components")
-    form: dict[Atom, sp.Expr] = {start: sp.sqrt(slope), ONE: sp.sqrt(rest), whole: sp.Integer(-1)}
-    return proof.record(Claim(Form(form)), label)
+    result = Claim(Form({start: sp.sqrt(slope), ONE: sp.sqrt(rest)}) - Form.of(whole))
+    proof._facts.add(result, label, "the triangle inequality in the plane, on {}", uses)
+    proof._facts.identities.append("lengths_in_a_plane")
+    return result
 
 
 Weights = Mapping[Atom, sp.Expr]
@@ -186,7 +214,10 @@ def potential(proof: Proof, name: Scalar, weights: Weights) -> Claim:
     for atom, c in total.terms.items():
         if not (atom.nonnegative and proof.domain.nonnegative(c)):
             proof.refuse(f"the weight {c} of {atom} may be negative")
-    return proof.record(Claim(total - Form.of(name), equality=True), f"definition of {name}")
+    claim = Claim(total - Form.of(name), equality=True)
+    proof._facts.add(claim, f"definition of {name}", "the Lyapunov function")
+    proof._facts.define(name, total)
+    return claim
 
 
 def step(
@@ -234,8 +265,10 @@ def boundary(proof: Proof) -> sp.Expr:
     if not outwards():
         proof.refuse("a root may re-enter the unit circle")
     limit = 2 * now * sp.sin(angle / 2) / (late / gam)
-    claim = Claim(Form.of(ONE, limit - gam))
-    proof.record(claim, f"{label}: the first root on the unit circle is z = exp(i {angle})")
+    reason = f"the first root on the unit circle is z = exp(i {angle})"
+    proof._facts.add(f"no root is on the unit circle for gam < {limit}", label, reason)
+    proof._facts.identities.append("delay_threshold")
+    proof._facts.stable_if["delay"] = (sp.Lt(gam * L, limit * L, evaluate=False),)
     return limit
 
 
@@ -248,7 +281,8 @@ def _angle(proof: Proof) -> sp.Expr:
         for form in proof.mutated(label, {x: Form.of(ONE, c) for x, c in terms.items()}, KINDS)
     )
     angle = sp.factor(-(square + against) / (chord + turned))
-    proof.record(Claim(Form.of(ONE, angle)), f"{label}: ({chord + turned}) phi + {square} = pi")
+    reason = "compare arguments in z - 1 = -gam L z^(-tau), for a root z = exp(i phi)"
+    proof._facts.add(f"({chord + turned}) phi + {square} = pi", label, reason)
     return angle
 
 

@@ -13,7 +13,8 @@ from collections.abc import Iterable, Sequence
 
 import sympy as sp
 
-from theory.proof.algebra import GENERATORS, canonical, reduced
+from theory.proof.algebra import GENERATORS, canonical, over_generators
+from theory.proof.fractions import Fractions
 from theory.symbols import LOCALS, RANGE
 
 __all__ = ["Domain"]
@@ -29,11 +30,9 @@ _SOLVE_FOR = (
 )
 
 
-def _split(polynomial: sp.Expr) -> tuple[sp.Expr, sp.Expr]:
-    """Write a polynomial as P - M, both with positive coefficients."""
-    terms = sp.Add.make_args(sp.expand(polynomial))
-    minus = [t for t in terms if t.as_coeff_Mul()[0] < 0]
-    return sp.Add(*(t for t in terms if t not in minus)), -sp.Add(*minus)
+def _nonnegative(variable: sp.Expr) -> bool:
+    """Return whether a polynomial's variable has a known sign, unlike log(gam) or sin(tau)."""
+    return variable in GENERATORS or bool(variable.is_nonnegative)
 
 
 def _ranges(variables: set[sp.Symbol]) -> list[sp.Rel]:
@@ -53,6 +52,8 @@ class Domain:
 
     def __init__(self, conditions: Iterable[sp.Rel] = ()) -> None:
         self.conditions = tuple(dict.fromkeys(conditions))
+        self.symbols = frozenset(x for c in self.conditions for x in c.free_symbols)
+        self._reals: dict[sp.Expr, bool] = {}
         self._parts: dict[tuple[sp.Rel, ...], Domain] = {}
         usable = [c for c in self.conditions if isinstance(c, (sp.Le, sp.Lt, sp.Ge, sp.Gt))]
         ranges = _ranges(set().union(*(c.free_symbols for c in usable)))
@@ -75,6 +76,8 @@ class Domain:
 
     def also(self, *conditions: sp.Rel) -> Domain:
         """Return the part of the domain where `conditions` hold too."""
+        if all(condition in self.conditions for condition in conditions):
+            return self
         if conditions not in self._parts:
             self._parts[conditions] = Domain((*self.conditions, *conditions))
         return self._parts[conditions]
@@ -88,24 +91,32 @@ class Domain:
 
     def _solve(self, slack: sp.Expr, strict: bool) -> bool:
         """Eliminate one symbol so that `slack` >= 0 holds by construction."""
-        top, bottom = sp.fraction(sp.together(self._written(slack)))
-        plus, minus = _split(top)
-        below = _split(bottom)
-        if below[0] == 0:
-            plus, minus = minus, plus
-        elif below[1] != 0:
+        fractions = Fractions(self._written(slack))
+        if not all(map(_nonnegative, fractions.variables)):
             return False
+        top, bottom = fractions.cancelled()
+        if len({c > 0 for c in bottom.values()}) > 1:
+            return False
+        top = top if bottom.LC > 0 else -top
         s = sp.Dummy("s", positive=True)
         for x in (*(LOCALS[name] for name in _SOLVE_FOR), *self._fresh):
-            if x in self._map or not (plus - minus).has(x):
+            if x in self._map or [y for y in fractions.variables if y.has(x)] != [x]:
                 continue
-            if sp.degree(plus, x) > 1 or sp.degree(minus, x) > 1:
+            i = fractions.variables.index(x)
+            if top.degree(i) != 1:
                 continue
-            (p1, p0), (m1, m0) = ((sp.diff(e, x), e.subs(x, 0)) for e in (plus, minus))
+            # top = (p1 x + p0) - (m1 x + m0), with positive coefficients
+            p1, p0, m1, m0 = (
+                fractions.as_expr(
+                    top.new({m: c for m, c in part.coeff_wrt(i, power).items() if c > 0})
+                )
+                for part in (top, -top)
+                for power in (1, 0)
+            )
             if p1 == 0 and m0 == 0 and strict >= (x in self._weak):  # m1 x <= p0
                 value = p0 / m1 * (s if x in self._weak else 1) / (1 + s)
-            elif m1 == 0 and p0 == 0:  # minus <= p1 x
-                value = minus / p1 * (1 + s)
+            elif m1 == 0 and p0 == 0:  # m0 <= p1 x
+                value = m0 / p1 * (1 + s)
             else:
                 continue
             if not strict or x in self._weak:
@@ -117,8 +128,7 @@ class Domain:
 
     def _written(self, expression: sp.Expr) -> sp.Expr:
         """Rewrite `expression` in the free variables; powers and roots become bounded variables."""
-        top, bottom = sp.fraction(sp.together(canonical(expression)))
-        expression = reduced(top) / reduced(bottom)
+        expression = self._reduced(canonical(expression))
         for g in sorted(expression.free_symbols & GENERATORS.keys(), key=str):
             if g in self._map or g in self._weak:
                 continue
@@ -140,24 +150,28 @@ class Domain:
         roots = (g for g in expression.free_symbols & GENERATORS.keys())
         if not any(GENERATORS[g][1].is_Rational for g in roots):
             return expression
-        top, bottom = sp.fraction(sp.together(expression))
-        return reduced(top) / reduced(bottom)
+        fractions = over_generators(expression)
+        top, bottom = map(fractions.as_expr, fractions.cancelled())
+        return top / bottom
 
     def _orthant(self, expression: sp.Expr) -> int:
         """Return 1 if `expression` is provably > 0, 0 if provably >= 0, and -1 otherwise."""
-        numerator, denominator = sp.fraction(sp.cancel(sp.together(expression)))
-        signs = []
-        for part in (numerator, denominator):
-            plus, minus = _split(part)
-            if plus != 0 and minus != 0:
-                return -1
-            signs.append(plus - minus)
-        if signs[0] == 0:
-            return 0
-        if (_split(signs[0])[1] == 0) != (_split(signs[1])[1] == 0):
+        fractions = Fractions(expression)
+        try:
+            top, bottom = fractions.cancelled()
+        except ZeroDivisionError:
             return -1
-        monomials = sp.Add.make_args(signs[0])
-        return int(any(not m.free_symbols & self._weak for m in monomials))
+        if not top:
+            return 0
+        if len({c > 0 for c in (*top.values(), *bottom.values())}) > 1:
+            return -1
+        weak = []
+        for i, x in enumerate(fractions.variables):
+            if (top.degree(i) or bottom.degree(i)) and not _nonnegative(x):
+                return -1
+            if x.free_symbols & self._weak or not x.is_positive:
+                weak.append(i)
+        return int(any(not any(monomial[i] for i in weak) for monomial in top))
 
     def _known(self, expression: sp.Expr, strict: bool) -> bool:
         written = self._written(expression)
@@ -182,6 +196,18 @@ class Domain:
             self._use(new)
             self._signs[key] = self._known(key[0], strict)
         return self._signs[key]
+
+    def real(self, expression: sp.Expr) -> bool:
+        """Return whether `expression` is proved to be real wherever it is defined."""
+        if expression not in self._reals:
+            e = sp.sympify(expression)
+            if e.is_Add or e.is_Mul or e.is_Pow:
+                root = e.is_Pow and not e.exp.is_integer
+                found = all(map(self.real, e.args)) and (not root or self.nonnegative(e.base))
+            else:
+                found = bool(e.is_real)
+            self._reals[expression] = found
+        return self._reals[expression]
 
     def implies(self, condition: sp.Rel) -> bool:
         """Return whether `condition` is proved on the domain."""

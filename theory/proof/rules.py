@@ -5,21 +5,30 @@ step sizes. The remaining rules sum or average over rounds of H steps; unlike `a
 `average_line` and `average_square` accept a bound that depends on H.
 
 The closed forms are proved by induction in `theory.proof.identities`. The coefficients of each
-one-step inequality are registered as mutation sites.
+one-step inequality are registered as mutation sites. That `after` is the next value of
+`before`, which starts from `start`, is a side condition (`theory.proof.obligations`).
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 import sympy as sp
 
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
+from theory.proof.facts import Line, Scope, varies
 from theory.proof.forms import ONE, Atom, Claim, Form, Inner, Norm, Scalar, tidy
 from theory.symbols import symbol
 
 __all__ = [
+    "at_last_step",
+    "contract",
+    "largest",
+    "rounds",
+    "summed",
+    "transfer",
     "Growth",
     "add_up",
     "average",
@@ -40,7 +49,7 @@ T, H, t, k = (symbol(x) for x in ("T", "H", "t", "k"))
 
 def geometric(r: sp.Expr, steps: sp.Expr) -> sp.Expr:
     """Return 1 + r + ... + r**(steps - 1)."""
-    return (1 - r**steps) / (1 - r)
+    return steps if r == 1 else (1 - r**steps) / (1 - r)
 
 
 def _recursion(
@@ -51,6 +60,12 @@ def _recursion(
     if set(claim.form.terms) - {ONE, before} != {after} or claim.form[after] != -1:
         proof.refuse(f"not of the form {after} <= r {before} + c: {claim}")
     return claim.form[before], claim.form[ONE]
+
+
+def _premise(proof: Proof, claim: Claim, *scopes: Scope) -> Line:
+    """Return the line of a claim with constant coefficients that holds always or in `scopes`."""
+    proof._facts.constant(claim)
+    return proof._facts.line(claim, Scope.ALWAYS, *scopes)
 
 
 def _start(proof: Proof, label: str, start: sp.Expr) -> sp.Expr:
@@ -68,12 +83,18 @@ def telescope(proof: Proof, claim: Claim, before: Atom, after: Atom, start: sp.E
     If `before` has a coefficient other than 1, the rest of it is kept as an average.
     """
     label = proof.visit("telescope")
+    line = _premise(proof, claim, Scope.AVERAGE, Scope.ROUND_AVERAGE)
     claim = proof.one_step(label, claim)
     first = _start(proof, label, start)
     if claim.form[after] != -1 or not after.nonnegative:
         proof.refuse(f"not of the form {after} <= {before} + ...: {claim}")
     rest = claim.form.without(after) - Form.of(before)
-    return proof.record(Claim(rest + Form.of(ONE, first / T)), label)
+    result = Claim(rest + Form.of(ONE, first / T))
+    reason = f"sum {{}} over t < T and divide by T; {before} telescopes"
+    proof._facts.add(result, label, reason, [line], Scope.AVERAGE)
+    proof._facts.require("next_step", before, after)
+    proof._facts.require("start", before, start)
+    return result
 
 
 def unroll(
@@ -89,9 +110,10 @@ def unroll(
     """Return the bound after `steps` steps of ``after <= r before + c``, from `start`.
 
     Since c >= 0, for start 0 the bound also holds at all earlier steps. With `forever` the sum
-    1 + r + ... is bounded by 1 / (1 - r).
+    1 + r + ... is bounded by 1 / (1 - r). `steps` is T for the whole run, T/H for a recursion over
+    rounds, and k, H - 1 or H within a round. Any other value is the length of a window.
     """
-    label = proof.visit("unroll")
+    label, line = proof.visit("unroll"), _premise(proof, claim)
     r, c = _recursion(proof, label, claim, before, after)
     first = _start(proof, label, start)
     if not proof.domain.nonnegative(r):
@@ -99,13 +121,55 @@ def unroll(
     if not proof.domain.nonnegative(c):
         proof.refuse(f"{c} may be negative")
     if is_zero(r - 1):
-        bound = first + steps * c
+        bound, forever = first + steps * c, False
     elif any(proof.domain.nonnegative(1 - x, strict=True) for x in (r, r**2)):  # r >= 0
         bound = r**steps * first + c * (1 / (1 - r) if forever else geometric(r, steps))
     else:
         proof.refuse(f"the factor {r} is not proved to be below 1")
-    proof.bounded(after, bound, label)
-    return proof.written(bound)
+    proof._facts.identities.append("geometric_sum")
+    return _unrolled(
+        proof, label, line, (before, after), start, bound, None if forever and start == 0 else steps
+    )
+
+
+def _unrolled(
+    proof: Proof,
+    label: str,
+    line: Line,
+    atoms: tuple[Atom, Atom],
+    start: sp.Expr,
+    bound: sp.Expr,
+    steps: sp.Expr | None,
+    *more: Line,
+) -> sp.Expr:
+    """Record the solution of a recursion after `steps` steps, or after any number from 0."""
+    facts, (before, after) = proof._facts, atoms
+    if steps in (T, T / H):
+        atom, scope = after, Scope.LAST
+        link = "next_step" if steps == T else "next_round"
+        needs = [(link, before, after), ("start", before, start)]
+    elif steps == k:
+        atom, scope = before, Scope.ROUND
+        needs = [("next_local_step", before, after), ("round_start", before, start)]
+    elif start != 0:
+        proof.refuse(f"a recursion of {steps} steps must start from 0; the run has T steps")
+    elif steps is None:
+        atom, scope, needs = after, Scope.ALWAYS, [("earlier_value", before, after)]
+    elif proof.domain.nonnegative(-steps):
+        proof.refuse(f"{steps} is not a number of steps")
+    elif steps in (H, H - 1):
+        atom, scope = after if steps == H else before, Scope.ALWAYS
+        needs = [("next_local_step", before, after), ("round_start", before, start)]
+    else:
+        atom, scope = after, Scope.ALWAYS
+        needs = [("next_in_window", before, after), ("window_length", before, steps)]
+    reason = "induction on {} from 0" if steps is None else f"apply {{}} {steps} times"
+    bound = facts.bound(atom, bound, label, reason, [line, *more], scope)
+    if steps is None:
+        facts.remember(before, bound, facts.lines[-1])
+    for need in needs:
+        facts.require(*need)
+    return bound
 
 
 def unroll_weighted(
@@ -115,20 +179,22 @@ def unroll_weighted(
 
     `weight` is an expression in t; the sum of weight_{t+1} c_t is checked by induction on T.
     """
-    label = proof.visit("unroll")
+    label, line = proof.visit("unroll"), proof._facts.line(claim, Scope.ALWAYS)
     r, c = _recursion(proof, label, claim, before, after)
     first = _start(proof, label, start)
     following = weight.subs(t, t + 1)
     if not proof.domain.nonnegative(weight) or not is_zero(following * r - weight):
         proof.refuse(f"{weight} does not telescope the factor {r}")
+    if not proof.domain.nonnegative(following, strict=True) or sp.Tuple(r, c, weight).has(k, T):
+        proof.refuse(f"the weight {weight} may vanish, or the recursion depends on k or T")
     term = tidy(following * c)
     total = sp.summation(term, (t, 0, T - 1))
     grows = is_zero(total.subs(T, T + 1) - total - term.subs(t, T))
     if not grows or not is_zero(total.subs(T, 0)):
         proof.refuse(f"no closed form for the sum of {term}")
     bound = (weight.subs(t, 0) * first + total) / weight.subs(t, T)
-    proof.bounded(after, bound, label)
-    return proof.written(bound)
+    proof._facts.identities.append("weighted_unroll")
+    return _unrolled(proof, label, line, (before, after), start, bound, T)
 
 
 class Growth(NamedTuple):
@@ -144,15 +210,25 @@ class Growth(NamedTuple):
 
 
 def pq_unroll(
-    proof: Proof, roots: Claim, squares: Claim, before: Inner, after: Atom, *, forever: bool = False
+    proof: Proof,
+    roots: Claim,
+    squares: Claim,
+    before: Inner,
+    after: Atom,
+    *,
+    forever: bool = False,
+    steps: sp.Expr = k,
 ) -> Growth:
     """Unroll D' <= c^2 |y|^2 + b^2, |y| <= r sqrt(D) + a, from D = 0.
 
     Drift accumulates linearly and noise in quadrature: with q = c r, after k steps
     sqrt(D) <= c a (q^k - 1)/(q - 1) + b sqrt((q^2k - 1)/(q^2 - 1)); `forever` takes k to infinity,
-    for q < 1.
+    for q < 1. `steps` = H - 1 bounds D at every step of a round.
     """
     label = proof.visit("pq-unroll")
+    lines = _premise(proof, roots), _premise(proof, squares)
+    if not before.nonnegative:
+        proof.refuse(f"{before} is not a square")
     roots = proof.one_step(f"{label} roots", roots)
     here = Norm(before.left)
     others = {x: c for x, c in roots.form.terms.items() if x not in (here, ONE)}
@@ -171,8 +247,12 @@ def pq_unroll(
             proof.refuse(f"the factor {q} is not proved to be below 1")
         growth = Growth(a / (1 - q), sp.sqrt(b2 / (1 - q**2)))
     else:
-        growth = Growth(a * geometric(q, k), sp.sqrt(b2 * geometric(q**2, k)))
-    proof.bounded(after, growth.squared, label)
+        growth = Growth(a * geometric(q, steps), sp.sqrt(b2 * geometric(q**2, steps)))
+    proof._facts.identities += ["pq_lemma", "pq_closed_form", *["pq_limit"] * forever]
+    count = None if forever else steps
+    _unrolled(
+        proof, label, lines[0], (before, after), sp.Integer(0), growth.squared, count, lines[1]
+    )
     return growth
 
 
@@ -187,10 +267,24 @@ def average(
     if closed is not None:
         total = H * closed
         step = total.subs(H, H + 1) - total - bound.subs(k, H)
-        if not is_zero(step) or not is_zero(sp.together(total).subs(H, 0)):
+        if bound.has(H) or not is_zero(step) or not is_zero(sp.together(total).subs(H, 0)):
             proof.refuse(f"{closed} is not the average of {bound}")
         mean = closed
-    return proof.bounded(atom, mean, "average over a round"), mean
+    return _averaged(proof, atom, bound, mean)
+
+
+def _in_round(proof: Proof, atom: Atom, bound: sp.Expr) -> Line:
+    """Return the line that bounds `atom` by an expression in which only k varies."""
+    if bound.has(t) or proof._facts.written(bound) != bound:
+        proof.refuse(f"{bound} may vary other than through k")
+    return proof._facts.bounding(atom, bound, Scope.ROUND, Scope.READ, Scope.ALWAYS)
+
+
+def _averaged(proof: Proof, atom: Atom, bound: sp.Expr, mean: sp.Expr) -> tuple[Claim, sp.Expr]:
+    label, line = "average over a round", _in_round(proof, atom, bound)
+    proof._facts.bound(atom, mean, label, "average {} over k < H", [line], Scope.ROUND_AVERAGE)
+    proof._facts.require("whole_rounds", atom)
+    return proof.bounded(atom, mean, label), mean
 
 
 def add_up(
@@ -211,7 +305,14 @@ def add_up(
     Refused
         If weights may decrease, or another coefficient depends on t.
     """
-    label = proof.visit("add up")
+    facts, label = proof._facts, proof.visit("add up")
+    uses = facts.line(claim, Scope.ALWAYS), facts.bounding(before, most, Scope.ALWAYS)
+    if (
+        varies(facts.written(most))
+        or not after.nonnegative
+        or sp.Tuple(*claim.form.terms.values()).has(k)
+    ):
+        proof.refuse(f"{after} may be negative, or {most} or a coefficient may vary within a round")
     claim = proof.one_step(label, claim)
     weight, (name, gam_t) = claim.form[before], step
     if not is_zero(claim.form[after] + weight):
@@ -225,40 +326,88 @@ def add_up(
         if not is_zero(c - c.subs(t, 0)):
             proof.refuse(f"the coefficient {c} of {atom} depends on t")
     whole = Form.of(ONE, weight.subs(t, T - 1) * most / T)
-    return proof.record(
-        Claim(Form({a: c.subs(t, 0) for a, c in rest.terms.items()}) + whole), label
-    )
+    result = Claim(Form({a: c.subs(t, 0) for a, c in rest.terms.items()}) + whole)
+    facts.add(result, label, "Abel summation of {}", uses, Scope.AVERAGE)
+    facts.require("next_step", before, after)
+    facts.require("value", name, gam_t)
+    return result
 
 
-def repeat(proof: Proof, claim: Claim, before: Atom, after: Atom, last: Atom) -> Claim:
-    """Return ``last <= before + H c``, the result of H steps of ``after <= before + c``."""
-    label = proof.visit("repeat")
+def repeat(
+    proof: Proof, claim: Claim, before: Atom, after: Atom, last: Atom, first: Atom | None = None
+) -> Claim:
+    """Return ``last <= first + H c``, the result of H steps of ``after <= before + c``.
+
+    `first` is `before` at the start of a round, and `last` is `after` at its end.
+    """
+    label, line = proof.visit("repeat"), _premise(proof, claim, Scope.ROUND_AVERAGE)
     claim = proof.one_step(label, claim)
     if set(claim.form.terms) - {ONE} != {before, after} or claim.form[after] != -1:
         proof.refuse(f"not of the form {after} <= {before} + c: {claim}")
     if not is_zero(claim.form[before] - 1) or not proof.domain.nonnegative(claim.form[ONE]):
         proof.refuse(f"not of the form {after} <= {before} + c, c >= 0: {claim}")
-    form = {before: sp.Integer(1), ONE: H * claim.form[ONE], last: sp.Integer(-1)}
-    return proof.record(Claim(Form(form)), label)
+    form = Form.of(first or before) + Form.of(ONE, H * claim.form[ONE]) - Form.of(last)
+    return _whole_round(proof, label, line, form, before, after, first or before, last)
 
 
-def once_a_round(proof: Proof, claim: Claim, exchange: Claim, after: Atom, last: Atom) -> Claim:
+def contract(
+    proof: Proof, claim: Claim, before: Atom, after: Atom, last: Atom, first: Atom
+) -> Claim:
+    """Return ``last <= r^H first``, the result of H steps of ``after <= r before``."""
+    label, line = proof.visit("contract"), _premise(proof, claim)
+    r, c = _recursion(proof, label, claim, before, after)
+    if c != 0 or not proof.domain.nonnegative(r):
+        proof.refuse(f"not of the form {after} <= r {before}, r >= 0: {claim}")
+    form = Form.of(first, r**H) - Form.of(last)
+    return _whole_round(proof, label, line, form, before, after, first, last)
+
+
+def _whole_round(proof: Proof, label: str, line: Line, form: Form, *atoms: Atom) -> Claim:
+    proof._facts.add(Claim(form), label, "apply {} to the H steps of a round", [line])
+    proof._facts.require("next_local_step", *atoms[:2])
+    proof._facts.require("round_ends", *atoms)
+    return Claim(form)
+
+
+def rounds(proof: Proof) -> sp.Expr:
+    """Return rho^H and add rho^H < 1 to the domain, given 0 <= rho < 1."""
+    rho = symbol("rho")
+    if not proof.domain.nonnegative(1 - rho, strict=True):
+        proof.refuse("rho may be 1")
+    proof._facts.domain = proof.domain.also(rho**H < 1)
+    return rho**H
+
+
+def once_a_round(
+    proof: Proof,
+    claim: Claim,
+    exchange: Claim,
+    after: Atom,
+    last: Atom,
+    step: tuple[Atom, Atom] | None = None,
+) -> Claim:
     """Add the per-round cost ``last <= after + c`` to a one-step inequality, as c / H per step.
 
-    In the result, `after` denotes the value after any communication.
+    `step` names the quantity after any step, before and after communication if there is any. The
+    second replaces the first in `claim`.
     """
     label = proof.visit("once a round")
+    uses = _premise(proof, claim), _premise(proof, exchange)
     exchange = proof.one_step(label, exchange)
     cost = exchange.form[ONE]
     if dict(exchange.form.without(ONE).terms) != {after: 1, last: -1}:
         proof.refuse(f"not of the form {last} <= {after} + c: {exchange}")
     if not proof.domain.nonnegative(cost):
         proof.refuse(f"{cost} may be negative")
-    return proof.record(Claim(claim.form + Form.of(ONE, cost / H)), label)
+    local, final = step or (after, after)
+    result = Claim(claim.form + Form.of(local) - Form.of(final) + Form.of(ONE, cost / H))
+    proof._facts.add(result, label, "add {}, the latter once in H steps", uses, Scope.AVERAGE)
+    proof._facts.require("communication", local, final, after, last)
+    return result
 
 
 def _line(proof: Proof, bound: sp.Expr, start: sp.Expr, pace: sp.Expr) -> None:
-    if (start * pace).has(k) or not is_zero(bound - start - k * pace):
+    if sp.Tuple(start, pace).has(k) or not is_zero(bound - start - k * pace):
         proof.refuse(f"{bound} is not {start} + k {pace}")
 
 
@@ -268,7 +417,8 @@ def average_line(
     """Average `bound` over k < H; it is proved to be start + k pace."""
     _line(proof, bound, start, pace)
     mean = start + pace * (H - 1) / 2
-    return proof.bounded(atom, mean, "average over a round"), mean
+    proof._facts.identities.append("sums_in_a_round")
+    return _averaged(proof, atom, bound, mean)
 
 
 def average_square(
@@ -277,7 +427,8 @@ def average_square(
     """Average the square of `bound` over k < H; `bound` is proved to be start + k pace."""
     _line(proof, bound, start, pace)
     mean = start**2 + start * pace * (H - 1) + pace**2 * (H - 1) * (2 * H - 1) / 6
-    return proof.bounded(atom, mean, "average over a round"), mean
+    proof._facts.identities.append("sums_in_a_round")
+    return _averaged(proof, atom, bound**2, mean)
 
 
 def late(proof: Proof, atom: Atom, bound: sp.Expr, begin: sp.Expr) -> tuple[Claim, sp.Expr]:
@@ -285,4 +436,56 @@ def late(proof: Proof, atom: Atom, bound: sp.Expr, begin: sp.Expr) -> tuple[Clai
     fraction = (T - begin) / T
     if not proof.domain.nonnegative(fraction) or not proof.domain.nonnegative(bound):
         proof.refuse(f"{fraction} or {bound} may be negative")
-    return proof.bounded(atom, fraction * bound, "average over all steps"), fraction * bound
+    facts, label = proof._facts, "average over all steps"
+    line = facts.bounding(atom, bound, Scope.ROUND_AVERAGE, Scope.ALWAYS)
+    if varies(bound):
+        proof.refuse(f"{bound} depends on the step")
+    reason = f"{{}} applies after {begin} steps; before, the term is 0"
+    facts.bound(atom, fraction * bound, label, reason, [line], Scope.AVERAGE)
+    facts.require("warm_up", atom, begin)
+    return proof.bounded(atom, fraction * bound, label), fraction * bound
+
+
+def largest(proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, pace: sp.Expr) -> sp.Expr:
+    """Return the maximum over k < H of `bound`, which is proved to be start + k pace."""
+    _line(proof, bound, start, pace)
+    if not proof.domain.nonnegative(pace):
+        proof.refuse(f"{pace} may be negative")
+    line, most = _in_round(proof, atom, bound), start + (H - 1) * pace
+    return proof._facts.bound(atom, most, "largest", "k < H in {}", [line], Scope.ALWAYS)
+
+
+def transfer(proof: Proof, atom: Atom, bound: sp.Expr, to: Atom) -> Claim:
+    """Apply ``atom <= bound`` to the atom `to`, which is 0 or `atom` at some other step.
+
+    If the bound depends on the step k of a round, `to` must be `atom` at the time of a read.
+    """
+    facts = proof._facts
+    line = facts.bounding(atom, bound, Scope.ALWAYS, Scope.ROUND)
+    always = line.scope is Scope.ALWAYS
+    if not atom.nonnegative or facts.written(bound).has(t):
+        proof.refuse(f"{atom} may be negative, or its bound depends on t")
+    scope, reason = Scope.ALWAYS if always else Scope.READ, "by {}"
+    facts.bound(to, bound, "transfer", reason, [line], scope)
+    facts.require("other_step" if always else "read_step", atom, to)
+    return proof.bounded(to, bound, "transfer")
+
+
+def summed(proof: Proof, claim: Claim, sums: Mapping[Atom, Scalar]) -> Claim:
+    """Sum `claim` over the steps between a read and its push; `sums` names each atom's sum."""
+    line = _premise(proof, claim)
+    if not claim.form.terms.keys() <= sums.keys():
+        proof.refuse(f"not every term of {claim} has a named sum")
+    result = Claim(Form.total(Form.of(sums[atom], c) for atom, c in claim.form.terms.items()))
+    proof._facts.add(result, "sum over the window", "sum {} over the delay", [line])
+    for atom in claim.form.terms:
+        proof._facts.require("window_sum", atom, sums[atom])
+    return result
+
+
+def at_last_step(proof: Proof, claim: Claim) -> Claim:
+    """Set t = T - 1 in a claim that holds at every step."""
+    line = proof._facts.line(claim, Scope.ALWAYS)
+    form = Form({atom: c.subs(t, T - 1) for atom, c in claim.form.terms.items()})
+    proof._facts.add(Claim(form, claim.equality), "last step", "by {}", [line], Scope.LAST)
+    return Claim(form, claim.equality)

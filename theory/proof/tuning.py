@@ -12,17 +12,31 @@ Notation gam step size | sigma2 gradient variance | R2 = |x0 - x*|^2
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable, Mapping
+from functools import cache
 
+import numpy as np
 import sympy as sp
 
+from theory.evaluation import Evaluated
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Refused
+from theory.proof.forms import tidy
 from theory.proof.positivity import Domain
-from theory.symbols import symbol
+from theory.symbols import MEANING, symbol
 from theory.theorem import Theorem, Tuned
 
-__all__ = ["K", "Prepare", "as_stated", "below", "enlarge", "log_step", "longest_step"]
+__all__ = [
+    "counterexample",
+    "K",
+    "Prepare",
+    "as_stated",
+    "below",
+    "enlarge",
+    "log_step",
+    "longest_step",
+]
 __all__ += ["power_step", "rates"]
 
 n, T, gam, mu, R2 = (symbol(x) for x in ("n", "T", "gam", "mu", "R2"))
@@ -89,7 +103,10 @@ def power_step(limit: sp.Expr, prepare: Prepare = as_stated) -> Compute:
     def compute(theorem: Theorem) -> tuple[sp.Expr, sp.Expr]:
         terms = sp.Add.make_args(_prepared(theorem, limit, prepare))
         scaled = sp.Add(*(term * gam * T for term in terms))
-        b, *rest = (sp.diff(scaled, gam, i).subs(gam, 0) / sp.factorial(i) for i in range(4))
+        b, *rest = (
+            sp.diff(scaled, gam, i, simplify=False).xreplace({gam: sp.S.Zero}) / sp.factorial(i)
+            for i in range(4)
+        )
         cs = [c / T for c in rest]
         shape = b + T * sum(c * gam**i for i, c in enumerate(cs, start=1))
         if cs[0] != 0 or any(c.has(T) for c in (b, *cs)) or not is_zero(scaled - shape):
@@ -144,6 +161,31 @@ def log_step(limit: sp.Expr, prepare: Prepare = as_stated, noise: sp.Expr = sigm
     return compute
 
 
+def counterexample(theorem: Theorem, tuned: Tuned) -> str:
+    """Evaluate the bound at the tuned step size; return where it exceeds the tuned value, if so.
+
+    This tests `Tuned.compute` and its relaxations, which are outside the kernel.
+    """
+    fixed = [c for c in theorem.requirements if not c.has(gam)] + list(tuned.assuming)
+    evaluate = Evaluated(theorem.name, sp.Tuple(tuned.step, tuned.value, *fixed))
+    rng, tested = random.Random(0), 0
+    for _ in range(300):
+        at = {name: rng.uniform(0.05, 1) for name in MEANING}
+        at |= {name: rng.randint(2, 6) for name in ("H", "m", "Pw")}
+        at |= {"n": 2 ** at["m"], "T": at["H"] * 10 ** rng.randint(1, 8), "Tp": at["H"]}
+        at |= {"a": 20 * at["a"], "gc": at["gc"] ** 3}
+        with np.errstate(all="ignore"):
+            at["gam"], value, *admissible = evaluate(at)
+        if all(admissible):
+            if theorem.holds(**at) or not theorem.at(**at) <= value * (1 + 1e-9):
+                where = ", ".join(f"{x} = {at[x]:.3g}" for x in evaluate.letters)
+                return f"the step size is inadmissible, or the bound exceeds the value, at {where}"
+            if (tested := tested + 1) == 20:
+                break
+    return "" if tested else "no random point meets the conditions"
+
+
+@cache
 def _exponent(term: sp.Expr, variable: sp.Symbol) -> sp.Expr:
     """Return the limit of variable * term' / term as T grows, factor by factor."""
     total = sp.Integer(0)
@@ -151,7 +193,7 @@ def _exponent(term: sp.Expr, variable: sp.Symbol) -> sp.Expr:
         base, exponent = factor.as_base_exp()
         if base.has(variable):
             slope = variable * sp.diff(base, variable) / base
-            total += exponent * sp.limit(sp.cancel(sp.together(slope)), T, sp.oo)
+            total += exponent * (sp.limit(tidy(slope), T, sp.oo) if slope.has(T) else slope)
     return sp.cancel(total)
 
 

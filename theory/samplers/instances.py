@@ -13,6 +13,7 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
+import sympy as sp
 
 from theory.proof.forms import ONE, Base, Form, Inner, Norm, Scalar, Vector
 from theory.symbols import symbol
@@ -53,8 +54,8 @@ class Instance:
 
     def value(self, form: Form) -> float:
         """Evaluate `form` on this instance."""
-        symbols = {symbol(name): value for name, value in self.letters.items()}
-        return sum(float(c.subs(symbols)) * self._atom(a) for a, c in form.terms.items())
+        symbols = {symbol(name): sp.sympify(value) for name, value in self.letters.items()}
+        return sum(float(c.xreplace(symbols)) * self._atom(a) for a, c in form.terms.items())
 
     def _atom(self, atom: object) -> float:
         if atom == ONE:

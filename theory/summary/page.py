@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import sympy as sp
 
 from theory.catalogue import families
+from theory.proof.basis import basis
 from theory.statement import Assumption
 from theory.summary.formats import markdown
 from theory.summary.latex import assumption, latex, measure
@@ -20,7 +21,8 @@ __all__ = ["page"]
 INTRODUCTION = """\
 # Theorems
 
-The statement of every theorem in the catalogue. [Theory](theory.md) explains how they are verified,
+The statement of every theorem in the catalogue, and which parts of its proof are sampled or proved.
+`python -m theory show NAME` prints the proof. [Theory](theory.md) explains how it is verified,
 and [Your own run](your-run.md) how to apply one. This page is generated; to update it, run:
 
 ```bash
@@ -56,6 +58,11 @@ def _statement(theorem: Theorem, family: str) -> Iterator[str]:
         yield _display(rf"\gamma = {latex(_abbreviated(tuned.step, theorem))}")
         yield "makes this at most"
         yield _display(latex(_abbreviated(tuned.value, theorem)))
+    found = basis(theorem)
+    yield " ".join(
+        f"{status}: {', '.join(f'`{name}`' for name, _ in items)}."
+        for status, items in (("Sampled", found.sampled), ("Proved", found.proved))
+    )
     credit = f"{source.authors}, {source.year}, {source.title}{reference}".replace("*", r"\*")
     yield f"Source: {credit}. [Proof](../theory/catalogue/{family}.py)."
 

@@ -13,6 +13,7 @@ Notation zeta2 heterogeneity | zs heterogeneity at x* | G2 bound on E|g|^2 |
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import cached_property
 
 import numpy as np
 
@@ -43,7 +44,7 @@ class Synthetic(Base):
         """The common initial point, (d,)."""
         return np.full(self.d, self.radius / np.sqrt(self.d))
 
-    @property
+    @cached_property
     def s(self) -> Floats:
         """The linear terms, (n, d)."""
         return shifts(self.n, self.d, self.zeta2)

@@ -1,0 +1,58 @@
+"""The kernel's polynomial arithmetic agrees with exact evaluation by SymPy."""
+
+from __future__ import annotations
+
+import random
+
+import numpy as np
+import pytest
+import sympy as sp
+
+from theory.dynamics.affine import unrolled
+from theory.proof.algebra import canonical, factored, is_zero, over_generators
+from theory.proof.forms import tidy
+from theory.proof.positivity import Domain
+from theory.symbols import symbol
+
+gam, L, lam = map(symbol, ("gam", "L", "lam"))
+LEAVES = (gam, L, lam, 1 - gam * L, sp.sqrt(1 - lam), sp.sqrt(L), sp.Rational(2, 3), sp.Integer(-2))
+POINTS = [  # in the domain gam L < 1, with rational roots
+    {gam: sp.Rational(a, 97) / root**2, L: sp.Integer(root**2), lam: 1 - sp.Rational(b, 53) ** 2}
+    for a, b, root in ((1, 1, 7), (96, 52, 2), (96, 1, 5), (1, 52, 3))
+]
+
+
+def expression(rng, depth):
+    if not depth:
+        return rng.choice(LEAVES)
+    a, b = expression(rng, depth - 1), expression(rng, depth - 1)
+    return rng.choice(
+        [a + b, a - b, a * b, a / b ** rng.randint(1, 2) if b.xreplace(POINTS[0]) else a]
+    )
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_random_expression(seed):
+    e = expression(random.Random(seed), 3)
+    values = [e.xreplace(point) for point in POINTS]
+    for rewritten in (tidy(e), factored(e)):
+        assert [rewritten.xreplace(point) for point in POINTS] == values
+        assert is_zero(rewritten - e)
+        assert over_generators(canonical(rewritten - e + gam)).numerator()
+    assert not is_zero(tidy(e) - e + gam / 10**60)
+    for sign in (1, -1):
+        if Domain([gam * L < 1]).nonnegative(sign * e):
+            assert min(sign * value for value in values) >= 0
+
+
+def test_common_factors_cancel():
+    assert tidy((1 - lam**2) * L / (2 * L - 2 * lam * L)) == (1 + lam) / 2
+
+
+@pytest.mark.parametrize("steps", [0, 1, 2, 7, 12])
+def test_affine_recursion_equals_the_loop(steps):
+    factors, added = np.random.default_rng(0).normal(size=(2, steps, 3))
+    expected = [np.ones(3)]
+    for factor, term in zip(factors, added, strict=True):
+        expected.append(factor * expected[-1] + term)
+    np.testing.assert_allclose(unrolled(expected[0], factors, added), expected, rtol=1e-12)

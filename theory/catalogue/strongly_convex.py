@@ -1,0 +1,368 @@
+"""Strongly convex objectives with local steps, gossip, delays and compression.
+
+The proofs follow the mean or virtual model v. If the gradients are computed at mean squared
+distance P from v, then with e_t = |v_t - x*|^2,
+
+    e_{t+1} <= (1 - gam mu) e_t + gam L^2 P / mu + gam^2 sigma2 / n.
+
+Each algorithm contributes its bound on P. Unbiased compression has P = 0 and a larger variance.
+Runs are checked for this inequality with the measured P and compression error.
+
+A strongly convex function has no bounded gradient on the whole space, so G2 is an assumption about
+the run. The trials claim a value, and their stage `steepness` checks it.
+
+Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity | R2 = |x0 - x*|^2 |
+         G2 bound on E|g|^2 | omega relative variance of an unbiased compressor |
+         lam = 1 - spectral gap
+Test problems: iso (isotropic quadratic).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from math import inf
+from typing import Any
+
+import sympy as sp
+
+from theory.catalogue import second_moment, unbiased
+from theory.catalogue.error_feedback import STICH, contraction
+from theory.catalogue.local_sgd import KOLOSKOVA
+from theory.empirical.grids import RATE_FAR, RATE_LONG, RATE_MASK, RATE_WIDE, Rates
+from theory.empirical.inequalities import Entry, Sides, Values, average, entry, last
+from theory.empirical.measured import Measured
+from theory.empirical.trial import (
+    FEWER,
+    FORGETS,
+    LONGER,
+    LOPSIDED,
+    TOO_FAR,
+    Trial,
+    broken_by,
+)
+from theory.proof import lemmas
+from theory.proof.bounds import (
+    PHI,
+    PSI,
+    Mechanisms,
+    lag,
+    norm,
+    radius,
+    shrink,
+    steepness,
+    walk,
+    whole,
+)
+from theory.proof.derivation import Proof
+from theory.proof.forms import Claim, Scalar, Vector, inner
+from theory.proof.lemmas import LOSS, NOISE, F, sq
+from theory.proof.rules import largest, pq_unroll, unroll
+from theory.proof.setting import GOSSIP, LAG, SGD
+from theory.proof.tuning import forgetting, log_step
+from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
+from theory.symbols import symbol
+from theory.testbed import Floats
+from theory.theorem import Limit, Theorem, Tuned
+
+__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
+
+n, T, H, m, gam, L, mu = (symbol(x) for x in ("n", "T", "H", "m", "gam", "L", "mu"))
+R2, sigma2, zeta2, G2, rho = (symbol(x) for x in ("R2", "sigma2", "zeta2", "G2", "rho"))
+lam, delta, omega, tau = (symbol(x) for x in ("lam", "delta", "omega", "tau"))
+
+# --- Theorems and proofs ---
+
+ZERO, UNIT = sp.Integer(0), sp.Integer(1)
+X_NEXT, D_NEXT = Scalar("X'"), Scalar("D'")
+z, h, u = Vector.mean("zv"), Vector.mean("h"), whole("u")
+START = H * (PHI + PSI + 2 * PHI * PSI) + tau  # |y - v| at the start of a round / (gam sqrt(G2))
+
+
+def _distance(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
+    """Bound |v_T - x*|^2, given |offset|^2 <= bound at every step for offset = +-(y - v)."""
+    ubar, proof.perturbation = Vector.mean("u"), bound
+    claim = proof.define(X_NEXT, z - gam * (h + ubar + NOISE.part("mean")))
+    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
+    (cross,) = inner(z, ubar).terms
+    young = proof.axiom("young", z - gam * h, -gam * ubar, gam * mu / (1 - gam * mu))
+    claim = lemmas.gradient_step(proof, proof.substitute(claim, young, cross), z, h)
+    claim = proof.substitute(claim, proof.axiom("shorter", u, ubar), sq(ubar))
+    claim = proof.substitute(claim, proof.axiom("smooth", u, offset), sq(u))
+    claim = proof.substitute(claim, proof.bounded(sq(offset), bound, "for all t"), sq(offset))
+    return unroll(proof, claim, sq(z), X_NEXT, R2, forever=True)
+
+
+def _heterogeneous(proof: Proof, *, gossip: bool) -> sp.Expr:
+    """Bound the consensus error, which a gradient step on a convex f_i does not increase."""
+    x, mixed, y, w, p = map(Vector.deviation, ("x", "x'", "y", "w", "p"))
+    closer = proof.relax(shrink(proof, x, u, whole("p")), norm(x), 1 / rho)
+    part = proof.root(proof.axiom("shorter", whole("p"), p))
+    roots = walk(proof, y, p - gam * w, part, closer, proof.root(proof.axiom("heterogeneity", w)))
+    noisy = y - gam * NOISE.part("deviation")
+    claim = proof.axiom("mixing", noisy, mixed) if gossip else proof.define(D_NEXT, noisy)
+    claim = lemmas.deviation_noise(proof, lemmas.drop_noise(proof, claim))
+    after = sq(mixed) if gossip else D_NEXT
+    growth = pq_unroll(proof, roots, claim, sq(x), after, forever=gossip, steps=H - 1)
+    return _distance(proof, x, growth.squared)
+
+
+def local(proof: Proof) -> sp.Expr:
+    """Bound the drift of H - 1 local steps, then contract the mean model's distance to x*."""
+    return _heterogeneous(proof, gossip=False)
+
+
+def decentralized(proof: Proof) -> sp.Expr:
+    """Bound the consensus error under gossip, then contract the mean model's distance to x*."""
+    return _heterogeneous(proof, gossip=True)
+
+
+def composition(proof: Proof) -> sp.Expr:
+    """Add the distances from v that each mechanism causes, then contract that of v to x*."""
+    r, bound = radius(proof, Mechanisms(gossip=True, feedback=True, late=True), gam)
+    pace = gam * sp.sqrt(G2)
+    return _distance(proof, r, largest(proof, norm(r), bound, pace * START, pace) ** 2)
+
+
+def one_peer(proof: Proof) -> sp.Expr:
+    """Only the last m - 1 steps separate the models; contract their mean's distance to x*."""
+    return _distance(proof, Vector.deviation("x"), second_moment.one_peer_radius(proof) ** 2)
+
+
+def asynchronous(proof: Proof) -> sp.Expr:
+    """Bound the change of the model during a delay, then contract its distance to x*; n = 1."""
+    w, (_, g_bound) = Vector.mean("w"), steepness(proof)
+    return _distance(proof, w, proof.isolate(lag(proof, gam, g_bound), norm(w)) ** 2).subs(n, 1)
+
+
+def _compressed(proof: Proof, variance: Callable[[Proof, Claim], Claim], limit: sp.Expr) -> sp.Expr:
+    claim = proof.define(X_NEXT, z - gam * (h + NOISE.part("mean") + LOSS))
+    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, lemmas.drop_loss(proof, claim)))
+    claim = variance(proof, claim)
+    lowest, (cross,) = Scalar("f(y) - f*"), inner(z, h).terms
+    below = proof.absorb(proof.axiom("descent", F, lowest, h, -1 / L * h), lowest)
+    claim = proof.substitute(claim, below, sq(h))
+    claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, h, z), cross)
+    return unroll(proof, proof.absorb(claim, F, at={gam: limit}), sq(z), X_NEXT, R2, forever=True)
+
+
+def independent(proof: Proof) -> sp.Expr:
+    """Treat compression errors as noise; the gap absorbs the part that grows with the gradient."""
+    return _compressed(proof, unbiased.independent_errors, 1 / (L * (1 + omega / n)))
+
+
+def shared(proof: Proof) -> sp.Expr:
+    """Treat the error of the compressed mean gradient as noise, and absorb it into the gap."""
+    return _compressed(proof, unbiased.shared_errors, 1 / (L * (1 + omega)))
+
+
+def _theorem(
+    name: str,
+    source: Source,
+    statement: str,
+    *assumes: Assumption,
+    spread: sp.Expr = ZERO,
+    noise: sp.Expr = sigma2,
+    curvature: sp.Expr = L,
+    conditions: tuple[sp.Rel, ...] = (),
+    **fields: Any,
+) -> Theorem:
+    """Return the theorem for P = gam^2 `spread`, the variance `noise` and gam `curvature` <= 1."""
+    log, number = sp.log(forgetting(noise)), source.reference.partition(";")[0]
+    return Theorem(
+        name=name,
+        source=replace(
+            source, reference=f"{number}; the algorithm; the constants are derived here"
+        ),
+        measure=Measure.DIST,
+        statement=statement,
+        assumes=INDEPENDENT_NOISE | {Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, *assumes},
+        conditions=(gam * curvature <= 1, *conditions),
+        bound=(1 - gam * mu) ** T * R2 + gam * noise / (n * mu) + (gam * L / mu) ** 2 * spread,
+        perturbation=None if spread == 0 else gam**2 * spread,
+        tuned=Tuned(
+            step=log / (mu * T),
+            value=noise * (1 + log) / (n * mu**2 * T) + L**2 * spread * log**2 / (mu**4 * T**2),
+            rate_T=-UNIT,
+            rate_n=ZERO if noise.has(n) else -UNIT,
+            compute=log_step(1 / curvature, noise=noise),
+            assuming=(forgetting(noise) >= 1, log * curvature <= mu * T),
+        ),
+        **fields,
+    )
+
+
+def _synchronous(
+    at: dict[sp.Symbol, sp.Expr], target: dict[sp.Symbol, sp.Expr] | None = None
+) -> tuple[Limit]:
+    return (Limit("bsp-sc-const", at, Kind.IMPLIED_BY, target=target),)
+
+
+_ONLY_THE_SIGN = {
+    f"descent#1.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
+    for kind in ("doubled", "dropped")
+}
+_INDEPENDENT, _SHARED = unbiased.THEOREMS
+(_ONE_PEER,) = second_moment.ONE_PEER_THEOREMS
+
+THEOREMS = (
+    _theorem(
+        "local-sgd-sc",
+        KOLOSKOVA,
+        "x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial model. The f_i "
+        "may differ.",
+        Assumption.HETEROGENEITY,
+        spread=((H - 1) * sp.sqrt(zeta2) + sp.sqrt((H - 1) * sigma2 * (1 - 1 / n))) ** 2,
+        derive=local,
+        setting=SGD.but("H"),
+        limits=_synchronous({H: UNIT}),
+    ),
+    _theorem(
+        "dpsgd-sc-atc",
+        KOLOSKOVA,
+        "X <- W (X - gam G(X)): gradient step, then gossip. Common initial model.",
+        Assumption.HETEROGENEITY,
+        Assumption.MIXING,
+        spread=lam**2
+        * (sp.sqrt(zeta2) / (1 - lam) + sp.sqrt(sigma2 * (1 - 1 / n) / (1 - lam**2))) ** 2,
+        derive=decentralized,
+        setting=GOSSIP,
+        limits=_synchronous({lam: ZERO}),
+    ),
+    _theorem(
+        "composition-sc",
+        KOLOSKOVA,
+        "x_i <- x_i - gam g_i(y_i), y_i = x_i delayed by tau steps; every H steps p_i = s_i - x_i "
+        "+ e_i, x_i <- sum_j W_ij (s_j - C(p_j)), e_i <- p_i - C(p_i), s_i <- x_i. Common initial "
+        "model, e_i = 0. The f_i may differ. v = mean x - mean e.",
+        Assumption.SECOND_MOMENT,
+        Assumption.MIXING,
+        Assumption.CONTRACTION,
+        Assumption.LATE,
+        spread=G2 * (START + H - 1) ** 2,
+        derive=composition,
+        setting=second_moment.COMPOSED,
+        limits=_synchronous({H: UNIT, lam: ZERO, delta: UNIT, tau: ZERO}),
+    ),
+    _theorem(
+        "one-peer-sc",
+        _ONE_PEER.source,
+        _ONE_PEER.statement,
+        Assumption.SECOND_MOMENT,
+        Assumption.TURNS,
+        spread=G2 * (m - 1) ** 2,
+        conditions=(sp.Eq(n, 2**m),),
+        derive=one_peer,
+        setting=second_moment.ONE_PEER,
+        limits=_synchronous({n: sp.Integer(2), m: UNIT}),
+        equivalent=_ONE_PEER.equivalent,
+    ),
+    _theorem(
+        "asgd-sc",
+        STICH,
+        "x_{t+1} = x_t - gam g(x_{t - tau_t}): the server applies each gradient on arrival, and "
+        "each is a stochastic gradient of f. tau_t <= tau; SSP has tau = (2 s + 1)(Pw - 1).",
+        Assumption.SECOND_MOMENT,
+        Assumption.LATE,
+        spread=G2 * tau**2,
+        noise=n * sigma2,
+        derive=asynchronous,
+        setting=SGD.but("Pw", names=LAG),
+        limits=_synchronous({tau: ZERO}, {n: UNIT}),
+    ),
+    _theorem(
+        "qsgd-sc",
+        _INDEPENDENT.source,
+        _INDEPENDENT.statement,
+        *_INDEPENDENT.assumes,
+        noise=unbiased.OWN,
+        curvature=L * (1 + omega / n),
+        derive=independent,
+        setting=unbiased.OWN_MASK,
+        limits=_synchronous({omega: ZERO}),
+        equivalent=_ONLY_THE_SIGN,
+    ),
+    _theorem(
+        "qsgd-sc-shared",
+        _SHARED.source,
+        _SHARED.statement,
+        *_SHARED.assumes,
+        noise=unbiased.ONE,
+        curvature=L * (1 + omega),
+        derive=shared,
+        setting=unbiased.SHARED_MASK,
+        limits=_synchronous({omega: ZERO}),
+        equivalent=_ONLY_THE_SIGN,
+    ),
+)
+
+# --- Per-step inequalities ---
+
+
+def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+    gam, mu, e = values["gam"], values["mu"], measured.error
+    left = average(e[:, 1:] - (1 - gam * mu) * e[:, :-1]) / gam**2
+    added = values["L"] ** 2 * average(measured.spread) / (gam * mu)
+    if measured.messages is not None:
+        added += average(measured.messages.lost)  # |mean compression error|^2
+    return left, added + values["sigma2"] / values["n"]
+
+
+def _like(nonconvex: Entry, **stages: Sides) -> Entry:
+    return replace(nonconvex, stages={**nonconvex.stages, "descent": _descent, **stages}, left=last)
+
+
+ENTRIES = {
+    "local-sgd-sc": entry("local-sgd-sc", _descent, last),
+    "dpsgd-sc-atc": entry("dpsgd-sc-atc", _descent, last),
+    "composition-sc": _like(second_moment.bounded_entry("composition-sc"), contraction=contraction),
+    "one-peer-sc": _like(second_moment.bounded_entry("one-peer-sc")),
+    "asgd-sc": _like(second_moment.bounded_entry("asgd-sc"), delays=second_moment.delays),
+    "qsgd-sc": _like(unbiased.ENTRIES["qsgd-nonconvex"]),
+    "qsgd-sc-shared": _like(unbiased.ENTRIES["qsgd-nonconvex-shared"]),
+}
+
+# --- Trials ---
+
+
+def trials() -> list[Trial]:
+    """Return the trials, each followed by its negative controls."""
+    base = Trial("", "iso", n=4, T=64, gam=0.05, options={"zeta2": 4.0}, seeds=6)
+    periodic = replace(base, theorem="local-sgd-sc", H=4)
+    ring = replace(base, theorem="dpsgd-sc-atc", topology="ring")
+    bounded = replace(base, theorem="composition-sc", second_moment=6.5)
+    peers = replace(bounded, theorem="one-peer-sc", n=8, topology="one_peer_exponential")
+    server = replace(bounded, theorem="asgd-sc", options={}, staleness=0, second_moment=2.5)
+    mask = replace(base, theorem="qsgd-sc", compressor="randk", k=5, memory=0)
+    return [
+        *broken_by(periodic, LONGER),
+        *broken_by(periodic, TOO_FAR, gam=1.5)[1:],
+        *broken_by(ring, LOPSIDED),
+        *broken_by(replace(bounded, H=4, compressor="topk", k=5), FORGETS),
+        replace(bounded, H=4, topology="ring"),
+        replace(bounded, late=1),
+        *broken_by(peers, second_moment.RING),
+        *broken_by(replace(server, T=200, pace="slow"), second_moment.NO_GATE),
+        *broken_by(mask, FEWER),
+        *broken_by(replace(mask, theorem="qsgd-sc-shared", masks="shared"), FEWER),
+    ]
+
+
+# --- Rates ---
+
+RATE_BOUNDED = replace(RATE_FAR, second_moment=2.5)
+RATE_PEERS = replace(RATE_BOUNDED, topology="one_peer_exponential", options={"d": 16}, seeds=6)
+RATE_SPARSE = replace(RATE_MASK, options={"d": 2})
+RATES: Rates = {
+    "local-sgd-sc": (replace(RATE_FAR, H=4), RATE_LONG, RATE_WIDE),
+    "dpsgd-sc-atc": (replace(RATE_FAR, topology="ring"), RATE_LONG, RATE_WIDE[:4]),
+    "composition-sc": (replace(RATE_BOUNDED, topology="hypercube"), RATE_LONG, RATE_WIDE[:3]),
+    "one-peer-sc": (RATE_PEERS, RATE_LONG[:3], RATE_WIDE[1:4]),
+    "asgd-sc": (
+        replace(RATE_BOUNDED, staleness=inf, pace="even", seeds=1),
+        RATE_LONG,
+        RATE_WIDE[:3],
+    ),
+    "qsgd-sc": (RATE_SPARSE, RATE_LONG, RATE_WIDE),
+    "qsgd-sc-shared": (replace(RATE_SPARSE, masks="shared"), RATE_LONG, RATE_WIDE),
+}

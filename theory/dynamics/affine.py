@@ -1,0 +1,25 @@
+"""Affine recursions, solved for all steps at once."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from theory.testbed import Floats
+
+__all__ = ["unrolled"]
+
+
+def unrolled(first: Floats, factors: Floats, added: Floats) -> Floats:
+    """Return x_0 = `first` and x_{t+1} = factors_t x_t + added_t, elementwise, (T + 1, ...).
+
+    Two steps compose to one affine map, which halves the recursion.
+    """
+    found = np.empty((len(factors) + 1, *first.shape))
+    if len(factors) < 2:
+        found[0] = first
+    else:
+        even, odd = slice(0, -1, 2), slice(1, None, 2)
+        twice = factors[odd] * factors[even], factors[odd] * added[even] + added[odd]
+        found[::2] = unrolled(first, *twice)
+    found[1::2] = factors[::2] * found[:-1:2] + added[::2]
+    return found

@@ -1,0 +1,221 @@
+"""A theorem and its proof as text: `python -m theory show`."""
+
+from __future__ import annotations
+
+import inspect
+import re
+import textwrap
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+
+import sympy as sp
+from rich.console import Console
+
+from theory.axioms import AXIOMS
+from theory.proof.check import check, run
+from theory.proof.derivation import Proof
+from theory.proof.facts import Scope
+from theory.proof.forms import marking_stacks
+from theory.proof.notation import constants, definitions
+from theory.proof.soundness import setting_of, side_conditions
+from theory.symbols import MEANING, RANGE, symbol
+from theory.theorem import Theorem, Tuned
+
+__all__ = ["abbreviated", "legend", "show"]
+
+Lines = Iterator[tuple[str, object]]
+
+# Names for pretty-printing: sigma2 is sigma squared, not sigma with subscript 2.
+_DRAWN = {
+    symbol(letter): sp.Symbol(shown, positive=True)
+    for letter, shown in {
+        "sigma2": "sigma^2",
+        "zeta2": "zeta^2",
+        "R2": "R^2",
+        "G2": "G^2",
+        "gam": "gamma",
+        "lam": "lambda",
+        "Lmax": "L_max",
+    }.items()
+}
+
+LONG = 25  # repeated subexpressions longer than this many characters are abbreviated
+
+STEPS = (
+    "A name u stands for one vector per worker: u[i] is that of worker i, u their mean and "
+    "u~ = u[i] - u. |u|^2 and <u,w> are expectations, averaged over workers, and "
+    "|u| = sqrt(|u|^2). Scalars are expectations too. A prime marks the next value.",
+    "A step holds at every t unless it says otherwise. 'Since' gives its side conditions, which "
+    "are tested on runs of the recursion. b1, b2, ... abbreviate bounds.",
+)
+# Printed if the pattern occurs in the statement, the measure or an assumption.
+_OBJECTS = (
+    (r"\bf", "f", "the objective (1/n) sum_i f_i; worker i has f_i"),
+    (r"\bf", "x*, f*", "a minimizer and the infimum of f"),
+    (r"", "x, x_i", "the model, and that of worker i; x_t at step t; xbar their mean"),
+    (r"", "v", "the mean model, less any updates still held in residuals or momentum"),
+    (r"\bf", "y_i", "where worker i computes its gradient: x_i, unless there is a delay"),
+    (r"\bg[_(]|\bG[_(]", "g_i", "the stochastic gradient of worker i"),
+    (r"\bX", "X, G", "the matrices with rows x_i and g_i; ||.||_F is the Frobenius norm"),
+    (r"\bW", "W", "the mixing matrix; I is the identity"),
+    (r"\bJ\b", "J", "the matrix that averages exactly: all entries are 1/n"),
+    (r"\bP\b", "P, w", "the push-sum matrix and the workers' weights"),
+    (r"\bC\(", "C", "the compressor"),
+    (r"X - H", "H", "as a matrix: the public estimates of the models"),
+    (r"\be_i", "e_i", "the residual of worker i; p_i is its compressor's input"),
+    (r"\bh_i", "h_i", "worker i's running estimate of its gradient"),
+    (r"\bmom m", "m", "as a vector: the momentum buffer"),
+    (r"tau_t", "tau_t", "the delay of the gradient that is applied at step t"),
+    (r"\bc > 0", "c", "the clipping threshold"),
+    (r"d/k", "d, k", "random-k sends k of the d entries"),
+    (r"\bE\b", "E", "the expectation"),
+)
+
+
+@marking_stacks()
+def show(console: Console, theorem: Theorem) -> None:
+    """Print the statement, notation and proof of `theorem`, and what the proof rests on."""
+
+    def section(heading: str, lines: Iterable[tuple[str, object]]) -> None:
+        if heading:
+            console.print(f"\n{heading}", style="bold", markup=False, highlight=False)
+        for title, text in lines:
+            wrapped = textwrap.fill(
+                str(text),
+                max(console.width, 40),
+                initial_indent=f"{title:<11} ",
+                subsequent_indent=" " * 14,
+                break_long_words=False,
+                break_on_hyphens=False,
+            )
+            console.out(wrapped, highlight=False)
+
+    report, setting = check(theorem, mutants=False), setting_of(theorem)
+    proofs = [run(theorem, case)[0] for case in theorem.cases if report.derived]
+    section("", _statement(theorem))
+    drawn = sp.pretty(theorem.bound.subs(_DRAWN, simultaneous=True), num_columns=console.width)
+    console.out(drawn, highlight=False)
+    section("", [("where", f"{letter} = {meaning}") for letter, meaning in theorem.where.items()])
+    section("", _recommended(theorem.tuned))
+    section("Symbols", _symbols(theorem, proofs))
+    section("Facts used", (("axiom", f"{x}: {AXIOMS[x].text}") for x in report.basis.axioms))
+    section(
+        "Proof, with machine-checked algebra",
+        [*_idea(theorem.derive), *(("notation", x) for x in STEPS)],
+    )
+    for case, proof in zip(theorem.cases, proofs, strict=False):
+        assert setting is not None
+        names = definitions(proof, setting).items()
+        section(case.name and f"Case {case.name}", (("let", f"{x:<6} {text}") for x, text in names))
+        console.line()
+        section("", _steps(proof))
+        section("", [("hence", f"{theorem.measure.value} is at most the stated bound. QED")])
+    section("What the proof rests on", [("assumed", text) for _, text in report.basis.assumed])
+    for status, items in (("sampled", report.basis.sampled), ("proved", report.basis.proved)):
+        section(
+            "", ((status, x if x in report.basis.axioms else f"{x}: {text}") for x, text in items)
+        )
+    for number, (limit, proved) in enumerate(report.limits):
+        here, there = _at(limit.substitution, "at"), _at(limit.target, "with")
+        relation = f"{here} {limit.kind.value} {limit.to} {there}".strip()
+        line = "limit", f"{relation}; {'proved' if proved else 'FAILS'}"
+        section("" if number else "Special cases", [line])
+    section("", (("FAILS", problem) for problem in report.problems))
+
+
+def _statement(theorem: Theorem) -> Lines:
+    source = theorem.source
+    reference = f" ({source.reference})" if source.reference else ""
+    yield "theorem", theorem.name
+    yield "source", f"{source.authors}, {source.year}, {source.title}{reference}"
+    yield "statement", theorem.statement
+    for assumption in sorted(theorem.assumes, key=lambda one: one.name):
+        yield "assumes", assumption.value
+    for condition in theorem.conditions:
+        yield "condition", _condition(condition)
+    yield "bounds", theorem.measure.value
+    yield "by", theorem.bound
+
+
+def _idea(derive: Callable[..., object]) -> Lines:
+    """Yield the docstring of a derivation, and those of the derivations that it follows."""
+    text = " ".join((inspect.getdoc(derive) or "").split())
+    yield "idea", text
+    for name in re.findall(r"`(\w+)`", text):
+        if other := getattr(inspect.getmodule(derive), name, None):
+            yield "", f"`{name}`: {' '.join((inspect.getdoc(other) or '').split())}"
+
+
+def _symbols(theorem: Theorem, proofs: Sequence[Proof]) -> Lines:
+    text = " ".join((theorem.statement, theorem.measure.value, *(x.value for x in theorem.assumes)))
+    for pattern, name, meaning in _OBJECTS:
+        if re.search(pattern, text):
+            yield "symbol", f"{name:<6} {meaning}"
+    text += "".join(f"{x.substitution} {x.target}" for x in theorem.limits)
+    words = set(re.findall(r"\b(?:\w\w+|L|H(?=:)|s(?= \+ 1))\b", text)) - {"be"}
+    for name, meaning in legend(theorem, words.union("nTt", *map(constants, proofs))):
+        yield "symbol", f"{name:<6} {meaning}"
+
+
+def _steps(proof: Proof) -> Lines:
+    conditions = side_conditions(proof)
+    for number, step in enumerate(proof.steps, 1):
+        reason = step.reason or f"by the axiom [{step.because}; {step.status.value}]"
+        yield f"step {number}", reason[0].upper() + reason[1:] + ":" * bool(step.reason)
+        yield "", f"    {step.claim}" + f",  {step.scope}" * (step.scope != Scope.ALWAYS.value)
+        since = "; ".join(text for line, text in conditions if line == number)
+        if since and not step.because.startswith(("definition", "value")):
+            yield "", f"since {since}."
+
+
+def _condition(condition: sp.Rel) -> str:
+    """Format a condition, writing a modulus as "H divides T"."""
+    for rest in condition.atoms(sp.Mod):
+        return f"{rest.args[1]} divides {rest.args[0]}"
+    return str(condition)
+
+
+def _recommended(tuned: Tuned | None) -> list[tuple[str, object]]:
+    """Return the lines that describe the tuned step size."""
+    if tuned is None:
+        return []
+    names, (step, value) = abbreviated((tuned.step, tuned.value))
+    lines: list[tuple[str, object]] = [("tuned gam", step), ("value", value)]
+    lines += [("where", f"{name} = {meaning}") for name, meaning in names.items()]
+    return [*lines, ("rate", f"T^({tuned.rate_T}) n^({tuned.rate_n})")]
+
+
+def abbreviated(
+    expressions: Sequence[sp.Expr],
+) -> tuple[Mapping[sp.Symbol, sp.Expr], tuple[sp.Expr, ...]]:
+    """Return abbreviations for long repeated subexpressions, and the rewritten expressions."""
+    found, reduced = sp.cse(expressions, symbols=sp.numbered_symbols("c", start=1))
+    names: dict[sp.Symbol, sp.Expr] = {}
+    written: dict[sp.Symbol, sp.Expr] = {}
+    for name, meaning in found:
+        meaning = meaning.xreplace(written)
+        if len(str(meaning)) > LONG:
+            kept = sp.Symbol(f"c{len(names) + 1}", positive=True)
+            names[kept], written[name] = meaning, kept
+        else:
+            written[name] = meaning
+    return names, tuple(expression.xreplace(written) for expression in reduced)
+
+
+def legend(theorem: Theorem, more: Iterable[str] = ()) -> list[tuple[str, str]]:
+    """Return the theorem's symbols and `more`, with meanings and ranges; all are nonnegative."""
+    parts = [theorem.bound, *theorem.conditions, *theorem.where.values()]
+    parts += [theorem.tuned.step, theorem.tuned.value] if theorem.tuned else []
+    symbols = {str(x) for part in parts for x in part.free_symbols} | set(more)
+    facts = {x: [fact for fact in RANGE.get(x, ()) if 0 not in fact.args] for x in symbols}
+    ranges = {x: ", ".join(map(str, facts[x])) for x in symbols}
+    return [
+        (x, f"{meaning} ({ranges[x]})" if ranges[x] else meaning)
+        for x, meaning in MEANING.items()
+        if x in symbols
+    ]
+
+
+def _at(values: Mapping[sp.Symbol, sp.Expr] | None, prefix: str) -> str:
+    """Return ``at H = 1, zeta2 = 0``, or nothing for no values."""
+    text = ", ".join(f"{letter} = {value}" for letter, value in (values or {}).items())
+    return f"{prefix} {text}" if text else ""

@@ -1,0 +1,121 @@
+"""What a theorem rests on: which parts are assumed, which sampled and which proved."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cache
+
+import numpy as np
+import sympy as sp
+
+from theory.axioms import AXIOMS
+from theory.proof.derivation import Proof
+from theory.proof.identities import IDENTITIES
+from theory.proof.positivity import Domain
+from theory.proof.soundness import side_conditions
+from theory.samplers import SAMPLERS, sample
+from theory.statement import Status
+from theory.theorem import Theorem
+
+__all__ = ["DRAWS", "Basis", "axiom_problems", "basis", "foundation_problems"]
+
+DRAWS = 60  # random instances of each axiom
+Items = tuple[tuple[str, str], ...]
+
+# The identities behind axioms. That a square is non-negative needs none.
+_BEHIND = {
+    "square": (),
+    "young": ("young",),
+    "minkowski": ("young", "minkowski"),
+    "pythagoras": ("pythagoras",),
+    "falling_steps": ("root_sum",),
+    "averaged": ("one_peer_exponential",),
+    "gate": ("gate_delays",),
+    "sign_of_mean": ("wrong_sign",),
+    "vote": ("vote",),
+}
+
+
+@dataclass(frozen=True)
+class Basis:
+    """The parts of a proof by status, each as (name, text), and its axioms and identities."""
+
+    assumed: Items = ()
+    sampled: Items = ()
+    proved: Items = ()
+    axioms: tuple[str, ...] = ()
+    identities: tuple[str, ...] = ()
+
+
+def basis(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> Basis:
+    """Return what `theorem` rests on. `proofs` are its derivations, if they have been run."""
+    if proofs is None:
+        proofs = [Proof(Domain((*theorem.conditions, *case.conditions))) for case in theorem.cases]
+        for proof in proofs:
+            theorem.derive(proof)
+    axioms = [name for proof in proofs for name in proof._facts.axioms]
+    identities = [name for proof in proofs for name in proof._facts.identities]
+    if theorem.tuned is not None:  # see `log_step` and `short_rounds`
+        axioms += ["exponential"] * theorem.tuned.value.has(sp.log, sp.exp)
+        identities += ["growth"] * theorem.tuned.value.has(sp.exp)
+    identities += [identity for name in axioms for identity in _BEHIND.get(name, ())]
+
+    def labelled(status: Status) -> dict[str, str]:
+        return {name: AXIOMS[name].text for name in axioms if AXIOMS[name].status is status}
+
+    conditions = sum(len(side_conditions(proof)) for proof in proofs)
+    sampled = labelled(Status.SAMPLED) | {
+        "side conditions": f"{conditions} conditions that tie the proof's vectors and updates to "
+        "the algorithm, tested on two runs of its recursion."
+    }
+    proved = labelled(Status.PROVED)
+    for name in identities:
+        proved.setdefault(name, (inspect.getdoc(IDENTITIES[name]) or name).partition("\n")[0])
+    proved["algebra"] = "Every combination of inequalities, and the sign of every multiplier."
+    return Basis(
+        tuple(sorted((one.name.lower(), one.value) for one in theorem.assumes)),
+        tuple(sampled.items()),
+        tuple(proved.items()),
+        tuple(dict.fromkeys(axioms)),
+        tuple(dict.fromkeys(identities)),
+    )
+
+
+def axiom_problems(name: str) -> list[str]:
+    """Test an axiom on random instances. It must hold, and fail if any one term is changed."""
+    axiom = AXIOMS[name]
+    if axiom.status is Status.ASSUMED:
+        return [] if axiom.needs else [f"axiom {name} is assumed but names no assumption"]
+    if name not in SAMPLERS or (axiom.status is Status.PROVED and name not in _BEHIND):
+        return [f"axiom {name} is labelled {axiom.status.value}, but has no sampler or identity"]
+    return list(_sampled(name, axiom, SAMPLERS[name]))
+
+
+@cache
+def _sampled(name: str, *definitions: object) -> tuple[str, ...]:
+    """Sample once per process for the same axiom and sampler, the `definitions`."""
+    rng = np.random.default_rng(7)
+    drawn = [sample(name, rng) for _ in range(DRAWS)]
+    terms = {label: np.array([one[label] for one in drawn]) for label in drawn[0]}
+    slack, scale = sum(terms.values()), max(1.0, np.abs([*terms.values()]).max())
+
+    def holds(slack: object) -> bool:
+        values = np.asarray(slack)
+        return bool((abs(values) if AXIOMS[name].equality else -values).max() <= 1e-9 * scale)
+
+    if not holds(slack):
+        return (f"axiom {name} is violated by a random instance",)
+    return tuple(
+        f"the instances of axiom {name} do not test its term {label}"
+        for label, term in terms.items()
+        if len(terms) > 1 and all(holds(slack + change * term) for change in (1, -1, -2))
+    )
+
+
+def foundation_problems(found: Basis | None = None) -> list[str]:
+    """Run the axiom samplers and identities of `found`, or all; return the failures."""
+    axioms, identities = (found.axioms, found.identities) if found else (AXIOMS, IDENTITIES)
+    problems = [problem for name in axioms for problem in axiom_problems(name)]
+    return problems + [f"identity {x} is not proved" for x in identities if not IDENTITIES[x]()]

@@ -1,0 +1,217 @@
+"""What a derivation has established, and what remains to be checked on runs.
+
+This is the private state of a `Proof`. Only the kernel writes to it: `derivation`, `rules`,
+`lyapunov` and `roots`. Claims are looked up by value, so one that was built or edited elsewhere
+is not found. Using it leaves a gap, and `theory.proof.check` rejects a proof with gaps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import Enum
+from functools import cache
+from typing import NamedTuple
+
+import sympy as sp
+
+from theory.proof.algebra import is_zero
+from theory.proof.forms import ONE, Atom, Base, Claim, Form, Inner, Norm, Scalar, Vector
+from theory.proof.positivity import Domain
+from theory.statement import Status
+from theory.symbols import symbol
+
+__all__ = ["Facts", "Line", "Obligation", "Refused", "Root", "Scope", "at_most", "varies"]
+
+_INDICES = {symbol("t"), symbol("k")}
+
+
+class Refused(Exception):
+    """An inference rule does not apply: its side condition is false or not proved."""
+
+
+class Scope(Enum):
+    """The steps at which a claim holds."""
+
+    ALWAYS = "at every step"
+    ROUND = "at step k of a round"
+    READ = "if the model was read at step k of a round"
+    ROUND_AVERAGE = "on average over a round"
+    AVERAGE = "on average over t < T"
+    LAST = "at t = T - 1"
+
+    @property
+    def averaged(self) -> bool:
+        """Whether the atoms stand for their averages over steps."""
+        return self in (Scope.ROUND_AVERAGE, Scope.AVERAGE)
+
+
+class Line(NamedTuple):
+    """A numbered line of a derivation. `{}` in `reason` stands for the lines that it `uses`."""
+
+    number: int
+    claim: Claim | str
+    label: str
+    status: Status
+    scope: Scope
+    reason: str
+    uses: tuple[int, ...]
+
+
+class Obligation(NamedTuple):
+    """A side condition of a line; `name` is a key of `theory.proof.obligations.CONDITIONS`."""
+
+    line: int
+    name: str
+    arguments: tuple[object, ...]
+
+
+class Root(NamedTuple):
+    """The square root of a form."""
+
+    form: Form
+
+    def __str__(self) -> str:
+        return f"sqrt({self.form})"
+
+
+def at_most(atom: Atom, bound: sp.Expr) -> Claim:
+    """Return the statement ``atom <= bound``, without proving it."""
+    return Claim(Form({ONE: bound, atom: sp.Integer(-1)}))
+
+
+@cache
+def varies(expression: sp.Expr) -> bool:
+    """Return whether `expression` depends on the step index t or k."""
+    return bool(sp.sympify(expression).free_symbols & _INDICES)
+
+
+class Facts:
+    """The lines of a derivation, with its definitions, open side conditions and gaps."""
+
+    def __init__(self, domain: Domain) -> None:
+        self.domain = domain
+        self.lines: list[Line] = []
+        self.gaps: list[Line] = []
+        self.obligations: list[Obligation] = []
+        self.definitions: dict[Base | Scalar, Vector | Form | Root] = {}
+        self.bounds: dict[Atom, list[tuple[sp.Expr, Line]]] = {}
+        self.letters: dict[sp.Symbol, sp.Expr] = {}  # the symbols for derived bounds
+        self.abbreviations: dict[sp.Symbol, sp.Expr] = {}
+        self.axioms: list[str] = []
+        self.identities: list[str] = []
+        self.stable_if: dict[str, tuple[sp.Rel, ...]] = {}  # by recursion
+        self._claims: dict[tuple[Form, bool], Line] = {}
+
+    def written(self, expression: sp.Expr) -> sp.Expr:
+        """Write out the symbols for derived bounds."""
+        return sp.sympify(expression).xreplace(self.letters)
+
+    def expanded(self, expression: sp.Expr) -> sp.Expr:
+        """Write out the symbols for derived bounds and the abbreviations."""
+        return self.written(expression).xreplace(self.abbreviations)
+
+    def add(
+        self,
+        claim: Claim | str,
+        label: str,
+        reason: str = "",
+        uses: Iterable[Line] = (),
+        scope: Scope = Scope.ALWAYS,
+        status: Status = Status.PROVED,
+    ) -> Line:
+        """Append a line. A line of text explains a rule and cannot be used by another."""
+        numbers = tuple(line.number for line in uses)
+        line = Line(len(self.lines) + 1, claim, label, status, scope, reason, numbers)
+        self.lines.append(line)
+        if isinstance(claim, Claim):
+            self.alias(claim, line)
+        return line
+
+    def alias(self, claim: Claim, line: Line) -> Claim:
+        """Accept `claim` as another way to write `line`."""
+        self._claims[claim.form, claim.equality] = line
+        return claim
+
+    def infer(self, claim: Claim, label: str, reason: str, *premises: Claim) -> Claim:
+        """Add a linear consequence of `premises`, which holds where all of them do."""
+        uses = [self.line(premise) for premise in premises]
+        scopes = {line.scope for line in uses} - {Scope.ALWAYS}
+        if scopes == {Scope.ROUND_AVERAGE, Scope.AVERAGE}:
+            scopes = {Scope.AVERAGE}
+        if len(scopes) > 1:
+            raise Refused(f"{label} mixes claims {' and '.join(sorted(x.value for x in scopes))}")
+        scope = scopes.pop() if scopes else Scope.ALWAYS
+        if scope not in (Scope.ALWAYS, Scope.ROUND):
+            self.constant(claim, *premises)
+        self.add(claim, label, reason, uses, scope)
+        return claim
+
+    def constant(self, *claims: Claim) -> None:
+        """Refuse claims whose coefficients change from step to step."""
+        for claim in claims:
+            if any(map(varies, claim.form.terms.values())):
+                raise Refused(f"a coefficient of {claim.form} depends on the step")
+
+    def gap(self, claim: Claim | str, label: str = "not derived") -> Line:
+        """Add a line that nothing justifies."""
+        self.gaps.append(self.add(claim, label, "without proof", status=Status.ASSUMED))
+        return self.gaps[-1]
+
+    def line(self, claim: Claim, *scopes: Scope) -> Line:
+        """Return the line that establishes `claim`, in one of `scopes` if any are given."""
+        found = (
+            self._claims.get((claim.form, claim.equality))
+            or self._claims.get((claim.form, True))
+            or self._claims.get((-1 * claim.form, True))
+            or self.gap(claim)
+        )
+        return _within(found, scopes)
+
+    def bound(
+        self,
+        atom: Atom,
+        bound: sp.Expr,
+        label: str,
+        reason: str,
+        uses: Iterable[Line],
+        scope: Scope,
+    ) -> sp.Expr:
+        """Add ``atom <= bound`` and return the bound, written out."""
+        line = self.add(at_most(atom, bound), label, reason, uses, scope)
+        return self.remember(atom, bound, line)
+
+    def remember(self, atom: Atom, bound: sp.Expr, line: Line) -> sp.Expr:
+        """Note that `line` gives ``atom <= bound``, and return the bound, written out."""
+        bound = self.written(bound)
+        self.bounds.setdefault(atom, []).append((bound, line))
+        if isinstance(atom, Norm) and not line.scope.averaged:
+            self.bounds.setdefault(Inner(atom.base, atom.base), []).append((bound**2, line))
+        return bound
+
+    def find(self, atom: Atom, bound: sp.Expr) -> Line | None:
+        """Return the latest line that gives ``atom <= bound``, if there is one."""
+        known = self.bounds.get(atom, [])[::-1]
+        for value, line in known:
+            if value == bound:
+                return line
+        bound = self.expanded(bound)
+        return next((line for value, line in known if is_zero(self.expanded(value) - bound)), None)
+
+    def bounding(self, atom: Atom, bound: sp.Expr, *scopes: Scope) -> Line:
+        """Return the line that gives ``atom <= bound``, in one of `scopes` if any are given."""
+        return _within(self.find(atom, bound) or self.line(at_most(atom, bound)), scopes)
+
+    def require(self, name: str, *arguments: object) -> None:
+        """Attach a side condition to the latest line."""
+        self.obligations.append(Obligation(len(self.lines), name, arguments))
+
+    def define(self, name: Base | Scalar, value: Vector | Form | Root) -> None:
+        """Define `name`. If it already has a meaning, the two must agree."""
+        self.definitions.setdefault(name, value)
+        self.require("definition", name, value)
+
+
+def _within(line: Line, scopes: tuple[Scope, ...]) -> Line:
+    if scopes and line.scope not in scopes:
+        raise Refused(f"step {line.number} holds {line.scope.value}, not {scopes[0].value}")
+    return line

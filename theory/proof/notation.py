@@ -1,0 +1,63 @@
+"""The names that occur in a derivation, with their definitions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import sympy as sp
+
+from theory.proof.derivation import Proof
+from theory.proof.forms import ONE, Base, Claim, Form, Inner, Norm, Scalar, Vector
+from theory.proof.setting import Setting
+
+__all__ = ["constants", "definitions"]
+
+
+def _names(thing: object) -> Iterator[Base | Scalar | sp.Symbol]:
+    parts: tuple[object, ...] = ()
+    match thing:
+        case Base() | Scalar():
+            yield thing
+        case sp.Expr():
+            yield from thing.free_symbols
+        case Vector() | Form():
+            parts = tuple(term for term in thing.terms.items() if term[1] != 0)
+        case Claim() | Inner() | Norm():
+            parts = tuple(vars(thing).values())
+        case tuple():
+            parts = thing
+    for part in parts:
+        yield from _names(part)
+
+
+def _occurring(proof: Proof) -> Iterator[Base | Scalar | sp.Symbol]:
+    return _names((*proof._facts.lines, *proof._facts.obligations))
+
+
+def constants(proof: Proof) -> set[str]:
+    """Return the symbols in the coefficients of a derivation."""
+    return {x.name for x in _occurring(proof) if isinstance(x, sp.Symbol)}
+
+
+def definitions(proof: Proof, setting: Setting) -> dict[str, str]:
+    """Return the meaning of each vector, scalar and abbreviation, in the order of first use."""
+    facts, found = proof._facts, {}
+    for x in _occurring(proof):
+        if isinstance(x, sp.Symbol) or x == ONE:
+            continue
+        if x.name in setting.names:
+            found[x.name] = setting.names[x.name].text
+        elif x in facts.definitions:
+            first = next(
+                one
+                for one in facts.obligations
+                if one.arguments[:1] == (x,) and one.name == "definition"
+            )
+            value = facts.definitions[x]
+            short = isinstance(x, Base) or not isinstance(value, Form)
+            found[str(x)] = (
+                f"{value}, from step {first.line}" if short else f"defined in step {first.line}"
+            )
+        elif not (isinstance(x, Base) and x._replace(part="whole") in facts.definitions):
+            found[str(x)] = "arbitrary"
+    return found | {f"{x} (number)": str(value) for x, value in facts.abbreviations.items()}

@@ -1,0 +1,582 @@
+"""The side conditions of axioms and inference rules, tested on runs of the recursion.
+
+The algebra of a proof treats names as formal vectors. A side condition ties them to the
+algorithm: the descent lemma needs a gradient and the step between its two points, and telescoping
+needs consecutive values of one quantity. Each is a function of a `Witness` and the arguments of
+the axiom or rule. An axiom without an entry in `CONDITIONS` cannot be used.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import permutations
+from typing import NamedTuple
+
+import numpy as np
+import sympy as sp
+
+from theory.dynamics.compressed import compress
+from theory.mixing import edges
+from theory.proof.forms import Atom, Norm, Scalar, Vector
+from theory.proof.runs import Array, deviation, dot, earlier, later, mean, square
+from theory.proof.witness import TOLERANCE, Witness
+from theory.symbols import symbol
+
+__all__ = ["CONDITIONS", "Condition", "divides"]
+
+Test = Callable[..., bool]
+
+
+class Condition(NamedTuple):
+    """A side condition in words, with {0}, {1}, ... for the arguments, and its test."""
+
+    text: str
+    holds: Test
+
+
+CONDITIONS: dict[str, Condition] = {}
+
+
+def _condition(names: str, text: str) -> Callable[[Test], Test]:
+    def register(test: Test) -> Test:
+        CONDITIONS.update(dict.fromkeys(names.split(), Condition(text, test)))
+        return test
+
+    return register
+
+
+def _is(names: str, text: str, value: Callable[[Witness], Array]) -> None:
+    """Register axioms about one particular quantity."""
+    _condition(names, f"{{0}} is {text}")(lambda w, argument: w.equal(argument, value(w)))
+
+
+# These hold for all real arguments. `Proof.axiom` proves s > 0 for Young's inequality, and treats
+# the sums in Minkowski's inequality and Pythagoras' theorem as definitions.
+_condition("square young exponential minkowski pythagoras", "")(lambda *_: True)
+_condition("definition value", "{0} = {1}")(Witness.equal)
+
+# --- Recursions ---
+
+
+def _has_rounds(w: Witness) -> bool:
+    return "H" in w.setting.parameters
+
+
+def divides(w: Witness) -> bool:
+    """Return whether the theorem's conditions make the run end with a complete round."""
+    steps = symbol("T") - (symbol("Tp") if w.run.trial.after else 0)
+    return _has_rounds(w) and sp.Eq(sp.Mod(steps, symbol("H")), 0) in w.facts.domain.conditions
+
+
+def _at_most(w: Witness, value: Array, bound: sp.Expr, where: Array | bool = True) -> bool:
+    """Return whether `value` is an atom for which the proof has derived `bound`."""
+    return any(w.equal(value, atom, where) for atom in w.bounded_by(bound))
+
+
+@_condition("next_step", "{1} is {0} after one step of the recursion")
+def _next_step(w: Witness, before: Atom, after: Atom) -> bool:
+    return w.equal(after, later(w(before)))
+
+
+@_condition("next_round", "{1} is {0} after one round, and H divides T")
+def _next_round(w: Witness, before: Atom, after: Atom) -> bool:
+    r, u = w.run, w(before)
+    return divides(w) and not r.trial.after and w.equal(after, r.end(later(u)))
+
+
+@_condition("next_local_step", "within a round, {1} is {0} after one step")
+def _next_local_step(w: Witness, before: Atom, after: Atom) -> bool:
+    return _has_rounds(w) and w.equal(after, later(w(before)), w.run.t < w.run.last)
+
+
+@_condition("start", "{0} starts from at most {1}")
+def _start(w: Witness, before: Atom, start: sp.Expr, where: Array | None = None) -> bool:
+    where = w.run.t == 0 if where is None else where
+    return (
+        _at_most(w, w(before), start, where)
+        or w.equal(before, start, where)
+        and w.equal(start, w.run.initial(w(start)))
+    )
+
+
+@_condition("round_start", "{0} starts each round from at most {1}")
+def _round_start(w: Witness, before: Atom, start: sp.Expr) -> bool:
+    return _start(w, before, start, w.run.k == 0)
+
+
+@_condition("round_ends", "{2} is {0} at the start of the round, and {3} is {1} at its end")
+def _round_ends(w: Witness, before: Atom, after: Atom, first: Atom, last: Atom) -> bool:
+    return w.equal(first, w.run.start(w(before))) and w.equal(last, w.run.end(w(after)))
+
+
+def _among(values: Array, known: Array) -> bool:
+    """Return whether each of `values` is 0 or one of `known`."""
+    return bool(
+        (np.abs(values.reshape(-1, 1) - np.append(known, 0)) <= TOLERANCE).any(axis=1).all()
+    )
+
+
+@_condition("earlier_value", "{0} is 0 or an earlier value of {1}")
+def _earlier_value(w: Witness, before: Atom, after: Atom) -> bool:
+    u, v = w(before), w(after)
+    return all(_among(u[..., t, :, :], v[..., :t, :, :]) for t in range(w.steps))
+
+
+@_condition("other_step", "{1} is 0 or a value of {0}")
+def _other_step(w: Witness, atom: Atom, to: Atom) -> bool:
+    return _among(w(to)[..., : w.steps, :, :], w(atom))
+
+
+@_condition("read_step", "{1} is {0} a constant number of steps earlier, and 0 at first")
+def _read_step(w: Witness, atom: Atom, to: Atom) -> bool:
+    return w.equal(to, earlier(w(atom), w.run.trial.late))
+
+
+@_condition("next_in_window", "{0} is 0 for j = 0, and {1} is its value for j + 1")
+def _next_in_window(w: Witness, before: Atom, after: Atom) -> bool:
+    u, v = w(before), w(after)
+    return u.ndim == 4 and u.shape == v.shape and w.equal(u[0], 0) and w.equal(u[1:], v[:-1])
+
+
+@_condition("window_length", "j takes {1} values")
+def _window_length(w: Witness, before: Atom, steps: sp.Expr) -> bool:
+    return w.equal(len(w(before)), steps)
+
+
+@_condition("whole_rounds", "the run consists of complete rounds")
+def _whole_rounds(w: Witness, atom: Atom) -> bool:
+    return divides(w) and w.equal(atom, 0, w.run.t < w.run.trial.after)
+
+
+@_condition("warm_up", "{0} is 0 in the {1} synchronous steps")
+def _warm_up(w: Witness, atom: Atom, begin: sp.Expr) -> bool:
+    return w.equal(begin, w.run.trial.after) and _whole_rounds(w, atom)
+
+
+@_condition("communication", "{1} - {0} is {3} - {2} at the last step of a round, and else 0")
+def _communication(w: Witness, local: Atom, final: Atom, before: Atom, after: Atom) -> bool:
+    r = w.run
+    change = r.scalar(r.t == r.last) * (w(after) - w(before))
+    return _has_rounds(w) and not r.trial.after and w.equal(w(final) - w(local), change)
+
+
+@_condition("between_rounds", "{0} exceeds the previous round's {1} by at most {2}")
+def _between_rounds(w: Witness, before: Norm, after: Norm, added: sp.Expr) -> bool:
+    change = earlier(w(after.base), w.run.trial.H) - w(before.base)
+    return any(isinstance(x, Norm) and w.part_of(change, x.base) for x in w.bounded_by(added))
+
+
+@_condition("window_sum", "{1} is the sum of {0} since the read")
+def _window_sum(w: Witness, atom: Atom, total: Scalar) -> bool:
+    return w.equal(total, w.run.window_sum(w(atom)))
+
+
+# --- Smoothness and convexity ---
+
+
+@_condition(
+    "descent convex_lower",
+    "{2} is the gradient at the point of {0}, and the step {3} leads to the point of {1}",
+)
+def _step(w: Witness, here: Scalar, there: Scalar, gradient: Vector, step: Vector) -> bool:
+    x, y = w.point(here), w.point(there)
+    return w.equal(gradient, w.run.gradient(x)) and w.equal(step, y - x)
+
+
+@_condition(
+    "interpolation",
+    "{2} and {3} are the gradients at the points of {0} and {1}, which are {4} apart",
+)
+def _both(w: Witness, here: Scalar, there: Scalar, g: Vector, h: Vector, step: Vector) -> bool:
+    return _step(w, here, there, g, step) and _step(w, there, here, h, -step)
+
+
+@_condition("quadratic_growth", "{1} leads from x* to the point of {0}")
+def _offset(w: Witness, gap: Scalar, offset: Vector) -> bool:
+    return w.equal(offset, w.point(gap) - w.run.star)
+
+
+@_condition(
+    "strong_convex_gap convex_smooth_gap convex_gap",
+    "{1} is the gradient at the point of {0}, and {2} leads there from x*",
+)
+def _gap(w: Witness, gap: Scalar, gradient: Vector, offset: Vector) -> bool:
+    return w.equal(gradient, w.run.gradient(w.point(gap))) and _offset(w, gap, offset)
+
+
+def _common(w: Witness, point: Array) -> bool:
+    return w.equal(point, mean(point))
+
+
+def _differences(
+    w: Witness,
+    gradients: Vector,
+    points: Vector,
+    *of: Callable[[Array], Array],
+    common: bool = False,
+) -> bool:
+    change, distance = w(gradients), w(points)
+    return any(
+        w.equal(distance, x - y) and w.equal(change, gradient(x) - gradient(y))
+        for x, y in permutations([x for x in w.points if not common or _common(w, x)], 2)
+        for gradient in of
+    )
+
+
+_CHANGE = "{0} is the change of the gradient between two points that are {1} apart"
+
+
+@_condition("strongly_cocoercive", _CHANGE)
+def _change(w: Witness, gradients: Vector, points: Vector) -> bool:
+    r = w.run  # the assumptions cover the f_i only where workers hold different models
+    return _differences(w, gradients, points, r.gradient, *[r.gradients] * (not _common(w, r.y)))
+
+
+@_condition("smooth expanding", _CHANGE)
+def _unsigned_change(w: Witness, gradients: Vector, points: Vector) -> bool:
+    return _change(w, gradients, points) or _change(w, gradients, -points)
+
+
+@_condition("smooth_on_average", _CHANGE)
+def _local_change(w: Witness, gradients: Vector, points: Vector) -> bool:
+    return any(
+        _differences(w, gradients, x, w.run.gradients, common=True) for x in (points, -points)
+    )
+
+
+@_condition("cocoercive_pairs", "{0} and {1} are the deviations of the gradients and the models")
+def _pairs(w: Witness, gradients: Vector, points: Vector) -> bool:
+    r = w.run
+    return w.equal(gradients, deviation(r.gradient(r.y))) and w.equal(points, deviation(r.y))
+
+
+@_condition("smooth_gap_on_average", "{1} is the change of grad f_i from x* to the point of {0}")
+def _from_minimum(w: Witness, gap: Scalar, moved: Vector) -> bool:
+    r, x = w.run, w.point(gap)
+    return _common(w, x) and w.equal(moved, r.gradients(x) - r.gradients(r.star))
+
+
+@_condition("expected_smoothness", "{1} is the change of grad f_j from x* to the point of {0}")
+def _sampled_from_minimum(w: Witness, gap: Scalar, moved: Vector) -> bool:
+    r = w.run
+    return w.equal(w.point(gap), r.y) and w.equal(moved, r.sampled - r.stochastic(r.star))
+
+
+# --- Noise and heterogeneity ---
+
+_is("bounded_variance", "the workers' gradient variance", lambda w: square(w.run.noise))
+_is("second_moment", "the stochastic gradient", lambda w: w.run.sampled)
+_is("pull_at_minimum", "grad f_i(x*)", lambda w: w.run.gradients(w.run.star))
+_is("noise_at_minimum", "grad f_j(x*)", lambda w: w.run.stochastic(w.run.star))
+_is("within_reach", "x_t - x*", lambda w: w.run.v - w.run.star)
+
+
+@_condition("martingale_orthogonal", "{1} is gradient noise, and {0} is fixed before it is drawn")
+def _orthogonal(w: Witness, known: Vector, noise: Vector) -> bool:
+    r = w.run
+    if r.trial.falling is not None:  # stale views: steps are not numbered in the order of time
+        return w.equal(noise, r.noise) and w.equal(known, r.y - r.star)
+    return w.part_of(noise, r.noise) and w.predictable(known, "noise")
+
+
+@_condition("independent", "{0} is the gradient noise, and {1} its variance")
+def _independent(w: Witness, noise: Vector, total: Scalar) -> bool:
+    return w.equal(noise.part("mean"), mean(w.run.noise)) and w.equal(total, square(w.run.noise))
+
+
+@_condition("summed_variance", "{0} is the variance of {1} stochastic gradient(s)")
+def _variances(w: Witness, within: Scalar, count: Scalar) -> bool:
+    r, each = w.run, square(w.run.noise)
+    options = ((each, r.scalar(1)), (r.window_sum(each), r.scalar(r.delays)))
+    return any(w.equal(within, total) and w.equal(count, terms) for total, terms in options)
+
+
+@_condition("heterogeneity", "{0} is grad f_i - grad f at one point")
+def _spread(w: Witness, spread: Vector) -> bool:
+    return any(_common(w, x) and w.equal(spread, deviation(w.run.gradients(x))) for x in w.points)
+
+
+@_condition("equal averaged", "{0} is 0")
+def _vanishes(w: Witness, vector: Vector) -> bool:
+    return all(w.equal(base, 0) for base in vector.terms)
+
+
+@_condition("drawn", "{0} is the sampled gradient, {1} its mean and {2} its variance")
+def _drawn(w: Witness, gradients: Vector, exact: Vector, total: Scalar) -> bool:
+    r = w.run
+    return (
+        w.equal(gradients, r.sampled)
+        and w.equal(exact, r.exact)
+        and w.equal(total, square(r.noise))
+    )
+
+
+@_condition("shorter", "{1} is the mean or the deviation of {0}")
+def _shorter(w: Witness, whole: Vector, part: Vector) -> bool:
+    return w.part_of(part, whole)
+
+
+# --- Compression ---
+
+
+@_condition("contraction", "{1} is the error of compressing {0}")
+def _compressed(w: Witness, before: Vector, error: Vector) -> bool:
+    trial, p = w.run.trial, w(before)
+    contractive = trial.compressor in ("topk", "damped") and p.shape[-1] > trial.k
+    return contractive and w.equal(error, p - compress(trial.compressor, trial.k, p))
+
+
+@_condition("loss_orthogonal", "{1} is a compression error, and {0} is fixed before compression")
+def _error_orthogonal(w: Witness, known: Vector, error: Vector) -> bool:
+    return w.part_of(error, w.run.errors) and w.predictable(known, "compression")
+
+
+@_condition("relative_loss", "{1} is the variance of compressing {0}")
+def _compression_variance(w: Witness, inputs: Vector, variance: Scalar) -> bool:
+    r = w.run
+    pairs = [(r.inputs, r.errors)] + [(mean(r.inputs), mean(r.errors))] * (
+        r.trial.masks == "shared"
+    )
+    return any(w.equal(inputs, p) and w.equal(variance, square(q)) for p, q in pairs)
+
+
+@_condition("own_losses", "{0} is the mean of independent errors, and {1} their variance")
+def _own_errors(w: Witness, error: Vector, variance: Scalar) -> bool:
+    q, own = w.run.errors, w.run.trial.masks == "own"
+    return own and w.equal(error.part("mean"), mean(q)) and w.equal(variance, square(q))
+
+
+@_condition("one_mask", "{1} is the variance of the mean error {0}")
+def _shared_errors(w: Witness, error: Vector, variance: Scalar) -> bool:
+    return w.equal(variance, square(w(error.part("mean"))))
+
+
+@_condition("descent_by_entry", "{2} is the gradient, and the step is -gam times the signs {3}")
+def _sign_step(w: Witness, here: Scalar, there: Scalar, gradient: Vector, signs: Vector) -> bool:
+    return w.equal(np.abs(w(signs)), 1) and _step(w, here, there, gradient, -symbol("gam") * signs)
+
+
+def _wrong(gradient: Array, votes: Array) -> Array:
+    return dot(np.abs(gradient), gradient * votes < 0)
+
+
+@_condition("right_or_wrong", "{0} is the 1-norm of {1}, and {3} its part where {2} is wrong")
+def _split(w: Witness, length: Scalar, gradient: Vector, signs: Vector, wrong: Scalar) -> bool:
+    h, s = w(gradient), w(signs)
+    return (
+        w.equal(np.abs(s), 1)
+        and w.equal(length, dot(h, np.sign(h)))
+        and w.equal(wrong, _wrong(h, s))
+    )
+
+
+_is(
+    "sign_of_mean",
+    "the cost of the mean gradient's wrong signs",
+    lambda w: _wrong(mean(w.run.exact), mean(w.run.sampled)),
+)
+_is(
+    "vote",
+    "the cost of the majority's wrong signs",
+    lambda w: _wrong(mean(w.run.exact), mean(np.sign(w.run.sampled))),
+)
+
+
+@_condition("clipping", "{1} is {0}, clipped")
+def _clipped(w: Witness, gradient: Vector, cut: Vector) -> bool:
+    h, c = w(gradient), w.run.trial.clip
+    return c > 0 and w.equal(cut, h * c / np.maximum(np.sqrt(square(h)), c))
+
+
+# --- Gossip ---
+
+
+@_condition("no_farther", "{1} is W applied to {0}")
+def _mixed(w: Witness, before: Vector, after: Vector) -> bool:
+    return len(w.run.matrices) == 1 and w.equal(after, w.run.mix(w(before)))
+
+
+@_condition("mixing", "{1} is W applied to {0}, which has mean 0")
+def _mixed_deviation(w: Witness, before: Vector, after: Vector) -> bool:
+    return w.equal(mean(w(before)), 0) and _mixed(w, before, after)
+
+
+@_condition("pulled", "{1} is W - I applied to {0}")
+def _gossip_update(w: Witness, before: Vector, update: Vector) -> bool:
+    return _mixed(w, before, before + update)
+
+
+def _by_one_of(w: Witness, matrices: list[Array], before: Vector, after: Vector) -> bool:
+    """Return whether, at each step, one of `matrices` maps `before` to `after`."""
+    u, v = w(before) + np.zeros(w.run.y.shape), w(after)
+    return w.equal(np.sqrt(np.min([square(matrix @ u - v) for matrix in matrices], axis=0)), 0)
+
+
+@_condition("no_longer", "{1} is one of the matrices W_t applied to {0}")
+def _mixed_in_turn(w: Witness, before: Vector, after: Vector) -> bool:
+    return _by_one_of(w, list(w.run.matrices), before, after)
+
+
+@_condition("root_shrinks", "{1} is S applied to {0}")
+def _rooted(w: Witness, u: Vector, moved: Vector) -> bool:
+    return w.equal(moved, w.run.root @ (w(u) + np.zeros(w.run.y.shape)))
+
+
+@_condition("root_keeps", "{1} is S applied to {0}, which has mean 0")
+def _rooted_deviation(w: Witness, u: Vector, moved: Vector) -> bool:
+    return w.equal(mean(w(u)), 0) and _rooted(w, u, moved)
+
+
+@_condition("symmetric", "{1} and {3} are S applied to {0} and to {2}")
+def _both_rooted(w: Witness, u: Vector, moved_u: Vector, v: Vector, moved_v: Vector) -> bool:
+    return _rooted(w, u, moved_u) and _rooted(w, v, moved_v)
+
+
+@_condition("sharing", "sqrt(phi) {1} is P applied to sqrt(phi) {0}, which sums to 0")
+def _pushed(w: Witness, before: Vector, after: Vector) -> bool:
+    u, v = (np.sqrt(w.run.phi) * w(x) for x in (before, after))
+    return w.equal(mean(u), 0) and w.equal(v, w.run.mix(u))
+
+
+@_condition("read_out written_in", "{0} is {1}, scaled by the push-sum weights")
+def _weighted(w: Witness, scaled: Vector, apart: Vector) -> bool:
+    now = w.run.weights
+    return any(w.equal(scaled, x * w(apart)) for x in (now, later(now), w.run.initial(now)))
+
+
+def _active(w: Witness, part: Callable[[Array], Array], turn: Vector) -> bool:
+    return w.run.trial.order == "pairs" and w.equal(turn, part(w.run.applied))
+
+
+@_condition("by_lot", "{1} is the active worker's estimate of {2}, and {0} is fixed beforehand")
+def _estimate(w: Witness, known: Vector, turn: Vector, gradients: Vector) -> bool:
+    return w.predictable(known, "worker") and any(
+        _active(w, part, turn) and w.equal(gradients, part(w.run.sampled))
+        for part in (mean, deviation)
+    )
+
+
+@_condition("one_moves", "{0} is the active worker's gradient among {1}")
+def _one_moves(w: Witness, turn: Vector, gradients: Vector) -> bool:
+    return _active(w, mean, turn) and w.equal(gradients, w.run.sampled)
+
+
+@_condition("others_stay", "{0} is the deviation of the active worker's estimate of {1}")
+def _others_stay(w: Witness, turn: Vector, gradients: Vector) -> bool:
+    return _active(w, deviation, turn) and w.equal(gradients, w.run.sampled)
+
+
+@_condition("meeting", "{0} is the deviation before a random pair averages, and {1} after")
+def _meeting(w: Witness, before: Vector, after: Vector) -> bool:
+    r, unit = w.run, np.eye(w.run.trial.n)
+    if r.trial.order != "pairs" or not w.equal(after, deviation(later(r.x))):
+        return False
+    pairs = (unit[i] - unit[j] for i, j in edges(r.trial.topology, r.trial.n))
+    stepped = w.equal(before, deviation(r.x - r.gam / r.trial.n * r.applied))
+    return stepped and _by_one_of(w, [unit - np.outer(d, d) / 2 for d in pairs], before, after)
+
+
+# --- Delays ---
+
+_is("latest longest_delay gate", "the largest delay", lambda w: w.run.scalar(w.run.delays.max()))
+_is("most_under_way one_each", "the concurrency", lambda w: w.run.scalar(w.run.concurrency))
+_is("mean_delay", "the delay", lambda w: w.run.scalar(w.run.delays))
+
+
+@_condition("delays_add_up", "{0} is the delay, and {1} the concurrency")
+def _delays(w: Witness, delay: Scalar, concurrency: Scalar) -> bool:
+    return w.equal(delay, w.run.scalar(w.run.delays)) and w.equal(concurrency, w.run.concurrency)
+
+
+def _sums(w: Witness, total: Vector, within: Scalar, each: Array) -> bool:
+    return w.equal(total, w.run.window_sum(each)) and w.equal(
+        within, w.run.window_sum(square(each))
+    )
+
+
+@_condition("window", "{0} and {1} sum at most {2} gradients and their squares")
+def _window(w: Witness, total: Vector, within: Scalar, longest: sp.Expr) -> bool:
+    r = w.run
+    return _sums(w, total, within, r.exact) and _at_most(w, r.scalar(r.delays.max()), longest)
+
+
+@_condition("orthogonal_sum", "{0} and {1} sum the errors since the read and their squares")
+def _noise_sum(w: Witness, total: Vector, within: Scalar) -> bool:
+    return _sums(w, total, within, w.run.noise + w.run.errors)
+
+
+@_condition("counted", "{0} sums |{1}|^2 since the read, and the concurrency is at most {2}")
+def _counted(w: Witness, within: Scalar, each: Vector, times: sp.Expr) -> bool:
+    r = w.run
+    return w.equal(within, r.window_sum(square(w(each)))) and _at_most(
+        w, r.scalar(r.concurrency), times
+    )
+
+
+def _misplaced(w: Witness) -> Array:
+    """Return whether update u is misplaced in view t; NaN if the recursion has no views."""
+    r = w.run
+    return np.full((r.trial.T,) * 2, np.nan) if r.trial.falling is None else np.abs(r.misplaced)
+
+
+def _affected(w: Witness) -> Array:
+    return w.run.scalar(_misplaced(w).sum(axis=0).max())
+
+
+_is("views_differ", "the largest number of views that misplace one update", _affected)
+
+
+@_condition("apart", "{0} is the gradient, {1} the misplaced updates and {2} their step sizes")
+def _view_error(w: Witness, gradient: Vector, missed: Vector, steps: Scalar) -> bool:
+    r, gam = w.run, w.run.trial.steps()
+    return (
+        w.equal(steps, r.scalar(_misplaced(w) @ gam))
+        and w.equal(gradient, r.sampled)
+        and w.equal(missed, np.tensordot(r.misplaced * gam, r.sampled, 1))
+    )
+
+
+@_condition("swapped", "{0} sums {1} over misplaced updates, each in at most {2} views")
+def _swapped(w: Witness, steps: Scalar, step: Scalar, times: sp.Expr) -> bool:
+    return w.equal(steps, np.tensordot(_misplaced(w), w(step), 1)) and _at_most(
+        w, _affected(w), times
+    )
+
+
+@_condition("falling_steps", "{0} is {1} / sqrt(t + 1)")
+def _falling(w: Witness, step: Scalar, first: sp.Expr) -> bool:
+    return not first.has(symbol("t"), symbol("k")) and w.equal(
+        step, first / sp.sqrt(symbol("t") + 1)
+    )
+
+
+# --- Linear stability ---
+
+
+def _stable(w: Witness, recursion: str) -> bool:
+    needed = w.facts.stable_if.get(recursion, (sp.false,))
+    return all(map(w.facts.domain.implies, needed))
+
+
+def _delayed_descent(w: Witness) -> bool:
+    r = w.run
+    follows = w.equal(later(r.v), r.v - r.gam * r.gradient(r.read(r.v)))
+    return follows and "tau" in w.setting.parameters and _stable(w, "delay")
+
+
+@_condition("modes_stay", "gam is below the first step size with a root on the circle")
+def _no_crossing(w: Witness, before: Scalar, after: Scalar) -> bool:
+    return _delayed_descent(w) and w.equal(before, after)
+
+
+@_condition("modes_inside", "the recursion is delayed gradient descent, below its stability limit")
+def _inside(w: Witness, growth: Scalar) -> bool:
+    return _delayed_descent(w) and w.equal(growth, w.run.values["growth"])
+
+
+@_condition("settles", "the recursion is D2, and the conditions keep its roots inside the circle")
+def _settles(w: Witness, growth: Scalar) -> bool:
+    r = w.run
+    unmixed = 2 * later(r.x) - r.x - r.gam * (later(r.exact) - r.exact)
+    follows = w.equal(later(r.x, 2), r.mix(unmixed))
+    return follows and _stable(w, "d2") and w.equal(growth, r.values["growth"])

@@ -1,0 +1,65 @@
+"""The stability of D2 on quadratics, from the roots of its characteristic polynomial.
+
+The recursion and the polynomial are in `theory.dynamics.decentralized`.
+"""
+
+from __future__ import annotations
+
+import sympy as sp
+
+from theory.proof.algebra import is_zero
+from theory.proof.derivation import Proof
+from theory.proof.forms import ONE, Form
+from theory.symbols import symbol
+
+__all__ = ["inside", "modes"]
+
+gam, L, neg = (symbol(x) for x in ("gam", "L", "neg"))
+KINDS = ("doubled", "dropped", "negated")
+z, own, b, c0, w = sp.symbols("z l b c0 w")  # own: an eigenvalue of W
+
+
+def inside() -> bool:
+    """Prove that z^2 + b z + c0 has roots |z| < 1 if 1 + b + c0, 1 - b + c0, 1 - c0 > 0.
+
+    z = (1 + w)/(1 - w) takes the circle to a half plane: the polynomial becomes (1 - b + c0) w^2 +
+    2 (1 - c0) w + (1 + b + c0), over (1 - w)^2. With positive coefficients both its roots have
+    negative real parts, as their sum is negative, and their product positive.
+    """
+    moved = sp.together((z**2 + b * z + c0).subs(z, (1 + w) / (1 - w)) * (1 - w) ** 2)
+    return is_zero(moved - ((1 - b + c0) * w**2 + 2 * (1 - c0) * w + (1 + b + c0)))
+
+
+def modes(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
+    """Return two stability margins of D2: at eigenvalue -neg for small steps, and for the mean.
+
+    Both must be nonnegative. The conditions of `inside` are linear in l. They are positive at the
+    smallest eigenvalue, where z = -1 becomes a root as gam -> 0, and nonnegative at l = 1, so they
+    are positive in between.
+
+    Raises
+    ------
+    Refused
+        If the mean does not follow gradient descent, or a root may be outside the unit circle.
+    """
+    label, step = proof.visit("modes"), gam * L
+    terms = {"next": z**2, "now": -2 * own * z, "pull": own * step * z}
+    terms |= {"before": own, "push": -own * step}
+    parts = proof.mutated(label, {x: Form.of(ONE, e) for x, e in terms.items()}, KINDS)
+    polynomial = Form.total(parts)[ONE]
+    if not is_zero(polynomial.subs(own, 1) - (z - 1) * (z - 1 + step)):
+        proof.refuse("the mean does not follow gradient descent")
+    if not inside():
+        proof.refuse("the stability criterion is not proved")
+    at = {x: polynomial.subs(z, x) for x in (1, -1, 0)}
+    short = sp.expand(at[-1].subs(gam, 0))
+    lowest = -short.subs(own, 0) / sp.diff(short, own)
+    for form in (at[1], at[-1], 1 - at[0], 1 + at[0]):
+        if not proof.domain.nonnegative(sp.expand(form.subs(own, lowest)), strict=True):
+            proof.refuse(f"{form} may not be positive at l = {lowest}")
+        if not proof.domain.nonnegative(sp.expand(form.subs(own, 1))):
+            proof.refuse(f"{form} may be negative at l = 1")
+    claim = f"the roots z of {polynomial} are stable for eigenvalues l >= {lowest} of W"
+    proof._facts.add(claim, label, "the signs of the polynomial at z = 1, -1 and 0")
+    proof._facts.stable_if["d2"] = (neg <= -lowest,)
+    return short.subs(own, -neg), 1 + at[0].subs(own, 1)

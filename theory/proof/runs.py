@@ -1,0 +1,283 @@
+"""One recorded run of a recursion, with the operations that give a proof's names their values.
+
+A vector is an array (steps, n, d), or (steps, 1, d) if all workers share it. A scalar is
+(steps, 1, 1). A quantity of a round has the same value at all of its steps. The terms of a window
+have a further leading axis j. The run continues beyond T, so that step T - 1 has a successor.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from theory.dynamics.delayed import plans
+from theory.dynamics.events import Delays
+from theory.dynamics.graph_constants import COMPRESSED_ORDERS, graph_and_share, perron, shares
+from theory.dynamics.views import observed
+from theory.empirical.measured import Trajectory
+from theory.empirical.trial import Trial
+from theory.mixing import TURNS, cycle
+from theory.testbed import Base
+
+__all__ = ["Array", "Run", "deviation", "dot", "earlier", "later", "mean", "square"]
+
+Array = NDArray[Any]
+
+
+def mean(u: Array) -> Array:
+    """Return the mean over workers."""
+    return np.asarray(u.mean(axis=-2, keepdims=True))
+
+
+def deviation(u: Array) -> Array:
+    """Return the deviation from the mean over workers."""
+    return np.asarray(u - mean(u))
+
+
+def dot(u: Array, v: Array) -> Array:
+    """Return the inner product, averaged over workers."""
+    return mean((u * v).sum(axis=-1, keepdims=True))
+
+
+def square(u: Array) -> Array:
+    """Return the squared norm, averaged over workers."""
+    return dot(u, u)
+
+
+def later(u: Array, steps: int = 1) -> Array:
+    """Return the value `steps` steps later."""
+    return np.roll(u, -steps, axis=-3)
+
+
+def earlier(u: Array, steps: int = 1) -> Array:
+    """Return the value `steps` steps earlier; 0 before the run began."""
+    shifted = np.roll(u, steps, axis=-3)
+    shifted[..., :steps, :, :] = 0
+    return shifted
+
+
+@dataclass(frozen=True)
+class Run:
+    """The first seed of a trial, with the gradients' random `draws` and the symbols' `values`."""
+
+    trial: Trial
+    oracle: Base
+    record: Trajectory
+    draws: Array
+    values: Mapping[str, float]
+
+    def _recorded(self, name: str, default: Array | None = None) -> Array:
+        found = getattr(self.record, name)
+        return np.asarray(default if found is None else found[0])
+
+    # --- time ---
+
+    @cached_property
+    def t(self) -> Array:
+        """The step indices, (steps,)."""
+        return np.arange(self.trial.T)
+
+    @cached_property
+    def k(self) -> Array:
+        """The index of each step within its round, (steps,)."""
+        return np.asarray(np.maximum(self.t - self.trial.after, 0) % self.trial.H)
+
+    @cached_property
+    def last(self) -> Array:
+        """The last step of each step's round, (steps,)."""
+        return np.where(self.t < self.trial.after, self.t, self.t - self.k + self.trial.H - 1)
+
+    def start(self, u: Array) -> Array:
+        """Return the value at the first step of the round."""
+        return u[..., self.t - self.k, :, :]
+
+    def end(self, u: Array) -> Array:
+        """Return the value at the last step of the round."""
+        return u[..., self.last, :, :]
+
+    def initial(self, u: Array) -> Array:
+        """Return the value at t = 0."""
+        return u[..., 0 * self.t, :, :]
+
+    def scalar(self, value: float | Array) -> Array:
+        """Return a number, or one number per step, as a scalar."""
+        return np.broadcast_to(value, self.t.shape)[:, None, None].astype(float)
+
+    def iterate(self, first: Array, step: Callable[[Array, int], Array]) -> Array:
+        """Return the sequence u_0 = `first`, u_{t+1} = step(u_t, t)."""
+        found = [first]
+        for t in range(self.trial.T - 1):
+            found.append(step(found[-1], t))
+        return np.stack(found)
+
+    def momentum(self, u: Array) -> Array:
+        """Return m before each step of m <- mom m + u, from 0."""
+        return self.iterate(np.zeros_like(u[0]), lambda m, t: self.trial.mom * m + u[t])
+
+    # --- models and gradients ---
+
+    @property
+    def gam(self) -> float:
+        """The step size."""
+        return self.trial.gam
+
+    @cached_property
+    def y(self) -> Array:
+        """The points at which the gradients are computed."""
+        return self._recorded("y")
+
+    @cached_property
+    def v(self) -> Array:
+        """The mean or virtual model."""
+        return self._recorded("v")[:-1, None]
+
+    @cached_property
+    def e(self) -> Array:
+        """The residuals before each step; on a server, their sum."""
+        return self._recorded("e", np.zeros((self.trial.T + 1, *self.y.shape[1:])))[:-1]
+
+    @cached_property
+    def x(self) -> Array:
+        """The current models, which differ from y if gradients are delayed."""
+        return later(self.y, self.trial.late) if self.record.delays is None else self.v + self.e
+
+    @cached_property
+    def local(self) -> Array:
+        """The models after the gradient step, before communication."""
+        return np.asarray(self.x - self.gam * later(self.momentum(self.sampled)))
+
+    @cached_property
+    def star(self) -> Array:
+        """The minimizer."""
+        return np.broadcast_to(np.asarray(self.oracle.optimum), self.v.shape)
+
+    def gap(self, point: Array) -> Array:
+        """Return f(point) - f*, averaged over workers."""
+        return mean(self.oracle.value(point)[..., None]) - self.oracle.f_star
+
+    def gradient(self, point: Array) -> Array:
+        """Return grad f(point_i)."""
+        return self.oracle.gradient(point)
+
+    def gradients(self, point: Array) -> Array:
+        """Return grad f_i(point_i)."""
+        return self.oracle.gradients(np.broadcast_to(point, self.y.shape))
+
+    def stochastic(self, point: Array) -> Array:
+        """Return the stochastic gradients at `point`, with each step's random draws."""
+        return self.oracle.stochastic(np.broadcast_to(point, self.y.shape), self.draws)
+
+    @cached_property
+    def exact(self) -> Array:
+        """The gradients grad f_i(y_i)."""
+        return self.gradients(self.y)
+
+    @cached_property
+    def applied(self) -> Array:
+        """The recorded gradients; in pairwise gossip, n g_i for the active worker and else 0."""
+        return self._recorded("g")
+
+    @cached_property
+    def sampled(self) -> Array:
+        """The stochastic gradients of all workers."""
+        return self.stochastic(self.y) if self.trial.order == "pairs" else self.applied
+
+    @cached_property
+    def noise(self) -> Array:
+        """The gradient noise."""
+        return np.asarray(self.sampled - self.exact)
+
+    # --- compression ---
+
+    @cached_property
+    def decompressed(self) -> Array:
+        """The gradients as the receivers reconstruct them."""
+        return self._recorded("said", self.sampled)
+
+    @cached_property
+    def inputs(self) -> Array:
+        """The compressor inputs: gradients or, with local steps, model updates."""
+        inputs = self._recorded("wanted", self.sampled)
+        return inputs if self.trial.H == 1 else self.gam * self.end(inputs)
+
+    @cached_property
+    def errors(self) -> Array:
+        """The compression errors of the gradients or, with local steps, of the models."""
+        errors: Array = self.decompressed - self.sampled
+        return errors if self.trial.H == 1 else -self.gam * self.end(errors)
+
+    # --- graphs ---
+
+    @cached_property
+    def matrices(self) -> tuple[Array, ...]:
+        """One period of mixing matrices, without the consensus step size."""
+        name, n = self.trial.topology, self.y.shape[1]
+        if self.trial.order in COMPRESSED_ORDERS:
+            name, _ = graph_and_share(name)
+        return cycle(name, n) if name in TURNS else (shares(name, n),)
+
+    def mix(self, u: Array, ago: int = 0) -> Array:
+        """Return W u, with the matrix of `ago` steps earlier."""
+        w = np.stack(self.matrices)[(self.t - ago) % len(self.matrices)]
+        return np.asarray(w @ (u + np.zeros(self.y.shape)))
+
+    @cached_property
+    def root(self) -> Array:
+        """The square root S of I - W, for a symmetric W."""
+        values, vectors = np.linalg.eigh(np.eye(self.y.shape[1]) - self.matrices[0])
+        return np.asarray(vectors * np.sqrt(np.where(values > 1e-12, values, 0)) @ vectors.T)
+
+    @cached_property
+    def phi(self) -> Array:
+        """The Perron vector of the push-sum matrix, (n, 1)."""
+        return perron(self.matrices[0])[:, None]
+
+    @cached_property
+    def weights(self) -> Array:
+        """The push-sum weights w_i / sqrt(phi_i), scaled to a minimum of 1."""
+        w = self.iterate(np.ones_like(self.phi), lambda w, _: self.matrices[0] @ w)
+        scaled: Array = w / np.sqrt(self.phi)
+        return np.asarray(scaled / scaled.min())
+
+    # --- delays ---
+
+    @cached_property
+    def delays(self) -> Array:
+        """The delay of each step's gradient, (steps,)."""
+        return self._recorded("delays", np.minimum(self.t, self.trial.late))
+
+    @cached_property
+    def concurrency(self) -> int:
+        """The largest number of other gradients in flight."""
+        return Delays.of(self.delays).under_way
+
+    def read(self, u: Array) -> Array:
+        """Return the value at the time when the model was read."""
+        return u[..., self.t - self.delays, :, :]
+
+    def window(self, u: Array, length: int) -> Array:
+        """Return the values since the read, with leading zeros up to `length` terms."""
+        inside = self.scalar(self.delays)
+        return np.stack([np.where(j <= inside, earlier(u, j), 0) for j in range(length, 0, -1)])
+
+    def window_sum(self, u: Array) -> Array:
+        """Return the sum of the values since the read."""
+        return np.asarray(self.window(u, self.delays.max() + 1).sum(axis=0))
+
+    @cached_property
+    def senders(self) -> Array:
+        """Whether worker j sends the server's message of a step, (workers, steps, 1, 1)."""
+        worker = plans(self.trial)[0].worker
+        return np.stack([self.scalar(worker == j) for j in range(self.trial.n)])
+
+    @cached_property
+    def misplaced(self) -> Array:
+        """Entry (t, u) is 1 if update u is only in x_t, and -1 if it is only in the view y_t."""
+        clock, worker = np.divmod(self.t, self.trial.n)
+        visible = clock < observed(self.trial)[0].seen[:, worker]
+        return np.asarray((self.t < self.t[:, None]).astype(float) - visible)

@@ -1,0 +1,151 @@
+"""What a proof is about: a recursion, and the meaning of each name on its runs.
+
+A setting is part of a theorem's statement. `theory.proof.witness` runs its recursion and checks
+the side conditions of the proof with these values. `python -m theory show` prints the texts. A
+name that the proof defines itself needs no entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from theory.proof.runs import Array, Run, deviation, later, mean, square
+
+__all__ = ["AT_MODEL", "DELAYED", "DISPLACEMENT", "GOSSIP", "LAG", "NAMES", "SGD"]
+__all__ += ["STOCHASTIC", "TOP_K", "UNBIASED", "Meaning", "Setting", "gap_at", "partial_sums"]
+
+Value = Callable[[Run], Array]
+
+
+class Meaning(NamedTuple):
+    """A name in words and on a run. For an optimality gap, `point` is where f is evaluated."""
+
+    text: str
+    value: Value
+    point: Value | None = None
+
+
+def gap_at(text: str, point: Value) -> Meaning:
+    """Return the meaning f(point) - f*."""
+    return Meaning(text, lambda r: r.gap(point(r)), point)
+
+
+@dataclass(frozen=True, eq=False)
+class Setting:
+    """A recursion of `theory.dynamics` and the notation of a proof about it.
+
+    Parameters
+    ----------
+    names : mapping of str to Meaning
+        The vectors and scalars.
+    fields : mapping
+        The fields of `Trial` that select the recursion; none for synchronous SGD.
+    parameters : tuple of str
+        The symbols besides n and gam that the recursion depends on: sigma2 (gradient noise), H, Tp,
+        mom, tau, a, omega (DIANA's shifts), gc, m, Pw (a server) and Fd (stale views).
+    points : tuple of callable
+        Auxiliary points at which the proof takes gradients.
+    """
+
+    names: Mapping[str, Meaning]
+    fields: Mapping[str, Any] = field(default_factory=dict)
+    parameters: tuple[str, ...] = ()
+    points: tuple[Value, ...] = ()
+
+    @property
+    def recursion(self) -> tuple[object, ...]:
+        """What identifies the recursion, with or without noise."""
+        return dict(self.fields), set(self.parameters) - {"sigma2"}
+
+    def but(
+        self, *parameters: str, names: Mapping[str, Meaning] | None = None, **fields: Any
+    ) -> Setting:
+        """Return this setting with more parameters, and more or other names and fields."""
+        names, fields = {**self.names, **(names or {})}, {**self.fields, **fields}
+        return Setting(names, fields, (*self.parameters, *parameters), self.points)
+
+
+def partial_sums(name: str, text: str, terms: Value) -> dict[str, Meaning]:
+    """Return the meanings of a sum over j and of its partial sums."""
+    return {
+        name: Meaning(text, lambda r: terms(r).sum(axis=0)),
+        f"{name}_j": Meaning(
+            f"the sum of the first j terms of {name}", lambda r: terms(r).cumsum(axis=0) - terms(r)
+        ),
+    }
+
+
+NAMES = {
+    "F": gap_at("f(v) - f*", lambda r: r.v),
+    "F'": gap_at("f(v) - f* after the step", lambda r: later(r.v)),
+    "f(y) - f*": gap_at(
+        "the gap at y = v - (1/L) mean g", lambda r: r.v - mean(r.exact) / r.values["L"]
+    ),
+    "mean_i f(x_i) - f*": gap_at("the mean gap of the workers' models", lambda r: r.y),
+    "z": Meaning("x_i - x*", lambda r: r.x - r.star),
+    "z0": Meaning("x_0 - x*", lambda r: r.initial(r.v) - r.star),
+    "zv": Meaning("v - x*", lambda r: r.v - r.star),
+    "x": Meaning("the models x_i", lambda r: r.x),
+    "x'": Meaning("the models after the step", lambda r: later(r.x)),
+    "r": Meaning("y_i - v", lambda r: r.y - r.v),
+    "g": Meaning("grad f_i(y_i), the exact gradients", lambda r: r.exact),
+    "g*": Meaning("grad f_i(x*)", lambda r: r.gradients(r.star)),
+    "h": Meaning("grad f(v)", lambda r: r.gradient(r.v)),
+    "u": Meaning("grad f_i(y_i) - grad f_i(v)", lambda r: r.exact - r.gradients(r.v)),
+    "w": Meaning("grad f_i(v) - grad f(v)", lambda r: deviation(r.gradients(r.v))),
+    "xi": Meaning("the gradient noise: stochastic minus exact gradient", lambda r: r.noise),
+    "noise": Meaning("(1/n) sum_i E|xi_i|^2", lambda r: square(r.noise)),
+    "q": Meaning("the compression errors", lambda r: r.errors),
+    "Var q": Meaning("(1/n) sum_i E|q_i|^2", lambda r: square(r.errors)),
+    "e": Meaning("the residuals before communication", lambda r: r.e),
+    "e'": Meaning("the residuals after communication", lambda r: r.end(later(r.e))),
+    "s": Meaning("the models at the start of the round", lambda r: r.start(r.x)),
+    "s'": Meaning("the models at the start of the next round", lambda r: r.end(later(r.x))),
+    "x_H": Meaning("the models after H steps, before communication", lambda r: r.end(r.local)),
+    "W x": Meaning("the models after plain gossip", lambda r: r.mix(r.x)),
+    "W z": Meaning("z after plain gossip", lambda r: r.mix(r.x - r.star)),
+    "growth": Meaning(
+        "the asymptotic growth factor per step", lambda r: r.scalar(r.values["growth"])
+    ),
+}
+AT_MODEL = {
+    "h": Meaning("grad f(x)", lambda r: r.gradient(r.x)),
+    "w": Meaning("grad f_i(x) - grad f(x)", lambda r: deviation(r.gradients(r.x))),
+}
+STOCHASTIC = {"g": Meaning("the stochastic gradients at y_i", lambda r: r.sampled)}
+DISPLACEMENT = STOCHASTIC | {
+    "m": Meaning("the momentum buffers", lambda r: r.momentum(r.sampled)),
+    "d": Meaning("the local update since the start of the round", lambda r: r.start(r.x) - r.x),
+    "d_H": Meaning("the local update of the whole round", lambda r: r.start(r.x) - r.end(r.local)),
+    "F+": gap_at("f(v) - f* after the step, before any communication", lambda r: mean(r.local)),
+    "F_H": gap_at("f(v) - f* before the round's communication", lambda r: r.end(mean(r.local))),
+    "F''": gap_at("f(v) - f* after the round's communication", lambda r: r.end(later(r.v))),
+    "h_H": Meaning(
+        "grad f(v) before the round's communication", lambda r: r.gradient(r.end(mean(r.local)))
+    ),
+}
+DELAYED = {
+    "tau_t": Meaning("the delay of this step's gradient", lambda r: r.scalar(r.delays)),
+    "max tau": Meaning("the largest delay", lambda r: r.scalar(r.delays.max())),
+}
+LAG = {
+    **DELAYED,
+    **STOCHASTIC,
+    **partial_sums(
+        "w",
+        "the change of v since the read",
+        lambda r: r.window(later(r.v) - r.v, int(r.values["tau"])),
+    ),
+    "g_j": Meaning(
+        "the stochastic gradients of step j since the read",
+        lambda r: r.window(r.sampled, int(r.values["tau"])),
+    ),
+    "o_read": Meaning("x_i - v at the time of the read", lambda r: r.read(r.x - r.v)),
+}
+
+TOP_K: dict[str, Any] = {"compressor": "topk", "k": 2}
+UNBIASED: dict[str, Any] = {"compressor": "qsgd", "k": 2, "memory": 0}
+SGD = Setting(NAMES, parameters=("sigma2",))
+GOSSIP = SGD.but(topology="ring")

@@ -1,0 +1,133 @@
+"""Whether a finished derivation proves its theorem.
+
+It does if it has no gaps, its side conditions hold on runs of the theorem's recursion, and the
+bound that it returns is one that the kernel derived for the theorem's measure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+import numpy as np
+import sympy as sp
+
+from theory import catalogue
+from theory.proof.algebra import same
+from theory.proof.derivation import Proof
+from theory.proof.facts import Obligation, Refused, Scope, varies
+from theory.proof.obligations import CONDITIONS, divides
+from theory.proof.runs import Array, Run, dot, later, square
+from theory.proof.setting import Setting
+from theory.proof.witness import Witness, runs
+from theory.statement import Assumption, Measure
+from theory.symbols import symbol
+from theory.theorem import Theorem
+
+__all__ = ["objections", "setting_of", "side_conditions"]
+
+_AVERAGE = (Scope.AVERAGE, Scope.ROUND_AVERAGE, Scope.ALWAYS)
+_LAST = (Scope.LAST, Scope.ALWAYS)
+
+
+def _cut(r: Run) -> Array:
+    norm = np.sqrt(square(r.gradient(r.v)))
+    return np.asarray(np.minimum(norm, r.trial.clip or np.nan) * norm)
+
+
+_MEASURES: dict[Measure, tuple[tuple[Scope, ...], Callable[[Run], Array]]] = {
+    Measure.GRADSQ: (_AVERAGE, lambda r: square(r.gradient(r.v))),
+    Measure.GRADSQ_X: (_AVERAGE, lambda r: square(r.gradient(r.x))),
+    Measure.GRAD1: (_AVERAGE, lambda r: dot(r.gradient(r.v), np.sign(r.gradient(r.v)))),
+    Measure.CUT: (_AVERAGE, _cut),
+    Measure.GAP: (_AVERAGE, lambda r: r.gap(r.v)),
+    Measure.GAP_X: (_AVERAGE, lambda r: r.gap(r.x)),
+    Measure.LAST_GAP: (_LAST, lambda r: r.gap(later(r.x))),
+    Measure.DIST: (_LAST, lambda r: square(later(r.v) - r.star)),
+    Measure.DIST_X: (_LAST, lambda r: square(later(r.x) - r.star)),
+    Measure.CONSENSUS: (_LAST, lambda r: np.sqrt(square(later(r.x) - r.initial(r.v)))),
+    Measure.GROWTH: (_LAST, lambda r: r.scalar(r.values["growth"])),
+    Measure.GROWTH_X: (_LAST, lambda r: r.scalar(r.values["growth"])),
+}
+
+
+def setting_of(theorem: Theorem) -> Setting | None:
+    """Return the theorem's setting, or that of a theorem with the same statement."""
+    alike = (
+        known
+        for key in ("name", "derive", "statement")
+        for known in catalogue.THEOREMS.values()
+        if getattr(known, key) == getattr(theorem, key) and known.statement == theorem.statement
+    )
+    return theorem.setting or next((known.setting for known in alike), None)
+
+
+def _text(obligation: Obligation) -> str:
+    condition = CONDITIONS.get(obligation.name)
+    if condition is None:
+        return f"the axiom {obligation.name} has an entry in theory.proof.obligations"
+    return condition.text.format(*obligation.arguments)
+
+
+def side_conditions(proof: Proof) -> list[tuple[int, str]]:
+    """Return the side conditions of a derivation in words, each with the number of its step."""
+    return [(one.line, text) for one in proof._facts.obligations if (text := _text(one))]
+
+
+def objections(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[str]:
+    """Return why `proof`, which returned `bound`, does not prove it; empty if it does."""
+    found = [f"step {line.number} is not derived: {line.claim}" for line in proof._facts.gaps]
+    setting = setting_of(theorem)
+    if setting is None:
+        return [
+            *found,
+            "the theorem names no recursion: set Theorem.setting (theory.proof.setting)",
+        ]
+    stated = [x.setting for x in catalogue.THEOREMS.values() if x.statement == theorem.statement]
+    if stated and not any(x and x.recursion == setting.recursion for x in stated):
+        found.append("the setting's recursion is not the one that the statement describes")
+    if any(map(varies, (bound, *proof.domain.conditions))):
+        found.append("the bound or a condition depends on the step index t or k")
+    for run in runs(setting, Assumption.EQUAL in theorem.assumes):
+        found += _on_run(theorem, proof, bound, Witness(setting, proof._facts, run))
+    return list(dict.fromkeys(found))
+
+
+def _on_run(theorem: Theorem, proof: Proof, bound: sp.Expr, w: Witness) -> Iterator[str]:
+    for one in w.facts.obligations:
+        where = f"step {one.line} ({w.facts.lines[one.line - 1].label})"
+        w.line = one.line
+        try:
+            if one.name not in CONDITIONS or not CONDITIONS[one.name].holds(w, *one.arguments):
+                yield f"{where}: side condition fails on the recursion: {_text(one)}"
+        except Refused as refusal:
+            yield f"{where}: {refusal}"
+    r, (scopes, measure) = w.run, _MEASURES[theorem.measure]
+    if not _concluded(w, measure(r), bound, scopes):
+        yield f"no step derives the returned bound for {theorem.measure.value}"
+    if proof.perturbation is not None:
+        # With plain error feedback y - v is the mean residual, so the residuals bound it too.
+        larger = [square(r.y - r.v)] + [square(r.e)] * w.part_of(r.y - r.v, r.e)
+        if not any(_concluded(w, value, proof.perturbation, _AVERAGE) for value in larger):
+            yield "no step derives the returned bound for the perturbation"
+
+
+def _concluded(w: Witness, value: Array, bound: sp.Expr, scopes: tuple[Scope, ...]) -> bool:
+    """Return whether the kernel derived `bound` for an atom that equals `value` on the run."""
+    r = w.run
+    steps = r.t == r.last if scopes is _LAST and divides(w) else True
+    single = {symbol("n"): 1} if r.trial.staleness is not None else {}  # one gradient per step
+    for atom, known in reversed(w.facts.bounds.items()):
+        try:
+            if not w.equal(atom, value, steps):
+                continue
+        except Refused:
+            continue
+        for derived, line in reversed(known):
+            written = w.facts.expanded(derived).subs(single)
+            if (
+                line.scope in scopes
+                and not varies(written)
+                and (written == bound or same(written, bound))
+            ):
+                return True
+    return False

@@ -1,0 +1,280 @@
+"""Runs of a theorem's recursion on which the side conditions of its proof are tested.
+
+Side conditions are identities, such as "this vector is the step that the recursion takes". They
+are tested at every step of a run, to rounding error, with no statistics. The runs are generic, so
+that nothing holds by accident: the objectives are not quadratic and differ between workers, and
+the two runs share no parameter value. They use `simulate`, as the trials do.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import cache, cached_property
+from typing import Any
+
+import numpy as np
+import sympy as sp
+
+from theory.dynamics.simulate import draw, simulate
+from theory.empirical.trial import Trial
+from theory.proof.facts import Facts, Refused, Root, Scope, varies
+from theory.proof.forms import ONE, Atom, Base, Form, Inner, Norm, Scalar, Vector
+from theory.proof.runs import Array, Run, deviation, dot, later, mean, square
+from theory.proof.setting import Setting
+from theory.symbols import LOCALS, MEANING
+from theory.testbed import Base as Problem
+from theory.testbed import Floats, Synthetic
+
+__all__ = ["TOLERANCE", "Witness", "runs"]
+
+TOLERANCE = 1e-11  # absolute; the quantities of a run are of order 1
+_SCALE = 1e5  # a coefficient beyond this or its inverse could hide an error below the tolerance
+_OPERATIONS: dict[type, Callable[..., Any]] = {
+    sp.Add: lambda *terms: sum(terms),
+    sp.Mul: lambda *factors: math.prod(factors),
+    sp.Pow: np.float_power,
+    sp.Abs: np.abs,
+    sp.exp: np.exp,
+    sp.log: np.log,
+}
+_PARAMETERS: tuple[dict[str, Any], ...] = (
+    {"n": 5, "H": 3, "Tp": 4, "tau": 2, "m": 3, "s": 1, "a": 9.3, "gam": 0.113, "rounds": 6},
+    {"n": 9, "H": 5, "Tp": 2, "tau": 6, "m": 4, "s": 2, "a": 13.7, "gam": 0.071, "rounds": 7},
+)
+
+
+@dataclass(frozen=True)
+class _Generic(Synthetic):
+    """f_i = sum_j a_ij (sqrt(1 + x_j^2) - 1) + <b_i, x>, where the b_i sum to 0."""
+
+    a: Floats
+    b: Floats
+
+    @property
+    def x0(self) -> Floats:
+        return np.linspace(-0.7, 1.3, self.d) * self.radius
+
+    def value(self, v: Floats) -> Floats:
+        return np.asarray((np.hypot(1, v) - 1) @ self.a.mean(axis=0))
+
+    def gradient(self, v: Floats) -> Floats:
+        return np.asarray(self.a.mean(axis=0) * v / np.hypot(1, v))
+
+    def gradients(self, y: Floats) -> Floats:
+        return np.asarray(self.a * y / np.hypot(1, y) + self.b)
+
+
+class _GenericTrial(Trial):
+    """A trial on `_Generic`; `options` holds the symbols' values."""
+
+    def oracle(self) -> Problem:
+        n, d, values = self.n if self.staleness is None else 1, 6, self.options
+        rng = np.random.default_rng(self.n)
+        a, b = rng.uniform(0.3, 1, (2, 1 if values["equal"] else n, d))
+        return _Generic(n, d, 1.0, values["sigma2"], 0.0, values["R2"] + 1, a, deviation(b))
+
+    def steps(self) -> Floats:
+        if self.offset is None:
+            return super().steps()
+        return np.asarray(1 / (self.options["mu"] * (np.arange(self.T) + self.offset)))
+
+
+@cache
+def runs(setting: Setting, equal: bool) -> tuple[Run, ...]:
+    """Run the recursion of `setting` twice; with `equal`, all workers have one objective."""
+    return tuple(_run(setting, equal, chosen) for chosen in _PARAMETERS)
+
+
+def _run(setting: Setting, equal: bool, chosen: dict[str, Any]) -> Run:
+    # A symbol that does not affect the run gets an arbitrary value, never a neutral one like H = 1.
+    rng, free = random.Random(chosen["n"]), setting.parameters
+    values: dict[str, Any] = {name: rng.uniform(0.3, 0.8) for name in (*MEANING, "growth")}
+    values |= {name: chosen[name] for name in ("n", "gam", *free) if name in chosen}
+    if "m" in free:
+        values["n"] = 2 ** values["m"]
+    direct = {"H": "H", "Tp": "after", "tau": "late", "mom": "mom", "a": "offset"}
+    fields = {direct[name]: values[name] for name in free if name in direct} | dict(setting.fields)
+    if chosen is _PARAMETERS[1]:  # nothing may rely on a symmetric W or an orthogonal residual
+        if fields.get("topology") == "ring" and fields.get("order") != "pairs":
+            fields["topology"] = "exponential"
+        if fields.get("compressor") == "topk":
+            fields["compressor"] = "damped"
+    n, period = values["n"], chosen["H"]
+    values["T"] = fields.get("after", 0) + chosen["rounds"] * period
+    steps = values["T"] + 3 * period
+    if "omega" in free:
+        fields["refers"] = 1 / (1 + values["omega"])
+    if "gc" in free:
+        fields["topology"] += f",gamma={values['gc']}"
+    if "Pw" in free:
+        s = fields["staleness"] = chosen["s"]
+        values |= {"Pw": n, "n": 1, "s": s, "tau": (2 * s + 1) * (n - 1)}
+        steps = n * math.ceil(steps / n)
+    if "Fd" in free:
+        fields["falling"] = values["Fd"] / math.sqrt(2 * values["G2"] * (values["s"] + 1) * n)
+    if "problem" in fields:
+        trial = Trial("", n=n, T=steps, gam=values["gam"], seeds=1, **fields)
+    else:
+        options = values | {"equal": equal, "sigma2": values["sigma2"] * ("sigma2" in free)}
+        trial = _GenericTrial("", "generic", n, steps, values["gam"], options, seeds=1, **fields)
+    oracle = trial.oracle()
+    draws = draw(replace(trial, n=oracle.n), oracle)[0]
+    run = Run(trial, oracle, simulate(trial), draws, values)
+    initial = {
+        "Delta": run.gap(run.v),
+        "R2": square(run.v - run.star),
+        "zs": square(run.gradients(run.star)),
+        "G0": square(run.decompressed - run.exact),
+        "C0": np.sqrt(square(run.y - run.v)),  # per worker, like the consensus distance
+        "B0": np.sqrt(square(run.gam * run.inputs)),
+    }
+    return replace(run, values=values | {x: u[0].item() for x, u in initial.items()})
+
+
+class Witness:
+    """The values of a derivation's names on one run.
+
+    Raises
+    ------
+    Refused
+        From any method, if a name has no meaning.
+    """
+
+    def __init__(self, setting: Setting, facts: Facts, run: Run) -> None:
+        self.setting, self.facts, self.run = setting, facts, run
+        self.line = 0  # the step under test, which may rely only on those before it
+        self.steps = int(run.values["T"])
+        self._values: dict[Base | Scalar, Array | None] = {ONE: run.scalar(1)}
+
+    def __call__(self, thing: Vector | Form | Root | Base | Atom | sp.Expr | Array) -> Array:
+        """Return the value of `thing` at every step."""
+        match thing:
+            case np.ndarray():
+                return thing
+            case int() | float():
+                return self.run.scalar(thing)
+            case Vector() | Form():
+                terms = (self(sp.sympify(c)) * self(x) for x, c in thing.terms.items() if c != 0)
+                return sum(terms, self.run.scalar(0))
+            case Root():
+                return np.asarray(np.sqrt(self(thing.form)))
+            case Inner():
+                return dot(self(thing.left), self(thing.right))
+            case Norm():
+                return np.asarray(np.sqrt(square(self(thing.base))))
+            case Base() | Scalar():
+                if thing not in self._values:
+                    self._values[thing] = None
+                    try:
+                        self._values[thing] = self._named(thing)
+                    except Refused:
+                        del self._values[thing]
+                        raise
+                if (found := self._values[thing]) is None:
+                    raise Refused(f"the definition of {thing} is circular")
+                return found
+        return self.run.scalar(self._number(self.facts.expanded(thing)))
+
+    def _number(self, e: sp.Expr) -> Any:
+        if e.is_Symbol and e == LOCALS.get(e.name):
+            return getattr(self.run, e.name) if varies(e) else self.run.values[e.name]
+        if e.is_Number and e.is_finite:
+            if max(map(abs, sp.Rational(e).as_numer_denom())) > _SCALE:
+                raise Refused(f"{e} has too many digits to be tested on a run")
+            return float(e)
+        if e.func not in _OPERATIONS:
+            raise Refused(f"{e} has no value on a run")
+        with np.errstate(all="ignore"):  # NaN equals nothing
+            value = _OPERATIONS[e.func](*map(self._number, e.args))
+        if 0 < np.abs(value).max() < 1 / _SCALE or np.abs(value).max() > _SCALE:
+            raise Refused(f"{e} is too small or too large to be tested on a run")
+        return value
+
+    def _named(self, name: Base | Scalar) -> Array:
+        definitions = self.facts.definitions
+        if name.name in self.setting.names:
+            value = self.setting.names[name.name].value(self.run)
+        elif name in definitions:
+            value = self(definitions[name])
+            if TOLERANCE / 100 < np.abs(value).max() < 1 / _SCALE:
+                raise Refused(f"{name} is too small to be tested on a run")
+        elif isinstance(name, Base) and name._replace(part="whole") in definitions:
+            value = self(name._replace(part="whole"))
+        else:
+            raise Refused(f"{name} is defined neither in the proof nor in the theorem's setting")
+        if isinstance(name, Scalar):
+            if value.shape[-2:] != (1, 1) or (value < -TOLERANCE).any():
+                raise Refused(f"{name} is not a non-negative number")
+            return value
+        return (
+            value
+            if name.part == "whole"
+            else {"mean": mean, "deviation": deviation}[name.part](value)
+        )
+
+    def equal(self, left: Any, right: Any, where: Array | bool = True) -> bool:
+        """Return whether two things agree at all steps t < T, or at those in the mask `where`."""
+        difference = (self(left) - self(right))[..., (self.run.t < self.steps) & where, :, :]
+        return bool((np.abs(difference) <= TOLERANCE).all())
+
+    def part_of(self, part: Any, stack: Any) -> bool:
+        """Return whether `part` is `stack`, its mean or its deviation."""
+        u = self(stack)
+        return any(self.equal(part, one) for one in (u, mean(u), deviation(u)))
+
+    def point(self, gap: Scalar) -> Array:
+        """Return the point at which `gap` evaluates f - f*."""
+        meaning = self.setting.names.get(getattr(gap, "name", ""))
+        if meaning is None or meaning.point is None:
+            raise Refused(f"{gap} is not a value of f - f*")
+        return meaning.point(self.run)
+
+    @cached_property
+    def points(self) -> list[Array]:
+        """The points at which a proof may take gradients."""
+        r = self.run
+        usual = [r.y, r.v, r.star, later(r.y), r.initial(r.v)]
+        return usual + [point(r) for point in self.setting.points]
+
+    def bounded_by(self, bound: sp.Expr) -> list[Atom]:
+        """Return the atoms for which the proof has derived the constant `bound` at every step."""
+        if varies(bound := self.facts.written(bound)):
+            return []
+        return [
+            atom
+            for atom, known in self.facts.bounds.items()
+            if any(
+                value == bound and line.scope is Scope.ALWAYS and line.number < self.line
+                for value, line in known
+            )
+        ]
+
+    def predictable(self, vector: Vector, event: str) -> bool:
+        """Return whether `vector` is fixed before `event`: "noise", "worker" or "compression".
+
+        Everything recorded from the event onwards is replaced by NaN, which must not reach it.
+        """
+        r = self.run
+        steps = r.t[self.steps - r.trial.H : self.steps]
+        for t in steps:
+            at = int(r.last[t]) if event == "compression" else int(t)
+            unknown = {"y": 1, "v": 1, "e": 1, "said": 0}
+            unknown |= dict.fromkeys(("g", "wanted"), int(event == "compression"))
+            hidden = {x: _hidden(getattr(r.record, x), at + wait) for x, wait in unknown.items()}
+            past = replace(r, record=replace(r.record, **hidden))
+            if event == "noise":  # the draws may be indices, so change them instead
+                past = replace(past, draws=np.concatenate((r.draws[:t], r.draws[t - 1 : -1])))
+            if not self.equal(vector, Witness(self.setting, self.facts, past)(vector), r.t == t):
+                return False
+        return True
+
+
+def _hidden(recorded: Array | None, step: int) -> Any:
+    if recorded is None:
+        return None
+    hidden = recorded.copy()
+    hidden[:, step:] = np.nan
+    return hidden

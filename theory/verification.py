@@ -1,0 +1,90 @@
+"""The command `python -m theory verify`: all checks on all cores, with progress."""
+
+from __future__ import annotations
+
+import gc
+import json
+import os
+import signal
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor, as_completed
+from functools import partial
+from multiprocessing import get_context
+from pathlib import Path
+
+from rich.console import Console
+
+from theory.catalogue import THEOREMS
+from theory.compressors.outcomes import all_objections
+from theory.proof.basis import foundation_problems
+from theory.report import Report, as_json, foundations, table, verify
+
+__all__ = ["run"]
+
+Result = Report | list[str]  # of a theorem, or the failures of a check that belongs to none
+
+
+def run(
+    console: Console,
+    names: Sequence[str] = (),
+    *,
+    quick: bool = False,
+    quiet: bool = False,
+    file: Path | None = None,
+) -> int:
+    """Verify the theorems `names`, or everything; return 0 if all checks pass and else 1."""
+    tasks: dict[str, Callable[[], Result]] = {}
+    if not names:
+        tasks = {
+            "compressor constants": all_objections,
+            "axioms and identities": foundation_problems,
+        }
+    tasks |= {name: partial(verify, name, quick) for name in names or THEOREMS}
+    results, began = {}, time.monotonic()
+    write = partial(console.print, markup=False, highlight=False, soft_wrap=True)
+    write(f"verifying {', '.join(tasks) if names else f'{len(THEOREMS)} theorems'}")
+    for name, result in _completed(tasks):
+        results[name] = result
+        progress = f"{len(results)}/{len(tasks)}, {time.monotonic() - began:.0f} s"
+        write(f"{name}: {'FAILS' if _problems(result) else 'holds'}  [{progress}]")
+    reports = [result for name in tasks if isinstance(result := results[name], Report)]
+    if not quiet:
+        write("\nProofs with machine-checked algebra (in full: python -m theory show NAME)")
+        for report in reports:
+            write(report.name, style="bold")
+            console.print(foundations(report))
+        console.print("", table(reports))
+        if quick:
+            write("not checked (--quick): mutants and slopes")
+    problems = [f"{name}: {problem}" for name in tasks for problem in _problems(results[name])]
+    for problem in problems:
+        write(problem)
+    if file:
+        text = json.dumps([as_json(report) for report in reports], indent=1, allow_nan=False)
+        unfinished = file.with_name(file.name + ".tmp")
+        unfinished.write_text(text + "\n", "utf-8")
+        unfinished.replace(file)
+    return int(bool(problems))
+
+
+def _problems(result: Result) -> Sequence[str]:
+    return result.problems if isinstance(result, Report) else result
+
+
+def _start_worker() -> None:
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # end silently; the parent reports it
+    gc.freeze()
+    gc.set_threshold(50_000, 20, 100)  # the memoized algebra is large and never garbage
+
+
+def _completed(tasks: dict[str, Callable[[], Result]]) -> Iterator[tuple[str, Result]]:
+    """Yield the results as they arrive. Forked workers inherit the catalogue."""
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
+    pool = ProcessPoolExecutor(min(cores or 1, len(tasks)), get_context("fork"), _start_worker)
+    try:
+        futures = {pool.submit(task): name for name, task in tasks.items()}
+        for future in as_completed(futures):
+            yield futures[future], future.result()
+    finally:
+        pool.shutdown(cancel_futures=True)
