@@ -331,6 +331,13 @@ def _records(path: Path, lines: Sequence[Line], separator: str) -> Iterator[_Rec
         raise file_error(path, lines[start].number, str(error), "Check the quotes") from error
 
 
+def _is_plain_grid(lines: Sequence[Line]) -> bool:
+    """Whether the lines have equally many plain numbers, between any mix of spaces and tabs."""
+    texts = [line.text for line in lines[:SAMPLE]]
+    widths = {len(text.split()) for text in texts}
+    return len(widths) == 1 and all(re.fullmatch(r"[-+.\deE\s]+", text) for text in texts)
+
+
 def _separator(lines: Sequence[Line]) -> str:
     """Return the first separator that most lines contain outside quotes."""
     texts = [re.sub(r'"[^"]*"', "_", line.text).strip() for line in lines[:SAMPLE]]
@@ -437,6 +444,8 @@ def parse_table(
     lines, comments = split_lines(path, text, max_rows)
     if lines and (hint := re.fullmatch(r'"?sep=([\t;|, :])"?\s*', lines[0].text)):  # for Excel
         separator, lines = hint[1], lines[1:]
+    elif not numeric_header and _is_plain_grid(lines):
+        separator = " "
     separator = separator or _separator(lines)
     sample = list(islice(_records(path, lines, separator), SAMPLE))
     if not sample:

@@ -45,7 +45,7 @@ class LayerTimes:
 def seconds_by_layer(times: LayerTimes, names: tuple[str, ...]) -> Array:
     """Return the seconds (L,) of the layers `names`; ConfigurationError if they do not fit."""
     path, seconds = times.path, times.seconds
-    for k in np.flatnonzero(~(np.isfinite(seconds) & (seconds >= 0))):
+    for k in np.flatnonzero(~(np.isfinite(seconds) & (seconds >= 0))).tolist():
         cause = f"time {k + 1} is {seconds[k]}, not a finite number of at least 0"
         raise file_error(path, times.lines[k] if times.lines else None, cause, REMEDY)
     if times.zero_first and len(seconds) == len(names) + 1:
@@ -96,7 +96,8 @@ def _uncommented_header(text: str) -> str:
     if first.startswith("#") and row.strip():
         width = len(re.split(r"[,;\s]+", row.strip()))
         cells = re.split(r"[,;\s]+", names.strip()) if width > 1 else [names]
-        if len(cells) == width and {*map(field_key, cells)} & {*BACKWARD, *TIME}:
+        several_rows = width == 1 or "\n" in rest.strip()  # one row holds a time for each layer
+        if several_rows and len(cells) == width and {*map(field_key, cells)} & {*BACKWARD, *TIME}:
             return f"{names}\n{rest}"
     return text
 

@@ -53,6 +53,7 @@ UNWEIGHTED_FORMS = {
     "one_based.txt": edges("{} {}\n", first=1),
     "both_ways.txt": edges("{0}\t{1}\n{1} {0}\n", "# FromNodeId\tToNodeId\n"),
     "excel.csv": edges("{};{};\r\n", "Our lab;;\r\n;;\r\n Source ;TARGET;\r\n", "utf-16"),
+    "indented.txt": edges("{}\t{}\n", "\t"),
     "bom.txt": edges("{} {}\r", encoding="utf-8-sig"),
     "gephi.csv": edges("{},{},Undirected,1\n", "Source,Target,Type,Weight\n"),
 }

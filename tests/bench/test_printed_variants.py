@@ -1,0 +1,43 @@
+"""`--variant` accepts what the bench prints as a variant, with the same meaning."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from bench.advise.command import setting_of
+from bench.advise.methods import methods
+from bench.cli import parse
+from bench.harness.variants import NAMED, Entry, entry
+from bench.options import Options
+from bench.perfmodel.cluster import read, shipped
+from mpiddl.recipes import recipes
+
+
+def test_row_names_parse_back():
+    lines = [*NAMED.values(), *(str(recipes.parse(name)) for name in recipes)]
+    for line in [*lines, "bsp / gossip:graphs/Ours.txt / identity / whole"]:
+        assert entry(line) == entry(Entry(line).name) == Entry(line)
+    for name in (*NAMED, *recipes):
+        assert entry(f" {name.upper()} ") == entry(name)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_advised_methods_parse_back(seed):
+    rng = random.Random(seed)
+    options = Options("advise", model="vgg16", nodes=rng.randint(2, 64))
+    for method in methods(setting_of(options, read(rng.choice([*shipped().values()])))):
+        full, short = entry(method.line).plain, entry(method.named).plain
+        architecture = full.architecture
+        if method.kind == "allreduce":  # the short name leaves out the collective and the schedule
+            architecture = replace(architecture, collective=short.architecture.collective)
+        assert short == replace(full, architecture=architecture, schedule=short.schedule)
+
+
+def test_an_unknown_compressor_points_to_plugins(capsys):
+    for text, hinted in (("bsp / ps / mine:8", True), ("bsp / mine", False)):
+        with pytest.raises(SystemExit):
+            parse(["--variant", text])
+        assert ("load your own with --plugin" in capsys.readouterr().err) == hinted
