@@ -44,6 +44,12 @@ class _Operation(Request):
         self.node, self.key, self.steps = node, key, steps
         self.proposal = PROPOSAL.pack(key, x.size, x.dtype.char.encode())
 
+    def restart(self) -> None:
+        """Run this completed operation again."""
+        self.done = False
+        self.node.pending.append(self)
+        self.node.poll()
+
     @property
     def label(self) -> str:
         return f"shared-memory all-reduce with {format_ranks(self.node.awaited())}, {self.name}"
@@ -146,8 +152,7 @@ class Node:
     def start(self, key: int, name: str, x: Array, steps: Callable[[], Steps]) -> Request:
         """Start an operation on `x`; those with equal `key` are matched in the order of starts."""
         operation = _Operation(self, key, name, x, steps)
-        self.pending.append(operation)
-        self.poll()
+        operation.restart()
         return operation
 
     def poll(self) -> bool:

@@ -70,8 +70,12 @@ class Slots:
         divide(np.add(left, right, out), divisor)
 
     def _replicated_views(self, x: Array) -> Any:
-        tables = self._short.view(x.dtype)[:, :, : x.size]
-        return [(table[self.index], *self._sum.levels(table)) for table in tables]
+        n, row = self.size, self.index
+        tables = [half.reshape(-1)[: n * x.nbytes].view(x.dtype) for half in self._short]
+        tables = [table.reshape(n, x.size) for table in tables]
+        if reverse := n.bit_count() == 1:
+            row = int(f"{row:0{n.bit_length() - 1}b}"[::-1], 2)
+        return [(table[row], *self._sum.levels(table, reverse)) for table in tables]
 
     def _sharded(self, x: Array, out: Array, divisor: int) -> Steps:
         mine, shard, result, additions, left, right = self._cached(Slots._sharded_views, x)

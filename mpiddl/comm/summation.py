@@ -75,10 +75,11 @@ class RowSum:
         else:
             self._by_block(table, out, divisor)
 
-    def levels(self, table: Array) -> tuple[list[Any], Array, Array]:
+    def levels(self, table: Array, bit_reversed: bool = False) -> tuple[list[Any], Array, Array]:
         """Plan the sum of `table` (n > 1, b), of at most `BLOCK` bytes, with one call per level.
 
         Returns the (left, right, target) of each addition, and the two rows that remain to add.
+        If 2^k rows are in `bit_reversed` order, each level adds contiguous halves, which is faster.
         """
         additions, extra, entries = [], self._extra, table.shape[1]
         scratch = iter(self._scratch.view(table.dtype))
@@ -94,7 +95,8 @@ class RowSum:
             table = leaves
         while len(table) > 2:
             sums = target(len(table) // 2)
-            additions.append((table[::2], table[1::2], sums))
+            left, right = np.split(table, 2) if bit_reversed else (table[::2], table[1::2])
+            additions.append((left, right, sums))
             table = sums
         return additions, table[0], table[1]
 

@@ -24,7 +24,7 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl.comm import Communicator
+from mpiddl.comm import Communicator, Request
 from mpiddl.comm.buffers import require_target
 from mpiddl.comm.collectives import allreduces, collective, halving_doubling
 from mpiddl.comm.collectives.blocks import blocks
@@ -32,7 +32,7 @@ from mpiddl.comm.collectives.subgroup import among
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.node import Node
 
-__all__ = ["allreduce", "between_nodes", "count_shards"]
+__all__ = ["PersistentMean", "allreduce", "between_nodes", "count_shards"]
 
 PIECE, MESSAGE = 2 << 20, 128 << 10  # least bytes of a pipelined piece, and of its part per rank
 LONG = 32 << 10  # bytes per rank from which the ring beats folding to a power of two
@@ -70,6 +70,43 @@ def allreduce(
 
 
 allreduces.register("auto")(allreduce)  # as a decorator it would hide `out` and `mean` from mypy
+
+
+class PersistentMean:
+    """The repeated mean of vectors like `like` (b,) on one node, one at a time and with tag 0.
+
+    Like a persistent MPI request it is set up once, and needs no task. That matters for small
+    models, whose rounds are mostly Python overhead.
+    """
+
+    def __init__(self, comm: Any, like: Array) -> None:
+        self._comm, self._x = comm, np.empty_like(like)
+        self._transfers = halving_doubling.transfers(comm.rank, comm.size, like.size, like.itemsize)
+        self._request: Any = None
+
+    @staticmethod
+    def supports(comm: Any, like: Array) -> bool:
+        """Return whether all ranks share memory and `like` is a host array; collective."""
+        node = comm.node() if comm.size > 1 and hasattr(comm, "node") else None
+        return bool(node and node.shares and node.size == comm.size and type(like) is np.ndarray)
+
+    def start(self, v: Array) -> Request:
+        """Start averaging a copy of `v` (b,)."""
+        comm, x = self._comm, self._x
+        x[...] = v
+        if self._request is None:
+            steps = partial(comm.node().slots.allreduce, x, x, comm.size)
+            self._request = comm.on_node(x, 0, steps)
+        else:
+            self._request.restart()
+        request: Request = self._request
+        return request
+
+    def take(self) -> Task[Array]:
+        """Count the completed all-reduce and return its mean (b,), valid until the next `start`."""
+        yield from ()
+        self._comm.traffic.share(self._transfers)
+        return self._x
 
 
 def _across_nodes(
