@@ -53,11 +53,19 @@ class Traffic:
 
     def share(self, transfers: Iterable[tuple[int, int, int]]) -> None:
         """Count shared-memory transfers: (peer, messages, bytes), the same in both directions."""
+        all_messages = all_bytes = 0
         for peer, messages, nbytes in transfers:
-            self.shared_bytes += nbytes
-            for count in (self.sent, self.received, self.to[peer], self.heard[peer]):
-                count.messages += messages
-                count.bytes += nbytes
+            sent, received = self.to[peer], self.heard[peer]
+            sent.messages += messages
+            sent.bytes += nbytes
+            received.messages += messages
+            received.bytes += nbytes
+            all_messages += messages
+            all_bytes += nbytes
+        self.shared_bytes += all_bytes
+        for count in (self.sent, self.received):
+            count.messages += all_messages
+            count.bytes += all_bytes
 
     def send(self, dest: int, nbytes: int) -> None:
         """Count one message sent to `dest`."""

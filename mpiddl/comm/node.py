@@ -103,12 +103,13 @@ class Node:
         n = self.size
         slot = max(min(SLOT, SLOTS // n) // LINE, n) * LINE
         short = SHORT // n // LINE * LINE
-        half = n * (short + LINE)  # one of the two sets of short slots, flags and proposals
+        half = n * (2 * short + LINE)  # one of the two sets of short slots, flags and proposals
         table = zeros(n + 2 + -(-2 * half // slot), slot, np.uint8)
         halves = table[n + 2 :].reshape(-1)[: 2 * half].reshape(2, half)
-        result, shorts = table[n : n + 2].reshape(-1), halves[:, : n * short].reshape(2, n, short)
-        self.slots = Slots(self.index, table[:n], result, shorts)
-        self._flags = [one[n * short :][:n].data for one in halves]
+        shorts, control = halves[:, : 2 * n * short], halves[:, 2 * n * short :]
+        shorts, result = shorts.reshape(2, 2, n, short), table[n : n + 2].reshape(-1)
+        self.slots = Slots(self.index, table[:n], result, shorts, control[:, n : 2 * n], sync)
+        self._flags = [one[:n].data for one in control]
         self._proposals = [one[-n * PROPOSAL.size :].data for one in halves]
         self._mine = slice(self.index * PROPOSAL.size, (self.index + 1) * PROPOSAL.size)
         self._numbers = [bytes((number,)) * n for number in range(256)]

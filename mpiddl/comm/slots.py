@@ -1,9 +1,11 @@
 """The data movement of collectives within a node, as steps between the barriers of node.py.
 
 Idea    Every rank copies its vector into its slot, sums one shard of all slots into the result,
-        and copies the result out. For a short vector every rank sums all slots, which saves one of
-        the two barriers. A long vector passes in chunks, and two ranks share a slot: each copies
-        one half in and adds its other half, which costs a third barrier but saves memory traffic.
+        and copies the result out.
+Short   One barrier instead of two: a rank sums all slots and publishes its result, or copies one
+        that is already published. If ranks share cores, most of them copy.
+Long    The vector passes in chunks, and two ranks share a slot: each copies one half in and adds
+        its other half, which costs a third barrier but saves memory traffic.
 Views   Are cached by vector size. After a context switch, making one takes microseconds.
 Source  Graham & Shipman, "MPI support for multi-core architectures: optimized shared memory
         collectives", EuroPVM/MPI 2008 (sharded reduction).
@@ -32,14 +34,24 @@ Steps: TypeAlias = Iterator[None]
 class Slots:
     """The shared bytes of a node of n ranks, as used by its rank `index`.
 
-    `slots` has shape (n, s) and `result` (2 s,). `short` (2, n, t) holds two sets of slots for
-    short vectors; `turn` selects the one that no rank is still reading.
+    `slots` has shape (n, s) and `result` (2 s,). For short vectors, `short` (2, 2, n, t) holds two
+    sets of inputs and results, and `published` (2, n) the results' flags; `turn` selects the set
+    that no rank is still reading. `sync` orders loads and stores.
     """
 
-    def __init__(self, index: int, slots: Array, result: Array, short: Array) -> None:
+    def __init__(
+        self,
+        index: int,
+        slots: Array,
+        result: Array,
+        short: Array,
+        published: Array,
+        sync: Callable[[], None],
+    ) -> None:
+        self._published, self._sync = [flags.data for flags in published], sync
         self.index, self.size, self.turn = index, len(slots), 1
         self._slots, self._result, self._short = slots, result, short
-        self._short_bytes, self._medium_bytes = short.shape[2], min(MEDIUM, slots.shape[1])
+        self._short_bytes, self._medium_bytes = short.shape[-1], min(MEDIUM, slots.shape[1])
         self._pairs = 1 << max((self.size - 1).bit_length() - 1, 0)  # some may be single ranks
         self._chunk_bytes = slots.size // self._pairs // LINE * LINE
         self._sum = RowSum(self.size)
@@ -62,20 +74,30 @@ class Slots:
         return self._paired(x, out, divisor)
 
     def _replicated(self, x: Array, out: Array, divisor: int) -> Steps:
-        mine, additions, left, right = self._cached(Slots._replicated_views, x)[self.turn]
-        mine[...] = x
+        mine, results, additions, left, right = self._cached(Slots._replicated_views, x)[self.turn]
+        published = self._published[self.turn]
+        mine[...], published[self.index] = x, 0
         yield
+        if (rank := published.tobytes().find(1)) >= 0:
+            self._sync()
+            out[...] = results[rank]
+            return
         for operands in additions:
             np.add(*operands)
         divide(np.add(left, right, out), divisor)
+        if additions:
+            results[self.index] = out
+            self._sync()
+            published[self.index] = 1
 
     def _replicated_views(self, x: Array) -> Any:
         n, row = self.size, self.index
-        tables = [half.reshape(-1)[: n * x.nbytes].view(x.dtype) for half in self._short]
-        tables = [table.reshape(n, x.size) for table in tables]
+        sets = (
+            self._short.reshape(2, 2, -1).view(x.dtype)[..., : n * x.size].reshape(2, 2, n, x.size)
+        )
         if reverse := n.bit_count() == 1:
             row = int(f"{row:0{n.bit_length() - 1}b}"[::-1], 2)
-        return [(table[row], *self._sum.levels(table, reverse)) for table in tables]
+        return [(table[row], results, *self._sum.levels(table, reverse)) for table, results in sets]
 
     def _sharded(self, x: Array, out: Array, divisor: int) -> Steps:
         mine, shard, result, additions, left, right = self._cached(Slots._sharded_views, x)

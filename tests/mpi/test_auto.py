@@ -132,6 +132,7 @@ def test_labels_name_the_late_rank_and_mismatches_raise(comm):
     "line",
     [
         "bsp / allreduce:auto / identity / partitioned:32B,credit=64B",
+        "local:2 / allreduce:auto / identity / whole",
         "ssp:20 / allreduce:auto / identity / layerwise",
     ],
 )
