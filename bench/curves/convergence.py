@@ -12,9 +12,18 @@ from mpiddl.arrays import Array
 from theory.curves.algorithm import Algorithm
 from theory.curves.draws import Link
 from theory.curves.guarantees import Guarantee
+from theory.curves.measures import Measurement
 from theory.empirical.statistics import exact_slope, mean, slope
 
-__all__ = ["band", "check_bound", "check_compressor", "check_prediction", "check_rate", "horizons"]
+__all__ = [
+    "band",
+    "check_bound",
+    "check_compressor",
+    "check_distance",
+    "check_prediction",
+    "check_rate",
+    "horizons",
+]
 
 PREDICTION_TOLERANCE = 0.05
 STANDARD_ERRORS = 3.0  # the sampling error that is allowed beside it
@@ -23,6 +32,7 @@ QUANTITIES = {
     "gradient": "mean |grad f|^2",
     "virtual": "mean |grad f|^2",
     "distance": "|x - x*|^2",
+    "virtual_distance": "|v - x*|^2",
     "worker_distance": "mean |x_i - x*|^2",
 }
 
@@ -85,8 +95,17 @@ def check_bound(study: Study, guarantee: Guarantee | str) -> Check:
     """Fail if the lower confidence limit of measured / bound is above 1."""
     if isinstance(guarantee, str):
         return Check(Status.NOT_APPLICABLE, f"no theorem applies: {guarantee}")
-    assert study.bound is not None
-    experiment, (steps, samples, _, constants) = guarantee.experiment, study.bound
+    return _within_bound(study.bound, guarantee)
+
+
+def check_distance(study: Study, strongly_convex: Guarantee) -> Check:
+    """Like `check_bound`, for the strongly convex theorem's bound on the distance to x*."""
+    return _within_bound(study.distance, strongly_convex)
+
+
+def _within_bound(measured: Measurement | None, guarantee: Guarantee) -> Check:
+    assert measured is not None
+    experiment, (steps, samples, _, constants) = guarantee.experiment, measured
     where = f"{guarantee.theorem.name} at step size {experiment.step:.2g}, T = {steps}"
     if not np.isfinite([*samples, *constants.values()]).all():
         return Check(Status.FAILED, f"{where}: reference runs diverged")

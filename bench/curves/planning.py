@@ -66,6 +66,8 @@ def plan_row(
         found = guarantee(plan.algorithm, model, plan.optimum, steps, order)
     except (NoTheorem, RuleViolation) as reason:
         return plan, str(reason)
+    if found.strongly_convex is not None:
+        plan = replace(plan, distance_experiment=found.strongly_convex.experiment)
     return replace(plan, experiment=found.experiment), found
 
 

@@ -10,7 +10,13 @@ from typing import Any
 import numpy as np
 
 from bench.curves.checks import Check, Status, summary, verdict
-from bench.curves.convergence import check_bound, check_compressor, check_prediction, check_rate
+from bench.curves.convergence import (
+    check_bound,
+    check_compressor,
+    check_distance,
+    check_prediction,
+    check_rate,
+)
 from bench.curves.study import Plan, Study
 from bench.curves.tables import Table
 from bench.harness.jobs import Outcome
@@ -56,6 +62,8 @@ class CheckedRow:
         checks["prediction"] = check_prediction(study)
         checks["rate"] = check_rate(study, guarantee)
         checks["bound"] = check_bound(study, guarantee)
+        if not isinstance(guarantee, str) and guarantee.strongly_convex is not None:
+            checks["distance"] = check_distance(study, guarantee.strongly_convex)
         if checks["divergence"].status is Status.UNDECIDED and not isinstance(guarantee, str):
             if guarantee.admits(study.step, self.table.steps):
                 checks["divergence"] = Check(Status.FAILED, "diverged at an admissible step size")

@@ -56,6 +56,8 @@ class Plan:
         The quantity that the row's theorem bounds, with an admissible step size.
     target : float
         The gap to reach, for which the step size is tuned.
+    distance_experiment : Experiment or None
+        As `experiment`, for the strongly convex theorem.
     """
 
     entry: Entry
@@ -68,6 +70,7 @@ class Plan:
     optimum: Array | None
     experiment: Experiment | None = None
     target: float = -np.inf
+    distance_experiment: Experiment | None = None
 
 
 @dataclass
@@ -90,6 +93,7 @@ class Study:
     rate_experiment: Experiment = Experiment()
     rate: list[Measurement] = field(default_factory=list)
     bound: Measurement | None = None
+    distance: Measurement | None = None
 
 
 class Sampler:
@@ -209,3 +213,5 @@ def _rate_and_bound(result: Study, sampler: Sampler, model: LinearModel, tuned: 
         result.rate = [measured(one, first * factor) for factor, one in scaled.items()]
     if plan.experiment is not None:
         result.bound = measured(plan.experiment, BOUND_STEPS, constants=True)
+    if plan.distance_experiment is not None:
+        result.distance = measured(plan.distance_experiment, BOUND_STEPS, constants=True)

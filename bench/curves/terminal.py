@@ -133,7 +133,8 @@ class Printer:
                 "pred    predicted curve against the reference runs; limit 5 % plus sampling error",
                 "rate    exponent of T in mean |grad f|^2 (thm -1: |x - x*|^2), and the theorem's;",
                 "        measured at step sizes that may exceed the theorem's conditions",
-                "bound   measured / bound at an admissible step size; limit 1",
+                "bound   measured / bound at an admissible step size; limit 1; the verdict adds",
+                "        the strongly convex bound on |x - x*|^2, which the report shows",
             )
         if not all(row.table.linear for row in rows):
             self.text(

@@ -9,7 +9,13 @@ import numpy as np
 import pytest
 
 from bench.curves.checks import Check, Status, verdict
-from bench.curves.convergence import check_bound, check_compressor, check_prediction, check_rate
+from bench.curves.convergence import (
+    check_bound,
+    check_compressor,
+    check_distance,
+    check_prediction,
+    check_rate,
+)
 from bench.curves.planning import plan_row
 from bench.curves.rows import CheckedRow
 from bench.curves.study import Sampler, study
@@ -227,6 +233,30 @@ def test_rows_state_bytes_against_float32_and_warn_of_a_costly_all_gather(name, 
     row = Row(entry(name), 0.1, False, [Outcome.of(job, simulated(job), None, None)], None)
     assert row.as_dict()["bytes_over_float32"] == pytest.approx(ratio, rel=0.02)
     assert ("reduce=scatter" in excess_warning(row)) is (name == "fp16")
+
+
+@pytest.mark.parametrize(
+    ("text", "theorem"),
+    [
+        ("local-4", "local-sgd-sc"),
+        ("qsgd", "qsgd-sc"),
+        ("rand-k", "qsgd-sc-shared"),
+        ("ef-top-k", "ef-sgd-sc"),
+        ("local-4-ef-top-k", "composition-sc"),
+        ("gossip-ring", "dpsgd-sc-atc"),
+        ("sgp", "one-peer-sc"),
+        ("ssp:1 / ps:servers=1 / identity / whole", "asgd-sc"),
+    ],
+)
+def test_the_strongly_convex_bound_holds_and_fails_for_gradient_ascent(text, theorem):
+    table = table_of("logistic", sharding="replicated" if "servers" in text else None)
+    plan, found = plan_row(table, entry(text), None)
+    convex = found.strongly_convex
+    assert convex.theorem.name == theorem
+    assert check_distance(study(table, plan), convex).value < 1
+    ascent = replace(convex.experiment, step=-convex.experiment.step)
+    wrong = study(table, replace(plan, experiment=None, distance_experiment=ascent))
+    assert check_distance(wrong, convex).status is Status.FAILED
 
 
 def test_noisy_evidence_is_undecided():

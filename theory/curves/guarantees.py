@@ -19,7 +19,20 @@ from theory.theorem import Theorem
 
 __all__ = ["Guarantee", "NoTheorem", "guarantee"]
 
-VIRTUAL = ("composition-G", "qsparse-local-sgd")  # their sequence v is not the workers' mean model
+# Theorems whose sequence v is not the workers' mean model.
+VIRTUAL = ("composition-G", "qsparse-local-sgd", "composition-sc", "ef-sgd-sc")
+STRONGLY_CONVEX = {  # the theorem for the same algorithm on strongly convex losses
+    "local-sgd-nonconvex": "local-sgd-sc",
+    "qsgd-nonconvex": "qsgd-sc",
+    "qsgd-nonconvex-shared": "qsgd-sc-shared",
+    "ef-sgd-nonconvex": "ef-sgd-sc",
+    "qsparse-local-sgd": "composition-sc",
+    "composition-G": "composition-sc",
+    "dpsgd-nonconvex-atc": "dpsgd-sc-atc",
+    "one-peer-exp": "one-peer-sc",
+    "ssp-nonconvex": "asgd-sc",
+    "asgd-nonconvex": "asgd-sc",
+}
 UNCOVERED = "the catalogue has none for this algorithm"
 
 
@@ -33,6 +46,7 @@ class Guarantee:
 
     `experiment` has an admissible step size, and `initial` is the bounded quantity at x_0. The
     theorem counts `updates` steps for each step of all workers: n on an asynchronous server.
+    `strongly_convex` is a second theorem, which bounds the distance to the optimum.
     """
 
     theorem: Theorem
@@ -40,6 +54,7 @@ class Guarantee:
     experiment: Experiment
     initial: float
     updates: int = 1
+    strongly_convex: Guarantee | None = None
 
     @property
     def exponent(self) -> float | None:
@@ -96,13 +111,29 @@ def guarantee(
     found = Guarantee(theorem, values, Experiment(quantity), initial, updates)
     if a := own.get("a"):
         return replace(found, experiment=Experiment(quantity, 1 / (model.ridge * a), a, a))
-    candidates = [updates * 0.7**k / L for k in range(60)]
-    admissible = [step for step in candidates if found.admits(step, steps)]
-    if not admissible:
+    best = _best_step(found, steps)
+    if best is None:
         raise NoTheorem(f"no step size meets the conditions of {name}")
-    best = min(admissible, key=lambda step: found.bound(step, steps))
     spreading = algorithm.period / ((1 - own.get("lam", 0)) * values.get("delta", 1))
-    return replace(found, experiment=Experiment(quantity, best, transient=4 * spreading))
+    experiment = Experiment(quantity, best, transient=4 * spreading)
+    return replace(found, experiment=experiment, strongly_convex=_strongly_convex(found, steps))
+
+
+def _best_step(found: Guarantee, steps: int) -> float | None:
+    """Return the admissible step size with the best bound after `steps`, if there is any."""
+    candidates = (found.updates * 0.7**k / found.values["L"] for k in range(60))
+    admissible = (step for step in candidates if found.admits(step, steps))
+    return min(admissible, key=lambda step: found.bound(step, steps), default=None)
+
+
+def _strongly_convex(nonconvex: Guarantee, steps: int) -> Guarantee | None:
+    """Return the counterpart of a nonconvex theorem, if it has one and the model has a penalty."""
+    name, values = STRONGLY_CONVEX.get(nonconvex.theorem.name), nonconvex.values
+    if name is None or not values["mu"]:
+        return None
+    found = replace(nonconvex, theorem=catalogue.THEOREMS[name], initial=values["R2"])
+    step, quantity = _best_step(found, steps), "virtual_distance" if name in VIRTUAL else "distance"
+    return None if step is None else replace(found, experiment=Experiment(quantity, step))
 
 
 def _select(
@@ -138,7 +169,8 @@ def _independent(algorithm: Algorithm) -> bool:
 def _averaging(algorithm: Algorithm, model: LinearModel) -> tuple[str, dict[str, float]]:
     up, local = algorithm.up, algorithm.period > 1
     contracts = "delta" in algorithm.compression()
-    feedback = contracts and up.memory == "ef" and up.memory_options.get("decay", 1) == 1
+    feedback = contracts and up.memory in ("ef", "efg")  # equivalent at a constant step size
+    feedback = feedback and up.memory_options.get("decay", 1) == 1
     if algorithm.staleness:
         if not local and (up.lossless or feedback):
             return "composition-G", {"tau": algorithm.staleness, "lam": 0, "mom": 0}
@@ -148,7 +180,7 @@ def _averaging(algorithm: Algorithm, model: LinearModel) -> tuple[str, dict[str,
         L, noise = model.global_smoothness, model.row_smoothness / (model.batch * model.n)
         return "bsp-sc-decreasing", {"L": L, "a": (L / 2 + noise) / model.ridge + 1}
     elif feedback:
-        return "qsparse-local-sgd" if local else "ef-sgd-nonconvex", {}
+        return "qsparse-local-sgd" if local else "ef-sgd-nonconvex", {"tau": 0, "lam": 0}
     elif not up.memory and _independent(algorithm):
         return "fedpaq-nonconvex" if local else "qsgd-nonconvex", {}
     elif not up.memory and not local and up.external is None:
@@ -198,8 +230,9 @@ def _asynchronous(
     if not model.replicated or len(algorithm.blocks) > 1:
         raise NoTheorem("the SSP and ASP theorems assume replicated data and one server")
     if up.lossless and isfinite(algorithm.staleness):
-        return "ssp-nonconvex", {"Pw": n, "s": algorithm.staleness}
+        s = algorithm.staleness
+        return "ssp-nonconvex", {"Pw": n, "s": s, "tau": (2 * s + 1) * (n - 1)}
     pushes = np.array(order().events[0] * 2)  # a long run repeats the order
     longest = max(np.diff(np.flatnonzero(pushes == i)).max() - 1 for i in range(n))
-    own = {"taumax": float(longest), "tauavg": n - 1, "tauC": n - 1}
+    own = {"tau": float(longest), "taumax": float(longest), "tauavg": n - 1, "tauC": n - 1}
     return "asgd-nonconvex" if up.lossless else "asgd-quant", own

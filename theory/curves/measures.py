@@ -22,9 +22,9 @@ class Experiment:
 
     Parameters
     ----------
-    quantity : {"gradient", "virtual", "distance", "worker_distance"}
+    quantity : {"gradient", "virtual", "distance", "worker_distance", "virtual_distance"}
         The mean over steps of |grad f|^2, at the mean model or at the virtual sequence
-        v <- v - gam mean_i g_i; or the final |x - x*|^2, of the mean model or of all workers.
+        v <- v - gam mean_i g_i; or the final |x - x*|^2, of the mean model, all workers or v.
     step : float
         The first step size.
     shift : float
@@ -98,9 +98,9 @@ def measure(
         def observe(t: int, x: Array, g: Array) -> None:
             if with_constants and t in constants_due:
                 constants.append(constants_at(model, x))
-            if t in gradients_due:
+            if averaged and t in gradients_due:
                 visited[t] = virtual.copy() if experiment.quantity == "virtual" else x.mean(axis=0)
-            if experiment.quantity == "virtual":
+            if experiment.quantity.startswith("virtual"):
                 virtual[...] -= experiment.step * g.mean(axis=0)
 
         if order is None:
@@ -115,7 +115,8 @@ def measure(
             norms = np.array([(model.gradient(x) ** 2).sum(axis=-1) for x in visited.values()])
             values: Array = [np.interp(np.arange(steps), [*visited], run).mean() for run in norms.T]
         else:
-            values = ((last - optimum) ** 2).sum(axis=-1)
+            point = virtual if experiment.quantity == "virtual_distance" else last
+            values = ((point - optimum) ** 2).sum(axis=-1)
             if experiment.quantity == "worker_distance":
                 values += result.consensus2[-1]
         return values, model.loss(last)
