@@ -20,6 +20,7 @@ from mpiddl.problems.logistic import LogisticRegression
 
 SORTED = {"sharding": "disjoint", "sort": True, "batch": 4}
 MORE = [
+    "bsp / dynamic:0.05,reduce=scatter / ef+topk:0.3 / whole",
     "bsp / allreduce:reduce=scatter / ef+sign / layerwise",
     "ssp:2 / allreduce:reduce=scatter / diana+qsgd:2 / whole",
     "local:2 / allreduce:reduce=auto / mc:mask=yes+topk:0.3 / layerwise",

@@ -11,9 +11,12 @@ from bench.harness.predict import per_clock
 from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.architecture.means import Means
 from mpiddl.architecture.scatter import ScatteredMean
+from mpiddl.arrays import on_host
 from mpiddl.comm.simulated import Network
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError, Diverged
+from mpiddl.problems.placement import OnDevice
+from tests.fake_device import FakeDevice
 from theory.compressors import two_stage
 from theory.cost import scattered
 
@@ -120,6 +123,13 @@ def test_every_compressor_runs_or_is_refused_with_a_remedy(name):
         )
     else:
         assert np.isfinite(np.frombuffer(finish(job(name, 3, rounds=3))[0])).all()
+
+
+@pytest.mark.parametrize("channel", ["ef+topk:0.3", "fp16"])
+def test_device_arrays_give_the_same_model(channel):
+    run = job(channel, 3, sync="ssp:1")
+    there = mpiddl.simulate(replace(run, problem=OnDevice(run.problem, FakeDevice())))
+    assert on_host(there[0].x).tobytes() == finish(run)[0]
 
 
 def test_an_unknown_form_is_refused():
