@@ -11,14 +11,14 @@ Notation `station` the exchange's context | `lane` the bucket's state | `line` c
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Protocol
+from typing import Any, ClassVar, Protocol, cast
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.excess import monitor_of
 from mpiddl.architecture.scatter import ScatteredMean, ShardedChannel, scatters
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
-from mpiddl.comm.collectives import Allgather, Allreduce
+from mpiddl.comm.collectives import Allgather, Allreduce, allreduces
 from mpiddl.comm.collectives.alltoall import alltoall
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.collectives.merge import merge
@@ -34,6 +34,7 @@ class Answers:
 
     def __init__(self, comm: Communicator, allreduce: Allreduce, allgather: Allgather) -> None:
         self.comm, self.allreduce, self.allgather = comm, allreduce, allgather
+        self.divides = "auto" in getattr(allreduce, "args", ())  # `collective` binds the name
 
     def __call__(self, asked: Any, tag: int) -> Task[Any]:
         """Run the request `asked` and return its result; collective."""
@@ -51,8 +52,11 @@ class Answers:
             else:
                 used = yield from alltoall(comm, asked.payload, asked.sizes, rows, tag)
             return [rows[source, :size] for source, size in enumerate(used)]
-        yield from self.allreduce(comm, asked, tag)
-        asked /= comm.size
+        if self.divides:  # in the same pass as the sum
+            yield from cast(Any, allreduces["auto"])(comm, asked, tag, mean=True)
+        else:
+            yield from self.allreduce(comm, asked, tag)
+            asked /= comm.size
         return asked
 
 
