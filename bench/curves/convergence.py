@@ -100,6 +100,9 @@ def check_bound(study: Study, guarantee: Guarantee | str) -> Check:
 
 def check_distance(study: Study, strongly_convex: Guarantee) -> Check:
     """Like `check_bound`, for the strongly convex theorem's bound on the distance to x*."""
+    if study.distance is None:
+        detail = f"{strongly_convex.theorem.name} is vacuous: it promises almost no progress yet"
+        return Check(Status.NOT_APPLICABLE, detail)
     return _within_bound(study.distance, strongly_convex)
 
 

@@ -22,6 +22,8 @@ from theory.curves.prediction import step_limit
 
 __all__ = ["default_grid", "default_target", "plan_row"]
 
+USEFUL = 0.99  # of the initial distance; a tiny step size always gives a bound just below 1
+
 
 def default_grid(table: Table) -> tuple[float, ...]:
     """Return the step sizes to tune: for a linear model 1, 3, 10, ... from about 0.1 / L."""
@@ -66,8 +68,9 @@ def plan_row(
         found = guarantee(plan.algorithm, model, plan.optimum, steps, order)
     except (NoTheorem, RuleViolation) as reason:
         return plan, str(reason)
-    if found.strongly_convex is not None:
-        plan = replace(plan, distance_experiment=found.strongly_convex.experiment)
+    convex = found.strongly_convex
+    if convex is not None and convex.bound(convex.experiment.step, steps) < USEFUL * convex.initial:
+        plan = replace(plan, distance_experiment=convex.experiment)
     return replace(plan, experiment=found.experiment), found
 
 

@@ -57,7 +57,7 @@ class Plan:
     target : float
         The gap to reach, for which the step size is tuned.
     distance_experiment : Experiment or None
-        As `experiment`, for the strongly convex theorem.
+        As `experiment`, for the strongly convex theorem; None if its bound is vacuous.
     """
 
     entry: Entry

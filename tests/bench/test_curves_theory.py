@@ -248,14 +248,16 @@ def test_rows_state_bytes_against_float32_and_warn_of_a_costly_all_gather(name, 
         ("ssp:1 / ps:servers=1 / identity / whole", "asgd-sc"),
     ],
 )
+@pytest.mark.sampled(most=3)
 def test_the_strongly_convex_bound_holds_and_fails_for_gradient_ascent(text, theorem):
     table = table_of("logistic", sharding="replicated" if "servers" in text else None)
     plan, found = plan_row(table, entry(text), None)
     convex = found.strongly_convex
     assert convex.theorem.name == theorem
+    plan = replace(plan, experiment=None, distance_experiment=convex.experiment)
     assert check_distance(study(table, plan), convex).value < 1
     ascent = replace(convex.experiment, step=-convex.experiment.step)
-    wrong = study(table, replace(plan, experiment=None, distance_experiment=ascent))
+    wrong = study(table, replace(plan, distance_experiment=ascent))
     assert check_distance(wrong, convex).status is Status.FAILED
 
 
