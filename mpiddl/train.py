@@ -193,20 +193,22 @@ def _step(job: Run, core: Core) -> Task[None]:
     """Compute one gradient, pulling each layer of x when it is needed."""
     comm, problem, replica, step = core.comm, job.problem, core.replica, core.step
     batch = problem.batch(comm.rank, step)
-    forward, backward = job.passes(comm.rank, step)
+    forward, backward = job.passes(comm.rank, step) if job.compute else ([], [])
     for event, layer in problem.gradient(replica.x, batch, replica.g):
         if event is NEED:  # NEED: a layer of x is about to be read
             yield from core.pull(layer)
-            if forward[layer]:
+            if forward and forward[layer]:
                 yield comm.spend(forward[layer], f"forward {layer}")
                 forward[layer] = 0.0  # NEED may be yielded again for this layer
             if core.lanes.all[-1].pulled < core.clock - 1:
                 yield None  # progress the transfers of later layers
             continue
-        if backward[layer]:
+        if backward and backward[layer]:
             yield comm.spend(backward[layer], f"backward {layer}")
         core.ready(layer)
-        yield None  # progress pending communication
+        pull_follows = core.begun > core.clock and len(core.lanes.all) == 1
+        if not pull_follows or core.sync.staleness or len(core.engine.alive) > 1:
+            yield None  # progress pending communication
     core.end_step()
 
 

@@ -39,6 +39,7 @@ from mpiddl.architecture.scatter import reduction, require_scatter
 from mpiddl.arrays import Array
 from mpiddl.comm import Request
 from mpiddl.comm.collectives import allgathers, collective, prepare
+from mpiddl.comm.collectives.auto import PersistentMean
 from mpiddl.comm.collectives.native import require_tags
 from mpiddl.comm.engine import Wait
 from mpiddl.compression import Channel
@@ -53,7 +54,7 @@ __all__ = ["AllReduce", "Pipelined", "need", "require_eager"]
 
 class _Round(NamedTuple):
     clock: int
-    mean: Mean
+    mean: Mean | PersistentMean
     travelled: Request
 
 
@@ -67,9 +68,16 @@ class Pipelined(Exchange):
     means : Means
         Computes up to s + 1 means concurrently. Collectives start in the same order of rounds and
         buckets on all ranks, as MPI's native ones require.
+    dense : PersistentMean or None
+        Replaces `means` for uncompressed, synchronous rounds in shared memory.
     """
 
-    def __init__(self, station: ExchangeContext, means: Means) -> None:
+    transient: ClassVar[tuple[str, ...]] = ("dense",)  # not checkpointed
+
+    def __init__(
+        self, station: ExchangeContext, means: Means, dense: PersistentMean | None = None
+    ) -> None:
+        self.dense = dense
         self.lane, self.engine, self.means = station.lane, station.engine, means
         self.under_way: deque[_Round] = deque()
         # earlier rounds, completed by `settle`: the round, its mean and the reference after it
@@ -77,6 +85,9 @@ class Pipelined(Exchange):
 
     def push(self, clock: int, finite: bool) -> None:
         """Start the all-reduce of this round."""
+        if self.dense:
+            self.under_way.append(_Round(clock, self.dense, self.dense.start(self.lane.delta)))
+            return
         mean = self.means.say(self.lane.delta, finite)  # say: encode, and return the pending mean
         # travel: run the collective
         travelled = self.engine.start(mean.travel(), f"all-reduce of round {clock}")
@@ -264,5 +275,12 @@ class AllReduce(Peers):
         form = reduction(self.reduce, self.collective)
         means = Means(station, *collectives, depth, form, warn=not self.reduce)
         if self.quorum == "all":
+            plain = self.collective == "auto" and depth == 1 and str(station.channel) == "identity"
+            if (
+                plain
+                and means.sharded is None
+                and PersistentMean.supports(station.comm, means.like)
+            ):
+                return Pipelined(station, means, PersistentMean(station.comm, means.like))
             return Pipelined(station, means)
         return EagerExchange(station, means, need(self.quorum, station.comm.size))

@@ -44,6 +44,9 @@ class _SGD:
         if rate == 1:  # an outer SGD(1) applies the average unchanged
             x -= direction
             return
+        if x.size == self.scratch.size:  # a single block
+            _step(self.xp, x, direction, self.scratch, rate)
+            return
         for part in parts_of(x):
             _step(self.xp, x[part], direction[part], self.scratch[: part.stop - part.start], rate)
 
