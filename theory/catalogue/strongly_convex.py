@@ -332,7 +332,7 @@ def trials() -> list[Trial]:
     ring = replace(base, theorem="dpsgd-sc-atc", topology="ring")
     bounded = replace(base, theorem="composition-sc", second_moment=6.5)
     peers = replace(bounded, theorem="one-peer-sc", n=8, topology="one_peer_exponential")
-    server = replace(bounded, theorem="asgd-sc", options={}, staleness=0, second_moment=2.5)
+    server = replace(bounded, theorem="asgd-sc", options={}, staleness=1, second_moment=2.5)
     mask = replace(base, theorem="qsgd-sc", compressor="randk", k=5, memory=0)
     return [
         *broken_by(periodic, LONGER),
