@@ -276,11 +276,9 @@ class AllReduce(Peers):
         means = Means(station, *collectives, depth, form, warn=not self.reduce)
         if self.quorum == "all":
             plain = self.collective == "auto" and depth == 1 and str(station.channel) == "identity"
-            if (
-                plain
-                and means.sharded is None
-                and PersistentMean.supports(station.comm, means.like)
-            ):
+            in_place = getattr(station.channel.compressor, "in_place", False)  # saves a copy
+            dense = plain and not in_place and means.sharded is None
+            if dense and PersistentMean.supports(station.comm, means.like):
                 return Pipelined(station, means, PersistentMean(station.comm, means.like))
             return Pipelined(station, means)
         return EagerExchange(station, means, need(self.quorum, station.comm.size))
