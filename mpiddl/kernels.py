@@ -25,7 +25,7 @@ import numpy as np
 
 from mpiddl.devices import device_of
 
-__all__ = ["C_TYPES", "FUSED", "Source", "fused"]
+__all__ = ["C_TYPES", "FUSED", "Source", "fused", "specialized"]
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -89,6 +89,11 @@ def fused(function: F) -> F:
         return _launch(function, xp, list(args), constants)
 
     return cast(F, call)
+
+
+def specialized(function: F, xp: Any) -> F:
+    """Return a fused function for calls with `xp` only; on NumPy this saves the dispatch."""
+    return cast(F, cast(Any, function).__wrapped__) if xp is np else function
 
 
 def _name(function: Any) -> str:

@@ -21,7 +21,7 @@ from math import sqrt
 from typing import Any
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.kernels import fused
+from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.options import TINY, Stepping
 from mpiddl.optim.weight_decay import WeightDecay
@@ -107,13 +107,14 @@ class Moments:
 class _Adam:
     def __init__(self, config: Adaptive, like: Array, decay: float = 0.0) -> None:
         self.rule, self.moments, self.decay = config, Moments(config, like), decay
+        self.step = specialized(_step, self.moments.xp)
         self.scratch = namespace(like).empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
         moments, rate = self.moments, self.rule.at(t)
         scalars = rate, 1 - rate * self.decay, *moments.advance()
         arrays = x, moments.m, moments.v, direction, self.scratch
-        _step(moments.xp, *arrays, *scalars, decays=self.decay > 0)
+        self.step(moments.xp, *arrays, *scalars, decays=self.decay > 0)
 
 
 @fused
@@ -126,7 +127,7 @@ def _average(xp: Any, m: Array, g: Array, scratch: Array, beta: float, weight: f
 @fused
 def _direction(xp: Any, out: Array, m: Array, v: Array, g: Array, *coefficients: float) -> None:
     beta1, weight1, beta2, weight2, correction1, correction2, eps = coefficients
-    _average(xp, m, g, out, beta1, weight1)
+    specialized(_average, xp)(xp, m, g, out, beta1, weight1)
     v *= beta2
     xp.multiply(g, g, out=out)
     out *= weight2
@@ -143,7 +144,7 @@ def _step(
     xp: Any, x: Array, m: Array, v: Array, g: Array, scratch: Array, *scalars: float, decays: bool
 ) -> None:
     rate, shrinkage, *coefficients = scalars
-    _direction(xp, scratch, m, v, g, *coefficients)
+    specialized(_direction, xp)(xp, scratch, m, v, g, *coefficients)
     scratch *= rate
     if decays:
         x *= shrinkage

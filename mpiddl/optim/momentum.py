@@ -20,7 +20,7 @@ from typing import Any
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
-from mpiddl.kernels import fused
+from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.weight_decay import WeightDecay
 
@@ -66,12 +66,12 @@ class Momentum(WeightDecay):
 class _Momentum:
     def __init__(self, config: Momentum, like: Array) -> None:
         xp = namespace(like)
-        self.rule, self.xp = config, xp
+        self.rule, self.xp, self.step = config, xp, specialized(_step, xp)
         self.m, self.scratch = xp.zeros_like(like), xp.empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
         rate, beta, nesterov = self.rule.at(t), self.rule.beta, self.rule.nesterov
-        _step(self.xp, x, self.m, direction, self.scratch, rate, beta, nesterov=nesterov)
+        self.step(self.xp, x, self.m, direction, self.scratch, rate, beta, nesterov=nesterov)
 
 
 @fused

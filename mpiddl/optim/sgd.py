@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mpiddl.arrays import ENTRIES, Array, namespace, parts_of
-from mpiddl.kernels import fused
+from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.weight_decay import WeightDecay
 
@@ -37,6 +37,7 @@ class SGD(WeightDecay):
 class _SGD:
     def __init__(self, config: SGD, like: Array) -> None:
         self.rule, self.xp = config, namespace(like)
+        self.step = specialized(_step, self.xp)
         self.scratch = namespace(like).empty(min(like.size, ENTRIES), like.dtype)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
@@ -45,10 +46,12 @@ class _SGD:
             x -= direction
             return
         if x.size == self.scratch.size:  # a single block
-            _step(self.xp, x, direction, self.scratch, rate)
+            self.step(self.xp, x, direction, self.scratch, rate)
             return
         for part in parts_of(x):
-            _step(self.xp, x[part], direction[part], self.scratch[: part.stop - part.start], rate)
+            self.step(
+                self.xp, x[part], direction[part], self.scratch[: part.stop - part.start], rate
+            )
 
 
 @fused
