@@ -55,7 +55,7 @@ TORCH ?= torch==2.13.0
 
 PYTEST := python -m pytest -q -n auto --dist loadgroup --no-loadscope-reorder
 
-.PHONY: help bench cells compressors survey verify-theory speed peers cluster test test-full test-mpi check clean
+.PHONY: help bench cells compressors survey verify-theory speed peers cluster test test-full test-mpi test-cupy gpu-check check clean
 
 help:  ## this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1 \t/p' Makefile | expand -t 24
@@ -113,6 +113,18 @@ test-full: check  ## check, then every case of every test: several times as long
 
 test-mpi: $(READY)  ## the tests under MPI alone, at n = 1, 2, 3, 5, 8; all cases with MPIDDL_TEST_FULL=1
 	python -m pytest tests/test_mpi.py $(ARGS)
+
+test-cupy:  ## the GPU code without a GPU: CuPy on a mock runtime, in .venv-cupy; needs c++
+	@$(MAKE) -s MPI=embedded VENV=.venv-cupy EXTRAS=test,report,mpich,test-cupy .venv-cupy/.ready
+	CUPY_CACHE_IN_MEMORY=1 MPIDDL_TEST_FULL=1 .venv-cupy/bin/python -m pytest -q \
+	    -p tests.cupy.mock_runtime tests/cupy tests/launch/test_device.py::test_quick_bench_holds $(ARGS)
+
+gpu-check: $(READY)  ## compare CuPy with NumPy on a GPU; installs CuPy if there is a driver
+	@python -c 'import ctypes; ctypes.CDLL("libcuda.so.1")' 2>/dev/null || { echo "gpu-check: nothing" \
+	    "was checked: there is no NVIDIA driver; run it on a machine with a GPU" >&2; exit 2; }
+	@python -c 'import cupy' 2>/dev/null || python -m pip install -qq --disable-pip-version-check \
+	    --config-settings editable_mode=compat -e '.[cuda]'
+	@python -m tests.gpu $(ARGS)
 
 check: $(READY)  ## lint, format, types and import rules
 	@ruff check --quiet --output-format concise .

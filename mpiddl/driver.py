@@ -32,6 +32,7 @@ class Driver:
         self.lock = threading.RLock()
         self._thread: threading.Thread | None = None
         self._stopping = False
+        self.order_streams: Callable[[], None] | None = None  # the threads' GPU streams may differ
 
     def wait(self, task: Task[T], name: str) -> T:
         """Run the engine until `task` completes and return its value."""
@@ -43,6 +44,8 @@ class Driver:
             if self.error is not None:
                 raise self.error
             try:
+                if self.order_streams is not None:
+                    self.order_streams()
                 return function(*arguments)
             except BaseException as error:
                 self.error = error

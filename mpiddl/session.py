@@ -147,6 +147,7 @@ class Session:
     def _start_thread(self, interval: float) -> None:
         if self.size > 1 and self._comm.thread_level == "MULTIPLE":
             device = device_of(self._core.replica.x)
+            self._driver.order_streams = getattr(device, "order_streams", None)
             self._driver.start_thread(interval, getattr(device, "current", nullcontext)())
 
     @property

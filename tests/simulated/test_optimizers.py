@@ -167,3 +167,13 @@ def test_comparison_detects_per_worker_clipping():
 def test_global_clipping_rejects_a_split_model(line, message, objective):
     with pytest.raises(ConfigurationError, match=message):
         Variant.parse(line).check(objective, 3)
+
+
+def test_feedback_on_gradients_leaves_adam_after_the_mean():
+    from mpiddl import problem
+
+    def model(channel):
+        variant = Variant.parse(f"bsp / allreduce / {channel} / whole / adam:0.01")
+        return simulate(Run(variant, problem("breast_cancer", 3), 10))[0].x.tobytes()
+
+    assert model("efg+identity") == model("identity") != model("ef+identity")
