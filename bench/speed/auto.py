@@ -26,8 +26,8 @@ __all__ = ["automatic"]
 
 RANKS = (4, 8)  # numbers of ranks at which the limits apply, with any MPI
 CASES = {  # the least speed-up over MPI_Allreduce
-    Case(4 << 10, np.float32, 50, 11): 0.2,
-    Case(64 << 10, np.float32, 20, 11): None,
+    Case(4 << 10, np.float32, 20, 11): 0.2,
+    Case(64 << 10, np.float32, 10, 11): None,
     Case(1 << 20, np.float32, 5, 11): 1.0,
     Case(16 << 20, np.float32, 1, 9): 1.2,
     Case(64 << 20, np.float32, 1, 5): 1.5,
@@ -50,8 +50,9 @@ def _measured(comm: MPICommunicator, case: Case) -> Iterator[Measure]:
     x = np.full(case.nbytes // np.dtype(case.dtype).itemsize, comm.rank, case.dtype)
     y, shared = np.empty_like(x), SharedGradient(x.shape, x.dtype)
     shared.array = x
+    names = [*allreduces] if comm.size <= max(RANKS) else ["auto"]  # the others would take minutes
     ways: dict[str, Callable[[], object]] = {
-        name: partial(allreduce, x, COMM_WORLD, out=y, collective=name) for name in allreduces
+        name: partial(allreduce, x, COMM_WORLD, out=y, collective=name) for name in names
     }
     ways |= {BLOCKING: partial(COMM_WORLD.Allreduce, x, y), "zero-copy": shared.allreduce}
     for name in ("auto", "zero-copy"):
@@ -66,6 +67,7 @@ def _measured(comm: MPICommunicator, case: Case) -> Iterator[Measure]:
         ratios, what = taken[BLOCKING] / taken[name], f"{name}, {case}"
         what += " (no shared memory)" * (name == "zero-copy" and not shared.zero_copy)
         yield of_repetitions(what, UNIT, ratios, limit if held else None, at_least=True)
-    best = min({*allreduces} - {"auto"}, key=lambda name: np.median(taken[name]))
-    ratios = taken["auto"] / taken[best]
-    yield of_repetitions(f"auto / best, {case}", f"x {best}", ratios, FIXED if held else None)
+    if fixed := {*names} - {"auto"}:
+        best = min(fixed, key=lambda name: np.median(taken[name]))
+        ratios = taken["auto"] / taken[best]
+        yield of_repetitions(f"auto / best, {case}", f"x {best}", ratios, FIXED if held else None)

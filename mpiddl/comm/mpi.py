@@ -168,8 +168,8 @@ class MPICommunicator(Aside):
             if buf.dtype not in TYPES:
                 raise BufferMismatch(f"MPI supports {', '.join(map(str, TYPES))}; got {buf.dtype}")
             require_peer(self, peer, tag, TAGS)
-            number, multiplexer = direct_tag(self._bucket, tag), None
-            if number is None or self._stream:
+            number, multiplexer = direct_tag(self._bucket, tag, self._stream), None
+            if number is None:
                 number = address(self._bucket, tag, self._stream)
                 multiplexer = self._multiplexers[self._raw is self._beside]
                 self._transfers.multiplexers.add(multiplexer)

@@ -1,6 +1,6 @@
 """Map any number of buckets and their tags to MPI tags up to 32,767, the standard's minimum bound.
 
-Idea    The first `DIRECT` tags of the first 1,791 buckets have MPI tags of their own. Any other
+Idea    The first `DIRECT` tags of the first 1,193 buckets have MPI tags of their own. Any other
         message is multiplexed: a header with its address precedes it, and the receiver holds it by
         a matched probe until its receive is posted. The payload is not copied.
 Cost    One more message of 8 bytes, which like MPI's own envelope is not counted as traffic.
@@ -20,8 +20,8 @@ __all__ = ["BOUND", "STREAMS", "TAGS", "Multiplexer", "address", "direct_tag"]
 BOUND = 32_767
 HEADER, PAYLOAD = BOUND - 1, BOUND
 TAGS = 1 << 12  # tags per bucket
-DIRECT = 16
-STREAMS = 3  # independent message sequences within one tag; all but the first are multiplexed
+DIRECT = 8
+STREAMS = 3  # independent message sequences within one tag
 
 
 def address(bucket: int | None, tag: int, stream: int = 0) -> int:
@@ -29,12 +29,13 @@ def address(bucket: int | None, tag: int, stream: int = 0) -> int:
     return (tag if bucket is None else (bucket + 1) * TAGS + tag) * STREAMS + stream
 
 
-def direct_tag(bucket: int | None, tag: int) -> int | None:
+def direct_tag(bucket: int | None, tag: int, stream: int = 0) -> int | None:
     """Return the MPI tag reserved for `tag` of `bucket`, or None if it is multiplexed."""
-    if bucket is None:
+    if bucket is None and not stream:
         return tag
-    first = TAGS + bucket * DIRECT
-    return first + tag if tag < DIRECT and first + DIRECT <= HEADER else None
+    first = TAGS + (0 if bucket is None else bucket + 1) * DIRECT * STREAMS
+    fits = tag < DIRECT and first + DIRECT * STREAMS <= HEADER
+    return first + stream * DIRECT + tag if fits else None
 
 
 class Multiplexer:

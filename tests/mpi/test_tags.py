@@ -21,7 +21,7 @@ def wait(requests):
 
 
 def test_direct_tags_are_distinct():
-    pairs = [*product([None], range(TAGS)), *product(range(1900), range(18))]
+    pairs = [*product([None], range(TAGS), range(3)), *product(range(1200), range(9), range(3))]
     tags = [tag for pair in pairs if (tag := direct_tag(*pair)) is not None]
     assert len(set(tags)) == len(tags)
     assert max(tags) < 32_766
@@ -38,7 +38,7 @@ def test_messages_reach_their_bucket_and_tag_in_order(monkeypatch, entries, one_
             return super().Isend(buffer, dest, tag)
 
     monkeypatch.setattr(mpi, "duplicate", lambda comm: Recording(comm.Dup()))
-    places = list(enumerate(product([0, 7, 1790, 1791, 10**9], [0, 15, 16, TAGS - 1])))
+    places = list(enumerate(product([0, 7, 1192, 1193, 10**9], [0, 7, 8, TAGS - 1])))
     with mpi.MPICommunicator(chunk_bytes=1 << 16) as comm:
         before, after = (comm.rank - 1) % comm.size, (comm.rank + 1) % comm.size
         found, receives = np.zeros((len(places), 2, entries)), []
