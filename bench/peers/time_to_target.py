@@ -77,7 +77,7 @@ def _seconds(comm: MPICommunicator, method: Method, seed: int) -> float:
     with Loop(workload, method) as loop:
         while loop.step < MOST_STEPS:
             together(comm)  # a barrier
-            seconds += max(comm.allgather(loop.train(PERIOD)))
+            seconds += float(max(comm.allgather(loop.train(PERIOD))))
             with torch.no_grad():
                 if comm.allgather(float(cross_entropy(loop.module(images), labels)))[0] <= TARGET:
                     return seconds
