@@ -88,7 +88,7 @@ class Verdict:
         """Return the fields by name, ready for JSON."""
         from bench.output.schema import VerdictRecord  # rank 0 only
 
-        labels = {"outcome": self.outcome.value, "relation": self.relation.value}
+        labels: dict[str, Any] = {"outcome": self.outcome.value, "relation": self.relation.value}
         return asdict(VerdictRecord(**vars(self) | labels))
 
     def drawn(self, *series: Series) -> Verdict:
