@@ -405,4 +405,5 @@ def _multiplier(coefficient: sp.Expr, other: sp.Expr) -> sp.Expr:
 
 @cache
 def _eliminated(form: Form, by: Form, atom: Atom) -> Form:
-    return form.without(atom) + _multiplier(form[atom], by[atom]) * by.without(atom)
+    multiple: Form = _multiplier(form[atom], by[atom]) * by.without(atom)
+    return form.without(atom) + multiple
