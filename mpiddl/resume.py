@@ -84,6 +84,7 @@ class Checkpoints:
         yield from self.coordinator.close(_raise)
         self.coordinator.signals.restore()
         self.coordinator.exit_if_stopped()
+        self.coordinator.signals.deliver()
 
     def settings(self) -> dict[str, Any]:
         """Return the settings of the problem that a checkpoint must match."""

@@ -15,7 +15,9 @@ from typing import Any, Self, cast
 import numpy as np
 
 from mpiddl.arrays import Array, finite
+from mpiddl.checkpoint import extra as extras
 from mpiddl.checkpoint.collective import Owner
+from mpiddl.checkpoint.state import Encoder
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.watchdog import Watchdog
@@ -231,7 +233,9 @@ class Session:
         with self._active("autosave"):
             self._require_worker()
             require_interval("every", every)
-            folder, self._extra = folder_name(folder), _named(extra)
+            folder, self._extra = folder_name(folder), extras.named(extra)
+            if not self._coordinator.signals.installed:  # fail now, not when a signal arrives
+                Encoder().encode(self._extra_state(), "extra", objects=False)
             self._start_thread(LISTENING)
             self._driver.call(self._coordinator.defer_signals)
             signal = self._driver.wait(self._coordinator.stop_signal(self.steps), "autosave()")
@@ -241,13 +245,20 @@ class Session:
 
     def _save(self, folder: Folder, extra: Mapping[str, Any] | None, signal: int) -> None:
         coordinator = self._coordinator
+        with self._active("save"):
+            others = (one for one in _unclosed if one is not self and not one._abandoned)
+            if folder_name(folder) in [one._coordinator.saved for one in others]:
+                raise CheckpointError(
+                    f"{folder} holds the checkpoint of another open optimizer or trainer: give "
+                    "each its own folder"
+                )
         self._checkpoint(
             "save", extra, lambda: coordinator.save(folder_name(folder), self._finite(), signal)
         )
         if not coordinator.saved:
             raise CheckpointError(
                 f"a worker's model is not finite, so the checkpoint in {folder} was not replaced: "
-                "load it and use a smaller step size"
+                "restart from mpiddl.load_model(folder) with a smaller step size"
             )
 
     def load(self, folder: Folder, extra: Mapping[str, Any] | None = None) -> dict[str, Any]:
@@ -273,7 +284,7 @@ class Session:
             return None
 
         with self._active(call):
-            self._extra = _named(extra)
+            self._extra = extras.named(extra)
             error = self._driver.wait(attempt(), f"{call}()")
         if error is not None:
             raise error
@@ -297,6 +308,7 @@ class Session:
         self._core.release()
         self._detach()
         self._coordinator.exit_if_stopped()
+        self._coordinator.signals.deliver()
 
     def _close(self) -> Task[None]:
         core, coordinator = self._core, self._coordinator
@@ -352,11 +364,11 @@ class Session:
             "bytes": self.bytes_sent,
             "closed": self._closing,
             "random": (random.getstate(), np.random.get_state()),  # noqa: NPY002
-            "extra": {
-                name: value.state_dict() if _stateful(value) else value
-                for name, value in self._extra.items()
-            },
+            "extra": self._extra_state(),
         }
+
+    def _extra_state(self) -> Any:
+        return extras.collect(dict(self._extra))
 
     def _validate(self, state: dict[str, Any]) -> None:
         for name in self._extra:
@@ -367,39 +379,20 @@ class Session:
                 )
 
     def _restore(self, state: dict[str, Any]) -> None:
+        extras.restore(self._extra, state["extra"])
         self._autosaved = self._coordinator.position = self.steps = state["steps"]
         self._sent_before += state["bytes"] - self.bytes_sent
         self._resumed_closed, self._loaded = state["closed"], state["extra"]
         random.setstate(state["random"][0])
         np.random.set_state(state["random"][1])  # noqa: NPY002
-        for name, saved in self._loaded.items():
-            target = self._extra.get(name)
-            if target is not None and _stateful(target):
-                target.load_state_dict(saved)
-            elif isinstance(target, np.random.Generator):
-                target.bit_generator.state = saved.bit_generator.state
-            elif isinstance(target, random.Random):
-                target.setstate(saved.getstate())
-            elif target is not None and hasattr(target, "set_state"):
-                target.set_state(saved.get_state())
-
-
-def _stateful(value: object) -> bool:
-    return hasattr(value, "state_dict") and hasattr(value, "load_state_dict")
-
-
-def _named(extra: object) -> Mapping[str, Any]:
-    if extra is not None and not isinstance(extra, Mapping):
-        raise ConfigurationError(
-            f"extra must be a dict, got {type(extra).__name__}: use extra={{'epoch': epoch}}"
-        )
-    return extra or {}
 
 
 def _close_at_exit() -> None:
     """Close open sessions; after an uncaught exception, end the job so that no rank hangs."""
     error = None if hasattr(sys, "ps1") else getattr(sys, "last_value", None)
     for session in [one for one in _unclosed if one._comm.running]:
+        if error is None and isinstance(session._driver.error, SystemExit):
+            error = session._driver.error
         if error is None:
             try:
                 session.close()
@@ -411,4 +404,5 @@ def _close_at_exit() -> None:
         if session.size > 1:
             sys.stdout.flush()
             time.sleep(TRACEBACKS)
-            session._comm.abort(2 if isinstance(error, ConfigurationError) else 1)
+            code = 2 if isinstance(error, ConfigurationError) else getattr(error, "code", 1)
+            session._comm.abort(code if isinstance(code, int) and 0 < code < 256 else 1)

@@ -77,6 +77,10 @@ class Trainer(Session):
             {name: v[layout.span(k)].reshape(layout.shapes[k]) for k, name in enumerate(named)}
             for v in (replica.x, replica.g)
         )
+        elsewhere = self.variant.architecture.served or self.variant.left_to_chance
+        if elsewhere and replica.x is replica.anchor and isinstance(x0, np.ndarray):
+            for array in self._params.values():
+                array.flags.writeable = False  # the next pull would undo a change
         self._shown = dict(self._params)
         self._start(self.variant, layout, plan, replica, seed)
 

@@ -137,8 +137,8 @@ def load(core: Core, owner: Owner, path: str) -> Task[None]:
         opened["owner"] = decoder.decode(opened["tree"]["owner"])
 
     def restore() -> None:
+        owner.restore(opened["owner"])  # first, since the user's objects may reject their state
         core.resume(decoder.decode(opened["tree"]["core"], core.state()))
-        owner.restore(opened["owner"])
         for lane in core.lanes:
             lane.exchange.limits_changed()
 

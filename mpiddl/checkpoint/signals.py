@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import threading
 import time
@@ -12,28 +13,62 @@ __all__ = ["Signals"]
 DEFERRED = (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1, signal.SIGUSR2)
 REPEATED_AFTER = 1.0  # seconds; a terminal and a launcher may both deliver one Ctrl-C
 
+_listeners: list[Signals] = []
+_previous: dict[int, Any] = {}  # the handlers from before the first listener
+
 
 class Signals:
     """Records the first termination signal in `received`. A later Ctrl-C interrupts at once."""
 
     def __init__(self) -> None:
-        self.received, self._when = 0, 0.0
-        self._previous: dict[int, Any] = {}
+        self.received, self.when = 0, 0.0
+
+    @property
+    def installed(self) -> bool:
+        """Whether signals are being recorded."""
+        return self in _listeners
 
     def install(self) -> None:
-        """Install the handlers, unless that has been done or this is not the main thread."""
-        if not self._previous and threading.current_thread() is threading.main_thread():
-            self._previous = {number: signal.signal(number, self._handle) for number in DEFERRED}
+        """Start recording, unless this is not the main thread."""
+        if not self.installed and threading.current_thread() is threading.main_thread():
+            _listeners.append(self)
+            if not _previous:
+                _previous.update({number: signal.signal(number, _handle) for number in DEFERRED})
 
     def restore(self) -> None:
-        """Reinstall the previous handlers."""
-        if threading.current_thread() is threading.main_thread():
-            for number, handler in self._previous.items():
-                signal.signal(number, signal.SIG_DFL if handler is None else handler)
-            self._previous = {}
+        """Stop recording; the last listener reinstalls the previous handlers."""
+        if self.installed and threading.current_thread() is threading.main_thread():
+            _listeners.remove(self)
+            if not _listeners:
+                _reset()
 
-    def _handle(self, number: int, frame: object) -> None:
-        if not self.received:
-            self.received, self._when = number, time.monotonic()
-        elif number == signal.SIGINT and time.monotonic() - self._when > REPEATED_AFTER:
+    def deliver(self) -> None:
+        """After `restore`, pass on a request to terminate that came too late for a checkpoint."""
+        if self.received in (signal.SIGTERM, signal.SIGINT) and not _listeners:
+            signal.raise_signal(self.received)
+
+
+def _handle(number: int, frame: object) -> None:
+    for listener in _listeners:
+        if not listener.received:
+            listener.received, listener.when = number, time.monotonic()
+        elif number == signal.SIGINT and time.monotonic() - listener.when > REPEATED_AFTER:
             raise KeyboardInterrupt
+
+
+def _reset() -> None:
+    _listeners.clear()
+    while _previous:
+        number, handler = _previous.popitem()
+        signal.signal(number, signal.SIG_DFL if handler is None else handler)
+
+
+def _reset_in_child() -> None:
+    """Let a parent terminate its forked workers, but keep them alive through a warning signal."""
+    if _previous:
+        _reset()
+        for number in (signal.SIGUSR1, signal.SIGUSR2):
+            signal.signal(number, signal.SIG_IGN)
+
+
+os.register_at_fork(after_in_child=_reset_in_child)

@@ -15,6 +15,7 @@ from mpiddl.comm.watchdog import WARN_AFTER
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.pytorch.algorithm import Algorithm, Deliver
 from mpiddl.pytorch.flat import FlatParameters, broadcast_tensors
+from mpiddl.pytorch.ownership import MANAGED, named_parameters, refuse_loading, require_available
 from mpiddl.pytorch.reducer import Reducer, after_backward
 from mpiddl.pytorch.state import readable, to_arrays, to_tensors
 from mpiddl.pytorch.tensors import on_stream
@@ -62,8 +63,6 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         On all ranks, if an argument is invalid or differs between ranks.
     """
 
-    _step_supports_amp_scaling = False  # a GradScaler unscales first, also for a fused optimizer
-
     def __init__(
         self,
         model: Any,
@@ -81,8 +80,10 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self.model, self.optimizer = model, optimizer
         with self._on_all_ranks():
             self._algorithm = algorithm = Algorithm(variant, outer)
-            self._named = named = _parameters(model, optimizer)
+            self._named = named = named_parameters(model, optimizer)
             trainable = {name: one for name, one in named.items() if one.requires_grad}
+            exact = algorithm.averages_gradients and str(algorithm.variant.channel) == "identity"
+            require_available(trainable, optimizer, exact)
             self._flat = flat = FlatParameters(trainable)
             with on_stream(flat.device):
                 vector = flat.zeros()
@@ -93,6 +94,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self._has_buffers = len(tensors) > len(named)
         self._managed = {id(parameter) for parameter in flat.parameters}
         self._sync, self._in_backward, self._reduced = True, False, False
+        self._stepping = self._has_gradients = False
         plan = self._plan(algorithm.checked, flat.layout, vector, seed)
         with on_stream(flat.device):
             initial = broadcast_tensors(tensors.values(), self._broadcast)
@@ -103,8 +105,11 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self._hooks = [
             parameter.register_post_accumulate_grad_hook(partial(self._on_gradient, layer))
             for layer, parameter in enumerate(flat.parameters)
-            if self._averages_gradients
         ]
+        self._hooks.append(optimizer.register_step_pre_hook(self._require_stepping))
+        for module in model.modules() if self._views else ():
+            self._hooks.append(module._register_load_state_dict_pre_hook(refuse_loading, True))
+        MANAGED.update(self._managed)
 
     def _replica(self, vector: Array) -> Replica:
         """Return the core's vectors. Only if updates are sent do the parameters live in x."""
@@ -175,12 +180,18 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     def _averages_gradients(self) -> bool:
         return self._algorithm.averages_gradients or self.steps < self._algorithm.warmup
 
+    @property
+    def _step_supports_amp_scaling(self) -> bool:
+        """Make a GradScaler call `step` after a local overflow too, so that the step is counted."""
+        return not self._averages_gradients
+
     @contextmanager
     def _active(self, call: str) -> Iterator[None]:
         with super()._active(call), on_stream(self._flat.device):
             yield
 
     def _on_gradient(self, layer: int, parameter: Any) -> None:
+        self._has_gradients = True
         if not self._averages_gradients or parameter.grad is None:
             return
         self._reducer.accumulated(layer)
@@ -201,7 +212,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     def _end_reduction(self) -> None:
         with self._active("backward"):
-            self._driver.wait(self._reducer.finish(), "backward()")
+            self._driver.wait(self._reducer.finish(self.steps), "backward()")
             if self._has_buffers:
                 self._driver.wait(self._broadcast_buffers(), "the broadcast of the buffers")
         if self._algorithm.warmup:
@@ -235,18 +246,49 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             self._require_worker()
             self._driver.call(self._require_managed)
             averages = self._averages_gradients
-            if averages and not self._reduced and closure is None:
-                self._reduce_now()
-            loss = self.optimizer.step() if closure is None else self.optimizer.step(closure)
+            loss = self._local_step(closure)
             if not averages:
                 self._driver.wait(self._exchange_update(), "step()")
-            self.steps, self._reduced = self.steps + 1, False
+            self.steps += 1
+            self._reduced = self._has_gradients = False
             if averages and self._algorithm.warmup:
                 self._rewind()
                 for parameter in self._flat.parameters:  # the gradient's buffer will hold updates
                     if parameter.grad is not None and not self._averages_gradients:
                         parameter.grad = parameter.grad.clone()
         return loss
+
+    def _local_step(self, closure: Callable[[], Any] | None) -> Any:
+        """Step the wrapped optimizer, unless a GradScaler has found an overflow."""
+
+        def with_mean() -> Any:
+            loss = None
+            if closure is not None:
+                self._reduced = False
+                loss = closure()
+            if self._averages_gradients and not self._reduced:
+                self._reduce_now()
+            return loss
+
+        if vars(self).get("found_inf"):
+            return None
+        if (scale := vars(self).get("grad_scale")) is not None:
+            for parameter in self._flat.parameters:
+                if parameter.grad is not None:
+                    parameter.grad.div_(scale)
+        self._stepping = True
+        if closure is None:
+            with_mean()
+        loss = self.optimizer.step() if closure is None else self.optimizer.step(with_mean)
+        self._stepping = False
+        return loss
+
+    def _require_stepping(self, *arguments: object) -> None:
+        if not self._stepping:
+            raise ConfigurationError(
+                "the wrapped optimizer was stepped directly, which bypasses the communication: "
+                "call step() on the DistributedOptimizer"
+            )
 
     def _require_managed(self) -> None:
         if self._in_backward:
@@ -304,10 +346,14 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     def _detach(self) -> None:
         super()._detach()
-        for hook in self._hooks:
-            hook.remove()
+        if self._hooks:
+            MANAGED.difference_update(self._managed)
+        while self._hooks:
+            self._hooks.pop().remove()
 
     def _finite(self) -> bool:
+        if any(one.layout == torch.strided and one.isnan().any() for one in self.model.buffers()):
+            return False
         nonempty = (one.data for one in self._flat.parameters if one.numel())
         return all(end.isfinite() for one in nonempty for end in torch.aminmax(one))
 
@@ -315,8 +361,9 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         return {
             "interface": "DistributedOptimizer",
             "tensor": [
-                f"{name} {tuple(one.shape)} {one.dtype}" for name, one in self._tensors().items()
+                f"{name} {tuple(one.shape)} {one.dtype}" for name, one in self._named.items()
             ],
+            "module": [name for name, module in self.model.named_modules() if module._buffers],
             "optimizer": self._groups(options=False),
         }
 
@@ -327,9 +374,12 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     def _model(self) -> dict[str, Array]:
         return {name: readable(tensor) for name, tensor in self._tensors().items()}
 
+    def _extra_state(self) -> Any:
+        return to_arrays(super()._extra_state())
+
     def _collect(self) -> dict[str, Any]:
         device, parameters = self._flat.device, self._flat.parameters
-        pending = self._reduced or self._reducer.used.any()
+        pending = self._has_gradients
         saved = self.model.state_dict().items()
         state = super()._collect() | {
             "parameters": self._named,
@@ -337,7 +387,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             "module state": {name: one for name, one in saved if name.endswith("_extra_state")},
             "optimizer": self.optimizer.state_dict(),
             "gradients": [parameter.grad if pending else None for parameter in parameters],
-            "reduction": (self._reduced, self._reducer.used),
+            "reduction": (self._reduced, pending, self._reducer.used),
             "torch random": torch.get_rng_state(),
             "cuda random": torch.cuda.get_rng_state(device) if device.type == "cuda" else None,
         }
@@ -345,6 +395,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     def _restore(self, state: dict[str, Any]) -> None:
         state, device = to_tensors(state), self._flat.device
+        super()._restore(state)
         for name, parameter in self._named.items():
             parameter.data.copy_(state["parameters"].pop(name))
         for name, saved in state["buffers"].items():
@@ -354,40 +405,12 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self.optimizer.load_state_dict(state["optimizer"])
         for parameter, gradient in zip(self._flat.parameters, state["gradients"], strict=True):
             parameter.grad = None if gradient is None else gradient.to(device)
-        self._reduced, self._reducer.used[...] = state["reduction"]
+        self._reduced, self._has_gradients, self._reducer.used[...] = state["reduction"]
         if self._views:
             self._flat.move_into(self._views)
-        super()._restore(state)
         torch.set_rng_state(state["torch random"])
         if state["cuda random"] is not None and device.type == "cuda":
             torch.cuda.set_rng_state(state["cuda random"], device)
-
-
-def _parameters(model: Any, optimizer: Any) -> dict[str, Any]:
-    """Return the parameters of the model, then the optimizer's others, by name."""
-    if not isinstance(model, torch.nn.Module) or not isinstance(optimizer, torch.optim.Optimizer):
-        raise ConfigurationError(
-            f"expected a module and an optimizer, got {type(model).__name__} and "
-            f"{type(optimizer).__name__}: use DistributedOptimizer(model, optimizer, variant)"
-        )
-    if isinstance(model, torch.nn.parallel.DistributedDataParallel) or isinstance(
-        optimizer, Session
-    ):
-        raise ConfigurationError(
-            "the model or the optimizer is already distributed: pass the unwrapped one"
-        )
-    named = dict(model.named_parameters())
-    for name, tensor in (named | dict(model.named_buffers())).items():
-        if torch.nn.parameter.is_lazy(tensor):
-            raise ConfigurationError(f"{name} is not initialized: run one forward pass first")
-    known = {id(parameter) for parameter in named.values()}
-    optimized = [one for group in optimizer.param_groups for one in group["params"]]
-    others = [one for one in optimized if id(one) not in known]
-    if len(others) == len(optimized) and any(one.requires_grad for one in named.values()):
-        raise ConfigurationError(
-            "the optimizer has none of the model's parameters: build it from model.parameters()"
-        )
-    return named | {f"optimizer.{index}": one for index, one in enumerate(others)}
 
 
 def _describe(name: str, tensor: Any) -> str:

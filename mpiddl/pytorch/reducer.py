@@ -53,7 +53,8 @@ class Reducer:
     def __init__(self, flat: FlatParameters, core: Core) -> None:
         self.parameters, self.core, self.comm = flat.parameters, core, core.comm.uncounted()
         self.views = flat.views(core.replica.g)
-        self.used = np.zeros(len(self.views), np.int64)  # since the last reduction
+        self.counts = np.zeros(len(self.views) + 1, np.int64)  # `used`, then the step
+        self.used = self.counts[:-1]  # since the last reduction
         self.done: set[int] = set()  # the layers whose gradient this pass has finished
         self.next = len(self.views) - 1  # the next layer for the core
         auto = getattr(core.variant.architecture, "collective", "") == "auto"
@@ -100,16 +101,23 @@ class Reducer:
             if can_alias(parameter, view):
                 parameter.grad = view.detach()
 
-    def finish(self) -> Task[None]:
+    def finish(self, step: int) -> Task[None]:
         """Send the remaining buckets, wait for all means and assign them to `.grad`."""
         core = self.core
         for layer in range(self.next, -1, -1):
             if layer not in self.done:
                 self._take(layer)
             core.ready(layer)
-        counted = core.engine.start(self.allreduce(self.comm, self.used, USED), "used parameters")
+        self.counts[-1] = step
+        counted = core.engine.start(self.allreduce(self.comm, self.counts, USED), "used parameters")
         yield from core.finish_step()
         yield counted
+        if self.counts[-1] != step * self.comm.size:
+            raise ConfigurationError(
+                f"a backward pass in step {step} of rank {self.comm.rank} was averaged with one of "
+                "another step: call backward() and step() equally often on all ranks, or use "
+                "no_sync() or torch.autograd.grad for a pass on one rank"
+            )
         for parameter, view, used in zip(
             self.parameters, self.views, self.used.tolist(), strict=True
         ):

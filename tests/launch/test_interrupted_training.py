@@ -109,6 +109,7 @@ STEP = "t.step(t.params)"
     ("options", "fault", "others", "message"),
     [
         ("", "raise KeyError('label')", "world.Barrier()", "KeyError: 'label'"),
+        ("", "with t: sys.exit('bad data')", "world.Barrier()", "bad data"),
         ("", "sys.exit(0)", STEP, "rank 1 called close() after 0 rounds"),
         ("warn_after=0.1, timeout=2", "time.sleep(3600)", STEP, "raise timeout=2"),
     ],
@@ -126,3 +127,23 @@ def test_a_rank_that_leaves_or_stalls_ends_the_job(options, fault, others, messa
 def test_a_forgotten_close_is_made_at_exit():
     job = launch(2, ["-c", LEAVE.format("", "pass", STEP)])
     assert (job.code, job.err) == (0, ""), job.all
+
+
+LATE_SIGNAL = """
+import os, signal, sys, numpy as np, mpiddl
+with mpiddl.Trainer(np.ones(3), "bsp") as t:
+    t.autosave(sys.argv[1])
+    if not (child := os.fork()):
+        signal.raise_signal(signal.SIGUSR1)
+        signal.raise_signal(signal.SIGTERM)
+        os._exit(0)
+    print("child:", os.waitpid(child, 0)[1], flush=True)
+    signal.raise_signal(signal.SIGTERM)
+print("survived")
+"""
+
+
+def test_sigterm_is_swallowed_neither_in_a_child_nor_after_the_last_step(tmp_path):
+    job = launch(1, ["-c", LATE_SIGNAL, str(tmp_path)])
+    assert "child: 15" in job.out, job.all
+    assert "survived" not in job.out, job.all

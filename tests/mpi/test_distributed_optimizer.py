@@ -354,3 +354,86 @@ def test_a_bad_argument_on_one_rank_raises_on_all(comm, change, message):
     good = {"model": model, "optimizer": torch.optim.SGD(model.parameters(), lr=1)}
     with pytest.raises(ConfigurationError, match=message):
         distributed(**(good | change(model) if comm.rank == 1 else good))
+
+
+def test_two_optimizers_need_separate_parameters(comm, gloo):
+    theirs = gloo(built(mlp, comm.rank))
+    train(theirs, adamw(theirs), 5, clip=False)
+    ours = built(mlp, comm.rank)
+    with pytest.raises(ConfigurationError, match="2.weight is trainable but not in the optimizer"):
+        distributed(ours, adamw(ours[0]), "bsp / allreduce / sign")
+    opts = [distributed(nn.ParameterList(ours[k].parameters()), adamw(ours[k])) for k in (0, 2)]
+    with pytest.raises(ConfigurationError, match="another open DistributedOptimizer"):
+        distributed(ours, adamw(ours))
+    with opts[0], opts[1]:
+        for _ in range(5):
+            opts[1].zero_grad()
+            train(ours, opts[0], 1, clip=False)
+            opts[1].step()
+    assert distance(ours, theirs) < 1e-12
+
+
+def test_changes_that_bypass_the_exchange_are_refused(comm):
+    model = built(mlp, 0)
+    with distributed(model, adamw(model), "local:2") as opt:
+        with pytest.raises(ConfigurationError, match="stepped directly"):
+            opt.optimizer.step()
+        with pytest.raises(ConfigurationError, match="as an update"):
+            model[2].load_state_dict(model[2].state_dict())
+    model.load_state_dict(model.state_dict())
+    opt.optimizer.step()
+
+
+def test_gradients_of_a_closure_are_averaged(comm):
+    model = built(mlp, comm.rank)
+    with distributed(model, adamw(model)) as opt, opt.no_sync():
+        opt.step(lambda: loss_of(model).backward())
+    assert distance(model, comm.allgather(model)[0]) == 0
+
+
+def test_a_backward_pass_on_one_rank_is_noticed(comm):
+    def loop(model):
+        with distributed(model, adamw(model)) as opt:
+            if comm.rank == 0:
+                loss_of(model).backward()
+            train(model, opt, 3 + bool(comm.rank))
+
+    with pytest.raises(ConfigurationError, match="averaged with one of another step"):
+        loop(built(mlp, 0))
+
+
+def test_a_local_overflow_counts_as_a_step_without_update(comm):
+    models = []
+    for enabled, factor in ((True, torch.inf), (False, 0)):
+        models.append(model := built(mlp, comm.rank, torch.float32))
+        scaler = torch.amp.GradScaler("cpu", enabled=enabled)
+        with distributed(model, torch.optim.SGD(model.parameters(), 0.1), "local:2") as opt:
+            for step in range(5):
+                opt.zero_grad()
+                scaler.scale(loss_of(model) * (factor if step == comm.rank == 1 else 1)).backward()
+                if step == 3:
+                    scaler.unscale_(opt)
+                scaler.step(opt)
+                scaler.update()
+    assert distance(*models) == 0
+
+
+@pytest.mark.parametrize("variant", ["bsp", "local:2"])
+def test_checkpoint_of_accumulated_gradients_and_changing_buffers(comm, folder, variant):
+    model = built(mlp, comm.rank)
+    model.register_buffer("scale", torch.ones(1))
+    with distributed(model, adamw(model), variant) as opt:
+        with opt.no_sync():
+            loss_of(model).backward()
+        gradient, model.scale = model[0].bias.grad.clone(), torch.ones(3)
+        opt.save(folder, {"ema": nn.Linear(1, 1)})
+        train(model, opt, 1)
+        model.scale = torch.full((2,), torch.nan)
+        with pytest.raises(CheckpointError, match="not finite"):
+            opt.save(folder)
+        with pytest.raises(CheckpointError, match=r"extra\['ema'\] does not accept"):
+            opt.load(folder, {"ema": nn.Linear(2, 2)})
+        assert opt.steps == 1
+        opt.load(folder)
+    assert model.scale.tolist() == [1, 1, 1]
+    assert torch.equal(model[0].bias.grad, gradient)

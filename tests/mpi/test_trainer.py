@@ -180,7 +180,7 @@ def test_training_continues_after_failed_checkpoints(comm, folder, monkeypatch):
     with mpiddl.Trainer(np.ones(3), "bsp / ps") as trainer:
         with pytest.raises(CheckpointError, match="holds no mpiddl checkpoint"):
             trainer.load(folder)
-        trainer.save(folder, {"rng": rng})
+        trainer.save(folder, {"data": [{"rng": rng}]})
         draw = rng.random()
         trainer.step(np.ones(3))
         with monkeypatch.context() as patch:
@@ -193,8 +193,27 @@ def test_training_continues_after_failed_checkpoints(comm, folder, monkeypatch):
         with pytest.raises(CheckpointError, match="make the same call"):
             trainer.save(folder / str(comm.rank))
         trainer.step(np.ones(3))
-        trainer.load(folder, {"rng": rng})
+        trainer.load(folder, {"data": [{"rng": rng}]})
     assert (trainer.steps, trainer.params.tolist(), rng.random()) == (0, [1, 1, 1], draw)
     assert len(list(folder.glob("mpiddl-state-*"))) == 1
     with pytest.raises(ConfigurationError, match="after close"):
         trainer.step(np.ones(3))
+
+
+def test_parameters_that_servers_own_are_read_only(comm):
+    with mpiddl.Trainer(np.ones(3), "asp / ps") as trainer:
+        with pytest.raises(ValueError, match="read-only"):
+            trainer.params[0] = 2
+
+
+def test_unsavable_extra_state_is_refused_before_it_matters(comm, folder):
+    with pytest.raises(CheckpointError, match="PosixPath"), mpiddl.Trainer(1.0, "bsp") as trainer:
+        trainer.autosave(folder, extra={"path": folder})
+
+
+def test_two_trainers_cannot_share_a_folder(comm, folder):
+    with mpiddl.Trainer(1.0, "bsp") as first, mpiddl.Trainer(2.0, "bsp") as second:
+        first.save(folder)
+        with pytest.raises(CheckpointError, match="its own folder"):
+            second.save(folder)
+    assert mpiddl.load_model(folder) == {"params": 1}
