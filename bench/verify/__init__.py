@@ -3,7 +3,8 @@
 The checks that `theory` applies to its NumPy recursions are applied here to mpiddl runs. Each
 negative control injects a fault into the run and must fail at its designated stage. One seed per
 trial runs under MPI and must be bitwise identical to the simulator; the other seeds are simulated.
-If the arrival order depends on timing, all seeds run under MPI.
+All seeds run under MPI if the arrival order depends on timing, or if they fit into one run
+(stacking.py).
 """
 
 from __future__ import annotations
@@ -15,9 +16,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from bench.harness.jobs import Found, Job, check, stale
-from bench.harness.runner import JobRunner
 from bench.options import Options
-from bench.output.console import Progress
+from bench.verify.execution import LoggedProgress, Plan, TrialRunner
 from bench.verify.runs import arrays, build
 from bench.verify.spec import Spec
 from mpiddl.errors import ConfigurationError
@@ -55,16 +55,19 @@ def verify(options: Options) -> None:
         if error is not None:
             raise ConfigurationError(error)
         _validate(specs, options.only, comm.size)
-        jobs = _jobs(specs, options.seed)
-        check(jobs)
+        plan = Plan(specs, _jobs(specs, options.seed))
+        check(plan.jobs)
         console, machine = opening(comm)  # prints the header; console is None except on rank 0
-        with Progress(console) as progress:
-            found = JobRunner(comm, progress).make("trials", jobs)
+        with LoggedProgress(console) as progress:
+            runner = TrialRunner(comm, progress)
+            found = runner.make("trials", plan.jobs)
         if console is not None:
             from bench.verify.report import report
 
             assert theory is not None
-            tried = _judge(specs, found)
+            console.print(f"evaluating {len(specs)} trials and negative controls")
+            found = plan.outcomes(found)
+            tried, machine = _judge(specs, found), machine | {"stages": runner.seconds}
             skipped = len(_specs(options.only)) - len(specs)
             code = report(console, options.out, machine, theory, tried, options.only, skipped)
             console.print("\n".join(_compared(found)), markup=False)
@@ -124,7 +127,8 @@ def _jobs(specs: Mapping[int, tuple[Spec, int]], first: int) -> list[Job]:
     for index, (spec, seeds) in specs.items():
         for seed in range(seeds):
             run = build(spec, first + seed)
-            jobs.append(Job((index, seed), run, watched=True, mpi=seed == 0 or stale(run)))
+            timing_dependent = stale(run) and run.script is None
+            jobs.append(Job((index, seed), run, watched=True, mpi=seed == 0 or timing_dependent))
     return jobs
 
 
@@ -141,7 +145,7 @@ def _compared(found: Found) -> list[str]:
 
 def _judge(specs: dict[int, tuple[Spec, int]], found: Found) -> list[Tried]:
     """Evaluate the stages of each theorem on the recorded runs. Call on rank 0."""
-    from theory.empirical.measured import Trajectory
+    from theory.empirical.measured import Stage, Trajectory
     from theory.empirical.stages import evaluate
     from theory.empirical.suite import TRIALS
     from theory.report import Tried
@@ -149,8 +153,12 @@ def _judge(specs: dict[int, tuple[Spec, int]], found: Found) -> list[Tried]:
     tried = []
     for index, (spec, seeds) in specs.items():
         trial = TRIALS[index]
-        recorded = arrays(spec, [found[index, seed] for seed in range(seeds)])
-        run = Trajectory(**vars(recorded))
+        outcomes = [found[index, seed] for seed in range(seeds)]
+        if diverged := sum(outcome.diverged for outcome in outcomes):
+            stage = Stage("divergence", diverged, diverged, diverged, limit=0.0)
+            tried.append(Tried(trial, (stage,), exact=None))
+            continue
+        run = Trajectory(**vars(arrays(spec, outcomes)))
         stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed(run))
         tried.append(Tried(trial, stages, exact=None))
     return tried

@@ -3,9 +3,8 @@
 A forced graph is one that mpiddl rejects or does not provide: a W that is not column-stochastic,
 isolated workers, a spectrum on which D2 is unstable, or one of the theory's push-sum matrices.
 
-Pairwise trials are emulated in synchronous rounds. All workers compute a gradient; the active
-worker's is multiplied by n and the others by 0, which gives the theory's g. One pair then averages,
-as in gossip on a single edge. Active workers and pairs are sampled before the run.
+`Turns` and `Meetings` express the recursion of adpsgd-sync as synchronous gossip on one edge per
+round. The trials take only the order of workers from them, and run the library (pairwise.py).
 
 Notation gam step size | mom momentum | `seats` the optimizers
 """

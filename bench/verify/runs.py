@@ -11,12 +11,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import cache
+from typing import Any
 
 import numpy as np
 
 from bench.harness.jobs import Outcome
 from bench.harness.wrappers import FrozenNoise, Scattered, SharedNoise
-from bench.verify import components, decentralized, server
+from bench.verify import components, decentralized, pairwise, server
 from bench.verify.server import observed_views
 from bench.verify.spec import Spec
 from mpiddl.architecture.allreduce import AllReduce
@@ -46,7 +48,7 @@ def build(spec: Spec, seed: int) -> Run:
     ConfigurationError
         If mpiddl lacks a component that the trial needs.
     """
-    objective = problem(spec.problem, spec.n, seed, **spec.options)
+    objective = _problem(spec.problem, spec.n, seed, **spec.options)
     apart = spec.start == "apart"
     if apart:
         objective = Scattered(objective)
@@ -63,10 +65,7 @@ def build(spec: Spec, seed: int) -> Run:
     if spec.staleness is not None:
         return server.build(spec, objective, spec.staleness, seed)
     if spec.order == "pairs":
-        spec, objective = (
-            replace(spec, gam=spec.gam / spec.n),
-            decentralized.turns(spec, objective, seed),
-        )
+        return pairwise.build(spec, objective)
     rate = 1.0 if apart else _rate(spec, objective)
     rule = components.rule(spec, rate)
     architecture = decentralized.architecture(spec, seed)
@@ -80,6 +79,14 @@ def build(spec: Spec, seed: int) -> Run:
     clocks += spec.late + 1 if spec.late else 0  # until a gradient is evaluated at v_T
     variant = Variant(_synchronization(spec), architecture, channel, Whole(), optimizers)
     return Run(variant, objective, clocks, every=clocks)
+
+
+@cache
+def _problem(name: str, workers: int, seed: int, **options: Any) -> Problem:
+    """Return a problem that trials share, and that draws each batch only once."""
+    shared = problem(name, workers, seed, **options)
+    shared.batch = cache(shared.batch)  # type: ignore[method-assign]
+    return shared
 
 
 def _synchronization(spec: Spec) -> Synchronization:
@@ -125,6 +132,8 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
         if components.displaces(spec):
             return Arrays(y, g, x - e[:, :, 0], e, delays=delays)
         return Arrays(y, g, x, said=decoded, delays=delays)
+    if spec.order == "pairs":
+        return Arrays(*pairwise.observed(spec, outcomes))
     if decentralized.of_models(spec):
         y, g, v, e, received, inputs = decentralized.observed(spec, outcomes)
         return Arrays(y, g, v, e, received, wanted=inputs)

@@ -10,10 +10,12 @@ import pytest
 from rich.console import Console
 
 from bench.harness.jobs import Job, stale
-from bench.verify import _compared, _jobs, _judge, _read, _specs
+from bench.verify import _compared, _jobs, _judge, _read, _specs, execution
 from bench.verify.report import Entry, report, table
 from bench.verify.runs import arrays, build
 from bench.verify.spec import Spec
+from bench.verify.stacking import separable
+from mpiddl.compression.direct import DirectLine
 from mpiddl.compression.error_feedback import ErrorFeedback
 from mpiddl.compression.topk import TopK
 from mpiddl.errors import ConfigurationError
@@ -104,14 +106,71 @@ def test_every_theorem_has_trials_and_every_trial_can_be_built():
         assert seeds >= 2
         run = build(spec, 0)
         run.check(spec.ranks)
-        pushes = spec.n if run.variant.architecture.served else 1  # theorem steps per round
-        assert run.clocks * run.variant.sync.period * pushes >= spec.T
+        one_by_one = run.variant.architecture.served or spec.order == "pairs"
+        assert (sum(run.all_clocks) if one_by_one else run.clocks) * spec.H >= spec.T
+
+
+def test_trials_run_the_components_of_the_library():
+    """Only negative controls replace one; a `Forced` graph supplies just the matrix."""
+    for index, (spec, _) in SPECS.items():
+        variant = build(spec, 0).variant
+        channel, architecture = variant.channel, variant.architecture
+        parts = [variant.sync, architecture.open, channel, channel.compressor, variant.seats.outer]
+        if TRIALS[index].control is None:
+            assert all(part.__module__.startswith("mpiddl.") for part in parts), TRIALS[index]
+        assert (spec.order == "pairs") == (architecture.name == "pairwise")
+
+
+def test_a_pairwise_trial_detects_a_partner_that_does_not_average(simulated, monkeypatch):
+    index = KINDS["adpsgd-sync", None]
+    specs = {index: (SPECS[index][0], 2)}
+    assert _judge(specs, simulated(_jobs(specs, 0)))[0].ok
+    monkeypatch.setattr(DirectLine, "said", lambda self: 0.0)
+    (tried,) = _judge(specs, simulated(_jobs(specs, 0)))
+    assert "identity" in [stage.name for stage in tried.stages if not stage.ok]
+
+
+def test_a_diverged_trial_fails(simulated):
+    specs = {RUN: (replace(SPECS[RUN][0], problem="iso", options={}, gam=1e200, T=4), 2)}
+    (tried,) = _judge(specs, simulated(_jobs(specs, 0)))
+    assert not tried.ok
+    assert [stage.name for stage in tried.stages] == ["divergence"]
+
+
+def same_alone_and_stacked(simulated, indices):
+    specs = {index: (SPECS[index][0], 2) for index in indices}
+    jobs = [replace(job, run=replace(job.run, clocks=4)) for job in _jobs(specs, 0)]
+    plan = execution.Plan(specs, jobs)
+    assert len(plan.jobs) < len(jobs)
+    alone, together = simulated(jobs), plan.outcomes(simulated(plan.jobs))
+    return all(
+        np.array_equal(recorded, getattr(other, name))
+        for key in alone
+        for one, other in zip(alone[key].traces, together[key].traces, strict=True)
+        for name, recorded in vars(one).items()
+    )
+
+
+SEPARABLE = [index for index, (spec, _) in SPECS.items() if separable(spec)]
+
+
+@pytest.mark.sampled(most=5)
+@pytest.mark.parametrize("theorem", sorted({TRIALS[index].theorem for index in SEPARABLE}))
+def test_stacking_leaves_every_trace_bitwise_unchanged(simulated, theorem):
+    assert same_alone_and_stacked(simulated, [i for i in SEPARABLE if TRIALS[i].theorem == theorem])
+
+
+def test_stacking_would_change_top_k(simulated, monkeypatch):
+    monkeypatch.setattr(execution, "separable", lambda spec: True)
+    index = next(index for index, (spec, _) in SPECS.items() if spec.compressor == "topk")
+    assert not same_alone_and_stacked(simulated, [index])
 
 
 def test_every_trial_runs_under_mpi_with_all_seeds_if_timing_dependent():
     jobs = _jobs(SPECS, 0)
     assert {job.key[0] for job in jobs if job.mpi} == set(SPECS)
-    assert [job.mpi for job in jobs] == [job.key[1] == 0 or stale(job.run) for job in jobs]
+    for job in jobs:
+        assert job.mpi == (job.key[1] == 0 or (stale(job.run) and job.run.script is None))
     assert any(stale(job.run) and job.key[1] for job in jobs)
 
 
