@@ -1,0 +1,101 @@
+"""Supervision of the MPI jobs: after a crash or a hang, a new job runs the remaining commands."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import shutil
+import subprocess
+import sys
+import time
+from collections import deque
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from bench.mutants.commands import Command
+from bench.mutants.mutant import ROOT, Mutant
+from bench.mutants.results import Observation, Result, read
+from mpiddl.bench import THREADS
+from mpiddl.errors import ConfigurationError
+
+__all__ = ["run"]
+
+Task = tuple[int, Command, Mutant | None]  # without a mutant, the control run
+
+
+def run(mutants: Sequence[Mutant], timeout: float) -> Iterator[Command | Result]:
+    """Yield each command after its control run, and the result of each mutant."""
+    if not shutil.which("mpirun", path=_environment()["PATH"]):
+        raise ConfigurationError("mpirun was not found: put it on the PATH, or run make mutants")
+    for mutant in mutants:
+        mutant.source()
+    for ranks in sorted({mutant.command.ranks for mutant in mutants}):
+        group = [mutant for mutant in mutants if mutant.command.ranks == ranks]
+        commands = dict.fromkeys(mutant.command for mutant in group)
+        runs = [*commands.items(), *((mutant.command, mutant) for mutant in group)]
+        tasks: deque[Task] = deque((index, *pair) for index, pair in enumerate(runs))
+        controls: dict[Command, Observation] = {}
+        with TemporaryDirectory(prefix="mpiddl-mutants-") as name:
+            _prepare([*commands], Path(name))
+            while tasks:
+                for (_, command, bug), observation in _job(tasks, ranks, Path(name), timeout):
+                    if bug is None:
+                        controls[command] = observation
+                    yield command if bug is None else Result(bug, controls[command], observation)
+
+
+def _environment() -> dict[str, str]:
+    environment = dict.fromkeys(THREADS, "1") | dict(os.environ)
+    for name, first in (("PYTHONPATH", ROOT), ("PATH", Path(sys.executable).parent)):
+        environment[name] = os.pathsep.join(filter(None, (str(first), environment.get(name))))
+    return environment | {"PYTHONDONTWRITEBYTECODE": "1"}
+
+
+def _prepare(commands: Sequence[Command], folder: Path) -> None:
+    """Write the theory's files, which do not depend on the library. A failure shows in controls."""
+    for command in commands:
+        if command.preparation:
+            line = [sys.executable, *command.preparation]
+            subprocess.run(line, cwd=folder, env=_environment(), stdout=subprocess.DEVNULL)
+
+
+def _job(
+    tasks: deque[Task], ranks: int, folder: Path, timeout: float
+) -> Iterator[tuple[Task, Observation]]:
+    """Remove and run `tasks` in one MPI job, up to the first that crashes or hangs."""
+    (folder / "tasks").write_bytes(pickle.dumps(tasks))
+    line = ["mpirun", "-np", str(ranks), sys.executable, "-m", "bench.mutants.worker"]
+    with (folder / "log").open("w") as log:
+        job = subprocess.Popen(
+            line, cwd=folder, env=_environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log
+        )
+    try:
+        while tasks:
+            task, deadline = tasks.popleft(), time.monotonic() + timeout
+            finished, error = (folder / f"{task[0]}.{suffix}" for suffix in ("exit", "error"))
+            while not finished.exists() and job.poll() is None and time.monotonic() < deadline:
+                time.sleep(0.05)
+            if finished.exists():
+                yield task, read(folder / str(task[0]), finished.read_text("utf-8"))
+                continue
+            reason = f"no result within {timeout:g} s"
+            if error.exists():
+                reason = error.read_text("utf-8")
+            elif job.poll() is not None:
+                reason = (folder / "log").read_text("utf-8", "replace")[-1000:].strip()
+                if task[2] is None:
+                    raise ConfigurationError(f"mpirun failed on the unmodified library:\n{reason}")
+            yield task, Observation(crash=reason or "the job ended early")
+            return
+    finally:
+        _stop(job, patience=0 if tasks else 5)
+
+
+def _stop(job: subprocess.Popen[bytes], patience: float) -> None:
+    for seconds, escalate in ((patience, job.terminate), (10, job.kill)):
+        try:
+            job.wait(seconds)
+        except subprocess.TimeoutExpired:
+            escalate()
+    job.wait()

@@ -1,0 +1,113 @@
+"""What counts as a catch, and the report."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any
+
+from bench.mutants.mutant import Mutant
+
+__all__ = ["REQUIRED", "Observation", "Result", "passed", "read", "summary"]
+
+REQUIRED = 95  # percent of the mutants
+
+
+@dataclass(frozen=True)
+class Observation:
+    """The outcome of a command: its failed checks with their messages, or why it did not finish."""
+
+    failed: Mapping[str, str] = field(default_factory=dict)
+    crash: str = ""
+
+
+def read(folder: Path, exit_code: str) -> Observation:
+    """Return the failed checks in a command's result folder, which its exit code must confirm."""
+    failed = {}
+    if (path := folder / "table.json").exists():
+        for row in json.loads(path.read_text("utf-8")):
+            checks = row["checks"].items()
+            failed |= {name: one["detail"] for name, one in checks if one["status"] == "failed"}
+    elif (path := folder / "theory-report.json").exists():
+        for theorem in json.loads(path.read_text("utf-8"))["theorems"]:
+            for stage in (stage for run in theorem["mpi"]["runs"] for stage in run["stages"]):
+                if not stage["ok"]:
+                    detail = f"{float(stage['low']):.3g} exceeds {stage['limit']:.3g}"
+                    failed[f"stage {stage['name']}"] = detail
+    else:
+        return Observation(crash=f"exit code {exit_code} without results")
+    if exit_code != ("1" if failed else "0"):
+        return Observation(crash=f"exit code {exit_code} with {len(failed)} failed checks")
+    return Observation(failed)
+
+
+@dataclass(frozen=True)
+class Result:
+    """The outcomes of a mutant's command without the bug and with it."""
+
+    mutant: Mutant
+    control: Observation
+    mutated: Observation
+
+    @property
+    def valid(self) -> bool:
+        """Whether the command passes without the bug."""
+        return not (self.control.failed or self.control.crash)
+
+    @property
+    def caught(self) -> bool:
+        """Whether the bug, and only the bug, makes a check fail."""
+        return self.valid and bool(self.mutated.failed)
+
+    @property
+    def reason(self) -> str:
+        """The checks that failed, or why the mutant counts as missed."""
+        shown = self.mutated if self.valid else self.control
+        text = "; ".join(f"{name}: {detail}" for name, detail in shown.failed.items())
+        if not self.valid:
+            return f"the control run fails: {text or shown.crash}"
+        return f"a crash is not a catch: {shown.crash}" if shown.crash else text or "no check fails"
+
+    def __str__(self) -> str:
+        mutant = self.mutant
+        return (
+            f"{'caught' if self.caught else 'MISSED'} {mutant.name}: {mutant.bug}\n"
+            f"    {self.reason}\n    [{mutant.command.suite}] {mutant.command}"
+        )
+
+    def as_dict(self) -> dict[str, Any]:
+        """Return the entry of the JSON report."""
+        command = self.mutant.command
+        return asdict(self.mutant) | {
+            "command": str(command),
+            "suite": command.suite,
+            "caught": self.caught,
+            "control": asdict(self.control),
+            "mutated": asdict(self.mutated),
+        }
+
+
+def passed(results: Sequence[Result]) -> bool:
+    """Whether all control runs pass and enough mutants are caught."""
+    enough = 100 * sum(one.caught for one in results) >= REQUIRED * len(results)
+    return enough and all(one.valid for one in results)
+
+
+def summary(results: Sequence[Result]) -> str:
+    """Return the totals and the list of misses."""
+    caught = [one for one in results if one.caught]
+    controls = {one.mutant.command: one.valid for one in results}
+    counts = {
+        "family": Counter(one.mutant.name.partition("/")[0] for one in caught),
+        "suite": Counter(one.mutant.command.suite for one in caught),
+        "check": Counter(name for one in caught for name in one.mutated.failed),
+    }
+    lines = [f"{sum(controls.values())} of {len(controls)} control runs pass without a bug"]
+    for title, count in counts.items() if caught else ():
+        lines.append(f"caught by {title}: {', '.join(f'{k} {n}' for k, n in count.most_common())}")
+    lines += [str(one) for one in results if not one.caught] or ["missed: none"]
+    rate = f"{100 * len(caught) / len(results):.1f} %; required: {REQUIRED} %"
+    return "\n".join([*lines, f"{len(caught)} of {len(results)} mutants caught ({rate})"])
