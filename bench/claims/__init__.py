@@ -25,10 +25,10 @@ The "Broken if" header of each module names the defects that make its claim fail
 | `unbiased_noise`      | qsgd-nonconvex, -shared        | variance of randk, qsgd, a shared mask |
 | `error_feedback`      | ef-sgd-nonconvex               | top-k and sign, with and without EF    |
 | `majority_vote`       | sign-majority                  | slope of the cost of sign errors in n  |
-| `loss_by_bytes`       | ef-sgd-convex                  | f - f* at equal bytes, by compressor   |
+| `loss_by_bytes`       | none (empirical)               | f - f* at equal bytes, by compressor   |
 | `difference`          | ef21                           | gradient norm of EF21 and plain top-k  |
 | `few_words`           | choco                          | consensus distance of compressed gossip|
-| `staleness`           | ssp-nonconvex                  | staleness of pulls; ssp:0 vs. bsp      |
+| `staleness`           | the definition of SSP          | staleness of pulls; ssp:0 vs. bsp      |
 | `asynchronous`        | asgd-nonconvex, exact moments  | error of asp, given its delays         |
 | `staleness_price`     | dynamics.delayed               | error of pipelined all-reduce          |
 | `time_to_target`      | gradient throughput            | simulated time of asp, ssp, bsp        |
@@ -49,13 +49,13 @@ from dataclasses import dataclass, replace
 from typing import Protocol
 
 from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict
+from bench.harness.judge import Subject, Verdict, bound
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.comm.simulated import Network
 from mpiddl.registry import Registry
 from mpiddl.train import Run
 
-__all__ = ["Budget", "Claim", "claims", "verdicts"]
+__all__ = ["Budget", "Claim", "at_most", "claims", "verdicts"]
 
 USUAL = 8  # default number of workers
 
@@ -122,6 +122,20 @@ class Claim(Protocol):
 
 
 claims: Registry[Claim] = Registry("bench.claims", "claim")
+
+
+def at_most(
+    subject: Subject,
+    measured: Sequence[float],
+    baseline: Sequence[float],
+    limit: float,
+    *,
+    exact: bool = False,
+) -> Verdict:
+    """Test E[measured] / E[baseline] <= `limit`. The verdict shows that ratio and the limit."""
+    verdict = bound(subject, measured, [limit * one for one in baseline], "", exact=exact)
+    ratio, low, high = (limit * one for one in (verdict.measured, verdict.low, verdict.high))
+    return replace(verdict, predicted=limit, measured=ratio, low=low, high=high)
 
 
 def verdicts(names: Iterable[str], found: Found, budget: Budget) -> Iterator[Verdict]:

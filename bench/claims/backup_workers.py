@@ -77,7 +77,8 @@ class BackupWorkers:
             for n in (WORKERS - SPARE, WORKERS)
         )
         reason = (
-            f"round time / formula {timely.measured:.4f}; |x|^2 / exact value for n - 1 "
+            f"round time / formula {timely.measured:.4f}, tolerance {TOLERANCE:g}; "
+            f"|x|^2 / exact value for n - 1 "
             f"workers {few.measured:.3f}, for n {all_.measured:.2f}; n = {WORKERS}, {budget.seeds} "
             "seeds, simulated"
         )

@@ -84,7 +84,10 @@ class CollectiveCost:
             timely = abs(taken - cost.time) <= TOLERANCE * cost.time
             if not (timely and counted(outcome, cost)):
                 wrong.append(text)
-        reason = f"exchanges (of {len(points)}) matching in all three; n = {budget.workers(LEAST)}"
+        reason = (
+            f"exchanges (of {len(points)}) matching in all three, time within {TOLERANCE:g}; "
+            f"n = {budget.workers(LEAST)}"
+        )
         if wrong:
             reason = f"{reason}; first mismatch: {wrong[0]}"
         return equal(self.subject, len(points), [len(points) - len(wrong)], reason).drawn(

@@ -6,8 +6,10 @@ Theorem     choco: |X_t - J X_0| <= r^t V, V^2 = |X_0 - J X_0|^2 + sqrt(1 - delt
 Problem     workers start from different models and only average, with a gamma that roughly
             minimizes r. Both variants send a tenth of the model's bytes per round
 Measured    final consensus distance relative to the bound, with and without reference vectors.
-            Without them the compression error is proportional to the model and does not vanish
-Broken if   the reference vectors are lost, or fewer quantization levels are used than claimed
+            Without them the compression error is proportional to the model and does not vanish.
+            The bound is loose, so the contraction per round must also be within `TOLERANCE` of
+            that of uncompressed gossip: the references converge faster than the models
+Broken if   the reference vectors are lost, gamma is wrong, or there are fewer levels than claimed
 Notation    omega relative variance of an unbiased compressor | C0 initial consensus distance |
             B0 initial error of the public estimates
 """
@@ -22,7 +24,7 @@ import numpy as np
 
 from bench.claims import Budget, claims
 from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, bound, told_apart
+from bench.harness.judge import Outcome, Subject, Verdict, alike, bound, told_apart, worst
 from bench.harness.wrappers import Scattered
 from bench.output.series import Series, line, measured
 from mpiddl.arrays import Array
@@ -33,6 +35,7 @@ from mpiddl.variant import Variant
 __all__ = ["FewWords"]
 
 WORKERS, GRAPH, SHARE, LEVELS, ENTRIES, CLOCKS = 4, "ring", 0.28, 16, 100, 60
+TOLERANCE = 0.01  # relative, of the contraction per round
 LINE = f"bsp / gossip:{GRAPH},gamma={SHARE} / {{}} / whole / sgd:1"
 
 
@@ -65,6 +68,8 @@ class FewWords:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check that CHOCO meets the bound and plain compressed gossip violates it."""
+        from theory.mixing import lam
+
         names = self.referring, self.forgetting
         distances = [
             [
@@ -77,9 +82,16 @@ class FewWords:
         kept, broken = (
             bound(self.subject, [run[-1] for run in runs], limits[:, -1], "") for runs in distances
         )
+        half, exact = CLOCKS // 2, lam(f"{GRAPH},gamma={SHARE}", WORKERS)
+        rates = [(run[-1] / run[-1 - half]) ** (1 / half) for run in distances[0]]
+        verdict = alike(self.subject, rates, [exact] * len(rates), "", TOLERANCE)
+        # told_apart: the second verdict is a negative control and must fail
+        if (bounded := told_apart(kept, broken)).outcome is not Outcome.HOLDS:
+            verdict = worst([verdict, bounded])
         reason = (
-            f"consensus distance / bound; {broken.measured:.2g} when compressing models; "
-            f"n = {WORKERS}, {budget.told(WORKERS)}"
+            f"contraction per round {np.mean(rates):.4f} / {exact:.4f} without compression, "
+            f"tolerance {TOLERANCE:.0%}; consensus distance / bound {kept.measured:.2g}, and "
+            f"{broken.measured:.2g} when compressing models; n = {WORKERS}, {budget.told(WORKERS)}"
         )
         clocks = np.arange(1, CLOCKS + 1)
         lines = [
@@ -87,8 +99,7 @@ class FewWords:
             for name, runs in zip(names, distances, strict=True)
         ]
         lines.append(line("bound", clocks, limits.mean(axis=0), "bound"))
-        # told_apart: the second verdict is a negative control and must fail
-        return replace(told_apart(kept, broken), reason=reason).drawn(
+        return replace(verdict, reason=reason).drawn(
             Series("Compressed gossip", "round", "|X - J X|", tuple(lines), log_y=True)
         )
 

@@ -74,7 +74,7 @@ class FreeDensity:
         ]
         reason = (
             f"densities (of {len(right)}) hidden or exposed as predicted; threshold {free:.3g}; "
-            f"n = {n}, simulated"
+            f"tolerance {TOLERANCE:g}; n = {n}, simulated"
         )
         return equal(self.subject, len(right), [sum(right)], reason).drawn(
             Series(

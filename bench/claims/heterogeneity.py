@@ -77,9 +77,9 @@ class Heterogeneity:
         exact = [distance(learnt(budget.seed, zeta2)) for zeta2 in ZETA2]
         remaining = np.max([errors[name, zeta2][-1] for name in self.converge for zeta2 in ZETA2])
         reason = (
-            f"error of {self.stalls} / error of the fixed point, zeta2 = "
+            f"error of {self.stalls} / error of the fixed point, tolerance {TOLERANCE:g}, zeta2 = "
             f"{', '.join(f'{zeta2:g}' for zeta2 in ZETA2)}; error of {' and '.join(self.converge)} "
-            f"{remaining:.0e}; n = {WORKERS}, simulated"
+            f"{remaining:.0e}, limit {THERE:g}; n = {WORKERS}, simulated"
         )
         ratios = [seen / value for seen, value in zip(stalled, exact, strict=True)]
         verdict = equal(self.subject, 1.0, ratios, reason, TOLERANCE)

@@ -1,8 +1,7 @@
 """At equal bytes, compression with error feedback reaches a lower loss than no compression.
 
-Theorem     ef-sgd-convex: in the bound 2 R2 / (gam T) + 2 gam sigma2 / n + .., only the term of
-            order gam^2 depends on delta. A compressed round thus makes about the same progress, and
-            the same bytes allow more rounds
+Theorem     none is evaluated: an upper bound cannot rank two methods. With error feedback a round
+            makes about the same progress, and the same bytes allow more rounds
 Problem     logistic regression on breast_cancer. All runs use the step size of the benchmark's grid
             that is best without compression
 Measured    f - f* of each compressor relative to uncompressed SGD, after the bytes of `PLAIN`
@@ -10,7 +9,6 @@ Measured    f - f* of each compressor relative to uncompressed SGD, after the by
 Regime      each entry is sent many times. With one entry of 31 per message, 32 rounds are too few
             for this step size; random-k with a small k needs a smaller step size
 Broken if   the residual is lost: top-k is then worse than no compression
-Notation    gam step size | sigma2 gradient variance | R2 = |x0 - x*|^2
 """
 
 from __future__ import annotations
@@ -57,7 +55,7 @@ class LossByBytes:
     more: tuple[str, ...] = MORE
 
     subject: ClassVar[Subject] = Subject(
-        "at equal bytes, EF compression reaches a lower loss", "ef-sgd-convex"
+        "at equal bytes, EF compression reaches a lower loss", "empirical, no theorem"
     )
 
     def channels(self, budget: Budget) -> tuple[str, ...]:

@@ -73,7 +73,8 @@ class OuterMomentum:
         end = slice(reached(errors[self.beta], END), with_it + 1)
         tail = errors[self.beta][end]
         reason = (
-            f"contraction per round; {with_it} rounds to {TARGET:g} of the initial distance, "
+            f"contraction per round, tolerance {TOLERANCE:g}; "
+            f"{with_it} rounds to {TARGET:g} of the initial distance, "
             f"{without} without momentum; H = {PERIOD}, n = {WORKERS}, simulated"
         )
         rates = [float(rate) for rate in tail[1:] / tail[:-1]]

@@ -19,7 +19,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, at_most, claims
 from bench.harness.jobs import Found, Job, Outcome
 from bench.harness.judge import Subject, Verdict, bound, worst
 from bench.output.series import Series, line
@@ -42,7 +42,7 @@ class Overlap:
     planned: str = "planned"
 
     subject: ClassVar[Subject] = Subject(
-        "no schedule beats the step-time lower bound; planned is no slower than whole",
+        "no schedule beats the step-time lower bound; planned is within 5% of whole",
         "theory.least_step",
     )
 
@@ -73,7 +73,8 @@ class Overlap:
                 vs_bound += [
                     self.bound(limit * (1 - ROUNDING), seconds) for seconds in some.values()
                 ]
-                vs_whole.append(self.bound(some[self.planned], SLACK * some["whole"]))
+                planned, whole = [some[self.planned]], [some["whole"]]
+                vs_whole.append(at_most(self.subject, planned, whole, SLACK, exact=True))
             ratios = {
                 name: [some[name] / t for some, t in zip(steps, least, strict=True)]
                 for name in schedules
@@ -82,7 +83,7 @@ class Overlap:
         nearest, slowest = worst(vs_bound), worst(vs_whole)
         reason = (
             f"lower bound / step time, best of {len(vs_bound)} runs; {self.planned} / whole, "
-            f"at most {SLACK}: {SLACK * slowest.measured:.2f}; simulated"
+            f"at most {SLACK}: {slowest.measured:.2f}; simulated"
         )
         return replace(worst([nearest, slowest]), reason=reason).drawn(*pictures)
 

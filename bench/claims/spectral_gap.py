@@ -124,13 +124,17 @@ class SpectralGap:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Count the graphs on which every contraction is the predicted one."""
+        from theory.catalogue import THEOREMS
+
+        theorem = THEOREMS[self.subject.theorem]
         n, lines, right = budget.workers(LEAST), [], 0
         for graph, mode in self.modes(n).items():
             predicted, m = gap_of(self.graphs[graph], n), len(turn(graph, n))
             distance = np.sqrt(n * found["spectral_gap", graph].curve["consensus2"])
             distance[0] = np.linalg.norm(mode - mode.mean())  # snapshot 0 precedes the scattering
             clock, distance = range(0, CLOCKS + 1, m), distance[::m]
-            right += bool((abs(distance[1:] - predicted * distance[:-1]) < TOLERANCE).all())
+            factor = theorem.at(lam=predicted, T=1, C0=1.0)
+            right += bool((abs(distance[1:] - factor * distance[:-1]) < TOLERANCE).all())
             law = distance[0] * predicted ** np.arange(len(clock))
             if predicted > TOLERANCE:
                 lines += [line(graph, clock, distance), line("lam^t", clock, law, "theory")]

@@ -6,12 +6,14 @@ Theorem     bsp-sc-const, attained on f = |x|^2 / 2: E|x - x*|^2 tends to
             the 1/n rate: each push has weight 1/n, so a delay of n pushes is one round
 Measured    in each of the twelve cells, the log-log slope against n of the mean of |x - x*|^2 after
             a burn-in, where x is the server's model or the average model. Delays arise from
-            log-normal compute times on 10 Gb Ethernet
+            log-normal compute times on 10 Gb Ethernet. The average model would have this slope even
+            without communication, so the workers' squared distance from it must also be at most
+            `SPREAD` times that of isolated workers
 Regime      gam = 0.3 and delays of at most a few rounds; the asynchronous server's logged delays
             satisfy the condition of asgd-nonconvex. Workers start at x*, so all error is due to
             noise. Delays, and hence the constant, depend slightly on n, so the slope's whole
             confidence interval must be within `TOLERANCE` of -1
-Broken if   the workers share their noise: the slope is then 0
+Broken if   the workers share their noise (the slope is then 0), or do not mix their models
 Notation    gam step size | sigma2 gradient variance | Delta = f(x0) - f* | taumax largest delay |
             tauavg mean delay | tauC most other gradients in flight
 """
@@ -25,7 +27,7 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, at_most, claims
 from bench.harness.jobs import Found, Job
 from bench.harness.jobs import Outcome as JobOutcome
 from bench.harness.judge import Outcome, Subject, Verdict, exponent, undecided, worst
@@ -59,6 +61,7 @@ GAM, STEPS, EVERY, D = 0.3, 8, 2, 1000
 SIZES, FEW = (8, 32, 256), (8, 32)  # numbers of workers, by default and in quick mode
 SEEDS = 3  # maximum with 256 workers: d is large, so each run has low variance
 TOLERANCE = 0.25
+SPREAD = 0.5
 PACE = "lognormal:1e-3,sigma=0.2"
 NETWORK = NETWORKS["10gbe"].network
 LONG = 100  # rounds needed to reach the stationary state
@@ -108,14 +111,30 @@ class SpeedupOfCells:
         verdict = worst([*each.values()])
         cell = next(cell for cell in CELLS if each[cell] is verdict)
         kept = sum(one.outcome is Outcome.HOLDS for one in each.values())
+        spreads = {
+            cell: worst([self._spread(column) for column in zip(*runs[cell], strict=True)])
+            for cell in CELLS
+        }
+        widest = worst([*spreads.values()])
+        if widest.outcome is not Outcome.HOLDS:
+            verdict = worst([verdict, widest])
         reason = (
             f"slope over n = {sizes[0]} .. {sizes[-1]} in the worst cell, {cell}; "
-            f"{kept} of {len(CELLS)} cells are within {TOLERANCE:g}; {len(seeds)} seeds, simulated"
+            f"{kept} of {len(CELLS)} cells are within {TOLERANCE:g}; squared consensus distance "
+            f"/ that of isolated workers {widest.measured:.2f}, limit {SPREAD:g}, in "
+            f"{next(one for one in CELLS if spreads[one] is widest)}; {len(seeds)} seeds, simulated"
         )
         verdict = replace(verdict, reason=reason)
         if not all(small(one) for row in runs["asp / ps:servers=1"] for one in row):
             verdict = undecided(self.subject, "delays are too long for this step size", -1.0)
         return verdict.drawn(*pictures(sizes, errors))
+
+    def _spread(self, runs: Sequence[JobOutcome]) -> Verdict:
+        """Compare the final consensus distance of one cell and size with no communication."""
+        n = runs[0].job.run.problem.workers
+        isolated = (1 - 1 / n) * GAM / (2 - GAM) * (1 - (1 - GAM) ** (2 * STEPS))
+        final = [run.curve["consensus2"][-1] for run in runs]
+        return at_most(self.subject, final, [isolated] * len(runs), SPREAD)
 
 
 def repeated(budget: Budget) -> tuple[Sequence[int], Sequence[int]]:

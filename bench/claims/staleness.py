@@ -49,7 +49,9 @@ class Staleness:
     variant: str = "ssp:3"
     claimed: int = 3
 
-    subject: ClassVar[Subject] = Subject("under ssp:3 the maximum staleness is 3", "ssp-nonconvex")
+    subject: ClassVar[Subject] = Subject(
+        "under ssp:3 the maximum staleness is 3", "definition of SSP"
+    )
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per seed."""

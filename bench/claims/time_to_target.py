@@ -6,27 +6,30 @@ Problem     logistic regression on breast_cancer with a common step size, and on
             worker, log-normal compute times or intermittent slowdowns
 Measured    simulated time until f - f* falls to `TARGET` times its initial value, with the same
             samples and compute times. ASP / BSP is at most 1, and no adjacent pair may be in the
-            wrong order. The formula ignores the error due to staleness
+            wrong order. The formula ignores the error due to staleness. The average model of gossip
+            would reach the target even without mixing, so the final squared consensus distance must
+            be at most `SPREAD` times that of isolated workers
 Regime      early training. With a persistent straggler SSP leads BSP by at most s rounds, and
             staleness eventually lets BSP overtake it
-Broken if   the asynchronous variants wait for stragglers
+Broken if   the asynchronous variants wait for stragglers, or gossip does not mix
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from itertools import pairwise
+from itertools import pairwise, product
 from math import inf, nan
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, at_most, claims
 from bench.harness.jobs import Found, Job, Outcome
 from bench.harness.judge import Outcome as Decision
 from bench.harness.judge import Subject, Verdict, bound, worst
 from bench.harness.sweep import learnt
 from bench.output.series import Series, line, measured
+from mpiddl.architecture import architectures
 from mpiddl.arrays import Array
 from mpiddl.stragglers import Pace, ends, parse
 from mpiddl.train import Run
@@ -36,6 +39,8 @@ __all__ = ["TimeToTarget"]
 
 WORKERS, STEP, TARGET = 8, 0.2, 0.15
 CLOCKS, MOST = 16, 28  # rounds per worker; under ASP, rounds of the fastest worker
+SPREAD = 0.5
+ISOLATED = "{} / gossip:ring,gamma=1e-12"  # the same steps, with negligible mixing
 SLOW = "slow:1e-3,factor=4"
 PACES = (SLOW, "lognormal:1e-3,sigma=1", "intermittent:1e-3,chance=0.1,factor=10")
 
@@ -54,11 +59,30 @@ class TimeToTarget:
         "with stragglers, ASP is faster than SSP, and SSP than BSP", "1 / (t_max mean_i 1/t_i)"
     )
 
+    @property
+    def _baselines(self) -> dict[str, str]:
+        """The run of isolated workers for each variant without a global model."""
+        return {
+            text: ISOLATED.format(text.partition(" / ")[0])
+            for text in self.lines
+            if hasattr(architectures.parse(text.partition(" / ")[2]), "graph")
+        }
+
+    def _spread(self, found: Found, budget: Budget, pace: str, text: str) -> Verdict:
+        own, isolated = (
+            [
+                found["time_to_target", pace, one, seed].curve["consensus2"][-1]
+                for seed in budget.all_seeds
+            ]
+            for one in (text, self._baselines[text])
+        )
+        return at_most(self.subject, own, isolated, SPREAD)
+
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one simulated run per straggler model, variant and seed."""
         jobs = []
         for pace in self.paces:
-            for text in self.lines:
+            for text in (*self.lines, *self._baselines.values()):
                 for seed in budget.all_seeds:
                     key = ("time_to_target", pace, text, seed)
                     jobs.append(Job(key, run(text, parse(pace, seed)), network=budget.network))
@@ -85,6 +109,13 @@ class TimeToTarget:
             f"time to {TARGET:g} of the initial f - f*, {one} / {last} (formula; {other} "
             f"/ {last}): {', '.join(summaries)}; n = {WORKERS}, {budget.seeds} seeds, simulated"
         )
+        if pairs := [*product(self.paces, self._baselines)]:
+            widest = worst([self._spread(found, budget, *pair) for pair in pairs])
+            verdicts += [] if widest.outcome is Decision.HOLDS else [widest]
+            reason += (
+                f"; squared consensus distance / that of isolated workers {widest.measured:.2f}, "
+                f"limit {SPREAD:g}"
+            )
         return replace(worst(verdicts), reason=reason).drawn(*pictures)
 
     def picture(self, name: str, runs: Sequence[Sequence[Outcome]]) -> Series:

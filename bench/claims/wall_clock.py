@@ -24,9 +24,9 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, at_most, claims
 from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.judge import Subject, Verdict, bound, worst
+from bench.harness.judge import Subject, Verdict, worst
 from bench.harness.wrappers import Bent
 from bench.output.series import Series, line
 from mpiddl.arrays import Array
@@ -78,13 +78,16 @@ class WallClock:
             best, exact = min(taken), int(np.argmin(expected))
             by_bounds = chosen(name, self.believed)
             for index, slack in ((exact, EXACT), (by_bounds, BOUNDS)):
-                verdicts.append(bound(self.subject, [taken[index]], [slack * best], "", exact=True))
+                verdicts.append(at_most(self.subject, [taken[index]], [best], slack, exact=True))
             summaries.append(
                 f"{name} = {values[exact]} takes {taken[exact] / best:.2f} times the best time, "
                 f"{values[by_bounds]} (from bounds) {taken[by_bounds] / best:.2f}"
             )
             pictures.append(picture(name, taken, expected))
-        reason = f"{'; '.join(summaries)}; n = {N}, simulated"
+        reason = (
+            f"{'; '.join(summaries)}; limits {EXACT:g}, and {BOUNDS:g} from bounds; "
+            f"n = {N}, simulated"
+        )
         return replace(worst(verdicts), reason=reason).drawn(*pictures)
 
 

@@ -55,7 +55,10 @@ class WorstCase:
         theorem, clocks = THEOREMS[self.subject.theorem], np.arange(CLOCKS + 1)
         limits = [theorem.at(T=T, gam=GAM, L=1, R2=1) for T in clocks[1:]]
         gaps = found["worst_case", self.gam].curve["loss"]
-        reason = f"f(x) - f* after {CLOCKS} rounds on the Huber function, n = {WORKERS}"
+        reason = (
+            f"f(x) - f* after {CLOCKS} rounds on the Huber function, relative tolerance "
+            f"{TOLERANCE:g}; n = {WORKERS}"
+        )
         tolerance = TOLERANCE * limits[-1]
         verdict = equal(self.subject, limits[-1], [float(gaps[-1])], reason, tolerance)
         lines = (

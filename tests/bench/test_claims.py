@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import pickle
+import re
 from dataclasses import replace
 from functools import partial
 from hashlib import sha256
 
 import pytest
 
-from bench.claims import Budget, Claim, claims, speedup_of_cells, verdicts
+from bench.claims import Budget, Claim, claims, few_words, speedup_of_cells, verdicts
 from bench.claims.advisor_is_right import AdvisorIsRight
 from bench.claims.asynchronous import DelayBound, DelayNoise
 from bench.claims.backup_workers import BackupWorkers
@@ -51,13 +52,16 @@ from bench.output.files import plain
 from bench.output.schema import VerdictRecord, build
 from bench.output.series import MOST
 from bench.perfmodel.cluster import NETWORKS
+from mpiddl.architecture.gossip_exchange import Mixer
 from mpiddl.architecture.topology import contraction, topologies
 from mpiddl.problems import problem
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 from tests.sampling import full_if, sweep
+from theory.catalogue import THEOREMS
 from theory.mixing import lam
+from theory.theorem import Theorem
 
 # These seeds differ from the bench's, 0 to 7, which give the same verdicts.
 BUDGET = Budget(ranks=8, seeds=4, seed=17, quick=True)
@@ -96,6 +100,19 @@ LONG = {
 }
 
 
+def evaluated_theorems(monkeypatch) -> set[str]:
+    """Return a set that collects the theorems whose bound or rate is used from now on."""
+    names = set()
+
+    def spy(theorem, attribute):
+        if attribute in ("at", "perturbation_at", "bound", "tuned"):
+            names.add(theorem.name)
+        return object.__getattribute__(theorem, attribute)
+
+    monkeypatch.setattr(Theorem, "__getattribute__", spy)
+    return names
+
+
 def grouped(claim: Claim, *values: object, id: str) -> object:
     """Return a case that shares an xdist worker with all cases of this type of claim."""
     marks = [pytest.mark.xdist_group(type(claim).__name__), *full_if(id in LONG)]
@@ -103,8 +120,10 @@ def grouped(claim: Claim, *values: object, id: str) -> object:
 
 
 @pytest.mark.parametrize("name", [grouped(claims[name], name, id=name) for name in OWN_RUNS])
-def test_a_claim_holds_and_its_plot_data_is_valid(judged, name):
+def test_a_claim_holds_and_its_plot_data_is_valid(judged, name, monkeypatch):
+    evaluated = evaluated_theorems(monkeypatch)
     verdict = judged(claims[name])
+    assert {*re.split("[,;] ", verdict.theorem)} & {*THEOREMS} <= evaluated
     assert verdict.outcome is Outcome.HOLDS, verdict
     record = build(VerdictRecord, plain(verdict.as_dict()), name)
     for series in record.series:
@@ -195,6 +214,27 @@ def test_a_negative_control_fails(judged, claim, monkeypatch):
 def test_all_ef_compressors_reach_a_lower_loss_at_equal_bytes(judged):
     verdict = judged(LossByBytes(), replace(BUDGET, quick=False))
     assert verdict.outcome is Outcome.HOLDS, verdict
+
+
+@pytest.mark.sampled(most=1)
+@pytest.mark.parametrize("name", ["speedup_of_cells", "time_to_target_gossip"])
+def test_gossip_that_does_not_mix_fails(simulated, monkeypatch, name):
+    monkeypatch.setattr(speedup_of_cells, "FEW", (5, 10))
+    monkeypatch.setattr(Mixer, "end", lambda self, line, model: model.copy())
+    verdict = claims[name].judge(simulated(claims[name].jobs(BUDGET)), BUDGET)
+    assert verdict.outcome is Outcome.FAILS, verdict
+    assert (verdict.predicted, verdict.measured) == pytest.approx((0.5, 1), rel=0.1)
+
+
+def test_compressed_gossip_with_a_slightly_wrong_gamma_fails(judged, monkeypatch):
+    monkeypatch.setattr(few_words, "LINE", few_words.LINE.replace("0.28", "0.26"))
+    assert judged(FewWords()).outcome is Outcome.FAILS
+
+
+def test_a_ratio_is_shown_beside_its_slack(judged):
+    verdict = judged(WallClock())
+    assert 1 <= verdict.measured <= verdict.predicted
+    assert verdict.predicted in (1.25, 2)
 
 
 def test_every_kind_of_claim_has_a_negative_control():
