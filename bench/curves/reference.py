@@ -8,11 +8,13 @@ import numpy as np
 
 from bench.curves.adapters import RunDraws, objective_of, order_of
 from bench.curves.checks import Check, Status, passed_if
+from bench.curves.definition import check_definitions
 from bench.curves.ties import compressor_inputs
 from bench.curves.traffic import check_bytes
 from bench.curves.translate import algorithm_of, missing_reference
 from bench.harness.jobs import Outcome
 from mpiddl.arrays import Array
+from mpiddl.compression import compressors
 from mpiddl.compression.draws import device_draws
 from theory.curves.algorithm import Algorithm
 from theory.curves.draws import Draws
@@ -60,13 +62,16 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
     elif outcome.same is not None:
         detail = f"differs in {outcome.differs}" if outcome.differs else "bitwise identical"
         simulator = Check(passed_if(outcome.same), detail)
-    return {
+    checks = {
         "rules": rules,
         "reference": reference,
         "divergence": divergence,
         "bytes": check_bytes(outcome, algorithm),
         "simulator": simulator,
     }
+    if external := [one.external.text for one in (algorithm.up, algorithm.down) if one.external]:
+        checks["definition"] = check_definitions(*map(compressors.parse, external))
+    return checks
 
 
 def _diverged(losses: Array, f_star: float | None) -> bool:

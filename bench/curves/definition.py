@@ -1,0 +1,116 @@
+"""The check `definition`, for compressors that the reference recursion does not compute itself.
+
+Simulated workers exchange test vectors through the library's compressor. What each one sends, and
+the mean that each one receives, must equal the formula in `theory.compressors.definitions` with the
+same random numbers. The parts of a nested compressor are checked one by one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import fields, replace
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from bench.curves.checks import Check, Status
+from mpiddl.architecture.means import Answers
+from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.comm.collectives import allgathers, collective
+from mpiddl.comm.engine import Engine, Task
+from mpiddl.comm.simulated import SimulatedCommunicator, World
+from mpiddl.compression import ChannelState, Key
+from mpiddl.compression.base import Gather
+from mpiddl.compression.direct import opened, summed
+from mpiddl.compression.randk import RandK
+from mpiddl.compression.topk import TopK
+from mpiddl.compression.wrappers import CompressorWrapper
+
+__all__ = ["check_definitions"]
+
+MESSAGES, WORKERS, SIDE = 36, 3, 8  # a test vector is a SIDE x SIDE matrix
+TOLERANCE = 1e-9  # relative to the largest entry of a round
+LARGEST = {"messages": 4, "every": 4, "rank": 3, "block": 24, "bucket": 24, "size": 24}
+"""Options are capped so that they take effect on the test vectors."""
+
+
+def check_definitions(*compressors: Any) -> Check:
+    """Compare every part of `compressors` that has a definition with it."""
+    parts = [part for compressor in compressors for part in _parts(compressor)]
+    if not parts:
+        return Check(Status.NOT_APPLICABLE, "the theory has no definition of this compressor")
+    for part in parts:
+        errors = _errors(part)
+        if wrong := np.count_nonzero(~(errors <= TOLERANCE)):
+            detail = f"{part} differs from its formula in {wrong} of {MESSAGES} test rounds"
+            return Check(Status.FAILED, f"{detail}, by up to {errors.max():.1e}")
+    names = ", ".join(part.name for part in parts)
+    return Check(Status.PASSED, f"{names}: equal to the formula within {TOLERANCE:g}")
+
+
+def _options(compressor: Any) -> dict[str, Any]:
+    return {field.name: getattr(compressor, field.name) for field in fields(compressor)}
+
+
+def _parts(compressor: Any) -> Iterator[Any]:
+    """Yield `compressor` and those nested in it, in the form that their definitions assume."""
+    from theory.compressors.definitions import DEFINITIONS, INNER_RATIO  # imports SymPy
+
+    while compressor is not None:
+        if compressor.name in DEFINITIONS and getattr(compressor, "dither", "exact") == "exact":
+            options = _options(compressor)
+            changes = {name: min(options[name], LARGEST[name]) for name in options.keys() & LARGEST}
+            if isinstance(compressor, CompressorWrapper):
+                changes["inner"] = (RandK if compressor.name == "each" else TopK)(INNER_RATIO)
+            elif "inner" in options:
+                changes["inner"] = None
+            yield replace(compressor, **changes)
+        compressor = getattr(compressor, "inner", None)
+
+
+def _stream(message: int, worker: int | None, layer: int) -> np.random.Generator:
+    sender = () if worker is None else (worker,)
+    return stream(0, Purpose.COMPRESSION, 0, layer << 32, message, *sender)
+
+
+def _errors(compressor: Any) -> Array:
+    """Return the largest relative error of each round, (MESSAGES,)."""
+    from theory.compressors.definitions import DEFINITIONS, Setting
+
+    random = np.random.default_rng(0)
+    v = random.standard_t(4, (MESSAGES, WORKERS, SIDE**2))  # with outliers
+    v *= np.exp(random.standard_normal((MESSAGES, 1, 1)))
+    v = v.astype(np.float32).astype(float)  # bf16 would otherwise round twice
+    results = World(WORKERS).run(partial(_exchange, compressor, v))
+    sent, received = np.stack(results, axis=2)
+    expected = DEFINITIONS[compressor.name](v, Setting(_options(compressor), _stream))
+    errors = np.maximum(abs(sent - expected), abs(received - expected.mean(axis=1, keepdims=True)))
+    return errors.max(axis=(1, 2)) / abs(v).max(axis=(1, 2))
+
+
+def _exchange(compressor: Any, v: Array, comm: SimulatedCommunicator, _: Engine) -> Task[Array]:
+    """Return this worker's decompressed messages and the means, (2, MESSAGES, b)."""
+    layers = ((SIDE,),) * SIDE if compressor.name == "each" else ((SIDE, SIDE),)
+    state = opened(compressor, v[0, 0], Key(0, comm.rank, 0, speakers=comm.size, shapes=layers))
+    communicate = Answers(comm, collective("ring"), allgathers["ring"])
+    sent, received = result = np.empty((2, *v[:, 0].shape))
+    for t, own in enumerate(v[:, comm.rank].copy()):
+        if not state.linear:
+            payloads = yield from communicate(Gather(state.send(own), state.capacity), 0)
+            sent[t] = state.said()
+            received[t] = sum(state.receive(*one) for one in enumerate(payloads)) / comm.size
+            continue
+        # `summed` calls back once this worker's own message is known
+        rounds = summed(state, own, partial(_record, state, sent[t]))
+        request = next(rounds)
+        try:
+            while True:
+                request = rounds.send((yield from communicate(request, 0)))
+        except StopIteration as stop:
+            received[t] = stop.value
+    return result
+
+
+def _record(state: ChannelState, out: Array) -> None:
+    out[...] = state.said()

@@ -1,0 +1,301 @@
+"""The compressors as formulas on dense vectors, without payloads or communication.
+
+A definition maps the inputs of all messages and workers, v (T, n, b), to the decompressed messages
+C(v) of the same shape. `streams(t, i, layer)` is the random generator of worker i for message t,
+or with i = None the one that workers share. Inputs must have no zeros or ties, and b is a square.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from math import ceil, isqrt
+from statistics import NormalDist
+from typing import Any, TypeAlias
+
+import numpy as np
+
+from theory.compressors.outcomes import SAID
+
+__all__ = ["DEFINITIONS", "INNER_RATIO", "Setting"]
+
+Array: TypeAlias = Any
+INNER_RATIO = 0.05  # wrappers are defined around top-k of this ratio; `each` around random-k
+
+
+@dataclass(frozen=True)
+class Setting:
+    """A compressor's options by name, and its random streams."""
+
+    options: Mapping[str, Any]
+    streams: Callable[[int, int | None, int], np.random.Generator]
+
+
+Definition: TypeAlias = Callable[[Array, Setting], Array]
+Options: TypeAlias = Mapping[str, Any]
+Random: TypeAlias = np.random.Generator
+
+
+def _count(ratio: float, b: int) -> int:
+    return min(b, max(1, ceil(ratio * b - 1e-9)))
+
+
+def _largest(v: Array, ratio: float) -> Array:
+    """Return the mask of the largest magnitudes along the last axis; ties go to the first."""
+    return np.argsort(np.argsort(-abs(v), kind="stable")) < _count(ratio, v.shape[-1])
+
+
+def _top(v: Array, ratio: float) -> Array:
+    return v * _largest(v, ratio)
+
+
+def _above(v: Array, threshold: float) -> Array:
+    return v * (abs(v) >= min(threshold, abs(v).max()))
+
+
+def _matrix(v: Array) -> Array:
+    return v.reshape(*v.shape[:-1], isqrt(v.shape[-1]), -1)
+
+
+def _stateless(rule: Callable[[Array, Options, Random], Array], shared: bool = False) -> Definition:
+    """Return the definition that applies `rule` to each message (b,) separately."""
+
+    def definition(v: Array, setting: Setting) -> Array:
+        result, common = np.empty_like(v), shared or setting.options.get("mask") == "shared"
+        for t, i in np.ndindex(v.shape[:2]):
+            random = setting.streams(t, None if common else i, 0)
+            result[t, i] = rule(v[t, i], setting.options, random)
+        return result
+
+    return definition
+
+
+def _deterministic(name: str, parameter: Callable[[Options, int], Any]) -> Definition:
+    """Return the definition from the exact mean, which is the only outcome."""
+    return _stateless(lambda v, options, _: SAID[name](v[None], parameter(options, v.size))[0][0])
+
+
+# --- Quantizers ---
+
+
+def _round(v: Array, low: Array, high: Array, random: Random) -> Array:
+    up = random.random(v.size) < (abs(v) - low) / (high - low)
+    return np.sign(v) * np.where(up, high, low)
+
+
+def _natural(v: Array, options: Options, random: Random) -> Array:
+    low = 2 ** np.floor(np.log2(abs(v)))
+    return _round(v, low, 2 * low, random)
+
+
+def _dithering(v: Array, options: Options, random: Random) -> Array:
+    levels = np.linalg.norm(v) * np.array([0, *2.0 ** np.arange(1 - options["levels"], 1)])
+    upper = np.searchsorted(levels, abs(v))
+    return _round(v, levels[upper - 1], levels[upper], random)
+
+
+def _qsgd(v: Array, options: Options, random: Random) -> Array:
+    bucket = np.arange(v.size) // (options["bucket"] or v.size)
+    unit = np.sqrt(np.bincount(bucket, v * v))[bucket] / options["levels"]
+    return unit * np.floor(v / unit + random.random(v.size))
+
+
+def _terngrad(v: Array, setting: Setting) -> Array:
+    scale = abs(v).max(axis=(1, 2) if setting.options["scale"] == "shared" else 2, keepdims=True)
+    rounded = _stateless(lambda u, _, random: np.floor(u + random.random(u.size)))
+    return scale * rounded(v / scale, setting)
+
+
+# --- Sparsifiers ---
+
+
+def _subset(v: Array, k: int, random: Random) -> Array:
+    return v * np.isin(np.arange(v.size), random.choice(v.size, k, replace=False, shuffle=False))
+
+
+def _randk(v: Array, options: Options, random: Random) -> Array:
+    k = _count(options["ratio"], v.size)
+    return _subset(v, k, random) * v.size / k
+
+
+def _bernoulli(v: Array, options: Options, random: Random) -> Array:
+    b, p = v.size, options["ratio"]
+    expected_count = b * p + (1 - p) ** b  # an empty message gets one entry
+    return _subset(v, max(1, random.binomial(b, p)), random) * b / expected_count
+
+
+def _probabilities(size: Array, total: int) -> Array:
+    """Return min(1, c size), with c such that the sum is `total`."""
+    tails = np.cumsum(np.sort(size))[::-1][:total]
+    return np.minimum(1, size * np.max((total - np.arange(total)) / tails))
+
+
+def _optimal(v: Array, options: Options, random: Random) -> Array:
+    p = _probabilities(abs(v), _count(options["ratio"], v.size))
+    return v / p * (random.random(v.size) < p)
+
+
+def _sampled(v: Array, options: Options, random: Random) -> Array:
+    ratio, m = options["ratio"], ceil(options["sample"] * v.size)
+    threshold = np.sort(abs(v[random.integers(v.size, size=m)]))[-_count(ratio, m)]
+    return v if _count(ratio, v.size) == v.size else _top(_above(v, threshold), ratio)
+
+
+def _gaussiank(v: Array, options: Options, random: Random) -> Array:
+    k = _count(options["ratio"], v.size)
+    threshold = NormalDist(abs(v.mean()), v.std()).inv_cdf(1 - options["ratio"] / 2)
+    for _ in range(3):
+        count = np.count_nonzero(_above(v, threshold))
+        threshold *= 0.5 if 3 * count < 2 * k else 1.5 if 3 * count > 4 * k else 1
+    return v if k == v.size else _above(v, threshold)
+
+
+def _variance(v: Array, setting: Setting) -> Array:
+    result, squares, unsent = np.empty_like(v), 0.0 * v[0], 0.0 * v[0]
+    for t, r in enumerate(v):
+        squares = squares + (r - unsent) ** 2
+        sent = (r**2 > setting.options["times"] * squares) | _largest(r, 0)
+        result[t], unsent, squares = r * sent, r * ~sent, 0.999 * squares * ~sent
+    return result
+
+
+# --- Sparsifiers whose workers select the entries together ---
+
+
+def _gtopk(v: Array, setting: Setting) -> Array:
+    ratio, n = setting.options["ratio"], v.shape[1]
+    sent, sums = _top(v, ratio), _top(v, ratio)
+    for distance in 2 ** np.arange((n - 1).bit_length()):
+        for i in range(0, n - distance, 2 * distance):
+            both = sums[:, i] + sums[:, i + distance]
+            sums[:, i] = _top(both, ratio)
+            sent[:, i] -= both - sums[:, i]  # what a merge drops stays with the merging worker
+    return sent * (sums[:, :1] != 0)
+
+
+def _oktopk(v: Array, setting: Setting) -> Array:
+    ratio = setting.options["ratio"]
+    size = abs(_top(v, ratio).sum(axis=1, keepdims=True))
+    thresholds = np.sort(size)[..., -_count(ratio, v.shape[2]), None]
+    return _top(v, ratio) * (size >= thresholds[np.arange(len(v)) // 32 * 32])
+
+
+def _scalecom(v: Array, setting: Setting) -> Array:
+    t = np.arange(len(v))
+    return v * _largest(v[t, t % v.shape[1]], setting.options["ratio"])[:, None]
+
+
+def _countsketch(v: Array, setting: Setting) -> Array:
+    options, b, random = setting.options, v.shape[2], setting.streams(0, None, 0)
+    columns = options["columns"] * _count(options["ratio"], b)
+    block, shape = np.arange(b) // columns, (options["rows"], ceil(b / columns))
+    hashes = (np.arange(b) + random.integers(columns, size=shape)[:, block]) % columns
+    signs = random.choice([-1.0, 1.0], size=shape)[:, block]
+    sketch = signs[..., None] * (hashes[..., None] == np.arange(columns))  # (rows, b, columns)
+    estimates = np.median(v.mean(axis=1) @ sketch @ sketch.mT, axis=0)
+    return v * _largest(estimates, options["ratio"])[:, None]
+
+
+# --- Low rank: the rank must be less than half the matrix's side ---
+
+
+def _factors(v: Array, options: Options, random: Random) -> Array:
+    m = _matrix(v)
+    p = m @ random.standard_normal((options["rank"], len(m))).T
+    return (p @ np.linalg.pinv(p) @ m).ravel()
+
+
+def _atomo(v: Array, options: Options, random: Random) -> Array:
+    left, values, right = np.linalg.svd(_matrix(v))
+    p = _probabilities(values, options["rank"])
+    drawn = np.diff(np.ceil(np.cumsum(p) - random.random()), prepend=0)  # systematic sampling
+    return (left * (drawn * values / p) @ right).ravel()
+
+
+def _gradiveq(v: Array, setting: Setting) -> Array:
+    m, every = _matrix(v).copy(), setting.options["every"]
+    for t in range(0, len(m), every):
+        q = np.linalg.svd(m[t].mean(axis=0))[2][: setting.options["rank"]]
+        m[t + 1 : t + every] = m[t + 1 : t + every] @ q.T @ q
+    return m.reshape(v.shape)
+
+
+# --- Wrappers ---
+
+
+def _after(v: Array, setting: Setting) -> Array:
+    first = setting.options["messages"]
+    return np.concatenate((v[:first], _top(v[first:], INNER_RATIO)))
+
+
+def _warmup(v: Array, setting: Setting) -> Array:
+    options = setting.options
+    left = np.maximum(options["steps"] - np.arange(len(v)) // options["messages"], 0)
+    return np.array([*map(_top, v, INNER_RATIO * float(options["by"]) ** left)])
+
+
+def _budget(v: Array, options: Options, random: Random) -> Array:
+    ratio = INNER_RATIO
+    while np.sum((v - _top(v, ratio)) ** 2) > options["lost"] * (v @ v):
+        ratio *= 2
+    return _top(v, ratio)
+
+
+def _accordion(v: Array, setting: Setting) -> Array:
+    options, norms = setting.options, np.linalg.norm(v, axis=2)
+    result, window = _top(v, INNER_RATIO * options["by"]), options["messages"]
+    for t in range(2 * window, len(v), window):
+        before, last = norms[t - 2 * window : t].reshape(2, window, -1).sum(axis=1)
+        steady = abs(last - before) <= options["change"] * before
+        result[t : t + window, steady] = _top(v[t : t + window, steady], INNER_RATIO)
+    return result
+
+
+def _each(v: Array, setting: Setting) -> Array:
+    """Apply random-k to the rows of the matrix, which are the layers."""
+    m = _matrix(v).copy()
+    for t, i, layer in np.ndindex(m.shape[:3]):
+        random = setting.streams(t, i, layer)
+        m[t, i, layer] = _randk(m[t, i, layer], {"ratio": INNER_RATIO}, random)
+    return m.reshape(v.shape)
+
+
+def _clip(v: Array, options: Options, random: Random) -> Array:
+    limit = options["width"] * np.sqrt(np.mean(v * v))
+    return _top(np.clip(v, -limit, limit), INNER_RATIO)
+
+
+DEFINITIONS: dict[str, Definition] = {
+    **{name: _deterministic(name, lambda *_: 0) for name in ("fp16", "bf16", "onebit", "sign")},
+    "int8": _deterministic("int8", lambda options, b: options["block"]),
+    "sketchml": _deterministic("sketchml", lambda options, b: options["levels"]),
+    "threelc": _deterministic("threelc", lambda options, b: 4 * options["sparsity"]),
+    "natural": _stateless(_natural),
+    "dithering": _stateless(_dithering),
+    "qsgd": _stateless(_qsgd),
+    "elias": _stateless(_qsgd),
+    "terngrad": _terngrad,
+    "topk": lambda v, setting: _top(v, setting.options["ratio"]),
+    "threshold": _deterministic("threshold", lambda options, b: options["least"]),
+    "adacomp": _deterministic("adacomp", lambda options, b: options["size"]),
+    "binary": _deterministic("binary", lambda options, b: _count(options["ratio"], b)),
+    "randk": _stateless(_randk),
+    "bernoulli": _stateless(_bernoulli),
+    "optimal": _stateless(_optimal),
+    "sampled": _stateless(_sampled),
+    "gaussiank": _stateless(_gaussiank),
+    "variance": _variance,
+    "gtopk": _gtopk,
+    "oktopk": _oktopk,
+    "scalecom": _scalecom,
+    "countsketch": _countsketch,
+    "factors": _stateless(_factors, shared=True),
+    "atomo": _stateless(_atomo),
+    "gradiveq": _gradiveq,
+    "after": _after,
+    "warmup": _warmup,
+    "budget": _stateless(_budget),
+    "accordion": _accordion,
+    "each": _each,
+    "clip": _stateless(_clip),
+}
