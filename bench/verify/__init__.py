@@ -138,7 +138,9 @@ def _compared(found: Found) -> list[str]:
     wrong = [outcome for outcome in real if not outcome.same]
     right = len(real) - len(wrong)
     lines = [f"{right} of {len(real)} MPI runs are bitwise identical to the simulator"]
-    if simulated := len(found) - len(real):
+    if rounded := sum(outcome.rounded for outcome in found.values()):
+        lines += [f"{rounded} MPI runs differ from the simulator on ranks that round differently"]
+    if simulated := len(found) - len(real) - rounded:
         lines += [f"{simulated} runs with additional seeds were only simulated"]
     return lines + [f"{one.job.run.variant}: MPI differs: {one.differs}" for one in wrong]
 

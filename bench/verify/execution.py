@@ -1,19 +1,35 @@
-"""Execution of the trials: equal runs are made once, and separable ones together."""
+"""Execution of the trials: equal runs are made once, and separable ones together.
+
+Under MPI a round of a trial is mostly latency, so each rank interleaves several runs in one engine,
+as it does the buckets of a model.
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.runner import JobRunner
+from bench.harness.jobs import Found, Job, Outcome, digest, stale
+from bench.harness.runner import JobRunner, Part, _quiet
+from bench.harness.wrappers import watched
 from bench.output.console import Progress
+from bench.verify.caching import decoding_once
 from bench.verify.spec import Spec
 from bench.verify.stacking import separable, stacked, unstacked
+from mpiddl.comm import Traffic
+from mpiddl.comm.engine import Engine, Task
+from mpiddl.train import program
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
 
 __all__ = ["LoggedProgress", "Plan", "TrialRunner"]
+
+CONCURRENT = 12  # runs in flight on a communicator
+ROUND_SECONDS = 1e-3  # without emulated compute time, for load balancing
+PER_PACE = 3  # runs that fit into the emulated compute time; with more, it is stretched
 
 
 class Plan:
@@ -46,17 +62,78 @@ class TrialRunner(JobRunner):
     def make(self, title: str, jobs: Sequence[Job]) -> Found:
         """Run `jobs`; return their outcomes on rank 0; collective."""
         real, scripts = self._under_mpi(f"{title}, under MPI", [job for job in jobs if job.mpi])
-        ordered = [
-            replace(job, run=replace(job.run, script=scripts[job.key], compute=0.0))
-            if job.key in scripts
-            else job
-            for job in jobs
-        ]
+        ordered = []
+        for job in jobs:
+            run = replace(job.run, script=scripts.get(job.key, job.run.script), compute=0.0)
+            ordered.append(replace(job, run=decoding_once(run)))
         simulated = self._simulate(f"{title}, simulated", ordered)
         return {
             job.key: Outcome.of(job, simulated[job.key], real.get(job.key), None)
             for job in (jobs if simulated else ())
         }
+
+    def _one_by_one(
+        self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
+    ) -> list[tuple[Job, Part]]:
+        """Run `jobs` in up to `CONCURRENT` queues, each with its own tags and traffic counters."""
+        queues = [list[Job]() for _ in jobs[:CONCURRENT]]
+        lengths = [0.0] * len(queues)
+        for job in sorted(jobs, key=_seconds, reverse=True):
+            shortest = lengths.index(min(lengths))
+            queues[shortest].append(job)
+            lengths[shortest] += _seconds(job)
+        views = [_view(comm, index) for index in range(len(queues))]
+        engine, done = Engine(comm), []
+        stretch = max(1.0, sum(callable(queue[0].run.compute) for queue in queues) / PER_PACE)
+
+        def work(queue: list[Job], view: MPICommunicator) -> Task[None]:
+            for job in queue:
+                done.append((job, (yield from _part(job, view, engine, stretch))))
+                self.progress.advance(groups)
+
+        def work_all() -> Task[None]:
+            yield [engine.start(task, "trials") for task in map(work, queues, views)]
+
+        with _quiet():
+            engine.run(work_all())
+        for view in views:
+            view.reconcile()
+        return done
+
+
+def _seconds(job: Job) -> float:
+    """Estimate the duration of `job`; the last worker is the slowest."""
+    run = job.run
+    forward, backward = run.passes(run.problem.workers - 1, 0)
+    return run.clocks * (ROUND_SECONDS + sum(forward + backward))
+
+
+def _view(comm: MPICommunicator, index: int) -> MPICommunicator:
+    """Return a communicator for runs with a single bucket, on the tags of bucket `index`."""
+    view = comm.lane(index)
+    view.traffic = Traffic()
+    view.lane = lambda index: view  # type: ignore[method-assign]
+    return view
+
+
+def _part(job: Job, comm: MPICommunicator, engine: Engine, stretch: float) -> Task[Part]:
+    """Run `job` on this rank, with its compute times multiplied by `stretch`."""
+    (run, log), pace, traffic = watched(job.run), job.run.compute, comm.traffic
+    if callable(pace):
+        run = replace(run, compute=lambda worker, step: stretch * pace(worker, step))
+    sent, received = traffic.sent.bytes, traffic.received.bytes
+    result = yield from program(run, comm, engine)
+    trace = None if result.diverged else log.trace(comm.rank, result.x)
+    return Part(
+        result.curve,
+        result.diverged is not None,
+        traffic.sent.bytes - sent,
+        traffic.received.bytes - received,
+        digest(result.x, trace),
+        trace,
+        result.services if stale(run) else None,
+        (result.exposed, result.worked),
+    )
 
 
 class LoggedProgress(Progress):

@@ -11,14 +11,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from functools import cache
-from typing import Any
 
 import numpy as np
 
 from bench.harness.jobs import Outcome
 from bench.harness.wrappers import FrozenNoise, Scattered, SharedNoise
 from bench.verify import components, decentralized, pairwise, server
+from bench.verify.caching import drawing_once
 from bench.verify.server import observed_views
 from bench.verify.spec import Spec
 from mpiddl.architecture.allreduce import AllReduce
@@ -48,7 +47,7 @@ def build(spec: Spec, seed: int) -> Run:
     ConfigurationError
         If mpiddl lacks a component that the trial needs.
     """
-    objective = _problem(spec.problem, spec.n, seed, **spec.options)
+    objective = drawing_once(problem(spec.problem, spec.n, seed, **spec.options))
     apart = spec.start == "apart"
     if apart:
         objective = Scattered(objective)
@@ -79,14 +78,6 @@ def build(spec: Spec, seed: int) -> Run:
     clocks += spec.late + 1 if spec.late else 0  # until a gradient is evaluated at v_T
     variant = Variant(_synchronization(spec), architecture, channel, Whole(), optimizers)
     return Run(variant, objective, clocks, every=clocks)
-
-
-@cache
-def _problem(name: str, workers: int, seed: int, **options: Any) -> Problem:
-    """Return a problem that trials share, and that draws each batch only once."""
-    shared = problem(name, workers, seed, **options)
-    shared.batch = cache(shared.batch)  # type: ignore[method-assign]
-    return shared
 
 
 def _synchronization(spec: Spec) -> Synchronization:

@@ -96,9 +96,13 @@ class Synthetic(Base):
         """Return x0 (d,), the same on every rank."""
         return self._start.copy()
 
+    def normal(self, worker: int, step: int) -> Array:
+        """Return the standard normal vector (d,) behind the noise of `worker` at `step`."""
+        return stream(self.seed, Purpose.NOISE, worker, step).standard_normal(self.layout.size)
+
     def batch(self, worker: int, step: int) -> Array:
         """Return the noise plus shift for this worker and step, as a new array (d,)."""
-        extra = stream(self.seed, Purpose.NOISE, worker, step).standard_normal(self.layout.size)
+        extra = self.normal(worker, step)
         extra *= self._deviation
         extra += self._shifts[worker]
         return extra.astype(self.dtype, copy=False)

@@ -11,6 +11,7 @@ from rich.console import Console
 
 from bench.harness.jobs import Job, stale
 from bench.verify import _compared, _jobs, _judge, _read, _specs, execution
+from bench.verify.caching import decoding_once
 from bench.verify.report import Entry, report, table
 from bench.verify.runs import arrays, build
 from bench.verify.spec import Spec
@@ -158,6 +159,15 @@ SEPARABLE = [index for index, (spec, _) in SPECS.items() if separable(spec)]
 @pytest.mark.parametrize("theorem", sorted({TRIALS[index].theorem for index in SEPARABLE}))
 def test_stacking_leaves_every_trace_bitwise_unchanged(simulated, theorem):
     assert same_alone_and_stacked(simulated, [i for i in SEPARABLE if TRIALS[i].theorem == theorem])
+
+
+@pytest.mark.parametrize("compressor", ["topk", "randk", "qsgd"])
+def test_caching_leaves_a_run_bitwise_unchanged(simulated, compressor):
+    spec = next(spec for spec, _ in SPECS.values() if spec.compressor == compressor)
+    run = replace(build(spec, 1), clocks=4)
+    plain = replace(run, problem=problem(spec.problem, spec.n, 1, **spec.options))
+    found = simulated([Job(0, plain), Job(1, run), Job(2, decoding_once(run))])
+    assert len({outcome.curve["loss"].tobytes() for outcome in found.values()}) == 1
 
 
 def test_stacking_would_change_top_k(simulated, monkeypatch):
