@@ -19,7 +19,7 @@ from mpiddl.compression.draws import device_draws
 from theory.curves.algorithm import Algorithm
 from theory.curves.draws import Draws
 from theory.curves.objective import Objective
-from theory.curves.orders import Order, RuleViolation
+from theory.curves.orders import Order, RuleViolation, require
 from theory.curves.recursion import iterate
 
 __all__ = ["FLOOR", "TOLERANCE", "check_run"]
@@ -37,6 +37,7 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
     algorithm, missing, expected = algorithm_of(run), missing_reference(run), None
     rules = Check(Status.NOT_APPLICABLE, "the result does not depend on the arrival order")
     try:
+        _require_placement(algorithm)
         order = order_of(algorithm, outcome.services, run.clocks)
         if order is not None:
             rules = Check(
@@ -72,6 +73,14 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
     if external := [one.external.text for one in (algorithm.up, algorithm.down) if one.external]:
         checks["definition"] = check_definitions(*map(compressors.parse, external))
     return checks
+
+
+def _require_placement(algorithm: Algorithm) -> None:
+    """Check where the optimizer acts, because the recursion takes this from the library."""
+    memory, local = algorithm.up.memory, algorithm.inner is not None
+    if memory in ("ef", "efg", "lp", "mc"):
+        held = "model updates" if local else "gradients"
+        require(local != (memory == "efg"), f"feedback: the residual of {memory} holds {held}")
 
 
 def _diverged(losses: Array, f_star: float | None) -> bool:
