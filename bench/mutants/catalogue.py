@@ -342,7 +342,7 @@ MUTANTS = (
         "compression/fp16.py",
         '.astype("int32") - 15',
         '.astype("int32") - 16',
-        full_row("fp16", "digits_mlp"),
+        full_row("fp16-auto", "digits_mlp"),
     ),
     Mutant(
         "compressor/bf16",

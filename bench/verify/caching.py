@@ -1,42 +1,56 @@
-"""Memoization of two pure functions of the library that trials call with the same arguments."""
+"""Memoization of pure functions of the library that trials call with the same arguments."""
 
 from __future__ import annotations
 
 from copy import copy
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from mpiddl.arrays import Array
 from mpiddl.compression import Key
+from mpiddl.compression.identity import Identity
+from mpiddl.compression.randk import RandK
 from mpiddl.problems import Problem
 from mpiddl.problems.synthetic import Synthetic
 from mpiddl.train import Run
 
 __all__ = ["decoding_once", "drawing_once"]
 
-_NORMALS: dict[tuple[int, int], dict[tuple[int, int], Array]] = {}
+_NORMALS: dict[tuple[int, int, int], Array] = {}
+_MASKS: dict[tuple[RandK, int, Key], Array] = {}
 
 
 def drawing_once(problem: Problem) -> Problem:
-    """Let `problem` share its normal vectors with all problems of the same seed and size."""
+    """Let `problem` share its normal vectors with others; a short one is a prefix of a long one."""
     if isinstance(problem, Synthetic):
-        draw, known = problem.normal, _NORMALS.setdefault((problem.seed, problem.layout.size), {})
+        draw, seed, size = problem.normal, problem.seed, problem.layout.size
 
         def normal(worker: int, step: int) -> Array:
-            if (worker, step) not in known:
-                known[worker, step] = draw(worker, step)
-            return known[worker, step].copy()
+            known = _NORMALS.get((seed, worker, step))
+            if known is None or known.size < size:
+                known = _NORMALS[seed, worker, step] = draw(worker, step)
+            return known[:size].copy()
 
         problem.normal = normal  # type: ignore[method-assign]
     return problem
 
 
+def _mask(compressor: RandK, v: Array, key: Key) -> Array:
+    if (mask := _MASKS.get((compressor, v.size, key))) is None:
+        mask = _MASKS[compressor, v.size, key] = compressor.drawn(v, key)
+    return mask
+
+
 def decoding_once(run: Run) -> Run:
     """Return `run` for the simulator, where a message's receivers can share the decoded vector."""
     channel: Any = run.variant.channel
-    if channel.compressor.linear:
+    if isinstance(channel.compressor, Identity):
         return run
     compressor, latest = copy(channel.compressor), dict[int, tuple[Any, Array]]()
+    if isinstance(compressor, RandK):
+        vars(compressor)["drawn"] = partial(_mask, channel.compressor)
+    original = compressor.decode
 
     def decode(payload: Array, out: Array, key: Key) -> None:
         message = key, payload.tobytes()
@@ -44,7 +58,7 @@ def decoding_once(run: Run) -> Run:
         if known == message:
             out[...] = decoded
         else:
-            channel.compressor.decode(payload, out, key)
+            original(payload, out, key)
             latest[key.speaker] = message, out.copy()
 
     vars(compressor).update(decode=decode, fitted=lambda shapes: compressor)  # none uses shapes

@@ -11,8 +11,8 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
-from bench.harness.jobs import Found, Job, Outcome, digest, stale
-from bench.harness.runner import JobRunner, Part, _quiet
+from bench.harness.jobs import Found, Job, Made, Outcome, digest, stale
+from bench.harness.runner import JobRunner, Part, _quiet, dealt, simulated
 from bench.harness.wrappers import watched
 from bench.output.console import Progress
 from bench.verify.caching import decoding_once
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 __all__ = ["LoggedProgress", "Plan", "TrialRunner"]
 
-CONCURRENT = 12  # runs in flight on a communicator
+CONCURRENT, PACED = 32, 12  # runs in flight on a communicator; with emulated compute time
 ROUND_SECONDS = 1e-3  # without emulated compute time, for load balancing
 PER_PACE = 3  # runs that fit into the emulated compute time; with more, it is stretched
 
@@ -66,17 +66,30 @@ class TrialRunner(JobRunner):
         for job in jobs:
             run = replace(job.run, script=scripts.get(job.key, job.run.script), compute=0.0)
             ordered.append(replace(job, run=decoding_once(run)))
-        simulated = self._simulate(f"{title}, simulated", ordered)
+        virtual = self._simulate(f"{title}, simulated", ordered)
         return {
-            job.key: Outcome.of(job, simulated[job.key], real.get(job.key), None)
-            for job in (jobs if simulated else ())
+            job.key: Outcome.of(job, virtual[job.key], real.get(job.key), None)
+            for job in (jobs if virtual else ())
         }
+
+    def _simulate(self, title: str, jobs: Sequence[Job]) -> Mapping[Hashable, Made]:
+        """Simulate on just enough ranks to keep the cores busy, since each fills its own caches."""
+        self._begin(title, len(jobs))
+        comm, made = self.comm, []
+        stride = max(1, int(min(comm.allgather(comm.crowding))) - 1)
+        ranks = range(0, comm.size, stride)
+        own = dealt(jobs, len(ranks))[ranks.index(comm.rank)] if comm.rank in ranks else []
+        for index in sorted(own):
+            made.append((jobs[index].key, simulated(jobs[index])))
+            self.progress.advance(len(ranks))
+        return {key: one for part in self._gather(title, made) or () for key, one in part}
 
     def _one_by_one(
         self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
     ) -> list[tuple[Job, Part]]:
         """Run `jobs` in up to `CONCURRENT` queues, each with its own tags and traffic counters."""
-        queues = [list[Job]() for _ in jobs[:CONCURRENT]]
+        paced = any(callable(job.run.compute) for job in jobs)
+        queues = [list[Job]() for _ in jobs[: PACED if paced else CONCURRENT]]
         lengths = [0.0] * len(queues)
         for job in sorted(jobs, key=_seconds, reverse=True):
             shortest = lengths.index(min(lengths))
