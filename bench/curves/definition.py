@@ -27,7 +27,7 @@ from mpiddl.compression.randk import RandK
 from mpiddl.compression.topk import TopK
 from mpiddl.compression.wrappers import CompressorWrapper
 
-__all__ = ["check_definitions"]
+__all__ = ["check_definitions", "check_lossless"]
 
 MESSAGES, WORKERS, SIDE = 36, 3, 8  # a test vector is a SIDE x SIDE matrix
 TOLERANCE = 1e-9  # relative to the largest entry of a round
@@ -47,6 +47,15 @@ def check_definitions(*compressors: Any) -> Check:
             return Check(Status.FAILED, f"{detail}, by up to {errors.max():.1e}")
     names = ", ".join(part.name for part in parts)
     return Check(Status.PASSED, f"{names}: equal to the formula within {TOLERANCE:g}")
+
+
+def check_lossless(compressor: Any) -> Check:
+    """Check a bitwise round trip: float32 rounding can stay within the reference's tolerance."""
+    v = np.random.default_rng(0).standard_normal(SIDE**2)
+    sender, receiver = (opened(compressor, v, Key(0, rank, 0, speakers=2)) for rank in (0, 1))
+    if error := abs(receiver.receive(0, sender.send(v)) - v).max():
+        return Check(Status.FAILED, f"{compressor} changes a test vector by up to {error:.1e}")
+    return Check(Status.PASSED, f"{compressor} returns a test vector unchanged")
 
 
 def _options(compressor: Any) -> dict[str, Any]:
@@ -81,7 +90,8 @@ def _errors(compressor: Any) -> Array:
     random = np.random.default_rng(0)
     v = random.standard_t(4, (MESSAGES, WORKERS, SIDE**2))  # with outliers
     v *= np.exp(random.standard_normal((MESSAGES, 1, 1)))
-    v = v.astype(np.float32).astype(float)  # bf16 would otherwise round twice
+    if compressor.name == "bf16":  # it rounds to float32 first
+        v = v.astype(np.float32).astype(float)
     results = World(WORKERS).run(partial(_exchange, compressor, v))
     sent, received = np.stack(results, axis=2)
     expected = DEFINITIONS[compressor.name](v, Setting(_options(compressor), _stream))

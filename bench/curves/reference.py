@@ -8,7 +8,7 @@ import numpy as np
 
 from bench.curves.adapters import RunDraws, objective_of, order_of
 from bench.curves.checks import Check, Status, passed_if
-from bench.curves.definition import check_definitions
+from bench.curves.definition import check_definitions, check_lossless
 from bench.curves.ties import compressor_inputs
 from bench.curves.traffic import check_bytes
 from bench.curves.translate import algorithm_of, missing_reference
@@ -72,6 +72,8 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
     }
     if external := [one.external.text for one in (algorithm.up, algorithm.down) if one.external]:
         checks["definition"] = check_definitions(*map(compressors.parse, external))
+    elif algorithm.up.compressor == "identity":
+        checks["definition"] = check_lossless(run.variant.channel.compressor)
     return checks
 
 

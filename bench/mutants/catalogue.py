@@ -206,7 +206,7 @@ MUTANTS = (
         "synchronization/bsp.py",
         "return clock",
         "return clock - 1",
-        default_row("bsp"),
+        variant("bsp", "allreduce:tree"),  # the default collective crashes on this bug
     ),
     Mutant(
         "synchronization/local",
@@ -214,7 +214,7 @@ MUTANTS = (
         "synchronization/local.py",
         "return clock",
         "return clock - 1",
-        default_row("local-4"),
+        variant("local:4", "allreduce:tree"),  # the default collective crashes on this bug
     ),
     Mutant(
         "synchronization/local/steps",
@@ -246,7 +246,7 @@ MUTANTS = (
         "synchronization/ssp.py",
         "return clock - self.staleness",
         "return clock - self.staleness - 1",
-        default_row("pipe-1"),
+        variant("ssp:1", "allreduce:tree"),  # the default collective crashes on this bug
     ),
     Mutant(
         "synchronization/ssp/strict",

@@ -164,7 +164,7 @@ def test_stacking_leaves_every_trace_bitwise_unchanged(simulated, theorem):
 @pytest.mark.parametrize("compressor", ["topk", "randk", "qsgd"])
 def test_caching_leaves_a_run_bitwise_unchanged(simulated, compressor):
     spec = next(spec for spec, _ in SPECS.values() if spec.compressor == compressor)
-    run = replace(build(spec, 1), clocks=4)
+    run = replace(build(replace(spec, start="common"), 1), clocks=4)
     plain = replace(run, problem=problem(spec.problem, spec.n, 1, **spec.options))
     found = simulated([Job(0, plain), Job(1, run), Job(2, decoding_once(run))])
     assert len({outcome.curve["loss"].tobytes() for outcome in found.values()}) == 1
