@@ -55,13 +55,13 @@ TORCH ?= torch==2.13.0
 
 PYTEST := python -m pytest -q -n auto --dist loadgroup --no-loadscope-reorder
 
-.PHONY: help bench cells compressors survey verify-theory speed peers cluster test test-full test-mpi test-cupy gpu-check check clean
+.PHONY: help bench cells compressors survey verify-theory mutants speed peers cluster test test-full test-mpi test-cupy gpu-check check clean
 
 help:  ## this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1 \t/p' Makefile | expand -t 24
 	@echo
 	@echo "  NP=4                ranks (32 for bench, 8 for verify-theory, 4 for cells, 2 for compressors, 4, 8 and 32 for speed, 2 and 4 for peers)"
-	@echo "  ARGS='--quick'      options for bench, verify-theory, cells, compressors, speed, pytest; the command of cluster"
+	@echo "  ARGS='--quick'      options for bench, verify-theory, mutants, cells, compressors, speed, pytest; the command of cluster"
 	@echo "  HOSTS=4 BANDWIDTH=1gbit  size and link speed of the emulated cluster, with NP=2 ranks on each host"
 	@echo "  MPI=openmpi|system  an MPI other than the embedded MPICH; see the top of the Makefile"
 	@echo "  PYTHON=python3.12   the interpreter for the environment, 3.11 or newer"
@@ -74,8 +74,12 @@ verify-theory: $(READY)  ## re-derive every bound, run its trials, write theory-
 	@mkdir -p out && rm -f out/theory.json
 	@python -m theory verify --json out/theory.json --quiet $(filter --quick,$(ARGS)); derived=$$?; \
 	test -f out/theory.json || exit $$derived; \
-	mpirun -np $(or $(NP),8) python -m mpiddl.bench verify --theory out/theory.json --out . $(ARGS) \
-	    && exit $$derived
+	mpirun -np $(or $(NP),8) python -m mpiddl.bench verify --theory out/theory.json --out . $(ARGS); \
+	tried=$$?; test $$tried -le 1 || exit $$tried; \
+	python -m theory table --report out/theory.json && exit $$((derived | tried))
+
+mutants: $(READY)  ## seed bugs in the library and report which check catches each
+	python -m bench.mutants $(ARGS)
 
 cells: $(READY)  ## compare every synchronization mode on every architecture
 	mpirun -np $(or $(NP),4) python -m mpiddl.bench cells $(ARGS)

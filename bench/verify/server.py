@@ -47,8 +47,13 @@ def build(spec: Spec, learnt: Problem, staleness: float, seed: int) -> Run:
     Raises
     ------
     ConfigurationError
-        If T is not a multiple of the number of workers.
+        If T is not a multiple of the number of workers, or the staleness is 0.
     """
+    if not staleness:
+        raise ConfigurationError(
+            "ssp:0 averages a whole round, but a server trial applies one gradient per step: give "
+            "the trial a staleness of at least 1"
+        )
     if spec.T % spec.n:
         raise ConfigurationError(f"{spec.T} steps cannot be divided evenly among {spec.n} workers")
     sync = SSP(int(staleness)) if isfinite(staleness) else ASP()

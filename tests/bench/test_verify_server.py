@@ -70,3 +70,8 @@ def test_steps_must_divide_evenly_among_workers():
     spec = replace(next(iter(SPECS.values())), n=7)
     with pytest.raises(ConfigurationError, match="divided evenly"):
         build(spec, 0)
+
+
+def test_a_server_trial_needs_staleness():
+    with pytest.raises(ConfigurationError, match="at least 1"):
+        build(replace(next(iter(SPECS.values())), staleness=0), 0)
