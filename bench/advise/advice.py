@@ -58,12 +58,12 @@ class Advice:
     @cached_property
     def brief(self) -> Ranked:
         """The best method that only adds compression to plain SGD, or `plain` if there is none."""
-        for one in self.rows:
-            method = one.method
-            alike = method.kind in ("allreduce", "ps") and not method.servers
+        for row in self.rows:
+            method = row.method
+            same_architecture = method.kind in ("allreduce", "ps") and not method.servers
             # word: the compressor; PLAIN is the identity
-            if alike and method.sync == "bsp" and method.word != PLAIN:
-                return one
+            if same_architecture and method.sync == "bsp" and method.word != PLAIN:
+                return row
         return self.plain
 
     @property
@@ -75,8 +75,8 @@ class Advice:
     def picks(self) -> set[Pick]:
         """The architecture and compressor pairs re-evaluated in the what-if analysis."""
         # brief: the best method that only adds compression
-        some = (*best_of_kinds(self.rows)[:FINALISTS], self.best, self.plain, self.brief)
-        return {(one.method.kind, one.method.word.text) for one in some}
+        finalists = (*best_of_kinds(self.rows)[:FINALISTS], self.best, self.plain, self.brief)
+        return {(row.method.kind, row.method.word.text) for row in finalists}
 
     @cached_property
     def changes(self) -> list[Change]:
@@ -118,12 +118,16 @@ class Advice:
         """
         workload = self.setting.workload
         work = 3 * workload.flop * workload.batch
-        ends = np.array([0.0, float(workload.bytes)])
-        taken = min(
-            float(sum_[1] - sum_[0])
-            for sum_ in (seconds(ends) for seconds in summed(self.setting.cluster).values())
+        sizes = np.array([0.0, float(workload.bytes)])
+        # The fastest all-reduce algorithm, without its latency (the time for 0 bytes).
+        transfer_seconds = min(
+            float(times[1] - times[0])
+            for times in (seconds(sizes) for seconds in summed(self.setting.cluster).values())
         )
-        rate, bandwidth = work / workload.seconds, 2 * workload.bytes / taken if taken else np.inf
+        rate, bandwidth = (
+            work / workload.seconds,
+            2 * workload.bytes / transfer_seconds if transfer_seconds else np.inf,
+        )
         return work / workload.bytes, float(3 * rate / bandwidth)
 
     def as_dict(self) -> dict[str, Any]:
@@ -157,8 +161,8 @@ class Advice:
             "methods": [self._row(one) for one in self.rows],
         }
 
-    def _row(self, one: Ranked) -> dict[str, Any]:
-        workload, cluster, method = self.setting.workload, self.setting.cluster, one.method
+    def _row(self, row: Ranked) -> dict[str, Any]:
+        workload, cluster, method = self.setting.workload, self.setting.cluster, row.method
         return {
             "method": method.line,
             "step_seconds": method.seconds,
@@ -170,7 +174,7 @@ class Advice:
             "decoding": method.decoding,
             "waiting": method.waiting,
             "machines": cluster.nodes + method.servers,
-            "theorem": one.theorem,
-            "steps": one.steps,
-            "seconds": one.seconds,
+            "theorem": row.theorem,
+            "steps": row.steps,
+            "seconds": row.seconds,
         }

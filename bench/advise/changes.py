@@ -1,4 +1,9 @@
-"""What-if analysis: sensitivity, break-even bandwidth and hardware upgrades."""
+"""What-if analysis: sensitivity, break-even bandwidth and hardware upgrades.
+
+A link costs alpha seconds per message, beta per byte sent and gamma per byte added. `now` is the
+current recommendation, `picks` the (architecture, compressor) pairs to re-evaluate, and `ERROR` the
+relative difference in time below which methods tie.
+"""
 
 from __future__ import annotations
 
@@ -14,27 +19,27 @@ from bench.perfmodel.workload import Layer
 
 __all__ = ["Change", "breakeven", "changes", "sensitivity", "upgrades"]
 
-STEPS = (4, 16, 64)  # factors by which each parameter is scaled up and down
-LAYERS = 80  # layers of the coarsened model: enough to estimate overlap
-TRIES = 14  # bisection steps for the break-even bandwidth
-LITTLE = 1.1
+FACTORS = (4, 16, 64)  # factors by which each parameter is scaled up and down
+COARSE_LAYERS = 80  # layers of the coarsened model: enough to estimate overlap
+BISECTIONS = 14  # bisection steps for the break-even bandwidth
+SENSITIVITY_FACTOR = 1.1
 
 
-def _links(setting: Setting, factor: float) -> Setting:
+def _scale_bandwidth(setting: Setting, factor: float) -> Setting:
     link = setting.cluster.link
     return replace(
         setting, cluster=replace(setting.cluster, link=replace(link, beta=link.beta / factor))
     )
 
 
-def _latencies(setting: Setting, factor: float) -> Setting:
+def _scale_latency(setting: Setting, factor: float) -> Setting:
     link = setting.cluster.link
     return replace(
         setting, cluster=replace(setting.cluster, link=replace(link, alpha=link.alpha * factor))
     )
 
 
-def _workers(setting: Setting, factor: float) -> Setting:
+def _scale_worker_speed(setting: Setting, factor: float) -> Setting:
     link, mean = setting.cluster.link, setting.model.mean / factor
     # taking: a copy with this iteration time
     return replace(
@@ -45,17 +50,22 @@ def _workers(setting: Setting, factor: float) -> Setting:
     )
 
 
-def _nodes(setting: Setting, factor: float) -> Setting:
+def _scale_nodes(setting: Setting, factor: float) -> Setting:
     nodes = max(1, round(setting.cluster.nodes * factor))
     return replace(setting, cluster=replace(setting.cluster, nodes=nodes))
 
 
-Turn = Callable[[Setting, float], Setting]
-KNOBS: dict[str, tuple[Turn, str, str]] = {
-    "the speed of links": (_links, "links {} times as fast", "links {} times slower"),
-    "latency": (_latencies, "latencies {} times as long", "latencies {} times shorter"),
-    "the speed of workers": (_workers, "workers {} times as fast", "workers {} times slower"),
-    "the number of nodes": (_nodes, "{} times as many nodes", "1/{} of the nodes"),
+Scaling = Callable[[Setting, float], Setting]
+# parameter -> (its scaling function, the text for an increase, the text for a decrease)
+KNOBS: dict[str, tuple[Scaling, str, str]] = {
+    "the speed of links": (_scale_bandwidth, "links {} times as fast", "links {} times slower"),
+    "latency": (_scale_latency, "latencies {} times as long", "latencies {} times shorter"),
+    "the speed of workers": (
+        _scale_worker_speed,
+        "workers {} times as fast",
+        "workers {} times slower",
+    ),
+    "the number of nodes": (_scale_nodes, "{} times as many nodes", "1/{} of the nodes"),
 }
 
 
@@ -63,7 +73,11 @@ def coarse(setting: Setting) -> Setting:
     """Merge adjacent layers so that the setting is cheaper to evaluate repeatedly."""
     workload = setting.workload
     count = len(workload.layers)
-    ends = [count * part // LAYERS for part in range(LAYERS + 1)] if count > LAYERS else []
+    ends = (
+        [count * part // COARSE_LAYERS for part in range(COARSE_LAYERS + 1)]
+        if count > COARSE_LAYERS
+        else []
+    )
     if not ends:
         return setting
     layers = [
@@ -88,19 +102,21 @@ class Change:
 def changes(
     setting: Setting, goal: Goal | None, now: Ranked, picks: Collection[Pick]
 ) -> Iterator[Change]:
-    """Yield, per parameter and direction, the smallest of `STEPS` that changes the advice."""
+    """Yield, per parameter and direction, the smallest of `FACTORS` that changes the advice."""
     setting = coarse(setting)
 
-    def otherwise(scale: Turn, factor: float) -> Ranked | None:
+    def changed_advice(scale: Scaling, factor: float) -> Ranked | None:
         rows = ranked(scale(setting, factor), goal, picks)
         return None if _still_good(rows, now) else advised(rows)
 
     for scale, more, less in KNOBS.values():
         for text, sign in ((more, 1), (less, -1)):
-            last = otherwise(scale, STEPS[-1] ** sign)
-            if last is not None:  # otherwise smaller factors have no effect either
-                tried = ((step, otherwise(scale, step**sign)) for step in STEPS[:-1])
-                step, best = next(((s, one) for s, one in tried if one), (STEPS[-1], last))
+            at_largest_factor = changed_advice(scale, FACTORS[-1] ** sign)
+            if at_largest_factor is not None:  # otherwise smaller factors have no effect either
+                tried = ((step, changed_advice(scale, step**sign)) for step in FACTORS[:-1])
+                step, best = next(
+                    ((s, one) for s, one in tried if one), (FACTORS[-1], at_largest_factor)
+                )
                 yield Change(text.format(step), best)
 
 
@@ -128,11 +144,11 @@ def sensitivity(setting: Setting, goal: Goal | None, now: Ranked) -> tuple[str, 
         return min(one.seconds for one in rows if not _differ(one, now))
 
     before = seconds(setting)
-    found = {
-        name: log(seconds(scale(setting, LITTLE)) / before) / log(LITTLE)
+    slopes = {
+        name: log(seconds(scale(setting, SENSITIVITY_FACTOR)) / before) / log(SENSITIVITY_FACTOR)
         for name, (scale, _, _) in KNOBS.items()
     }
-    return max(found.items(), key=lambda item: abs(item[1]))
+    return max(slopes.items(), key=lambda item: abs(item[1]))
 
 
 def breakeven(setting: Setting, goal: Goal | None, few: Ranked) -> float | None:
@@ -142,21 +158,21 @@ def breakeven(setting: Setting, goal: Goal | None, few: Ranked) -> float | None:
     """
     setting, kind = coarse(setting), (few.method.kind, few.method.word.text)
 
-    def pays(factor: float) -> bool:
-        rows = ranked(_links(setting, factor), goal, {kind, ("allreduce", "identity")})
+    def saves_time(factor: float) -> bool:
+        rows = ranked(_scale_bandwidth(setting, factor), goal, {kind, ("allreduce", "identity")})
         plain = next(one.seconds for one in rows if one.method.exact)
         return (1 + ERROR) * next(one.seconds for one in rows if _kind(one) == _kind(few)) < plain
 
     if setting.cluster.workers == 1:
         return None
     low, high = 2.0**-12, 2.0**12
-    if pays(high):
+    if saves_time(high):
         return float("inf")
-    if not pays(low):
+    if not saves_time(low):
         return None
-    for _ in range(TRIES):
+    for _ in range(BISECTIONS):
         middle = (low * high) ** 0.5
-        low, high = (middle, high) if pays(middle) else (low, middle)
+        low, high = (middle, high) if saves_time(middle) else (low, middle)
     return 8e-9 * low / setting.cluster.link.beta
 
 

@@ -32,7 +32,7 @@ def advise(options: Options) -> None:
         On all ranks, if the model, the cluster or the straggler model is invalid.
     """
     with communicator() as comm:
-        refuse_together(comm, options.out)
+        refuse_together(comm, options.out)  # raises on all ranks if --out is unusable
         cluster = _cluster(comm, options.network)
         # told: compute on rank 0 and broadcast
         setting = told(comm, lambda: setting_of(options, cluster))
@@ -67,9 +67,12 @@ def _cluster(comm: MPICommunicator, text: str) -> Cluster:
 def setting_of(options: Options, cluster: Cluster) -> Setting:
     """Build the setting; built-in models run on GPUs and default to their reduction speed."""
     model, link = workload(options.model), cluster.link
+    # gamma: seconds per byte added; GAMMA and GPU are its defaults for a CPU core and for a GPU
     if link.gamma == GAMMA and not is_file(options.model):
         link = replace(link, gamma=GPU)
     cluster = replace(cluster, link=link, nodes=options.nodes or cluster.nodes)
-    pace = parse(options.stragglers or f"constant:{model.seconds!r}", 0).model
+    compute_times = parse(options.stragglers or f"constant:{model.seconds!r}", 0).model
     # words: the candidate compressors; taking: a copy with this iteration time
-    return Setting(model.taking(pace.mean), cluster, tuple(words(model.layout)), pace)
+    return Setting(
+        model.taking(compute_times.mean), cluster, tuple(words(model.layout)), compute_times
+    )

@@ -4,6 +4,9 @@ The GPUs of a node reduce locally first, and only inter-node messages are compre
 servers run on dedicated machines or on the worker nodes. `bench.perfmodel` predicts a BSP step, and
 the other synchronization modes are derived from its components.
 
+In names, a `word` is a compressor with its costs. H is the number of local steps per round, and s
+the staleness bound.
+
 Notation C computation | K encoding and decoding | M total communication | E exposed communication
         | W waiting for stragglers (see waiting.py)
 
@@ -128,12 +131,12 @@ PLAIN = Word("identity")
 
 def words(layout: Layout) -> list[Word]:
     """Return the candidate compressors for `layout`, starting with the identity."""
-    found = [PLAIN]
+    candidates = [PLAIN]
     for text, copies in COPIES.items():
         compressor: Any = parse_channel(text).compressor
         nbytes = compressor.fitted(layout.shapes).wire(layout.size, np.dtype(np.float32)).nbytes
-        found.append(Word(text, nbytes / (4 * layout.size), compressor.linear, *copies))
-    return found
+        candidates.append(Word(text, nbytes / (4 * layout.size), compressor.linear, *copies))
+    return candidates
 
 
 @dataclass(frozen=True)
@@ -170,12 +173,12 @@ class Exchange:
 
 def exchanges(cluster: Cluster, word: Word, nbytes: int) -> Iterator[Exchange]:
     """Yield each architecture that supports the compressor `word`, for vectors of `nbytes`."""
-    nodes, idle = cluster.nodes, _all(cluster, word)
-    busy = _all(replace(cluster, computing=True), word) if cluster.bus else idle
+    nodes, idle = cluster.nodes, _architecture_costs(cluster, word)
+    busy = _architecture_costs(replace(cluster, computing=True), word) if cluster.bus else idle
     size = np.array(float(nbytes))
-    sums = [text for text in idle if text.startswith("allreduce")]
-    best = {min(sums, key=lambda text: float(one[text](size))) for one in (idle, busy)}
-    graphs = {"gossip:ring": (1, nodes - 1), "gossip:exponential": _powers(nodes)}
+    allreduces = [text for text in idle if text.startswith("allreduce")]
+    best = {min(allreduces, key=lambda text: float(one[text](size))) for one in (idle, busy)}
+    graphs = {"gossip:ring": (1, nodes - 1), "gossip:exponential": _exponential_offsets(nodes)}
     for text, operation in idle.items():
         kind = text.partition(":")[0]
         if kind == "allreduce" and word.sums and text not in best:
@@ -190,29 +193,37 @@ def exchanges(cluster: Cluster, word: Word, nbytes: int) -> Iterator[Exchange]:
         yield Exchange(kind, spec, channel, operation, busy[text], payloads, servers, offsets)
 
 
-def _all(cluster: Cluster, word: Word) -> dict[str, Seconds]:
+def _architecture_costs(cluster: Cluster, compressor: Word) -> dict[str, Seconds]:
     """Return the communication cost function of each architecture."""
-    inside, share, nodes = within(cluster), word.share, cluster.nodes
-    if word.sums:
-        sums = summed(cluster, share)
-        found = {f"allreduce:{name}": _with_second_round(one, word) for name, one in sums.items()}
+    intra_node, ratio, nodes = within(cluster), compressor.share, cluster.nodes
+    if compressor.sums:
+        allreduces = summed(cluster, ratio)
+        costs = {
+            f"allreduce:{name}": _with_second_round(one, compressor)
+            for name, one in allreduces.items()
+        }
     else:
         # saying: the cost when compressed to this fraction
-        gather = "allreduce:reduce=gather" if share * nodes > 2 else "allreduce"  # avoids a warning
-        found = {gather: inside + gathered(cluster).saying(share)}
+        gather = "allreduce:reduce=gather" if ratio * nodes > 2 else "allreduce"  # avoids a warning
+        costs = {gather: intra_node + gathered(cluster).saying(ratio)}
         if nodes > 2:
-            found[SCATTER] = inside + _scattered(cluster).saying(share)
-    if nodes == 1 or word.joint:
-        return found
+            costs[SCATTER] = intra_node + _scattered(cluster).saying(ratio)
+    if nodes == 1 or compressor.joint:
+        return costs
     for text, servers in (("ps", 0), (f"ps:servers={nodes}", nodes)):
-        both = served(cluster, servers).saying((1 + share) / 2)  # replies are uncompressed models
-        found[text] = inside + both
-    if word == PLAIN:  # a worker starts one exchange and serves one: two requests, two replies
+        push_and_pull = served(cluster, servers).saying(
+            (1 + ratio) / 2
+        )  # replies are uncompressed models
+        costs[text] = intra_node + push_and_pull
+    if (
+        compressor == PLAIN
+    ):  # a worker starts one exchange and serves one: two requests, two replies
         message = neighbours(cluster, 1)
-        found["pairwise:complete"] = inside + message + message + message + message
-    return found | {
-        "gossip:ring": inside + neighbours(cluster, 2).saying(share),
-        "gossip:exponential": inside + neighbours(cluster, len(_powers(nodes))).saying(share),
+        costs["pairwise:complete"] = intra_node + message + message + message + message
+    return costs | {
+        "gossip:ring": intra_node + neighbours(cluster, 2).saying(ratio),
+        "gossip:exponential": intra_node
+        + neighbours(cluster, len(_exponential_offsets(nodes))).saying(ratio),
     }
 
 
@@ -225,12 +236,12 @@ def _scattered(cluster: Cluster) -> Line:
     )
 
 
-def _with_second_round(seconds: Seconds, word: Word) -> Seconds:
+def _with_second_round(seconds: Seconds, compressor: Word) -> Seconds:
     """Add the latency of a second round if the compressor is joint."""
-    return (lambda size: seconds(size) + seconds(0 * size)) if word.joint else seconds
+    return (lambda size: seconds(size) + seconds(0 * size)) if compressor.joint else seconds
 
 
-def _powers(nodes: int) -> tuple[int, ...]:
+def _exponential_offsets(nodes: int) -> tuple[int, ...]:
     return tuple(2**bit for bit in range((nodes - 1).bit_length()))
 
 
@@ -339,11 +350,14 @@ def methods(setting: Setting, only: Collection[Pick] | None = None) -> Iterator[
 
 
 def _scheduled(
-    workload: Workload, cluster: Cluster, exchange: Exchange, word: Word
+    workload: Workload, cluster: Cluster, exchange: Exchange, compressor: Word
 ) -> Iterator[Made]:
     """Yield the BSP step with a single message, and with optimally merged layers."""
-    copy = cluster.link.gamma / cluster.gpus  # each GPU compresses its own slice
-    encode, decode = word.encode * copy, exchange.heard * word.decode * copy
+    copy_seconds_per_byte = cluster.link.gamma / cluster.gpus  # each GPU compresses its own slice
+    encode, decode = (
+        compressor.encode * copy_seconds_per_byte,
+        exchange.heard * compressor.decode * copy_seconds_per_byte,
+    )
     if exchange.text == SCATTER:
         encode *= 1 + 1 / cluster.nodes  # the mean of the own shard
     costs = Costs(
@@ -352,17 +366,23 @@ def _scheduled(
         lambda size: encode * size,
         lambda size: decode * size,
     )
-    ends = exchange.busy(np.array([0.0, float(workload.bytes)]))
-    alpha, beta = float(ends[0]), float(ends[1] - ends[0]) / workload.bytes
+    empty_and_full = exchange.busy(np.array([0.0, float(workload.bytes)]))
+    # Seconds per message and per byte.
+    alpha, beta = (
+        float(empty_and_full[0]),
+        float(empty_and_full[1] - empty_and_full[0]) / workload.bytes,
+    )
     plans = {"whole": Plan.of(workload.layout, [range(len(workload.layers))])}
     if beta:
         text = f"merged:{workload.backward.sum():.2g},alpha={alpha:.1e},beta={beta:.1e}"
         plans[text] = _merged(workload, alpha, beta)
     for schedule, plan in plans.items():
-        found = step(workload, plan, costs, crossing=True)
-        sending = sum(end - begin for _, (begin, end) in found.messages)
+        predicted = step(workload, plan, costs, crossing=True)
+        sending = sum(end - begin for _, (begin, end) in predicted.messages)
         nbytes = workload.bytes
-        yield Made(exchange, word, schedule, found, encode * nbytes, sending, decode * nbytes)
+        yield Made(
+            exchange, compressor, schedule, predicted, encode * nbytes, sending, decode * nbytes
+        )
 
 
 def _merged(workload: Workload, alpha: float, beta: float) -> Plan:
@@ -370,33 +390,39 @@ def _merged(workload: Workload, alpha: float, beta: float) -> Plan:
     return Plan.of(layout, merge(WIDTH * workload.entries, workload.ready, alpha, beta))
 
 
-def _synchronized(scheduled: Made, model: Model, workers: int) -> Iterator[Method]:
+def _synchronized(scheduled: Made, stragglers: Model, workers: int) -> Iterator[Method]:
     """Yield a method for each synchronization mode that the exchange supports."""
     kind, offsets = scheduled.exchange.kind, scheduled.exchange.ahead
     # alone: the step time without waiting
-    free, exposed = alone(model, workers), scheduled.step.exposed
+    no_waiting, exposed = alone(stragglers, workers), scheduled.step.exposed
     coding = scheduled.encoding + scheduled.decoding
     if kind == "pairwise":
-        yield _method(scheduled, "asp", free + coding + exposed, 1)
+        yield _method(scheduled, "asp", no_waiting + coding + exposed, 1)
         return
-    # together: the mean step time with a barrier
-    others = beside(model, workers, offsets) if offsets else together(model, workers)
-    yield _method(scheduled, "bsp", others + coding + exposed, 1)
+    # The mean step time when waiting for neighbours (`beside`) or for everyone (`together`).
+    with_waiting = (
+        beside(stragglers, workers, offsets) if offsets else together(stragglers, workers)
+    )
+    yield _method(scheduled, "bsp", with_waiting + coding + exposed, 1)
     for period in PERIODS:
-        seconds = together(model, workers, period) + (coding + exposed) / period
+        seconds = together(stragglers, workers, period) + (coding + exposed) / period
         yield _method(scheduled, f"local:{period}", seconds, period)
     if scheduled.word.joint:
         return
-    staleness, messages, servers = STALENESS[kind], scheduled.sending, scheduled.exchange.servers
+    staleness, sending, servers = STALENESS[kind], scheduled.sending, scheduled.exchange.servers
     if servers:
-        exposed = max(0.0, exposed - messages / 2 * (1 - 1 / servers))
-    busy = stale(model, workers, staleness) + coding
+        exposed = max(0.0, exposed - sending / 2 * (1 - 1 / servers))
+    busy = stale(stragglers, workers, staleness) + coding
     yield _method(
-        scheduled, f"ssp:{staleness}", busy + exposed if kind == "ps" else max(busy, messages), 1
+        scheduled, f"ssp:{staleness}", busy + exposed if kind == "ps" else max(busy, sending), 1
     )
-    busy = free + coding
-    rounds = {"allreduce": busy + 2 * messages, "ps": busy + exposed, "gossip": max(busy, messages)}
-    yield _method(scheduled, "asp", rounds[kind], 1)
+    busy = no_waiting + coding
+    asp_seconds = {
+        "allreduce": busy + 2 * sending,
+        "ps": busy + exposed,
+        "gossip": max(busy, sending),
+    }
+    yield _method(scheduled, "asp", asp_seconds[kind], 1)
 
 
 def _method(scheduled: Made, sync: str, seconds: float, period: int) -> Method:

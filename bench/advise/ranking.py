@@ -19,13 +19,13 @@ from mpiddl.errors import ConfigurationError
 __all__ = ["ERROR", "Goal", "Ranked", "advised", "best_of_kinds", "ranked"]
 
 ERROR = 0.05  # relative model error: at least half of the survey's results are predicted this well
-ALIKE = 0.01
-WHEN = ("bsp", "local", "ssp", "asp")
+ALIKE = 0.01  # relative resolution at which equally simple methods are compared by time
+WHEN = ("bsp", "local", "ssp", "asp")  # synchronization modes, strictest first
 
 
 @dataclass(frozen=True)
 class Goal:
-    """The target epsilon and the gradient variance (`noise`); see steps.py."""
+    """The target epsilon for the mean |grad f|^2, and the gradient variance (`noise`)."""
 
     epsilon: float
     noise: float = 1.0
@@ -46,10 +46,16 @@ class Ranked:
     @property
     def plainness(self) -> tuple[int, ...]:
         """A sort key that puts simpler methods first."""
-        one = self.method
-        when = WHEN.index(one.sync.partition(":")[0])
+        method = self.method
+        sync = WHEN.index(method.sync.partition(":")[0])
         # word: the compressor; PLAIN is the identity
-        return not one.exact, one.servers > 0, when, one.word != PLAIN, one.kind != "allreduce"
+        return (
+            not method.exact,
+            method.servers > 0,
+            sync,
+            method.word != PLAIN,
+            method.kind != "allreduce",
+        )
 
 
 def ranked(
@@ -62,11 +68,11 @@ def ranked(
     ConfigurationError
         If no method is guaranteed to reach the goal in a practical number of steps.
     """
-    found = methods(setting, only)
+    candidates = methods(setting, only)
     if goal is None:
-        rows = [Ranked(one, one.seconds) for one in found]
+        rows = [Ranked(one, one.seconds) for one in candidates]
     else:
-        bounded = (_time_to_goal(setting, goal, one) for one in found)
+        bounded = (_time_to_goal(setting, goal, one) for one in candidates)
         rows = [one for one in bounded if isfinite(one.seconds)]
         if not rows:
             raise ConfigurationError(
@@ -99,14 +105,18 @@ def best_of_kinds(rows: Sequence[Ranked]) -> list[Ranked]:
     Dedicated servers count as a separate architecture. The best compressed method is included as
     well if it beats the best uncompressed one by more than the model's error.
     """
-    found: dict[tuple[str, str, bool, bool], Ranked] = {}
-    for one in rows:
-        method, when = one.method, one.method.sync.partition(":")[0]
-        kind = when, method.kind, method.servers > 0, method.word == PLAIN
-        found.setdefault(kind, one)
+    fastest: dict[tuple[str, str, bool, bool], Ranked] = {}
+    for row in rows:
+        method, sync = row.method, row.method.sync.partition(":")[0]
+        kind = sync, method.kind, method.servers > 0, method.word == PLAIN
+        fastest.setdefault(kind, row)
 
-    def pays(kind: tuple[str, str, bool, bool]) -> bool:
-        full = found.get((*kind[:3], True))
-        return kind[3] or full is None or found[kind].seconds * (1 + ERROR) < full.seconds
+    def worth_showing(kind: tuple[str, str, bool, bool]) -> bool:
+        uncompressed = fastest.get((*kind[:3], True))
+        return (
+            kind[3]
+            or uncompressed is None
+            or fastest[kind].seconds * (1 + ERROR) < uncompressed.seconds
+        )
 
-    return [one for kind, one in found.items() if pays(kind)]
+    return [row for kind, row in fastest.items() if worth_showing(kind)]

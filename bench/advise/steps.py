@@ -5,11 +5,11 @@ gradient. Both are in units of L (f(x0) - f*), so L = f(x0) - f* = 1 and second 
 most 2 + noise. Workers sample the same distribution. Compression error is that of a Gaussian
 vector, not the worst case. Step counts are upper bounds; methods without a theorem get none.
 
-Notation mom momentum | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
-         G2 bound on E|g|^2 | omega relative variance of an unbiased compressor |
-         lam = 1 - spectral gap | Pw workers of the server | taumax largest delay |
-         tauC most other gradients in flight | H local steps | tau delay | s staleness bound |
-         delta contraction of a biased compressor
+Notation L: smoothness | mom: momentum | sigma2: gradient variance | zeta2: heterogeneity |
+         Delta = f(x0) - f* | G2: bound on E|g|^2 | lam = 1 - spectral gap | H: local steps |
+         omega: relative variance of an unbiased compressor | delta: contraction of a biased one |
+         Pw: workers of the server | tau: delay | taumax: largest delay | s: staleness bound |
+         tauC: most other gradients in flight
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ _steps = cache(clocks)  # many methods share a theorem and its parameters
 
 def promise(method: Method, workers: int, nodes: int, epsilon: float, noise: float) -> Promise:
     """Return the theorem that covers `method`, and the steps per worker to reach `epsilon`."""
-    found = _theorem(method, workers, nodes)
-    if found is None:
+    theorem = _theorem(method, workers, nodes)
+    if theorem is None:
         return NONE
-    name, symbols = found
+    name, symbols = theorem
     units = {"L": 1.0, "Delta": 1.0, "sigma2": noise, "zeta2": 0.0, "G2": 2.0 + noise}
     steps = _steps(name, epsilon, **units, **symbols)
-    one_by_one = method.kind == "ps" and method.sync.startswith(("ssp", "asp"))
-    return name, max(1.0, steps / workers) if one_by_one else steps
+    counts_single_updates = method.kind == "ps" and method.sync.startswith(("ssp", "asp"))
+    return name, max(1.0, steps / workers) if counts_single_updates else steps
 
 
 def _theorem(method: Method, n: int, nodes: int) -> tuple[str, dict[str, float]] | None:
@@ -45,7 +45,7 @@ def _theorem(method: Method, n: int, nodes: int) -> tuple[str, dict[str, float]]
     if method.scatters:
         return None  # the theorems compress once
     sync, _, number = method.sync.partition(":")
-    many = {"n": float(n)}
+    symbols = {"n": float(n)}
     # word: the compressor; lost: its relative squared error
     compressor, error = method.word, method.word.lost
     if method.kind in ("gossip", "pairwise"):
@@ -53,27 +53,28 @@ def _theorem(method: Method, n: int, nodes: int) -> tuple[str, dict[str, float]]
         if compressor.text != "identity" or sync not in ("bsp", "local") or lam == 1:
             return None  # lam == 1: the spectral gap of a very long ring rounds to zero
         if sync == "bsp":
-            return "dpsgd-nonconvex-atc", many | {"lam": lam}
-        return "composition-G", many | _composed(float(number), lam=lam)
+            return "dpsgd-nonconvex-atc", symbols | {"lam": lam}
+        return "composition-G", symbols | _composed(float(number), lam=lam)
     if method.kind == "ps" and sync in ("ssp", "asp"):
         return _server_theorem(method, n, int(number or 0))
     if sync == "asp":
         return None  # participation depends on timing
     if sync == "bsp" and compressor.text == "identity":
-        return "bsp-nonconvex", many
+        return "bsp-nonconvex", symbols
     if sync == "bsp" and compressor.unbiased:
-        return "qsgd-nonconvex", many | {"omega": error}
+        return "qsgd-nonconvex", symbols | {"omega": error}
     if sync == "bsp":
-        return "ef-sgd-nonconvex", many | {"delta": 1 - error}
+        return "ef-sgd-nonconvex", symbols | {"delta": 1 - error}
     if compressor.text == "identity" and sync == "local":
-        return "local-sgd-nonconvex", many | {"H": float(number)}
+        return "local-sgd-nonconvex", symbols | {"H": float(number)}
     if compressor.unbiased and compressor.text != "identity":
         return None
     period, delay = (float(number), 0.0) if sync == "local" else (1.0, float(number))
-    return "composition-G", many | _composed(period, 1 - error, delay)
+    return "composition-G", symbols | _composed(period, 1 - error, delay)
 
 
 def _composed(H: float, delta: float = 1.0, tau: float = 0.0, lam: float = 0.0) -> dict[str, float]:
+    """Return the symbols of composition-G: local steps, compression, delay and gossip together."""
     return {"H": H, "delta": delta, "tau": tau, "lam": lam, "mom": 0.0}
 
 

@@ -43,13 +43,13 @@ def show(console: Console, advice: Advice) -> None:
     _with_variants(console, _methods(advice), "method", _marked(advice))
     console.print(ABOUT.format(_unit(advice)[0]), markup=False)
     console.print()
-    for what, line in reasons(advice):
+    for label, line in reasons(advice):
         prose, variant = (line, "") if " / " not in line else line.rpartition(": ")[::2]
         *first, last = wrap(prose, max(20, console.width - LABEL)) or [""]
         for part in first:
-            console.print(Text.assemble((what.ljust(LABEL), "bold"), part))
-            what = ""
-        start = Text.assemble((what.ljust(LABEL), "bold"), last, ": " if last and variant else "")
+            console.print(Text.assemble((label.ljust(LABEL), "bold"), part))
+            label = ""
+        start = Text.assemble((label.ljust(LABEL), "bold"), last, ": " if last and variant else "")
         _with_variant(console, start, Text(variant))
     console.print()
     names = [Text(best.method.named) for _, _, best in advice.upgrades]
@@ -129,41 +129,41 @@ def reasons(advice: Advice) -> Iterator[tuple[str, str]]:
         slowest = f"the slowest of {cluster.workers:,} takes {duration(advice.slowest)}"
         yield "workers", f"{slowest} on average, a single worker {duration(workload.seconds)}"
     if plain.method.sending:
-        yield from _hidden(advice)
-        yield from _compression(advice)
+        yield from _overlap_reasons(advice)
+        yield from _compression_reasons(advice)
     name, exponent = advice.sensitivity
     yield "depends on", f"{name} most: a 1% increase changes the time by {exponent:+.2f}%"
     for change in advice.changes:
         yield "otherwise", f"with {change.text}: {change.best.method.named}"
 
 
-def _hidden(advice: Advice) -> Iterator[tuple[str, str]]:
+def _overlap_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
     method, backward = advice.plain.method, float(advice.setting.workload.backward.sum())
     exposed = max(0.0, method.waiting - (advice.slowest - advice.setting.workload.seconds))
     sending = f"{duration(method.sending)} to send uncompressed gradients"
     yield "messages", f"{sending}, {duration(exposed)} exposed; backward pass {duration(backward)}"
-    work, least = advice.intensity
-    if work:
-        hides = f"{least:,.0f} needed to hide a ring all-reduce"
-        yield "intensity", f"{work:,.0f} operations per gradient byte; {hides}"
+    intensity, threshold = advice.intensity
+    if intensity:
+        hides = f"{threshold:,.0f} needed to hide a ring all-reduce"
+        yield "intensity", f"{intensity:,.0f} operations per gradient byte; {hides}"
 
 
-def _compression(advice: Advice) -> Iterator[tuple[str, str]]:
+def _compression_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
     # brief: the best method that only adds compression
-    compressed, plain, below = advice.brief, advice.plain, advice.breakeven
+    compressed, plain, breakeven_gbps = advice.brief, advice.plain, advice.breakeven
     gain = plain.seconds / compressed.seconds
-    pays = f"{short(gain)} times as fast" if gain > 1 + ERROR else "no gain here"
+    benefit = f"{short(gain)} times as fast" if gain > 1 + ERROR else "no gain here"
     with_, without = (
         f"{short(one.seconds, 3600)} h" if advice.goal else duration(one.seconds)
         for one in (compressed, plain)
     )
-    yield "compression", f"{pays}: {with_} with {compressed.method.channel}, {without} without"
-    if below is None:
+    yield "compression", f"{benefit}: {with_} with {compressed.method.channel}, {without} without"
+    if breakeven_gbps is None:
         yield "", "no gain at any link speed"
-    elif isinf(below):
+    elif isinf(breakeven_gbps):
         yield "", "faster at any link speed: the bus is too slow for uncompressed gradients"
     else:
-        yield "", f"faster on links below {below:.3g} Gbit/s"
+        yield "", f"faster on links below {breakeven_gbps:.3g} Gbit/s"
 
 
 def _upgrades(advice: Advice) -> Table:

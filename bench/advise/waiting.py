@@ -54,9 +54,9 @@ def stale(model: Model, workers: int, staleness: int) -> float:
     """Return the mean step time if no worker may lead by more than `staleness` steps."""
     times = _times(model, workers)
     ends = np.zeros((len(times) + 1, times.shape[1]))
-    for step, own in enumerate(times):
+    for step, compute_times in enumerate(times):
         slowest = ends[step - staleness].max() if step > staleness else 0.0
-        ends[step + 1] = np.maximum(ends[step], slowest) + own
+        ends[step + 1] = np.maximum(ends[step], slowest) + compute_times
     return _steady_state(ends)
 
 
@@ -65,11 +65,11 @@ def beside(model: Model, workers: int, distances: tuple[int, ...]) -> float:
     """Return the mean step time if workers wait for neighbours at the ring offsets `distances`."""
     times = _times(model, workers)
     ends = np.zeros((len(times) + 1, times.shape[1]))
-    for step, own in enumerate(times):
+    for step, compute_times in enumerate(times):
         latest = ends[step].copy()
         for distance in distances:
             np.maximum(latest, np.roll(ends[step], distance), out=latest)
-        ends[step + 1] = latest + own
+        ends[step + 1] = latest + compute_times
     return _steady_state(ends)
 
 

@@ -25,9 +25,10 @@ def compressors(options: Options) -> None:
         On all ranks, before the first run, if an option is invalid.
     """
     with communicator() as comm:
-        refuse_together(comm, options.out)
-        texts, quick = here(), options.quick
-        runs = Runs(texts, STEPS[quick], SEEDS[quick])
+        refuse_together(comm, options.out)  # raises on all ranks if --out is unusable
+        # here(): a typical specification of each built-in compressor
+        specs, quick = here(), options.quick
+        runs = Runs(specs, STEPS[quick], SEEDS[quick])
         check(runs.trials())
         console, _ = opening(comm)  # prints the header; console is None except on rank 0
         with Progress(console) as progress:
@@ -40,10 +41,10 @@ def compressors(options: Options) -> None:
                 return
             from bench.compressors.output import results  # rank 0 only
 
-            progress.stage("compressors", len(texts))
+            progress.stage("compressors", len(specs))
             rows = []
             # learnt: the mean training curves
-            for row in results(texts, runs.learnt(runner.found, chosen), quick):
+            for row in results(specs, runs.learnt(runner.found, chosen), quick):
                 rows.append(row)
                 progress.advance(1)
         from bench.compressors.output import show

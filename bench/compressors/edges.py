@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 
 __all__ = ["COLUMNS", "edges", "page", "said"]
 
-B, DRAWS, PLACE = 8, 50, 5
-OTHERS = np.array([1.0, -2.0, 0.5, 1.5, -1.0, 0.0, 2.0, -0.5])
-ODD_ONE = np.arange(B) == PLACE
-NUMBERS = {-1: "-1", 0: "0", 1.5: "1.5", 10**9: "10^9"}
+B, DRAWS, PLACE = 8, 50, 5  # vector length, round trips per input, index of the special entry
+OTHERS = np.array([1.0, -2.0, 0.5, 1.5, -1.0, 0.0, 2.0, -0.5])  # the ordinary entries
+ODD_ONE = np.arange(B) == PLACE  # mask of the outlier, NaN or infinity
+NUMBERS = {-1: "-1", 0: "0", 1.5: "1.5", 10**9: "10^9"}  # parameter values to try, with labels
 ABOUT = """\
 # Compressors on edge-case inputs
 
@@ -101,14 +101,14 @@ def _refused(compressor: Compressor) -> str:
     if all(field.kw_only or not field.init for field in fields(compressor)):  # type: ignore[arg-type]
         return ""
 
-    def fits(number: float) -> bool:
+    def accepted(number: float) -> bool:
         try:
             compressors.parse(f"{compressor.name}:{number:g}")  # type: ignore[attr-defined]
         except ConfigurationError:
             return False
         return True
 
-    return ", ".join(label for number, label in NUMBERS.items() if not fits(number))
+    return ", ".join(label for number, label in NUMBERS.items() if not accepted(number))
 
 
 COLUMNS: dict[str, Callable[[Compressor], str]] = {

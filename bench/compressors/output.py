@@ -2,6 +2,9 @@
 
 `results` measures the rows, `show` prints two tables and a recommendation, and `save` writes
 compressors.json and a plot of loss against bytes.
+
+The legend `ABOUT` defines the measured quantities. `PLAIN` is the identity compressor, and
+`DEFAULT` names the training problems.
 """
 
 from __future__ import annotations
@@ -75,33 +78,36 @@ def results(
 ) -> Iterator[Result]:
     """Measure each compressor in turn, on this rank only."""
     bench = Bench(ENTRIES, VECTORS)
-    copy = bench.seconds(5 * VECTORS)
-    like = bench.vectors[0]
+    copy_seconds = bench.seconds(5 * VECTORS)
+    vector = bench.vectors[0]
     for text in texts:
         compressor = compressors.parse(text)
         # heard: encode and decode; returns (vector, payload)
-        decoded, payload = heard(compressor, like)
-        predicted, used = formula(compressor, decoded, payload), payload.size
+        decoded, payload = heard(compressor, vector)
+        predicted, payload_bytes = formula(compressor, decoded, payload), payload.size
         # word: time a compressor
         encode, decode = np.median(bench.word(text, REPETITIONS[quick]), axis=0).tolist()
-        sent: float = used
+        sent: float = payload_bytes
         price = Price(
-            like.nbytes,
-            {"gathered": used},
-            encode * copy,
-            decode * copy,
-            _sharded(compressor, like),
+            vector.nbytes,
+            {"gathered": payload_bytes},
+            encode * copy_seconds,
+            decode * copy_seconds,
+            _sharded(compressor, vector),
         )
         if compressor.linear:
-            found = travelled(compressor, like)  # the simulated cost of one averaging
-            sent, price = found.bytes, Price(like.nbytes, found.ways, found.seconds, 0)
+            averaging = travelled(compressor, vector)  # the simulated cost of one averaging
+            sent, price = (
+                averaging.bytes,
+                Price(vector.nbytes, averaging.ways, averaging.seconds, 0),
+            )
         yield Result(
             text,
             kind(compressor),
             stated(compressor),
             measured(compressor),
-            None if predicted is None else 8 * predicted / like.size,
-            8 * sent / like.size,
+            None if predicted is None else 8 * predicted / vector.size,
+            8 * sent / vector.size,
             entropy(decoded, sent),
             encode,
             decode,
@@ -110,12 +116,12 @@ def results(
         )
 
 
-def _sharded(compressor: Compressor, like: Array) -> dict[int, float]:
+def _sharded(compressor: Compressor, vector: Array) -> dict[int, float]:
     """Return the payload bytes of all shards, from the first, for each n at which `auto` shards."""
     return {
-        n: n * heard(compressor, like[: like.size // n])[1].size
+        n: n * heard(compressor, vector[: vector.size // n])[1].size
         for n in RANKS
-        if scatters("auto", compressor, (), like.size, like.dtype, n)
+        if scatters("auto", compressor, (), vector.size, vector.dtype, n)
     }
 
 
@@ -219,8 +225,8 @@ def show(console: Console, rows: Sequence[Result]) -> None:
 
 
 def _breakeven(row: Result, n: int) -> str:
-    found = row.price.breakeven(n)
-    return NEVER if found is None else short(found)
+    gbps = row.price.breakeven(n)
+    return NEVER if gbps is None else short(gbps)
 
 
 def _loss(row: Result, problem: str) -> float:
@@ -231,12 +237,12 @@ def _loss(row: Result, problem: str) -> float:
 def advice(rows: Sequence[Result]) -> Iterator[str]:
     """Yield, for each number of ranks, which compressors save time and which never do."""
     for n in RANKS:
-        found = {row.text: row.price.breakeven(n) or 0.0 for row in rows if row.text != PLAIN}
-        ranked = sorted(found, key=lambda name: -found[name])
-        pays = [name for name in ranked if found[name] > NETWORK]
-        never = [name for name in found if not found[name]]
+        breakeven = {row.text: row.price.breakeven(n) or 0.0 for row in rows if row.text != PLAIN}
+        ranked = sorted(breakeven, key=lambda name: -breakeven[name])
+        faster = [name for name in ranked if breakeven[name] > NETWORK]
+        never = [name for name in breakeven if not breakeven[name]]
         yield (
-            f"{n:,} ranks, {NETWORK:g} Gbit/s: compress with {', '.join(pays) or 'nothing'}; "
+            f"{n:,} ranks, {NETWORK:g} Gbit/s: compress with {', '.join(faster) or 'nothing'}; "
             "all others are slower than no compression"
         )
         if never:

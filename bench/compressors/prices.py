@@ -91,7 +91,8 @@ class Price:
         return 8e-9 * saved / self.seconds(n) if saved > 0 else None
 
 
-SPEAKERS, MESSAGES = 4, 4
+SPEAKERS, MESSAGES = 4, 4  # simulated ranks, and averages that they compute
+# The pattern of each collective that a compressor can request; any other is an all-reduce.
 KINDS = {Merge: "merged", Gather: "shared", Broadcast: "told", AllToAll: "shared"}
 
 
@@ -126,7 +127,7 @@ def travelled(word: Compressor, like: Any) -> Travelled:
     messages have equal cost, and the fastest of their times is used.
     """
     sent = [0] * MESSAGES
-    ways = [defaultdict[str, float](float) for _ in sent]
+    pattern_bytes = [defaultdict[str, float](float) for _ in sent]
     slowest = [defaultdict[int, float](float) for _ in sent]  # by phase
 
     def program(comm: SimulatedCommunicator, _: Engine) -> Task[None]:
@@ -134,6 +135,7 @@ def travelled(word: Compressor, like: Any) -> Travelled:
         # speakers: the number of senders; opened: the state of a direct channel
         state = opened(word, like, Key(0, comm.rank, 0, speakers=SPEAKERS))
         for message in range(MESSAGES):
+            # `rounds` yields the collectives of one average, and is sent their results.
             before, rounds, reply = comm.traffic.sent.bytes, state.rounds(like), None
             for phase in count():
                 began = time.thread_time()
@@ -143,7 +145,7 @@ def travelled(word: Compressor, like: Any) -> Travelled:
                 if request is None:
                     break
                 parts = 1 if isinstance(request, Gather) else SPEAKERS  # gathered parts add up
-                ways[message][KINDS.get(type(request), "summed")] += request.nbytes / parts
+                pattern_bytes[message][KINDS.get(type(request), "summed")] += request.nbytes / parts
                 reply = yield from execute(request, 0)
             sent[message] += comm.traffic.sent.bytes - before
 
@@ -151,7 +153,10 @@ def travelled(word: Compressor, like: Any) -> Travelled:
     seconds = [sum(rounds.values()) for rounds in slowest]
     return Travelled(
         alike(lasting(word, *sent[:2])),
-        {pattern: lasting(word, ways[0][pattern], ways[1][pattern]) for pattern in ways[0]},
+        {
+            pattern: lasting(word, pattern_bytes[0][pattern], pattern_bytes[1][pattern])
+            for pattern in pattern_bytes[0]
+        },
         lasting(word, seconds[0], min(seconds[1:])),
     )
 

@@ -3,7 +3,8 @@
 Constants are compared with the worst error on adversarial vectors, and sizes with the formulas of
 `theory` and an entropy lower bound. The parameter `word` is a compressor.
 
-Notation omega relative variance of an unbiased compressor | `word` the compressor
+The error constant bounds E|C(v) - v|^2 / |v|^2: by omega if the compressor C is unbiased, and by
+1 - delta if it is a contraction.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from theory.wire import COUNTED, PAYLOAD
 __all__ = ["ENTRIES", "entropy", "formula", "heard", "kind", "measured", "stated"]
 
 ENTRIES = 100  # length of the test vectors
+# The largest relative standard error that is accepted, and the sample sizes tried to reach it.
 SURE, DRAWS = 0.05, (20, 400)
 LATE = 10**6  # a message index beyond any compressor's warm-up
 KINDS = {Unbiased: "unbiased", Contractive: "contraction"}
@@ -92,18 +94,18 @@ def formula(word: Any, heard: Any, payload: Any) -> float | None:
         # words: the compressors that a wrapper chooses from
         chosen = formula(word.words[payload[-1]], heard, payload[:-1])
         return None if chosen is None else chosen + 1
-    if word.name in RENEWED:
-        numbers = numbers_of(word, heard.itemsize)
-        means = RENEWED[word.name](*COLLECTIVES, SPEAKERS, heard, heard.itemsize, **numbers)
-        # lasting: amortized over the periodic refreshes
+    if word.name in RENEWED:  # compressors with a periodic, more expensive refresh
+        parameters = numbers_of(word, heard.itemsize)
+        means = RENEWED[word.name](*COLLECTIVES, SPEAKERS, heard, heard.itemsize, **parameters)
+        # lasting: amortized over the refreshes; alike: the size of an equivalent all-reduce
         return alike(lasting(word, *(mean.bytes for mean in means)))
     if word.linear:
         cost = mean_of(word, heard.size, heard.itemsize, SPEAKERS)
         return None if cost is None else alike(cost.bytes)
-    if word.name in PAYLOAD:
+    if word.name in PAYLOAD:  # the size depends only on the length
         # words_of: payload bytes as a function of the entries
         return words_of(word, heard.itemsize)(heard.size)
-    if word.name not in COUNTED:
+    if word.name not in COUNTED:  # COUNTED: the size depends on the values
         return None
     if word.name == "elias":  # the formula takes integer levels; the smallest nonzero one is 1
         heard = np.rint(heard / np.abs(heard[heard != 0]).min())

@@ -55,6 +55,8 @@ def ways(text: str, gam: float) -> Iterator[str]:
 class Runs:
     """The training runs of all compressors.
 
+    In the methods, `found` maps job keys to the outcomes of finished runs.
+
     Parameters
     ----------
     texts : sequence of str
@@ -80,21 +82,23 @@ class Runs:
         }
 
     def _possible(self, problem: str, text: str) -> Iterator[str]:
-        for gam in GRIDS[problem]:  # gam: the step size
-            for line in ways(text, gam):
+        for step_size in GRIDS[problem]:
+            for variant in ways(text, step_size):
                 try:
-                    self._run((problem, text), line, 0).check(WORKERS)
+                    self._run((problem, text), variant, 0).check(WORKERS)
                 except ConfigurationError:  # incompatible compressor and optimizer
                     continue
-                yield line
+                yield variant
 
-    def _run(self, case: Case, line: str, seed: int) -> Run:
-        every = max(1, self.steps // SNAPSHOTS)
+    def _run(self, case: Case, variant: str, seed: int) -> Run:
+        snapshot_period = max(1, self.steps // SNAPSHOTS)
         # learnt: the named problem, cached
-        return Run(Variant.parse(line), learnt(case[0], WORKERS, seed), self.steps, every)
+        return Run(
+            Variant.parse(variant), learnt(case[0], WORKERS, seed), self.steps, snapshot_period
+        )
 
-    def _key(self, case: Case, line: str, seed: int) -> Hashable:
-        return "compressors", self.steps, case[0], line, seed
+    def _key(self, case: Case, variant: str, seed: int) -> Hashable:
+        return "compressors", self.steps, case[0], variant, seed
 
     @property
     def _sweep(self) -> Sweep[Case, str]:
@@ -121,19 +125,21 @@ class Runs:
         """Return the mean training curves, by problem and compressor."""
         result = {}
         for (problem, text), outcomes in self._sweep.outcomes(chosen, found).items():
-            line = chosen[problem, text]
+            variant = chosen[problem, text]
             curves = [self._within(found, problem, outcome) for outcome in outcomes]
             length = min(len(loss) for _, loss in curves)
             loss = np.mean([loss[:length] for _, loss in curves], axis=0)
-            result[problem, text] = Learnt(line, tuple(curves[0][0][:length]), tuple(loss.tolist()))
+            result[problem, text] = Learnt(
+                variant, tuple(curves[0][0][:length]), tuple(loss.tolist())
+            )
         return result
 
     def _within(
         self, found: Found, problem: str, outcome: Outcome
     ) -> tuple[list[float], list[float]]:
         """Return the bytes and f - f* of `outcome` at the snapshots within the byte budget."""
-        plain = found[self._key((problem, PLAIN), self.lines[problem, PLAIN][0], 0)].curve
-        in_budget = outcome.curve["bytes"] <= plain["bytes"][-1] / 4
+        uncompressed = found[self._key((problem, PLAIN), self.lines[problem, PLAIN][0], 0)].curve
+        in_budget = outcome.curve["bytes"] <= uncompressed["bytes"][-1] / 4
         f_star = outcome.job.run.problem.constants.f_star or 0.0
         sent, loss = (outcome.curve[name][in_budget] for name in ("bytes", "loss"))
         return sent.tolist(), (loss - f_star).tolist()

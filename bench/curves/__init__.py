@@ -11,4 +11,8 @@
 | `convergence`           | 0     | checks of the reference runs: prediction, rate, bound    |
 | `checks`, `rows`        | 0     | one verdict per row                                      |
 | `terminal`, `folder`    | 0     | output                                                   |
+
+A table is one problem, and a row is one variant (algorithm) trained on it. The reference recursion
+of a variant is its independent NumPy implementation in `theory.curves`. It repeats the MPI run with
+the same random numbers, and gives reference runs with fresh ones for statistics.
 """

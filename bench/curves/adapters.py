@@ -1,4 +1,9 @@
-"""The library's data sets, random streams and other compressors as inputs of the recursions."""
+"""Adapt the library's data sets, random numbers and compressors for `theory.curves`.
+
+That package holds the recursions: independent NumPy implementations of the algorithms, against
+which runs are checked. They advance S runs at once, for k workers and d parameters. A `Link`
+identifies a stream of compressed messages, and a `turn` is a message's sequence number in it.
+"""
 
 from __future__ import annotations
 
@@ -32,19 +37,22 @@ __all__ = [
     "order_of",
 ]
 
-LINEAR: dict[str, Any] = {
+LINEAR_MODELS: dict[str, Any] = {
     "logistic": LogisticRegression,
     "least_squares": LeastSquares,
     "softmax": SoftmaxRegression,
 }
 # A subclass that overrides one of these methods is another problem.
-DEFINING = ("_value", "_slope", "batch", "gradient", "loss")
+DEFINING_METHODS = ("_value", "_slope", "batch", "gradient", "loss")
 
 
 def linear_loss(problem: Any) -> str | None:
     """Return the loss of a linear model that the recursions implement; None for other problems."""
-    for kind, base in LINEAR.items():
-        same = all(getattr(type(problem), name, None) is getattr(base, name) for name in DEFINING)
+    for kind, base in LINEAR_MODELS.items():
+        same = all(
+            getattr(type(problem), name, None) is getattr(base, name) for name in DEFINING_METHODS
+        )
+        # They cover sampled batches, without added synthetic heterogeneity (`_zeta2`).
         if same and isinstance(problem, base) and problem._batch and not problem._zeta2:
             return kind
     return None
@@ -55,6 +63,7 @@ def objective_of(problem: Any) -> Objective:
     kind = linear_loss(problem)
     if kind is None:
         return GradientFunction(problem)
+    # `_wide` has one row per sample, with the target in its last column.
     features, targets = problem._wide[:, :-1], problem._wide[:, -1]
     if kind == "logistic":
         features = features * targets[:, None]  # stored multiplied by the label
@@ -65,7 +74,7 @@ def objective_of(problem: Any) -> Objective:
 
 
 def order_of(algorithm: Algorithm, services: Array, rounds: int) -> Order | None:
-    """Return the checked arrival order of a run's event log; None for a synchronous algorithm."""
+    """Return the checked arrival order in the event log `services`; None if synchronous."""
     if not algorithm.asynchronous:
         return None
     return read_order(algorithm, dict(zip(FIELDS, services.T.copy(), strict=True)), rounds)
@@ -122,7 +131,7 @@ class RunDraws(Draws):
         return np.array([[_batch(self.seed, *key, batch)] for key in keys])
 
     def uniform(self, link: Link, senders: Array, turns: Array, size: int) -> Array:
-        """Return the run's dither."""
+        """Return the run's uniform random numbers for stochastic rounding."""
         keys = zip(turns, senders, strict=True)
         return np.array([[self._stream(link, *key).random(size)] for key in keys])
 
@@ -160,6 +169,8 @@ class ExternalCompressor:
     """A stateless compressor that the recursions do not implement, such as a plugin's.
 
     Its method `reference(v, key)` is used if it has one; otherwise its own encoder and decoder.
+
+    `text` is the compressor as written in a variant string.
     """
 
     text: str

@@ -53,18 +53,20 @@ def reasons(checks: Mapping[str, Check]) -> str:
             if check.status is status:
                 names.setdefault(check.detail, []).append(name)
         if names:
-            return "; ".join(f"{', '.join(own)}: {detail}" for detail, own in names.items())
+            return "; ".join(
+                f"{', '.join(check_names)}: {detail}" for detail, check_names in names.items()
+            )
     return ""
 
 
 def summary(checks: Mapping[str, Check]) -> dict[str, Any]:
     """Return the keys that checks add to a row of table.json; those of theory start as None."""
-    theory = ("predicted_gap", "theorem", "rate_predicted", "rate_measured", "bound_ratio")
+    theory_keys = ("predicted_gap", "theorem", "rate_predicted", "rate_measured", "bound_ratio")
     return {
         "verdict": verdict(checks.values()).value,
         "reference_error": checks["reference"].value,
-        **dict.fromkeys(theory),
+        **dict.fromkeys(theory_keys),
         "checks": {
-            name: asdict(one) | {"status": one.status.value} for name, one in checks.items()
+            name: asdict(check) | {"status": check.status.value} for name, check in checks.items()
         },
     }

@@ -1,8 +1,11 @@
-"""The sequence of the default run, on all ranks.
+"""The sequence of the default `bench run`, on all ranks.
 
 Rows are processed in waves. Rank 0 plans the rows of a wave, several ranks study one each, and then
 all ranks train each row under MPI. While a wave is studied, rank 0 judges and prints the last one
 and plans the next.
+
+A row is one variant (`Entry`) on one problem (`Table`). To study it is to do everything that needs
+no MPI: tune its step size and sample its NumPy reference implementation.
 """
 
 from __future__ import annotations
@@ -68,22 +71,35 @@ def select_rows(
         On all ranks, if a file cannot be read or a requested variant cannot run.
     """
     seconds = GRADIENT_SECONDS if options.compute is None else options.compute
-    pace = stragglers.parse(options.pace or f"lognormal:{seconds!r},sigma=1", options.seed)
+    compute_times = stragglers.parse(options.pace or f"lognormal:{seconds!r},sigma=1", options.seed)
     rows, notices, omitted = list[tuple[Table, Entry]](), list[str](), dict[str, list[str]]()
     for source in from_root(comm, partial(_sources, options)):
         notices += getattr(source, "notices", ())
-        own = from_root(comm, partial(problem_options, source, comm.size, options.sharding))
-        table = Table(source, own, comm.size, options.seed, network.network, pace, 1, options.quick)
+        problem_settings = from_root(
+            comm, partial(problem_options, source, comm.size, options.sharding)
+        )
+        table = Table(
+            source,
+            problem_settings,
+            comm.size,
+            options.seed,
+            network.network,
+            compute_times,
+            1,
+            options.quick,
+        )
         table.device = options.device
         require_device(comm, table.device, table.problem())
-        free = partial(freed, options.entries, table.problem(), pace.model.mean, network.network)
-        asked, entries = from_root(comm, free), []
-        for entry in asked or default_entries(table.linear, options.quick):
+        resolve_free_topk = partial(
+            freed, options.entries, table.problem(), compute_times.model.mean, network.network
+        )
+        requested, entries = from_root(comm, resolve_free_topk), []
+        for entry in requested or default_entries(table.linear, options.quick):
             try:
                 table.job(entry, 1.0).run.check(comm.size)
                 entries.append(entry)
             except ConfigurationError as error:
-                if asked:
+                if requested:
                     raise
                 omitted.setdefault(str(error), []).append(entry.name)
         table.steps = round_up(options.steps or default_steps(table.linear, options.quick), entries)
@@ -100,9 +116,12 @@ def train_rows(
 ) -> None:
     """Study, train and judge all rows; `results` is None on ranks other than 0; collective."""
     comm, progress = runner.comm, runner.progress
-    cores = from_root(comm, lambda: round(comm.size / comm.crowding))
-    first, width = min(comm.size, cores), min(comm.size, ROWS_PER_CORE * cores)
-    waves = [rows[:first], *(rows[k : k + width] for k in range(first, len(rows), width))]
+    cores = from_root(comm, lambda: round(comm.size / comm.crowding))  # crowding: ranks per core
+    first_wave_size, wave_size = min(comm.size, cores), min(comm.size, ROWS_PER_CORE * cores)
+    waves = [
+        rows[:first_wave_size],
+        *(rows[k : k + wave_size] for k in range(first_wave_size, len(rows), wave_size)),
+    ]
     trained: list[tuple[Table, Plan, Study, Job, Made]] = []
 
     def plan_wave(wave: Sequence[tuple[Table, Entry]]) -> list[Plan]:
@@ -118,16 +137,17 @@ def train_rows(
         progress.estimate()
 
     progress.stage("checking rows", len(rows))
-    planned, own = from_root(comm, partial(plan_wave, waves[0])), comm.size - 1 - comm.rank
-    for wave, following in zip(waves, [*waves[1:], ()], strict=True):
+    # Rows are assigned from the last rank down, since rank 0 also plans and judges.
+    next_plans, my_row = from_root(comm, partial(plan_wave, waves[0])), comm.size - 1 - comm.rank
+    for wave, next_wave in zip(waves, [*waves[1:], ()], strict=True):
         judge()
-        mine = study(wave[own][0], planned[own]) if own < len(wave) else None
-        plans, planned = planned, from_root(comm, partial(plan_wave, following))
-        steps, studies = comm.allgather(mine and mine.step), comm.gather(mine)
+        my_study = study(wave[my_row][0], next_plans[my_row]) if my_row < len(wave) else None
+        plans, next_plans = next_plans, from_root(comm, partial(plan_wave, next_wave))
+        step_sizes, studies = comm.allgather(my_study and my_study.step), comm.gather(my_study)
         for k, (table, entry) in enumerate(wave):
-            job = table.job(entry, steps[-1 - k])
-            real = runner.under_mpi(job)
-            if studies is not None and real is not None:
-                trained.append((table, plans[k], studies[-1 - k], job, real))
+            job = table.job(entry, step_sizes[-1 - k])
+            mpi_result = runner.under_mpi(job)
+            if studies is not None and mpi_result is not None:
+                trained.append((table, plans[k], studies[-1 - k], job, mpi_result))
         if wave is waves[0] or wave is waves[-1]:
             judge()

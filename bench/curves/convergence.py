@@ -1,4 +1,10 @@
-"""Judge a row's reference runs against the predicted curve, the rate and the bound."""
+"""Judge a row's reference runs against the predicted curve, the rate and the bound.
+
+A row is one variant on one problem. Its reference runs, held in a `Study`, come from the NumPy
+implementation in `theory.curves`; their `gaps` are f - f*. A `Guarantee` is the theorem that covers
+the variant; a string in its place says why none does. The rate is the exponent of the number of
+steps T in the error, and mu is the strong convexity constant.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +34,7 @@ __all__ = [
 PREDICTION_TOLERANCE = 0.05
 STANDARD_ERRORS = 3.0  # the sampling error that is allowed beside it
 RATE_TOLERANCE = 0.1  # for lower-order terms at finite horizons, as in verify-theory
+# Plot labels. "Virtual" quantities are taken at v <- v - (step size) (mean gradient).
 QUANTITIES = {
     "gradient": "mean |grad f|^2",
     "virtual": "mean |grad f|^2",
@@ -61,28 +68,31 @@ def horizons(study: Study) -> Array:
 
 def check_rate(study: Study, guarantee: Guarantee | str) -> Check:
     """Fail if the whole 95 % interval of the exponent is slower than the theorem's."""
-    samples, experiment = np.transpose([one.samples for one in study.rate]), study.rate_experiment
+    samples, experiment = (
+        np.transpose([measurement.samples for measurement in study.rate]),
+        study.rate_experiment,
+    )
     exponent = None if isinstance(guarantee, str) else guarantee.exponent
     if not (np.isfinite(samples).all() and (samples > 0).all()):
         status = Status.NOT_APPLICABLE if exponent is None else Status.UNDECIDED
         return Check(status, "no exponent: reference runs diverged, or started at the optimum")
-    fit, first = slope(horizons(study), samples), study.rate[0].steps
-    schedule = f"{experiment.step:.2g} sqrt({first} / T)"
+    fit, shortest = slope(horizons(study), samples), study.rate[0].steps
+    schedule = f"{experiment.step:.2g} sqrt({shortest} / T)"
     if experiment.shift:
         schedule = f"1 / (mu (t + {experiment.shift:.0f}))"
     detail = (
         f"{QUANTITIES[experiment.quantity]} has exponent {fit.value:.2f} [{fit.low:.2f}, "
-        f"{fit.high:.2f}] for T = {first} to {study.rate[-1].steps} with steps {schedule}"
+        f"{fit.high:.2f}] for T = {shortest} to {study.rate[-1].steps} with steps {schedule}"
     )
     if exponent is None or isinstance(guarantee, str):
         return Check(Status.NOT_APPLICABLE, f"{detail}; not judged", *astuple(fit))
     detail += f"; {guarantee.theorem.name} has {exponent:g}"
-    if not guarantee.admits(experiment.step, first):
+    if not guarantee.admits(experiment.step, shortest):
         detail += " (for smaller steps than these)"
     excess = fit.low - exponent - RATE_TOLERANCE
-    # The leading term is (f(x_0) - f(x_T)) / (gam T): it falls more slowly while f still falls.
-    decreases = [one.decrease for one in study.rate]
-    early = first < experiment.transient
+    # The leading term is (f(x_0) - f(x_T)) / (step T): it falls more slowly while f still falls.
+    decreases = [measurement.decrease for measurement in study.rate]
+    early = shortest < experiment.transient
     if not experiment.shift and min(decreases) > 0:
         early |= excess <= exact_slope(horizons(study), decreases).value
     if early if excess > 0 else fit.high >= 0:  # slow too early to tell, or perhaps a stall
@@ -126,7 +136,10 @@ def _within_bound(measured: Measurement | None, guarantee: Guarantee) -> Check:
 
 
 def check_compressor(algorithm: Algorithm, messages: int = 1000) -> Check:
-    """Check the omega or delta that an external compressor declares, on two test vectors."""
+    """Check the omega or delta that an external compressor declares, on two test vectors.
+
+    These bound E|C(v) - v|^2 / |v|^2: by omega if C is unbiased, and otherwise by 1 - delta.
+    """
     external, size = algorithm.up.external, algorithm.blocks[0].size
     declared = external.constants(size)
     if not declared:

@@ -39,7 +39,7 @@ class Folder:
     def add(self, row: CheckedRow) -> None:
         """Write a finished row."""
         path, table, outcome = self.path, row.table, row.outcome
-        assert outcome.real is not None
+        assert outcome.real is not None  # the curve under MPI; `outcome.curve` is simulated
         if not self.rows:
             (path / "replays").mkdir(exist_ok=True)
             for old in (*path.glob("replays/*.json"), path / "cells.json", path / "timelines.json"):
@@ -47,7 +47,7 @@ class Folder:
             write(path / "verdicts.json", [])
         if table.name not in self.machine["run"]["problems"]:
             self._describe(row)
-        if outcome.services is not None:
+        if outcome.services is not None:  # the event log of an asynchronous run
             recorded = outcome.job.run, outcome.real, outcome.services
             replay = replays.content(
                 *recorded, self.network, table.pace.model.mean, outcome.arithmetic
@@ -62,9 +62,9 @@ class Folder:
         series = [asdict(one) for one in plots(row)]
         self.plots.append({"problem": table.name, "name": row.name, "series": series})
         self.rows.append(row.record)
-        own = [one for one in self.rows if one["problem"] == table.name]
-        best = min(one["gap"] for one in own)
-        for one in own:
+        problem_rows = [one for one in self.rows if one["problem"] == table.name]
+        best = min(one["gap"] for one in problem_rows)
+        for one in problem_rows:
             one["best"] = one["gap"] == best < float("inf")
         write(path / "curves.json", self.curves, indent=None)
         write(path / "plots.json", self.plots, indent=None)

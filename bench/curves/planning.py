@@ -1,4 +1,8 @@
-"""Decide a row's step size and theorem, and a table's target, before anything runs; rank 0."""
+"""Decide a row's step size and theorem, and a table's target, before anything runs; rank 0.
+
+A table is one problem, a row one variant (`Entry`) on it, and the target the loss at which the
+rows' times and bytes are compared. L is the smoothness constant of the loss.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,8 @@ from theory.curves.prediction import step_limit
 
 __all__ = ["default_grid", "default_target", "plan_row"]
 
-USEFUL = 0.99  # of the initial distance; a tiny step size always gives a bound just below 1
+# As a fraction of the initial distance to x*. A tiny step size always gives a bound just below 1.
+MAX_USEFUL_BOUND = 0.99
 
 
 def default_grid(table: Table) -> tuple[float, ...]:
@@ -37,7 +42,7 @@ def default_grid(table: Table) -> tuple[float, ...]:
 def _plan(table: Table, entry: Entry, grid: tuple[float, ...] | None) -> Plan:
     run, model, default = table.job(entry, 1.0).run, table.objective(entry), default_grid(table)
     algorithm, step = algorithm_of(run), None
-    if entry.fixed:
+    if entry.fixed:  # the variant sets its own step size
         step = float(algorithm.optimizer.rate)
         grid = (step,)
         default = default if algorithm.plain_sgd else grid
@@ -54,10 +59,12 @@ def plan_row(
 ) -> tuple[Plan, Guarantee | str]:
     """Return the plan of a row, and its theorem or the reason why none applies."""
     plan, model = _plan(table, entry, grid), table.objective(entry)
+    # `plan.missing` says why the variant has no NumPy reference implementation.
     if plan.missing or plan.optimum is None or not isinstance(model, LinearModel):
         return plan, plan.missing or "the problem's constants are not computed"
 
     def order() -> Order:
+        """Return the order in which updates arrive in a simulated run."""
         job = table.job(entry, plan.step or plan.grid[0])
         found = order_of(plan.algorithm, simulated(job).services, job.run.clocks)
         assert found is not None
@@ -69,7 +76,10 @@ def plan_row(
     except (NoTheorem, RuleViolation) as reason:
         return plan, str(reason)
     convex = found.strongly_convex
-    if convex is not None and convex.bound(convex.experiment.step, steps) < USEFUL * convex.initial:
+    if (
+        convex is not None
+        and convex.bound(convex.experiment.step, steps) < MAX_USEFUL_BOUND * convex.initial
+    ):
         plan = replace(plan, distance_experiment=convex.experiment)
     return replace(plan, experiment=found.experiment), found
 

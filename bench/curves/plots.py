@@ -1,4 +1,8 @@
-"""The plots of a row as data: the loss curve and the rate."""
+"""The plots of a row as data: the loss curve and the rate.
+
+A row is one variant on one problem. The rate plot shows the error against the run length T, for
+reference runs of the variant's NumPy implementation; a is the offset of a 1 / (t + a) step size.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +20,14 @@ __all__ = ["plots"]
 
 def plots(row: CheckedRow) -> Iterator[Series]:
     """Yield the loss curve and, where it was measured, the rate."""
-    study, curve = row.study, row.outcome.real or row.outcome.curve
+    study, curve = row.study, row.outcome.real or row.outcome.curve  # MPI, or else simulated
     steps = curve["step"]
     lines = [line("MPI run", steps, curve["loss"] - row.plan.f_star)]
     if study.prediction is not None:
         low, high = (tuple(study.prediction + sign * band(study)) for sign in (-1, 1))
         predicted = line("prediction, with tolerance", steps, study.prediction, "theory")
         lines.append(replace(predicted, low=low, high=high))
-    elif not study.violation:
+    elif not study.violation:  # the event log kept the algorithm's rules
         label = f"mean of {len(study.gaps)} {'simulated' if row.plan.missing else 'reference'} runs"
         lines.append(line(label, steps, study.gaps.mean(axis=0), "reference"))
     quantity = "f" if row.table.problem().constants.f_star is None else "f - f*"

@@ -1,4 +1,8 @@
-"""Rank 0's side of the default run: it plans rows, judges them, prints and saves them."""
+"""Rank 0's side of the default run: it plans rows, judges them, prints and saves them.
+
+A row is one variant (`Entry`) on one problem (`Table`). `Made` is the result of one execution, and
+the one named `real` ran under MPI.
+"""
 
 from __future__ import annotations
 
@@ -33,20 +37,20 @@ from theory.curves.guarantees import Guarantee
 __all__ = ["Results"]
 
 
-def _outcome(job: Job, virtual: Made, real: Made, replayed: bool) -> Outcome:
+def _outcome(job: Job, simulation: Made, real: Made, replayed: bool) -> Outcome:
     """Compare an MPI run with the simulator; an asynchronous one only if it is `replayed`."""
-    outcome = replace(Outcome.of(job, virtual, real, None), diverged=real.diverged)
-    if real.services is None:
+    outcome = replace(Outcome.of(job, simulation, real, None), diverged=real.diverged)
+    if real.services is None:  # no event log: the arrival order does not matter
         return outcome
     if not replayed:
         return replace(outcome, same=None, differs="")
     try:
-        scripted = replace(job.run, script=script_of(real.services))
-        replay = simulated(Job(job.key, scripted, device=job.device))
+        in_logged_order = replace(job.run, script=script_of(real.services))
+        replay = simulated(Job(job.key, in_logged_order, device=job.device))
     except (MpiddlError, LookupError) as error:  # the log of a faulty library: the row fails
         differs = f"its log, which cannot be replayed ({error!r:.80})"
         return replace(outcome, same=False, differs=differs)
-    return replace(Outcome.of(job, virtual, real, replay), diverged=real.diverged)
+    return replace(Outcome.of(job, simulation, real, replay), diverged=real.diverged)
 
 
 class Results:
@@ -56,8 +60,8 @@ class Results:
         self, options: Options, console: Console, machine: Mapping[str, Any], network: Preset
     ) -> None:
         self.options, self.network, self.printer = options, network, Printer(console)
-        asked = {"seed": options.seed, "seeds": options.seeds, "grid": options.grid}
-        self.folder = Folder(options.out, machine, network, **asked) if options.out else None
+        run_options = {"seed": options.seed, "seeds": options.seeds, "grid": options.grid}
+        self.folder = Folder(options.out, machine, network, **run_options) if options.out else None
         self.rows: list[CheckedRow] = []
         self._guarantees: dict[tuple[Table, Entry], Guarantee | str] = {}
         self._targets: dict[Table, Target | None] = {}
@@ -101,8 +105,8 @@ class Results:
         self, claims: Sequence[Verdict], timelines: Sequence[Timeline], **machine: Any
     ) -> int:
         """Write the report, print the summary, and return the exit code."""
-        printer, rows = self.printer, [row.verdict for row in self.rows]
-        claimed = [claim.outcome.value for claim in claims]
+        printer, row_verdicts = self.printer, [row.verdict for row in self.rows]
+        claim_verdicts = [claim.outcome.value for claim in claims]
         printer.legend(self.rows, self.network)
         if claims:
             printer.console.print("", verdicts_table(claims))
@@ -110,12 +114,12 @@ class Results:
             with self._writing():
                 self.folder.finish(claims, timelines, **machine)
         printer.text("")
-        printer.summary("row", rows)
+        printer.summary("row", row_verdicts)
         if claims:
-            printer.summary("claim", claimed)
+            printer.summary("claim", claim_verdicts)
         where = "no report was written; --out DIR chooses a folder"
         if self.folder is not None:
             where = f"report: {self.folder.path / NAME}"
         printer.console.print(Text(where), soft_wrap=True)
         unsaved = self.folder is None and self.options.out is not None
-        return 1 if "FAILS" in (*rows, *claimed) else 2 if unsaved else 0
+        return 1 if "FAILS" in (*row_verdicts, *claim_verdicts) else 2 if unsaved else 0

@@ -30,7 +30,12 @@ __all__ = ["CheckedRow"]
 
 @dataclass(frozen=True, eq=False)
 class CheckedRow:
-    """One variant on one problem. `guarantee` is its theorem, or the reason why it has none."""
+    """One variant on one problem. `guarantee` is its theorem, or the reason why it has none.
+
+    `outcome` holds the library's curves: `real` under MPI, and `curve` in the simulator. `study`
+    holds the reference runs, of the independent NumPy implementation, and their `gaps` f - f*. If
+    there is no such implementation, `plan.missing` says why.
+    """
 
     table: Table
     plan: Plan
@@ -101,8 +106,10 @@ class CheckedRow:
     def traffic(self) -> Row:
         """The run's bytes, times, staleness and own checks, as in the tables of --full."""
         entry, grid, study = self.plan.entry, self.plan.grid, self.study
-        edge = len(grid) > 1 and study.tuned in (grid[0], grid[-1])
-        return Row(entry, None if entry.fixed else study.step, edge, [self.outcome], self.target)
+        at_grid_edge = len(grid) > 1 and study.tuned in (grid[0], grid[-1])
+        return Row(
+            entry, None if entry.fixed else study.step, at_grid_edge, [self.outcome], self.target
+        )
 
     @cached_property
     def record(self) -> dict[str, Any]:

@@ -2,6 +2,10 @@
 
 One rank studies one row, and returns raw samples for rank 0 to judge. The message-level simulator
 runs once, for simulated time and for the arrival order of the reference runs.
+
+A row is one variant on one problem. Its reference runs come from its recursion, the independent
+NumPy implementation in `theory.curves`. The rate is the exponent of the error in the run length
+(horizon) T. A gap is f - f*, and `points` are the rounds at which a curve is evaluated.
 """
 
 from __future__ import annotations
@@ -113,14 +117,16 @@ class Sampler:
         table, plan, algorithm = self.table, self.plan, self.plan.algorithm
         self._calls += 1
         losses = np.empty((len(steps), len(self.points)))
-        for part, draws in groups(algorithm, len(steps), table.seed, self._calls):
+        for group, draws in groups(algorithm, len(steps), table.seed, self._calls):
             if plan.missing:
-                pairs = zip(steps[part], draws.seeds, strict=True)
-                losses[part] = [simulated(table.job(plan.entry, *p)).curve["loss"] for p in pairs]
+                pairs = zip(steps[group], draws.seeds, strict=True)
+                losses[group] = [simulated(table.job(plan.entry, *p)).curve["loss"] for p in pairs]
                 continue
-            own = algorithm.with_step(np.array(steps[part])[:, None], algorithm.optimizer.schedule)
-            models = iterate(own, self.objective, draws, self.points, self.order).model
-            losses[part] = np.transpose([self.objective.loss(x) for x in models])
+            with_step_sizes = algorithm.with_step(
+                np.array(steps[group])[:, None], algorithm.optimizer.schedule
+            )
+            models = iterate(with_step_sizes, self.objective, draws, self.points, self.order).model
+            losses[group] = np.transpose([self.objective.loss(x) for x in models])
         return np.where(np.isfinite(losses), losses - plan.f_star, np.inf)
 
     def tune(self, grid: tuple[float, ...], target: float = -np.inf) -> tuple[float, Array]:
@@ -133,8 +139,12 @@ class Sampler:
             gaps = self.gaps(np.repeat(grid, runs).tolist())
             self._curves[grid] = gaps.reshape(len(grid), runs, -1).mean(axis=1)
         curves = self._curves[grid]
-        below = np.cumprod(curves[:, ::-1] <= target, axis=1).sum(axis=1)
-        best = int(np.lexsort((curves[:, 7 * len(self.points) // 8 :].mean(axis=1), -below))[0])
+        final_points_below = np.cumprod(curves[:, ::-1] <= target, axis=1).sum(axis=1)
+        best = int(
+            np.lexsort((curves[:, 7 * len(self.points) // 8 :].mean(axis=1), -final_points_below))[
+                0
+            ]
+        )
         return grid[best], curves[best]
 
     def ensemble(self, step: float) -> Array:
@@ -142,35 +152,51 @@ class Sampler:
         if not self.vectorised:
             return self.gaps([step] * (8 if self.table.linear and not self.plan.missing else 3))
         pilot = self.gaps([step] * PILOT_RUNS)
-        spread = (pilot.std(axis=0) / pilot.mean(axis=0)).max()
-        needed = min(MAX_RUNS, ceil((2 * spread / PRECISION) ** 2)) if np.isfinite(spread) else 0
+        relative_std = (pilot.std(axis=0) / pilot.mean(axis=0)).max()
+        needed = (
+            min(MAX_RUNS, ceil((2 * relative_std / PRECISION) ** 2))
+            if np.isfinite(relative_std)
+            else 0
+        )
         return np.vstack((pilot, self.gaps([step] * (needed - PILOT_RUNS))))
 
 
 @np.errstate(all="ignore")  # a step size of the grid may diverge
 def study(table: Table, plan: Plan) -> Study:
     """Return the samples of a row."""
-    first = plan.step or plan.grid[0]
-    job = table.job(plan.entry, first)
-    runs = {first: simulated(job)}
+    first_step_size = plan.step or plan.grid[0]
+    job = table.job(plan.entry, first_step_size)
+    runs = {first_step_size: simulated(job)}
     try:
-        order = order_of(plan.algorithm, runs[first].services, job.run.clocks)
+        # `services` is the run's event log, and `clocks` its number of rounds.
+        order = order_of(plan.algorithm, runs[first_step_size].services, job.run.clocks)
         return _study(Sampler(table, plan, order), runs)
     except RuleViolation as violation:
-        made = runs[first]
-        gaps = made.curve["loss"] - plan.f_star
-        return Study(first, made, gaps[None], first, gaps, made.curve, str(violation))
+        simulation = runs[first_step_size]
+        gaps = simulation.curve["loss"] - plan.f_star
+        return Study(
+            first_step_size,
+            simulation,
+            gaps[None],
+            first_step_size,
+            gaps,
+            simulation.curve,
+            str(violation),
+        )
 
 
 def _study(sampler: Sampler, runs: dict[float, Made]) -> Study:
     table, plan, model = sampler.table, sampler.plan, sampler.objective
     tuned, tuned_gaps = sampler.tune(plan.grid, plan.target)
     step = plan.step or sampler.tune(plan.grid)[0]
+    # Simulated time and bytes depend on the step size only if the traffic depends on the values.
     fixed_size = plan.entry.plain.channel.compressor.sized
-    timed = step if fixed_size and plan.algorithm.architecture != "dynamic" else tuned
-    for missing in {step, timed} - runs.keys():
-        runs[missing] = simulated(table.job(plan.entry, missing))
-    result = Study(step, runs[step], sampler.ensemble(step), tuned, tuned_gaps, runs[timed].curve)
+    timed_step = step if fixed_size and plan.algorithm.architecture != "dynamic" else tuned
+    for step_size in {step, timed_step} - runs.keys():
+        runs[step_size] = simulated(table.job(plan.entry, step_size))
+    result = Study(
+        step, runs[step], sampler.ensemble(step), tuned, tuned_gaps, runs[timed_step].curve
+    )
     if plan.missing or not isinstance(model, LinearModel):
         return result
     algorithm = plan.algorithm.with_step(step, plan.algorithm.optimizer.schedule)
@@ -201,16 +227,16 @@ def _rate_and_bound(result: Study, sampler: Sampler, model: LinearModel, tuned: 
     theorem = plan.experiment or Experiment()
     # An asynchronous recursion takes one update at a time, so its long runs are slow.
     factors = (1, 4, 16) if sampler.vectorised and order is None and not table.quick else (1, 2, 4)
-    first = table.steps * ceil(RATE_STEPS * (1 + (theorem.transient > RATE_STEPS)) / table.steps)
-    if theorem.shift:
+    shortest = table.steps * ceil(RATE_STEPS * (1 + (theorem.transient > RATE_STEPS)) / table.steps)
+    if theorem.shift:  # decreasing step sizes; otherwise constant ones, scaled by 1 / sqrt(T)
         result.rate_experiment = theorem
-        result.rate = [measured(theorem, first * factor) for factor in factors]
+        result.rate = [measured(theorem, shortest * factor) for factor in factors]
     else:
         quantity = "virtual" if theorem.quantity == "virtual" else "gradient"
-        step = RATE_STEP_SIZE * tuned * sqrt(table.steps / first)
+        step = RATE_STEP_SIZE * tuned * sqrt(table.steps / shortest)
         result.rate_experiment = base = replace(theorem, quantity=quantity, step=step)
         scaled = {factor: replace(base, step=base.step / sqrt(factor)) for factor in factors}
-        result.rate = [measured(one, first * factor) for factor, one in scaled.items()]
+        result.rate = [measured(one, shortest * factor) for factor, one in scaled.items()]
     if plan.experiment is not None:
         result.bound = measured(plan.experiment, BOUND_STEPS, constants=True)
     if plan.distance_experiment is not None:

@@ -28,22 +28,22 @@ LINEAR = (
     "easgd-4 ssp-3 asp gossip-ring sgp local-4-gossip stale-gossip-3 ad-psgd"
 )
 LINEAR_QUICK = "bsp local-4 pipe-1 ps-2 ps-2-ef-top-k easgd-4 asp gossip-ring stale-gossip-3"
-NETWORK = "bsp ef-sign-auto power-sgd local-4 gossip-exponential"
-NETWORK_QUICK = "bsp power-sgd"
+NEURAL_NET = "bsp ef-sign-auto power-sgd local-4 gossip-exponential"
+NEURAL_NET_QUICK = "bsp power-sgd"
 SHARDINGS: dict[str, dict[str, Any]] = {
     "replicated": {"sharding": "replicated"},
     "iid": {"sharding": "disjoint"},
     "sorted": {"sharding": "disjoint", "sort": True},
 }
 BATCH = 4  # rows per gradient of a linear model; with many more, noise would hardly show
-POINTS = 32  # on a curve, at most
-DRAWS = 1 << 12  # batches and gradient times that a rank keeps for the next row
+MAX_POINTS = 32  # on a curve, at most
+CACHED_DRAWS = 1 << 12  # batches and gradient times that a rank keeps for the next row
 SNAPSHOT_ENTRIES = 3 << 19  # in all snapshots of a run, approximately
 
 
 def default_entries(linear: bool, quick: bool) -> tuple[Entry, ...]:
     """Return the default variants for a linear model, or for any other problem."""
-    names = ((NETWORK, NETWORK_QUICK), (LINEAR, LINEAR_QUICK))[linear][quick]
+    names = ((NEURAL_NET, NEURAL_NET_QUICK), (LINEAR, LINEAR_QUICK))[linear][quick]
     return tuple(Entry(NAMED[name]) for name in names.split())
 
 
@@ -101,7 +101,7 @@ class Table:
     device: str = "cpu"
 
     def __post_init__(self) -> None:
-        self._seconds = lru_cache(DRAWS)(self.pace.__call__)
+        self._seconds = lru_cache(CACHED_DRAWS)(self.pace.__call__)
 
     @property
     def name(self) -> str:
@@ -111,8 +111,8 @@ class Table:
     @property
     def sharding(self) -> str | None:
         """The value of --sharding in effect; None if the problem has no such option."""
-        own = {name: value for name, value in self.options.items() if name != "batch"}
-        return next((name for name, options in SHARDINGS.items() if options == own), None)
+        in_effect = {name: value for name, value in self.options.items() if name != "batch"}
+        return next((name for name, options in SHARDINGS.items() if options == in_effect), None)
 
     @property
     def linear(self) -> bool:
@@ -128,26 +128,26 @@ class Table:
                 "use ps, where every worker also serves"
             )
         if workers not in self._problems:
-            made: Any = _build(self.source, workers, self.seed, **self.options)
-            if linear_loss(made):  # drawing a batch takes longer than its gradient
-                made.batch = lru_cache(DRAWS)(made.batch)
-            self._problems[workers] = made
+            instance: Any = _build(self.source, workers, self.seed, **self.options)
+            if linear_loss(instance):  # drawing a batch takes longer than its gradient
+                instance.batch = lru_cache(CACHED_DRAWS)(instance.batch)
+            self._problems[workers] = instance
         return self._problems[workers]
 
     def objective(self, entry: Entry | None = None) -> Objective:
-        """Return the same problem as the recursions take it, which copies the data."""
-        made = self.problem(entry)
-        if made.workers not in self._objectives:
-            self._objectives[made.workers] = objective_of(made)
-        return self._objectives[made.workers]
+        """Return the problem for the NumPy references of `theory.curves`; copies the data."""
+        instance = self.problem(entry)
+        if instance.workers not in self._objectives:
+            self._objectives[instance.workers] = objective_of(instance)
+        return self._objectives[instance.workers]
 
     def job(self, entry: Entry, step: float, seed: int | None = None) -> Job:
-        """Return a row's run, perhaps with another seed. A five-part variant ignores `step`."""
-        variant, made = entry.variant(None if entry.fixed else step), self.problem(entry)
+        """Return a row's run at step size `step`, which a variant with an optimizer ignores."""
+        variant, instance = entry.variant(None if entry.fixed else step), self.problem(entry)
         if seed is not None:
-            made = _build(self.source, made.workers, seed, **self.options)
+            instance = _build(self.source, instance.workers, seed, **self.options)
         rounds = max(1, clocks_of(variant.sync, self.steps))
-        points = max(2, min(POINTS, SNAPSHOT_ENTRIES // (made.layout.size * self.ranks)))
-        run = Run(variant, made, rounds, -(-rounds // points), self._seconds)
+        points = max(2, min(MAX_POINTS, SNAPSHOT_ENTRIES // (instance.layout.size * self.ranks)))
+        run = Run(variant, instance, rounds, -(-rounds // points), self._seconds)
         key, device = ("curve", self.name, entry, step), self.device if seed is None else "cpu"
         return Job(key, run, mpi=True, network=self.network, device=device)

@@ -1,4 +1,7 @@
-"""The tables of the default run in a terminal: one line per row, within 100 columns."""
+"""The tables of the default run in a terminal: one line per row, within 100 columns.
+
+A row is one variant on one problem. `Printer.legend` explains the columns.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +24,20 @@ from bench.perfmodel.cluster import Preset
 
 __all__ = ["Printer"]
 
-NAME = 19
+NAME_WIDTH = 19
 STYLES = {"HOLDS": "green", "FAILS": "bold red", "UNDECIDED": "yellow"}
-TUNED = {"tuned": 5, "ms": 4, "bytes": 5}
-LINEAR = {"step": 5, "f - f*": 10, "ref": 5, "pred": 4, "rate": 9, "thm": 4, "bound": 7, "sent": 5}
-OTHER = {"step": 5, "f": 12, "accuracy": 9, "ref": 6, "/fp32": 6, "sent": 6}
+TUNED_COLUMNS = {"tuned": 5, "ms": 4, "bytes": 5}  # title -> width
+LINEAR_COLUMNS = {
+    "step": 5,
+    "f - f*": 10,
+    "ref": 5,
+    "pred": 4,
+    "rate": 9,
+    "thm": 4,
+    "bound": 7,
+    "sent": 5,
+}
+OTHER_COLUMNS = {"step": 5, "f": 12, "accuracy": 9, "ref": 6, "/fp32": 6, "sent": 6}
 WIDTH = 100
 
 
@@ -43,7 +55,10 @@ class Printer:
 
     def heading(self, table: Table, target: Target | None) -> None:
         """Start a table."""
-        problem, columns = table.problem(), (LINEAR if table.linear else OTHER) | TUNED
+        problem, columns = (
+            table.problem(),
+            (LINEAR_COLUMNS if table.linear else OTHER_COLUMNS) | TUNED_COLUMNS,
+        )
         f_star = problem.constants.f_star
         facts = [f"d = {problem.layout.size}", f"{table.steps} gradients per worker"]
         facts += [f"sharding {table.sharding}" if table.sharding else "no sharding option"]
@@ -56,10 +71,10 @@ class Printer:
         self._line("variant", names, "verdict", "bold")
 
     def _line(self, name: str, cells: Iterable[str], verdict: str, style: str = "") -> None:
-        if len(name) > NAME:
+        if len(name) > NAME_WIDTH:
             self.text(name)
             name = ""
-        line = " ".join([name.ljust(NAME), *map(str.rjust, cells, self._widths), ""])
+        line = " ".join([name.ljust(NAME_WIDTH), *map(str.rjust, cells, self._widths), ""])
         while len(line + verdict) > WIDTH and "  " in line:
             line = " ".join(line.rsplit("  ", 1))
         text = Text.assemble(line, (verdict, STYLES.get(verdict, "")), style=style)
@@ -98,6 +113,7 @@ class Printer:
             self.text(f"  warning: {warning}")
 
     def _theory(self, row: CheckedRow) -> list[str]:
+        """Return the cells of the columns pred, rate, thm and bound."""
         prediction, rate, bound = (row.checks[name] for name in ("prediction", "rate", "bound"))
         cells = ["-", "-", "-", "-"]
         if prediction.value is not None:
@@ -116,6 +132,7 @@ class Printer:
         return cells
 
     def _note(self, text: str) -> str:
+        """Register a footnote and return its mark, such as (a)."""
         if text not in self._notes:
             self._notes.append(text)
         return f"({ascii_lowercase[self._notes.index(text)]})"

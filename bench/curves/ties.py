@@ -1,7 +1,8 @@
-"""Record what a run passes to its compressor, so that the recursion can verify ties.
+"""Record what a run passes to its compressor, to tell a tie in top-k from a bug.
 
 Rare binary features give gradient entries of equal magnitude. Rounding then decides which of them
-top-k keeps, and two correct implementations can decide differently.
+top-k keeps, and two correct implementations can decide differently. With the recorded inputs,
+the NumPy reference implementation in `theory.curves` can verify a tie and follow the run's choice.
 """
 
 from __future__ import annotations
@@ -19,22 +20,33 @@ from mpiddl.train import Run
 
 __all__ = ["compressor_inputs"]
 
+# (bucket, link, sender) -> the vectors compressed, in order. A link numbers the message streams of
+# a bucket, such as those to different servers. `Key` calls the link `shard` and the sender
+# `speaker`.
 Inputs: TypeAlias = dict[tuple[int, int, int], list[Array]]
 
 
 def compressor_inputs(run: Run, services: Array | None) -> Inputs:
-    """Replay a run in the simulator; return its compressor's inputs by (bucket, link, sender)."""
+    """Replay a run in the simulator; return its compressor's inputs by (bucket, link, sender).
+
+    `services` is the event log of an asynchronous run, whose arrival order the replay follows.
+    """
     inputs: Inputs = {}
     channel: Any = run.variant.channel
     channel = replace(channel, compressor=_RecordingCompressor(channel.compressor, inputs))
-    script = None if services is None else script_of(services)
+    arrival_order = None if services is None else script_of(services)
     simulated(
-        Job("ties", replace(run, variant=replace(run.variant, channel=channel), script=script))
+        Job(
+            "ties",
+            replace(run, variant=replace(run.variant, channel=channel), script=arrival_order),
+        )
     )
     return inputs
 
 
 class _Proxy:
+    """Forwards to the wrapped object whatever a subclass does not define."""
+
     def __init__(self, wrapped: Any, inputs: Any) -> None:
         self._wrapped, self._inputs = wrapped, inputs
 
@@ -44,18 +56,22 @@ class _Proxy:
 
 class _RecordingCompressor(_Proxy):
     def fitted(self, shapes: Any) -> _RecordingCompressor:
+        """Specialize the compressor to a bucket's layer shapes, and keep recording."""
         return _RecordingCompressor(self._wrapped.fitted(shapes), self._inputs)
 
     def open(self, like: Array, key: Key, contracts: bool) -> _RecordingState:
+        """Create one sender's state; `contracts` scales it as error feedback requires."""
         inputs = self._inputs.setdefault((key.bucket, key.shard, key.speaker), [])
         return _RecordingState(opened(self._wrapped, like, key, contracts), inputs)
 
 
 class _RecordingState(_Proxy):
     def send(self, v: Array) -> Any:
+        """Record `v`, then encode it as one message."""
         self._inputs.append(on_host(v).copy())
         return self._wrapped.send(v)
 
     def rounds(self, v: Array) -> Any:
+        """Record `v`, then start the collectives that average it in compressed form."""
         self._inputs.append(on_host(v).copy())
         return self._wrapped.rounds(v)

@@ -19,11 +19,17 @@ def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
     run, sent = outcome.job.run, outcome.sent
     if sent != outcome.received:
         return Check(Status.FAILED, f"{sent:,} bytes were sent and {outcome.received:,} received")
-    cost = per_clock(run)
-    expected = _from_log(outcome, algorithm) if cost is None else cost.bytes * run.clocks
+    round_cost = per_clock(run)  # a clock is a communication round
+    expected = (
+        _from_log(outcome, algorithm) if round_cost is None else round_cost.bytes * run.clocks
+    )
     if expected is None or outcome.diverged:
         return Check(Status.NOT_APPLICABLE, f"no formula; {sent:,} bytes sent and received")
-    if sent == expected and cost is not None and not agrees(outcome, cost.messages, cost.bytes):
+    if (
+        sent == expected
+        and round_cost is not None
+        and not agrees(outcome, round_cost.messages, round_cost.bytes)
+    ):
         return Check(Status.FAILED, "the messages or bytes of some rounds differ from the formula")
     detail = f"{sent:,} bytes sent and received; the formula gives {expected:,}"
     return Check(passed_if(sent == expected), detail, expected)
@@ -32,9 +38,10 @@ def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
 def _from_log(outcome: Outcome, algorithm: Algorithm) -> int | None:
     """Return the bytes of eager all-reduce or backup workers, given the logged exchanges."""
     run, architecture = outcome.job.run, outcome.job.run.variant.architecture
-    if outcome.services is None:
+    if outcome.services is None:  # no event log
         return None
-    bucket, place, choice = outcome.services.T[:3]
+    # Columns of the log: `place` is the server or rank, and `sender` is meaningful on servers only.
+    bucket, place, sender = outcome.services.T[:3]
     if isinstance(architecture, AllReduce) and len(algorithm.blocks) == 1:
         variant = replace(run.variant, architecture=replace(architecture, quorum="all"))
         cost, n = per_clock(replace(run, variant=variant)), algorithm.n
@@ -42,10 +49,10 @@ def _from_log(outcome: Outcome, algorithm: Algorithm) -> int | None:
         rounds = int(((bucket == 0) & (place == 0)).sum())
         return None if cost is None else rounds * (cost.bytes + announcement)
     if algorithm.options.get("backup") and algorithm.up.lossless and algorithm.down.lossless:
-        width, total = run.problem.start().itemsize, 0
+        itemsize, total = run.problem.start().itemsize, 0
         for block in algorithm.blocks:
-            pushes = choice[(bucket == block.bucket) & (place == block.server)]
+            pushes = sender[(bucket == block.bucket) & (place == block.server)]
             remote = int((pushes != algorithm.server_rank(block)).sum())
-            total += remote * (2 * width * block.size + 8)  # an answer has a header of 8 bytes
+            total += remote * (2 * itemsize * block.size + 8)  # an answer has a header of 8 bytes
         return total
     return None

@@ -200,8 +200,8 @@ COMPUTING = 2  # PCIe slowdown during computation
 
 def wire(protocol: str, gbit: float, gamma: float) -> Network:
     """Return the message costs of a link of `gbit` Gbit/s."""
-    found = PROTOCOLS[protocol]
-    return Network(found.alpha, 1e-9 / min(gbit / 8, found.most), gamma)
+    limits = PROTOCOLS[protocol]
+    return Network(limits.alpha, 1e-9 / min(gbit / 8, limits.most), gamma)
 
 
 @dataclass(frozen=True)
@@ -343,8 +343,8 @@ def read_network(path: Path) -> Preset:
     ConfigurationError
         If the file is unreadable or invalid.
     """
-    found = read(path)
-    return Preset(found.between, found.name)
+    cluster = read(path)
+    return Preset(cluster.between, cluster.name)
 
 
 MAX_BYTES = 1_000_000
@@ -359,6 +359,7 @@ KEYS: dict[str, tuple[type, ...]] = {
 }
 TYPE_NAMES = {int: "an integer", float: "a number", str: "a quoted string", bool: "true or false"}
 CHOICES: dict[str, Iterable[str]] = {"protocol": PROTOCOLS, "bus": BUSES, "fabric": FABRICS}
+# The fabric that each of these settings requires.
 OF_FABRIC = {"rack": "fat-tree", "oversubscription": "fat-tree", "dimensions": "torus"}
 
 

@@ -8,6 +8,9 @@ transfers between distant nodes (see cluster.py).
 
 With one GPU per node, no congestion and equal blocks, the times equal those of `theory.cost`. The
 double tree is accurate to one or two pipeline steps.
+
+A `Network` costs alpha seconds per message, beta per byte sent and gamma per byte added. A cluster
+has two: `between` its nodes, and `inside` each.
 """
 
 from __future__ import annotations
@@ -57,27 +60,27 @@ def within(cluster: Cluster) -> Line:
     return ring(cluster.gpus, cluster.inside)
 
 
-def _halving(cluster: Cluster) -> Line:
+def _halving_doubling(cluster: Cluster) -> Line:
     """Return the cost of halving-doubling; nodes beyond a power of two add two messages."""
     n, net = cluster.nodes, cluster.between
     levels = n.bit_length() - 1
-    found = Line(2 * levels * net.alpha)
+    cost = Line(2 * levels * net.alpha)
     for level in range(levels):
         congestion = cluster.fabric.swap(2**level, n)
-        found += Line(0.0, (2 * congestion * net.beta + net.gamma) / 2 ** (level + 1))
-    return found + Line(2 * net.alpha, 2 * net.beta + net.gamma) if n > 2**levels else found
+        cost += Line(0.0, (2 * congestion * net.beta + net.gamma) / 2 ** (level + 1))
+    return cost + Line(2 * net.alpha, 2 * net.beta + net.gamma) if n > 2**levels else cost
 
 
-def _doubling(cluster: Cluster) -> Line:
+def _recursive_doubling(cluster: Cluster) -> Line:
     """Return the cost of recursive doubling: few full-size messages, best for short vectors."""
     n, net = cluster.nodes, cluster.between
     levels = n.bit_length() - 1
     congestion = sum(cluster.fabric.swap(2**level, n) for level in range(levels))
-    found = Line(levels * net.alpha, congestion * net.beta + levels * net.gamma)
-    return found + Line(2 * net.alpha, 2 * net.beta + net.gamma) if n > 2**levels else found
+    cost = Line(levels * net.alpha, congestion * net.beta + levels * net.gamma)
+    return cost + Line(2 * net.alpha, 2 * net.beta + net.gamma) if n > 2**levels else cost
 
 
-def _square(cluster: Cluster) -> Line:
+def _torus(cluster: Cluster) -> Line:
     """Return the cost of ring all-reduces along the rows and columns of a grid."""
     n, net = cluster.nodes, cluster.between
     side = next(one for one in range(isqrt(n), 0, -1) if n % one == 0)
@@ -85,17 +88,17 @@ def _square(cluster: Cluster) -> Line:
     return ring(side, net) + Line(column.start, column.slope / side)
 
 
-def _trees(cluster: Cluster, share: float) -> Seconds:
+def _double_tree(cluster: Cluster, ratio: float) -> Seconds:
     """Return the cost of a pipelined double binary tree; each tree carries half the vector."""
     n, net = cluster.nodes, cluster.between
     steps = 4 * n.bit_length() - 9 if n > 2 else 2 * n - 4
 
     def seconds(size: Array) -> Array:
-        half = share * size / 2
-        pieces = np.maximum(1, np.ceil(half / PIECE))
-        each = half / pieces
-        return (2 * min(n - 1, 2) * pieces + steps) * (
-            net.alpha + (net.beta + net.gamma / 2) * each
+        half = ratio * size / 2
+        chunks = np.maximum(1, np.ceil(half / PIECE))
+        chunk_bytes = half / chunks
+        return (2 * min(n - 1, 2) * chunks + steps) * (
+            net.alpha + (net.beta + net.gamma / 2) * chunk_bytes
         )
 
     return seconds
@@ -111,21 +114,21 @@ def summed(cluster: Cluster, share: float = 1.0) -> dict[str, Seconds]:
     if cluster.nodes == 1:
         return {"ring": inside}
     between = {
-        "halving_doubling": _halving(cluster),
+        "halving_doubling": _halving_doubling(cluster),
         "ring": ring(cluster.nodes, cluster.between),
-        "recursive_doubling": _doubling(cluster),
-        "torus": _square(cluster),
+        "recursive_doubling": _recursive_doubling(cluster),
+        "torus": _torus(cluster),
     }
     if group == 1:
-        lines: dict[str, Seconds] = {name: one.saying(share) for name, one in between.items()}
-        return lines | {"double_tree": _trees(cluster, share)}
+        costs: dict[str, Seconds] = {name: one.saying(share) for name, one in between.items()}
+        return costs | {"double_tree": _double_tree(cluster, share)}
     slow = cluster.between if cluster.between.beta > cluster.inside.beta else cluster.inside
-    around = ring(cluster.workers, replace(slow, gamma=cluster.link.gamma))
-    levels: dict[str, Seconds] = {
+    flat_ring = ring(cluster.workers, replace(slow, gamma=cluster.link.gamma))
+    two_level: dict[str, Seconds] = {
         f"hierarchical:{group}": inside + between["halving_doubling"].saying(share),
         f"torus:{group}": inside + between["ring"].saying(share),
     }
-    return levels | ({"ring": around} if share == 1 else {})
+    return two_level | ({"ring": flat_ring} if share == 1 else {})
 
 
 def gathered(cluster: Cluster) -> Line:
@@ -148,5 +151,5 @@ def served(cluster: Cluster, servers: int) -> Line:
 
 def neighbours(cluster: Cluster, degree: int) -> Line:
     """Return the cost of sending to `degree` neighbours sequentially."""
-    net, some = cluster.between, min(degree, cluster.nodes - 1)
-    return Line(some * net.alpha, some * net.beta)
+    net, peers = cluster.between, min(degree, cluster.nodes - 1)
+    return Line(peers * net.alpha, peers * net.beta)

@@ -39,7 +39,7 @@ SIZES = (8, 2**18, 2**20)  # bytes
 LONG = 0.05  # minimum seconds of ping-pong per size and repetition
 TURNS = 7  # repetitions; sizes are interleaved so that transient load affects them all
 ADDED, TIMES = 2**23, 8  # bytes, and additions per repetition: enough to span time slices
-GRADIENTS = 101
+GRADIENTS = 101  # repetitions when timing a gradient
 
 
 @dataclass(frozen=True)
@@ -79,10 +79,10 @@ class Machine:
     @property
     def preset(self) -> Preset:
         """The network rounded to two digits; its name starts with a valid `--network` value."""
-        each = self.alpha, self.beta, self.gamma
-        typed = ",".join(f"{one.value:.1e}" for one in each)
-        errors = ", ".join(f"{50 * (one.high - one.low) / one.value:.0f}" for one in each)
-        return replace(preset(typed), name=f"{typed} (measured, +-{errors} %)")
+        readings = self.alpha, self.beta, self.gamma
+        option_value = ",".join(f"{one.value:.1e}" for one in readings)
+        errors = ", ".join(f"{50 * (one.high - one.low) / one.value:.0f}" for one in readings)
+        return replace(preset(option_value), name=f"{option_value} (measured, +-{errors} %)")
 
     def extrapolated(self, nbytes: float) -> bool:
         """Return whether `nbytes` exceeds the largest message timed."""
@@ -111,9 +111,9 @@ def message_seconds(comm: MPICommunicator) -> dict[int, list[float]]:
 
 
 def _ping_pong(comm: MPICommunicator, peer: int) -> Task[dict[int, list[float]]]:
-    found: dict[int, list[float]] = {size: [] for size in SIZES}
+    one_way: dict[int, list[float]] = {size: [] for size in SIZES}
     operations = (comm.isend, comm.irecv) if peer else (comm.irecv, comm.isend)
-    for turn in range(TURNS + 1):
+    for repetition in range(TURNS + 1):
         for size in SIZES:
             vector, times, began = np.zeros(size, np.uint8), list[float](), comm.now()
             while not vector[0]:  # rank 0 sets the first byte to mark the last round trip
@@ -122,9 +122,9 @@ def _ping_pong(comm: MPICommunicator, peer: int) -> Task[dict[int, list[float]]]
                 for operation in operations:
                     yield operation(vector, peer)
                 times.append(comm.now() - sent)
-            if turn:
-                found[size].append(min(times) / 2)
-    return found
+            if repetition:
+                one_way[size].append(min(times) / 2)
+    return one_way
 
 
 def together(comm: MPICommunicator) -> None:
@@ -136,13 +136,13 @@ def together(comm: MPICommunicator) -> None:
 def additions() -> list[float]:
     """Return this rank's addition time per byte for each repetition."""
     target, other = np.ones((2, ADDED // 4), np.float32)
-    found = []
+    per_byte = []
     for _ in range(TURNS + 1):
         began = time.perf_counter()
         for _ in range(TIMES):
             np.add(target, other, out=target)
-        found.append((time.perf_counter() - began) / (TIMES * ADDED))
-    return found[1:]
+        per_byte.append((time.perf_counter() - began) / (TIMES * ADDED))
+    return per_byte[1:]
 
 
 def fitted(seconds: Mapping[int, Sequence[float]], added: Sequence[float]) -> Machine:
@@ -153,10 +153,12 @@ def fitted(seconds: Mapping[int, Sequence[float]], added: Sequence[float]) -> Ma
     ConfigurationError
         If the time per byte is not positive.
     """
-    short, shorter, longest = sorted(seconds)
+    short, medium, longest = sorted(seconds)
     alpha = reading(seconds[short])
-    pairs = zip(seconds[shorter], seconds[longest], strict=True)
-    beta = reading([(more - some) / (longest - shorter) for some, more in pairs])
+    pairs = zip(seconds[medium], seconds[longest], strict=True)
+    beta = reading(
+        [(longest_time - medium_time) / (longest - medium) for medium_time, longest_time in pairs]
+    )
     if not beta.value > 0:
         raise ConfigurationError(
             f"the measured time per byte, {beta} s, is not positive: other load disturbed the "

@@ -54,7 +54,7 @@ def moved(name: str, size: int, entries: float, flop: float = 0.0) -> Layer:
     return Layer(name, (size,), flop + BALANCE * WIDTH * entries, flop)
 
 
-def _normalized(name: str, out: int, channels: int, kernel: int, side: int) -> Iterator[Layer]:
+def _conv_batch_norm(name: str, out: int, channels: int, kernel: int, side: int) -> Iterator[Layer]:
     """Yield a convolution with `side` x `side` outputs and its batch norm (5 memory passes)."""
     yield weights(f"{name}.conv", (out, channels, kernel, kernel), side * side)
     yield moved(f"{name}.scale", out, 5 * out * side * side)
@@ -66,18 +66,18 @@ def resnet(*blocks: int) -> Iterator[Layer]:
 
     The first block of a stage downsamples in its 3 x 3 convolution.
     """
-    yield from _normalized("stem", 64, 3, 7, 112)
-    channels, before = 64, 56
+    yield from _conv_batch_norm("stem", 64, 3, 7, 112)
+    channels, input_side = 64, 56
     for stage, count in enumerate(blocks):
         width, side = 64 << stage, 56 >> stage
         for block in range(count):
             name = f"stage{stage + 1}.{block + 1}"
-            yield from _normalized(f"{name}.reduce", width, channels, 1, before)
-            yield from _normalized(f"{name}.middle", width, width, 3, side)
-            yield from _normalized(f"{name}.expand", 4 * width, width, 1, side)
+            yield from _conv_batch_norm(f"{name}.reduce", width, channels, 1, input_side)
+            yield from _conv_batch_norm(f"{name}.middle", width, width, 3, side)
+            yield from _conv_batch_norm(f"{name}.expand", 4 * width, width, 1, side)
             if block == 0:
-                yield from _normalized(f"{name}.shortcut", 4 * width, channels, 1, side)
-            channels, before = 4 * width, side
+                yield from _conv_batch_norm(f"{name}.shortcut", 4 * width, channels, 1, side)
+            channels, input_side = 4 * width, side
     yield weights("classes", (1000, channels), 1)
     yield small("classes.bias", 1000)
 
@@ -102,17 +102,18 @@ def vgg16() -> Iterator[Layer]:
 Branch = tuple[tuple[int, int], ...]  # output channels and kernel entries of each convolution
 
 
-def _factorized(seven: int) -> tuple[Branch, ...]:
+def _factorized(channels: int) -> tuple[Branch, ...]:
     """Return the branches of an Inception module with 1 x 7 and 7 x 1 kernels."""
-    once = ((seven, 1), (seven, 7), (192, 7))
-    return ((192, 1),), once, ((seven, 1), *3 * ((seven, 7),), (192, 7)), ((192, 1),)
+    once = ((channels, 1), (channels, 7), (192, 7))
+    return ((192, 1),), once, ((channels, 1), *3 * ((channels, 7),), (192, 7)), ((192, 1),)
 
 
-def _first(pooled: int) -> tuple[Branch, ...]:
+def _module_35(pooled: int) -> tuple[Branch, ...]:
     """Return the branches of an Inception module for 35 x 35 feature maps."""
     return ((64, 1),), ((48, 1), (64, 25)), ((64, 1), (96, 9), (96, 9)), ((pooled, 1),)
 
 
+# The branches of the last two Inception modules, for 8 x 8 feature maps.
 LAST: tuple[Branch, ...] = (
     ((320, 1),),
     ((384, 1), (384, 3), (384, 3)),
@@ -124,9 +125,9 @@ MODULES: tuple[tuple[int, int, tuple[Branch, ...]], ...] = (  # input channels, 
     (32, 147, (((32, 9), (64, 9)),)),
     (64, 73, (((80, 1),),)),
     (80, 71, (((192, 9),),)),
-    (192, 35, _first(32)),
-    (256, 35, _first(64)),
-    (288, 35, _first(64)),
+    (192, 35, _module_35(32)),
+    (256, 35, _module_35(64)),
+    (288, 35, _module_35(64)),
     (288, 17, (((384, 9),),)),
     (288, 35, (((64, 1), (96, 9)),)),
     (96, 17, (((96, 9),),)),
@@ -156,7 +157,7 @@ def inception() -> Iterator[Layer]:
 HEADS = 64  # dimension of an attention head
 
 
-def _normalization(name: str, width: int, tokens: int) -> Iterator[Layer]:
+def _layer_norm(name: str, width: int, tokens: int) -> Iterator[Layer]:
     """Yield a layer norm, including the preceding dropout and residual sum (8 memory passes)."""
     yield moved(f"{name}.scale", width, 8 * width * tokens)
     yield small(f"{name}.shift", width)
@@ -171,20 +172,23 @@ def _block(name: str, width: int, tokens: int, joined: bool = False) -> Iterator
     yield weights(f"{name}.output", (width, width), tokens)
     scores = width // HEADS * tokens**2  # scaled, masked, softmax, dropout: 8 passes
     yield moved(f"{name}.output.bias", width, 8 * scores, 4.0 * tokens**2 * width)
-    yield from _normalization(f"{name}.attended", width, tokens)
+    yield from _layer_norm(f"{name}.attended", width, tokens)
     yield weights(f"{name}.wide", (4 * width, width), tokens)
     yield moved(f"{name}.wide.bias", 4 * width, 4 * 4 * width * tokens)  # GELU: 4 passes
     yield weights(f"{name}.narrow", (width, 4 * width), tokens)
     yield small(f"{name}.narrow.bias", width)
-    yield from _normalization(f"{name}.end", width, tokens)
+    yield from _layer_norm(f"{name}.end", width, tokens)
 
 
 def bert(blocks: int, width: int, tokens: int = 64, words: int = 30528) -> Iterator[Layer]:
-    """Yield the layers of BERT with its masked-token and next-sentence pretraining heads."""
+    """Yield the layers of BERT with its masked-token and next-sentence pretraining heads.
+
+    `tokens` is the sequence length, and `words` the vocabulary size.
+    """
     yield Layer("words", (words, width), 0.0)
     yield Layer("positions", (512, width), 0.0)
     yield Layer("sentences", (2, width), 0.0)
-    yield from _normalization("embedded", width, tokens)
+    yield from _layer_norm("embedded", width, tokens)
     for block in range(blocks):
         yield from _block(f"block{block + 1}", width, tokens)
     yield weights("pooled", (width, width), 1)
@@ -193,7 +197,7 @@ def bert(blocks: int, width: int, tokens: int = 64, words: int = 30528) -> Itera
     yield small("next.bias", 2)
     yield weights("guess", (width, width), tokens)
     yield small("guess.bias", width)
-    yield from _normalization("guessed", width, tokens)
+    yield from _layer_norm("guessed", width, tokens)
     yield moved("decoder.bias", words, 4 * words * tokens, 2.0 * words * width * tokens)
 
 

@@ -82,13 +82,13 @@ class Costs:
         times = list(zip(*(one.tolist() for one in (ready, quick, slow, order)), strict=True))
         spans: list[Span] = [(0.0, 0.0)] * len(times)
         waiting: list[tuple[int, int]] = []
-        now, coming = 0.0, 0
+        now, next_ready = 0.0, 0
         for _ in times:
             if not waiting:
-                now = max(now, times[coming][0])
-            while coming < len(times) and times[coming][0] <= now:
-                heappush(waiting, (times[coming][3], coming))
-                coming += 1
+                now = max(now, times[next_ready][0])
+            while next_ready < len(times) and times[next_ready][0] <= now:
+                heappush(waiting, (times[next_ready][3], next_ready))
+                next_ready += 1
             _, index = heappop(waiting)
             end = finished(now, times[index][1], times[index][2], over)
             spans[index], now = (now, end), end
@@ -154,20 +154,26 @@ def step(
     With `patient`, nothing is sent until the backward pass ends.
     """
     buckets = plan.buckets[::-1]
-    sizes = WIDTH * np.array([float(one.size) for one in buckets])
-    first = np.array([one.layers.start for one in buckets])
-    before, after = _seconds(way.encode, sizes), _seconds(way.decode, sizes)
-    over = float(workload.ready[0] + before.sum())
-    ready = np.maximum(workload.ready[first] + before.cumsum(), over if patient else 0.0)
-    spans = way.spans(sizes, ready, over, first if priority else np.arange(len(sizes)))
+    sizes = WIDTH * np.array([float(bucket.size) for bucket in buckets])  # in bytes
+    first_layers = np.array([bucket.layers.start for bucket in buckets])
+    encoding, decoding = _seconds(way.encode, sizes), _seconds(way.decode, sizes)
+    backward_end = float(workload.ready[0] + encoding.sum())
+    ready = np.maximum(
+        workload.ready[first_layers] + encoding.cumsum(), backward_end if patient else 0.0
+    )
+    spans = way.spans(
+        sizes, ready, backward_end, first_layers if priority else np.arange(len(sizes))
+    )
     needed: list[list[Span]] = [[] for _ in workload.layers]
-    for layer, (_, end), seconds in zip(first.tolist(), spans, after.tolist(), strict=True):
+    for layer, (_, end), seconds in zip(
+        first_layers.tolist(), spans, decoding.tolist(), strict=True
+    ):
         needed[layer if crossing else 0].append((end, seconds))
     return Step(
         workload,
-        float(workload.seconds + before.sum() + after.sum()),
-        [(one.layers, span) for one, span in zip(buckets, spans, strict=True)],
-        _forward_starts(workload.forward.tolist(), needed, over),
+        float(workload.seconds + encoding.sum() + decoding.sum()),
+        [(bucket.layers, span) for bucket, span in zip(buckets, spans, strict=True)],
+        _forward_starts(workload.forward.tolist(), needed, backward_end),
     )
 
 
@@ -210,20 +216,22 @@ class Served:
 
     def spans(self, sizes: Array, ready: Array, over: float, order: Array) -> list[Span]:
         """Return the start and end time of each transfer, in FIFO order; `order` is ignored."""
-        arrivals, buses = ready.tolist(), (self.bus * sizes).tolist()
-        wires, slower, count = (self.wire * sizes).tolist(), 1 + self.contention, len(sizes)
-        begins, back, ends = [0.0] * count, [inf] * (count + 1), [0.0] * count
+        arrivals, bus_times = ready.tolist(), (self.bus * sizes).tolist()
+        wire_times, slower, count = (self.wire * sizes).tolist(), 1 + self.contention, len(sizes)
+        begins, replied, ends = [0.0] * count, [inf] * (count + 1), [0.0] * count
         now = pushed = pulled = 0.0  # when bus, sender and receiver are free again
-        out = into = 0
-        while into < count:
-            if out < count and arrivals[out] <= back[into]:
-                begins[out] = begin = max(now, arrivals[out])
-                now = finished(begin, buses[out], slower * buses[out], over)
-                pushed = max(pushed, now) + wires[out]
-                back[out] = pulled = max(pulled, pushed) + wires[out]
-                out += 1
+        next_push = next_reply = 0
+        while next_reply < count:
+            if next_push < count and arrivals[next_push] <= replied[next_reply]:
+                begins[next_push] = begin = max(now, arrivals[next_push])
+                now = finished(begin, bus_times[next_push], slower * bus_times[next_push], over)
+                pushed = max(pushed, now) + wire_times[next_push]
+                replied[next_push] = pulled = max(pulled, pushed) + wire_times[next_push]
+                next_push += 1
             else:
-                begin = max(now, back[into])
-                ends[into] = now = finished(begin, buses[into], slower * buses[into], over)
-                into += 1
+                begin = max(now, replied[next_reply])
+                ends[next_reply] = now = finished(
+                    begin, bus_times[next_reply], slower * bus_times[next_reply], over
+                )
+                next_reply += 1
         return list(zip(begins, ends, strict=True))

@@ -145,7 +145,7 @@ class Workload:
         return np.asarray(np.cumsum(self.backward[::-1])[::-1])
 
 
-BATCH = 32
+BATCH = 32  # if the file gives none
 RATE = 6.2e12  # FLOP/s of a V100 training ResNet-50
 
 
@@ -159,15 +159,16 @@ def read(path: Path) -> Workload:
     """
     from bench.inputs import layers as files  # needed on one rank only
 
-    found = files.read(path)
+    parsed = files.read(path)
     layers = tuple(
-        Layer(name, shape, work, 0.0 if found.timed else work) for name, shape, work in found.layers
+        Layer(name, shape, work, 0.0 if parsed.timed else work)
+        for name, shape, work in parsed.layers
     )
-    batch, work = found.batch or BATCH, sum(layer.work for layer in layers)
-    estimate = work if found.timed else 3 * batch * work / RATE
+    batch, work = parsed.batch or BATCH, sum(layer.work for layer in layers)
+    estimate = work if parsed.timed else 3 * batch * work / RATE
     try:
         return Workload(
-            found.name, batch, estimate if found.seconds is None else found.seconds, layers
+            parsed.name, batch, estimate if parsed.seconds is None else parsed.seconds, layers
         )
     except ConfigurationError as error:
         raise ConfigurationError(f"{path}: {error}") from error

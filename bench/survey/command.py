@@ -19,7 +19,7 @@ def survey(options: Options) -> None:
         On all ranks, if the `--table` file is invalid.
     """
     with communicator() as comm:
-        refuse_together(comm, options.out)
+        refuse_together(comm, options.out)  # raises on all ranks if --out is unusable
         table = told(comm, lambda: compared(options.table))  # told: compute on rank 0 and broadcast
         console, _ = opening(comm)  # prints the header; console is None except on rank 0
     if console is None:

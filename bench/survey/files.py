@@ -28,15 +28,15 @@ def save(folder: Path, results: Results) -> list[str]:
 
 
 COLOURS = ("blue", "green", "orange", "red", "purple", "muted", "ink")
-BELOW = "solid: predicted, dotted: measured"
+BELOW = "solid: predicted, dotted: measured"  # the caption
 
 
 def pictures(results: Results) -> Iterator[tuple[str, str]]:
     """Yield the name and content of one SVG file per model, with one panel per network."""
     for model in MODELS:
         keys = product([model], NETWORKS, METHODS, GPUS)
-        most = 1.05 * max(_percent(results, key, results.fit.rate(key)) for key in keys)
-        axes = Axes("GPUs", "percent of linear speedup", log_x=True, y_range=(0.0, most))
+        y_max = 1.05 * max(_percent(results, key, results.fit.rate(key)) for key in keys)
+        axes = Axes("GPUs", "percent of linear speedup", log_x=True, y_range=(0.0, y_max))
         panels = [(network, *_panel(results, model, network, axes)) for network in NETWORKS]
         yield f"survey-{model.lower()}.svg", sheet(panels, f"{model}; {BELOW}")
 

@@ -82,8 +82,8 @@ PARAMETERS = {
     "agreement": Parameter(0.2, 1.0, "ms", "negotiation time per step, ByteScheduler-A2A"),
     "per_layer": Parameter(1e-3, 1.0, "ms", "negotiation time per layer, ByteScheduler-A2A"),
 }
-GUESS = np.log([one.begin for one in PARAMETERS.values()])
-WRONG = np.array([one.wrong for one in PARAMETERS.values()])
+GUESS = np.log([one.begin for one in PARAMETERS.values()])  # prior means of the log parameters
+WRONG = np.array([one.wrong for one in PARAMETERS.values()])  # their standard deviations
 NOISE = 0.03  # expected relative error of a prediction; larger errors are down-weighted
 
 
@@ -125,13 +125,13 @@ class Fit:
 
     def seconds(self, model: str, network: str, method: str, gpus: int) -> float:
         """Return the predicted step time; the arguments use the table's names."""
-        slow = network == NETWORKS[1] and (model, method) in self.borrowed
-        site = self.site(NETWORKS[0] if slow else network)
-        agreement = Agreement(self.values["agreement"], self.values["per_layer"])
-        return seconds(_workload(model), method, site, gpus, agreement)
+        ran_on_10gbe = network == NETWORKS[1] and (model, method) in self.borrowed
+        site = self.site(NETWORKS[0] if ran_on_10gbe else network)
+        negotiation = Agreement(self.values["agreement"], self.values["per_layer"])
+        return seconds(_workload(model), method, site, gpus, negotiation)
 
     def rate(self, key: Key) -> float:
-        """Return the predicted total throughput in samples per second."""
+        """Return the predicted samples per second for `key` = (model, network, method, GPUs)."""
         return _workload(key[0]).batch * key[3] / self.seconds(*key)
 
 
@@ -142,19 +142,22 @@ def _workload(model: str) -> Workload:
 
 def fit(rows: Mapping[Key, Row]) -> Fit:
     """Fit the parameters to `rows`; the result is deterministic."""
-    found = borrowed(rows, *NETWORKS[:2])
+    mislabelled = borrowed(rows, *NETWORKS[:2])
     keys, measured, weights = _measured(rows.values())
 
-    def residuals(logs: Array) -> Array:
-        made = Fit(dict(zip(PARAMETERS, np.exp(logs).tolist(), strict=True)), {}, found)
-        predicted = np.log([made.seconds(*key) for key in keys])
-        return np.append(weights * (predicted - measured) / NOISE, (logs - GUESS) / WRONG)
+    def residuals(log_values: Array) -> Array:
+        candidate = Fit(
+            dict(zip(PARAMETERS, np.exp(log_values).tolist(), strict=True)), {}, mislabelled
+        )
+        predicted = np.log([candidate.seconds(*key) for key in keys])
+        return np.append(weights * (predicted - measured) / NOISE, (log_values - GUESS) / WRONG)
 
-    logs, spread = least(residuals, GUESS)
+    log_values, standard_errors = least(residuals, GUESS)
     values, errors = (
-        dict(zip(PARAMETERS, one.tolist(), strict=True)) for one in (np.exp(logs), spread)
+        dict(zip(PARAMETERS, one.tolist(), strict=True))
+        for one in (np.exp(log_values), standard_errors)
     )
-    return Fit(values, errors, found)
+    return Fit(values, errors, mislabelled)
 
 
 def _measured(rows: Iterable[Row]) -> tuple[list[Key], Array, Array]:
@@ -168,5 +171,5 @@ def _measured(rows: Iterable[Row]) -> tuple[list[Key], Array, Array]:
             network = row.network if row.gpus > GPUS else NETWORKS[0]
             groups.setdefault((row.model, network, row.method, row.gpus), []).append(row)
     logs = [np.mean([np.log(row.seconds) for row in group]) for group in groups.values()]
-    spread = [np.mean([row.spread for row in group]) for group in groups.values()]
-    return list(groups), np.array(logs), NOISE / np.hypot(NOISE, spread)
+    relative_std = [np.mean([row.spread for row in group]) for group in groups.values()]
+    return list(groups), np.array(logs), NOISE / np.hypot(NOISE, relative_std)

@@ -1,5 +1,8 @@
 """Step-time models of the survey's seven methods on its cluster.
 
+A2A stands for all-reduce, PS for parameter server, WFBP for wait-free backpropagation, and MG for
+merged gradients.
+
 | method            | schedule                                                  | architecture    |
 |-------------------|-----------------------------------------------------------|-----------------|
 | BSP-A2A           | one message after the backward pass                       | ring all-reduce |
@@ -62,6 +65,7 @@ __all__ = [
 ]
 
 Times = Mapping[int, tuple[float, float]]  # GPU count -> seconds per message, seconds per byte
+# The all-reduce costs with which MG-WFBP plans its messages.
 ETHERNET: Times = {
     4: (0.042e-3, 0.206e-9),
     8: (0.523e-3, 0.857e-9),
@@ -163,9 +167,9 @@ class Site:
 
     def ring(self, workers: int) -> Ring:
         """Return the cost of a ring all-reduce."""
-        far = self.hosts(workers) > 1
+        multi_host = self.hosts(workers) > 1
         latency, slower = self.latency(workers), 1 + self.contention
-        network = max(self.wire, self.copying) if far else 0.0
+        network = max(self.wire, self.copying) if multi_host else 0.0
         idle, busy = (
             ring(workers, Network(latency, max(network, bus), 0.0))
             for bus in (self.bus, slower * self.bus)
@@ -183,12 +187,18 @@ class Site:
 
 
 SHARPNESS = 6  # order of the p-norm used as a smooth maximum of two bottlenecks
-PIECES = f"partitioned:{WIDTH * 4_000_000}B,credit={WIDTH * 16_000_000}B"  # 4 M entries each
+# Schedules of ByteScheduler-A2A (4 M entries per partition) and, below, of the server methods.
+# WIDTH is the bytes per entry, and `credit` limits the bytes in flight.
+PIECES = f"partitioned:{WIDTH * 4_000_000}B,credit={WIDTH * 16_000_000}B"
 PARTS = "partitioned:4096000B,credit=1GB"
 
 
 class Method(NamedTuple):
-    """A schedule (None for MG-WFBP), whether servers are used, and options for `step`."""
+    """A schedule (None for MG-WFBP), whether servers are used, and options for `step`.
+
+    `priority` sends early layers first, `crossing` lets transfers overlap the next forward pass,
+    and `patient` sends nothing until the backward pass ends.
+    """
 
     schedule: str | None
     served: bool = False
@@ -225,11 +235,13 @@ def _plan(workload: Workload, method: str, times: tuple[float, float]) -> Plan:
 
 @lru_cache(maxsize=4096)
 def _simulated(
-    workload: Workload, method: str, times: tuple[float, float], way: Ring | Served
+    workload: Workload, method: str, times: tuple[float, float], transport: Ring | Served
 ) -> Step:
     """Predict a step; cached because the fit repeats most evaluations."""
     plan, options = _plan(workload, method, times), METHODS[method].options
-    return step(workload, plan, way.costs if isinstance(way, Ring) else way, **options)
+    return step(
+        workload, plan, transport.costs if isinstance(transport, Ring) else transport, **options
+    )
 
 
 def simulate(workload: Workload, method: str, site: Site, workers: int) -> Step:
@@ -237,20 +249,22 @@ def simulate(workload: Workload, method: str, site: Site, workers: int) -> Step:
     planned = ETHERNET if site.wire > 1e-10 else INFINIBAND
     count = min(planned, key=lambda known: abs(known - workers))
     times = planned[count] if METHODS[method].schedule is None else (0.0, 0.0)
-    way = site.servers(workers) if METHODS[method].served else site.ring(workers)
-    return _simulated(workload, method, times, way)
+    transport = site.servers(workers) if METHODS[method].served else site.ring(workers)
+    return _simulated(workload, method, times, transport)
 
 
 def seconds(
     workload: Workload, method: str, site: Site, workers: int, agreement: Agreement
 ) -> float:
     """Return the step time, including negotiation."""
-    found = simulate(workload, method, site, workers).seconds
+    step_time = simulate(workload, method, site, workers).seconds
     if method != "ByteScheduler-A2A" or workers == 1:
-        return found
-    each = agreement.layer + 2 * site.latency(workers) * log2(workers)
-    least = agreement.step + each * len(workload.layers)
-    most = max(found, least)
+        return step_time
+    per_layer = agreement.layer + 2 * site.latency(workers) * log2(workers)
+    negotiation = agreement.step + per_layer * len(workload.layers)
+    larger = max(step_time, negotiation)
     return float(
-        most * ((found / most) ** SHARPNESS + (least / most) ** SHARPNESS) ** (1 / SHARPNESS)
+        larger
+        * ((step_time / larger) ** SHARPNESS + (negotiation / larger) ** SHARPNESS)
+        ** (1 / SHARPNESS)
     )

@@ -4,6 +4,9 @@
 survey's conclusions from the predictions for 32 GPUs. `figures` predicts published Horovod and
 BytePS results with the same fitted parameters, as follows.
 
+A `Key` is (model, network, method, GPUs), a `rate` is in samples per second, and a `Site` holds the
+communication costs on one network.
+
 Sources  Sergeev & Del Balso, "Horovod", 2018 (arXiv:1802.05799); the benchmarks in Horovod's
          documentation; the performance and gradient compression pages of BytePS's documentation.
 Devices  A P100 trains Inception V3, ResNet-101 and VGG-16 at 142, 132 and 154 samples/s. NVLink
@@ -80,12 +83,12 @@ def score(measured: Mapping[Key, Row], predicted: Mapping[Key, float]) -> Score:
     settings: dict[tuple[str, str, int], list[Key]] = {}
     for key in measured:
         settings.setdefault((key[0], key[1], key[3]), []).append(key)
-    right, orders = 0, []
+    right, correlations = 0, []
     for keys in settings.values():
         rates = np.array([measured[key].rate for key in keys])
-        guesses = np.array([predicted[key] for key in keys])
-        right += bool(rates[guesses.argmax()] >= CLOSE * rates.max())
-        orders.append(_spearman(rates, guesses))
+        predictions = np.array([predicted[key] for key in keys])
+        right += bool(rates[predictions.argmax()] >= CLOSE * rates.max())
+        correlations.append(_spearman(rates, predictions))
     return Score(
         median=float(np.median(errors)),
         mean=float(errors.mean()),
@@ -93,7 +96,7 @@ def score(measured: Mapping[Key, Row], predicted: Mapping[Key, float]) -> Score:
         most=float(errors.max()),
         right=right,
         settings=len(settings),
-        order=float(np.mean(orders)),
+        order=float(np.mean(correlations)),
     )
 
 
@@ -183,12 +186,12 @@ class Results:
 
     def _cross_validated(self) -> Mapping[Key, float]:
         """Predict each model from a fit to the other two."""
-        made: dict[Key, float] = {}
+        predictions: dict[Key, float] = {}
         for model in MODELS:
             others = fit({key: row for key, row in self.fitted.items() if key[0] != model})
             others = replace(others, borrowed=self.fit.borrowed)  # a property of the data
-            made |= {key: others.rate(key) for key in self.fitted if key[0] == model}
-        return made
+            predictions |= {key: others.rate(key) for key in self.fitted if key[0] == model}
+        return predictions
 
     def anchored(self, key: Key) -> float:
         """Return the measured 8-GPU throughput times the predicted speedup over 8 GPUs."""
@@ -222,38 +225,44 @@ def intensity(fit: Fit, model: str) -> float:
 
     Below 1, no schedule can hide the all-reduce.
     """
-    one = workload(MODELS[model])
+    model_workload = workload(MODELS[model])
     ring = fit.site(NETWORKS[2]).ring(MOST_GPUS)
-    return float(one.ready[0]) / (ring.busy_start + ring.busy_byte * one.bytes)
+    return float(model_workload.ready[0]) / (
+        ring.busy_start + ring.busy_byte * model_workload.bytes
+    )
 
 
 def findings(fit: Fit) -> Iterator[Finding]:
     """Yield the survey's two main conclusions, checked against the predictions."""
-    share = {
+    efficiency = {
         (model, network, method): fit.seconds(model, network, method, 1)
         / fit.seconds(model, network, method, MOST_GPUS)
         for model in MODELS
         for network in NETWORKS
         for method in METHODS
     }
-    best = {model: max(share[model, NETWORKS[2], method] for method in METHODS) for model in MODELS}
-    fits = {model: intensity(fit, model) for model in MODELS}
+    best = {
+        model: max(efficiency[model, NETWORKS[2], method] for method in METHODS) for model in MODELS
+    }
+    intensities = {model: intensity(fit, model) for model in MODELS}
     yield Finding(
         "low-intensity models do not scale, even with the best lossless method on InfiniBand",
         ", ".join(f"{one} {best[one]:.0%}" for one in MODELS)
         + "; backward time / all-reduce time: "
-        + ", ".join(f"{fits[one]:.2g}" for one in MODELS),
-        all(best[one] > SCALES if fits[one] > 1 else best[one] < WASTES for one in MODELS),
+        + ", ".join(f"{intensities[one]:.2g}" for one in MODELS),
+        all(best[one] > SCALES if intensities[one] > 1 else best[one] < WASTES for one in MODELS),
     )
-    served = [method for method in METHODS if method.endswith("-PS")]
-    rings = [method for method in METHODS if method not in served]
+    server_methods = [method for method in METHODS if method.endswith("-PS")]
+    ring_methods = [method for method in METHODS if method not in server_methods]
     architecture_gain, schedule_gain = 1.0, 1.0
-    for place in {(model, network) for model, network, _ in share}:
-        for method in served:
-            ratio = share[*place, method] / share[*place, method.replace("-PS", "-A2A")]
+    for setting in {(model, network) for model, network, _ in efficiency}:
+        for method in server_methods:
+            ratio = (
+                efficiency[*setting, method] / efficiency[*setting, method.replace("-PS", "-A2A")]
+            )
             architecture_gain = max(architecture_gain, ratio, 1 / ratio)
-        for same in (served, rings):
-            rates = [share[*place, method] for method in same]
+        for family in (server_methods, ring_methods):
+            rates = [efficiency[*setting, method] for method in family]
             schedule_gain = max(schedule_gain, max(rates) / min(rates))
     yield Finding(
         "both the architecture and the schedule affect scaling",
@@ -263,7 +272,7 @@ def findings(fit: Fit) -> Iterator[Finding]:
     )
 
 
-P100 = {"inception3": 142.0, "resnet101": 132.0, "vgg16": 154.0}
+P100 = {"inception3": 142.0, "resnet101": 132.0, "vgg16": 154.0}  # samples per second
 PUBLISHED = {  # percent of linear speedup, by GPU count
     "inception3": {128: 90.0, 512: 90.0},
     "resnet101": {128: 90.0, 512: 90.0},
@@ -287,12 +296,14 @@ def figures(fit: Fit) -> Iterator[Figure]:
     """Yield the published Horovod and BytePS results with their predictions."""
     rdma, tcp = fit.site(NETWORKS[2]), fit.site(NETWORKS[1])
     yield from _horovod(replace(rdma, wire=GBIT / 25))
-    yield from _against(replace(_linked(tcp), wire=GBIT / 20), "20 Gbit/s TCP", (144.0, 200.0))
-    yield from _against(replace(rdma, gpus=8), "100 Gbit/s RoCE", (107.0, 117.0))
-    yield from _compressed(replace(_linked(tcp), wire=GBIT / 25))
+    yield from _byteps_against_horovod(
+        replace(_with_nvlink(tcp), wire=GBIT / 20), "20 Gbit/s TCP", (144.0, 200.0)
+    )
+    yield from _byteps_against_horovod(replace(rdma, gpus=8), "100 Gbit/s RoCE", (107.0, 117.0))
+    yield from _compressed(replace(_with_nvlink(tcp), wire=GBIT / 25))
 
 
-def _linked(site: Site) -> Site:
+def _with_nvlink(site: Site) -> Site:
     """Return `site` with 8 NVLink-connected GPUs per host."""
     return replace(site, gpus=8, bus=0.0)
 
@@ -314,7 +325,9 @@ def _horovod(site: Site) -> Iterator[Figure]:
             )
 
 
-def _against(site: Site, network: str, published: tuple[float, float]) -> Iterator[Figure]:
+def _byteps_against_horovod(
+    site: Site, network: str, published: tuple[float, float]
+) -> Iterator[Figure]:
     workers = HOSTS * site.gpus
     for name, percent in zip(("resnet50", "vgg16"), published, strict=True):
         model = workload(name)
@@ -326,16 +339,16 @@ def _against(site: Site, network: str, published: tuple[float, float]) -> Iterat
 def _resnet18() -> Iterator[Layer]:
     """Yield the layers of ResNet-18 for 32 x 32 images."""
     yield weights("stem", (64, 3, 3, 3), 32 * 32)
-    given = 64
+    channels = 64
     for stage in range(4):
         width, side = 64 << stage, 32 >> stage
         for number in range(4):
             name = f"stage{stage + 1}.{number + 1}"
-            yield moved(f"{name}.scale", given, 5 * given * side * side)
-            yield small(f"{name}.shift", given)
-            yield weights(f"{name}.conv", (width, given, 3, 3), side * side)
-            given = width
-    yield weights("classes", (100, given), 1)
+            yield moved(f"{name}.scale", channels, 5 * channels * side * side)
+            yield small(f"{name}.shift", channels)
+            yield weights(f"{name}.conv", (width, channels, 3, 3), side * side)
+            channels = width
+    yield weights("classes", (100, channels), 1)
 
 
 def _compressed(site: Site) -> Iterator[Figure]:

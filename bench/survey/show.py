@@ -35,8 +35,8 @@ def _parts(results: Results) -> Iterator[Table | Text]:
     )
     yield _rates(results)
     # borrowed: 100GbE rows that appear to be measured on 10GbE
-    ran = ", ".join(sorted(f"{model} {method}" for model, method in results.fit.borrowed))
-    yield Text(f"these 100GbE results appear to have been measured on 10GbE:\n{ran}", "dim")
+    mislabelled = ", ".join(sorted(f"{model} {method}" for model, method in results.fit.borrowed))
+    yield Text(f"these 100GbE results appear to have been measured on 10GbE:\n{mislabelled}", "dim")
     yield _scores(results)
     yield Text(
         "best: settings where the method predicted to be fastest is within 3% of the fastest\n"
@@ -48,23 +48,23 @@ def _parts(results: Results) -> Iterator[Table | Text]:
     yield _figures(results)
 
 
-def _percent(share: float | None) -> str:
-    return "" if share is None else f"{100 * share:.{0 if share >= 0.0995 else 1}f}"
+def _percent(fraction: float | None) -> str:
+    return "" if fraction is None else f"{100 * fraction:.{0 if fraction >= 0.0995 else 1}f}"
 
 
 def _rates(results: Results) -> Table:
-    heads = (method.replace("ByteScheduler", "ByteS.").replace("-", "\n") for method in METHODS)
-    table = plain_table("model", "\nnetwork", "\nGPUs", *heads, narrow=True)
+    headers = (method.replace("ByteScheduler", "ByteS.").replace("-", "\n") for method in METHODS)
+    table = plain_table("model", "\nnetwork", "\nGPUs", *headers, narrow=True)
     for model in MODELS:
         for network in NETWORKS:
             for gpus in GPUS:
                 cells = []
                 for method in METHODS:
                     key = (model, network, method, gpus)
-                    alone = results.fitted[*key[:3], 1].rate * gpus
+                    linear_rate = results.fitted[*key[:3], 1].rate * gpus
                     row = results.measured.get(key)
-                    known = "" if row is None else f"/{_percent(row.rate / alone)}"
-                    cells.append(_percent(results.fit.rate(key) / alone) + known)
+                    measured = "" if row is None else f"/{_percent(row.rate / linear_rate)}"
+                    cells.append(_percent(results.fit.rate(key) / linear_rate) + measured)
                 names = (model, network.partition("-")[0]) if gpus == GPUS[0] else ("", "")
                 table.add_row(*names, str(gpus), *cells)
     return table

@@ -23,6 +23,7 @@ __all__ = ["CALIBRATION", "Key", "Row", "borrowed", "read", "vendored"]
 
 CALIBRATION = Path(__file__).parent / "calibration.csv"
 COLUMNS = ("model", "batch_size", "network", "method", "gpus", "samples_per_s")
+# column -> other accepted spellings
 FIELDS = {
     **dict.fromkeys(COLUMNS, ()),
     "batch_size": ("batch",),
@@ -148,11 +149,20 @@ def borrowed(rows: Mapping[Key, Row], slow: str, fast: str) -> set[tuple[str, st
 
     Communication adds more than 10% to their step time, yet that time is the same on both networks.
     """
-    found = set()
+    pairs = set()
     for (model, network, method, gpus), row in rows.items():
-        twin, alone = rows.get((model, slow, method, gpus)), rows.get((model, slow, method, 1))
-        if network == fast and method.endswith("-PS") and gpus == TWO_HOSTS and twin and alone:
-            waits = row.seconds > 1.1 * alone.seconds
-            if waits and abs(row.seconds / twin.seconds - 1) < SAME:
-                found.add((model, method))
-    return found
+        on_slow, single_gpu = (
+            rows.get((model, slow, method, gpus)),
+            rows.get((model, slow, method, 1)),
+        )
+        if (
+            network == fast
+            and method.endswith("-PS")
+            and gpus == TWO_HOSTS
+            and on_slow
+            and single_gpu
+        ):
+            waits = row.seconds > 1.1 * single_gpu.seconds
+            if waits and abs(row.seconds / on_slow.seconds - 1) < SAME:
+                pairs.add((model, method))
+    return pairs

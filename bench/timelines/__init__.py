@@ -32,17 +32,17 @@ def timelines(comm: MPICommunicator, network: Network) -> list[Timeline]:
 
     On a single rank they are simulated only.
     """
-    found: list[Timeline] = []
+    results: list[Timeline] = []
     if comm.rank == 0:
-        found += (simulated(name, run, network) for name, run in runs(network).items())
+        results += (simulated(name, run, network) for name, run in runs(network).items())
     if comm.size < WORKERS:
-        return found
+        return results
     comm.rendezvous()
     with comm.split(int(comm.rank >= WORKERS)) as group:
         if comm.rank < WORKERS:
-            found += (one for each in runs(NODE).items() for one in _measured(*each, group))
+            results += (one for each in runs(NODE).items() for one in _measured(*each, group))
     comm.rendezvous()
-    return found
+    return results
 
 
 def simulated(name: str, run: Run, network: Network) -> Timeline:
@@ -61,5 +61,5 @@ def _measured(name: str, run: Run, comm: MPICommunicator) -> Iterator[Timeline]:
     result = engine.run(program(run, traced, engine))
     gathered = comm.gather((traced.spans, (result.exposed, result.worked)))
     if gathered is not None:
-        spans = [span for own, _ in gathered for span in own]
+        spans = [span for rank_spans, _ in gathered for span in rank_spans]
         yield timeline(name, run, "mpi", spans, exposed(times for _, times in gathered))

@@ -76,8 +76,12 @@ def timeline(name: str, run: Run, world: str, spans: Sequence[Span], exposed: fl
     first = _typical(starts[0])
     seconds = (starts[0][first + STEPS] - starts[0][first]) / STEPS
     shown = [
-        list(_within([*_computed(row), *_sent(row, plan, seconds * NEAR)], own[first], seconds))
-        for row, own in zip(rows, starts, strict=True)
+        list(
+            _within(
+                [*_computed(row), *_sent(row, plan, seconds * NEAR)], step_starts[first], seconds
+            )
+        )
+        for row, step_starts in zip(rows, starts, strict=True)
     ]
     sizes = [*run.problem.layout.sizes]
     return Timeline(name, str(run.variant.schedule), world, seconds, exposed, sizes, shown)
@@ -130,6 +134,9 @@ def _within(bars: Sequence[Bar], start: float, seconds: float) -> Iterator[Bar]:
 class Noted:
     """A wrapper that traces the sends and computations of the communicator `inner`.
 
+    A lane is the communicator of one bucket. Its wrapper appends `where` to its labels, and shares
+    the records of the wrapper `first`.
+
     Attributes
     ----------
     spans : list of Span
@@ -175,10 +182,10 @@ class Noted:
         return request
 
     def _poll(self) -> None:
-        now, left = self.inner.now(), []
+        now, still_pending = self.inner.now(), []
         for request, span in self._pending:
             if request.done:
                 self.spans.append(span._replace(end=now))
             else:
-                left.append((request, span))
-        self._pending[:] = left
+                still_pending.append((request, span))
+        self._pending[:] = still_pending

@@ -26,8 +26,8 @@ __all__ = ["CLOCKS", "WORKERS", "exchange", "runs"]
 
 SIZES = (1, 2, 3, 4, 6, 8, 10, 12, 36, 14, 4)  # layer sizes, in percent
 SHORTEST, LONGEST = 10**4, 4 * 10**6  # entries
-LATENCIES = 3
-WORKERS, CLOCKS = 2, 6
+LATENCIES = 3  # transfer time divided by the total latency of all layers
+WORKERS, CLOCKS = 2, 6  # CLOCKS: communication rounds per run
 
 
 class Outline(Wrapped):
