@@ -1,4 +1,4 @@
-"""The axioms that proofs start from, one subject per module.
+"""The facts that proofs use without deriving them (axioms), one subject per module.
 
 `Status.ASSUMED` marks an assumption, such as bounded variance. `Status.SAMPLED` marks a textbook
 result that `theory.samplers` tests on random instances. `Status.PROVED` marks an identity proved in

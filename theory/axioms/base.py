@@ -15,7 +15,7 @@ from theory.statement import Assumption, Status
 
 __all__ = ["AXIOMS", "Axiom", "Terms", "axiom"]
 
-Terms = Mapping[str, Form]
+Terms = Mapping[str, Form]  # the labelled terms of a sum that an axiom asserts to be >= 0 or = 0
 
 
 @dataclass(frozen=True)

@@ -3,7 +3,15 @@
 In this module `loss` is the compression error q_i = C(p_i) - p_i of worker i, `lost` its second
 moment and `said` the input p. Contractive compressors are in `theory.axioms.workers`.
 
-Notation omega relative variance of an unbiased compressor
+Proofs use these facts without deriving them; SAMPLED ones are tested on random instances. Each
+returns labelled `Terms` and asserts that their sum is >= 0, or = 0 with `equality`. `Form.of(a, c)`
+is the term c * a.
+
+Notation:
+    n:     number of workers
+    omega: variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
+    known: a vector fixed before compression
+    pbar:  the mean of p over workers
 """
 
 from __future__ import annotations
@@ -16,6 +24,7 @@ from theory.symbols import symbol
 n, omega = symbol("n"), symbol("omega")
 
 
+# FAITHFUL: the compressor is unbiased.
 @axiom(Status.SAMPLED, "E C(p) = p given p", Assumption.FAITHFUL, equality=True)
 def loss_orthogonal(known: Vector, loss: Vector) -> Terms:
     """The compression error is orthogonal to any u fixed beforehand: E<u, C(p) - p> = 0."""
@@ -31,7 +40,7 @@ def relative_loss(said: Vector, lost: Scalar) -> Terms:
 @axiom(
     Status.SAMPLED,
     "compression errors are independent across workers",
-    Assumption.OWN_ERRORS,
+    Assumption.OWN_ERRORS,  # compression errors are independent across workers
     equality=True,
 )
 def own_losses(loss: Vector, lost: Scalar) -> Terms:

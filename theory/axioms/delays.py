@@ -5,8 +5,20 @@ with t - tau_t <= s < t, during which it is in flight. The number of windows tha
 the concurrency (`under_way`): the number of other gradients in flight at that step. Axioms marked
 `averaged` hold on average over t < T, the others for every t.
 
-Notation sigma2 gradient variance | Pw workers of the server | taumax largest delay |
-         tauavg mean delay | tauC most other gradients in flight
+Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
+ones are hypotheses of a theorem. Each returns labelled `Terms` and asserts that their sum is >= 0,
+or = 0 with `equality`. `Form.of(a, c)` is the term c * a.
+
+Notation:
+    sigma2: variance of a worker's stochastic gradient
+    taumax: largest delay
+    tauavg: mean delay
+    tauC:   largest number of other gradients in flight
+    Pw:     number of workers of the parameter server
+    s:      in `gate`, the staleness bound; elsewhere a step
+    xi:     gradient noise
+    total:  the sum of the vectors in a window
+    within: the sum of their squared norms
 """
 
 from __future__ import annotations
@@ -54,6 +66,7 @@ def orthogonal_sum(total: Vector, within: Scalar) -> Terms:
     return {"sum": inner(total, total), "squares": Form.of(within, -1)}
 
 
+# EQUAL: all workers have the same objective.
 @axiom(Status.ASSUMED, "assumption on sigma2", Assumption.VARIANCE, Assumption.EQUAL)
 def summed_variance(within: Scalar, count: Scalar) -> Terms:
     """For m stochastic gradients of f from any workers, sum_s E|xi_s|^2 <= m sigma2."""
@@ -78,7 +91,7 @@ def mean_delay(delay: Scalar) -> Terms:
     return {"tauavg": Form.of(ONE, tauavg), "delay": Form.of(delay, -1)}
 
 
-@axiom(Status.SAMPLED, WAITING, Assumption.GATE)
+@axiom(Status.SAMPLED, WAITING, Assumption.GATE)  # GATE: the staleness bound of SSP is enforced
 def gate(delay: Scalar) -> Terms:
     """For SSP with staleness s and Pw workers, max_t tau_t <= (2 s + 1)(Pw - 1).
 

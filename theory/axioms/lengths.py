@@ -1,6 +1,13 @@
 """Norm bounds for gradients, stacks (one vector per worker) and time-varying mixing.
 
-Notation G2 bound on E|g|^2
+Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
+ones are hypotheses of a theorem. Each returns labelled `Terms` and asserts that their sum is >= 0,
+or = 0 with `equality`. `Form.of(a, c)` is the term c * a.
+
+Notation:
+    G2:  bound on E|g|^2 for the stochastic gradients g
+    tau: gradient delay, in steps
+    W:   the mixing matrix of a gossip step
 """
 
 from __future__ import annotations
@@ -19,7 +26,7 @@ def second_moment(gradients: Vector) -> Terms:
     return {"G2": Form.of(ONE, G2), "gradients": -1 * inner(gradients, gradients)}
 
 
-@axiom(Status.ASSUMED, "assumption on tau", Assumption.LATE)
+@axiom(Status.ASSUMED, "assumption on tau", Assumption.LATE)  # LATE: delays are at most tau
 def latest(delay: Scalar) -> Terms:
     """Gradients are delayed by at most tau steps."""
     return {"tau": Form.of(ONE, tau), "delay": Form.of(delay, -1)}
@@ -31,6 +38,7 @@ def shorter(whole: Vector, part: Vector) -> Terms:
     return {"whole": inner(whole, whole), "part": -1 * inner(part, part)}
 
 
+# TURNS: W varies, and any m consecutive rounds average exactly.
 @axiom(Status.SAMPLED, "Birkhoff-von Neumann theorem", Assumption.TURNS)
 def no_longer(before: Vector, after: Vector) -> Terms:
     """A doubly stochastic W is non-expansive on deviations: |W u| <= |u|."""
@@ -38,7 +46,7 @@ def no_longer(before: Vector, after: Vector) -> Terms:
 
 
 @axiom(Status.SAMPLED, "identity `one_peer_exponential`", Assumption.TURNS, equality=True)
-def averaged(left: Vector) -> Terms:
+def averaged(left: Vector) -> Terms:  # left: what remains of the initial deviation
     """Any m consecutive mixing steps reduce the initial deviation to zero."""
     (base,) = left.terms
     return {"left": Form.of(Norm(base))}

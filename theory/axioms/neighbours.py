@@ -3,8 +3,22 @@
 For a symmetric positive semidefinite mixing matrix W, S is the square root of I - W. Then
 0 <= S <= I, and S maps consensus vectors to zero. A stack holds one vector per worker.
 
-Notation zs heterogeneity at x* | lam = 1 - spectral gap | bW = |I - W|_2 |
-         skew imbalance of the push-sum weights
+Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
+ones are hypotheses of a theorem. Each returns labelled `Terms` and asserts that their sum is >= 0,
+or = 0 with `equality`. `Form.of(a, c)` is the term c * a.
+
+Notation:
+    zs:     heterogeneity at the minimizer: mean_i |grad f_i(x*)|^2
+    lam:    1 - spectral gap of the mixing matrix W
+    bW:     |I - W|_2
+    skew:   imbalance of the push-sum weights
+    ubar:   the mean of u over workers
+    apart:  a deviation from the mean
+    way:    the gossip update W u - u
+    moved:  S u
+    P, phi: the push-sum matrix and its stationary vector
+    w, z:   the push-sum weights, and the de-biased models x / w
+    scaled: (z_i - xbar) w_i / sqrt(phi_i)
 """
 
 from __future__ import annotations
@@ -17,6 +31,7 @@ from theory.symbols import symbol
 lam, bW, zs, skew = symbol("lam"), symbol("bW"), symbol("zs"), symbol("skew")
 
 
+# APART_AT_MINIMUM: heterogeneity at x* is at most zs.
 @axiom(Status.ASSUMED, "assumption on zs", Assumption.APART_AT_MINIMUM)
 def pull_at_minimum(gradients: Vector) -> Terms:
     """Heterogeneity at the minimizer is bounded: (1/n) sum_i |grad f_i(x*)|^2 <= zs."""
@@ -29,12 +44,13 @@ def no_farther(before: Vector, after: Vector) -> Terms:
     return {"before": inner(before, before), "after": -1 * inner(after, after)}
 
 
-@axiom(Status.SAMPLED, "assumption on bW", Assumption.PULLING)
+@axiom(Status.SAMPLED, "assumption on bW", Assumption.PULLING)  # PULLING: |I - W|_2 = bW
 def pulled(apart: Vector, way: Vector) -> Terms:
     """A gossip update is bounded by the consensus distance: |W u - u| <= bW |u - ubar|."""
     return {"apart": bW**2 * inner(apart, apart), "way": -1 * inner(way, way)}
 
 
+# POSITIVE: W is symmetric positive semidefinite.
 @axiom(Status.SAMPLED, "S is symmetric", Assumption.POSITIVE, equality=True)
 def symmetric(u: Vector, moved_u: Vector, v: Vector, moved_v: Vector) -> Terms:
     """<S u, v> = <u, S v>."""
@@ -62,7 +78,7 @@ def root_keeps(u: Vector, moved: Vector) -> Terms:
     Status.SAMPLED,
     "decomposition into eigenmodes",
     Assumption.QUADRATIC,
-    Assumption.ALIKE,
+    Assumption.ALIKE,  # the f_i differ only by linear terms
     Assumption.SYMMETRIC,
 )
 def settles(growth: Scalar) -> Terms:
@@ -70,6 +86,7 @@ def settles(growth: Scalar) -> Terms:
     return {"one": Form.of(ONE), "growth": Form.of(growth, -1)}
 
 
+# SHARING: P is column-stochastic, with contraction factor lam.
 @axiom(Status.SAMPLED, "assumption on lam for the push-sum matrix", Assumption.SHARING)
 def sharing(before: Vector, after: Vector) -> Terms:
     """P contracts zero-sum vectors: sum_i (P u)_i^2 / phi_i <= lam^2 sum_i u_i^2 / phi_i."""

@@ -5,7 +5,19 @@ before t. Gradient t is computed at the view y_t, which contains the updates vis
 The difference w_t = y_t - x_t consists of the updates that are in only one of the two. `swapped`
 and `falling_steps` hold on average over t < T, the other axioms for every t.
 
-Notation G2 bound on E|g|^2 | Fd^2 bound on E|x - x*|^2 / 2 | Pw workers of the server
+Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
+ones are hypotheses of a theorem, PROVED ones are verified symbolically. Each returns labelled
+`Terms` and asserts that their sum is >= 0. `Form.of(a, c)` is the term c * a.
+
+Notation:
+    T:           number of steps
+    Fd:          distance bound: E|x - x*|^2 / 2 <= Fd^2
+    G2:          bound on E|g|^2 for the stochastic gradients g
+    Pw:          number of workers of the parameter server
+    s:           staleness bound, in clocks (a worker's iterations)
+    gam_t:       the step size of update t
+    gap, offset: f(x) - f(x*), and x - x*
+    missed:      w_t
 """
 
 from __future__ import annotations
@@ -28,6 +40,7 @@ def convex_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
     return {"gap": Form.of(gap, -1), "slope": inner(gradient, offset)}
 
 
+# REACH: E|x_t - x*|^2 / 2 <= Fd^2 for all t.
 @axiom(Status.ASSUMED, "assumption on Fd", Assumption.REACH)
 def within_reach(offset: Vector) -> Terms:
     """The iterates stay near x*: (1/2) E|x_t - x*|^2 <= Fd^2."""

@@ -2,7 +2,16 @@
 
 For vectors that depend on the sample j, <u, v> denotes the mean over samples.
 
-Notation Lmax per-sample smoothness | ss per-sample gradient variance at x*
+Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
+ones are hypotheses of a theorem. Each returns labelled `Terms` and asserts that their sum is >= 0,
+or = 0 with `equality`. `Form.of(a, c)` is the term c * a.
+
+Notation:
+    Lmax:  smoothness constant of each sample's loss
+    ss:    variance of the per-sample gradients at x*
+    xi_i:  the sampling noise of worker i; `total` is its variance
+    gap:   f(x) - f*
+    moved: grad f_j(x) - grad f_j(x*)
 """
 
 from __future__ import annotations
@@ -17,6 +26,7 @@ Lmax, ss = symbol("Lmax"), symbol("ss")
 GOWER = "Gower et al. 2019, SGD: general analysis and improved rates, section 3"
 
 
+# DRAWN: samples are drawn uniformly.
 @axiom(Status.SAMPLED, "mean and deviation are orthogonal", Assumption.DRAWN, equality=True)
 def drawn(gradients: Vector, mean: Vector, total: Scalar) -> Terms:
     """(1/n) sum_i E|xi_i|^2 = (1/m) sum_j |grad f_j(x)|^2 - |grad f(x)|^2."""

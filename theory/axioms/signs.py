@@ -1,7 +1,17 @@
 """Axioms for signSGD, majority vote and gradient clipping.
 
-Notation gam step size | L1 sum of coordinate-wise smoothness constants |
-         s1 sum of coordinate-wise noise deviations
+Proofs use these facts without deriving them; SAMPLED ones are tested on random instances. Each
+returns labelled `Terms` and asserts that their sum is >= 0, or = 0 with `equality`. `Form.of(a, c)`
+is the term c * a.
+
+Notation:
+    n:           number of workers
+    gam:         step size
+    L1:          sum of the coordinate-wise smoothness constants
+    s1:          sum of the coordinate-wise standard deviations of the noise
+    here, there: f before and after the step
+    length:      the 1-norm of the gradient
+    cut:         the clipped gradient
 """
 
 from __future__ import annotations
@@ -52,7 +62,7 @@ def sign_of_mean(wrong: Scalar) -> Terms:
 @axiom(
     Status.SAMPLED,
     "Bernstein et al. 2019, with Cantelli's inequality; theory.proof.identities",
-    Assumption.EQUAL,
+    Assumption.EQUAL,  # all workers have the same objective
     Assumption.INDEPENDENT,
     Assumption.SYMMETRIC_NOISE,
     Assumption.VARIANCE_BY_ENTRY,

@@ -1,6 +1,18 @@
 """Axioms for gradient noise, heterogeneity, gossip and contractive compressors.
 
-Notation sigma2 gradient variance | zeta2 heterogeneity
+Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
+ones are hypotheses of a theorem. Each returns labelled `Terms` and asserts that their sum is >= 0,
+or = 0 with `equality`. `Form.of(a, c)` is the term c * a.
+
+Notation:
+    n:      number of workers
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    lam:    1 - spectral gap of the mixing matrix W
+    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
+    xi_i:   the gradient noise of worker i; `total` is mean_i E|xi_i|^2
+    spread: grad f_i(x) - grad f(x)
+    ubar:   the mean of u over workers
 """
 
 from __future__ import annotations
@@ -41,6 +53,7 @@ def heterogeneity(spread: Vector) -> Terms:
     return {"zeta2": Form.of(ONE, zeta2), "spread": -1 * inner(spread, spread)}
 
 
+# EQUAL: all workers have the same objective.
 @axiom(Status.ASSUMED, "identical objectives", Assumption.EQUAL, equality=True)
 def equal(spread: Vector) -> Terms:
     """All workers have the same objective: grad f_i(x) - grad f(x) = 0."""

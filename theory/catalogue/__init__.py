@@ -2,7 +2,7 @@
 
 Each module is discovered automatically and defines:
 
-THEOREMS  statements, proofs, and settings: the recursion and what the proof's names mean
+THEOREMS  statements, proofs, and settings: the update rule and what the proof's names mean
 ENTRIES   per-step inequalities, checked numerically on runs; each function returns the left and
           right side of one (notation in `theory.empirical.inequalities`)
 trials()  the runs to check, and negative controls that violate an assumption and must fail

@@ -1,4 +1,4 @@
-"""Bulk-synchronous SGD: x <- x - gam (1/n) sum_i g_i(x), by parameter server or all-reduce.
+"""Convergence of bulk-synchronous SGD: x <- x - gam (1/n) sum_i g_i(x), by server or all-reduce.
 
 Per-step inequalities, with e_t = |x_t - x*|^2:
 
@@ -6,7 +6,18 @@ bsp-sc-const       e_{t+1} <= rho^2 e_t + gam^2 sigma2 / n
 bsp-sc-decreasing  e_{t+1} <= (1 - gam_t mu)^2 e_t + gam_t^2 sigma2 / n
 bsp-convex         e_{t+1} <= e_t - 2 gam (f(v_t) - f*) + gam^2 sigma2 / n
 
-Notation gam step size | sigma2 gradient variance | Delta = f(x0) - f* | R2 = |x0 - x*|^2
+Notation:
+    n, T:   numbers of workers and of steps
+    gam:    step size
+    L, mu:  smoothness and strong convexity constants
+    Delta:  f(x_0) - f*
+    R2:     |x_0 - x*|^2
+    sigma2: variance of a worker's stochastic gradient
+    a:      shift of the decreasing step size 1 / (mu (t + a))
+    rho:    contraction factor of a gradient step
+    v:      the model x, which all workers share
+    z, g:   x - x*, and grad f(x)
+    X':     |z|^2 after the step
 
 Test problems: iso (isotropic quadratic), spec (quadratic with a given spectrum), nc (nonconvex).
 """
@@ -19,19 +30,47 @@ import numpy as np
 import sympy as sp
 
 from theory.empirical.grids import RATE_FAR, RATE_ISO, RATE_LONG, RATE_WIDE, Rates
-from theory.empirical.inequalities import Values, average, entry, gap, gradient, last, master
+from theory.empirical.inequalities import (
+    Values,
+    average,  # over the steps
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    gap,  # average of f(v) - f*
+    gradient,  # average of |grad f(v)|^2
+    last,  # |v_T - x*|^2
+    master,  # checks the descent lemma, summed over t
+)
 from theory.empirical.measured import Measured
-from theory.empirical.trial import CONSTANT, FLAT, FROZEN, SHARED, TOO_FAR, Trial, broken_by
-from theory.empirical.trial import LONG as LONG_GRADIENTS
+from theory.empirical.trial import (
+    CONSTANT,  # fault: the step size does not decrease
+    FLAT,  # Hessian eigenvalues from 0.1 to 1
+    FROZEN,  # fault: every step draws the same noise
+    SHARED,  # fault: all workers draw the same noise
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
+from theory.empirical.trial import LONG as LONG_GRADIENTS  # fault: gradients are 3% too large
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import Scalar, Vector, inner
-from theory.proof.lemmas import NOISE, F, sq
-from theory.proof.rules import telescope, unroll, unroll_weighted
-from theory.proof.setting import (
-    SGD,
+from theory.proof.forms import (
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+    inner,
 )
-from theory.proof.tuning import K, below, enlarge, log_step, power_step
+from theory.proof.lemmas import (
+    NOISE,  # the gradient noise xi
+    F,  # the optimality gap f - f*
+    sq,  # squared norm
+)
+from theory.proof.rules import telescope, unroll, unroll_weighted
+from theory.proof.setting import SGD
+from theory.proof.tuning import (
+    K,  # the factor by which |x - x*|^2 must shrink to reach the noise level
+    below,  # replaces a bound by a provably larger one
+    enlarge,  # replaces a part of a bound by a provably larger one
+    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
+    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
+)
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -80,7 +119,10 @@ def convex(proof: Proof) -> sp.Expr:
     claim = proof.define(X_NEXT, z - gam * (g + NOISE.part("mean")))
     claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
     (cross,) = inner(z, g).terms
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", F, g, z), cross)
+    # absorb drops a term after proving that its sign allows it.
+    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     claim = proof.absorb(claim, sq(g), at={gam: 1 / L})
     return proof.isolate(telescope(proof, claim, sq(z), X_NEXT, R2), F)
 
@@ -104,7 +146,7 @@ NEMIROVSKI = Source(
     "here for smooth functions and bounded variance",
 )
 
-SHORT = Case("gam <= 2/(mu + L)", (gam * (mu + L) <= 2,), {rho: 1 - gam * mu})
+SMALL_STEP = Case("gam <= 2/(mu + L)", (gam * (mu + L) <= 2,), {rho: 1 - gam * mu})
 LONG = Case("gam > 2/(mu + L)", (gam * (mu + L) > 2,), {rho: gam * L - 1})
 
 # Linear speed-up: n workers with variance n sigma2 match one worker with variance sigma2.
@@ -129,8 +171,9 @@ THEOREMS = (
             rate_n=-HALF,
             compute=power_step(1 / L, enlarge((1 / (2 - gam * L), sp.Integer(1)))),
         ),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", SPEED_UP, target={n: 1}),),
-        attained=True,
+        attained=True,  # some problem meets the bound with equality
     ),
     Theorem(
         name="bsp-sc-const",
@@ -152,7 +195,7 @@ THEOREMS = (
             assuming=(K >= 1, sp.log(K) * L <= mu * T),
         ),
         limits=(Limit("bsp-sc-const", SPEED_UP, target={n: 1}),),
-        cases=(SHORT, LONG),
+        cases=(SMALL_STEP, LONG),
         attained=True,
     ),
     Theorem(
@@ -202,21 +245,25 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   error: |v - x*|^2
+#   loss:  f(v) - f*
 
 
-def _decreasing(values: Values) -> Floats:
+def _decreasing_steps(values: Values) -> Floats:
     steps: Floats = 1 / (values["mu"] * (np.arange(int(values["T"])) + values["a"]))
     return steps
 
 
-def _const(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _constant_descent(measured: Measured, values: Values) -> tuple[Floats, float]:
     gam, e = values["gam"], measured.error
     rho2 = max(abs(1 - gam * values["mu"]), abs(1 - gam * values["L"])) ** 2
     return (e[:, 1:] - rho2 * e[:, :-1]).mean(axis=1) / gam**2, values["sigma2"] / values["n"]
 
 
 def _decreasing_descent(measured: Measured, values: Values) -> tuple[Floats, float]:
-    gam, e = _decreasing(values), measured.error
+    gam, e = _decreasing_steps(values), measured.error
     left = (e[:, 1:] - (1 - gam * values["mu"]) ** 2 * e[:, :-1]) / gam**2
     return average(left), values["sigma2"] / values["n"]
 
@@ -229,8 +276,10 @@ def _convex(measured: Measured, values: Values) -> tuple[Floats, float]:
 
 ENTRIES = {
     "bsp-nonconvex": entry("bsp-nonconvex", master, gradient),
-    "bsp-sc-const": entry("bsp-sc-const", _const, last),
-    "bsp-sc-decreasing": entry("bsp-sc-decreasing", _decreasing_descent, last, steps=_decreasing),
+    "bsp-sc-const": entry("bsp-sc-const", _constant_descent, last),
+    "bsp-sc-decreasing": entry(
+        "bsp-sc-decreasing", _decreasing_descent, last, steps=_decreasing_steps
+    ),
     "bsp-convex": entry("bsp-convex", _convex, gap),
 }
 
@@ -239,14 +288,14 @@ ENTRIES = {
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     iso = Trial("bsp-nonconvex", "iso", n=8, T=200, gam=0.2)
     nc = Trial("bsp-nonconvex", "nc", n=4, T=200, gam=0.2)
     exact = replace(nc, options={"sigma2": 0.0}, seeds=2)  # gradients exact up to rounding
     const = Trial("bsp-sc-const", "iso", n=8, T=200, gam=0.3)
     spec = replace(const, problem="spec", options={"spectrum": FLAT}, gam=0.5)
-    mean = Trial("bsp-sc-decreasing", "iso", n=8, T=200, offset=1.0)
-    fast = replace(mean, problem="spec", options={"spectrum": FLAT}, offset=5.5)
+    decaying = Trial("bsp-sc-decreasing", "iso", n=8, T=200, offset=1.0)  # offset: the shift a
+    decaying_spec = replace(decaying, problem="spec", options={"spectrum": FLAT}, offset=5.5)
     convex = Trial("bsp-convex", "spec", n=8, T=200, gam=0.5)
     return [
         *broken_by(iso, SHARED),
@@ -257,8 +306,8 @@ def trials() -> list[Trial]:
         *broken_by(const, SHARED),
         *broken_by(const, TOO_FAR, gam=2.5)[1:],
         spec,
-        *broken_by(mean, SHARED, CONSTANT),
-        fast,
+        *broken_by(decaying, SHARED, CONSTANT),
+        decaying_spec,
         *broken_by(convex, SHARED),
         *broken_by(convex, TOO_FAR, gam=1.5)[1:],
         replace(convex, problem="iso", options={}, gam=0.9),
@@ -267,6 +316,7 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "bsp-nonconvex": (RATE_ISO, RATE_LONG, RATE_WIDE),
     "bsp-sc-const": (RATE_FAR, RATE_LONG, RATE_WIDE),

@@ -1,8 +1,19 @@
-"""Cooperative SGD: local steps followed by gossip, for identical convex objectives.
+"""Convergence of cooperative SGD: local steps followed by gossip, for identical convex objectives.
 
 The per-step inequalities are those of local SGD, with the consensus bound of this theorem.
 
-Notation gam step size | sigma2 gradient variance | R2 = |x0 - x*|^2 | lam = 1 - spectral gap
+Notation:
+    n, T:   numbers of workers and of steps
+    H:      local steps per round of communication
+    k:      index of a step within its round
+    gam:    step size
+    L:      smoothness constant
+    R2:     |x_0 - x*|^2
+    sigma2: variance of a worker's stochastic gradient
+    lam:    1 - spectral gap of the mixing matrix W
+    v:      the mean model
+    s, s':  the models at the start of this round and of the next
+    x_H:    the models after H local steps, before gossip
 
 Test problems: iso (isotropic quadratic).
 """
@@ -13,19 +24,36 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.catalogue.local_sgd import D_NEXT, mean_gap, parting, z_dev
+from theory.catalogue.local_sgd import (
+    D_NEXT,  # the consensus error after a step
+    mean_gap,  # bounds the average of f(v) - f*, given the consensus error
+    parting,  # bounds the consensus error after one local step
+    z_dev,  # x_i - mean x
+)
 from theory.catalogue.local_sgd import ENTRIES as LOCAL
 from theory.empirical.grids import RATE_ISO, RATE_LONG, RATE_WIDE, Rates
-from theory.empirical.inequalities import lemma
-from theory.empirical.trial import ALONE, FROZEN, SHARED, SLOW, TOO_FAR, Trial, broken_by
-from theory.proof.derivation import Proof
-from theory.proof.forms import Vector
-from theory.proof.lemmas import sq
-from theory.proof.rules import average_line, repeat, unroll
-from theory.proof.setting import (
-    GOSSIP,
+from theory.empirical.inequalities import lemma  # checks a theorem's `perturbation` bound
+from theory.empirical.trial import (
+    ALONE,  # fault: workers never average
+    FROZEN,  # fault: every step draws the same noise
+    SHARED,  # fault: all workers draw the same noise
+    SLOW,  # fault: a ring replaces the hypercube
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
 )
-from theory.proof.tuning import power_step
+from theory.proof.derivation import Proof
+from theory.proof.forms import (
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+)
+from theory.proof.lemmas import sq  # squared norm
+from theory.proof.rules import (
+    average_line,  # averages a bound that is linear in k over a round
+    repeat,  # H steps of after <= before + c
+    unroll,
+)
+from theory.proof.setting import GOSSIP
+from theory.proof.tuning import power_step  # tunes gam in b/(gam T) + c gam + e gam^2
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
 from theory.symbols import symbol
 from theory.theorem import Limit, Theorem, Tuned
@@ -42,13 +70,13 @@ HALF = sp.Rational(1, 2)
 
 def convex_iid(proof: Proof) -> sp.Expr:
     """Follow local-sgd-convex-iid, starting each round at the consensus error left by gossip."""
-    # parting: the consensus error bound after one local step
     step, mixed = parting(proof), Vector.deviation("s'")
     first, last = Vector.deviation("s"), Vector.deviation("x_H")
     whole_round = repeat(proof, step, sq(z_dev), D_NEXT, sq(last), sq(first))
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(proof.axiom("mixing", last, mixed), whole_round, sq(last))
-    left = unroll(proof, claim, sq(first), sq(mixed), sp.Integer(0), forever=True)
-    d_bound = unroll(proof, step, sq(z_dev), D_NEXT, left, steps=k)
+    after_gossip = unroll(proof, claim, sq(first), sq(mixed), sp.Integer(0), forever=True)
+    d_bound = unroll(proof, step, sq(z_dev), D_NEXT, after_gossip, steps=k)
     per_step = gam**2 * sigma2 * (1 - 1 / n)
     initial = per_step * lam**2 * H / (1 - lam**2)
     spread, proof.perturbation = average_line(proof, sq(z_dev), d_bound, initial, per_step)
@@ -56,7 +84,7 @@ def convex_iid(proof: Proof) -> sp.Expr:
 
 
 # Bound on the average consensus error.
-APART = gam**2 * sigma2 / 2 * (1 - 1 / n) * ((1 + lam**2) / (1 - lam**2) * H - 1)
+CONSENSUS_ERROR = gam**2 * sigma2 / 2 * (1 - 1 / n) * ((1 + lam**2) / (1 - lam**2) * H - 1)
 DRIFT = L * sigma2 / 4 * (1 - 1 / n) * ((1 + lam**2) / (1 - lam**2) * H - 1)
 
 WANG_JOSHI = Source(
@@ -74,6 +102,7 @@ THEOREMS = (
         measure=Measure.GAP,
         statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- sum_j W_ij x_j. Common initial "
         "model.",
+        # EQUAL: all workers have the same objective.
         assumes=frozenset(
             {Assumption.SMOOTH, Assumption.CONVEX, Assumption.EQUAL, Assumption.MIXING}
         )
@@ -82,7 +111,8 @@ THEOREMS = (
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * DRIFT,
         derive=convex_iid,
         setting=GOSSIP.but("H"),
-        perturbation=APART,
+        # Bounds the mean squared distance from v at which gradients are computed.
+        perturbation=CONSENSUS_ERROR,
         tuned=Tuned(
             step=sp.Min(1 / L, sp.sqrt(R2 * n / (T * sigma2)), sp.cbrt(R2 / (2 * DRIFT * T))),
             value=L * R2 / (2 * T)
@@ -92,6 +122,7 @@ THEOREMS = (
             rate_n=-HALF,
             compute=power_step(1 / L),
         ),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("local-sgd-convex-iid", {lam: sp.Integer(0)}),
             Limit("bsp-convex", {lam: sp.Integer(0), H: sp.Integer(1)}),
@@ -102,6 +133,7 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem.
 
 _LOCAL = LOCAL["local-sgd-convex-iid"]
 
@@ -116,8 +148,8 @@ ENTRIES = {
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
-    far = {"radius": 5.0, "spectrum": (0.1,) * 100}
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
+    far = {"radius": 5.0, "spectrum": (0.1,) * 100}  # radius: |x_0 - x*|
     ring = Trial("cooperative-sgd", "pseudo_huber", 8, 200, 0.2, far, H=4, topology="ring")
     cube = replace(ring, topology="hypercube")
     flat = replace(cube, options={**far, "spectrum": (0.01,) * 100})
@@ -132,6 +164,7 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "cooperative-sgd": (replace(RATE_ISO, topology="hypercube", H=2), RATE_LONG, RATE_WIDE[:4]),
 }

@@ -1,4 +1,4 @@
-"""D2: decentralized SGD with a correction that removes the bias from heterogeneous data.
+"""Convergence of D2: decentralized SGD with a correction for the bias from heterogeneous data.
 
 The Lyapunov function is E|x_i - x*|^2 plus the squared norm of the correction. The heterogeneity zs
 enters only its initial value, so its effect vanishes for large T, with or without noise. The
@@ -10,8 +10,22 @@ Per-step inequalities:
 perturbation  the consensus error P is at most E|x_i - x*|^2, which is bounded at every step
 bound         d2: the last recorded E|x_i - x*|^2; d2-stability: the growth of its square root
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity | zs heterogeneity at x* |
-         R2 = |x0 - x*|^2 | lam = 1 - spectral gap | neg = max(0, -least eigenvalue of W)
+Notation:
+    n, T:   numbers of workers and of steps
+    gam:    step size
+    L, mu:  smoothness and strong convexity constants
+    R2:     |x_0 - x*|^2
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    zs:     heterogeneity at the minimizer: mean_i |grad f_i(x*)|^2
+    lam:    1 - spectral gap of the mixing matrix W
+    neg:    max(0, -least eigenvalue of W)
+    tau:    gradient delay, in steps
+    r:      contraction factor per step
+    v:      the mean model
+    X, G:   the workers' models and gradients
+    g*:     the gradients at x*
+    u':     the value of u after the step
 
 Test problems: iso (isotropic quadratic), het (quadratic with shifted worker minima), heta
 (quadratics with different curvatures).
@@ -25,29 +39,56 @@ import numpy as np
 import sympy as sp
 
 from theory import catalogue
-from theory.dynamics.decentralized import modes
+from theory.dynamics.decentralized import modes  # the two stability margins of D2
 from theory.empirical.inequalities import (
-    Entry,
+    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
     Values,
-    average,
-    constant,
-    grows,
-    quiet,
-    smoothness,
-    unbiased,
+    average,  # over the steps
+    constant,  # step size gam at every step
+    grows,  # growth factor per step, from squared distances
+    quiet,  # checks that there is no noise
+    smoothness,  # checks the mean gradient's distance from grad f(v)
+    unbiased,  # checks that the noise is uncorrelated across steps
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import BENT, FLAT, FROZEN, LOPSIDED, TOO_FAR, Control, Trial, broken_by
+from theory.empirical.trial import (
+    BENT,  # problem options: no noise, base curvatures from 0.5 to 1
+    FLAT,  # Hessian eigenvalues from 0.1 to 1
+    FROZEN,  # fault: every step draws the same noise
+    LOPSIDED,  # fault: the columns of W do not sum to 1
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
 from theory.proof import lemmas
 from theory.proof.algebra import is_zero
-from theory.proof.bounds import component, is_read, whole
+from theory.proof.bounds import (
+    component,  # bounds one term of a bounded Lyapunov function
+    is_read,  # checks that an inequality has the expected coefficients
+    whole,  # one vector per worker, not split into mean and deviation
+)
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Atom, Claim, Inner, Scalar, Vector
-from theory.proof.lemmas import NOISE, sq
+from theory.proof.forms import (
+    ONE,
+    Atom,  # one inner product, norm or scalar
+    Claim,  # an inequality or equality in a proof
+    Inner,
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+)
+from theory.proof.lemmas import (
+    NOISE,  # the gradient noise xi
+    sq,  # squared norm
+)
 from theory.proof.rules import unroll
-from theory.proof.runs import Array, Run, later
+from theory.proof.runs import (
+    Array,
+    Run,
+    later,  # the value one step later
+)
 from theory.proof.setting import (
-    NAMES,
+    NAMES,  # the names that most proofs use
     Meaning,
     Setting,
 )
@@ -63,42 +104,50 @@ mu, lam, R2, zs = (symbol(x) for x in ("mu", "lam", "R2", "zs"))
 sigma2, neg, r, tau = (symbol(x) for x in ("sigma2", "neg", "r", "tau"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
+# `star` is x*; `exact` is the noise-free gradients; `sampled` is the stochastic gradients;
+# `root` is the square root of I - W.
 
 
-def _uncorrected(r: Run) -> Array:
-    return np.asarray(r.x - r.star - r.gam * (r.sampled - r.gradients(r.star)))
+def _uncorrected(run: Run) -> Array:
+    return np.asarray(run.x - run.star - run.gam * (run.sampled - run.gradients(run.star)))
 
 
-def _dual(r: Run) -> Array:
+def _dual(run: Run) -> Array:
     """Return y, where S y_0 = gam g* and y' = y + S q."""
-    first, step = np.linalg.pinv(r.root, 1e-9) @ r.gradients(r.star)[0], _uncorrected(r)
-    return r.iterate(r.gam * first, lambda y, t: y + r.root @ (step[t] - r.root @ y))
+    first, step = np.linalg.pinv(run.root, 1e-9) @ run.gradients(run.star)[0], _uncorrected(run)
+    return run.iterate(run.gam * first, lambda y, t: y + run.root @ (step[t] - run.root @ y))
 
 
-def _corrected(r: Run) -> Array:
-    return np.asarray(_uncorrected(r) - r.root @ _dual(r))
+def _corrected(run: Run) -> Array:
+    return np.asarray(_uncorrected(run) - run.root @ _dual(run))
 
 
-EXACT = Setting(NAMES, {"topology": "ring,gamma=0.5", "order": "d2"})
-SETTING = EXACT.but(
+# A topology's gamma is the consensus step size: W becomes (1 - gamma) I + gamma W.
+NOISELESS = Setting(NAMES, {"topology": "ring,gamma=0.5", "order": "d2"})
+SETTING = NOISELESS.but(
     "sigma2",
     names={
-        "g": Meaning("grad f_i(x_i) - grad f_i(x*)", lambda r: r.exact - r.gradients(r.star)),
-        "z'": Meaning("z after the step", lambda r: later(r.x) - r.star),
-        "y": Meaning("the dual variable: S y0 = gam g* and y' = y + S q", _dual),
-        "y0": Meaning("y at the start", lambda r: r.initial(_dual(r))),
-        "y'": Meaning("y after the step", lambda r: later(_dual(r))),
-        "S y": Meaning(
-            "the correction; S is the square root of I - W", lambda r: r.root @ _dual(r)
+        "g": Meaning(
+            "grad f_i(x_i) - grad f_i(x*)", lambda run: run.exact - run.gradients(run.star)
         ),
-        "S q": Meaning("S applied to q = z - gam (g + xi) - S y", lambda r: r.root @ _corrected(r)),
-        "S S q": Meaning("(I - W) q", lambda r: r.root @ r.root @ _corrected(r)),
+        "z'": Meaning("z after the step", lambda run: later(run.x) - run.star),
+        "y": Meaning("the dual variable: S y0 = gam g* and y' = y + S q", _dual),
+        "y0": Meaning("y at the start", lambda run: run.initial(_dual(run))),
+        "y'": Meaning("y after the step", lambda run: later(_dual(run))),
+        "S y": Meaning(
+            "the correction; S is the square root of I - W", lambda run: run.root @ _dual(run)
+        ),
+        "S q": Meaning(
+            "S applied to q = z - gam (g + xi) - S y", lambda run: run.root @ _corrected(run)
+        ),
+        "S S q": Meaning("(I - W) q", lambda run: run.root @ run.root @ _corrected(run)),
     },
 )
 
 # --- Theorems and proofs ---
 
-NOTHING, GONE = sp.Integer(0), sp.Integer(-1)
+ZERO, MINUS_ONE = sp.Integer(0), sp.Integer(-1)
 V, V_NEXT = Scalar("V"), Scalar("V'")
 
 
@@ -109,21 +158,25 @@ def d2(proof: Proof) -> sp.Expr:
     with S q reduce to squares, and z - gam g = q + S y up to noise.
     """
     z, g, y = Vector.stack("z"), Vector.stack("g"), Vector.deviation("y")
-    moved, sq_q, ssq = (Vector.deviation(x) for x in ("S y", "S q", "S S q"))
-    q = z - gam * (g + NOISE) - moved
-    z_next = q - ssq
-    after = proof.define(V_NEXT, z_next.part("mean"), z_next.part("deviation"), y + sq_q)
-    cross = proof.axiom("symmetric", sq_q, ssq, q, sq_q)
-    claim = proof.substitute(after, cross, _product(z, ssq))
-    claim = proof.substitute(claim, proof.axiom("root_shrinks", sq_q, ssq), sq(ssq))
-    claim = proof.substitute(claim, proof.axiom("symmetric", y, moved, q, sq_q), _product(y, sq_q))
+    s_y, s_q, ss_q = (Vector.deviation(x) for x in ("S y", "S q", "S S q"))
+    q = z - gam * (g + NOISE) - s_y
+    z_next = q - ss_q
+    after = proof.define(V_NEXT, z_next.part("mean"), z_next.part("deviation"), y + s_q)
+    cross = proof.axiom("symmetric", s_q, ss_q, q, s_q)
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
+    claim = proof.substitute(after, cross, _product(z, ss_q))
+    # root_shrinks: |S u| <= |u|.
+    claim = proof.substitute(claim, proof.axiom("root_shrinks", s_q, ss_q), sq(ss_q))
+    claim = proof.substitute(claim, proof.axiom("symmetric", y, s_y, q, s_q), _product(y, s_q))
     claim = lemmas.stack_noise(proof, lemmas.drop_noise(proof, claim))
-    claim = proof.substitute(claim, proof.axiom("root_keeps", y, moved), sq(moved))
+    # root_keeps: |S u|^2 >= (1 - lam) |u|^2 for a deviation u.
+    claim = proof.substitute(claim, proof.axiom("root_keeps", y, s_y), sq(s_y))
 
     cocoercive = proof.axiom("strongly_cocoercive", g, z)
     claim = proof.substitute(claim, cocoercive, _product(z.part("mean"), g.part("mean")))
+    # expanding: |g| >= mu |z|, by strong convexity.
     claim = proof.substitute(claim, proof.axiom("expanding", g, z), sq(g.part("mean")))
-    expected: dict[Atom, sp.Expr] = {sq(y): lam, ONE: gam**2 * sigma2, V_NEXT: GONE}
+    expected: dict[Atom, sp.Expr] = {sq(y): lam, ONE: gam**2 * sigma2, V_NEXT: MINUS_ONE}
     expected |= {sq(z.part(part)): (1 - gam * mu) ** 2 for part in ("mean", "deviation")}
     is_read(proof, claim, expected)
     return _unroll_lyapunov(proof, claim, z, y)
@@ -141,10 +194,13 @@ def _unroll_lyapunov(proof: Proof, claim: Claim, z: Vector, y: Vector) -> sp.Exp
     slow = proof.domain.nonnegative((1 - gam * mu) ** 2 - lam)
     claim = proof.substitute(claim, named, sq(z.part("mean")) if slow else sq(y))
     for part in (y,) if slow else (z.part("mean"), z.part("deviation")):
+        # absorb drops a term after proving that its sign allows it.
         claim = proof.absorb(claim, sq(part))
     star, dev, y0 = whole("g*"), Vector.deviation("g*"), Vector.deviation("y0")
     first = proof.axiom("root_keeps", y0, gam * dev)
+    # shorter: a mean or a deviation is no larger than the norm over all workers.
     first = proof.substitute(first, proof.axiom("shorter", star, dev), sq(dev))
+    # pull_at_minimum: mean_i |grad f_i(x*)|^2 <= zs.
     first = proof.substitute(first, proof.axiom("pull_at_minimum", star), sq(star))
     initial, z0, z_next = Scalar("V0"), whole("z0"), whole("z'")
     first = proof.substitute(proof.define(initial, z0, y0), first, sq(y0))
@@ -162,6 +218,7 @@ def stability(proof: Proof) -> sp.Expr:
         if not any(is_zero(slack - each) for each in needed):
             proof.refuse(f"{condition} is not one of the required conditions: {needed}")
     growth = Scalar("growth")
+    # settles: if every eigenmode is stable, the growth factor is at most 1.
     return proof.isolate(proof.axiom("settles", growth), growth)
 
 
@@ -172,16 +229,16 @@ TANG = Source(
     "arXiv:1803.07068; for positive semidefinite W, such as (I + W)/2; follows NIDS (Li, Shi, Yan "
     "2019, arXiv:1704.07807), the same method without noise",
 )
-LIMIT = Source(
+TANG_STABILITY = Source(
     "Tang, Lian, Yan, Zhang, Liu",
     2018,
     "D2: decentralized training over decentralized data",
     "arXiv:1803.07068, which assumes this condition on W; here shown to be necessary and "
     "sufficient",
 )
-ONE_MODEL = {lam: NOTHING, neg: NOTHING, zs: NOTHING}
-FASTER = Case("lam <= (1 - gam mu)^2", (lam <= (1 - gam * mu) ** 2,), {r: (1 - gam * mu) ** 2})
-SLOWER = Case("lam > (1 - gam mu)^2", (lam > (1 - gam * mu) ** 2,), {r: lam})
+ONE_MODEL = {lam: ZERO, neg: ZERO, zs: ZERO}
+FAST_MIXING = Case("lam <= (1 - gam mu)^2", (lam <= (1 - gam * mu) ** 2,), {r: (1 - gam * mu) ** 2})
+SLOW_MIXING = Case("lam > (1 - gam mu)^2", (lam > (1 - gam * mu) ** 2,), {r: lam})
 
 THEOREMS = (
     Theorem(
@@ -192,7 +249,9 @@ THEOREMS = (
         "Common initial model. The f_i may differ; the effect of zs vanishes as T grows.",
         assumes=frozenset(
             {
+                # APART_AT_MINIMUM: heterogeneity at x* is at most zs.
                 *(Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, Assumption.APART_AT_MINIMUM),
+                # POSITIVE: W is symmetric positive semidefinite.
                 *(Assumption.MIXING, Assumption.POSITIVE),
                 *(Assumption.UNBIASED, Assumption.VARIANCE),
             }
@@ -202,30 +261,36 @@ THEOREMS = (
         where={r: sp.Max((1 - gam * mu) ** 2, lam)},
         derive=d2,
         setting=SETTING,
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("bsp-sc-const", ONE_MODEL, target={n: sp.Integer(1)}),
             Limit("bsp-sc-const", ONE_MODEL, Kind.IMPLIED_BY),
         ),
-        cases=(FASTER, SLOWER),
+        cases=(FAST_MIXING, SLOW_MIXING),
     ),
     Theorem(
         name="d2-stability",
-        source=LIMIT,
+        source=TANG_STABILITY,
         measure=Measure.GROWTH_X,
         statement="D2 without noise. If W has an eigenvalue below -1/3, the models diverge for "
         "small step sizes. A ring of even length with weights 1/3 is exactly at this limit.",
+        # ALIKE: the f_i differ only by linear terms.
         assumes=frozenset({Assumption.QUADRATIC, Assumption.ALIKE, Assumption.SYMMETRIC}),
         conditions=(3 * neg <= 1, gam * L < 2),
         bound=sp.Integer(1),
         derive=stability,
-        setting=EXACT,
-        limits=(Limit("delay-stability", {neg: NOTHING}, target={tau: NOTHING}),),
-        attained=True,
+        setting=NOISELESS,
+        limits=(Limit("delay-stability", {neg: ZERO}, target={tau: ZERO}),),
+        attained=True,  # some problem meets the bound with equality
     ),
 )
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each of S seeds, from the claimed constants `values` and from `measured`:
+#   error:  |v - x*|^2
+#   spread: mean squared distance from v at which gradients are computed
 
 
 def _consensus(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -243,7 +308,7 @@ def _last(measured: Measured) -> Floats:
     return _distance(measured)[:, -1]
 
 
-def _recorded(values: Values) -> Values:
+def _at_last_recorded_step(values: Values) -> Values:
     return {**values, "T": values["T"] - 1}
 
 
@@ -256,7 +321,7 @@ ENTRIES = {
         {"unbiased": unbiased, "smoothness": smoothness, "perturbation": _consensus},
         _last,
         constant,
-        _recorded,
+        _at_last_recorded_step,
     ),
     "d2-stability": Entry({"noise": quiet, "smoothness": smoothness}, _growth, constant),
 }
@@ -264,19 +329,20 @@ ENTRIES = {
 
 # --- Trials ---
 
-APART = Control("workers never communicate", "perturbation", {"topology": "alone"})
-FORGETS = Control("plain gossip without the correction", "bound", {"order": "atc"})
-EAGER = Control("W instead of (I + W)/2", "bound", {"topology": "hypercube"})
-REFUSED = Control("an eigenvalue of W is below -1/3", "conditions")
-NEGATIVE = Control("an eigenvalue of W is below 0", "conditions")
+DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
+# "atc" (adapt then combine) is plain decentralized SGD.
+NO_CORRECTION = Control("plain gossip without the correction", "bound", {"order": "atc"})
+FULL_MIXING = Control("W instead of (I + W)/2", "bound", {"topology": "hypercube"})
+UNSTABLE_EIGENVALUE = Control("an eigenvalue of W is below -1/3", "conditions")
+NEGATIVE_EIGENVALUE = Control("an eigenvalue of W is below 0", "conditions")
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     options = {"spectrum": FLAT, "zeta2": 1.0, "sigma2": 0.1}
     ring = Trial("d2", "het", n=4, T=200, gam=0.1, options=options)
     ring = replace(ring, topology="ring,gamma=0.5", order="d2")
-    wide = replace(ring, problem="iso", options={"d": 100, "zeta2": 1.0})
+    high_dimensional = replace(ring, problem="iso", options={"d": 100, "zeta2": 1.0})
     heterogeneous = replace(ring, problem="heta", T=60, gam=0.5, options=BENT, n=8, seeds=2)
     cube = Trial("d2-stability", "het", 8, 100, 0.1, {"sigma2": 0.0}, order="d2", seeds=2)
     cube = replace(cube, topology="hypercube,gamma=0.5")
@@ -284,10 +350,10 @@ def trials() -> list[Trial]:
     square = replace(cube, n=4, topology="hypercube")  # its smallest eigenvalue is -1/3
     return [
         *broken_by(ring, LOPSIDED),
-        *broken_by(wide, FROZEN)[1:],
-        *broken_by(ring, NEGATIVE, topology="ring")[1:],
-        *broken_by(heterogeneous, APART, FORGETS),
-        *broken_by(cube, EAGER, noisy),
-        *broken_by(cube, REFUSED, topology="hypercube")[1:],
+        *broken_by(high_dimensional, FROZEN)[1:],
+        *broken_by(ring, NEGATIVE_EIGENVALUE, topology="ring")[1:],
+        *broken_by(heterogeneous, DISCONNECTED, NO_CORRECTION),
+        *broken_by(cube, FULL_MIXING, noisy),
+        *broken_by(cube, UNSTABLE_EIGENVALUE, topology="hypercube")[1:],
         *broken_by(square, TOO_FAR, gam=2.1),
     ]

@@ -1,4 +1,4 @@
-"""Asynchronous SGD and SSP: a parameter server applies one delayed gradient per step.
+"""Convergence of asynchronous SGD and SSP (stale synchronous parallel) on a parameter server.
 
 The iteration is x_{t+1} = x_t - gam g_t with g_t = grad f(y_t) + xi_t and y_t = x_{t - tau_t},
 optionally with unbiased compression or error feedback. T counts server steps. If the server scales
@@ -17,10 +17,28 @@ With error feedback, the inequalities for bounded gradients in `second_moment` a
 A trial has T server steps for any number of workers. Without a staleness bound it assumes the
 largest delay possible in T steps, and uses a correspondingly small step size.
 
-Notation mom momentum | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
-         G2 bound on E|g|^2 | omega relative variance of an unbiased compressor |
-         lam = 1 - spectral gap | Pw workers of the server | taumax largest delay |
-         tauavg mean delay | tauC most other gradients in flight
+Notation:
+    n:      gradients averaged per step, here 1; in a trial, the number of workers
+    T:      number of steps
+    H:      local steps per round of communication
+    gam:    step size
+    mom:    momentum coefficient
+    L:      smoothness constant
+    Delta:  f(x_0) - f*
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    G2:     bound on E|g|^2 for the stochastic gradients g
+    lam:    1 - spectral gap of the mixing matrix W
+    omega:  variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
+    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
+    tau:    gradient delay, in steps
+    taumax: largest delay
+    tauavg: mean delay
+    tauC:   largest number of other gradients in flight
+    Pw:     number of workers of the parameter server
+    s:      staleness bound, in clocks (a worker's iterations)
+    v:      the server model, minus the residuals under error feedback
+    u':     the value of u after the step
 
 Test problems: iso (isotropic quadratic), nc (nonconvex).
 """
@@ -33,54 +51,86 @@ from math import inf
 import numpy as np
 import sympy as sp
 
-from theory.catalogue.second_moment import bounded_entry, delays
-from theory.catalogue.unbiased import faithful, own, quantized_descent
+from theory.catalogue.second_moment import (
+    bounded_entry,  # the checks for bounded gradients
+    delays,  # checks that no delay exceeds tau
+)
+from theory.catalogue.unbiased import (
+    faithful,  # checks that the compressor is unbiased
+    own,  # checks that averaging divides the compression variance by n
+    quantized_descent,  # checks the descent lemma with compression noise
+)
 from theory.dynamics.events import Delays
 from theory.empirical.grids import RATE_ISO, RATE_LONG, RATE_SHORT, RATE_WIDE, Rates
-from theory.empirical.inequalities import Entry, Values, average, entry, gradient, heard, master
+from theory.empirical.inequalities import (
+    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Values,
+    average,  # over the steps
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    gradient,  # average of |grad f(v)|^2
+    heard,  # each step's mean decompressed gradient
+    master,  # checks the descent lemma, summed over t
+)
 from theory.empirical.measured import Measured
 from theory.empirical.trial import (
-    BIASED,
-    FEWER,
-    FORGETS,
-    FROZEN,
-    LONG,
-    TOO_FAR,
-    TWICE,
-    Control,
-    Trial,
-    broken_by,
+    BIASED,  # fault: top-k, which is biased, replaces random-k
+    FEWER,  # fault: 2 entries are sent instead of 5
+    FORGETS,  # fault: the residual is discarded
+    FROZEN,  # fault: every step draws the same noise
+    LONG,  # fault: gradients are 3% too large
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    TWICE,  # fault: the residual is added twice
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
 )
 from theory.proof import lemmas
 from theory.proof.bounds import (
-    BOUNDED,
-    DELAY,
-    PHI,
-    accumulated,
-    lag,
-    leading,
-    nonconvex,
+    BOUNDED,  # assumptions: smoothness, E|g|^2 <= G2, independent noise
+    DELAY,  # tau_t, the delay of this step's gradient
+    PHI,  # sqrt(1 - delta) / (1 - sqrt(1 - delta))
+    accumulated,  # bounds a sum, given a bound on each term
+    lag,  # bounds the change of v during a delay
+    leading,  # 2 (f(x_0) - f*) / (step T) + step L variance / n
+    nonconvex,  # the nonconvex proof for delayed gradients
     norm,
-    steepness,
-    tuned,
-    whole,
+    steepness,  # the gradients g, and the inequality |g| <= sqrt(G2)
+    tuned,  # the recommended step size and the bound that it gives
+    whole,  # one vector per worker, not split into mean and deviation
 )
 from theory.proof.derivation import Proof, Refused
-from theory.proof.forms import Claim, Scalar, Vector
-from theory.proof.lemmas import sq
+from theory.proof.forms import (
+    Claim,  # an inequality or equality in a proof
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+)
+from theory.proof.lemmas import sq  # squared norm
 from theory.proof.positivity import Domain
-from theory.proof.rules import transfer, unroll
-from theory.proof.runs import Array, Run, earlier, later, square
+from theory.proof.rules import (
+    transfer,  # reuses a bound for the same quantity at another step
+    unroll,
+)
+from theory.proof.runs import (
+    Array,
+    Run,
+    earlier,
+    later,  # the value one step later
+    square,
+)
 from theory.proof.setting import (
-    DELAYED,
-    LAG,
+    DELAYED,  # names for the delays
+    LAG,  # names for the change of v during a delay
     SGD,
     TOP_K,
-    UNBIASED,
+    UNBIASED,  # selects QSGD without error feedback
     Meaning,
     partial_sums,
 )
-from theory.proof.tuning import Prepare, below, power_step
+from theory.proof.tuning import (
+    Prepare,  # a relaxation of a bound before tuning
+    below,  # replaces a bound by a provably larger one
+    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
+)
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -103,11 +153,14 @@ s, Pw, omega, H, G2 = (symbol(x) for x in ("s", "Pw", "omega", "H", "G2"))
 tau, delta, lam, mom = (symbol(x) for x in ("tau", "delta", "lam", "mom"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
+# `exact` is the noise-free gradients; `e` is the residuals; `errors` is the compression errors;
+# `senders` is which worker sends at each step; `read` is a value when the model was read.
 
 
-def _residuals(r: Run) -> Array:
+def _residuals(run: Run) -> Array:
     """Return the residual of each worker j, from the changes of their sum."""
-    return earlier((r.senders * (later(r.e) - r.e)).cumsum(axis=1))
+    return earlier((run.senders * (later(run.e) - run.e)).cumsum(axis=1))
 
 
 SERVER = SGD.but(
@@ -115,21 +168,23 @@ SERVER = SGD.but(
     names=DELAYED
     | {
         "concurrency": Meaning(
-            "the largest number of other gradients in flight", lambda r: r.scalar(r.concurrency)
+            "the largest number of other gradients in flight",
+            lambda run: run.scalar(run.concurrency),
         ),
         "sum g": Meaning(
-            "the sum of the exact gradients applied since the read", lambda r: r.window_sum(r.exact)
+            "the sum of the exact gradients applied since the read",
+            lambda run: run.window_sum(run.exact),
         ),
         "sum e": Meaning(
             "the sum of their noise and compression errors",
-            lambda r: r.window_sum(r.noise + r.errors),
+            lambda run: run.window_sum(run.noise + run.errors),
         ),
         "sum|g|^2": Meaning(
-            "the sum of the squared terms of sum g", lambda r: r.window_sum(square(r.exact))
+            "the sum of the squared terms of sum g", lambda run: run.window_sum(square(run.exact))
         ),
         "sum|e|^2": Meaning(
             "the sum of the squared terms of sum e",
-            lambda r: r.window_sum(square(r.noise + r.errors)),
+            lambda run: run.window_sum(square(run.noise + run.errors)),
         ),
     },
 )
@@ -138,12 +193,17 @@ SERVER_FEEDBACK = SGD.but(
     names={
         **LAG,
         **partial_sums(
-            "E", "the sum of all residuals at the read", lambda r: r.read(_residuals(r))
+            "E", "the sum of all residuals at the read", lambda run: run.read(_residuals(run))
         ),
-        "e_j": Meaning("the residual of worker j at the read", lambda r: r.read(_residuals(r))),
-        "e": Meaning("the sender's residual", lambda r: (r.senders * _residuals(r)).sum(axis=0)),
+        "e_j": Meaning(
+            "the residual of worker j at the read", lambda run: run.read(_residuals(run))
+        ),
+        "e": Meaning(
+            "the sender's residual", lambda run: (run.senders * _residuals(run)).sum(axis=0)
+        ),
         "e'": Meaning(
-            "the sender's new residual", lambda r: (r.senders * later(_residuals(r))).sum(axis=0)
+            "the sender's new residual",
+            lambda run: (run.senders * later(_residuals(run))).sum(axis=0),
         ),
     },
     **TOP_K,
@@ -151,12 +211,13 @@ SERVER_FEEDBACK = SGD.but(
 
 # --- Theorems and proofs ---
 
-LONGEST, UNDER_WAY = Scalar("max tau"), Scalar("concurrency")
+MAX_DELAY, CONCURRENCY = Scalar("max tau"), Scalar("concurrency")
 
 
 def _delayed(proof: Proof, *, lossy: bool) -> sp.Expr:
-    longest = proof.isolate(proof.axiom("longest_delay", LONGEST), LONGEST)
-    concurrency = proof.isolate(proof.axiom("most_under_way", UNDER_WAY), UNDER_WAY)
+    longest = proof.isolate(proof.axiom("longest_delay", MAX_DELAY), MAX_DELAY)
+    # most_under_way: at most tauC other gradients are in flight.
+    concurrency = proof.isolate(proof.axiom("most_under_way", CONCURRENCY), CONCURRENCY)
     return nonconvex(
         proof, longest, concurrency, lambda: proof.axiom("mean_delay", DELAY), lossy=lossy
     )
@@ -174,12 +235,18 @@ def quantized(proof: Proof) -> sp.Expr:
 
 def stale(proof: Proof) -> sp.Expr:
     """Derive the bound from the delays that SSP permits."""
-    longest = proof.isolate(proof.axiom("gate", LONGEST), LONGEST)
-    others = proof.axiom("one_each", UNDER_WAY)
-    concurrency = proof.isolate(others, UNDER_WAY)
+    # gate: SSP limits the delay to (2 s + 1)(Pw - 1).
+    longest = proof.isolate(proof.axiom("gate", MAX_DELAY), MAX_DELAY)
+    # one_each: each other worker has at most one gradient in flight.
+    others = proof.axiom("one_each", CONCURRENCY)
+    concurrency = proof.isolate(others, CONCURRENCY)
 
     def mean() -> Claim:
-        return proof.substitute(proof.axiom("delays_add_up", DELAY, UNDER_WAY), others, UNDER_WAY)
+        # substitute(a, b, term) eliminates the term from inequality a by using b.
+        # delays_add_up: the mean delay is at most the concurrency.
+        return proof.substitute(
+            proof.axiom("delays_add_up", DELAY, CONCURRENCY), others, CONCURRENCY
+        )
 
     return nonconvex(proof, longest, concurrency, mean)
 
@@ -220,10 +287,10 @@ HO = Source(
 )
 
 ZERO, ONE = sp.Integer(0), sp.Integer(1)
-FEW = sp.sqrt(taumax * tauC)  # effective delay
-FEW_LOSSY = sp.sqrt((taumax + omega) * tauC)
-STALE = (Pw - 1) * sp.sqrt(2 * s + 1)
-START = 2 * Delta / (gam * T)
+EFFECTIVE_DELAY = sp.sqrt(taumax * tauC)
+COMPRESSED_DELAY = sp.sqrt((taumax + omega) * tauC)
+SSP_DELAY = (Pw - 1) * sp.sqrt(2 * s + 1)
+INITIAL_TERM = 2 * Delta / (gam * T)
 
 
 def _tuned(mean: sp.Expr, typical: sp.Expr, larger: sp.Expr = ONE) -> Tuned:
@@ -239,7 +306,8 @@ def _tuned(mean: sp.Expr, typical: sp.Expr, larger: sp.Expr = ONE) -> Tuned:
 
 
 ONE_BY_ONE = "x_{t+1} = x_t - gam g(x_{t - tau_t}): the server applies each gradient on arrival"
-ONE_GRADIENT = frozenset(
+# EQUAL: all workers have the same objective.
+ASSUMPTIONS = frozenset(
     {Assumption.SMOOTH, Assumption.UNBIASED, Assumption.VARIANCE, Assumption.EQUAL}
 )
 DELAY_THEOREMS = (
@@ -248,12 +316,13 @@ DELAY_THEOREMS = (
         source=LIAN,
         measure=Measure.GRADSQ_X,
         statement=f"{ONE_BY_ONE}.",
-        assumes=ONE_GRADIENT | {Assumption.DELAYS},
+        assumes=ASSUMPTIONS | {Assumption.DELAYS},
         conditions=(gam * L + 2 * gam**2 * L**2 * taumax * tauC <= 1,),
-        bound=START + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * tauavg,
+        bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * tauavg,
         derive=asynchronous,
         setting=SERVER,
-        tuned=_tuned(tauavg, FEW),
+        tuned=_tuned(tauavg, EFFECTIVE_DELAY),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit(
                 "bsp-nonconvex",
@@ -269,12 +338,13 @@ DELAY_THEOREMS = (
         measure=Measure.GRADSQ_X,
         statement="x_{t+1} = x_t - gam C(g(x_{t - tau_t})): the server applies each message on "
         "arrival; C is unbiased.",
-        assumes=ONE_GRADIENT | {Assumption.DELAYS, Assumption.FAITHFUL},
+        # FAITHFUL: the compressor is unbiased.
+        assumes=ASSUMPTIONS | {Assumption.DELAYS, Assumption.FAITHFUL},
         conditions=(gam * L * (1 + omega) + 2 * gam**2 * L**2 * (taumax + omega) * tauC <= 1,),
-        bound=START + gam * L * (1 + 2 * gam * L * tauavg) * (1 + omega) * sigma2,
+        bound=INITIAL_TERM + gam * L * (1 + 2 * gam * L * tauavg) * (1 + omega) * sigma2,
         derive=quantized,
         setting=SERVER.but(**UNBIASED),
-        tuned=_tuned(tauavg, FEW_LOSSY, 1 + omega),
+        tuned=_tuned(tauavg, COMPRESSED_DELAY, 1 + omega),
         limits=(
             Limit("asgd-nonconvex", {omega: ZERO}),
             Limit(
@@ -291,12 +361,12 @@ DELAY_THEOREMS = (
         measure=Measure.GRADSQ_X,
         statement=f"{ONE_BY_ONE}; each of the Pw workers waits if it is more than s clocks ahead "
         "of the slowest.",
-        assumes=ONE_GRADIENT | {Assumption.GATE},
+        assumes=ASSUMPTIONS | {Assumption.GATE},  # GATE: the staleness bound of SSP is enforced
         conditions=(gam * L + 2 * gam**2 * L**2 * (2 * s + 1) * (Pw - 1) ** 2 <= 1,),
-        bound=START + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * (Pw - 1),
+        bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * (Pw - 1),
         derive=stale,
         setting=SERVER,
-        tuned=_tuned(Pw - 1, STALE),
+        tuned=_tuned(Pw - 1, SSP_DELAY),
         limits=(
             Limit(
                 "asgd-nonconvex",
@@ -314,20 +384,21 @@ def with_feedback(proof: Proof) -> sp.Expr:
 
     Each residual satisfies |e| <= phi gam sqrt(G2).
     """
-    g, g_bound = steepness(proof)  # |g| <= sqrt(G2)
+    g, g_bound = steepness(proof)
     p, e, error, r = (whole(name) for name in ("p", "e", "e'", "r"))
     claim = proof.root(proof.axiom("contraction", p, error))
     claim = proof.substitute(claim, proof.axiom("minkowski", p, gam * g + e), norm(p))
     claim = proof.substitute(claim, g_bound, norm(g))
     e_bound = unroll(proof, claim, norm(e), norm(error), ZERO, forever=True)
 
-    w, total, one = Vector.mean("w"), Vector.mean("E"), whole("e_j")
-    residuals = accumulated(proof, "E", one, transfer(proof, norm(error), e_bound, norm(one)), Pw)
+    w, total, e_j = Vector.mean("w"), Vector.mean("E"), whole("e_j")
+    residuals = accumulated(proof, "E", e_j, transfer(proof, norm(error), e_bound, norm(e_j)), Pw)
     claim = proof.substitute(proof.axiom("minkowski", r, total - w), residuals, norm(total))
     claim = proof.substitute(claim, lag(proof, gam, g_bound), norm(w))
-    far = proof.isolate(claim, norm(r))
-    proof.perturbation = far**2
-    bound = lemmas.perturbed(proof, proof.bounded(sq(r), far**2, "for all t"), sq(r))
+    radius = proof.isolate(claim, norm(r))
+    proof.perturbation = radius**2
+    # perturbed: the descent proof for gradients computed at a bounded distance from v.
+    bound = lemmas.perturbed(proof, proof.bounded(sq(r), radius**2, "for all t"), sq(r))
     return bound.subs(n, ONE)
 
 
@@ -339,8 +410,8 @@ STICH = Source(
     "arXiv:1909.05350; here for bounded gradients, with one residual per worker",
 )
 
-FAR = Pw * PHI + tau  # bound on |y - v|, in units of gam sqrt(G2)
-ALONE = n * sigma2  # cancels the factor 1/n, since gradients are not averaged
+RADIUS = Pw * PHI + tau  # bound on |y - v|, in units of gam sqrt(G2)
+UNAVERAGED_VARIANCE = n * sigma2  # cancels the factor 1/n, since gradients are not averaged
 
 FEEDBACK_THEOREMS = (
     Theorem(
@@ -350,13 +421,14 @@ FEEDBACK_THEOREMS = (
         statement="The server applies each message on arrival: p = gam g(x_{t - tau_t}) + e_i, "
         "x_{t+1} = x_t - C(p), e_i <- p - C(p), i one of Pw workers, tau_t <= tau. Initially e_i "
         "= 0. v = x - sum_i e_i.",
-        assumes=BOUNDED | {Assumption.CONTRACTION, Assumption.LATE},
+        assumes=BOUNDED | {Assumption.CONTRACTION, Assumption.LATE},  # LATE: delays are at most tau
         conditions=(gam * L <= 1,),
-        bound=leading(gam, ALONE) + gam**2 * L**2 * G2 * FAR**2,
+        bound=leading(gam, UNAVERAGED_VARIANCE) + gam**2 * L**2 * G2 * RADIUS**2,
         derive=with_feedback,
         setting=SERVER_FEEDBACK,
-        perturbation=gam**2 * G2 * FAR**2,
-        tuned=replace(tuned(FAR**2, noise=ALONE), rate_n=ZERO),
+        # Bounds the mean squared distance from v at which gradients are computed.
+        perturbation=gam**2 * G2 * RADIUS**2,
+        tuned=replace(tuned(RADIUS**2, noise=UNAVERAGED_VARIANCE), rate_n=ZERO),
         limits=(
             Limit("composition-G", {Pw: ONE}, target={lam: ZERO, mom: ZERO, H: ONE, n: ONE}),
             Limit("bsp-nonconvex", {delta: ONE, tau: ZERO}, Kind.IMPLIED_BY, target={n: ONE}),
@@ -369,6 +441,11 @@ THEOREMS = (*DELAY_THEOREMS, *FEEDBACK_THEOREMS)
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   mean_gradient: |mean exact gradient|^2
+#   noise:         |mean gradient noise|^2
+#   spread:        mean squared distance from v at which gradients are computed
 
 _DEFAULT = bounded_entry("asgd-feedback")
 
@@ -384,9 +461,9 @@ def _delay_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
 
 def _compressed_delay_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """Bound the change of the server model during a delay, including compression errors."""
-    lost, drift = values["omega"], values["tauC"] * average(measured.mean_gradient)
+    variance, drift = values["omega"], values["tauC"] * average(measured.mean_gradient)
     noise = values["tauavg"] * values["sigma2"]
-    added = (values["taumax"] + lost) * drift + (1 + lost) * noise
+    added = (values["taumax"] + variance) * drift + (1 + variance) * noise
     return average(measured.spread), 2 * values["gam"] ** 2 * added
 
 
@@ -398,7 +475,7 @@ def _delays(measured: Measured, values: Values) -> tuple[Floats, float]:
     worst = max(
         max(
             _ratio(one.longest, values["taumax"]),
-            _ratio(one.under_way, values["tauC"]),
+            _ratio(one.under_way, values["tauC"]),  # gradients in flight
             _ratio(one.mean, values["tauavg"]),
         )
         for one in found
@@ -421,7 +498,7 @@ _PLAIN = _delayed_entry("asgd-nonconvex")
 _COMPRESSION = {"perturbation": _compressed_delay_error, "descent": quantized_descent}
 _COMPRESSION |= {"compression": own, "faithful": faithful}
 
-# heard: each step's mean decompressed gradient
+# moves: the direction along which v must step.
 DELAY_ENTRIES = {
     "asgd-nonconvex": _PLAIN,
     "ssp-nonconvex": _delayed_entry("ssp-nonconvex"),
@@ -434,32 +511,35 @@ ENTRIES = DELAY_ENTRIES | FEEDBACK_ENTRIES
 
 # --- Trials ---
 
-NO_GATE = Control("the staleness bound is not enforced", "delays", {"staleness": inf})
-CROWD = Control("6 workers instead of 2", "delays", {"n": 6})
-SERVED = Control("6 asynchronous workers instead of 1", "perturbation", {"n": 6})
+UNBOUNDED_STALENESS = Control("the staleness bound is not enforced", "delays", {"staleness": inf})
+MORE_WORKERS = Control("6 workers instead of 2", "delays", {"n": 6})
+ASYNCHRONOUS = Control("6 asynchronous workers instead of 1", "perturbation", {"n": 6})
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     asp = Trial("asgd-nonconvex", "iso", n=4, T=600, gam=0.015, staleness=inf, seeds=8)
-    # pace: the workers' speed profile
+    # pace: the workers' speed profile.
     slow = replace(asp, problem="nc", T=400, gam=0.018, pace="slow")
     ssp = Trial("ssp-nonconvex", "iso", n=4, T=400, gam=0.1, staleness=1)
-    far = replace(ssp, problem="nc", n=2, T=200, gam=0.15, staleness=3, pace="slow")
-    quiet = replace(ssp, options={"sigma2": 0.0}, seeds=2)
-    one = Trial("bsp-nonconvex", "iso", 1, 600, 0.2, {"radius": 0.3}, staleness=inf, seeds=8)
+    very_stale = replace(ssp, problem="nc", n=2, T=200, gam=0.15, staleness=3, pace="slow")
+    noiseless = replace(ssp, options={"sigma2": 0.0}, seeds=2)
+    # radius: |x_0 - x*|.
+    single_worker = Trial(
+        "bsp-nonconvex", "iso", 1, 600, 0.2, {"radius": 0.3}, staleness=inf, seeds=8
+    )
     return [
         asp,
-        *broken_by(replace(asp, n=2), CROWD)[1:],
+        *broken_by(replace(asp, n=2), MORE_WORKERS)[1:],
         *broken_by(replace(asp, options={"d": 100}), FROZEN)[1:],
         *broken_by(asp, TOO_FAR, gam=0.02)[1:],
         slow,
         ssp,
-        *broken_by(replace(ssp, T=200, staleness=0, pace="slow"), NO_GATE)[1:],
+        *broken_by(replace(ssp, T=200, staleness=0, pace="slow"), UNBOUNDED_STALENESS)[1:],
         *broken_by(ssp, TOO_FAR, gam=0.15)[1:],
-        far,
-        *broken_by(quiet, LONG),
-        *broken_by(one, SERVED)[1:],
+        very_stale,
+        *broken_by(noiseless, LONG),
+        *broken_by(single_worker, ASYNCHRONOUS)[1:],
         *_compressed_trials(),
         *_feedback_trials(),
     ]
@@ -467,16 +547,17 @@ def trials() -> list[Trial]:
 
 def _compressed_trials() -> list[Trial]:
     """Return the trials with random-k and QSGD."""
-    mask = Trial("asgd-quant", "iso", n=4, T=400, gam=0.08, staleness=1, seeds=8)
-    mask = replace(mask, compressor="randk", k=5, memory=0)
-    free = replace(mask, problem="nc", staleness=inf, gam=0.015, compressor="qsgd", k=1)
+    randk = Trial("asgd-quant", "iso", n=4, T=400, gam=0.08, staleness=1, seeds=8)
+    randk = replace(randk, compressor="randk", k=5, memory=0)  # memory=0: no error feedback
+    # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
+    asp_qsgd = replace(randk, problem="nc", staleness=inf, gam=0.015, compressor="qsgd", k=1)
     return [
-        *broken_by(mask, FEWER),
-        *broken_by(replace(mask, k=2, gam=0.06), BIASED)[1:],
-        *broken_by(replace(mask, n=2, T=240), CROWD)[1:],
-        *broken_by(replace(mask, staleness=0, T=200, pace="slow"), NO_GATE)[1:],
-        *broken_by(mask, TOO_FAR, gam=0.12)[1:],
-        free,
+        *broken_by(randk, FEWER),
+        *broken_by(replace(randk, k=2, gam=0.06), BIASED)[1:],
+        *broken_by(replace(randk, n=2, T=240), MORE_WORKERS)[1:],
+        *broken_by(replace(randk, staleness=0, T=200, pace="slow"), UNBOUNDED_STALENESS)[1:],
+        *broken_by(randk, TOO_FAR, gam=0.12)[1:],
+        asp_qsgd,
     ]
 
 
@@ -485,7 +566,7 @@ def _feedback_trials() -> list[Trial]:
     top = Trial("asgd-feedback", "nc", n=4, T=200, gam=0.02, staleness=1, compressor="topk", k=5)
     return [
         *broken_by(top, FORGETS, TWICE),
-        *broken_by(replace(top, staleness=0, pace="slow"), NO_GATE)[1:],
+        *broken_by(replace(top, staleness=0, pace="slow"), UNBOUNDED_STALENESS)[1:],
         *broken_by(top, TOO_FAR, gam=1.5)[1:],
         replace(top, n=2, options={"d": 2, "sigma2": 0.1}, k=1),
     ]
@@ -493,14 +574,15 @@ def _feedback_trials() -> list[Trial]:
 
 # --- Rates ---
 
-RATE_TURNS = replace(RATE_ISO, staleness=np.inf, pace="even", seeds=1)  # round robin: exact moments
-RATE_ROUNDED = replace(RATE_TURNS, options={"d": 2, "radius": 0.3, "sigma2": 0.2}, T=2000, seeds=12)
-RATE_ROUNDED = replace(RATE_ROUNDED, compressor="randk", k=1, memory=0)
-RATE_DEBTS = replace(RATE_ROUNDED, problem="nc", T=4000, memory=1, compressor="topk", k=3, seeds=8)
-RATE_DEBTS = replace(RATE_DEBTS, options={"d": 4, "radius": 0.3, "sigma2": 1.5})
+RATE_ASYNC = replace(RATE_ISO, staleness=np.inf, pace="even", seeds=1)  # round robin: exact moments
+RATE_RANDK = replace(RATE_ASYNC, options={"d": 2, "radius": 0.3, "sigma2": 0.2}, T=2000, seeds=12)
+RATE_RANDK = replace(RATE_RANDK, compressor="randk", k=1, memory=0)
+RATE_TOPK = replace(RATE_RANDK, problem="nc", T=4000, memory=1, compressor="topk", k=3, seeds=8)
+RATE_TOPK = replace(RATE_TOPK, options={"d": 4, "radius": 0.3, "sigma2": 1.5})
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "asgd-nonconvex": (RATE_TURNS, RATE_LONG, RATE_WIDE),
-    "asgd-quant": (RATE_ROUNDED, RATE_SHORT, RATE_WIDE[:3]),
-    "asgd-feedback": (RATE_DEBTS, RATE_LONG[:3], RATE_WIDE[:3]),
-    "ssp-nonconvex": (replace(RATE_TURNS, staleness=1), RATE_LONG, RATE_WIDE),
+    "asgd-nonconvex": (RATE_ASYNC, RATE_LONG, RATE_WIDE),
+    "asgd-quant": (RATE_RANDK, RATE_SHORT, RATE_WIDE[:3]),
+    "asgd-feedback": (RATE_TOPK, RATE_LONG[:3], RATE_WIDE[:3]),
+    "ssp-nonconvex": (replace(RATE_ASYNC, staleness=1), RATE_LONG, RATE_WIDE),
 }

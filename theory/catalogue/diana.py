@@ -1,4 +1,4 @@
-"""DIANA: unbiased compression of the difference between a gradient and a learned shift h_i.
+"""Convergence of DIANA: unbiased compression of a gradient minus a learned shift h_i.
 
 Per-step inequalities, with a = 1 / (1 + omega) and D_t = (1/n) sum_i |h_i - grad f_i(x*)|^2:
 
@@ -7,8 +7,20 @@ descent       e_{t+1} <= (1 - gam mu) e_t - 2 gam (f(x_t) - f*) + gam^2 |m|^2
 perturbation  a avg D_t <= D_0 / T + a (avg (1/n) sum |grad f_i(x_t) - grad f_i(x*)|^2 + sigma2)
 compression   the compression variance is proportional to |g_i - h_i|^2, not to |g_i|^2
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity | zs heterogeneity at x* |
-         R2 = |x0 - x*|^2 | omega relative variance of an unbiased compressor
+Notation:
+    n, T:   numbers of workers and of steps
+    gam:    step size
+    L, mu:  smoothness and strong convexity constants
+    R2:     |x_0 - x*|^2
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    zs:     heterogeneity at the minimizer: mean_i |grad f_i(x*)|^2
+    omega:  variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
+    v:      the model x, which all workers share
+    e_t:    |x_t - x*|^2
+    m:      the mean of the exact gradients
+    q:      the compression error
+    u':     the value of u after the step
 
 Test problems: iso (isotropic quadratic), heta (quadratics with different curvatures).
 """
@@ -20,25 +32,60 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.catalogue.unbiased import faithful, own
+from theory.catalogue.unbiased import (
+    faithful,  # checks that the compressor is unbiased
+    own,  # checks that averaging divides the compression variance by n
+)
 from theory.empirical.grids import RATE_MASK, RATE_SHORT, RATE_WIDE, Rates
-from theory.empirical.inequalities import Values, average, entry, heard, last
+from theory.empirical.inequalities import (
+    Values,
+    average,  # over the steps
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    heard,  # each step's mean decompressed gradient
+    last,  # |v_T - x*|^2
+)
 from theory.empirical.measured import Measured
-from theory.empirical.trial import BENT, BIASED, SHARED, TOO_FAR, Control, Trial, broken_by
+from theory.empirical.trial import (
+    BENT,  # problem options: no noise, base curvatures from 0.5 to 1
+    BIASED,  # fault: top-k, which is biased, replaces random-k
+    SHARED,  # fault: all workers draw the same noise
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
 from theory.proof import lemmas
-from theory.proof.bounds import component, whole
+from theory.proof.bounds import (
+    component,  # bounds one term of a bounded Lyapunov function
+    whole,  # one vector per worker, not split into mean and deviation
+)
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import LOSS, LOSSES, NOISE, F, sq
-from theory.proof.lyapunov import potential
+from theory.proof.forms import (
+    Claim,  # an inequality or equality in a proof
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+    inner,
+)
+from theory.proof.lemmas import (
+    LOSS,  # the mean compression error over workers
+    LOSSES,  # the workers' compression errors q_i
+    NOISE,  # the gradient noise xi
+    F,  # the optimality gap f - f*
+    sq,  # squared norm
+)
+from theory.proof.lyapunov import potential  # defines a Lyapunov function as a weighted sum
 from theory.proof.rules import unroll
 from theory.proof.runs import Array, Run
 from theory.proof.setting import (
     SGD,
-    UNBIASED,
+    UNBIASED,  # selects QSGD without error feedback
     Meaning,
 )
-from theory.proof.tuning import below, forgetting, log_step
+from theory.proof.tuning import (
+    below,  # replaces a bound by a provably larger one
+    forgetting,  # the factor by which |x - x*|^2 must shrink to reach the noise level
+    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
+)
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -50,22 +97,24 @@ n, T, gam, L, mu = (symbol(x) for x in ("n", "T", "gam", "L", "mu"))
 omega, R2, sigma2, zs = (symbol(x) for x in ("omega", "R2", "sigma2", "zs"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
+# `star` is x*; `y` is the points where gradients are computed; `exact` is the noise-free gradients.
 
 
-def _shifts(r: Run) -> Array:
+def _shifts(run: Run) -> Array:
     """Return the shifts h_i, from the messages of earlier steps."""
-    return r.iterate(
-        np.zeros(r.y.shape[1:]), lambda h, t: h + r.trial.refers * (r.decompressed[t] - h)
+    return run.iterate(
+        np.zeros(run.y.shape[1:]), lambda h, t: h + run.trial.refers * (run.decompressed[t] - h)
     )
 
 
 SETTING = SGD.but(
     "omega",
     names={
-        "u": Meaning("grad f_i(x) - grad f_i(x*)", lambda r: r.exact - r.gradients(r.star)),
+        "u": Meaning("grad f_i(x) - grad f_i(x*)", lambda run: run.exact - run.gradients(run.star)),
         "d": Meaning(
             "h_i - grad f_i(x*), the error of the shifts",
-            lambda r: _shifts(r) - r.gradients(r.star),
+            lambda run: _shifts(run) - run.gradients(run.star),
         ),
     },
     **UNBIASED,
@@ -73,28 +122,37 @@ SETTING = SGD.but(
 
 # --- Theorems and proofs ---
 
-LOST, X_NEXT, WRONG, WRONG_NEXT = Scalar("Var q"), Scalar("X'"), Scalar("D"), Scalar("D'")
+Q_VARIANCE, X_NEXT, SHIFT_ERROR, SHIFT_ERROR_NEXT = (
+    Scalar("Var q"),
+    Scalar("X'"),
+    Scalar("D"),
+    Scalar("D'"),
+)
 z, u, d = Vector.mean("z"), Vector.stack("u"), Vector.stack("d")
-SHARE, ONE = 1 / (1 + omega), sp.Integer(1)
+SHIFT_STEP, ONE = 1 / (1 + omega), sp.Integer(1)
 
 
 def _compression_error(proof: Proof, claim: Claim) -> Claim:
     """Bound the compression variance by omega |g_i - h_i|^2, g_i - h_i = u_i - d_i + xi_i."""
-    upper = lemmas.drop_noise(proof, proof.axiom("relative_loss", u - d + NOISE, LOST))
-    return proof.substitute(claim, lemmas.stack_noise(proof, upper), LOST)
+    # relative_loss: the compression variance is at most omega |input|^2.
+    upper = lemmas.drop_noise(proof, proof.axiom("relative_loss", u - d + NOISE, Q_VARIANCE))
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
+    return proof.substitute(claim, lemmas.stack_noise(proof, upper), Q_VARIANCE)
 
 
 def _shift_error(proof: Proof, claim: Claim) -> Claim:
     """Substitute D = (1/n) sum_i |d_i|^2."""
-    total = proof.define(WRONG, d.part("mean"), d.part("deviation"))
+    total = proof.define(SHIFT_ERROR, d.part("mean"), d.part("deviation"))
     return proof.substitute(claim, total, sq(d.part("mean")))
 
 
 def _model_step(proof: Proof) -> Claim:
     """Bound |z|^2 after a step along the mean gradient plus noise and compression error."""
     claim = proof.define(X_NEXT, z - gam * (u.part("mean") + NOISE.part("mean") + LOSS))
+    # drop_loss removes cross terms with the compression error, which has zero mean.
     claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, lemmas.drop_loss(proof, claim)))
-    claim = proof.substitute(claim, proof.axiom("own_losses", LOSS, LOST), sq(LOSS))
+    # own_losses: averaging independent compression errors divides their variance by n.
+    claim = proof.substitute(claim, proof.axiom("own_losses", LOSS, Q_VARIANCE), sq(LOSS))
     claim = _compression_error(proof, claim)
     (cross,) = inner(u.part("mean"), d.part("mean")).terms
     return _shift_error(proof, proof.substitute(claim, proof.axiom("young", u, -d, ONE), cross))
@@ -102,10 +160,10 @@ def _model_step(proof: Proof) -> Claim:
 
 def _shift_step(proof: Proof) -> Claim:
     """Bound the shift update: D' <= (1 - a) D + a (|u|^2 + sigma2), a = 1 / (1 + omega)."""
-    error = d + SHARE * (u - d + NOISE + LOSSES)
-    claim = proof.define(WRONG_NEXT, error.part("mean"), error.part("deviation"))
+    error = d + SHIFT_STEP * (u - d + NOISE + LOSSES)
+    claim = proof.define(SHIFT_ERROR_NEXT, error.part("mean"), error.part("deviation"))
     claim = lemmas.stack_noise(proof, lemmas.drop_noise(proof, lemmas.drop_loss(proof, claim)))
-    claim = proof.substitute(claim, proof.axiom("pythagoras", LOSSES, LOST), sq(LOSS))
+    claim = proof.substitute(claim, proof.axiom("pythagoras", LOSSES, Q_VARIANCE), sq(LOSS))
     return _shift_error(proof, _compression_error(proof, claim))
 
 
@@ -116,7 +174,9 @@ def _absorb_gradients(proof: Proof, claim: Claim) -> Claim:
     claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, ubar, z), cross)
     gap = proof.axiom("smooth_gap_on_average", F, u)
     claim = proof.substitute(claim, gap, rest)
+    # absorb drops a term after proving that its sign allows it.
     claim = proof.substitute(claim, proof.absorb(gap, rest), sq(ubar))
+    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     return proof.absorb(claim, F, at={L: 1 / (gam * (1 + 6 * omega / n))})
 
 
@@ -126,13 +186,14 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     z = x - x*, u_i = grad f_i(x) - grad f_i(x*); the mean of all grad f_i(x*) is 0.
     """
     V, V_NEXT, weight = Scalar("V"), Scalar("V'"), 4 * gam**2 * omega * (1 + omega) / n
-    before = potential(proof, V, {sq(z): ONE, WRONG: weight})
-    after = potential(proof, V_NEXT, {X_NEXT: ONE, WRONG_NEXT: weight})
+    before = potential(proof, V, {sq(z): ONE, SHIFT_ERROR: weight})
+    after = potential(proof, V_NEXT, {X_NEXT: ONE, SHIFT_ERROR_NEXT: weight})
     claim = proof.substitute(after, _model_step(proof), X_NEXT)
-    claim = _absorb_gradients(proof, proof.substitute(claim, _shift_step(proof), WRONG_NEXT))
+    claim = _absorb_gradients(proof, proof.substitute(claim, _shift_step(proof), SHIFT_ERROR_NEXT))
     claim = proof.substitute(claim, before, sq(z))
-    claim = proof.absorb(claim, WRONG, at={mu: SHARE / (2 * gam)})
+    claim = proof.absorb(claim, SHIFT_ERROR, at={mu: SHIFT_STEP / (2 * gam)})
     first = whole("g*")
+    # pull_at_minimum: mean_i |grad f_i(x*)|^2 <= zs.
     heterogeneity = proof.isolate(proof.axiom("pull_at_minimum", first), sq(first))
     reached = unroll(proof, claim, V, V_NEXT, R2 + weight * heterogeneity, forever=True)
     return component(proof, after, V_NEXT, reached, X_NEXT)
@@ -145,10 +206,10 @@ MISHCHENKO = Source(
     "arXiv:1901.09269; here with the constants of its Lyapunov function, for any omega",
 )
 
-NOISE_OF_ALL = (1 + 5 * omega) * sigma2  # variance including compression
-START = 4 * gam**2 * omega * (1 + omega) * zs / n
-K = forgetting(NOISE_OF_ALL)  # the factor by which |x - x*|^2 must shrink
-LONGEST = 1 / (6 * L * (1 + omega))  # a sufficient step size limit
+VARIANCE = (1 + 5 * omega) * sigma2  # variance including compression
+INITIAL_SHIFT_TERM = 4 * gam**2 * omega * (1 + omega) * zs / n
+K = forgetting(VARIANCE)  # the factor by which |x - x*|^2 must shrink
+MAX_STEP = 1 / (6 * L * (1 + omega))  # a sufficient step size limit
 
 THEOREMS = (
     Theorem(
@@ -162,89 +223,100 @@ THEOREMS = (
             {
                 Assumption.EACH_CONVEX,
                 Assumption.STRONGLY_CONVEX,
-                Assumption.FAITHFUL,
-                Assumption.OWN_ERRORS,
-                Assumption.APART_AT_MINIMUM,
+                Assumption.FAITHFUL,  # the compressor is unbiased
+                Assumption.OWN_ERRORS,  # compression errors are independent across workers
+                Assumption.APART_AT_MINIMUM,  # heterogeneity at x* is at most zs
             }
         )
         | INDEPENDENT_NOISE,
         conditions=(gam * L * (1 + 6 * omega / n) <= 1, 2 * gam * mu * (1 + omega) <= 1),
-        bound=(1 - gam * mu) ** T * (R2 + START) + gam * NOISE_OF_ALL / (n * mu),
+        bound=(1 - gam * mu) ** T * (R2 + INITIAL_SHIFT_TERM) + gam * VARIANCE / (n * mu),
         derive=strongly_convex,
         setting=SETTING,
         tuned=Tuned(
             step=sp.log(K) / (mu * T),
-            value=NOISE_OF_ALL * (1 + sp.log(K)) / (n * mu**2 * T)
+            value=VARIANCE * (1 + sp.log(K)) / (n * mu**2 * T)
             + 4 * omega * (1 + omega) * zs * sp.log(K) ** 2 / (n * mu**2 * T**2),
             rate_T=sp.Integer(-1),
             rate_n=sp.Integer(-1),
             compute=log_step(
-                LONGEST,
-                below((1 - gam * mu) ** T * R2 + START + gam * NOISE_OF_ALL / (n * mu)),
-                NOISE_OF_ALL,
+                MAX_STEP,
+                below((1 - gam * mu) ** T * R2 + INITIAL_SHIFT_TERM + gam * VARIANCE / (n * mu)),
+                VARIANCE,
             ),
-            assuming=(K >= 1, sp.log(K) <= LONGEST * mu * T),
+            assuming=(K >= 1, sp.log(K) <= MAX_STEP * mu * T),
         ),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-sc-const", {omega: sp.Integer(0)}, Kind.IMPLIED_BY),),
     ),
 )
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   error:         |v - x*|^2
+#   loss:          f(v) - f*
+#   mean_gradient: |mean exact gradient|^2
+#   words:         the compression statistics
+#   words.lost:    |mean compression error|^2
+#   words.away:    mean_i |grad f_i(x) - grad f_i(x*)|^2
+#   words.astray:  mean_i |h_i - grad f_i(x*)|^2
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     gam, e = values["gam"], measured.error
     left = e[:, 1:] - (1 - gam * values["mu"]) * e[:, :-1] + 2 * gam * measured.loss[:, :-1]
     left = average(left) / gam**2 - average(measured.mean_gradient)
-    # words: the compression statistics; lost: |mean compression error|^2
     return left, values["sigma2"] / values["n"] + average(measured.words.lost)
 
 
 def _reference_sides(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The shifts approach the gradients at x*, up to noise and the gradient change from x* to x."""
     messages, fraction = measured.words, 1 / (1 + values["omega"])
-    forcing = average(messages.away) + values["sigma2"]  # away: mean |grad f_i(x) - grad f_i(x*)|^2
-    # astray: mean |h_i - grad f_i(x*)|^2
+    forcing = average(messages.away) + values["sigma2"]
     return fraction * average(messages.astray), values["zs"] / values["T"] + fraction * forcing
 
 
 _DEFAULT = entry("diana", _descent, last, perturbation=_reference_sides)
 _COMPRESSION = {"compression": own, "faithful": faithful}
 
-# heard: each step's mean decompressed gradient
+# moves: the direction along which v must step.
 ENTRIES = {"diana": replace(_DEFAULT, stages={**_DEFAULT.stages, **_COMPRESSION}, moves=heard)}
 
 
 # --- Trials ---
 
-QUIET = {"zeta2": 1.0, "sigma2": 0.0}
+NOISELESS = {"zeta2": 1.0, "sigma2": 0.0}
 
+# refers: the step size of the estimate that is subtracted before compression; 0 for none.
 NO_SHIFTS = Control("gradients are compressed without shifts", "perturbation", {"refers": 0.0})
-HASTY = Control("the shifts use step size 1", "perturbation", {"refers": 1.0})
+FULL_SHIFT_STEP = Control("the shifts use step size 1", "perturbation", {"refers": 1.0})
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
-    mask = Trial("diana", "iso", 4, 100, 0.1, {"zeta2": 1.0}, compressor="randk", k=6)
-    # refers: the reference vector's step size, 0 if there is none
-    mask = replace(mask, memory=0, refers=0.6)
-    few = replace(mask, k=2, gam=0.05, refers=0.2)
-    levels = replace(mask, options={"zeta2": 1.0, "d": 4}, compressor="qsgd", k=1, refers=0.5)
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
+    randk = Trial("diana", "iso", 4, 100, 0.1, {"zeta2": 1.0}, compressor="randk", k=6)
+    randk = replace(randk, memory=0, refers=0.6)  # memory=0: no error feedback
+    rand2 = replace(randk, k=2, gam=0.05, refers=0.2)
+    # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
+    qsgd = replace(randk, options={"zeta2": 1.0, "d": 4}, compressor="qsgd", k=1, refers=0.5)
     return [
-        *broken_by(mask, SHARED, HASTY),
-        *broken_by(replace(mask, options=QUIET), NO_SHIFTS),
-        *broken_by(few, BIASED)[1:],
-        *broken_by(mask, TOO_FAR, gam=0.4)[1:],
-        levels,
-        replace(mask, problem="heta", options=BENT, gam=0.05, k=3, refers=0.5),
+        *broken_by(randk, SHARED, FULL_SHIFT_STEP),
+        *broken_by(replace(randk, options=NOISELESS), NO_SHIFTS),
+        *broken_by(rand2, BIASED)[1:],
+        *broken_by(randk, TOO_FAR, gam=0.4)[1:],
+        qsgd,
+        replace(randk, problem="heta", options=BENT, gam=0.05, k=3, refers=0.5),
     ]
 
 
 # --- Rates ---
 
 RATE_SHIFTS = replace(RATE_MASK, T=1000, refers=0.5, seeds=100)
+# radius: |x_0 - x*|.
 RATE_SHIFTS = replace(RATE_SHIFTS, options={"d": 2, "radius": 3.0, "sigma2": 0.1, "zeta2": 0.1})
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "diana": (RATE_SHIFTS, RATE_SHORT, RATE_WIDE[:4]),
 }

@@ -1,4 +1,4 @@
-"""EF21: workers compress the difference between their gradient and a running estimate c_i.
+"""Convergence of EF21: workers compress their gradient minus a running estimate c_i.
 
 Per-step inequalities, with G_t = (1/n) sum |c_i - g_i|^2:
 
@@ -9,8 +9,21 @@ perturbation  theta avg G_t <= G_0 / T + (1 - delta)/theta Ltil^2 avg |x_{t+1} -
 
 The theorem writes h_i for c_i. The trials have no noise, so all seeds give the same run.
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
-         G0 initial squared error of the gradient estimates | Ltil mean-square smoothness
+Notation:
+    T:      number of steps
+    gam:    step size
+    L:      smoothness constant
+    Ltil:   mean-square smoothness constant of the f_i
+    Delta:  f(x_0) - f*
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    G0:     initial squared error of the gradient estimates
+    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
+    theta:  1 - sqrt(1 - delta)
+    v:      the model x, which all workers share
+    m:      the mean of the exact gradients
+    A:      the average of |grad f(x_t)|^2
+    u':     the value of u after the step
 
 Test problems: spec (quadratic with a given spectrum), het (quadratic with shifted worker minima),
 nc (nonconvex).
@@ -24,22 +37,45 @@ import numpy as np
 import sympy as sp
 
 from theory.empirical.grids import RATE_FEEDBACK, RATE_SHORT, RATE_WIDE, Rates
-from theory.empirical.inequalities import Values, average, entry, gradient, heard
+from theory.empirical.inequalities import (
+    Values,
+    average,  # over the steps
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    gradient,  # average of |grad f(v)|^2
+    heard,  # each step's mean decompressed gradient
+)
 from theory.empirical.measured import Measured
-from theory.empirical.trial import FLAT, TOO_FAR, Control, Trial, broken_by
+from theory.empirical.trial import (
+    FLAT,  # Hessian eigenvalues from 0.1 to 1
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
 from theory.proof.derivation import Proof
-from theory.proof.forms import Scalar, Vector, inner
-from theory.proof.lemmas import F_NEXT, F, sq
-from theory.proof.lyapunov import potential, step
+from theory.proof.forms import (
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+    inner,
+)
+from theory.proof.lemmas import (
+    F_NEXT,  # the optimality gap after the step
+    F,  # the optimality gap f - f*
+    sq,  # squared norm
+)
+from theory.proof.lyapunov import (
+    potential,  # defines a Lyapunov function as a weighted sum
+    step,  # combines the one-step inequalities of its terms
+)
 from theory.proof.rules import telescope
-from theory.proof.runs import later
+from theory.proof.runs import later  # the value one step later
 from theory.proof.setting import (
-    NAMES,
+    NAMES,  # the names that most proofs use
     TOP_K,
     Meaning,
     Setting,
 )
-from theory.proof.tuning import longest_step
+from theory.proof.tuning import longest_step  # tunes a bound that decreases with gam
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -51,23 +87,28 @@ T, gam, L, Ltil, delta = (symbol(x) for x in ("T", "gam", "L", "Ltil", "delta"))
 Delta, G0, theta, sigma2 = (symbol(x) for x in ("Delta", "G0", "theta", "sigma2"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
+# `exact` is the noise-free gradients; `errors` is the compression errors.
 
 SETTING = Setting(NAMES).but(
     names={
-        "s": Meaning("the gradient estimates h_i", lambda r: r.decompressed),
-        "d": Meaning("h_i - grad f_i(x), the error of the estimates", lambda r: r.errors),
-        "d'": Meaning("d at the next step", lambda r: later(r.errors)),
-        "u": Meaning("the change of grad f_i(x) in the step", lambda r: later(r.exact) - r.exact),
+        "s": Meaning("the gradient estimates h_i", lambda run: run.decompressed),
+        "d": Meaning("h_i - grad f_i(x), the error of the estimates", lambda run: run.errors),
+        "d'": Meaning("d at the next step", lambda run: later(run.errors)),
+        "u": Meaning(
+            "the change of grad f_i(x) in the step", lambda run: later(run.exact) - run.exact
+        ),
     },
+    # refers: the step size of the estimate that is subtracted before compression; 0 for none.
     refers=1.0,
     **TOP_K,
 )
 
 # --- Theorems and proofs ---
 
-LEFT = sp.sqrt(1 - delta)  # contraction of the error per message, for a fixed gradient
-STALE = LEFT / (1 - LEFT)
-c = sp.Symbol("c", positive=True)  # 1 / LEFT - 1
+DECAY = sp.sqrt(1 - delta)  # contraction of the error per message, for a fixed gradient
+DECAY_SUM = DECAY / (1 - DECAY)
+c = sp.Symbol("c", positive=True)  # 1 / DECAY - 1
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
@@ -81,10 +122,12 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
     f_claim = proof.axiom("descent", F, F_NEXT, h, -gam * s)
     (cross,) = inner(h, s).terms
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
     f_claim = proof.substitute(f_claim, proof.define(mean_error, s - h), cross)
     f_claim = proof.substitute(f_claim, proof.define(mean_error, d.part("mean")), mean_error)
     total = proof.define(G, d.part("mean"), d.part("deviation"))
     f_claim = proof.substitute(f_claim, total, sq(d.part("mean")))
+    # absorb drops a term after proving that its sign allows it.
     f_claim = proof.absorb(f_claim, sq(d.part("deviation")))
 
     error = Vector.stack("d'")
@@ -92,17 +135,18 @@ def nonconvex(proof: Proof) -> sp.Expr:
     after = proof.define(G_next, error.part("mean"), error.part("deviation"))
     g_claim = proof.substitute(g_claim, after, sq(error.part("mean")))
     (cross,) = inner(d.part("mean"), u.part("mean")).terms
-    g_claim = proof.substitute(g_claim, proof.axiom("young", d, -u, 1 / LEFT - 1), cross)
+    g_claim = proof.substitute(g_claim, proof.axiom("young", d, -u, 1 / DECAY - 1), cross)
     g_claim = proof.substitute(g_claim, total, sq(d.part("mean")))
     change = proof.axiom("smooth_on_average", u, gam * s)
     g_claim = proof.substitute(g_claim, change, sq(u.part("mean")))
 
-    weight = gam / (2 * (1 - LEFT))
+    weight = gam / (2 * (1 - DECAY))
     V, V_NEXT = Scalar("V"), Scalar("V'")
     before = potential(proof, V, {F: sp.Integer(1), G: weight})
     then = potential(proof, V_NEXT, {F_NEXT: sp.Integer(1), G_next: weight})
     claim = step(proof, before, then, F, (f_claim, F_NEXT), (g_claim, G_next))
-    claim = proof.absorb(claim, sq(s), at={L: (1 - (gam * Ltil * STALE) ** 2) / gam})
+    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
+    claim = proof.absorb(claim, sq(s), at={L: (1 - (gam * Ltil * DECAY_SUM) ** 2) / gam})
     claim = telescope(proof, claim, V, V_NEXT, Delta + weight * G0)
     return proof.isolate(claim, sq(h))
 
@@ -125,36 +169,46 @@ THEOREMS = (
         assumes=frozenset(
             {Assumption.SMOOTH, Assumption.SMOOTH_ON_AVERAGE, Assumption.CONTRACTION}
         ),
-        conditions=(gam * L + (gam * Ltil * STALE) ** 2 <= 1,),
+        conditions=(gam * L + (gam * Ltil * DECAY_SUM) ** 2 <= 1,),
         bound=2 * Delta / (gam * T) + G0 / (theta * T),
-        where={theta: 1 - LEFT},
+        where={theta: 1 - DECAY},
         derive=nonconvex,
         setting=SETTING,
         tuned=Tuned(
-            step=1 / (L + Ltil * STALE),
-            value=2 * Delta * (L + Ltil * STALE) / T + G0 / ((1 - LEFT) * T),
+            step=1 / (L + Ltil * DECAY_SUM),
+            value=2 * Delta * (L + Ltil * DECAY_SUM) / T + G0 / ((1 - DECAY) * T),
             rate_T=sp.Integer(-1),
             rate_n=sp.Integer(0),
-            compute=longest_step(1 / (L + Ltil * STALE), {delta: 1 - 1 / (1 + c) ** 2}),
+            compute=longest_step(1 / (L + Ltil * DECAY_SUM), {delta: 1 - 1 / (1 + c) ** 2}),
         ),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {delta: 1, G0: 0}, Kind.IMPLIED_BY, target={sigma2: 0}),),
     ),
 )
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   loss:              f(v) - f*
+#   gradient:          |grad f(v)|^2
+#   words:             the compression statistics
+#   words.wrong:       mean_i |compression error|^2
+#   words.news:        mean_i |gradient - its previous estimate|^2
+#   words.heard:       |update direction|^2
+#   words.heard_wrong: |update direction - mean gradient|^2
+#   words.change:      mean_i |change of grad f_i in the step|^2
 
 
 def _contraction(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """Each message contracts the error of the gradient estimates."""
-    messages = measured.words  # words: the compression statistics
-    # wrong: mean |compression error|^2; news: mean |gradient - its previous estimate|^2
+    messages = measured.words
     return average(messages.wrong), (1 - values["delta"]) * average(messages.news)
 
 
 def _squared_step(measured: Measured, values: Values) -> Floats:
     """Return the sum of |x_{t+1} - x_t|^2 over all steps but the last, divided by T."""
-    direction = measured.words.heard.copy()  # heard: |update direction|^2
+    direction = measured.words.heard.copy()
     direction[:, -1] = 0
     return values["gam"] ** 2 * average(direction)
 
@@ -169,23 +223,23 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     messages, gam = measured.words, values["gam"]
     left = average(measured.gradient) + (1 - gam * values["L"]) * average(messages.heard)
     decrease = measured.loss[:, 0] - measured.loss[:, -1]
-    # heard_wrong: |update direction - mean gradient|^2
     return left, 2 * decrease / (gam * values["T"]) + average(messages.heard_wrong)
 
 
-def _lemma(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _estimate_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """G contracts by 1 - theta, plus a term for the change of the gradients."""
     theta = 1 - np.sqrt(1 - values["delta"])
     grown = (1 - values["delta"]) / theta * values["Ltil"] ** 2 * _squared_step(measured, values)
     return theta * average(measured.words.wrong), values["G0"] / values["T"] + grown
 
 
-_DEFAULT = entry("ef21", _descent, gradient, perturbation=_lemma)
+_DEFAULT = entry("ef21", _descent, gradient, perturbation=_estimate_error)
 
 ENTRIES = {
     "ef21": replace(
         _DEFAULT,
         stages={**_DEFAULT.stages, "smoothness": _smoothness, "contraction": _contraction},
+        # moves: the direction along which v must step.
         moves=heard,  # each step's mean decompressed gradient
     )
 }
@@ -193,23 +247,23 @@ ENTRIES = {
 
 # --- Trials ---
 
-LOUD = Control("top-5 is scaled by 2.5", "contraction", {"compressor": "loud"})
-DIRECT = Control(
+OVERSCALED = Control("top-5 is scaled by 2.5", "contraction", {"compressor": "loud"})
+# memory=0: no error feedback.
+NO_ESTIMATES = Control(
     "the gradient estimates are discarded", "contraction", {"refers": 0.0, "memory": 0}
 )
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     top = Trial("ef21", "nc", n=4, T=200, gam=0.25, compressor="topk", k=5, seeds=2)
-    # refers: the reference vector's step size, 0 if there is none
     top = replace(top, options={"sigma2": 0.0, "zeta2": 1.0}, refers=1.0)
     flat = {"sigma2": 0.0, "zeta2": 1.0, "spectrum": FLAT}
     sign = replace(top, problem="spec", options=flat, compressor="sign", k=0, gam=0.05)
     het = replace(top, problem="het", options={"sigma2": 0.0, "zeta2": 0.5}, k=2, gam=0.1)
     return [
-        *broken_by(top, DIRECT),
-        *broken_by(replace(top, T=20), LOUD)[1:],
+        *broken_by(top, NO_ESTIMATES),
+        *broken_by(replace(top, T=20), OVERSCALED)[1:],
         *broken_by(top, TOO_FAR, gam=10.0)[1:],
         sign,
         het,
@@ -218,8 +272,9 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
-RATE_QUIET = {"d": 4, "sigma2": 0.0, "zeta2": 0.1}
-RATE_NEWS = replace(RATE_FEEDBACK, options=RATE_QUIET, refers=1.0, seeds=1)
+NOISELESS = {"d": 4, "sigma2": 0.0, "zeta2": 0.1}
+RATE_EF21 = replace(RATE_FEEDBACK, options=NOISELESS, refers=1.0, seeds=1)
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "ef21": (RATE_NEWS, RATE_SHORT, RATE_WIDE[1:4]),
+    "ef21": (RATE_EF21, RATE_SHORT, RATE_WIDE[1:4]),
 }

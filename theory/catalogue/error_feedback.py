@@ -1,4 +1,4 @@
-"""Error feedback: the compression error is kept as a residual and added to the next update.
+"""Convergence with error feedback: the compression error (residual) is added to the next update.
 
 The proofs follow the virtual iterate v = x - mean e, where e_i is the residual of worker i. It
 takes uncompressed SGD steps with gradients computed at x.
@@ -10,8 +10,19 @@ ef-sgd-convex  e_{t+1} <= e_t - 2 gam (f(x_t) - f*) - (gam/(2 L) - gam^2) |grad 
 ef-sgd-sc      e_{t+1} <= (1 - gam mu) e_t - (gam/L - gam^2) |grad f(x_t)|^2
                           + gam L |mean e|^2 + gam^2 sigma2 / n
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
-         R2 = |x0 - x*|^2
+Notation:
+    n, T:   numbers of workers and of steps
+    gam:    step size
+    L, mu:  smoothness and strong convexity constants
+    Delta:  f(x_0) - f*
+    R2:     |x_0 - x*|^2
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
+    h:      grad f(x)
+    p:      the compressor input
+    ebar:   the mean residual
+    u':     the value of u after the step
 
 Test problems: iso (isotropic quadratic), spec (quadratic with a given spectrum), het (quadratic
 with shifted worker minima), nc (nonconvex).
@@ -27,43 +38,60 @@ import sympy as sp
 
 from theory.empirical.grids import RATE_FEEDBACK, RATE_SHORT, RATE_WIDE, Rates
 from theory.empirical.inequalities import (
-    Entry,
-    Sides,
+    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Sides,  # the type of a check
     Values,
-    average,
-    entry,
-    gradient_at_x,
-    last,
-    master,
+    average,  # over the steps
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    gradient_at_x,  # average of |grad f(x)|^2
+    last,  # |v_T - x*|^2
+    master,  # checks the descent lemma, summed over t
 )
 from theory.empirical.measured import Measured
 from theory.empirical.trial import (
-    COARSE,
-    FLAT,
-    FORGETS,
-    FROZEN,
-    SHARED,
-    TOO_FAR,
-    TWICE,
-    Trial,
-    broken_by,
+    COARSE,  # fault: top-1 replaces top-5
+    FLAT,  # Hessian eigenvalues from 0.1 to 1
+    FORGETS,  # fault: the residual is discarded
+    FROZEN,  # fault: every step draws the same noise
+    SHARED,  # fault: all workers draw the same noise
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    TWICE,  # fault: the residual is added twice
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
 )
 from theory.proof import lemmas
-from theory.proof.bounds import component
+from theory.proof.bounds import component  # bounds one term of a bounded Lyapunov function
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import NOISE, F, sq
-from theory.proof.lyapunov import potential, step
+from theory.proof.forms import (
+    Claim,  # an inequality or equality in a proof
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+    inner,
+)
+from theory.proof.lemmas import (
+    NOISE,  # the gradient noise xi
+    F,  # the optimality gap f - f*
+    sq,  # squared norm
+)
+from theory.proof.lyapunov import (
+    potential,  # defines a Lyapunov function as a weighted sum
+    step,  # combines the one-step inequalities of its terms
+)
 from theory.proof.rules import telescope, unroll
 from theory.proof.setting import (
-    AT_MODEL,
-    NAMES,
+    AT_MODEL,  # names for gradients at x instead of v
+    NAMES,  # the names that most proofs use
     SGD,
     TOP_K,
     Meaning,
     gap_at,
 )
-from theory.proof.tuning import K, enlarge, log_step, power_step
+from theory.proof.tuning import (
+    K,  # the factor by which |x - x*|^2 must shrink to reach the noise level
+    enlarge,  # replaces a part of a bound by a provably larger one
+    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
+    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
+)
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -83,16 +111,21 @@ n, T, gam, L, delta = (symbol(x) for x in ("n", "T", "gam", "L", "delta"))
 Delta, sigma2, zeta2, mu, R2 = (symbol(x) for x in ("Delta", "sigma2", "zeta2", "mu", "R2"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`.
 
 FEEDBACK = SGD.but(
     names=AT_MODEL
     | {
         "z": NAMES["zv"],
-        "u": Meaning("grad f(x) - grad f(v)", lambda r: r.gradient(r.x) - r.gradient(r.v)),
+        "u": Meaning(
+            "grad f(x) - grad f(v)", lambda run: run.gradient(run.x) - run.gradient(run.v)
+        ),
     },
     **TOP_K,
 )
-CONVEX_FEEDBACK = FEEDBACK.but(names={"F": gap_at("f(x) - f*", lambda r: r.x), "F(v)": NAMES["F"]})
+CONVEX_FEEDBACK = FEEDBACK.but(
+    names={"F": gap_at("f(x) - f*", lambda run: run.x), "F(v)": NAMES["F"]}
+)
 
 # --- Theorems and proofs ---
 
@@ -103,15 +136,18 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v = x - mean e, whose update does not involve the compressor."""
     h, e, u, residual = Vector.mean("h"), Vector.stack("e"), Vector.mean("u"), Scalar("E")
     ebar, sent = e.part("mean"), Vector.mean("C(p)")
+    # error_memory bounds the time average of the squared residuals.
     residuals = lemmas.error_memory(proof, h, e, residual)
 
     pushed = ebar + gam * (h + NOISE.part("mean"))
     x_moves, ebar_moves = -sent, pushed - sent - ebar
     claim = lemmas.descent(proof, slope=h - u, step=x_moves - ebar_moves)
     (cross,) = inner(h, u).terms
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, proof.axiom("square", h - u), cross)
     claim = proof.substitute(claim, proof.axiom("smooth", u, ebar), sq(u))
     total = proof.define(residual, ebar, e.part("deviation"))
+    # absorb drops a term after proving that its sign allows it.
     claim = proof.absorb(proof.substitute(claim, total, sq(ebar)), sq(e.part("deviation")))
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
     bound = proof.isolate(proof.substitute(claim, residuals, residual), sq(h))
@@ -148,6 +184,7 @@ NONCONVEX_THEOREMS = (
         bound=BOUND,
         derive=nonconvex,
         setting=FEEDBACK,
+        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=gam**2 * (1 - delta) * (4 * (BOUND + zeta2) / delta**2 + 2 * sigma2 / delta),
         tuned=Tuned(
             step=sp.Min(
@@ -162,6 +199,7 @@ NONCONVEX_THEOREMS = (
             rate_n=-HALF,
             compute=power_step(delta / (4 * L), enlarge((1 / (1 - gam * L - KEPT), sp.Integer(2)))),
         ),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {delta: 1}, Kind.IMPLIED_BY),),
     ),
 )
@@ -199,6 +237,7 @@ def convex(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, residuals, RESIDUAL)
     # The condition holds with equality at this step size.
     max_step = (sp.sqrt(1 + 16 * (1 - delta) / delta**2) - 1) * delta**2 / (16 * L * (1 - delta))
+    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     return proof.isolate(proof.absorb(claim, sq(h), at={gam: max_step}), F)
 
 
@@ -211,6 +250,7 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = proof.substitute(_virtual_step(proof), proof.axiom("descent", F, at_v, h, -ebar), F)
     claim = proof.substitute(claim, proof.axiom("quadratic_growth", at_v, z), at_v)
     claim = _mean_residual(proof, claim)
+    # memory_step bounds the squared residuals after one step.
     residuals = lemmas.memory_step(proof, h, e, RESIDUAL, RESIDUAL_NEXT)
 
     c = 4 * gam * L / delta
@@ -233,8 +273,8 @@ STICH = Source(
     "arXiv:1909.05350; here for n heterogeneous workers, with smaller constants",
 )
 
-ADDED = (1 - delta) * (4 * zeta2 / delta**2 + 2 * sigma2 / delta)
-KEPT_CONVEX = gam**2 * L**2 * (1 - delta) / delta**2
+RESIDUAL_TERM = (1 - delta) * (4 * zeta2 / delta**2 + 2 * sigma2 / delta)
+KEPT_CONVEX = gam**2 * L**2 * (1 - delta) / delta**2  # residual term in the step size conditions
 STATEMENT = (
     "p_i = gam g_i(x) + e_i; e_i <- p_i - C(p_i); x <- x - mean_i C(p_i). Initially e_i = 0. "
 )
@@ -258,18 +298,18 @@ CONVEX_THEOREMS = (
         statement=STATEMENT + "4 gam L <= delta is sufficient.",
         assumes=ASSUMES,
         conditions=(2 * gam * L + 16 * KEPT_CONVEX <= 1,),
-        bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * L * ADDED,
+        bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * L * RESIDUAL_TERM,
         derive=convex,
         setting=CONVEX_FEEDBACK,
         tuned=Tuned(
             step=sp.Min(
                 delta / (4 * L),
                 sp.sqrt(R2 * n / (T * sigma2)),
-                sp.cbrt(R2 / (2 * L * ADDED * T)),
+                sp.cbrt(R2 / (2 * L * RESIDUAL_TERM * T)),
             ),
             value=2 * L * R2 / (delta * T)
             + sp.sqrt(R2 * sigma2 / (n * T))
-            + 2 * sp.cbrt(L * ADDED) * sp.cbrt(R2 / (2 * T)) ** 2,
+            + 2 * sp.cbrt(L * RESIDUAL_TERM) * sp.cbrt(R2 / (2 * T)) ** 2,
             rate_T=-HALF,
             rate_n=-HALF,
             compute=power_step(delta / (4 * L)),
@@ -311,6 +351,15 @@ THEOREMS = (*NONCONVEX_THEOREMS, *CONVEX_THEOREMS)
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   error:         |v - x*|^2
+#   loss_at_x:     f - f* where the gradient is computed
+#   mean_gradient: |mean exact gradient|^2
+#   noise:         |mean gradient noise|^2
+#   spread:        mean squared distance from v at which gradients are computed
+#   kept:          mean_i |residual|^2
+#   pushed:        mean_i |compressor input|^2
 
 
 def contraction(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -367,32 +416,40 @@ ENTRIES = {
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     top = Trial("ef-sgd-nonconvex", "nc", n=4, T=200, gam=0.1, compressor="topk", k=5)
     het = replace(top, options={"zeta2": 0.5}, gam=0.05)
     sign = replace(top, problem="iso", compressor="sign", k=0, gam=0.02)
-    wide = replace(top, options={"d": 100}, k=50)
-    broken = (*broken_by(wide, FROZEN)[1:], *broken_by(sign, FORGETS))
-    seen = replace(top, shown=True)
-    return [*broken_by(top, FORGETS, TWICE, COARSE, SHARED), seen, het, *broken, *_convex_trials()]
+    high_dimensional = replace(top, options={"d": 100}, k=50)
+    broken = (*broken_by(high_dimensional, FROZEN)[1:], *broken_by(sign, FORGETS))
+    # shown: use the delta measured in the run, not the worst case.
+    measured_delta = replace(top, shown=True)
+    return [
+        *broken_by(top, FORGETS, TWICE, COARSE, SHARED),
+        measured_delta,
+        het,
+        *broken,
+        *_convex_trials(),
+    ]
 
 
 def _convex_trials() -> list[Trial]:
     """Return the trials on convex objectives, including heterogeneous ones."""
-    gap = Trial("ef-sgd-convex", "spec", n=4, T=200, gam=0.1, compressor="topk", k=5)
-    far = replace(gap, theorem="ef-sgd-sc", options={"spectrum": FLAT, "zeta2": 0.5})
+    base = Trial("ef-sgd-convex", "spec", n=4, T=200, gam=0.1, compressor="topk", k=5)
+    heterogeneous = replace(base, theorem="ef-sgd-sc", options={"spectrum": FLAT, "zeta2": 0.5})
     return [
-        *broken_by(gap, FORGETS, COARSE, SHARED),
-        *broken_by(gap, TOO_FAR, gam=0.25)[1:],
-        replace(gap, problem="het", gam=0.05, options={"zeta2": 0.5}),
-        *broken_by(far, FORGETS, COARSE, SHARED),
-        *broken_by(far, TOO_FAR, gam=0.3)[1:],
-        replace(far, problem="iso", options={}, compressor="sign", k=0, gam=0.02),
+        *broken_by(base, FORGETS, COARSE, SHARED),
+        *broken_by(base, TOO_FAR, gam=0.25)[1:],
+        replace(base, problem="het", gam=0.05, options={"zeta2": 0.5}),
+        *broken_by(heterogeneous, FORGETS, COARSE, SHARED),
+        *broken_by(heterogeneous, TOO_FAR, gam=0.3)[1:],
+        replace(heterogeneous, problem="iso", options={}, compressor="sign", k=0, gam=0.02),
     ]
 
 
 # --- Rates ---
 
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "ef-sgd-nonconvex": (RATE_FEEDBACK, RATE_SHORT, RATE_WIDE[:4]),
     "ef-sgd-convex": (replace(RATE_FEEDBACK, k=3), RATE_SHORT, RATE_WIDE[:4]),

@@ -5,7 +5,18 @@ Per-step inequalities:
 gd-convex   V_{t+1} <= V_t,  V_t = e_t + 2 s (f(x_t) - f*) + s (s + 1/L)|grad f(x_t)|^2,  s = t gam
 clipped-gd  f(x_{t+1}) <= f(x_t) - gam (1 - gam L/2) <grad f(x_t), k_t>,  k_t the clipped gradient
 
-Notation gam step size | sigma2 gradient variance | Delta = f(x0) - f* | R2 = |x0 - x*|^2
+Notation:
+    T:      number of steps
+    gam:    step size
+    L:      smoothness constant
+    Delta:  f(x_0) - f*
+    R2:     |x_0 - x*|^2
+    sigma2: variance of a worker's stochastic gradient
+    v:      the model x, which all workers share
+    e_t:    |x_t - x*|^2
+    z:      x - x*
+    g, h:   grad f(x)
+    u':     the value of u after the step
 
 Test problems: iso (isotropic quadratic), het (quadratic with shifted worker minima), nc
 (nonconvex).
@@ -18,18 +29,42 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.dynamics.compressed import stepped
-from theory.empirical.inequalities import Values, average, entry, gradients, quiet
+from theory.dynamics.compressed import stepped  # the direction after clipping or taking signs
+from theory.empirical.inequalities import (
+    Values,
+    average,  # over the steps
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    gradients,  # each step's mean gradient
+    quiet,  # checks that there is no noise
+)
 from theory.empirical.measured import Measured, Trajectory
-from theory.empirical.trial import LONG, TOO_FAR, Control, Trial, broken_by
+from theory.empirical.trial import (
+    LONG,  # fault: gradients are 3% too large
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import F_NEXT, F, sq
-from theory.proof.lyapunov import certificate, potential
+from theory.proof.forms import (
+    Claim,  # an inequality or equality in a proof
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+    inner,
+)
+from theory.proof.lemmas import (
+    F_NEXT,  # the optimality gap after the step
+    F,  # the optimality gap f - f*
+    sq,  # squared norm
+)
+from theory.proof.lyapunov import (
+    certificate,  # proves an inequality as a weighted sum of others
+    potential,  # defines a Lyapunov function as a weighted sum
+)
 from theory.proof.rules import at_last_step, telescope, unroll
-from theory.proof.runs import later
+from theory.proof.runs import later  # the value one step later
 from theory.proof.setting import (
-    NAMES,
+    NAMES,  # the names that most proofs use
     Meaning,
     Setting,
 )
@@ -44,11 +79,13 @@ T, t, gam = (symbol(x) for x in ("T", "t", "gam"))
 L, R2, Delta = (symbol(x) for x in ("L", "R2", "Delta"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
+# `exact` is the noise-free gradients.
 
-EXACT = Setting(NAMES).but(
+NOISELESS = Setting(NAMES).but(
     names={
-        "g'": Meaning("the gradient after the step", lambda r: later(r.exact)),
-        "k": Meaning("the clipped gradient", lambda r: (r.v - later(r.v)) / r.gam),
+        "g'": Meaning("the gradient after the step", lambda run: later(run.exact)),
+        "k": Meaning("the clipped gradient", lambda run: (run.v - later(run.v)) / run.gam),
     }
 )
 
@@ -69,15 +106,16 @@ def convex_last(proof: Proof) -> sp.Expr:
     z_next = Vector.mean("z'")
     before = _potential(proof, V, gam * t, z, F, g)
     after = _potential(proof, V_NEXT, s, z_next, F_NEXT, g_next)
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
     stepped = proof.substitute(after, proof.identify(z_next, z - gam * g), sq(z_next))
-    back = 2 * s * (s + 1 / L - gam) / gam
+    multiplier = 2 * s * (s + 1 / L - gam) / gam
     parts = {
         "(x_t, x*)": (2 * gam, proof.axiom("convex_smooth_gap", F, g, z)),
         "(x_t+1, x_t)": (
-            2 * s + back,
+            2 * s + multiplier,
             proof.axiom("interpolation", F_NEXT, F, g_next, g, gam * g),
         ),
-        "(x_t, x_t+1)": (back, proof.axiom("interpolation", F, F_NEXT, g, g_next, -gam * g)),
+        "(x_t, x_t+1)": (multiplier, proof.axiom("interpolation", F, F_NEXT, g, g_next, -gam * g)),
         "|g' - g|^2": (
             s * (s * (2 - gam * L) + 2 * (1 / L - gam)) / (gam * L),
             proof.axiom("square", g_next - g),
@@ -127,8 +165,9 @@ THEOREMS = (
         conditions=(gam * L <= 1,),
         bound=L * R2 / (4 * T * gam * L + 2),
         derive=convex_last,
-        setting=EXACT,
+        setting=NOISELESS,
         # The bound depends on T and gam only through their product.
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit(
                 "gd-convex",
@@ -137,18 +176,18 @@ THEOREMS = (
                 target={},
             ),
         ),
-        attained=True,
+        attained=True,  # some problem meets the bound with equality
     ),
     Theorem(
         name="clipped-gd",
         source=KOLOSKOVA,
-        measure=Measure.CUT,
+        measure=Measure.CUT,  # the average of |clipped gradient| |gradient|
         statement="x <- x - gam min(1, c/|grad f(x)|) grad f(x), without noise; any c > 0.",
         assumes=frozenset({Assumption.SMOOTH}),
         conditions=(gam * L < 2,),
         bound=2 * Delta / (gam * T * (2 - gam * L)),
         derive=clipped,
-        setting=EXACT.but(rule="clipped", clip=0.6),
+        setting=NOISELESS.but(rule="clipped", clip=0.6),
         # Halving the step size and doubling T does not increase the bound.
         limits=(Limit("clipped-gd", {}, Kind.IMPLIED_BY, target={T: 2 * T, gam: gam / 2}),),
         attained=True,
@@ -157,6 +196,12 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   error:    |v - x*|^2
+#   loss:     f(v) - f*
+#   gradient: |grad f(v)|^2
+#   along:    <grad f(v), v_t - v_{t+1}> / step size
 
 
 def _lyapunov_factor(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -189,6 +234,7 @@ def _clipped_gradients(run: Trajectory, values: Values) -> Floats:
 
 _CLIPPED = entry("clipped-gd", _clipped_descent, lambda measured: average(measured.along))
 
+# moves: the direction along which v must step.
 ENTRIES = {
     "gd-convex": replace(_DEFAULT, stages={**_DEFAULT.stages, "noise": quiet}),
     "clipped-gd": replace(
@@ -207,7 +253,7 @@ def extremal(T: int, gam: float) -> Trial:
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     worst = extremal(100, 0.5)
     noisy = Control("gradients are noisy", "noise", {"options": {**worst.options, "sigma2": 1e-6}})
     iso = Trial("gd-convex", "iso", n=4, T=100, gam=0.05, options={"sigma2": 0.0}, seeds=2)

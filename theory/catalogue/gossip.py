@@ -1,11 +1,22 @@
-"""Gossip: workers average with their neighbours, X <- W X, W doubly stochastic.
+"""Convergence of gossip: workers average with their neighbours, X <- W X, W doubly stochastic.
 
 The theorems cover plain gossip and D-PSGD in both orders: adapt-then-combine (atc) and
 combine-then-adapt (cta). Plain gossip has no gradients, so its per-step inequality is
 |X_{t+1} - J X_{t+1}| <= lam |X_t - J X_t|.
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
-         lam = 1 - spectral gap | C0 initial consensus distance
+Notation:
+    n, T:   numbers of workers and of steps
+    H:      local steps per round of communication
+    gam:    step size
+    L:      smoothness constant
+    Delta:  f(x_0) - f*
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    lam:    1 - spectral gap of the mixing matrix W
+    C0:     initial consensus distance
+    r:      contraction factor per step
+    X, J X: the workers' models, and their mean
+    v:      the mean model, also written xbar
 
 Test problems: iso (isotropic quadratic), het (quadratic with shifted worker minima), nc
 (nonconvex).
@@ -20,25 +31,36 @@ import sympy as sp
 
 from theory.empirical.grids import RATE_ISO, RATE_LONG, RATE_WIDE, Rates
 from theory.empirical.inequalities import (
-    Entry,
+    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
     Values,
-    constant,
-    disagreement,
-    entry,
-    gradient,
-    master,
-    relative,
+    constant,  # step size gam at every step
+    disagreement,  # final consensus distance divided by the initial one
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    gradient,  # average of |grad f(v)|^2
+    master,  # checks the descent lemma, summed over t
+    relative,  # evaluates the bound at the last recorded step, for C0 = 1
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import LOPSIDED, SHARED, SLOW, Control, Trial, broken_by
+from theory.empirical.trial import (
+    LOPSIDED,  # fault: the columns of W do not sum to 1
+    SHARED,  # fault: all workers draw the same noise
+    SLOW,  # fault: a ring replaces the hypercube
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import Norm, Vector
-from theory.proof.rules import unroll
-from theory.proof.setting import (
-    GOSSIP,
+from theory.proof.forms import (
+    Norm,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
 )
-from theory.proof.tuning import enlarge, power_step
+from theory.proof.rules import unroll
+from theory.proof.setting import GOSSIP
+from theory.proof.tuning import (
+    enlarge,  # replaces a part of a bound by a provably larger one
+    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
+)
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -64,6 +86,7 @@ def nonconvex_atc(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at xbar; gossip after each step bounds the consensus error."""
     atom, growth = lemmas.consensus(proof, gossip=True)
     proof.perturbation = growth.squared
+    # perturbed: the descent proof for gradients computed at a bounded distance from v.
     return lemmas.perturbed(proof, proof.bounded(atom, growth.squared, "for all t"), atom)
 
 
@@ -77,11 +100,11 @@ def nonconvex_cta(proof: Proof) -> sp.Expr:
 HALF = sp.Rational(1, 2)
 
 # Bound on the consensus error.
-APART = (lam * gam) ** 2 * (
+CONSENSUS_ERROR = (lam * gam) ** 2 * (
     sp.sqrt(zeta2) / (1 - r) + sp.sqrt(sigma2 * (1 - 1 / n) / (1 - r**2))
 ) ** 2
 
-APART_CTA = APART / lam**2
+CONSENSUS_ERROR_CTA = CONSENSUS_ERROR / lam**2
 
 XIAO_BOYD = Source("Xiao, Boyd", 2004, "Fast linear iterations for distributed averaging")
 LIAN = Source(
@@ -94,16 +117,16 @@ LIAN = Source(
 
 LIAN_CTA = replace(LIAN, reference="arXiv:1705.09056; explicit constants by the pq-lemma")
 
-REACH = lam * (1 + gam * L)  # contraction factor of the consensus distance
+FACTOR = lam * (1 + gam * L)  # contraction factor of the consensus distance
 # Coefficient of gam^2 in the relaxed bound used for tuning.
-NEAR = (
+DRIFT = (
     L**2
     * lam**2
     * (2 * sp.sqrt(zeta2) / (1 - lam) + sp.sqrt(2 * sigma2 * (1 - 1 / n) / (1 - lam))) ** 2
 )
 
-REACH_CTA = lam + gam * L
-NEAR_CTA = NEAR / lam**2
+FACTOR_CTA = lam + gam * L
+DRIFT_CTA = DRIFT / lam**2
 
 LEADING = 2 * Delta / (gam * T) + gam * L * sigma2 / n
 
@@ -117,9 +140,10 @@ THEOREMS = (
         conditions=(),
         bound=lam**T * C0,
         derive=contraction,
-        setting=GOSSIP.but(start="apart"),
+        setting=GOSSIP.but(start="apart"),  # "apart": distinct initial models, no gradients
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("gossip-consensus", {T: 2 * T}, target={C0: lam**T * C0}),),
-        attained=True,
+        attained=True,  # some problem meets the bound with equality
     ),
     Theorem(
         name="dpsgd-nonconvex-atc",
@@ -129,25 +153,26 @@ THEOREMS = (
         assumes=frozenset({Assumption.SMOOTH, Assumption.HETEROGENEITY, Assumption.MIXING})
         | INDEPENDENT_NOISE,
         conditions=(gam * L <= 1, lam * (1 + gam * L) < 1),
-        bound=LEADING + L**2 * APART,
-        where={r: REACH},
+        bound=LEADING + L**2 * CONSENSUS_ERROR,
+        where={r: FACTOR},
         derive=nonconvex_atc,
         setting=GOSSIP,
-        perturbation=APART,
+        # Bounds the mean squared distance from v at which gradients are computed.
+        perturbation=CONSENSUS_ERROR,
         tuned=Tuned(
             step=sp.Min(
                 (1 - lam) / (2 * L),
                 sp.sqrt(2 * Delta * n / (L * T * sigma2)),
-                sp.cbrt(2 * Delta / (NEAR * T)),
+                sp.cbrt(2 * Delta / (DRIFT * T)),
             ),
             value=4 * Delta * L / ((1 - lam) * T)
             + 2 * sp.sqrt(2 * L * Delta * sigma2 / (n * T))
-            + 2 * sp.cbrt(NEAR) * sp.cbrt(2 * Delta / T) ** 2,
+            + 2 * sp.cbrt(DRIFT) * sp.cbrt(2 * Delta / T) ** 2,
             rate_T=-HALF,
             rate_n=-HALF,
             compute=power_step(
                 (1 - lam) / (2 * L),
-                enlarge((1 / (1 - REACH), 2 / (1 - lam)), (1 / (1 - REACH**2), 2 / (1 - lam))),
+                enlarge((1 / (1 - FACTOR), 2 / (1 - lam)), (1 / (1 - FACTOR**2), 2 / (1 - lam))),
             ),
         ),
         limits=(
@@ -165,26 +190,26 @@ THEOREMS = (
         assumes=frozenset({Assumption.SMOOTH, Assumption.HETEROGENEITY, Assumption.MIXING})
         | INDEPENDENT_NOISE,
         conditions=(lam + gam * L < 1,),
-        bound=LEADING + L**2 * APART_CTA,
-        where={r: REACH_CTA},
+        bound=LEADING + L**2 * CONSENSUS_ERROR_CTA,
+        where={r: FACTOR_CTA},
         derive=nonconvex_cta,
         setting=GOSSIP.but(order="cta"),
-        perturbation=APART_CTA,
+        perturbation=CONSENSUS_ERROR_CTA,
         tuned=Tuned(
             step=sp.Min(
                 (1 - lam) / (2 * L),
                 sp.sqrt(2 * Delta * n / (L * T * sigma2)),
-                sp.cbrt(2 * Delta / (NEAR_CTA * T)),
+                sp.cbrt(2 * Delta / (DRIFT_CTA * T)),
             ),
             value=4 * Delta * L / ((1 - lam) * T)
             + 2 * sp.sqrt(2 * L * Delta * sigma2 / (n * T))
-            + 2 * sp.cbrt(NEAR_CTA) * sp.cbrt(2 * Delta / T) ** 2,
+            + 2 * sp.cbrt(DRIFT_CTA) * sp.cbrt(2 * Delta / T) ** 2,
             rate_T=-HALF,
             rate_n=-HALF,
             compute=power_step(
                 (1 - lam) / (2 * L),
                 enlarge(
-                    (1 / (1 - REACH_CTA), 2 / (1 - lam)), (1 / (1 - REACH_CTA**2), 2 / (1 - lam))
+                    (1 / (1 - FACTOR_CTA), 2 / (1 - lam)), (1 / (1 - FACTOR_CTA**2), 2 / (1 - lam))
                 ),
             ),
         ),
@@ -197,6 +222,9 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   spread: mean squared distance from v at which gradients are computed
 
 
 def _mixing(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -204,8 +232,8 @@ def _mixing(measured: Measured, values: Values) -> tuple[Floats, float]:
     norm = np.sqrt(measured.spread)
     before, after, start = norm[:, :-1], norm[:, 1:], norm[:, :1]
     significant = before > np.sqrt(measured.tolerance) * start
-    left = np.where(after > measured.tolerance * start, after, 0.0)
-    factor = np.divide(left, before, out=np.zeros_like(left), where=significant)
+    remaining = np.where(after > measured.tolerance * start, after, 0.0)
+    factor = np.divide(remaining, before, out=np.zeros_like(remaining), where=significant)
     return factor.max(axis=1), values["lam"]
 
 
@@ -220,20 +248,20 @@ ENTRIES = {
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     pure = Trial("gossip-consensus", "iso", n=8, T=24, topology="ring", start="apart", seeds=8)
     cube = replace(pure, topology="hypercube")
     ring = Trial("dpsgd-nonconvex-atc", "het", n=8, T=200, gam=0.05, topology="ring")
     ring = replace(ring, options={"zeta2": 0.1})
-    cubes = replace(ring, topology="hypercube")
+    sgd_cube = replace(ring, topology="hypercube")
     nc = replace(ring, problem="nc", options={"zeta2": 1.0}, n=4, gam=0.1)
-    first = Control("workers combine before they adapt", "perturbation", {"order": "cta"})
+    wrong_order = Control("workers combine before they adapt", "perturbation", {"order": "cta"})
     cta = replace(ring, theorem="dpsgd-nonconvex-cta", order="cta")
     return [
         *broken_by(pure, LOPSIDED),
         *broken_by(cube, SLOW)[1:],
         *broken_by(ring, LOPSIDED, SHARED),
-        *broken_by(cubes, SLOW, first)[1:],
+        *broken_by(sgd_cube, SLOW, wrong_order)[1:],
         nc,
         replace(ring, options={"zeta2": 0.1, "sigma2": 0.0}, seeds=2),
         *broken_by(cta, LOPSIDED, SHARED),
@@ -244,6 +272,7 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "dpsgd-nonconvex-atc": (replace(RATE_ISO, topology="ring"), RATE_LONG, RATE_WIDE[:4]),
     "dpsgd-nonconvex-cta": (

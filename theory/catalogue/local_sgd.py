@@ -1,4 +1,4 @@
-"""Local SGD: workers take steps x_i <- x_i - gam g_i(x_i) and average every H steps.
+"""Convergence of local SGD: workers take steps x_i <- x_i - gam g_i(x_i) and average every H steps.
 
 The proofs follow the mean model v = xbar and bound the consensus error
 D = (1/n) sum_i E|x_i - xbar|^2. The nonconvex theorems come first. For identical convex objectives
@@ -9,8 +9,18 @@ Per-step inequalities, with e_t = |v_t - x*|^2:
 local-sgd-convex-iid  e_{t+1} <= e_t - 2 gam (f(v_t) - f*) + gam L D_t + gam^2 sigma2 / n
 local-sgd-sc-iid      e_{t+1} <= (1 - gam mu) e_t + gam L (1 + gam L) D_t + gam^2 sigma2 / n
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
-         R2 = |x0 - x*|^2
+Notation:
+    n, T:   numbers of workers and of steps
+    H:      local steps per round of communication
+    k:      index of a step within its round
+    gam:    step size
+    L, mu:  smoothness and strong convexity constants
+    Delta:  f(x_0) - f*
+    R2:     |x_0 - x*|^2
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    z, g:   x_i - x*, and grad f_i(x_i); zbar is the mean of z, and z_dev = z - zbar
+    X', D': |zbar|^2 and D after the step
 
 Test problems: iso (isotropic quadratic), spec (quadratic with a given spectrum), nc (nonconvex).
 """
@@ -22,20 +32,51 @@ from dataclasses import replace
 import sympy as sp
 
 from theory.empirical.grids import RATE_FAR, RATE_ISO, RATE_LONG, RATE_WIDE, Rates
-from theory.empirical.inequalities import Values, entry, gap, gradient, last, master
-from theory.empirical.inequalities import average as time_average
+from theory.empirical.inequalities import (
+    Values,
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    gap,  # average of f(v) - f*
+    gradient,  # average of |grad f(v)|^2
+    last,  # |v_T - x*|^2
+    master,  # checks the descent lemma, summed over t
+)
+from theory.empirical.inequalities import average as time_average  # over the steps
 from theory.empirical.measured import Measured
-from theory.empirical.trial import ALONE, FLAT, FROZEN, SHARED, TOO_FAR, Trial, broken_by
+from theory.empirical.trial import (
+    ALONE,  # fault: workers never average
+    FLAT,  # Hessian eigenvalues from 0.1 to 1
+    FROZEN,  # fault: every step draws the same noise
+    SHARED,  # fault: all workers draw the same noise
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
 from theory.proof import lemmas
 from theory.proof.derivation import Proof, Refused
-from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import NOISE, F, sq
-from theory.proof.positivity import Domain
-from theory.proof.rules import average, telescope, unroll
-from theory.proof.setting import (
-    SGD,
+from theory.proof.forms import (
+    Claim,  # an inequality or equality in a proof
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+    inner,
 )
-from theory.proof.tuning import K, enlarge, log_step, power_step
+from theory.proof.lemmas import (
+    NOISE,  # the gradient noise xi
+    F,  # the optimality gap f - f*
+    sq,  # squared norm
+)
+from theory.proof.positivity import Domain
+from theory.proof.rules import (
+    average,  # over the H steps of a round
+    telescope,
+    unroll,
+)
+from theory.proof.setting import SGD
+from theory.proof.tuning import (
+    K,  # the factor by which |x - x*|^2 must shrink to reach the noise level
+    enlarge,  # replaces a part of a bound by a provably larger one
+    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
+    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
+)
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -62,7 +103,7 @@ zeta2, mu, R2 = (symbol(x) for x in ("zeta2", "mu", "R2"))
 
 HALF = sp.Rational(1, 2)
 
-# Step k of a round: sqrt(D_k) <= DRIFT + SPREAD.
+# Step k of a round: sqrt(D_k) <= DRIFT + SPREAD, due to heterogeneity and to noise.
 GROWTH = 1 + gam * L
 DRIFT = sp.sqrt(zeta2) * (GROWTH**k - 1) / L
 SPREAD = gam * sp.sqrt(sigma2 * (1 - 1 / n) * (GROWTH ** (2 * k) - 1) / (GROWTH**2 - 1))
@@ -82,6 +123,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at xbar; the mean gradient is within L sqrt(D) of grad f(xbar)."""
     atom, growth = lemmas.consensus(proof)
     spread, proof.perturbation = average(proof, atom, growth.squared)
+    # perturbed: the descent proof for gradients computed at a bounded distance from v.
     return lemmas.perturbed(proof, spread, atom)
 
 
@@ -100,15 +142,15 @@ def short_rounds(bound: sp.Expr, domain: Domain) -> sp.Expr:
     """
     if not domain.nonnegative(sp.Rational(1, 4) - gam * L * (H - 1)):
         raise Refused("gam L (H - 1) <= 1/4 is not proved")
-    top = sp.exp(HALF)
-    drift2 = (DRIFT.subs(GROWTH**k, 1 + k * gam * L)) ** 2 * top
-    spread2 = (SPREAD**2).subs(GROWTH ** (2 * k), 1 + k * (GROWTH**2 - 1) * top)
+    max_growth = sp.exp(HALF)
+    drift2 = (DRIFT.subs(GROWTH**k, 1 + k * gam * L)) ** 2 * max_growth
+    spread2 = (SPREAD**2).subs(GROWTH ** (2 * k), 1 + k * (GROWTH**2 - 1) * max_growth)
     total = sp.summation(sp.expand(sp.cancel(2 * drift2 + 2 * spread2)), (k, 0, H - 1))
     return bound.subs(APART, sp.factor(total) / H)
 
 
 # Coefficient of gam^2 in the relaxed bound used for tuning.
-ROUNDS = (
+DRIFT_COEFFICIENT = (
     2
     * sp.exp(HALF)
     * L**2
@@ -140,20 +182,22 @@ NONCONVEX_THEOREMS = (
         bound=BSP + L**2 * APART,
         derive=nonconvex,
         setting=SGD.but("H"),
+        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=APART,
         tuned=Tuned(
             step=sp.Min(
                 1 / (4 * L * H),
                 sp.sqrt(2 * Delta * n / (L * T * sigma2)),
-                sp.cbrt(2 * Delta / (ROUNDS * T)),
+                sp.cbrt(2 * Delta / (DRIFT_COEFFICIENT * T)),
             ),
             value=8 * Delta * L * H / T
             + 2 * sp.sqrt(2 * L * Delta * sigma2 / (n * T))
-            + 2 * sp.cbrt(ROUNDS) * sp.cbrt(2 * Delta / T) ** 2,
+            + 2 * sp.cbrt(DRIFT_COEFFICIENT) * sp.cbrt(2 * Delta / T) ** 2,
             rate_T=-HALF,
             rate_n=-HALF,
             compute=power_step(1 / (4 * L * H), short_rounds),
         ),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("bsp-nonconvex", {H: 1}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {n: 1, zeta2: 0}, Kind.IMPLIED_BY),
@@ -166,6 +210,7 @@ NONCONVEX_THEOREMS = (
         measure=Measure.GRADSQ,
         statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial "
         "model.",
+        # EQUAL: all workers have the same objective.
         assumes=frozenset({Assumption.SMOOTH, Assumption.EQUAL}) | INDEPENDENT_NOISE,
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
         bound=BSP + L**2 * APART_IID,
@@ -176,6 +221,8 @@ NONCONVEX_THEOREMS = (
             Limit("bsp-nonconvex", {H: 1}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {n: 1}, Kind.IMPLIED_BY),
         ),
+        # Mutation tests alter each term of the proof; these changes leave the bound intact.
+        # "minkowski#1.w~" is the term "w~" in the first use of the axiom `minkowski`.
         equivalent={
             f"minkowski#1.w~ {kind}": "w = 0 for identical objectives"
             for kind in ("doubled", "negated")
@@ -215,8 +262,11 @@ def mean_gap(proof: Proof, spread: Claim) -> sp.Expr:
     claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
     (cross,) = inner(zbar, gbar).terms
     gaps = Scalar("mean_i f(x_i) - f*")
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", gaps, g, z), cross)
     claim = proof.substitute(claim, proof.axiom("descent", gaps, F, g, -z_dev), gaps)
+    # absorb drops a term after proving that its sign allows it.
+    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     claim = proof.absorb(claim, sq(gbar), at={gam: 1 / L})
     claim = proof.absorb(claim, sq(g_dev))
     claim = telescope(proof, claim, sq(zbar), X_NEXT, R2)
@@ -244,8 +294,8 @@ def strongly_convex_iid(proof: Proof) -> sp.Expr:
     return unroll(proof, claim, sq(zbar), X_NEXT, R2, forever=True)
 
 
-APART_CONVEX = gam**2 * sigma2 * (1 - 1 / n) * (H - 1) / 2
-DRIFT_CONVEX = L * sigma2 * (1 - 1 / n) * (H - 1) / 4
+APART_CONVEX = gam**2 * sigma2 * (1 - 1 / n) * (H - 1) / 2  # average consensus error
+DRIFT_CONVEX = L * sigma2 * (1 - 1 / n) * (H - 1) / 4  # coefficient of gam^2 in the bound
 
 KHALED = Source(
     "Khaled, Mishchenko, Richtarik",
@@ -327,6 +377,11 @@ THEOREMS = (*NONCONVEX_THEOREMS, *CONVEX_THEOREMS)
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   error:  |v - x*|^2
+#   loss:   f(v) - f*
+#   spread: mean squared distance from v at which gradients are computed
 
 
 def _convex(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -363,8 +418,8 @@ ENTRIES = {
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
-    sc = Trial("local-sgd-sc-iid", "iso", 8, 200, 0.1, {"radius": 0.2}, H=4)
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
+    sc = Trial("local-sgd-sc-iid", "iso", 8, 200, 0.1, {"radius": 0.2}, H=4)  # radius: |x_0 - x*|
     flat = replace(sc, problem="spec", options={"spectrum": FLAT, "radius": 0.3})
     iid = Trial("local-sgd-nonconvex-iid", "nc", n=8, T=200, gam=0.05, H=4)
     convex = Trial("local-sgd-convex-iid", "pseudo_huber", 8, 200, 0.2, {"radius": 5.0}, H=4)
@@ -385,6 +440,7 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "local-sgd-sc-iid": (replace(RATE_FAR, H=4), RATE_LONG, RATE_WIDE),
     "local-sgd-convex-iid": (replace(RATE_ISO, H=4), RATE_LONG, RATE_WIDE),

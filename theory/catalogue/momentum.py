@@ -1,17 +1,26 @@
-"""Synchronous SGD with heavy-ball momentum: m <- mom m + mean_i g_i(x), x <- x - gam m.
+"""Convergence of SGD with heavy-ball momentum: m <- mom m + mean_i g_i(x), x <- x - gam m.
 
 With eta = gam / (1 - mom), the virtual iterate v = x - eta mom m takes plain SGD steps of size eta
-with gradients computed at x.
-
-Notation h = grad f(v) | g = grad f(x) | m = p + r, the gradient and noise parts of the momentum |
-         gam step size | mom momentum | sigma2 gradient variance | zeta2 heterogeneity |
-         Delta = f(x0) - f*
+with gradients computed at x. All workers step synchronously.
 
 Per-step inequalities, with y_i = x:
 
 descent       the perturbed descent lemma with the step size of v, eta = gam / (1 - mom)
 perturbation  avg |x - v|^2 <= 2 eta^2 mom^2 (avg |grad f(x)|^2 / (1 - mom)^2
                                              + sigma2 / (n (1 - mom^2))), measured gradients
+
+Notation:
+    n, T:   numbers of workers and of steps
+    gam:    step size
+    eta:    effective step size, gam / (1 - mom)
+    mom:    momentum coefficient
+    L:      smoothness constant
+    Delta:  f(x_0) - f*
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    h, g:   grad f(v) and grad f(x)
+    p, r:   the gradient and noise parts of the momentum m = p + r
+    u':     the value of u after the step
 
 Test problems: iso (isotropic quadratic), nc (nonconvex).
 """
@@ -24,19 +33,43 @@ import numpy as np
 import sympy as sp
 
 from theory.empirical.grids import RATE_ISO, RATE_LONG, RATE_WIDE, Rates
-from theory.empirical.inequalities import Values, average, entry, gradient_at_x, master
+from theory.empirical.inequalities import (
+    Values,
+    average,  # over the steps
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    gradient_at_x,  # average of |grad f(x)|^2
+    master,  # checks the descent lemma, summed over t
+)
 from theory.empirical.measured import Measured
-from theory.empirical.trial import ALONE, FROZEN, SHARED, TOO_FAR, Control, Trial, broken_by
+from theory.empirical.trial import (
+    ALONE,  # fault: workers never average
+    FROZEN,  # fault: every step draws the same noise
+    SHARED,  # fault: all workers draw the same noise
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector, inner, tidy
-from theory.proof.lemmas import NOISE, F, sq
-from theory.proof.rules import telescope, unroll
-from theory.proof.setting import (
-    SGD,
-    Meaning,
+from theory.proof.forms import (
+    Claim,  # an inequality or equality in a proof
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+    inner,
+    tidy,  # cancels common factors
 )
-from theory.proof.tuning import below, power_step
+from theory.proof.lemmas import (
+    NOISE,  # the gradient noise xi
+    F,  # the optimality gap f - f*
+    sq,  # squared norm
+)
+from theory.proof.rules import telescope, unroll
+from theory.proof.setting import SGD, Meaning
+from theory.proof.tuning import (
+    below,  # replaces a bound by a provably larger one
+    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
+)
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -48,14 +81,16 @@ n, T, gam, eta = (symbol(x) for x in ("n", "T", "gam", "eta"))
 mom, L, Delta, sigma2 = (symbol(x) for x in ("mom", "L", "Delta", "sigma2"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
+# `exact` is the noise-free gradients.
 
 SETTING = SGD.but(
     "mom",
     names={
         "p": Meaning(
-            "the part of the momentum due to exact gradients", lambda r: r.momentum(r.exact)
+            "the part of the momentum due to exact gradients", lambda run: run.momentum(run.exact)
         ),
-        "r": Meaning("the part of the momentum due to noise", lambda r: r.momentum(r.noise)),
+        "r": Meaning("the part of the momentum due to noise", lambda run: run.momentum(run.noise)),
     },
 )
 
@@ -63,7 +98,8 @@ SETTING = SGD.but(
 
 HALF, ZERO = sp.Rational(1, 2), sp.Integer(0)
 ETA = gam / (1 - mom)
-USED = eta * L + 2 * eta**2 * L**2 * mom**2 / (1 - mom) ** 2  # |g|^2 keeps the weight 1 - USED
+# In the descent inequality, |g|^2 keeps the weight 1 - STEP_COST.
+STEP_COST = eta * L + 2 * eta**2 * L**2 * mom**2 / (1 - mom) ** 2
 
 g, p, r = Vector.mean("g"), Vector.mean("p"), Vector.mean("r")
 XI = NOISE.part("mean")
@@ -83,6 +119,7 @@ def _gradients(proof: Proof) -> Claim:
     after = Scalar("|p'|^2")
     claim = proof.define(after, mom * p + g)
     (cross,) = inner(p, g).terms
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, proof.axiom("young", mom * p, g, (1 - mom) / mom), cross)
     return telescope(proof, claim, sq(p), after, ZERO)
 
@@ -97,11 +134,12 @@ def _noise(proof: Proof) -> sp.Expr:
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v; the term -(1 - eta L)|g|^2 absorbs the distance to x."""
-    proof.abbreviate(eta, ETA, USED < 1)
+    proof.abbreviate(eta, ETA, STEP_COST < 1)
     h = Vector.mean("h")
     claim = lemmas.descent(proof, slope=h, step=_virtual_step(g + XI))
     (cross,) = inner(h, g).terms
     claim = proof.substitute(claim, proof.axiom("smooth", h - g, eta * mom * (p + r)), cross)
+    # absorb drops a term after proving that its sign allows it.
     claim = proof.absorb(claim, sq(h))
     (cross,) = inner(p, r).terms
     claim = proof.substitute(claim, proof.axiom("young", p, r, sp.Integer(1)), cross)
@@ -113,9 +151,9 @@ def nonconvex(proof: Proof) -> sp.Expr:
     return proof.written(bound)
 
 
-NOISY = 2 * eta**2 * L**2 * mom**2 * sigma2 / (n * (1 - mom**2))
-SHORT = (1 - mom) ** 2 / (2 * L)
-TWICE = 4 * Delta / (ETA * T) + 3 * ETA * L * sigma2 / n  # for gam <= SHORT
+MOMENTUM_NOISE = 2 * eta**2 * L**2 * mom**2 * sigma2 / (n * (1 - mom**2))
+MAX_STEP = (1 - mom) ** 2 / (2 * L)
+RELAXED_BOUND = 4 * Delta / (ETA * T) + 3 * ETA * L * sigma2 / n  # for gam <= MAX_STEP
 
 YAN = Source(
     "Yan, Yang, Li, Lin, Yang",
@@ -132,24 +170,29 @@ THEOREMS = (
         statement="m <- mom m + (1/n) sum_i g_i(x); x <- x - gam m; m = 0 at the start. v = x - "
         "eta mom m. The f_i may differ.",
         assumes=frozenset({Assumption.SMOOTH}) | INDEPENDENT_NOISE,
-        conditions=(USED.subs(eta, ETA) < 1,),
-        bound=(2 * Delta / (eta * T) + eta * L * sigma2 / n + NOISY) / (1 - USED),
+        conditions=(STEP_COST.subs(eta, ETA) < 1,),
+        bound=(2 * Delta / (eta * T) + eta * L * sigma2 / n + MOMENTUM_NOISE) / (1 - STEP_COST),
         where={eta: ETA},
         derive=nonconvex,
         setting=SETTING,
         tuned=Tuned(
-            step=sp.Min(SHORT, (1 - mom) * sp.sqrt(4 * Delta * n / (3 * L * T * sigma2))),
+            step=sp.Min(MAX_STEP, (1 - mom) * sp.sqrt(4 * Delta * n / (3 * L * T * sigma2))),
             value=8 * L * Delta / ((1 - mom) * T) + 4 * sp.sqrt(3 * L * Delta * sigma2 / (n * T)),
             rate_T=-HALF,
             rate_n=-HALF,
-            compute=power_step(SHORT, below(TWICE)),
+            compute=power_step(MAX_STEP, below(RELAXED_BOUND)),
         ),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {mom: ZERO}, Kind.IMPLIED_BY),),
     ),
 )
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   mean_gradient: |mean exact gradient|^2
+#   spread:        mean squared distance from v at which gradients are computed
 
 
 def _eta(values: Values) -> float:
@@ -161,7 +204,6 @@ def _steps(values: Values) -> Floats:
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    # master: the descent lemma, summed over t
     return master(measured, {**values, "gam": _eta(values)})
 
 
@@ -180,19 +222,20 @@ ENTRIES = {"momentum-nonconvex": replace(_PLAIN, steps=_steps)}
 
 # --- Trials ---
 
-FORGOTTEN = Control("momentum 0.9 instead of none", "identity", {"mom": 0.9})
-LESS = Control("momentum 0.9 instead of 0.5", "identity", {"mom": 0.9})
+UNEXPECTED_MOMENTUM = Control("momentum 0.9 instead of none", "identity", {"mom": 0.9})
+MORE_MOMENTUM = Control("momentum 0.9 instead of 0.5", "identity", {"mom": 0.9})
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     plain = Trial("momentum-nonconvex", "iso", n=8, T=200, gam=0.1)
     half = replace(plain, mom=0.5)
     heavy = replace(plain, mom=0.9, gam=0.005)
     nc = replace(heavy, problem="nc", options={"zeta2": 1.0}, n=4)
     return [
-        *broken_by(replace(plain, T=400, options={"radius": 0.0}), FORGOTTEN),
-        *broken_by(half, LESS, SHARED),
+        # radius: |x_0 - x*|.
+        *broken_by(replace(plain, T=400, options={"radius": 0.0}), UNEXPECTED_MOMENTUM),
+        *broken_by(half, MORE_MOMENTUM, SHARED),
         *broken_by(half, TOO_FAR, gam=0.4)[1:],
         heavy,
         *broken_by(replace(heavy, options={"d": 100}), FROZEN)[1:],
@@ -203,6 +246,7 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "momentum-nonconvex": (replace(RATE_ISO, mom=0.5), RATE_LONG, RATE_WIDE),
 }

@@ -1,19 +1,30 @@
-"""AD-PSGD without staleness: one worker steps at a time, and two neighbours average.
+"""Convergence of AD-PSGD without staleness: one worker steps at a time, and two neighbours average.
 
 The mean model v takes a step of size gam/n along the gradient of a uniformly sampled worker, which
 is an unbiased estimate of the mean gradient.
-
-Notation g the stochastic gradients of all workers | u_i = n g_i for the active worker, else 0
-         h = grad f(v) | d_i = grad f_i(x_i) - grad f_i(v) | z the deviations from the mean model
-         y = z - (gam/n) g, the deviations after a step, averaged over the choice of worker |
-         gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
-         G2 bound on E|g|^2 | nu mean-square contraction of random gossip
 
 The per-step inequalities write g for u, so E|mean g|^2 is the mean squared norm of all gradients:
 
 steepness  avg |mean g|^2 <= G2
 unbiased   uniform sampling: (1/n) sum_i |sum_t (g_i - grad f_i(x_i))|^2 / T <= n G2
 descent    A + B <= 2 n (f(v_0) - f(v_T)) / (gam T) + gam L G2 / n + Q
+
+Notation:
+    n, T:    numbers of workers and of steps
+    gam:     step size
+    L:       smoothness constant
+    Delta:   f(x_0) - f*
+    sigma2:  variance of a worker's stochastic gradient
+    zeta2:   heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    G2:      bound on E|g|^2 for the stochastic gradients g
+    nu:      mean-square contraction factor of random gossip
+    g:       the stochastic gradients of all workers
+    u_i:     n g_i for the active worker, else 0
+    h:       grad f(v)
+    d_i:     grad f_i(x_i) - grad f_i(v)
+    z:       the deviations from the mean model
+    y:       z - (gam/n) g, the deviations after a step, averaged over the choice of worker
+    A, B, Q: the averages of |h|^2, |m|^2 and |h - m|^2, for the mean exact gradient m
 
 Test problems: nc (nonconvex).
 """
@@ -26,20 +37,49 @@ import numpy as np
 import sympy as sp
 
 from theory.empirical.grids import RATE_BUMPS, RATE_LONG, RATE_WIDE, Rates
-from theory.empirical.inequalities import Entry, Sides, Values, average, gradient, lemma, smoothness
+from theory.empirical.inequalities import (
+    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Sides,  # the type of a check
+    Values,
+    average,  # over the steps
+    gradient,  # average of |grad f(v)|^2
+    lemma,  # checks a theorem's `perturbation` bound
+    smoothness,  # checks the mean gradient's distance from grad f(v)
+)
 from theory.empirical.measured import Measured
-from theory.empirical.trial import FROZEN, Control, Trial, broken_by
+from theory.empirical.trial import (
+    FROZEN,  # fault: every step draws the same noise
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
 from theory.proof.derivation import Proof
-from theory.proof.forms import Base, Norm, Scalar, Vector, inner
-from theory.proof.lemmas import F_NEXT, NOISE, F, drop_noise, sq
-from theory.proof.rules import Growth, pq_unroll, telescope
+from theory.proof.forms import (
+    Base,
+    Norm,
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+    inner,
+)
+from theory.proof.lemmas import (
+    F_NEXT,  # the optimality gap after the step
+    NOISE,  # the gradient noise xi
+    F,  # the optimality gap f - f*
+    drop_noise,
+    sq,  # squared norm
+)
+from theory.proof.rules import (
+    Growth,  # a bound on the consensus distance
+    pq_unroll,  # unrolls the consensus error: drift adds linearly, noise in quadrature
+    telescope,
+)
 from theory.proof.setting import (
     GOSSIP,
-    NAMES,
-    STOCHASTIC,
+    NAMES,  # the names that most proofs use
+    STOCHASTIC,  # makes g the stochastic gradients
     Meaning,
 )
-from theory.proof.tuning import power_step
+from theory.proof.tuning import power_step  # tunes gam in b/(gam T) + c gam + e gam^2
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -51,11 +91,12 @@ n, T, gam, L = (symbol(x) for x in ("n", "T", "gam", "L"))
 nu, Delta, G2, sigma2 = (symbol(x) for x in ("nu", "Delta", "G2", "sigma2"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`.
 
 SETTING = GOSSIP.but(
     names=STOCHASTIC
     | {
-        "u": Meaning("n g_i for the active worker, 0 for the others", lambda r: r.applied),
+        "u": Meaning("n g_i for the active worker, 0 for the others", lambda run: run.applied),
         "d": NAMES["u"],
     },
     order="pairs",
@@ -64,30 +105,38 @@ SETTING = GOSSIP.but(
 # --- Theorems and proofs ---
 
 STEP = gam / n
-ALL = Vector.of(Base("g", "whole"))
+GRADIENTS = Vector.of(Base("g", "whole"))
 z = Vector.deviation("z")
 
 
 def _consensus(proof: Proof) -> Growth:
     """Bound D = (1/n) sum_i E|x_i - xbar|^2: drift adds linearly, sampling noise in quadrature."""
     y, g, u, after = (Vector.deviation(one) for one in ("y", "g", "u", "x'"))
-    g_bound = proof.axiom("second_moment", ALL)
-    roots = proof.axiom("minkowski", y, z - STEP * g)
-    (norm,), (whole,) = (one.terms for one in (g, ALL))
-    roots = proof.substitute(roots, proof.root(proof.axiom("shorter", ALL, g)), Norm(norm))
-    roots = proof.substitute(roots, proof.root(g_bound), Norm(whole))
+    g_bound = proof.axiom("second_moment", GRADIENTS)
+    y_bound = proof.axiom("minkowski", y, z - STEP * g)
+    (norm,), (whole,) = (one.terms for one in (g, GRADIENTS))
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
+    # shorter: a mean or a deviation is no larger than the norm over all workers.
+    y_bound = proof.substitute(
+        y_bound, proof.root(proof.axiom("shorter", GRADIENTS, g)), Norm(norm)
+    )
+    y_bound = proof.substitute(y_bound, proof.root(g_bound), Norm(whole))
 
     spread = Scalar("D'")
+    # meeting: random gossip contracts the squared deviation by nu.
     claim = proof.axiom("meeting", z - STEP * u, after)
     claim = proof.substitute(claim, proof.define(spread, after), sq(after))
     (cross,) = inner(z, u).terms
+    # by_lot: u is an unbiased estimate of g.
     claim = proof.substitute(claim, proof.axiom("by_lot", z, u, g), cross)
     (cross,) = inner(z, g).terms
     claim = proof.substitute(claim, proof.identify(y, z - STEP * g), cross)
-    claim = proof.substitute(claim, proof.axiom("others_stay", u, ALL), sq(u))
+    # others_stay: the deviation of u has second moment (n - 1) |g|^2.
+    claim = proof.substitute(claim, proof.axiom("others_stay", u, GRADIENTS), sq(u))
+    # absorb drops a term after proving that its sign allows it.
     claim = proof.absorb(claim, sq(g))
-    claim = proof.substitute(claim, g_bound, sq(ALL))
-    return pq_unroll(proof, roots, claim, sq(z), spread, forever=True)
+    claim = proof.substitute(claim, g_bound, sq(GRADIENTS))
+    return pq_unroll(proof, y_bound, claim, sq(z), spread, forever=True)
 
 
 def sync(proof: Proof) -> sp.Expr:
@@ -103,8 +152,9 @@ def sync(proof: Proof) -> sp.Expr:
         claim, proof.axiom("by_lot", h, u, h + dbar + NOISE.part("mean")), cross
     )
     claim = drop_noise(proof, claim)
-    claim = proof.substitute(claim, proof.axiom("one_moves", u, ALL), sq(u))
-    claim = proof.substitute(claim, proof.axiom("second_moment", ALL), sq(ALL))
+    # one_moves: the mean of u has second moment |g|^2.
+    claim = proof.substitute(claim, proof.axiom("one_moves", u, GRADIENTS), sq(u))
+    claim = proof.substitute(claim, proof.axiom("second_moment", GRADIENTS), sq(GRADIENTS))
     (cross,) = inner(h, dbar).terms
     claim = proof.substitute(claim, proof.axiom("square", h + dbar), cross)
     lipschitz = proof.absorb(proof.axiom("smooth", d, z), sq(d.part("deviation")))
@@ -136,14 +186,15 @@ THEOREMS = (
                 Assumption.SMOOTH,
                 Assumption.UNBIASED,
                 Assumption.SECOND_MOMENT,
-                Assumption.BY_LOT,
-                Assumption.MEETINGS,
+                Assumption.BY_LOT,  # the active worker is sampled uniformly
+                Assumption.MEETINGS,  # W is random, with contraction factor nu
             }
         ),
         conditions=(),
         bound=2 * n * Delta / (gam * T) + gam * L * G2 / n + gam**2 * SPREAD,
         derive=sync,
         setting=SETTING,
+        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=(gam / n) ** 2 * G2 * RADIUS**2,
         tuned=Tuned(
             step=sp.Min(
@@ -158,6 +209,7 @@ THEOREMS = (
             rate_n=sp.Integer(0),
             compute=power_step(n / L),
         ),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit(
                 "bsp-nonconvex",
@@ -172,6 +224,14 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   loss:          f(v) - f*
+#   gradient:      |grad f(v)|^2
+#   mean_gradient: |mean exact gradient|^2
+#   deviation:     |grad f(v) - mean exact gradient|^2
+#   steepness:     mean_i |g_i|^2
+#   drift:         mean_i |gradient error summed over t|^2 / T
 
 
 def _steps(values: Values) -> Floats:
@@ -179,7 +239,7 @@ def _steps(values: Values) -> Floats:
 
 
 def _second_moment(measured: Measured, values: Values) -> tuple[Floats, float]:
-    return average(measured.steepness) / values["n"], values["G2"]  # steepness: (1/n) sum |g_i|^2
+    return average(measured.steepness) / values["n"], values["G2"]
 
 
 def _uniform_sampling(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -207,29 +267,32 @@ ENTRIES = {"adpsgd-sync": Entry(_STAGES, gradient, _steps)}
 
 # --- Trials ---
 
-STRANGERS = Control("workers never communicate", "perturbation", {"topology": "alone"})
-ALWAYS = Control("the same worker is always active", "unbiased", {"pace": "first"})
-LOUD = Control("the noise is scaled by 3", "steepness", {"options": {"sigma2": 9.0}})
-TOGETHER = Control("all workers step at once", "identity", {"order": "atc"})
+DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
+# pace: the workers' speed profile.
+SAME_WORKER = Control("the same worker is always active", "unbiased", {"pace": "first"})
+MORE_NOISE = Control("the noise is scaled by 3", "steepness", {"options": {"sigma2": 9.0}})
+# "atc" (adapt then combine) is plain decentralized SGD.
+SYNCHRONOUS = Control("all workers step at once", "identity", {"order": "atc"})
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     ring = Trial("adpsgd-sync", "nc", n=8, T=400, gam=0.1, topology="ring", order="pairs")
-    far = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
+    heterogeneous = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
     flat = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
-    complete = replace(ring, topology="complete", options=far)
+    complete = replace(ring, topology="complete", options=heterogeneous)
     return [
-        *broken_by(ring, LOUD),
-        *broken_by(complete, ALWAYS, STRANGERS, TOGETHER),
+        *broken_by(ring, MORE_NOISE),
+        *broken_by(complete, SAME_WORKER, DISCONNECTED, SYNCHRONOUS),
         *broken_by(replace(complete, options={"d": 100}), FROZEN)[1:],
         replace(complete, problem="pseudo_huber", options=flat, n=4),
-        replace(ring, topology="hypercube", options=far),
+        replace(ring, topology="hypercube", options=heterogeneous),
     ]
 
 
 # --- Rates ---
 
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "adpsgd-sync": (
         replace(RATE_BUMPS, H=1, order="pairs", topology="complete"),

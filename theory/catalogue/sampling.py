@@ -1,12 +1,20 @@
-"""Bulk-synchronous SGD on a finite sum, where the sampling variance has no uniform bound.
+"""Convergence of synchronous SGD on a finite sum, whose sampling variance has no uniform bound.
 
 Per-step inequalities, with a variance that depends on x and e_t = |x_t - x*|^2:
 
 bsp-sc-sampling  E|xi_i|^2 <= 4 Lmax (f(x) - f*) + 2 ss - |grad f(x)|^2,  S = L (1 - 1/n) + 2 Lmax/n
                  e_{t+1} <= (1 - gam mu) e_t - 2 gam (1 - gam S)(f(x_t) - f*) + 2 gam^2 ss / n
 
-Notation gam step size | sigma2 gradient variance | R2 = |x0 - x*|^2 | Lmax per-sample smoothness |
-         ss per-sample gradient variance at x*
+Notation:
+    n, T:   numbers of workers and of steps
+    gam:    step size
+    L, mu:  smoothness and strong convexity constants
+    Lmax:   smoothness constant of each sample's loss
+    R2:     |x_0 - x*|^2
+    sigma2: variance of a worker's stochastic gradient
+    ss:     variance of the per-sample gradients at x*
+    v:      the model x, which all workers share
+    z, g:   x - x*, and grad f(x)
 """
 
 from __future__ import annotations
@@ -16,20 +24,38 @@ from dataclasses import replace
 import sympy as sp
 
 from theory.empirical.grids import RATE_LONG, RATE_WIDE, Rates
-from theory.empirical.inequalities import Values, average, entry, last
-from theory.empirical.measured import Measured
-from theory.empirical.trial import SHARED, TOO_FAR, Trial, broken_by
-from theory.proof import lemmas
-from theory.proof.bounds import whole
-from theory.proof.derivation import Proof
-from theory.proof.forms import Scalar, Vector, inner
-from theory.proof.lemmas import NOISE, F, sq
-from theory.proof.rules import unroll
-from theory.proof.setting import (
-    SGD,
-    Meaning,
+from theory.empirical.inequalities import (
+    Values,
+    average,  # over the steps
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    last,  # |v_T - x*|^2
 )
-from theory.proof.tuning import forgetting, log_step
+from theory.empirical.measured import Measured
+from theory.empirical.trial import (
+    SHARED,  # fault: all workers draw the same noise
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
+from theory.proof import lemmas
+from theory.proof.bounds import whole  # one vector per worker, not split into mean and deviation
+from theory.proof.derivation import Proof
+from theory.proof.forms import (
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+    inner,
+)
+from theory.proof.lemmas import (
+    NOISE,  # the gradient noise xi
+    F,  # the optimality gap f - f*
+    sq,  # squared norm
+)
+from theory.proof.rules import unroll
+from theory.proof.setting import SGD, Meaning
+from theory.proof.tuning import (
+    forgetting,  # the factor by which |x - x*|^2 must shrink to reach the noise level
+    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
+)
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -41,14 +67,16 @@ n, T, gam, L, mu = (symbol(x) for x in ("n", "T", "gam", "L", "mu"))
 Lmax, R2, ss, sigma2 = (symbol(x) for x in ("Lmax", "R2", "ss", "sigma2"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
+# `star` is x*; `sampled` is the stochastic gradients.
 
 SETTING = SGD.but(
     names={
         "moved": Meaning(
             "grad f_j(x) - grad f_j(x*) for the sampled j",
-            lambda r: r.sampled - r.stochastic(r.star),
+            lambda run: run.sampled - run.stochastic(run.star),
         ),
-        "still": Meaning("grad f_j(x*) for the sampled j", lambda r: r.stochastic(r.star)),
+        "still": Meaning("grad f_j(x*) for the sampled j", lambda run: run.stochastic(run.star)),
     },
     problem="least_squares",
 )
@@ -56,7 +84,7 @@ SETTING = SGD.but(
 # --- Theorems and proofs ---
 
 # Expected smoothness of the mean of n sampled gradients: 2 Lmax for n = 1, L for large n.
-SEEN = L * (1 - 1 / n) + 2 * Lmax / n
+BATCH_SMOOTHNESS = L * (1 - 1 / n) + 2 * Lmax / n
 K = forgetting(2 * ss)  # the factor by which |x - x*|^2 must shrink
 
 
@@ -66,10 +94,12 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = proof.define(after, z - gam * (g + NOISE.part("mean")))
     claim = lemmas.drop_noise(proof, claim)
     averaged = proof.axiom("independent", NOISE, total)
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, averaged, sq(NOISE.part("mean")))
 
     # grad f_j(x) = moved + still, still = grad f_j(x*)
     moved, still = whole("moved"), whole("still")
+    # drawn: the variance is the second moment minus the squared mean.
     claim = proof.substitute(claim, proof.axiom("drawn", moved + still, g, total), total)
     (cross,) = inner(moved, still).terms
     claim = proof.substitute(claim, proof.axiom("young", moved, still, sp.Integer(1)), cross)
@@ -78,11 +108,13 @@ def strongly_convex(proof: Proof) -> sp.Expr:
 
     # f* <= f(y), y = x - g / L, gives |g|^2 <= 2 L (f(x) - f*).
     lowest = Scalar("f(y) - f*")
+    # absorb drops a term after proving that its sign allows it.
     below = proof.absorb(proof.axiom("descent", F, lowest, g, -1 / L * g), lowest)
     claim = proof.substitute(claim, below, sq(g))
     (cross,) = inner(z, g).terms
     claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, g, z), cross)
-    claim = proof.absorb(claim, F, at={gam: 1 / SEEN})
+    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
+    claim = proof.absorb(claim, F, at={gam: 1 / BATCH_SMOOTHNESS})
     return unroll(proof, claim, sq(z), after, R2, forever=True)
 
 
@@ -106,12 +138,12 @@ THEOREMS = (
                 Assumption.STRONGLY_CONVEX,
                 Assumption.UNBIASED,
                 Assumption.INDEPENDENT,
-                Assumption.DRAWN,
+                Assumption.DRAWN,  # samples are drawn uniformly
                 Assumption.SMOOTH_LOSSES,
                 Assumption.NOISE_AT_MINIMUM,
             }
         ),
-        conditions=(gam * SEEN <= 1,),
+        conditions=(gam * BATCH_SMOOTHNESS <= 1,),
         bound=(1 - gam * mu) ** T * R2 + 2 * gam * ss / (n * mu),
         derive=strongly_convex,
         setting=SETTING,
@@ -120,10 +152,13 @@ THEOREMS = (
             value=2 * ss * (1 + sp.log(K)) / (n * mu**2 * T),
             rate_T=sp.Integer(-1),
             rate_n=sp.Integer(-1),
-            compute=log_step(1 / SEEN, noise=2 * ss),
-            assuming=(K >= 1, sp.log(K) * SEEN <= mu * T),
+            compute=log_step(1 / BATCH_SMOOTHNESS, noise=2 * ss),
+            assuming=(K >= 1, sp.log(K) * BATCH_SMOOTHNESS <= mu * T),
         ),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-sc-const", {}, Kind.IMPLIED_BY, target={sigma2: 2 * ss}),),
+        # Mutation tests alter each term of the proof; these changes leave the bound intact.
+        # "descent#1.f(y)" is the term "f(y)" in the first use of the axiom `descent`.
         equivalent={
             f"descent#1.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
             for kind in ("doubled", "dropped")
@@ -133,6 +168,13 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each of S seeds, from the claimed constants `values` and from `measured`:
+#   error:         |v - x*|^2
+#   loss:          f(v) - f*
+#   mean_gradient: |mean exact gradient|^2
+#   noise:         |mean gradient noise|^2
+#   drift:         mean_i |gradient error summed over t|^2 / T
 
 
 def _variance(measured: Measured, values: Values) -> Floats:
@@ -158,29 +200,32 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, float]:
 
 
 _DEFAULT = entry("bsp-sc-sampling", _descent, last)
-_OWN = {"noise": _noise, "unbiased": _unbiased}
+_VARIANCE_CHECKS = {"noise": _noise, "unbiased": _unbiased}
 
-ENTRIES = {"bsp-sc-sampling": replace(_DEFAULT, stages={**_DEFAULT.stages, **_OWN})}
+ENTRIES = {"bsp-sc-sampling": replace(_DEFAULT, stages={**_DEFAULT.stages, **_VARIANCE_CHECKS})}
 
 
 # --- Trials ---
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     options = {"samples": 50, "spectrum": (0.05,) * 8, "batch": 1}
-    rows = Trial("bsp-sc-sampling", "least_squares", 8, 500, 0.2, options, seeds=8)
-    g_bound = {**options, "spectrum": (0.3, 0.5, 0.7, 1.0)}
+    base = Trial("bsp-sc-sampling", "least_squares", 8, 500, 0.2, options, seeds=8)
+    more_curved = {**options, "spectrum": (0.3, 0.5, 0.7, 1.0)}
     return [
-        *broken_by(rows, SHARED),
-        *broken_by(rows, TOO_FAR, gam=10.0)[1:],
-        replace(rows, options=g_bound, n=4, T=200, gam=0.02),
+        *broken_by(base, SHARED),
+        *broken_by(base, TOO_FAR, gam=10.0)[1:],
+        replace(base, options=more_curved, n=4, T=200, gam=0.02),
     ]
 
 
 # --- Rates ---
 
-RATE_ROWS = Trial("", "least_squares", 4, 4000, options={"samples": 50, "spectrum": (1.0, 1.0)})
+RATE_LEAST_SQUARES = Trial(
+    "", "least_squares", 4, 4000, options={"samples": 50, "spectrum": (1.0, 1.0)}
+)
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "bsp-sc-sampling": (RATE_ROWS, (500, *RATE_LONG[:3]), RATE_WIDE),
+    "bsp-sc-sampling": (RATE_LEAST_SQUARES, (500, *RATE_LONG[:3]), RATE_WIDE),
 }

@@ -1,4 +1,4 @@
-"""Local steps, momentum, gossip, error feedback and delays under a bounded second moment.
+"""Convergence with local steps, momentum, gossip, error feedback and delays, for E|g|^2 <= G2.
 
 If |g| <= sqrt(G2) everywhere, each mechanism adds a multiple of eta sqrt(G2) to the distance
 between the models and the virtual iterate v (see `theory.proof.bounds`). The only step size
@@ -14,10 +14,29 @@ contraction  the residual, if recorded, satisfies |p - C(p)|^2 <= (1 - delta) |p
 
 Heterogeneity dominates in the trials (zeta2 = 25), so |g|^2 is close to G2 everywhere.
 
-Notation gam step size | mom momentum | sigma2 gradient variance | zeta2 heterogeneity |
-         G2 bound on E|g|^2 | lam = 1 - spectral gap | R0 scaled drift at the start of a round |
-         Tp synchronous steps before local steps begin | taumax largest delay | tauavg mean delay |
-         tauC most other gradients in flight
+Notation:
+    n, T:   numbers of workers and of steps
+    H:      local steps per round of communication
+    gam:    step size
+    eta:    effective step size, gam / (1 - mom)
+    mom:    momentum coefficient
+    L:      smoothness constant
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    G2:     bound on E|g|^2 for the stochastic gradients g
+    lam:    1 - spectral gap of the mixing matrix W
+    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
+    tau:    gradient delay, in steps
+    taumax: largest delay
+    tauavg: mean delay
+    tauC:   largest number of other gradients in flight
+    R0:     the models' distance from v at the start of a round, in units of step size times
+            sqrt(G2)
+    m:      log2(n), the period of the one-peer exponential graph
+    Tp:     synchronous steps before local steps begin
+    v:      mean model - mean residual - eta mom (mean momentum buffer)
+    u':     the value of u after the step
+    u~:     the deviation of u from its mean over workers
 
 Test problems: nc (nonconvex).
 """
@@ -32,41 +51,62 @@ import sympy as sp
 
 from theory.catalogue.error_feedback import contraction
 from theory.empirical.grids import RATE_BUMPS, RATE_LONG, RATE_WIDE, Rates
-from theory.empirical.inequalities import Entry, Values, average, entry, gradient, master
+from theory.empirical.inequalities import (
+    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Values,
+    average,  # over the steps
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    gradient,  # average of |grad f(v)|^2
+    master,  # checks the descent lemma, summed over t
+)
 from theory.empirical.measured import Measured
-from theory.empirical.trial import ALONE as NO_AVERAGING
-from theory.empirical.trial import FORGETS, LONGER, SHARED, SLOW, TOO_FAR, Control, Trial, broken_by
+from theory.empirical.trial import ALONE as NO_AVERAGING  # fault: workers never average
+from theory.empirical.trial import (
+    FORGETS,  # fault: the residual is discarded
+    LONGER,  # fault: 64 local steps instead of 4
+    SHARED,  # fault: all workers draw the same noise
+    SLOW,  # fault: a ring replaces the hypercube
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
 from theory.proof import lemmas
 from theory.proof.bounds import (
-    BOUNDED,
-    ETA,
-    PHI,
-    PSI,
-    ROUNDS,
-    Mechanisms,
-    bounded,
-    leading,
+    BOUNDED,  # assumptions: smoothness, E|g|^2 <= G2, independent noise
+    ETA,  # gam / (1 - mom)
+    PHI,  # sqrt(1 - delta) / (1 - sqrt(1 - delta))
+    PSI,  # lam / (1 - lam)
+    ROUNDS,  # condition: H divides T
+    Mechanisms,  # what is added to local SGD: momentum, gossip, error feedback, delay (`late`)
+    bounded,  # the nonconvex proof for local SGD with bounded gradients
+    leading,  # 2 (f(x_0) - f*) / (step T) + step L variance / n
     norm,
-    part,
-    squares,
-    steepness,
-    tuned,
-    whole,
+    part,  # bounds a mean or a deviation by the norm over all workers
+    squares,  # squares(a): the average of (a + k)^2 over k < H
+    steepness,  # the gradients g, and the inequality |g| <= sqrt(G2)
+    tuned,  # the recommended step size and the bound that it gives
+    whole,  # one vector per worker, not split into mean and deviation
 )
 from theory.proof.derivation import Proof
-from theory.proof.forms import Vector
-from theory.proof.lemmas import sq
-from theory.proof.rules import transfer, unroll
+from theory.proof.forms import (
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+)
+from theory.proof.lemmas import sq  # squared norm
+from theory.proof.rules import (
+    transfer,  # reuses a bound for the same quantity at another step
+    unroll,
+)
 from theory.proof.runs import Array, Run, earlier
 from theory.proof.setting import (
-    DISPLACEMENT,
-    LAG,
+    DISPLACEMENT,  # names for a round's local update and the gaps around its communication
+    LAG,  # names for the change of v during a delay
     SGD,
-    STOCHASTIC,
+    STOCHASTIC,  # makes g the stochastic gradients
     TOP_K,
     Meaning,
 )
-from theory.proof.tuning import enlarge
+from theory.proof.tuning import enlarge  # replaces a part of a bound by a provably larger one
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -92,18 +132,21 @@ sigma2, G2, eta, R0, taumax = (symbol(x) for x in ("sigma2", "G2", "eta", "R0", 
 tauC, tauavg, m = (symbol(x) for x in ("tauC", "tauavg", "m"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
+# `y` is the points where gradients are computed; `sampled` is the stochastic gradients; `mix` is
+# multiplication by W.
 
 
-def _recent(r: Run) -> Array:
+def _recent(run: Run) -> Array:
     """Return the gradients of the last m - 1 steps."""
-    return np.stack([earlier(r.sampled, ago) for ago in range(len(r.matrices) - 1, 0, -1)])
+    return np.stack([earlier(run.sampled, ago) for ago in range(len(run.matrices) - 1, 0, -1)])
 
 
-def _accumulated(r: Run) -> Array:
+def _accumulated(run: Run) -> Array:
     """Return the effect of the first j of these gradients on the models, for j = 0 .. m - 1."""
-    found = [np.zeros(r.y.shape)]
-    for j, g in enumerate(_recent(r), 1):
-        found.append(r.mix(found[-1] - r.gam * g, ago=len(r.matrices) - j))
+    found = [np.zeros(run.y.shape)]
+    for j, g in enumerate(_recent(run), 1):
+        found.append(run.mix(found[-1] - run.gam * g, ago=len(run.matrices) - j))
     return np.stack(found)
 
 
@@ -116,13 +159,13 @@ ONE_PEER = SGD.but(
         "g_j": Meaning("the gradients of the j-th of the last m - 1 steps", _recent),
         "a_j": Meaning(
             "the part of the models due to the first j of these steps",
-            lambda r: _accumulated(r)[:-1],
+            lambda run: _accumulated(run)[:-1],
         ),
-        "a_j'": Meaning("a_j for j + 1", lambda r: _accumulated(r)[1:]),
+        "a_j'": Meaning("a_j for j + 1", lambda run: _accumulated(run)[1:]),
         "a": Meaning(
-            "the part of the models due to the last m - 1 steps", lambda r: _accumulated(r)[-1]
+            "the part of the models due to the last m - 1 steps", lambda run: _accumulated(run)[-1]
         ),
-        "left": Meaning("the older part of the models", lambda r: r.x - _accumulated(r)[-1]),
+        "left": Meaning("the older part of the models", lambda run: run.x - _accumulated(run)[-1]),
     },
     topology="one_peer_exponential",
 )
@@ -144,19 +187,19 @@ def post_local(proof: Proof) -> sp.Expr:
 
 def momentum(proof: Proof) -> sp.Expr:
     """Follow `local`, adding the offset that momentum causes between v and the mean model."""
-    return bounded(proof, Mechanisms(momentum=True), AHEAD)
+    return bounded(proof, Mechanisms(momentum=True), MOMENTUM_OFFSET)
 
 
 def composition(proof: Proof) -> sp.Expr:
     """Combine local steps, momentum, gossip, error feedback and delays."""
     everything = Mechanisms(momentum=True, gossip=True, feedback=True, late=True)
-    return bounded(proof, everything, START)
+    return bounded(proof, everything, START_RADIUS)
 
 
 APART = gam**2 * G2 * squares(ZERO)  # bound on the consensus error
-SHARE = (T - Tp) / T  # fraction of steps in the local phase
-AHEAD = mom / (1 - mom)  # momentum offset, in units of eta sqrt(G2)
-START = H * (PHI + PSI + 2 * PHI * PSI) + AHEAD + tau
+LOCAL_FRACTION = (T - Tp) / T  # fraction of steps in the local phase
+MOMENTUM_OFFSET = mom / (1 - mom)  # momentum offset, in units of eta sqrt(G2)
+START_RADIUS = H * (PHI + PSI + 2 * PHI * PSI) + MOMENTUM_OFFSET + tau
 
 YU_YANG_ZHU = Source(
     "Yu, Yang, Zhu",
@@ -186,7 +229,7 @@ KOLOSKOVA = Source(
     "delays and error feedback (Basu, Data, Karakus, Diggavi 2019, arXiv:1906.02367)",
 )
 
-ALONE = {lam: ZERO, delta: UNIT, tau: ZERO}
+ALONE = {lam: ZERO, delta: UNIT, tau: ZERO}  # exact averaging, no compression, no delay
 STEPS = "x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j"
 
 COMPOSED_THEOREMS = (
@@ -200,8 +243,10 @@ COMPOSED_THEOREMS = (
         bound=leading(gam) + L**2 * APART,
         derive=local,
         setting=PERIODIC,
+        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=APART,
         tuned=tuned(squares(ZERO)),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {H: UNIT}, Kind.IMPLIED_BY),),
     ),
     Theorem(
@@ -211,11 +256,11 @@ COMPOSED_THEOREMS = (
         statement=f"Tp steps x <- x - gam mean_i g_i(x), then {STEPS}. The f_i may differ.",
         assumes=BOUNDED,
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T - Tp, H), 0)),
-        bound=leading(gam) + SHARE * L**2 * APART,
+        bound=leading(gam) + LOCAL_FRACTION * L**2 * APART,
         derive=post_local,
         setting=PERIODIC.but("Tp"),
-        perturbation=SHARE * APART,
-        tuned=tuned(squares(ZERO), prepare=enlarge((SHARE, UNIT))),
+        perturbation=LOCAL_FRACTION * APART,
+        tuned=tuned(squares(ZERO), prepare=enlarge((LOCAL_FRACTION, UNIT))),
         limits=(
             Limit("pr-sgd", {Tp: ZERO}),
             Limit("bsp-nonconvex", {Tp: T}, Kind.IMPLIED_BY),
@@ -230,12 +275,12 @@ COMPOSED_THEOREMS = (
         "x_j. Common initial model, m_i = 0. The f_i may differ. v = mean x - eta mom mean m.",
         assumes=BOUNDED,
         conditions=(gam * L <= 1 - mom, ROUNDS),
-        bound=leading(eta) + eta**2 * L**2 * G2 * squares(AHEAD),
+        bound=leading(eta) + eta**2 * L**2 * G2 * squares(MOMENTUM_OFFSET),
         where={eta: ETA},
         derive=momentum,
         setting=PERIODIC.but("mom"),
-        perturbation=eta**2 * G2 * squares(AHEAD),
-        tuned=tuned(squares(AHEAD), 1 - mom),
+        perturbation=eta**2 * G2 * squares(MOMENTUM_OFFSET),
+        tuned=tuned(squares(MOMENTUM_OFFSET), 1 - mom),
         limits=(
             Limit("pr-sgd", {mom: ZERO}),
             Limit("bsp-nonconvex", {mom: ZERO, H: UNIT}, Kind.IMPLIED_BY),
@@ -249,14 +294,15 @@ COMPOSED_THEOREMS = (
         "m_i; every H steps p_i = s_i - x_i + e_i, x_i <- sum_j W_ij (s_j - C(p_j)), e_i <- p_i "
         "- C(p_i), s_i <- x_i. Common initial model, m_i = e_i = 0. The f_i may differ. v = mean "
         "x - mean e - eta mom mean m. For a server that applies one gradient per step, set n = 1.",
+        # LATE: delays are at most tau.
         assumes=BOUNDED | {Assumption.MIXING, Assumption.CONTRACTION, Assumption.LATE},
         conditions=(gam * L <= 1 - mom, ROUNDS),
         bound=leading(eta) + eta**2 * L**2 * G2 * squares(R0),
-        where={eta: ETA, R0: START},
+        where={eta: ETA, R0: START_RADIUS},
         derive=composition,
         setting=COMPOSED.but("mom"),
         perturbation=eta**2 * G2 * squares(R0),
-        tuned=tuned(squares(START), 1 - mom),
+        tuned=tuned(squares(START_RADIUS), 1 - mom),
         limits=(
             Limit("pr-sgd", {**ALONE, mom: ZERO}),
             Limit("local-momentum-G", ALONE),
@@ -279,10 +325,12 @@ def one_peer_radius(proof: Proof) -> sp.Expr:
     In x~ = left~ + a~, the older part left~ has been averaged to zero, and a~ comes from these
     steps, each mixed at least once. For a single worker (m = 0) the bound holds trivially.
     """
-    _, g_bound = steepness(proof)  # |g| <= sqrt(G2)
+    _, g_bound = steepness(proof)
     z, y, mixed, g_dev = (Vector.deviation(name) for name in ("a_j", "y", "a_j'", "g_j"))
+    # no_longer: gossip does not increase the deviation.
     claim = proof.root(proof.axiom("no_longer", y, mixed))
     moved = part(proof, proof.axiom("minkowski", y, z - gam * g_dev), g_dev, whole("g_j"), g_bound)
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, moved, norm(y))
     added = unroll(proof, claim, norm(z), norm(mixed), sp.Integer(0), steps=m - 1)
 
@@ -297,6 +345,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at the mean model; only the last m - 1 steps separate the models."""
     x, x_bound = Vector.deviation("x"), one_peer_radius(proof)
     proof.perturbation = x_bound**2
+    # perturbed: the descent proof for gradients computed at a bounded distance from v.
     return lemmas.perturbed(proof, proof.bounded(sq(x), x_bound**2, "for all t"), sq(x))
 
 
@@ -316,6 +365,7 @@ ONE_PEER_THEOREMS = (
         measure=Measure.GRADSQ,
         statement="X <- W_t (X - gam G(X)): gradient step, then worker i averages with worker i - "
         "2^(t mod m), n = 2^m. Common initial model. The f_i may differ.",
+        # TURNS: W varies, and any m consecutive rounds average exactly.
         assumes=BOUNDED | {Assumption.TURNS},
         conditions=(gam * L <= 1, sp.Eq(n, 2**m)),
         bound=leading(gam) + L**2 * APART_ONE_PEER,
@@ -327,6 +377,8 @@ ONE_PEER_THEOREMS = (
             Limit("pr-sgd", {n: sp.Integer(2), m: sp.Integer(1)}, target={n: 2, H: sp.Integer(1)}),
             Limit("bsp-nonconvex", {n: sp.Integer(2), m: sp.Integer(1)}, Kind.IMPLIED_BY),
         ),
+        # Mutation tests alter each term of the proof; these changes leave the bound intact.
+        # "minkowski#2.left~" is the term "left~" in the second use of the axiom `minkowski`.
         equivalent={
             f"minkowski#2.left~ {kind}": "the term is zero regardless of its coefficient"
             for kind in ("doubled", "negated")
@@ -339,6 +391,10 @@ THEOREMS = (*COMPOSED_THEOREMS, *ONE_PEER_THEOREMS)
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   noise:     |mean gradient noise|^2
+#   steepness: mean_i |g_i|^2
 
 
 def _eta(values: Values) -> float:
@@ -350,13 +406,12 @@ def _steps(values: Values) -> Floats:
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    # master: the descent lemma, summed over t
     return master(measured, {**values, "gam": _eta(values)})
 
 
 def _second_moment(measured: Measured, values: Values) -> tuple[Floats, float]:
     """The second moment of the stochastic gradients is at most G2."""
-    return average(measured.steepness), values["G2"]  # steepness: (1/n) sum |g_i|^2
+    return average(measured.steepness), values["G2"]
 
 
 def bounded_entry(theorem: str) -> Entry:
@@ -393,34 +448,36 @@ ENTRIES = {
 # --- Trials ---
 
 HETEROGENEOUS = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
-FLAT_OUT = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
+LOW_CURVATURE = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
 
-LOUDER = Control("the noise is scaled by 3", "steepness", {"options": {"d": 2, "sigma2": 9.0}})
-EARLY = Control("the synchronous phase is skipped", "perturbation", {"after": 0})
-FORGOTTEN = Control("momentum 0.9 instead of none", "identity", {"mom": 0.9})
+MORE_NOISE = Control("the noise is scaled by 3", "steepness", {"options": {"d": 2, "sigma2": 9.0}})
+# after: Tp.
+NO_SYNCHRONOUS_PHASE = Control("the synchronous phase is skipped", "perturbation", {"after": 0})
+UNEXPECTED_MOMENTUM = Control("momentum 0.9 instead of none", "identity", {"mom": 0.9})
 RING = Control("the graph is replaced by a ring", "perturbation", {"topology": "ring"})
-SIX = Control("n = 6 is not a power of two", "conditions")
+SIX_WORKERS = Control("n = 6 is not a power of two", "conditions")
 NO_GATE = Control("the staleness bound is not enforced", "delays", {"staleness": inf})
-LATER = Control("a delay of 60 steps instead of 2", "perturbation", {"late": 60})
+# late: the delay in steps.
+LONGER_DELAY = Control("a delay of 60 steps instead of 2", "perturbation", {"late": 60})
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     local = Trial("pr-sgd", "nc", n=8, T=192, gam=0.02, options=HETEROGENEOUS, H=4)
-    quiet = replace(local, options={"d": 2})
-    flat = replace(local, problem="pseudo_huber", T=200, options=FLAT_OUT, H=10)
+    homogeneous = replace(local, options={"d": 2})
+    flat = replace(local, problem="pseudo_huber", T=200, options=LOW_CURVATURE, H=10)
     post = replace(flat, theorem="post-local-sgd", after=100)
     peer = replace(local, theorem="one-peer-exp", H=1, topology="one_peer_exponential")
     return [
         *broken_by(local, LONGER, SHARED),
-        *broken_by(quiet, LOUDER)[1:],
+        *broken_by(homogeneous, MORE_NOISE)[1:],
         *broken_by(local, TOO_FAR, gam=1.5)[1:],
         *broken_by(flat, NO_AVERAGING),
-        *broken_by(post, EARLY, SHARED),
+        *broken_by(post, NO_SYNCHRONOUS_PHASE, SHARED),
         replace(post, problem="nc", options=HETEROGENEOUS, H=20, after=40),
         *broken_by(peer, RING, SHARED),
-        *broken_by(peer, SIX, n=6)[1:],
-        replace(peer, problem="pseudo_huber", options=FLAT_OUT, n=4),
+        *broken_by(peer, SIX_WORKERS, n=6)[1:],
+        replace(peer, problem="pseudo_huber", options=LOW_CURVATURE, n=4),
         *_momentum(),
         *_composed(),
     ]
@@ -432,9 +489,9 @@ def _momentum() -> list[Trial]:
     no_momentum = replace(half, options={"d": 2}, mom=0.0)
     return [
         *broken_by(half, NO_AVERAGING, SHARED),
-        *broken_by(no_momentum, FORGOTTEN)[1:],
+        *broken_by(no_momentum, UNEXPECTED_MOMENTUM)[1:],
         *broken_by(half, TOO_FAR, gam=0.6)[1:],
-        replace(half, problem="pseudo_huber", options=FLAT_OUT, H=10, mom=0.9, gam=0.002),
+        replace(half, problem="pseudo_huber", options=LOW_CURVATURE, H=10, mom=0.9, gam=0.002),
     ]
 
 
@@ -442,26 +499,28 @@ def _composed() -> list[Trial]:
     """Return the trials that combine two or three mechanisms; the tests combine all five."""
     gossip = Trial("composition-G", "nc", 8, 200, 0.01, HETEROGENEOUS, H=4, topology="ring")
     cube = replace(gossip, topology="hypercube")
-    three = replace(gossip, mom=0.5, gam=0.005)
+    with_momentum = replace(gossip, mom=0.5, gam=0.005)
     sparse = replace(gossip, topology="complete", n=4, compressor="topk", k=1)
-    served = Trial("composition-G", "nc", n=4, T=200, gam=0.02, staleness=1)
-    pipe = replace(gossip, topology="complete", n=4, H=1, late=2)
+    server = Trial("composition-G", "nc", n=4, T=200, gam=0.02, staleness=1)
+    pipelined = replace(gossip, topology="complete", n=4, H=1, late=2)
     return [
         *broken_by(gossip, NO_AVERAGING, SHARED),
         *broken_by(cube, SLOW),
-        three,
+        with_momentum,
         *broken_by(sparse, FORGETS),
-        *broken_by(served, TOO_FAR, gam=1.5),
-        # pace: the workers' speed profile
-        *broken_by(replace(served, staleness=0, pace="slow"), NO_GATE)[1:],
-        *broken_by(pipe, LATER),
+        *broken_by(server, TOO_FAR, gam=1.5),
+        # pace: the workers' speed profile.
+        *broken_by(replace(server, staleness=0, pace="slow"), NO_GATE)[1:],
+        *broken_by(pipelined, LONGER_DELAY),
     ]
 
 
 # --- Rates ---
 
 RATE_PEERS = replace(RATE_BUMPS, T=8000, H=1, topology="one_peer_exponential")
+# radius: |x_0 - x*|.
 RATE_PEERS = replace(RATE_PEERS, options={"d": 1, "radius": 0.3, "sigma2": 20.0})
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "pr-sgd": (RATE_BUMPS, RATE_LONG, RATE_WIDE[:4]),
     "post-local-sgd": (replace(RATE_BUMPS, after=100), RATE_LONG, RATE_WIDE[:4]),

@@ -10,10 +10,6 @@ With N = (s + 1) Pw and M = (2 s + 1)(Pw - 1) < 2 N the bound is
 Fd sqrt(G2) (2 N + 1 + 2 M) / sqrt(2 N T). Ho et al. have 4 Fd sqrt(G2) sqrt(2 N / T), which is
 larger for all T, s and Pw; the constant 3 would suffice.
 
-Notation z = x_t - x* | w = y_t - x_t | g the stochastic gradient at the view y_t | xi its noise |
-         sigma2 gradient variance | R2 = |x0 - x*|^2 | G2 bound on E|g|^2 |
-         Fd^2 bound on E|x - x*|^2 / 2 | Pw workers of the server
-
 Per-step inequalities, with v = x_t and n = 1:
 
 views         each update occurs in at most (2 s + 1)(Pw - 1) of the differences w
@@ -23,6 +19,21 @@ descent       avg (f(y_t) - f*) <= avg ((e_t - e_{t+1}) / (2 gam_t) + (gam_t / 2
 perturbation  avg |y_t - x_t| <= (2 s + 1)(Pw - 1) sqrt(G2) avg gam_t
 
 The trials use a steep function with a sharp minimum, so |g|^2 is close to G2 almost everywhere.
+
+Notation:
+    n, T:     numbers of workers and of steps
+    gam:      step size
+    L:        smoothness constant
+    R2:       |x_0 - x*|^2
+    Fd:       distance bound: E|x - x*|^2 / 2 <= Fd^2
+    sigma2:   variance of a worker's stochastic gradient
+    G2:       bound on E|g|^2 for the stochastic gradients g
+    Pw:       number of workers of the parameter server
+    s:        staleness bound, in clocks (a worker's iterations)
+    x_t, y_t: the model with all updates before t, and the view that gradient t uses
+    z, w:     x_t - x*, and y_t - x_t
+    e_t:      |z|^2
+    g, xi:    the stochastic gradient at y_t, and its noise
 """
 
 from __future__ import annotations
@@ -32,16 +43,38 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.empirical.inequalities import Entry, Sides, Values, average, unbiased
+from theory.empirical.inequalities import (
+    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Sides,  # the type of a check
+    Values,
+    average,  # over the steps
+    unbiased,  # checks that the noise is uncorrelated across steps
+)
 from theory.empirical.measured import Measured
-from theory.empirical.trial import FROZEN, Control, Trial, broken_by
+from theory.empirical.trial import (
+    FROZEN,  # fault: every step draws the same noise
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Claim, Form, Scalar, Vector, inner
-from theory.proof.lemmas import NOISE, F, sq
-from theory.proof.rules import add_up
+from theory.proof.forms import (
+    ONE,
+    Claim,  # an inequality or equality in a proof
+    Form,  # a linear combination of inner products, norms and scalars
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+    inner,
+)
+from theory.proof.lemmas import (
+    NOISE,  # the gradient noise xi
+    F,  # the optimality gap f - f*
+    sq,  # squared norm
+)
+from theory.proof.rules import add_up  # a telescoping average with increasing weights
 from theory.proof.setting import (
     SGD,
-    STOCHASTIC,
+    STOCHASTIC,  # makes g the stochastic gradients
     Meaning,
     gap_at,
 )
@@ -57,23 +90,27 @@ Pw, Fd, G2, L = (symbol(x) for x in ("Pw", "Fd", "G2", "L"))
 gam, R2, sigma2 = (symbol(x) for x in ("gam", "R2", "sigma2"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
+# `star` is x*; `y` is the points where gradients are computed.
 
 SETTING = SGD.but(
     "Pw",
     "Fd",
     names=STOCHASTIC
     | {
-        "F": gap_at("f(y_t) - f* at the view y_t", lambda r: r.y),
-        "z": Meaning("x_t - x*, where x_t contains all updates before t", lambda r: r.v - r.star),
-        "w": Meaning("y_t - x_t, the updates that the view misplaces", lambda r: r.y - r.v),
-        "step": Meaning("the step size gam_t", lambda r: r.scalar(r.trial.steps())),
+        "F": gap_at("f(y_t) - f* at the view y_t", lambda run: run.y),
+        "z": Meaning(
+            "x_t - x*, where x_t contains all updates before t", lambda run: run.v - run.star
+        ),
+        "w": Meaning("y_t - x_t, the updates that the view misplaces", lambda run: run.y - run.v),
+        "step": Meaning("the step size gam_t", lambda run: run.scalar(run.trial.steps())),
         "sum gam_u": Meaning(
             "the sum of the step sizes of the updates in w",
-            lambda r: r.scalar(abs(r.misplaced) @ r.trial.steps()),
+            lambda run: run.scalar(abs(run.misplaced) @ run.trial.steps()),
         ),
         "affected views": Meaning(
             "the largest number of views that misplace one update",
-            lambda r: r.scalar(abs(r.misplaced).sum(axis=0).max()),
+            lambda run: run.scalar(abs(run.misplaced).sum(axis=0).max()),
         ),
     },
 )
@@ -81,10 +118,12 @@ SETTING = SGD.but(
 # --- Theorems and proofs ---
 
 N, M = (s + 1) * Pw, (2 * s + 1) * (Pw - 1)
-FIRST = Fd / sp.sqrt(2 * G2 * N)
-STEP = FIRST / sp.sqrt(t + 1)
+FIRST_STEP = Fd / sp.sqrt(2 * G2 * N)
+STEP = FIRST_STEP / sp.sqrt(t + 1)
 
-X_NEXT, LENGTH, COUNT, PACE = (Scalar(x) for x in ("X'", "sum gam_u", "affected views", "step"))
+X_NEXT, STEP_SUM, VIEW_COUNT, STEP_SIZE = (
+    Scalar(x) for x in ("X'", "sum gam_u", "affected views", "step")
+)
 
 
 def regret(proof: Proof) -> sp.Expr:
@@ -93,17 +132,22 @@ def regret(proof: Proof) -> sp.Expr:
     xi = NOISE.part("mean")
     claim = proof.axiom("convex_gap", F, g - xi, z + w)
     (first, _) = inner(z + w, xi).terms
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, proof.axiom("martingale_orthogonal", z + w, xi), first)
     (cross,) = inner(z, g).terms
     claim = proof.substitute(claim, proof.define(X_NEXT, z - STEP * g), cross)
     claim = proof.substitute(claim, proof.axiom("second_moment", g), sq(g))
     (cross,) = inner(w, g).terms
-    claim = proof.substitute(claim, proof.axiom("apart", g, w, LENGTH), cross)
+    # apart: <g, w> is at most G2 times the sum of the step sizes in w.
+    claim = proof.substitute(claim, proof.axiom("apart", g, w, STEP_SUM), cross)
+    # within_reach: |z|^2 <= 2 Fd^2.
     upper = proof.isolate(proof.axiom("within_reach", z), sq(z))
-    claim = add_up(proof, claim, sq(z), X_NEXT, upper, (PACE, STEP))
-    times = proof.isolate(proof.axiom("views_differ", COUNT), COUNT)
-    claim = proof.substitute(claim, proof.axiom("swapped", LENGTH, PACE, times), LENGTH)
-    claim = proof.substitute(claim, proof.axiom("falling_steps", PACE, FIRST), PACE)
+    claim = add_up(proof, claim, sq(z), X_NEXT, upper, (STEP_SIZE, STEP))
+    times = proof.isolate(proof.axiom("views_differ", VIEW_COUNT), VIEW_COUNT)
+    # swapped: exchange the sums over views and updates.
+    claim = proof.substitute(claim, proof.axiom("swapped", STEP_SUM, STEP_SIZE, times), STEP_SUM)
+    # falling_steps: the mean step size is at most 2 gam_0 / sqrt(T).
+    claim = proof.substitute(claim, proof.axiom("falling_steps", STEP_SIZE, FIRST_STEP), STEP_SIZE)
     return proof.isolate(claim, F)
 
 
@@ -120,7 +164,7 @@ HO = Source(
     "the paper assumes bounded gradients; here stochastic gradients with a bounded second moment",
 )
 
-VIEWS = (
+STATEMENT = (
     "y_t = x_0 - the updates visible to the worker of step t; update t is gam_t g_t(y_t), gam_t = "
     "Fd / sqrt(2 G2 (s + 1) Pw (t + 1)). The bound applies to f(y_t), or f_t(y_t) if f changes."
 )
@@ -129,7 +173,7 @@ ASSUMED = frozenset(
         Assumption.CONVEX,
         Assumption.UNBIASED,
         Assumption.SECOND_MOMENT,
-        Assumption.REACH,
+        Assumption.REACH,  # E|x_t - x*|^2 / 2 <= Fd^2 for all t
         Assumption.VIEWS,
     }
 )
@@ -139,13 +183,14 @@ THEOREMS = (
         name="ssp-regret",
         source=HO,
         measure=Measure.GAP_X,
-        statement=VIEWS,
+        statement=STATEMENT,
         assumes=ASSUMED,
         conditions=(),
         bound=Fd * sp.sqrt(G2) * (2 * N + 1 + 2 * M) / sp.sqrt(2 * N * T),
         derive=regret,
         setting=SETTING,
         # For one worker and R2 = 2 Fd^2, a constant step size equal to the last one does better.
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit(
                 "bsp-convex",
@@ -160,7 +205,7 @@ THEOREMS = (
         name="ssp-regret-published",
         source=HO,
         measure=Measure.GAP_X,
-        statement=VIEWS,
+        statement=STATEMENT,
         assumes=ASSUMED,
         conditions=(),
         bound=4 * Fd * sp.sqrt(2 * G2 * N / T),
@@ -172,6 +217,13 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   error:     |v - x*|^2
+#   loss_at_x: f - f* where the gradient is computed
+#   spread:    mean squared distance from v at which gradients are computed
+#   steepness: mean_i |g_i|^2
+#   misplaced: the most differences w in which one update occurs
 
 
 def _steps(values: Values) -> Floats:
@@ -190,13 +242,13 @@ def _max_misplaced(values: Values) -> float:
     return (2 * values["s"] + 1) * (values["Pw"] - 1)
 
 
-def _reach(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _max_distance(measured: Measured, values: Values) -> tuple[Floats, float]:
     farthest = measured.error.mean(axis=0).max() / 2
     return np.full(len(measured.error), farthest), values["Fd"] ** 2
 
 
 def _second_moment(measured: Measured, values: Values) -> tuple[Floats, float]:
-    return average(measured.steepness), values["G2"]  # steepness: (1/n) sum |g_i|^2
+    return average(measured.steepness), values["G2"]
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -206,7 +258,7 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     return average(measured.loss_at_x), average(progress + view_error)
 
 
-def _views(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _view_error(measured: Measured, values: Values) -> tuple[Floats, float]:
     length = _max_misplaced(values) * np.sqrt(values["G2"]) * _steps(values).mean()
     return average(np.sqrt(measured.spread)), float(length)
 
@@ -217,11 +269,11 @@ def _regret(measured: Measured) -> Floats:
 
 _STAGES: dict[str, Sides] = {
     "views": _misplaced,
-    "reach": _reach,
+    "reach": _max_distance,
     "steepness": _second_moment,
     "unbiased": unbiased,
     "descent": _descent,
-    "perturbation": _views,
+    "perturbation": _view_error,
 }
 
 ENTRIES = {name: Entry(_STAGES, _regret, _steps) for name in ("ssp-regret", "ssp-regret-published")}
@@ -229,35 +281,38 @@ ENTRIES = {name: Entry(_STAGES, _regret, _steps) for name in ("ssp-regret", "ssp
 
 # --- Trials ---
 
-STEEP = {"d": 1, "L": 20.0, "c": 0.05, "radius": 0.75}
-MANY = {"d": 400, "L": 1.0, "c": 0.05, "radius": 0.5}
+STEEP = {"d": 1, "L": 20.0, "c": 0.05, "radius": 0.75}  # radius: |x_0 - x*|
+HIGH_DIMENSIONAL = {"d": 400, "L": 1.0, "c": 0.05, "radius": 0.5}
 
-NO_GATE = Control("the staleness bound is not enforced", "views", {"staleness": 900})
+UNBOUNDED_STALENESS = Control("the staleness bound is not enforced", "views", {"staleness": 900})
 STALE = Control("staleness 900 instead of 0", "perturbation", {"staleness": 900})
-FAR = Control(
+DISTANT_START = Control(
     "the initial model is too far from x*", "reach", {"options": {**STEEP, "radius": 9.0}}
 )
-LOUD = Control("the noise is scaled by 3", "steepness", {"options": {**MANY, "sigma2": 9.0}})
-STEADY = Control(
+MORE_NOISE = Control(
+    "the noise is scaled by 3", "steepness", {"options": {**HIGH_DIMENSIONAL, "sigma2": 9.0}}
+)
+CONSTANT_STEP = Control(
     "a constant step size instead of a decreasing one", "identity", {"falling": None, "gam": 0.1}
 )
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
-    one = Trial("ssp-regret", "huber", n=4, T=400, options=STEEP, staleness=1, falling=0.2)
-    fresh = replace(one, staleness=0, T=800, options={**STEEP, "radius": 0.5}, seeds=6)
-    many = replace(one, options=MANY)
-    smooth = replace(one, problem="pseudo_huber", options={"radius": 1.0}, n=5, falling=0.8)
-    public = replace(one, theorem="ssp-regret-published")
-    # pace: the workers' speed profile
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
+    # falling: the step size is falling / sqrt(t + 1).
+    base = Trial("ssp-regret", "huber", n=4, T=400, options=STEEP, staleness=1, falling=0.2)
+    fresh = replace(base, staleness=0, T=800, options={**STEEP, "radius": 0.5}, seeds=6)
+    high_dimensional = replace(base, options=HIGH_DIMENSIONAL)
+    smooth = replace(base, problem="pseudo_huber", options={"radius": 1.0}, n=5, falling=0.8)
+    as_published = replace(base, theorem="ssp-regret-published")
     return [
-        *broken_by(one, STEADY),
-        *broken_by(many, LOUD, FROZEN),
-        *broken_by(replace(one, staleness=3, pace="slow"), NO_GATE),
+        *broken_by(base, CONSTANT_STEP),
+        *broken_by(high_dimensional, MORE_NOISE, FROZEN),
+        # pace: the workers' speed profile.
+        *broken_by(replace(base, staleness=3, pace="slow"), UNBOUNDED_STALENESS),
         *broken_by(replace(fresh, pace="oldest"), STALE),
         smooth,
-        *broken_by(public, FAR),
-        *broken_by(replace(public, staleness=0, pace="slow"), NO_GATE)[1:],
-        replace(public, pace="oldest"),
+        *broken_by(as_published, DISTANT_START),
+        *broken_by(replace(as_published, staleness=0, pace="slow"), UNBOUNDED_STALENESS)[1:],
+        replace(as_published, pace="oldest"),
     ]

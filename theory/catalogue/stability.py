@@ -11,7 +11,14 @@ perturbation  avg |x_t - x_{t-tau}|^2 <= gam^2 tau^2 avg |m|^2
 bound         the growth factor of |x_t - x*| per step, estimated from its maxima over the third
               and the last quarter of a run
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity
+Notation:
+    gam:    step size
+    L:      smoothness constant
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    tau:    gradient delay, in steps
+    v:      the model x, which all workers share
+    m:      the mean of the exact gradients
 
 Test problems: iso (isotropic quadratic), het (quadratic with shifted worker minima).
 """
@@ -23,26 +30,35 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.dynamics.delayed import THRESHOLD
+from theory.dynamics.delayed import THRESHOLD  # the step size limit
 from theory.empirical.inequalities import (
-    Entry,
-    Sides,
+    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Sides,  # the type of a check
     Values,
-    average,
-    constant,
-    grows,
-    quiet,
-    smoothness,
+    average,  # over the steps
+    constant,  # step size gam at every step
+    grows,  # growth factor per step, from squared distances
+    quiet,  # checks that there is no noise
+    smoothness,  # checks the mean gradient's distance from grad f(v)
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import LONG, TOO_FAR, Control, Trial, broken_by
+from theory.empirical.trial import (
+    LONG,  # fault: gradients are 3% too large
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
+)
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar
-from theory.proof.lyapunov import boundary, modes
+from theory.proof.lyapunov import (
+    boundary,  # the smallest step size at which a root reaches the unit circle
+    modes,  # the moduli of the characteristic roots
+)
 from theory.proof.runs import Array, Run
 from theory.proof.setting import (
-    NAMES,
+    NAMES,  # the names that most proofs use
     Meaning,
     Setting,
 )
@@ -56,26 +72,35 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 gam, L, tau = (symbol(x) for x in ("gam", "L", "tau"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`.
 
 
-def _inside(r: Run, step: float) -> Array:
-    return r.scalar(np.sum(modes(r.trial.late, step * r.values["L"]) < 1).item())
+def _inside(run: Run, step: float) -> Array:
+    # late: the delay in steps.
+    return run.scalar(np.sum(modes(run.trial.late, step * run.values["L"]) < 1).item())
 
 
 SETTING = Setting(NAMES).but(
     "tau",
     names={
         "inside": Meaning(
-            "the number of characteristic roots inside the unit circle", lambda r: _inside(r, r.gam)
+            "the number of characteristic roots inside the unit circle",
+            lambda run: _inside(run, run.gam),
         ),
-        "inside at small gam": Meaning("that number as gam tends to 0", lambda r: _inside(r, 1e-6)),
+        "inside at small gam": Meaning(
+            "that number as gam tends to 0", lambda run: _inside(run, 1e-6)
+        ),
     },
 )
 
 # --- Theorems and proofs ---
 
-NONE = sp.Integer(0)
-BEGIN, INSIDE, GROWTH = Scalar("inside at small gam"), Scalar("inside"), Scalar("growth")
+ZERO = sp.Integer(0)
+INSIDE_AT_SMALL_STEP, INSIDE, GROWTH = (
+    Scalar("inside at small gam"),
+    Scalar("inside"),
+    Scalar("growth"),
+)
 
 
 def stable(proof: Proof) -> sp.Expr:
@@ -85,8 +110,12 @@ def stable(proof: Proof) -> sp.Expr:
     slack = stated.gts - stated.lts
     if not isinstance(stated, sp.Lt) or not is_zero(slack - (limit - gam) * L):
         proof.refuse(f"{stated} is not gam < {limit}")
-    every = proof.known(BEGIN, tau + 1)
-    claim = proof.substitute(proof.axiom("modes_stay", BEGIN, INSIDE), every, BEGIN)
+    every = proof.known(INSIDE_AT_SMALL_STEP, tau + 1)
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
+    # modes_stay: the count is constant while no root lies on the circle.
+    claim = proof.substitute(
+        proof.axiom("modes_stay", INSIDE_AT_SMALL_STEP, INSIDE), every, INSIDE_AT_SMALL_STEP
+    )
     if not is_zero(proof.isolate(claim, INSIDE) - tau - 1):
         proof.refuse("not all roots are inside the unit circle")
     return proof.isolate(proof.axiom("modes_inside", GROWTH), GROWTH)
@@ -113,13 +142,19 @@ THEOREMS = (
         derive=stable,
         setting=SETTING,
         # Without delay the condition is gam L < 2, which depends only on the product gam L.
-        limits=(Limit("delay-stability", {tau: NONE, gam: gam / 2, L: 2 * L}, target={tau: NONE}),),
-        attained=True,
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
+        limits=(Limit("delay-stability", {tau: ZERO, gam: gam / 2, L: 2 * L}, target={tau: ZERO}),),
+        attained=True,  # some problem meets the bound with equality
     ),
 )
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   error:         |v - x*|^2
+#   mean_gradient: |mean exact gradient|^2
+#   spread:        mean squared distance from v at which gradients are computed
 
 
 def _delay_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -138,7 +173,7 @@ ENTRIES = {"delay-stability": Entry(_STAGES, _growth, constant)}
 
 # --- Trials ---
 
-OLDER = Control("a delay of 20 steps instead of 1", "bound", {"late": 20})
+LONGER_DELAY = Control("a delay of 20 steps instead of 1", "bound", {"late": 20})
 
 
 def _max_step(late: int) -> float:
@@ -152,12 +187,12 @@ def _at(late: int, fraction: float, problem: str = "iso") -> Trial:
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
-    one, ten = _at(1, 0.98), _at(10, 0.98)
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
+    delay1, delay10 = _at(1, 0.98), _at(10, 0.98)
     noisy = Control("gradients are noisy", "noise", {"options": {"sigma2": 1e-6}})
     return [
-        *broken_by(one, OLDER, LONG, noisy),
-        *broken_by(one, TOO_FAR, gam=1.02 * _max_step(1))[1:],
+        *broken_by(delay1, LONGER_DELAY, LONG, noisy),
+        *broken_by(delay1, TOO_FAR, gam=1.02 * _max_step(1))[1:],
         replace(_at(3, 0.98, "het"), options={"sigma2": 0.0, "zeta2": 1.0}),
-        *broken_by(ten, TOO_FAR, gam=1.02 * _max_step(10)),
+        *broken_by(delay10, TOO_FAR, gam=1.02 * _max_step(10)),
     ]

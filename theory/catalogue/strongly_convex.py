@@ -1,4 +1,4 @@
-"""Strongly convex objectives with local steps, gossip, delays and compression.
+"""Convergence on strongly convex objectives with local steps, gossip, delays and compression.
 
 The proofs follow the mean or virtual model v. If the gradients are computed at mean squared
 distance P from v, then with e_t = |v_t - x*|^2,
@@ -11,10 +11,25 @@ Runs are checked for this inequality with the measured P and compression error.
 A strongly convex function has no bounded gradient on the whole space, so G2 is an assumption about
 the run. The trials claim a value, and their stage `steepness` checks it.
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity | R2 = |x0 - x*|^2 |
-         G2 bound on E|g|^2 | omega relative variance of an unbiased compressor |
-         lam = 1 - spectral gap
-Test problems: iso (isotropic quadratic).
+Notation:
+    n, T:   numbers of workers and of steps
+    H:      local steps per round of communication
+    gam:    step size
+    L, mu:  smoothness and strong convexity constants
+    R2:     |x_0 - x*|^2
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    G2:     bound on E|g|^2 for the stochastic gradients g
+    lam:    1 - spectral gap of the mixing matrix W
+    omega:  variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
+    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
+    tau:    gradient delay, in steps
+    rho:    contraction factor of a gradient step
+    m:      log2(n), the period of the one-peer exponential graph
+    y_i:    the point at which worker i computes its gradient
+    z, h:   v - x*, and grad f(v)
+    u:      grad f_i(y_i) - grad f_i(v)
+    X', D': |z|^2 and the consensus error after the step
 """
 
 from __future__ import annotations
@@ -30,36 +45,64 @@ from theory.catalogue import second_moment, unbiased
 from theory.catalogue.error_feedback import STICH, contraction
 from theory.catalogue.local_sgd import KOLOSKOVA
 from theory.empirical.grids import RATE_FAR, RATE_LONG, RATE_MASK, RATE_WIDE, Rates
-from theory.empirical.inequalities import Entry, Sides, Values, average, entry, last
+from theory.empirical.inequalities import (
+    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Sides,  # the type of a check
+    Values,
+    average,  # over the steps
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    last,  # |v_T - x*|^2
+)
 from theory.empirical.measured import Measured
 from theory.empirical.trial import (
-    FEWER,
-    FORGETS,
-    LONGER,
-    LOPSIDED,
-    TOO_FAR,
-    Trial,
-    broken_by,
+    FEWER,  # fault: 2 entries are sent instead of 5
+    FORGETS,  # fault: the residual is discarded
+    LONGER,  # fault: 64 local steps instead of 4
+    LOPSIDED,  # fault: the columns of W do not sum to 1
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
 )
 from theory.proof import lemmas
 from theory.proof.bounds import (
-    PHI,
-    PSI,
-    Mechanisms,
-    lag,
+    PHI,  # sqrt(1 - delta) / (1 - sqrt(1 - delta))
+    PSI,  # lam / (1 - lam)
+    Mechanisms,  # what is added to local SGD: momentum, gossip, error feedback, delay (`late`)
+    lag,  # bounds the change of v during a delay
     norm,
-    radius,
-    shrink,
-    steepness,
-    walk,
-    whole,
+    radius,  # bounds the distance from v at which gradients are computed
+    shrink,  # a gradient step contracts distances by rho
+    steepness,  # the gradients g, and the inequality |g| <= sqrt(G2)
+    walk,  # the triangle inequality, with given bounds on its terms
+    whole,  # one vector per worker, not split into mean and deviation
 )
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import LOSS, NOISE, F, sq
-from theory.proof.rules import largest, pq_unroll, unroll
-from theory.proof.setting import GOSSIP, LAG, SGD
-from theory.proof.tuning import forgetting, log_step
+from theory.proof.forms import (
+    Claim,  # an inequality or equality in a proof
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+    inner,
+)
+from theory.proof.lemmas import (
+    LOSS,  # the mean compression error over workers
+    NOISE,  # the gradient noise xi
+    F,  # the optimality gap f - f*
+    sq,  # squared norm
+)
+from theory.proof.rules import (
+    largest,  # the maximum of a bound over a round
+    pq_unroll,  # unrolls the consensus error: drift adds linearly, noise in quadrature
+    unroll,
+)
+from theory.proof.setting import (
+    GOSSIP,
+    LAG,  # names for the change of v during a delay
+    SGD,
+)
+from theory.proof.tuning import (
+    forgetting,  # the factor by which |x - x*|^2 must shrink to reach the noise level
+    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
+)
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -76,7 +119,9 @@ lam, delta, omega, tau = (symbol(x) for x in ("lam", "delta", "omega", "tau"))
 ZERO, UNIT = sp.Integer(0), sp.Integer(1)
 X_NEXT, D_NEXT = Scalar("X'"), Scalar("D'")
 z, h, u = Vector.mean("zv"), Vector.mean("h"), whole("u")
-START = H * (PHI + PSI + 2 * PHI * PSI) + tau  # |y - v| at the start of a round / (gam sqrt(G2))
+START_RADIUS = (
+    H * (PHI + PSI + 2 * PHI * PSI) + tau
+)  # |y - v| at the start of a round / (gam sqrt(G2))
 
 
 def _distance(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
@@ -86,7 +131,9 @@ def _distance(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
     claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
     (cross,) = inner(z, ubar).terms
     young = proof.axiom("young", z - gam * h, -gam * ubar, gam * mu / (1 - gam * mu))
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = lemmas.gradient_step(proof, proof.substitute(claim, young, cross), z, h)
+    # shorter: a mean or a deviation is no larger than the norm over all workers.
     claim = proof.substitute(claim, proof.axiom("shorter", u, ubar), sq(ubar))
     claim = proof.substitute(claim, proof.axiom("smooth", u, offset), sq(u))
     claim = proof.substitute(claim, proof.bounded(sq(offset), bound, "for all t"), sq(offset))
@@ -98,12 +145,12 @@ def _heterogeneous(proof: Proof, *, gossip: bool) -> sp.Expr:
     x, mixed, y, w, p = map(Vector.deviation, ("x", "x'", "y", "w", "p"))
     closer = proof.relax(shrink(proof, x, u, whole("p")), norm(x), 1 / rho)
     part = proof.root(proof.axiom("shorter", whole("p"), p))
-    roots = walk(proof, y, p - gam * w, part, closer, proof.root(proof.axiom("heterogeneity", w)))
+    y_bound = walk(proof, y, p - gam * w, part, closer, proof.root(proof.axiom("heterogeneity", w)))
     noisy = y - gam * NOISE.part("deviation")
     claim = proof.axiom("mixing", noisy, mixed) if gossip else proof.define(D_NEXT, noisy)
     claim = lemmas.deviation_noise(proof, lemmas.drop_noise(proof, claim))
     after = sq(mixed) if gossip else D_NEXT
-    growth = pq_unroll(proof, roots, claim, sq(x), after, forever=gossip, steps=H - 1)
+    growth = pq_unroll(proof, y_bound, claim, sq(x), after, forever=gossip, steps=H - 1)
     return _distance(proof, x, growth.squared)
 
 
@@ -120,8 +167,10 @@ def decentralized(proof: Proof) -> sp.Expr:
 def composition(proof: Proof) -> sp.Expr:
     """Add the distances from v that each mechanism causes, then contract that of v to x*."""
     r, bound = radius(proof, Mechanisms(gossip=True, feedback=True, late=True), gam)
-    pace = gam * sp.sqrt(G2)
-    return _distance(proof, r, largest(proof, norm(r), bound, pace * START, pace) ** 2)
+    step_norm = gam * sp.sqrt(G2)
+    return _distance(
+        proof, r, largest(proof, norm(r), bound, step_norm * START_RADIUS, step_norm) ** 2
+    )
 
 
 def one_peer(proof: Proof) -> sp.Expr:
@@ -137,12 +186,15 @@ def asynchronous(proof: Proof) -> sp.Expr:
 
 def _compressed(proof: Proof, variance: Callable[[Proof, Claim], Claim], limit: sp.Expr) -> sp.Expr:
     claim = proof.define(X_NEXT, z - gam * (h + NOISE.part("mean") + LOSS))
+    # drop_loss removes cross terms with the compression error, which has zero mean.
     claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, lemmas.drop_loss(proof, claim)))
     claim = variance(proof, claim)
     lowest, (cross,) = Scalar("f(y) - f*"), inner(z, h).terms
+    # absorb drops a term after proving that its sign allows it.
     below = proof.absorb(proof.axiom("descent", F, lowest, h, -1 / L * h), lowest)
     claim = proof.substitute(claim, below, sq(h))
     claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, h, z), cross)
+    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     return unroll(proof, proof.absorb(claim, F, at={gam: limit}), sq(z), X_NEXT, R2, forever=True)
 
 
@@ -179,6 +231,7 @@ def _theorem(
         assumes=INDEPENDENT_NOISE | {Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, *assumes},
         conditions=(gam * curvature <= 1, *conditions),
         bound=(1 - gam * mu) ** T * R2 + gam * noise / (n * mu) + (gam * L / mu) ** 2 * spread,
+        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=None if spread == 0 else gam**2 * spread,
         tuned=Tuned(
             step=log / (mu * T),
@@ -198,6 +251,8 @@ def _synchronous(
     return (Limit("bsp-sc-const", at, Kind.IMPLIED_BY, target=target),)
 
 
+# Mutation tests alter each term of the proof; these changes leave the bound intact.
+# "descent#1.f(y)" is the term "f(y)" in the first use of the axiom `descent`.
 _ONLY_THE_SIGN = {
     f"descent#1.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
     for kind in ("doubled", "dropped")
@@ -215,6 +270,7 @@ THEOREMS = (
         spread=((H - 1) * sp.sqrt(zeta2) + sp.sqrt((H - 1) * sigma2 * (1 - 1 / n))) ** 2,
         derive=local,
         setting=SGD.but("H"),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=_synchronous({H: UNIT}),
     ),
     _theorem(
@@ -238,8 +294,8 @@ THEOREMS = (
         Assumption.SECOND_MOMENT,
         Assumption.MIXING,
         Assumption.CONTRACTION,
-        Assumption.LATE,
-        spread=G2 * (START + H - 1) ** 2,
+        Assumption.LATE,  # delays are at most tau
+        spread=G2 * (START_RADIUS + H - 1) ** 2,
         derive=composition,
         setting=second_moment.COMPOSED,
         limits=_synchronous({H: UNIT, lam: ZERO, delta: UNIT, tau: ZERO}),
@@ -249,7 +305,7 @@ THEOREMS = (
         _ONE_PEER.source,
         _ONE_PEER.statement,
         Assumption.SECOND_MOMENT,
-        Assumption.TURNS,
+        Assumption.TURNS,  # W varies, and any m consecutive rounds average exactly
         spread=G2 * (m - 1) ** 2,
         conditions=(sp.Eq(n, 2**m),),
         derive=one_peer,
@@ -275,7 +331,7 @@ THEOREMS = (
         _INDEPENDENT.source,
         _INDEPENDENT.statement,
         *_INDEPENDENT.assumes,
-        noise=unbiased.OWN,
+        noise=unbiased.OWN,  # the variance with independent compression
         curvature=L * (1 + omega / n),
         derive=independent,
         setting=unbiased.OWN_MASK,
@@ -287,7 +343,7 @@ THEOREMS = (
         _SHARED.source,
         _SHARED.statement,
         *_SHARED.assumes,
-        noise=unbiased.ONE,
+        noise=unbiased.ONE,  # the variance with a shared mask
         curvature=L * (1 + omega),
         derive=shared,
         setting=unbiased.SHARED_MASK,
@@ -297,6 +353,10 @@ THEOREMS = (
 )
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   error:  |v - x*|^2
+#   spread: mean squared distance from v at which gradients are computed
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -308,32 +368,35 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     return left, added + values["sigma2"] / values["n"]
 
 
-def _like(nonconvex: Entry, **stages: Sides) -> Entry:
+def _from_nonconvex(nonconvex: Entry, **stages: Sides) -> Entry:
     return replace(nonconvex, stages={**nonconvex.stages, "descent": _descent, **stages}, left=last)
 
 
 ENTRIES = {
     "local-sgd-sc": entry("local-sgd-sc", _descent, last),
     "dpsgd-sc-atc": entry("dpsgd-sc-atc", _descent, last),
-    "composition-sc": _like(second_moment.bounded_entry("composition-sc"), contraction=contraction),
-    "one-peer-sc": _like(second_moment.bounded_entry("one-peer-sc")),
-    "asgd-sc": _like(second_moment.bounded_entry("asgd-sc"), delays=second_moment.delays),
-    "qsgd-sc": _like(unbiased.ENTRIES["qsgd-nonconvex"]),
-    "qsgd-sc-shared": _like(unbiased.ENTRIES["qsgd-nonconvex-shared"]),
+    "composition-sc": _from_nonconvex(
+        second_moment.bounded_entry("composition-sc"), contraction=contraction
+    ),
+    "one-peer-sc": _from_nonconvex(second_moment.bounded_entry("one-peer-sc")),
+    "asgd-sc": _from_nonconvex(second_moment.bounded_entry("asgd-sc"), delays=second_moment.delays),
+    "qsgd-sc": _from_nonconvex(unbiased.ENTRIES["qsgd-nonconvex"]),
+    "qsgd-sc-shared": _from_nonconvex(unbiased.ENTRIES["qsgd-nonconvex-shared"]),
 }
 
 # --- Trials ---
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
     base = Trial("", "iso", n=4, T=64, gam=0.05, options={"zeta2": 4.0}, seeds=6)
     periodic = replace(base, theorem="local-sgd-sc", H=4)
     ring = replace(base, theorem="dpsgd-sc-atc", topology="ring")
     bounded = replace(base, theorem="composition-sc", second_moment=6.5)
     peers = replace(bounded, theorem="one-peer-sc", n=8, topology="one_peer_exponential")
     server = replace(bounded, theorem="asgd-sc", options={}, staleness=1, second_moment=2.5)
-    mask = replace(base, theorem="qsgd-sc", compressor="randk", k=5, memory=0)
+    # memory=0: no error feedback.
+    randk = replace(base, theorem="qsgd-sc", compressor="randk", k=5, memory=0)
     return [
         *broken_by(periodic, LONGER),
         *broken_by(periodic, TOO_FAR, gam=1.5)[1:],
@@ -341,10 +404,12 @@ def trials() -> list[Trial]:
         *broken_by(replace(bounded, H=4, compressor="topk", k=5), FORGETS),
         replace(bounded, H=4, topology="ring"),
         replace(bounded, late=1),
+        # Faults: RING replaces the graph by a ring, and NO_GATE lifts the staleness bound.
         *broken_by(peers, second_moment.RING),
+        # pace: the workers' speed profile.
         *broken_by(replace(server, T=200, pace="slow"), second_moment.NO_GATE),
-        *broken_by(mask, FEWER),
-        *broken_by(replace(mask, theorem="qsgd-sc-shared", masks="shared"), FEWER),
+        *broken_by(randk, FEWER),
+        *broken_by(replace(randk, theorem="qsgd-sc-shared", masks="shared"), FEWER),
     ]
 
 
@@ -353,6 +418,7 @@ def trials() -> list[Trial]:
 RATE_BOUNDED = replace(RATE_FAR, second_moment=2.5)
 RATE_PEERS = replace(RATE_BOUNDED, topology="one_peer_exponential", options={"d": 16}, seeds=6)
 RATE_SPARSE = replace(RATE_MASK, options={"d": 2})
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "local-sgd-sc": (replace(RATE_FAR, H=4), RATE_LONG, RATE_WIDE),
     "dpsgd-sc-atc": (replace(RATE_FAR, topology="ring"), RATE_LONG, RATE_WIDE[:4]),

@@ -1,4 +1,4 @@
-"""SGD with unbiased compression and no error feedback: x <- x - gam (1/n) sum_i C(g_i).
+"""Convergence with unbiased compression and no error feedback: x <- x - gam (1/n) sum_i C(g_i).
 
 The compression error q_i = C(g_i) - g_i acts as additional noise. Per-step inequalities (`faithful`
 tests unbiasedness):
@@ -8,8 +8,16 @@ compression  avg |mean q|^2 <= (omega/n) avg (1/n) sum |g_i|^2, or omega avg |me
 faithful     (1/n) sum_i (|sum_t q_i|^2 + |sum_t sign(g_i) q_i|^2) / (2 T) <= omega avg |g_i|^2
 descent      the perturbed descent lemma with the additional noise term gam L avg |mean q|^2
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
-         omega relative variance of an unbiased compressor
+Notation:
+    n, T:   numbers of workers and of steps
+    gam:    step size
+    L:      smoothness constant
+    Delta:  f(x_0) - f*
+    sigma2: variance of a worker's stochastic gradient
+    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
+    omega:  variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
+    v:      the model x, which all workers share
+    h, w:   grad f(x), and grad f_i(x) - grad f(x)
 
 Test problems: iso (isotropic quadratic), spec (quadratic with a given spectrum), nc (nonconvex).
 """
@@ -22,39 +30,51 @@ import sympy as sp
 
 from theory.empirical.grids import RATE_LONG, RATE_MASK, RATE_WIDE, Rates
 from theory.empirical.inequalities import (
-    Entry,
-    Sides,
+    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Sides,  # the type of a check
     Values,
-    average,
-    entry,
-    gradient,
-    heard,
-    master,
+    average,  # over the steps
+    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
+    gradient,  # average of |grad f(v)|^2
+    heard,  # each step's mean decompressed gradient
+    master,  # checks the descent lemma, summed over t
 )
 from theory.empirical.measured import Measured
 from theory.empirical.trial import (
-    BIASED,
-    FEWER,
-    FLAT,
-    ONE_MASK,
-    SHARED,
-    TOO_FAR,
-    Control,
-    Trial,
-    broken_by,
+    BIASED,  # fault: top-k, which is biased, replaces random-k
+    FEWER,  # fault: 2 entries are sent instead of 5
+    FLAT,  # Hessian eigenvalues from 0.1 to 1
+    ONE_MASK,  # fault: all workers use the same random-k mask
+    SHARED,  # fault: all workers draw the same noise
+    TOO_FAR,  # fault: the step size exceeds the theorem's limit
+    Control,  # a fault: its description, the check that must fail, the changed trial fields
+    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
+    broken_by,  # [the trial, then one copy per fault]
 )
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector
-from theory.proof.lemmas import LOSS, NOISE, F, sq
+from theory.proof.forms import (
+    Claim,  # an inequality or equality in a proof
+    Scalar,
+    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
+)
+from theory.proof.lemmas import (
+    LOSS,  # the mean compression error over workers
+    NOISE,  # the gradient noise xi
+    F,  # the optimality gap f - f*
+    sq,  # squared norm
+)
 from theory.proof.rules import telescope
 from theory.proof.runs import mean, square
 from theory.proof.setting import (
     SGD,
-    UNBIASED,
+    UNBIASED,  # selects QSGD without error feedback
     Meaning,
 )
-from theory.proof.tuning import enlarge, power_step
+from theory.proof.tuning import (
+    enlarge,  # replaces a part of a bound by a provably larger one
+    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
+)
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
 from theory.symbols import symbol
 from theory.testbed import Floats
@@ -80,12 +100,14 @@ n, T, gam, L = (symbol(x) for x in ("n", "T", "gam", "L"))
 omega, Delta, sigma2, zeta2 = (symbol(x) for x in ("omega", "Delta", "sigma2", "zeta2"))
 
 # --- Notation of the proofs ---
+# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
+# `errors` is the compression errors.
 
 OWN_MASK = SGD.but(**UNBIASED)
 SHARED_MASK = OWN_MASK.but(
     names={
         "Var q": Meaning(
-            "the variance of compressing the mean gradient", lambda r: square(mean(r.errors))
+            "the variance of compressing the mean gradient", lambda run: square(mean(run.errors))
         )
     },
     compressor="randk",
@@ -97,12 +119,13 @@ SHARED_MASK = OWN_MASK.but(
 HALF = sp.Rational(1, 2)
 
 h, w = Vector.mean("h"), Vector.deviation("w")
-LOST = Scalar("Var q")
+Q_VARIANCE = Scalar("Var q")
 
 
 def _descent(proof: Proof) -> Claim:
     """Apply the descent lemma to the compressed gradients; the error has zero conditional mean."""
     claim = proof.axiom("descent", F, lemmas.F_NEXT, h, -gam * (h + NOISE.part("mean") + LOSS))
+    # drop_loss removes cross terms with the compression error, which has zero mean.
     claim = lemmas.drop_loss(proof, claim)
     return lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
 
@@ -113,11 +136,14 @@ def _bound(proof: Proof, claim: Claim) -> sp.Expr:
 
 def independent_errors(proof: Proof, claim: Claim) -> Claim:
     """Bound each compression variance by omega |g_i|^2; averaging divides it by n."""
-    claim = proof.substitute(claim, proof.axiom("own_losses", LOSS, LOST), sq(LOSS))
-    upper = proof.axiom("relative_loss", h + w + NOISE, LOST)
+    # substitute(a, b, term) eliminates the term from inequality a by using b.
+    # own_losses: averaging independent compression errors divides their variance by n.
+    claim = proof.substitute(claim, proof.axiom("own_losses", LOSS, Q_VARIANCE), sq(LOSS))
+    # relative_loss: the compression variance is at most omega |input|^2.
+    upper = proof.axiom("relative_loss", h + w + NOISE, Q_VARIANCE)
     upper = lemmas.stack_noise(proof, lemmas.drop_noise(proof, upper))
     upper = proof.substitute(upper, proof.axiom("heterogeneity", w), sq(w))
-    return proof.substitute(claim, upper, LOST)
+    return proof.substitute(claim, upper, Q_VARIANCE)
 
 
 def independent(proof: Proof) -> sp.Expr:
@@ -127,10 +153,10 @@ def independent(proof: Proof) -> sp.Expr:
 
 def shared_errors(proof: Proof, claim: Claim) -> Claim:
     """With a shared mask, the mean of the messages equals the compressed mean gradient."""
-    claim = proof.substitute(claim, proof.axiom("one_mask", LOSS, LOST), sq(LOSS))
-    upper = proof.axiom("relative_loss", h + NOISE.part("mean"), LOST)
+    claim = proof.substitute(claim, proof.axiom("one_mask", LOSS, Q_VARIANCE), sq(LOSS))
+    upper = proof.axiom("relative_loss", h + NOISE.part("mean"), Q_VARIANCE)
     upper = lemmas.mean_noise(proof, lemmas.drop_noise(proof, upper))
-    return proof.substitute(claim, upper, LOST)
+    return proof.substitute(claim, upper, Q_VARIANCE)
 
 
 def shared(proof: Proof) -> sp.Expr:
@@ -178,8 +204,8 @@ THEOREMS = (
             {
                 Assumption.SMOOTH,
                 Assumption.HETEROGENEITY,
-                Assumption.FAITHFUL,
-                Assumption.OWN_ERRORS,
+                Assumption.FAITHFUL,  # the compressor is unbiased
+                Assumption.OWN_ERRORS,  # compression errors are independent across workers
             }
         )
         | INDEPENDENT_NOISE,
@@ -188,11 +214,12 @@ THEOREMS = (
         derive=independent,
         setting=OWN_MASK,
         tuned=_tuned(L * (1 + omega / n), OWN),
+        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("bsp-nonconvex", {omega: 0}),
             Limit("qsgd-nonconvex-shared", {n: 1, zeta2: 0}, target={n: 1}),
         ),
-        attained=True,
+        attained=True,  # some problem meets the bound with equality
     ),
     Theorem(
         name="qsgd-nonconvex-shared",
@@ -217,12 +244,18 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
+# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
+# left <= right for each seed, from the claimed constants `values` and from `measured`:
+#   words:           the compression statistics
+#   words.lost:      |mean compression error|^2
+#   words.size:      mean_i |compressor input|^2
+#   words.mean_size: |mean compressor input|^2
+#   words.bias:      the left side of `faithful` above
 
 
 def own(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """Independent compression: averaging divides the compression variance by n."""
-    messages = measured.words  # words: the compression statistics
-    # lost: |mean compression error|^2
+    messages = measured.words
     return average(messages.lost), values["omega"] / values["n"] * average(messages.size)
 
 
@@ -239,14 +272,14 @@ def faithful(measured: Measured, values: Values) -> tuple[Floats, Floats]:
 
 def quantized_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The perturbed descent lemma, with the compression error as additional noise."""
-    left, right = master(measured, values)  # master: the descent lemma, summed over t
+    left, right = master(measured, values)
     return left, right + values["gam"] * values["L"] * average(measured.words.lost)
 
 
 def _unbiased(theorem: str, compression: Sides) -> Entry:
     usual = entry(theorem, quantized_descent, gradient)
     stages = {**usual.stages, "compression": compression, "faithful": faithful}
-    # heard: each step's mean decompressed gradient
+    # moves: the direction along which v must step.
     return replace(usual, stages=stages, moves=heard)
 
 
@@ -262,29 +295,31 @@ OWN_MASKS = Control("independent masks instead of a shared one", "compression", 
 
 
 def trials() -> list[Trial]:
-    """Return the trials, each followed by its negative controls."""
-    mask = Trial("qsgd-nonconvex", "iso", n=4, T=200, gam=0.2, compressor="randk", k=5)
-    mask = replace(mask, options={"zeta2": 1.0}, memory=0)
-    exact = replace(mask, options={"sigma2": 0.0})
-    levels = replace(mask, problem="nc", compressor="qsgd", k=1, gam=0.1)
-    one = replace(mask, theorem="qsgd-nonconvex-shared", masks="shared")
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
+    randk = Trial("qsgd-nonconvex", "iso", n=4, T=200, gam=0.2, compressor="randk", k=5)
+    randk = replace(randk, options={"zeta2": 1.0}, memory=0)  # memory=0: no error feedback
+    exact = replace(randk, options={"sigma2": 0.0})
+    # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
+    qsgd = replace(randk, problem="nc", compressor="qsgd", k=1, gam=0.1)
+    shared_mask = replace(randk, theorem="qsgd-nonconvex-shared", masks="shared")
     return [
-        *broken_by(mask, FEWER, SHARED),
-        *broken_by(replace(mask, k=2), BIASED)[1:],
-        *broken_by(mask, TOO_FAR, gam=1.7)[1:],
+        *broken_by(randk, FEWER, SHARED),
+        *broken_by(replace(randk, k=2), BIASED)[1:],
+        *broken_by(randk, TOO_FAR, gam=1.7)[1:],
         *broken_by(exact, ONE_MASK),
-        replace(mask, problem="spec", options={"spectrum": FLAT}, gam=0.5),
-        levels,
-        replace(levels, k=4),
-        *broken_by(one, FEWER),
-        *broken_by(replace(one, options={"zeta2": 4.0}), OWN_MASKS)[1:],
-        *broken_by(one, TOO_FAR, gam=1.2)[1:],
-        replace(one, problem="nc", gam=0.1),
+        replace(randk, problem="spec", options={"spectrum": FLAT}, gam=0.5),
+        qsgd,
+        replace(qsgd, k=4),
+        *broken_by(shared_mask, FEWER),
+        *broken_by(replace(shared_mask, options={"zeta2": 4.0}), OWN_MASKS)[1:],
+        *broken_by(shared_mask, TOO_FAR, gam=1.2)[1:],
+        replace(shared_mask, problem="nc", gam=0.1),
     ]
 
 
 # --- Rates ---
 
+# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "qsgd-nonconvex": (RATE_MASK, RATE_LONG, RATE_WIDE),
     "qsgd-nonconvex-shared": (replace(RATE_MASK, masks="shared"), RATE_LONG, RATE_WIDE),
