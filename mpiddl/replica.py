@@ -17,7 +17,11 @@ Source  Peng et al., "A generic communication scheduler for distributed DNN trai
         distributed DNN training" (P3), MLSys 2019.  arXiv:1905.03960
 Paper   send the ready bucket of the earliest layer while at most `credit` bytes are in flight,
         because the next forward pass needs the earliest layers first
-Notation credit `limit` | bytes in flight `spent`
+Notation
+        credit: `limit`
+        bytes in flight: `spent`
+        `clock`: round index
+        inner, outer optimizer: applied at each local step, and to a round's aggregated update
 Safety  Ranks schedule independently, so one could block in bucket 3 and another in bucket 1, each
         without credit for the other's bucket. Therefore a bucket whose predecessors are all
         complete needs no credit. Let k be the first bucket that is incomplete on some rank. Every
@@ -134,6 +138,7 @@ class BucketState:
     and `said` the updates of all ranks that share memory.
     """
 
+    # not in checkpoints
     transient: ClassVar[tuple[str, ...]] = (
         "x",
         "anchor",
@@ -268,6 +273,7 @@ class Credit:
         self._let()
 
     def _let(self) -> None:
+        """Start the waiting buckets in priority order, as far as the credit allows."""
         while self.ready:
             piece, nbytes, turn = self.ready[0]
             if self.spent + nbytes > self.limit and piece != self.first:

@@ -30,8 +30,16 @@ Reading order:
   d2.py, dcd.py, ecd.py, tracking.py, push_sum.py, stale_gossip.py, pairwise.py.
 - Validation: checks.py, scripts.py.
 
-Notation `station` an `ExchangeContext` | `lane` a bucket's state | `line` channel state |
-        `seats` the inner and outer optimizers | `chance` timing dependence | b entries of a bucket
+Notation
+        `station`: an `ExchangeContext`
+        `lane`: a bucket's state
+        `line`: channel state
+        `seats`: the inner and outer optimizers
+        `chance`: whether results depend on timing
+        b: entries of a bucket
+        bucket: a slice of the flat model that is communicated as a unit
+        push, pull: a worker sends its update, and applies the aggregated result
+        `script`: the order of timing-dependent events in an earlier run, to replay
 """
 
 from __future__ import annotations
@@ -95,10 +103,10 @@ class ExchangeContext:
     def line(self, like: Array, start: Array | None = None, shard: int = 0) -> ChannelState:
         """Return channel state for vectors like `like` (b,), with initial reference `start`."""
         size = self.lane.x.size or 1  # a layer may be empty
-        times, more = divmod(like.size, size)  # a tracker or a weight may be appended
-        shapes = self.key.shapes * times
-        if shapes and more:
-            shapes += ((more,),)
+        copies, extra = divmod(like.size, size)  # a tracker or a weight may be appended
+        shapes = self.key.shapes * copies
+        if shapes and extra:
+            shapes += ((extra,),)
         return self.channel.open(like, self.key._replace(shard=shard, shapes=shapes), start)
 
 

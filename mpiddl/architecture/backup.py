@@ -5,9 +5,22 @@ Source  Chen, Pan, Monga, Bengio & Jozefowicz, "Revisiting distributed synchrono
 Paper   worker i:  read x_t;  push g_i(x_t).
         server, round t:  x_{t+1} = x_t - gam/(n - b) (sum of the first n - b gradients of x_t);
         drop those of earlier rounds
-Notation t `round` | b `spare` | workers in the round `joined` | D_i push of worker i | e_i `late` |
-        gam step size | `station` the exchange's context | `line` channel state |
-        `clock` round index
+Notation
+        t: `round`
+        b: `spare`, the number of backup workers
+        workers in the round: `joined`
+        D_i: push of worker i
+        e_i: `late`, the updates of worker i that are not yet accepted
+        gam: step size
+        `station`: the exchange's context
+        `line`: channel state
+        `clock`: round index
+        `down`: the compression channel of replies
+        `near`: the server, if on the worker's own rank
+        anchor: the worker's copy of the server's model
+        `clocks`: the number of rounds of each worker
+        `script`: the event order of an earlier run, to replay
+        `outer`: the optimizer that applies a round's aggregated update
 Cost    8 more bytes per reply: the round, and whether the push was accepted. Slow workers push in
         fewer rounds; the event log has the counts
 Differs from the paper: a late push is dropped only at the end of the run. Worker i sends
@@ -81,7 +94,7 @@ class Latecomer(ShardClient):
 class Backup(Turns):
     """Server with backup workers; a push belongs to the round after the worker's last reply."""
 
-    transient: ClassVar[tuple[str, ...]] = ("letters",)
+    transient: ClassVar[tuple[str, ...]] = ("letters",)  # not in checkpoints
 
     def __init__(self, station: ExchangeContext, shard: Shard, down: Channel, spare: int) -> None:
         super().__init__(station, shard, down)
@@ -113,6 +126,7 @@ class Backup(Turns):
 
     def limits_changed(self) -> None:
         """Close the round if enough of the active workers have joined it."""
+        # limits: the rounds of each worker that others may wait for
         active = sum(self.round < end for end in self.station.limits)
         if len(self.joined) >= max(1, active - self.spare):
             self._close()
@@ -127,10 +141,12 @@ class Backup(Turns):
         joined, self.joined = self.joined, {}
         for worker, (row, push) in joined.items():
             self._reply(worker, row, push, True)
+        # hold: report the shard to the recorder
         self.hold(sum(min(self.round, end) for end in self.clocks))
 
     def _reply(self, worker: int, row: list[int], push: Request, taken: bool) -> None:
         self.reached[worker] = self.round - 1
+        # say: encode the server's x
         header, (line, payload) = (self.round - 1, int(taken)), self.say(self.lines[worker])
         if worker == self.comm.rank:
             self.news = header
@@ -167,10 +183,11 @@ def require_rounds(
         )
 
 
-class _Rounds:
+class _DryRunServer:
     """Dry run of one server: the open round, its workers, and the last reply to each worker."""
 
     def __init__(self, order: Sequence[int], clocks: Sequence[int], spare: int) -> None:
+        # left: the workers whose pushes remain, the next one last
         self.left, self.clocks, self.spare = list(reversed(order)), clocks, spare
         self.round, self.reached, self.joined = 0, [-1] * len(clocks), set[int]()
 
@@ -209,18 +226,18 @@ def can_be_followed(orders: Sequence[Sequence[int]], clocks: Sequence[int], spar
     spare : int
         Number of backup workers.
     """
-    servers = [_Rounds(order, clocks, spare) for order in orders]
+    servers = [_DryRunServer(order, clocks, spare) for order in orders]
     current = [0] * len(clocks)  # the round each worker is pushing
-    moved = True
-    while moved:
-        moved = False
+    progressed = True
+    while progressed:
+        progressed = False
         for server in servers:
             while (worker := server.next_of(current)) >= 0:
                 server.take(worker)
-                moved = True
+                progressed = True
         for worker, clock in enumerate(current):
             reached = min(server.reached[worker] for server in servers)
             if clock < clocks[worker] and reached >= clock:
-                current[worker], moved = reached + 1, True
+                current[worker], progressed = reached + 1, True
     ended = all(clock >= end for clock, end in zip(current, clocks, strict=True))
     return ended and not any(server.left for server in servers)

@@ -1,6 +1,9 @@
 """Compatibility checks between architectures and the other components of a variant.
 
-Notation `seats` the inner and outer optimizers
+Notation
+        `seats`: the inner and outer optimizers
+        `quality(b)`: a compressor's bound on E|C(v) - v|^2 / |v|^2 for b entries; it is omega if
+            `Unbiased`, and 1 - delta if `Contractive`
 """
 
 from __future__ import annotations
@@ -20,7 +23,9 @@ __all__ = [
     "require_stale",
 ]
 
-LOSS = 2.0**-20  # largest squared compression error, relative to |v|^2, that counts as lossless
+LOSSLESS_TOLERANCE = (
+    2.0**-20
+)  # largest squared compression error, relative to |v|^2, that counts as lossless
 
 
 def require_models(
@@ -91,7 +96,7 @@ def require_exact(architecture: object, channel: Channel) -> None:
     exact = str(channel.compressor) == "identity"
     # refers: keeps reference vectors
     if channel.refers or not (
-        exact or isinstance(quality, Contractive) and 1 - quality.delta < LOSS
+        exact or isinstance(quality, Contractive) and 1 - quality.delta < LOSSLESS_TOLERANCE
     ):
         raise ConfigurationError(
             f"{architecture} sends each model once to a single neighbour, but {channel} is lossy "
@@ -99,7 +104,7 @@ def require_exact(architecture: object, channel: Channel) -> None:
         )
 
 
-MANY = 1 << 20  # vector length at which compressor constants are evaluated
+REFERENCE_LENGTH = 1 << 20  # vector length at which compressor constants are evaluated
 
 
 def require_stale(architecture: object, sync: Synchronization) -> None:
@@ -127,7 +132,7 @@ def require_gradients(architecture: object, channel: Channel, seats: Optimizers)
             f"{architecture} corrects gradients, but with an inner optimizer workers send model "
             f"updates: use none>{seats.inner}, or ps"
         )
-    quality = channel.compressor.quality(MANY)
+    quality = channel.compressor.quality(REFERENCE_LENGTH)
     if isinstance(quality, Unbiased) and quality.omega and not channel.refers:
         raise ConfigurationError(
             f"{architecture} squares the received gradients, and the variance of {channel} "

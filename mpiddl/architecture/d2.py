@@ -3,10 +3,15 @@
 Source  Tang, Lian, Yan, Zhang & Liu, "D2: decentralized training over decentralized data", ICML
         2018, Algorithm 1.  arXiv:1803.07068
 Paper   X_1 = W (X_0 - gam G_0);   X_{t+1} = W (2 X_t - X_{t-1} - gam (G_t - G_{t-1}))
-Notation gam G_t: the update `lane.delta` of round t | X_t `lane.anchor` | X_t - gam G_t `lane.x` |
-        its value in the previous round `previous` (b,) | W (1 - gamma) I + gamma W |
-        `station` the exchange's context | `lane` the bucket's state |
-        `seats` the inner and outer optimizers
+Notation
+        gam G_t: the update `lane.delta` of round t
+        X_t: `lane.anchor`, the model at the start of the round
+        X_t - gam G_t: `lane.x`
+        X_{t-1} - gam G_{t-1}: `previous` (b,)
+        W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `seats`: the inner and outer optimizers
 Cost    as gossip, plus one vector (b,)
 Quality data heterogeneity (zeta) does not prevent consensus; requires lambda_min(W) > -1/3
 Differs from the paper: the default gamma gives (I + W) / 2, which is valid for any W. The mixed
@@ -36,7 +41,7 @@ from mpiddl.synchronization import Synchronization
 
 __all__ = ["D2"]
 
-LEAST = -1 / 3 + 0.02  # at -1/3 the worst mode is only marginally stable
+LEAST = -1 / 3 + 0.02  # smallest eigenvalue of W allowed; -1/3 is only marginally stable
 
 
 @architectures.register("d2")
@@ -46,7 +51,7 @@ class D2(Neighbours):
 
     gamma: float = 0.5
 
-    gradients: ClassVar[bool] = False
+    gradients: ClassVar[bool] = False  # models are exchanged
 
     def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
         """Validate the configuration for D2.
@@ -57,7 +62,7 @@ class D2(Neighbours):
             If W is time-varying, asymmetric or has too small an eigenvalue, `sync` has local steps
             or staleness, the outer optimizer is not sgd:1, or the channel keeps a residual.
         """
-        self.require_all(sync)
+        self.require_all(sync)  # rejects staleness
         if sync.period > 1:
             raise ConfigurationError(
                 f"{self} corrects for the heterogeneity of a single step, so it does not support "
@@ -91,6 +96,7 @@ class _Exchange(GossipExchange):
     previous: Array | None = None  # None before the first round
 
     def model(self, finite: bool) -> Array:
+        """Return the corrected model (b,) to mix, or the NaN update after divergence."""
         lane, xp = self.lane, namespace(self.lane.x)
         if not finite:
             return lane.delta

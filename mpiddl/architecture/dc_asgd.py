@@ -5,9 +5,17 @@ Source  Zheng et al., "Asynchronous stochastic gradient descent with delay compe
 Paper   x_{t+1} = x_t - gam (g_i + lam_t g_i * g_i * (x_t - b_i));   b_i <- x_{t+1}, sent to i
         DC-ASGD-c: lam_t = lam;   DC-ASGD-a: lam_t = lam / sqrt(m_t + 1e-7) elementwise,
         m_t = decay m_{t-1} + (1 - decay) g_i * g_i
-Notation g_i gradient received from worker i | b_i `sent_to[i]` | m_t `square` | * elementwise |
-        gam step size | `station` the exchange's context | `line` channel state |
-        `seats` the inner and outer optimizers
+Notation
+        g_i: gradient received from worker i
+        b_i: `sent_to[i]`
+        m_t: `square`
+        *: the elementwise product
+        gam: step size
+        `station`: the exchange's context
+        `line`: channel state
+        `seats`: the inner and outer optimizers
+        `Served`: the base class of parameter servers; `down` compresses their replies
+        `clocks`: the number of rounds of each worker
 Cost    as ps; a server stores one copy of its shard per worker
 Differs from the paper: gradients are weighted by 1/n, as in server.py. b_i is the model as worker i
 decodes it, after any compression.
@@ -91,6 +99,7 @@ class _Server(AsyncServer):
         self.square, self.scratch = xp.zeros_like(self.x), xp.empty_like(self.x)
 
     def move(self, worker: int, delay: int, nbytes: int) -> None:
+        """Apply the delay-compensated gradient of `worker`, which is built in `mean`."""
         # heard: decode the worker's last push
         xp, n, g = namespace(self.x), len(self.clocks), self.heard(worker, nbytes)
         xp.subtract(self.x, self.sent_to[worker], out=self.mean)
@@ -101,6 +110,8 @@ class _Server(AsyncServer):
             self._adapt()
         self.mean += g
         self.mean /= n
+        # taken: pushes processed so far
+        # apply_fraction: an optimizer step; the last argument scales its L2 penalty
         apply_fraction(self.outer, self.x, self.mean, self.taken // n, 1 / n)
 
     def _adapt(self) -> None:
@@ -116,5 +127,6 @@ class _Server(AsyncServer):
     def answer(
         self, worker: int, row: list[int], missing: int, line: ChannelState, payload: Array
     ) -> Request:
+        """Send the reply, and keep the model that `worker` will decode from it."""
         self.sent_to[worker][...] = line.said()  # said(): the last message sent, decompressed
         return super().answer(worker, row, missing, line, payload)

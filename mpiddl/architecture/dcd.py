@@ -3,10 +3,18 @@
 Source  Tang, Gan, Zhang, Zhang & Liu, "Communication compression for decentralized training",
         NeurIPS 2018, Algorithm 1.  arXiv:1803.06443
 Paper   Z_t = W X_t - gam G_t - X_t;   send C(Z_t);   X_{t+1} = X_t + C(Z_t)
-Notation gam G_t: the update `lane.delta` of round t | X_t `lane.anchor` | C(Z_t) `line.said`
-        | W X_t - X_t `difference` (b,), initially 0 | W (1 - gamma) I + gamma W |
-        `station` the exchange's context | `lane` the bucket's state | `line` channel state |
-        `seats` the inner and outer optimizers | `clock` round index
+Notation
+        gam G_t: the update `lane.delta` of round t
+        X_t: `lane.anchor`, the model at the start of the round
+        C(Z_t): `line.said`, the sent message, decompressed
+        W X_t - X_t: `difference` (b,), initially 0
+        W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `line`: channel state
+        `seats`: the inner and outer optimizers
+        `clock`: round index
+        `outer`: the optimizer that applies a round's aggregated update
 Cost    as gossip, plus one vector (b,)
 Quality C must be unbiased with variance omega |Z|^2. The consensus error is bounded if
         lambda^2 + omega |I - W|^2 < 1, lambda = |W - J|. Otherwise models may diverge, whereas
@@ -40,7 +48,7 @@ __all__ = ["DCD"]
 class DCD(Neighbours):
     """Compress the change due to mixing and the local step, then send and apply it."""
 
-    gradients: ClassVar[bool] = False
+    gradients: ClassVar[bool] = False  # models are exchanged
 
     def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
         """Validate the configuration for DCD-PSGD.
@@ -51,7 +59,7 @@ class DCD(Neighbours):
             If `sync` allows staleness, the graph is time-varying or does not mix, the outer
             optimizer is not sgd:1, or the channel keeps a residual or a reference vector.
         """
-        self.require_all(sync)
+        self.require_all(sync)  # rejects staleness
         require_models(self, channel, seats)
         require_as_it_is(self, seats)  # the outer optimizer must be sgd:1
         check_mixing([self.matrix(size)], self.graph)
@@ -80,6 +88,6 @@ class _Exchange(GossipExchange):
         """Add C(Z) to the model; `mixed` (b,) is Z + W C(Z) - C(Z)."""
         lane, xp = self.lane, namespace(self.lane.x)
         xp.add(mixed, lane.delta, out=self.difference)
-        xp.multiply(self.mixer.line.said(), -1, out=self.part)
+        xp.multiply(self.mixer.line.said(), -1, out=self.part)  # part: a scratch vector
         lane.outer.apply(lane.anchor, self.part, self.clock)
         lane.x[...] = lane.anchor

@@ -4,9 +4,16 @@ Source  Kamp et al., "Communication-efficient distributed online prediction by d
         synchronization", 2014;  "Efficient decentralized deep learning by dynamic model averaging",
         2018, both ECML PKDD
 Paper   if (1/n) sum_j |x_j - r|^2 > Delta:   r, x_1 .. x_n <- (1/n) sum_j x_j
-Notation x_j `lane.x` | r `lane.anchor` | r - x_j `lane.delta`, averaged | Delta `threshold` |
-        `station` the exchange's context | `lane` the bucket's state |
-        `seats` the inner and outer optimizers | `clock` round index
+Notation
+        x_j: `lane.x`
+        r: `lane.anchor`, the last average
+        r - x_j: `lane.delta`, averaged
+        Delta: `threshold`
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `seats`: the inner and outer optimizers
+        `clock`: round index
+        `outer`: the optimizer that applies a round's aggregated update
 Cost    one scalar all-reduce per round; one all-reduce or all-gather of updates per synchronization
 Quality the variance of the models is at most Delta after every pull; Delta = 0 is local SGD
 Differs from the paper: the mean squared distance is all-reduced, so all ranks make the same
@@ -38,7 +45,7 @@ from mpiddl.synchronization import Synchronization
 
 __all__ = ["Dynamic"]
 
-NUMBER = 1  # tag of the scalar all-reduce; updates use tag 0
+DRIFT_TAG = 1  # tag of the scalar all-reduce; updates use tag 0
 
 
 @architectures.register("dynamic")
@@ -110,14 +117,15 @@ class _Exchange(Exchange):
         self.handle = self.engine.start(self._synchronize(finite), f"variance of round {clock}")
 
     def _synchronize(self, finite: bool) -> Task[Array | None]:
+        """Return the mean update if the drift exceeds the threshold, else None."""
         delta = self.lane.delta
         variance = np.array([float(on_host((delta * delta).sum(keepdims=True))[0])])
-        yield from self.means.allreduce(self.comm, variance, NUMBER)
+        yield from self.means.allreduce(self.comm, variance, DRIFT_TAG)
         if variance[0] / self.comm.size <= self.threshold:  # false for NaN, which must propagate
             return None
         mean = self.means.say(delta, finite)  # say: encode, and return the pending mean
         yield from mean.travel()  # travel: run the collective
-        return (yield from mean.take())
+        return (yield from mean.take())  # take: decode the mean
 
     def arrive(self) -> Generator[Wait, None, None]:
         yield self.handle

@@ -6,9 +6,14 @@ Source  Li, Ben-Nun, Di Girolamo, Alistarh & Hoefler, "Taming unbalanced trainin
         learning with partial collective operations", PPoPP 2020 (eager-SGD).  arXiv:1908.04207
 Paper   once a quorum is ready all ranks participate; stragglers contribute 0 now and their update
         later;   x <- x - gam (1/n) sum_j G_j
-Notation G_j the pending update of rank j, compressed | x `Agreed.x` | gam step size |
-        `station` the exchange's context | `lane` the bucket's state or index |
-        `anchor` the last synchronized model
+Notation
+        G_j: the pending update of rank j, compressed
+        x: `Agreed.x`, the global model
+        gam: step size
+        `station`: the exchange's context
+        `lane`: the bucket's state or index
+        `anchor`: the last synchronized model
+        `script`: the event order of an earlier run, to replay
 Idea    Ranks notify rank 0 of each push. If no round is in progress, rank 0 starts one once a
         quorum has pending updates, or sooner if too few ranks lag behind the slowest of those to
         complete it: ranks that are ahead may be blocked themselves, and waiting for them would
@@ -73,14 +78,14 @@ class Agreed:
         Maximum number of rounds to apply for now; None for no limit.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("clocks",)
+    transient: ClassVar[tuple[str, ...]] = ("clocks",)  # not in checkpoints
 
     def __init__(self, lane: BucketState, clocks: Sequence[int], until: int | None) -> None:
         self.x, self.outer, self.clocks, self.until = lane.anchor.copy(), lane.outer, clocks, until
         self.counts: Sequence[int] = [0] * len(clocks)
         self.slowest: float = 0  # updates in x of the slowest unfinished worker; inf if none
         self.rounds = 0
-        self.early: deque[tuple[Array, Sequence[int]]] = deque()
+        self.early: deque[tuple[Array, Sequence[int]]] = deque()  # queued (mean, counts)
 
     def put(self, mean: Array, counts: Sequence[int]) -> None:
         """Apply or queue a round's `mean` (b,); `counts` are the cumulative updates per worker."""
@@ -96,6 +101,7 @@ class Agreed:
             self._apply(*self.early.popleft())
 
     def _apply(self, mean: Array, counts: Sequence[int]) -> None:
+        # apply_fraction: an optimizer step; the last argument scales its L2 penalty
         apply_fraction(
             self.outer,
             self.x,
@@ -107,8 +113,8 @@ class Agreed:
         self.slowest = slowest(counts, self.clocks)
 
 
-NOTICE, CALL = 1, 2  # tags of push notifications and start messages; updates use tag 0
-NOTHING = np.empty(0, np.uint8)
+PUSH_TAG, START_TAG = 1, 2  # tags of push notifications and start messages; updates use tag 0
+EMPTY_MESSAGE = np.empty(0, np.uint8)
 
 
 class Calls:
@@ -139,21 +145,22 @@ class Calls:
         script: Sequence[Sequence[int]] | None,
     ) -> None:
         self.comm, self.clocks, self.quorum, self.script = comm, clocks, quorum, script
+        # per rank: updates announced to rank 0, and updates included in rounds so far
         self.pushed, self.counts, self.rounds = [0] * comm.size, [0] * comm.size, 0
-        self.begin = Request(done=True)
+        self.begin = Request(done=True)  # completes when rank 0 may start a round
         others = range(1, comm.size) if comm.rank == 0 else ()
         self.listeners = [engine.start(self._listen(each), "pushes of others") for each in others]
 
     def push(self) -> None:
         """Notify rank 0 that this rank has a pending update."""
         if self.comm.rank:
-            self.comm.isend(NOTHING, 0, NOTICE)
+            self.comm.isend(EMPTY_MESSAGE, 0, PUSH_TAG)
         else:
             self._count_push(0)
 
     def _listen(self, worker: int) -> Task[None]:
         for _ in range(self.clocks[worker]):
-            yield self.comm.irecv(NOTHING, worker, NOTICE)
+            yield self.comm.irecv(EMPTY_MESSAGE, worker, PUSH_TAG)
             self._count_push(worker)
 
     def _count_push(self, worker: int) -> None:
@@ -169,17 +176,18 @@ class Calls:
         """Wait for the next round to start; return its cumulative update counts per rank."""
         counts, rank = np.empty(self.comm.size, np.int64), self.comm.rank
         if rank:
-            yield self.comm.irecv(counts, rank & (rank - 1), CALL)
+            yield self.comm.irecv(counts, rank & (rank - 1), START_TAG)
         else:
             self.begin = Request("a quorum", done=self._enough())
             yield self.begin
             counts[:] = self.pushed if self.script is None else self.script[self.rounds]
         for child in _children(rank, self.comm.size):
-            self.comm.isend(counts, child, CALL)
+            self.comm.isend(counts, child, START_TAG)
         self.counts, self.rounds = [int(count) for count in counts], self.rounds + 1
         return self.counts
 
     def _enough(self) -> bool:
+        """Return whether enough ranks have a pending update to start a round."""
         if self.script is not None:
             due = self.script[self.rounds]
             return all(pushed >= number for pushed, number in zip(self.pushed, due, strict=True))
@@ -226,15 +234,16 @@ class EagerExchange(Exchange):
         self.lane, self.me, self.means, self.ledger = lane, comm.rank, means, recorder.ledger
         self.clocks, self.staleness, script = recorder.clocks, station.sync.staleness, None
         index, places = lane.bucket.index, range(comm.size)
+        # (bucket, place) in the event log of this rank's contributions, and of its pulls
         self.says, self.reads = (index, self.me), (index, comm.size + self.me)
         self.due: list[int] | None = None  # during replay: the number of rounds in x at each pull
         if recorder.script is not None:
             script = list(zip(*(recorder.script[index, place] for place in places), strict=True))
             self.due = [int(number) for number in recorder.script[self.reads]]
-        self.news, self.known = lane.x.copy(), True
-        self.nothing = namespace(lane.x).zeros_like(lane.x)
+        self.news, self.known = lane.x.copy(), True  # the pending update; whether it is finite
+        self.nothing = namespace(lane.x).zeros_like(lane.x)  # sent when no update is pending
         self.pushed = self.sent = self.read = 0  # updates pushed and contributed; rounds in x
-        self.limits = station.limits
+        self.limits = station.limits  # limits: the rounds of each worker that others may wait for
         self.agreed = Agreed(lane, self.limits, self.due[0] if self.due else None)
         self.calls = Calls(comm, engine, self.limits, quorum, script)
         self.rounds = engine.start(self._participate(), "rounds of the all-reduce")
@@ -321,15 +330,15 @@ def require_rounds(
     for lane in range(lanes):
         sent = [[int(number) for number in script[lane, rank]] for rank in range(n)]
         read = [[int(number) for number in script[lane, n + rank]] for rank in range(n)]
-        _require_growth(lane, "update counts", sent, clocks)
-        _require_growth(lane, "round counts", read, [rounds[lane]] * n)
+        _require_nondecreasing(lane, "update counts", sent, clocks)
+        _require_nondecreasing(lane, "round counts", read, [rounds[lane]] * n)
         _require_end(lane, list(zip(*sent, strict=True)), tuple(clocks))
         _require_bound(lane, sent, read, clocks, at_least)
         if not _can_be_followed(sent, read, clocks):
             raise ConfigurationError(f"the replay script of bucket {lane} would deadlock: {REMEDY}")
 
 
-def _require_growth(
+def _require_nondecreasing(
     lane: int, what: str, choices: Sequence[Sequence[int]], ends: Sequence[int]
 ) -> None:
     """Require each sequence of choices to be nondecreasing and within [0, end]."""

@@ -4,9 +4,22 @@ Source  Zhang, Choromanska & LeCun, "Deep learning with elastic averaging SGD", 
         equations 2 and 3 (synchronous), Algorithm 1 (asynchronous).  arXiv:1412.6651
 Paper   e_i = alpha (x_i - c);   x_i <- x_i - gam g_i - e_i;   c <- c + e_i, with bsp for all i
         at once:  c <- (1 - beta) c + beta mean_i x_i
-Notation x_i `lane.x` | c `Server.x`, on a worker `lane.anchor` | alpha = beta / n | gam step size |
-        `station` the exchange's context | `lane` the bucket's state | `line` channel state |
-        `seats` the inner and outer optimizers | `clock` round index
+Notation
+        x_i: `lane.x`
+        c: `Server.x`, on a worker `lane.anchor`
+        alpha = beta / n
+        gam: step size
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `line`: channel state
+        `seats`: the inner and outer optimizers
+        `clock`: round index
+        `Served`: the base class of parameter servers; `down` compresses their replies
+        `near`: the server, if on the worker's own rank
+        `spring`: computes e_i
+        `row`, `missing`: a push's row in the event log, and the staleness of its reply
+        `clocks`: the number of rounds of each worker
+        `outer`: the optimizer that applies a round's aggregated update
 Cost    as ps
 Differs from the paper: the elastic term is applied after the steps of a round, not with the first,
 and any optimizer may provide g_i. Worker and server both compute e_i from the decompressed x_i and
@@ -53,7 +66,7 @@ class _ElasticTerm:
 class ElasticRounds(SyncServer):
     """Synchronous EASGD server."""
 
-    models: ClassVar[bool] = True
+    models: ClassVar[bool] = True  # workers send models, not updates
 
     def __init__(self, station: ExchangeContext, shard: Shard, down: Channel, alpha: float) -> None:
         super().__init__(station, shard, down)
@@ -92,11 +105,12 @@ class ElasticArrivals(AsyncServer):
         line, payload = self.say(self.lines[worker])
         self.mean[...] = 0
         self.mean -= self.spring.between(self.told_by[worker], line.said())
+        # apply_fraction: an optimizer step; the last argument scales its L2 penalty
         apply_fraction(
             self.outer,
             self.x,
             self.mean,
-            (self.taken - 1) // len(self.clocks),
+            (self.taken - 1) // len(self.clocks),  # taken: pushes processed so far
             1 / len(self.clocks),
         )
         self.answer(worker, row, missing, line, payload)  # answer: send the reply
@@ -120,11 +134,11 @@ class ElasticEnd(ShardClient):
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the model, or the NaN update after divergence."""
-        self.say(self.x if finite else self.delta, finite)
+        self.say(self.x if finite else self.delta, finite)  # say: encode and send
 
     def pull(self) -> None:
         """Move x toward the centre received from the server."""
-        self.hear()
+        self.hear()  # decode the centre into `anchor`
         # spoken: the channel state of the last push
         self.x -= self.spring.between(self.spoken.said(), self.anchor)
 
@@ -150,7 +164,7 @@ class ElasticAveraging(Served):
 
     beta: float = 0.9
 
-    gradients: ClassVar[bool] = False
+    gradients: ClassVar[bool] = False  # models are exchanged
 
     def __post_init__(self) -> None:
         super().__post_init__()

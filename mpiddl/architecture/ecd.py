@@ -4,10 +4,19 @@ Source  Tang, Gan, Zhang, Zhang & Liu, "Communication compression for decentrali
         NeurIPS 2018, Algorithm 2.  arXiv:1803.06443
 Paper   X_{t+1} = W H_t - gam G_t;   Z = X_t + (t/2) (X_{t+1} - X_t);   send C(Z)
         H_{t+1} = H_t + (2/t) (C(Z) - H_t);   t = 1, 2, ..;   H_1 = X_1
-Notation gam G_t: the update `lane.delta` of round t - 1 | X_t `lane.anchor` | X_{t+1} `next`
-        | W H_t `estimate` (b,) | Z `z` (b,) | C(Z) `line.said` | W (1 - gamma) I + gamma W |
-        `station` the exchange's context | `lane` the bucket's state | `line` channel state |
-        `clock` round index
+Notation
+        gam G_t: the update `lane.delta` of round t - 1
+        X_t: `lane.anchor`, the model at the start of the round
+        X_{t+1}: `next`
+        W H_t: `estimate` (b,)
+        Z: `z` (b,)
+        C(Z): `line.said`, the sent message, decompressed
+        W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `line`: channel state
+        `clock`: round index
+        `outer`: the optimizer that applies a round's aggregated update
 Cost    as gossip, plus three vectors (b,)
 Quality if the error of C is uniformly bounded, that of H decays as 1/t. Most compressors have an
         error proportional to Z and need a decaying step size, or the error floor is above DCD's
@@ -57,7 +66,7 @@ class _Exchange(GossipExchange):
         """Move to X_{t+1}; `mixed` (b,) is Z + W C(Z) - C(Z)."""
         lane, xp, estimate = self.lane, namespace(self.lane.x), self.estimate
         assert estimate is not None
-        xp.subtract(mixed, self.z, out=self.part)
+        xp.subtract(mixed, self.z, out=self.part)  # part: a scratch vector
         self.part += self.mixer.line.said()
         self.part -= estimate
         self.part *= 2 / (self.clock + 1)

@@ -50,12 +50,14 @@ _monitors: WeakKeyDictionary[Engine, TrafficMonitor] = WeakKeyDictionary()  # on
 
 def monitor_of(station: ExchangeContext) -> TrafficMonitor | None:
     """Add a bucket to its run's monitor and return that; None except on rank 0 of several."""
+    # station: the exchange's context; lane.x: the bucket's parameters
     n, x, compressor = station.comm.size, station.lane.x, station.channel.compressor
     if station.comm.rank or n == 1:
         return None
     new = TrafficMonitor(f"{station.channel} on {n} ranks")
     monitor = _monitors.setdefault(station.engine, new)
     monitor.buckets += 1
+    # Would sharding send less? `alone` is the compressor's form without joint collectives.
     if scatters("auto", compressor.alone, station.key.shapes, x.size, x.dtype, n):
         change = f" with {compressor.alone}" if compressor.linear else ""
         monitor.remedy = f"use allreduce:auto or allreduce:reduce=scatter{change}"

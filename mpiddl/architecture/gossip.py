@@ -8,9 +8,17 @@ Source  Lian et al., "Can decentralized algorithms outperform centralized algori
         meets error-compensated compression", 2019.  arXiv:1907.07346
 Paper   mix(X)_i = x_i + gamma sum_j W_ij (h_j - h_i);   h_j = x_j after decompression
         atc:  x_i <- mix(X - gam G(X))_i;    cta:  x_i <- mix(X)_i - gam g_i(X)
-Notation gam g_i: the update `lane.delta` of a round | h_j `line.receive` | h_i `line.said` |
-        `station` the exchange's context | `lane` the bucket's state | `line` channel state |
-        `seats` the inner and outer optimizers
+Notation
+        gam g_i: the update `lane.delta` of a round
+        h_j: `line.receive`
+        h_i: `line.said`, this rank's message, decompressed
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `line`: channel state
+        `seats`: the inner and outer optimizers
+        atc, cta: adapt (step) then combine (mix), or the reverse
+        `clocks`: the number of rounds of each worker
+        `script`: the event order of an earlier run, to replay
 Cost    per rank and round, one payload to each neighbour, in cyclic order
 Differs from the paper: one rule covers all three. With h = x and gamma = 1, mix(X) = W X is D-PSGD.
 With order atc, the channel diff+C gives CHOCO-SGD (reference vectors start at x_0 here) and ef+C
@@ -58,7 +66,7 @@ class Gossip(Neighbours):
 
     order: str = "atc"
 
-    gradients: ClassVar[bool] = False
+    gradients: ClassVar[bool] = False  # models are exchanged
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -96,7 +104,7 @@ class Gossip(Neighbours):
 
     def open(self, station: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        matrices, later = self.matrices(station.comm.size), self.order == "cta"
+        matrices, adapt_later = self.matrices(station.comm.size), self.order == "cta"
         if station.sync.staleness:
-            return StaleGossipExchange(station, matrices[0], self.gamma, later)
-        return GossipExchange(station, matrices, self.gamma, later)
+            return StaleGossipExchange(station, matrices[0], self.gamma, adapt_later)
+        return GossipExchange(station, matrices, self.gamma, adapt_later)

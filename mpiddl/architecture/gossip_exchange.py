@@ -1,7 +1,13 @@
 """Synchronous gossip: send the model, receive the neighbours' and mix; see gossip.py.
 
-Notation `station` the exchange's context | `lane` the bucket's state |
-        `anchor` the last synchronized model | `line` channel state | `clock` round index
+Notation
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `anchor`: the last synchronized model
+        `line`: channel state
+        `clock`: round index
+        `delta`: the update of the round, anchor - x
+        `outer`: the optimizer that applies a round's aggregated update
 """
 
 from __future__ import annotations
@@ -60,7 +66,7 @@ class Mixer:
         Consensus step size.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("boxes", "mixed", "part")
+    transient: ClassVar[tuple[str, ...]] = ("boxes", "mixed", "part")  # not in checkpoints
 
     def __init__(
         self, station: ExchangeContext, start: Array, matrices: Sequence[Matrix], gamma: float = 1.0
@@ -74,6 +80,7 @@ class Mixer:
         sources = {source for one in self.rounds for source in one.sources}
         # boxes: receive buffers by sender
         self.boxes = {source: xp.empty(self.line.capacity, xp.uint8) for source in sources}
+        # the weighted sum, and a scratch vector
         self.mixed, self.part = xp.empty_like(start), xp.empty_like(start)
         self.multiply = xp.multiply
 

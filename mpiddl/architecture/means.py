@@ -5,8 +5,15 @@ collectives. Other payloads are all-gathered, decoded on every rank and summed i
 result is bitwise identical on all ranks, or they are averaged by shards (scatter.py). Each mean in
 flight has its own buffers.
 
-Notation `station` the exchange's context | `lane` the bucket's state | `line` channel state |
-        `say` encode | n ranks | b entries of the bucket
+Notation
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `line`: channel state
+        `say`: encode
+        n: the number of ranks
+        b: entries of the bucket
+        `line.rounds(v)`: a generator that yields each array to average, or request for a collective
+            (`asked`), and is sent the result; used if `line.linear`
 """
 
 from __future__ import annotations
@@ -158,6 +165,8 @@ class Mean(Protocol):
 
 
 class _Reduced(Mean):
+    """A pending mean whose collectives the channel state requests, one after another."""
+
     def __init__(self, means: Means, line: ChannelState, v: Array, tag: int) -> None:
         self.means, self.tag, self.rounds = means, tag, line.rounds(v)
         self.asked = means.own(tag, next(self.rounds))
@@ -181,6 +190,8 @@ class _Reduced(Mean):
 
 
 class _Gathered(Mean):
+    """A pending mean of all-gathered payloads."""
+
     def __init__(self, means: Means, line: ChannelState, v: Array, tag: int) -> None:
         self.means, self.tag, self.line = means, tag, line
         payload, me = line.send(v), means.comm.rank

@@ -4,11 +4,19 @@ Source  Lian, Zhang, Zhang & Liu, "Asynchronous decentralized parallel stochasti
         ICML 2018, Algorithm 1 (AD-PSGD).  arXiv:1710.06952;  Boyd, Ghosh, Prabhakar & Shah,
         "Randomized gossip algorithms", IEEE Trans. Information Theory, 2006
 Paper   x_i <- x_i - gam g_i(x^_i);   j a random neighbour of i;   x_i, x_j <- (x_i + x_j) / 2
-Notation x_i the current model of rank i | x^_i `lane.x`, the copy read for the gradient, stale if
-        x_i has been averaged since | gam g_i `lane.delta` | gam step size |
-        `station` the exchange's context | `lane` the bucket's state or index |
-        `anchor` the last synchronized model | `line` channel state |
-        `seats` the inner and outer optimizers
+Notation
+        x_i: the current model of rank i
+        x^_i: `lane.x`, the copy read for the gradient, stale if x_i has been averaged since
+        gam g_i: `lane.delta`
+        gam: step size
+        `station`: the exchange's context
+        `lane`: the bucket's state or index
+        `anchor`: the last synchronized model
+        `line`: channel state
+        `seats`: the inner and outer optimizers
+        `clocks`: the number of rounds of each worker
+        `script`: the event order of an earlier run, to replay
+        `outer`: the optimizer that applies a round's aggregated update
 Idea    Rank i sends x_i to j. Even while waiting itself, j replies at once with d = (x_j - x_i) / 2
         and subtracts d; i adds d on receipt. Both use the same d even if x_i changes meanwhile.
         Partners are drawn from the seed, so every rank knows which requests to expect.
@@ -127,14 +135,15 @@ def require_meetings(script: Script, asked: Sequence[Any]) -> None:
     asked : sequence of int array
         Each worker's partner in each round.
     """
-    left = {at: [*map(int, reversed(order))] for at, order in script.items() if at[0] != SHOWN}
-    own = dict.fromkeys(left, 0)  # requests and reads so far
-    replies = dict.fromkeys(left, 0)  # replies received so far
+    # SHOWN marks the log of model snapshots, which is not a bucket's
+    remaining = {at: [*map(int, reversed(order))] for at, order in script.items() if at[0] != SHOWN}
+    own = dict.fromkeys(remaining, 0)  # requests and reads so far
+    replies = dict.fromkeys(remaining, 0)  # replies received so far
     lanes = defaultdict(list)
-    for place in left:
+    for place in remaining:
         lanes[place[1]].append(place)
 
-    def can(place: tuple[int, int], who: int) -> bool:
+    def can_be_next(place: tuple[int, int], who: int) -> bool:
         """Return whether the event of rank `who` can be next at `place`."""
         lane, rank = place
         if who != rank:
@@ -145,14 +154,14 @@ def require_meetings(script: Script, asked: Sequence[Any]) -> None:
             return not asked[rank].size or replies[place] == (own[place] + 1) // 2
         return all(own[other] >= own[place] for other in lanes[rank])
 
-    moved = True
-    while moved:
-        moved = False
-        for place, events in left.items():
-            while events and can(place, events[-1]):
-                who, moved = events.pop(), True
+    progressed = True
+    while progressed:
+        progressed = False
+        for place, events in remaining.items():
+            while events and can_be_next(place, events[-1]):
+                who, progressed = events.pop(), True
                 (own if who == place[1] else replies)[place[0], who] += 1
-    if any(left.values()):
+    if any(remaining.values()):
         raise ConfigurationError(
             "the replay script would deadlock, or pairs ranks that this seed does not pair: "
             f"{REMEDY}"
@@ -192,7 +201,7 @@ class Gate:
                 turn.finish()
 
 
-QUESTION, ANSWER = 0, 1  # tags of requests and replies
+REQUEST_TAG, REPLY_TAG = 0, 1  # tags of requests and replies
 
 
 class PairwiseExchange(Exchange):
@@ -206,6 +215,7 @@ class PairwiseExchange(Exchange):
         Each worker's partner in each round; shape (0,) without neighbours.
     """
 
+    # not in checkpoints
     transient: ClassVar[tuple[str, ...]] = ("ledger", "partners", "asked", "clocks", "part", "box")
 
     def __init__(self, station: ExchangeContext, asked: Sequence[Array]) -> None:
@@ -216,7 +226,8 @@ class PairwiseExchange(Exchange):
         self.place, script = (lane.bucket.index, self.me), station.recorder.script
         self.gate = Gate(None if script is None else script[self.place])
         self.xp = xp = namespace(lane.x)
-        self.model, self.part = lane.x.copy(), xp.empty_like(lane.x)
+        self.model, self.part = lane.x.copy(), xp.empty_like(lane.x)  # x_i, and a scratch vector
+        # channel states of the requests (models) and of the replies (half differences)
         self.models, self.halves = station.line(lane.x), station.line(lane.x, shard=1)
         self.box = xp.empty(self.models.capacity, xp.uint8)  # the receive buffer
         self.partners, self.asked, self.clocks = asked, asked[self.me], station.recorder.clocks
@@ -242,8 +253,8 @@ class PairwiseExchange(Exchange):
         if not self.asked.size:
             self.gate.over()
             return 0
-        reply = self.comm.irecv(self.box, self.asked[clock], ANSWER)
-        self.comm.isend(self.models.send(self.model), self.asked[clock], QUESTION)
+        reply = self.comm.irecv(self.box, self.asked[clock], REPLY_TAG)
+        self.comm.isend(self.models.send(self.model), self.asked[clock], REQUEST_TAG)
         self.gate.over()
         yield reply
         return reply.nbytes
@@ -258,7 +269,7 @@ class PairwiseExchange(Exchange):
     def _reply(self, requester: int) -> Task[None]:
         buffer = self.xp.empty_like(self.box)
         while self._next_request(requester) < self.clocks[requester]:
-            request = self.comm.irecv(buffer, requester, QUESTION)
+            request = self.comm.irecv(buffer, requester, REQUEST_TAG)
             yield request
             yield self.gate.turn(requester)
             clock = self._next_request(requester)
@@ -275,7 +286,7 @@ class PairwiseExchange(Exchange):
             self.ledger.answer(row, max(0, missing), payload.nbytes)
             reply = buffer[: payload.size]
             reply[...] = payload
-            sent = self.comm.isend(reply, requester, ANSWER)
+            sent = self.comm.isend(reply, requester, REPLY_TAG)
             self.gate.over()
             yield sent
 
@@ -314,7 +325,7 @@ class Pairwise(Peers):
 
     graph: str
 
-    gradients: ClassVar[bool] = False
+    gradients: ClassVar[bool] = False  # models are exchanged
 
     def __post_init__(self) -> None:
         find(str(self.graph))  # raises for an unknown name

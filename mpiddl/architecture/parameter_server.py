@@ -4,9 +4,15 @@ Source  Li et al., "Scaling distributed machine learning with the parameter serv
         with local:H it is federated averaging: McMahan et al., "Communication-efficient learning
         of deep networks from decentralized data", AISTATS 2017.  arXiv:1602.05629
 Paper   worker i:  push D_i;  x_i <- pull.      server:  x <- outer(x, pushed updates)
-Notation D_i `lane.delta`, compressed | x_i `lane.x` | x `Server.x`, a shard of the model |
-        `station` the exchange's context | `lane` the bucket's state or index |
-        `seats` the inner and outer optimizers
+Notation
+        D_i: `lane.delta`, compressed
+        x_i: `lane.x`
+        x: `Server.x`, a shard of the model
+        `station`: the exchange's context
+        `lane`: the bucket's state or index
+        `seats`: the inner and outer optimizers
+        `clocks`: the number of rounds of each worker
+        `script`: the event order of an earlier run, to replay
 Cost    per round and worker, one payload and one reply per server; none for a co-located server
 Differs from the paper: the server replies to each push with its shard, so there is one pull per
 push. Every bucket is sharded across all servers.
@@ -61,7 +67,7 @@ class Served(Described):
     served: ClassVar[bool] = True  # servers hold the global model
     one_mean: ClassVar[bool] = False  # whether all ranks compute the same mean
     sees: ClassVar[bool] = False  # whether ranks read each other's updates from shared memory
-    gradients: ClassVar[bool] = True
+    gradients: ClassVar[bool] = True  # gradients or updates are exchanged, not models
 
     def __post_init__(self) -> None:
         if type(self.servers) is not int or self.servers < 0:
@@ -125,12 +131,18 @@ class Served(Described):
     def open(self, station: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket for a worker, a server or both."""
         size, me = station.comm.size, station.comm.rank
-        down, cut = parse_channel(self.down), self.shards(station.lane.bucket.span, size)
-        own = {one.server: self.serve(station, one, down) for one in cut if one.rank == me}
-        rotated = sorted(cut, key=lambda one: (one.server - me) % (self.servers or size))
-        works = me < len(station.recorder.clocks)
-        clients = [self.work(station, one, down, own.get(one.server)) for one in rotated if works]
-        return ServedExchange(clients, list(own.values()))
+        down, bucket_shards = parse_channel(self.down), self.shards(station.lane.bucket.span, size)
+        local_servers = {
+            one.server: self.serve(station, one, down) for one in bucket_shards if one.rank == me
+        }
+        rotated = sorted(bucket_shards, key=lambda one: (one.server - me) % (self.servers or size))
+        is_worker = me < len(station.recorder.clocks)
+        clients = [
+            self.work(station, one, down, local_servers.get(one.server))
+            for one in rotated
+            if is_worker
+        ]
+        return ServedExchange(clients, list(local_servers.values()))
 
 
 @architectures.register("ps")

@@ -4,10 +4,17 @@ Source  Assran, Loizou, Ballas & Rabbat, "Stochastic gradient push for distribut
         ICML 2019, Algorithm 1.  arXiv:1811.10792;  Nedic & Olshevsky, "Stochastic gradient-push for
         strongly convex functions on time-varying directed graphs", IEEE Trans. Autom. Control, 2016
 Paper   X' = X - gam G(Z);   X <- P X';   w <- P w;   Z = X / w            w_0 = 1, Z_0 = X_0
-Notation gam G: the update `lane.delta` of a round | Z `lane.anchor`, after a step `lane.x`
-        | w `weight` (1,) | X = w Z, not stored | P (1-gamma) I + gamma P |
-        `station` the exchange's context | `lane` the bucket's state |
-        `seats` the inner and outer optimizers | `clock` round index
+Notation
+        gam G: the update `lane.delta` of a round
+        Z: `lane.anchor`, after a step `lane.x`
+        w: `weight` (1,)
+        X = w Z, not stored
+        P: the graph's mixing matrix, damped to (1 - gamma) I + gamma P
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `seats`: the inner and outer optimizers
+        `clock`: round index
+        `outer`: the optimizer that applies a round's aggregated update
 Cost    as gossip, plus one entry per message for w
 Quality P is column-stochastic, so only gradient steps change sum X, and sum w = n. If P is doubly
         stochastic, w stays 1 and this is gossip
@@ -134,6 +141,7 @@ class Weighted:
 class WeightedLine:
     """State of a `Weighted` channel: the wrapped channel's state, and buffers."""
 
+    # linear: whether payloads can be all-reduced
     linear, at_once = False, True  # at_once: whether C(v) is known before the first collective
 
     def __init__(self, inner: ChannelState, like: Array) -> None:
@@ -143,6 +151,7 @@ class WeightedLine:
         self.payload = xp.empty(self.capacity, xp.uint8)
         # meant: the sent message, decoded; heard: the buffer for the decoded result
         self.meant, self.heard = xp.empty_like(like), xp.empty_like(like)
+        # direct: the channel state without its residual or reference vectors
         self.direct: ChannelState = self
         if inner.direct is not inner:
             self.direct = WeightedLine(inner.direct, like)
@@ -178,7 +187,7 @@ class WeightedLine:
 class PushSum(Neighbours):
     """Distribute the model and the push-sum weight among the out-neighbours."""
 
-    gradients: ClassVar[bool] = False
+    gradients: ClassVar[bool] = False  # models are exchanged
 
     def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
         """Validate the configuration for push-sum.
@@ -189,7 +198,7 @@ class PushSum(Neighbours):
             If `sync` allows staleness, the matrices fail `check_sharing`, there is no inner
             optimizer, or the channel keeps a residual.
         """
-        self.require_all(sync)
+        self.require_all(sync)  # rejects staleness
         check_sharing(self.matrices(size), self.graph)
         require_models(self, channel, seats)
 
@@ -204,7 +213,7 @@ class _Exchange(Exchange):
         x = station.lane.x
         self.message = namespace(x).ones(x.size + 1, x.dtype)  # message layout: X', then w
         self.message[:-1] = x
-        self.shared, self.weight = self.message[:-1], self.message[-1:]
+        self.shared, self.weight = self.message[:-1], self.message[-1:]  # views of X' and w
         own = replace(station, channel=Weighted(station.channel))
         self.mixer = Mixer(own, self.message, matrices, gamma)
         self.clock = -1  # the last round sent

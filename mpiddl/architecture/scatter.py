@@ -5,7 +5,17 @@ Source  Tang et al., "DoubleSqueeze: parallel stochastic gradient descent with d
         ICML 2021.  arXiv:2102.02888
 Paper   rank i sends C(v_i[S_j]) to the owner of shard S_j;   u_j = (1/n) sum_i C(v_i[S_j]);
         the owners all-gather C(u_j). With error feedback, both compressions have a residual
-Notation n ranks | b entries | m(b) bytes of a payload | `station` the exchange's context
+Notation
+        n: the number of ranks
+        b: the number of entries
+        m(b): bytes of a payload
+        `station`: the exchange's context
+        omega: the bound on E|C(v) - v|^2 / |v|^2
+        memory: a channel's residual or reference vector
+        `linear`: whether a compressor's mean is computed by sums or its own collectives
+        `alone`: a compressor's form without such collectives
+        `lane`: the bucket's state
+        `said()`: the last message sent, decompressed
 Cost    about 2 (n-1) m(b/n) bytes per rank; all-gathering whole payloads takes (n-1) m(b)
 Quality The mean is compressed twice, and averaging does not reduce the second error. For an
         unbiased C, omega / n becomes (1 + omega)(1 + omega / n) - 1, with the omega of a shard.
@@ -34,7 +44,7 @@ from mpiddl.errors import ConfigurationError
 __all__ = ["ScatteredMean", "ShardedChannel", "reduction", "require_scatter", "scatters"]
 
 REDUCTIONS = ("gather", "scatter", "auto")
-DOWN = 1  # the owners' message stream; messages to owner j use stream 2 j, as with servers
+OWNER_STREAM = 1  # the owners' message stream; messages to owner j use stream 2 j, as with servers
 
 
 def reduction(reduce: str, collective: str) -> str:
@@ -69,6 +79,7 @@ def scatters(form: str, compressor: Compressor, shapes: Shapes, b: int, dtype: A
 
     def nbytes(part: slice) -> int:
         pieces = _pieces(final, shapes, part)
+        # fitted: specialized to these layer shapes; wire: the payload's layout
         fitted = final.fitted(pieces) if pieces else final
         return int(fitted.wire(part.stop - part.start, dtype).nbytes)
 
@@ -121,9 +132,9 @@ class ShardedChannel:
 
     def __init__(self, station: ExchangeContext) -> None:
         channel, key, n = station.channel, station.key, station.comm.size
-        second: Channel = channel
+        owner_channel: Channel = channel
         if getattr(channel, "momentum", False):
-            second = memories["ef"](channel.compressor)
+            owner_channel = memories["ef"](channel.compressor)
         self.bounds: dict[int, tuple[int, int]] = {}
         self.up: dict[int, ChannelState] = {}
         self.down: list[ChannelState] = []
@@ -137,7 +148,9 @@ class ShardedChannel:
             self.up[owner] = channel.open(like, key._replace(shard=2 * owner, shapes=shapes))
             self.kind[owner] = kinds.setdefault((like.size, shapes), len(kinds))
             if len(kinds) > len(self.down):
-                self.down.append(second.open(like, key._replace(shard=DOWN, shapes=shapes)))
+                self.down.append(
+                    owner_channel.open(like, key._replace(shard=OWNER_STREAM, shapes=shapes))
+                )
 
 
 class ScatteredMean:
@@ -165,6 +178,7 @@ class ScatteredMean:
         self.payloads: dict[int, Array] = {}
         self.nbytes = 0
         for owner, (start, stop) in channel.bounds.items():
+            # direct: the channel state without its residual or reference vectors
             state = channel.up[owner] if is_finite else channel.up[owner].direct
             payload = state.send(v[start:stop])
             self.nbytes += payload.nbytes

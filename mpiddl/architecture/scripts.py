@@ -71,21 +71,21 @@ def can_be_followed(
     """
     sent = [1] * len(clocks)  # pushes per worker; the first never waits
     received = [[0] * len(clocks) for _ in orders]
-    left = [list(reversed(order)) for order in orders]
-    moved = True
-    while moved:
-        moved, slowest = False, []
-        for order, counts in zip(left, received, strict=True):
+    remaining = [list(reversed(order)) for order in orders]
+    progressed = True
+    while progressed:
+        progressed, slowest = False, []
+        for order, counts in zip(remaining, received, strict=True):
             while order and counts[order[-1]] < sent[order[-1]]:
                 counts[order.pop()] += 1
-                moved = True
+                progressed = True
             slowest.append(
                 min((c for c, end in zip(counts, clocks, strict=True) if c < end), default=inf)
             )
         for worker, end in enumerate(clocks):
             due = at_least(sent[worker] - 1)
-            answers = (counts[worker] == sent[worker] for counts in received)
-            if sent[worker] < end and all(answers) and due < min(slowest, default=inf):
+            processed = (counts[worker] == sent[worker] for counts in received)
+            if sent[worker] < end and all(processed) and due < min(slowest, default=inf):
                 sent[worker] += 1
-                moved = True
-    return not any(left)
+                progressed = True
+    return not any(remaining)

@@ -10,9 +10,17 @@ most one.
 `SyncServer` (no staleness) takes one optimizer step per round with the mean update:
 
 Paper   D_i = push of worker i in round t;   x <- outer(x, (1/n_t) sum_i D_i);   reply to all
-Notation n_t the number of workers still `active` in round t | the sum, then the mean `mean` |
-        gam step size | `station` the exchange's context | `lane` the bucket's state |
-        `anchor` the last synchronized model | `line` channel state
+Notation
+        n_t: the number of workers still `active` in round t
+        `mean`: the sum of the pushes, then their mean
+        gam: step size
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `anchor`: the last synchronized model
+        `line`: channel state
+        `clock`: round index
+        `clocks`: the number of rounds of each worker
+        `outer`: the optimizer that applies a round's aggregated update
 
 `AsyncServer` (SSP and ASP) applies pushes one at a time, in arrival or replay order:
 
@@ -20,8 +28,12 @@ Source  Ho et al., "More effective distributed ML via a stale synchronous parall
         server", NeurIPS 2013;  Lian et al., "Asynchronous parallel stochastic gradient for
         nonconvex optimization", NeurIPS 2015 (one gradient a step).  arXiv:1506.08272
 Paper   x_{t+1} = outer(x_t, (1/n) D);   reply to clock c of worker i once min_j c_j >= c - s
-Notation t `taken` | D one worker's push | n workers | c_j the last clock received from unfinished
-        worker j | tau = t - `read[i]`: the updates between a worker's read and its write
+Notation
+        t: `taken`, the number of pushes processed
+        D: one worker's push
+        n: the number of workers
+        c_j: the last clock received from unfinished worker j
+        tau = t - `read[i]`: the updates between a worker's read and its write
 Cost    a receive and a reply buffer per worker: 2 n shards of memory
 Differs from the paper: pushes are weighted by 1/n, so n pushes move x as far as one mean, and the
 step size of Lian et al. is gam/n here. The step size schedule is evaluated at round t // n.
@@ -92,12 +104,12 @@ def shards(span: slice, servers: int, size: int) -> tuple[Shard, ...]:
     size : int
         Number of ranks, at least s.
     """
-    floor, longer = divmod(span.stop - span.start, servers)
+    base_size, remainder = divmod(span.stop - span.start, servers)
     found = []
     for server in range(servers):
         block = (server - span.start) % servers
-        start = block * floor + min(block, longer)
-        part = slice(start, start + floor + (block < longer))
+        start = block * base_size + min(block, remainder)
+        part = slice(start, start + base_size + (block < remainder))
         if part.stop > part.start:
             found.append(Shard(server, size - servers + server, part))
     return tuple(found)
@@ -128,6 +140,7 @@ class Server:
     """
 
     models: ClassVar[bool] = False  # whether workers send models; references then start at x0
+    # not in checkpoints
     transient: ClassVar[tuple[str, ...]] = ("recorder", "clocks", "mean", "told", "boxes", "mine")
 
     def __init__(self, station: ExchangeContext, shard: Shard, down: Channel) -> None:
@@ -138,6 +151,7 @@ class Server:
         self.x, start = lane.anchor[part].copy(), lane.bucket.span.start
         self.span = slice(start + part.start, start + part.stop)
         xp = namespace(self.x)
+        # told: the decoded reply to the co-located worker
         self.mean, self.told = xp.empty_like(self.x), xp.empty_like(self.x)
         # seats: the inner and outer optimizers
         self.outer = lane.seats.outer.open(self.x, within(lane.layers, part))
@@ -184,6 +198,7 @@ class Server:
         if finite(self.x):
             return line, line.send(self.x)
         self.mean[...] = nan
+        # direct: the channel state without its residual or reference vectors
         return line.direct, line.direct.send(self.mean)
 
     def answer(
@@ -291,6 +306,7 @@ class AsyncServer(Turns):
         self._release_workers()
 
     def _find_slowest(self) -> None:
+        # limits: the rounds of each worker that others may wait for
         counts = zip(self.heard_of, self.station.limits, strict=True)
         self.slowest = min((received for received, end in counts if received < end), default=inf)
 
@@ -298,6 +314,7 @@ class AsyncServer(Turns):
         """Apply the push (`nbytes` bytes) of `worker`, whose model was `delay` updates old."""
         n = len(self.clocks)
         self.divide(self.heard(worker, nbytes), n, out=self.mean)
+        # apply_fraction: an optimizer step; the last argument scales its L2 penalty
         apply_fraction(self.outer, self.x, self.mean, self.taken // n, 1 / n)
 
     def _release_workers(self) -> None:

@@ -3,10 +3,16 @@
 Source  Luo, Lin, Zhuo & Qian, "Hop: heterogeneity-aware decentralized training", ASPLOS 2019
         (bounded staleness).  arXiv:1902.01064;  the bound is that of ssp.py
 Paper   x_i <- y_i + gamma sum_j W_ij (h_j^(v_j) - h_i);   c - s <= v_j, the latest round from j
-Notation y_i the model of rank i after its round c | h_j^(v) the decoded model of rank j after round
-        v, the initial one for v = -1 | v_j `choice` in the event log, which may exceed c |
-        `station` the exchange's context | `lane` the bucket's state or index |
-        `line` channel state | `clock` round index
+Notation
+        y_i: the model of rank i after its round c
+        h_j^(v): the decoded model of rank j after round v, the initial one for v = -1
+        v_j: `choice` in the event log, which may exceed c
+        `station`: the exchange's context
+        `lane`: the bucket's state or index
+        `line`: channel state
+        `clock`: round index
+        `clocks`: the number of rounds of each worker
+        `script`: the event order of an earlier run, to replay
 Cost    as gossip; per neighbour, the latest model (b,) and any payloads not yet processed
 Quality The fixed points are those of synchronous gossip, but the mean of the models is not
         preserved, since i and j may mix different versions. With bounded staleness, pure averaging
@@ -52,15 +58,15 @@ class Heard:
         The rounds of the models to replay, in order; if None, only the latest model is kept.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("spare",)
+    transient: ClassVar[tuple[str, ...]] = ("spare",)  # not in checkpoints
 
     def __init__(self, source: int, start: Array, choices: Sequence[int] | None) -> None:
         self.source, self.newest = source, -1
-        self.kept = {-1: (start.copy(), 0)}
-        self.spare: list[Array] = []
+        self.kept = {-1: (start.copy(), 0)}  # (model, message size) by round
+        self.spare: list[Array] = []  # buffers to reuse
         self.order = None if choices is None else deque(map(int, choices))
         self.left = Counter(self.order or ())  # remaining uses of each model
-        self.due, self.request = -1, Request(done=True)
+        self.due, self.request = -1, Request(done=True)  # the awaited round, and its request
 
     def put(self, clock: int, model: Array, nbytes: int) -> None:
         """Store a copy of the `model` (b,) of round `clock`, received in `nbytes` bytes."""
@@ -115,10 +121,11 @@ class StaleGossipExchange(GossipExchange):
         self, station: ExchangeContext, w: Matrix, gamma: float, adapt_later: bool
     ) -> None:
         super().__init__(station, [w], gamma, adapt_later)
+        # limits: the rounds of each worker that others may wait for
         self.comm, self.recorder, self.limits = station.comm, station.recorder, station.limits
         self.place = station.lane.bucket.index, station.comm.rank
         self.staleness = station.sync.staleness
-        self.turn = self.mixer.rounds[0]
+        self.turn = self.mixer.rounds[0]  # this rank's weights and neighbours
         # script: the event order to replay, if any
         sources, script = sorted(self.turn.sources), station.recorder.script
         choices = None if script is None else list(script.get(self.place, ()))
@@ -136,6 +143,7 @@ class StaleGossipExchange(GossipExchange):
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the model, or the NaN update after divergence."""
+        # direct: the channel state without its residual or reference vectors
         self.clock, self.line = clock, self.mixer.line if finite else self.mixer.line.direct
         self.spoken = self.model(finite)
         payload = self._send_buffer(self.line.send(self.spoken))
@@ -174,7 +182,7 @@ class StaleGossipExchange(GossipExchange):
             else:
                 sent = self._take(source, self.limits[source] - 1)
             mixer.add(self.turn.weights[source], sent)
-        self.move(mixer.end(self.line, self.spoken))
+        self.move(mixer.end(self.line, self.spoken))  # move: apply the mixed model
 
     def _reached(self, clock: int) -> list[Request]:
         """Return requests for each neighbour's model of round `clock`, or its last one."""
@@ -256,7 +264,7 @@ def _check_versions(
         min(least, last) <= version <= last and version >= -1
         for least, version in zip(due, versions, strict=True)
     )
-    if not fits or any(later < sooner for sooner, later in pairwise(versions)):
+    if not fits or any(later < earlier for earlier, later in pairwise(versions)):
         raise ConfigurationError(
             f"the replay script of bucket {place[0]} makes rank {place[1]} mix models of rank "
             f"{source} that are too stale or unavailable: {REMEDY}"
@@ -269,9 +277,9 @@ def _can_be_followed(needed: Sequence[dict[int, list[list[int]]]], clocks: Seque
     `needed` holds the rounds to mix by rank, source and bucket.
     """
     sent = [1] * len(clocks)
-    moved = True
-    while moved:
-        moved = False
+    progressed = True
+    while progressed:
+        progressed = False
         for rank, of in enumerate(needed):
             pull = sent[rank] - 1
             if pull < clocks[rank] and all(
@@ -280,5 +288,5 @@ def _can_be_followed(needed: Sequence[dict[int, list[list[int]]]], clocks: Seque
                 for versions in buckets
             ):
                 sent[rank] += 1
-                moved = True
+                progressed = True
     return all(count > end for count, end in zip(sent, clocks, strict=True))

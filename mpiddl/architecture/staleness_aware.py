@@ -3,8 +3,15 @@
 Source  Zhang, Gupta, Lian & Liu, "Staleness-aware async-SGD for distributed deep learning", IJCAI
         2016.  arXiv:1511.05950
 Paper   x_{t+1} = x_t - (gam / tau) g(x_{t - tau}),   gam if tau = 0
-Notation t `taken` | g the received gradient | tau `delay`: updates between read and write |
-        gam step size | `station` the exchange's context | `seats` the inner and outer optimizers
+Notation
+        t: `taken`, the number of pushes processed
+        g: the received gradient
+        tau: `delay`, updates between read and write
+        gam: step size
+        `station`: the exchange's context
+        `seats`: the inner and outer optimizers
+        `Served`: the base class of parameter servers; `down` compresses their replies
+        `clocks`: the number of rounds of each worker
 Cost    as ps
 Differs from the paper: every push is an update (n-softsync), so tau counts pushes. The weight
 1 / max(1, tau) replaces the 1/n of server.py; for equally fast workers tau = n - 1. Updates of
@@ -55,8 +62,10 @@ class StalenessAware(Served):
 
 class _Server(AsyncServer):
     def move(self, worker: int, delay: int, nbytes: int) -> None:
+        """Apply the push of `worker`, divided by its delay."""
         # heard: decode the worker's last push
         self.divide(self.heard(worker, nbytes), max(1, delay), out=self.mean)
+        # apply_fraction: an optimizer step; the last argument scales its L2 penalty
         apply_fraction(
             self.outer, self.x, self.mean, self.taken // len(self.clocks), 1 / max(1, delay)
         )

@@ -113,7 +113,7 @@ def matrices_of(graph: str, weights: str, n: int) -> tuple[Matrix, ...]:
     if weights == "graph":
         return own
     if weights == "metropolis":
-        return tuple(metropolis(links(w)) for w in own)
+        return tuple(metropolis(links(w)) for w in own)  # links: the adjacency matrix
     spectrum = getattr(topology, "spectrum", None)
     if spectrum is None:
         raise ConfigurationError(

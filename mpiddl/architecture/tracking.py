@@ -6,9 +6,17 @@ Source  Di Lorenzo & Scutari, "NEXT: in-network nonconvex optimization", IEEE Tr
         arXiv:1607.03218;  Pu & Nedic, "Distributed stochastic gradient tracking methods", Math.
         Program., 2021.  arXiv:1805.11454
 Paper   Y_0 = G_0;   X_{t+1} = W (X_t - gam Y_t);   Y_{t+1} = W Y_t + G_{t+1} - G_t
-Notation G_t: the mean gradient `lane.delta` of round t | tracker Y `heading` | X_t `lane.anchor`
-        | W (1-gamma) I + gamma W | gam: the outer optimizer | `station` the exchange's context |
-        `lane` the bucket's state | `seats` the inner and outer optimizers | `clock` round index
+Notation
+        G_t: the mean gradient `lane.delta` of round t
+        tracker Y: `heading`
+        X_t: `lane.anchor`, the model at the start of the round
+        W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
+        gam: the outer optimizer
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `seats`: the inner and outer optimizers
+        `clock`: round index
+        `outer`: the optimizer that applies a round's aggregated update
 Cost    one payload of 2 b entries per neighbour, in cyclic order; six vectors (b,) more than gossip
 Quality mean Y = mean G in every round; data heterogeneity (zeta) does not prevent consensus
 Differs from the paper: x is updated and then mixed (Nedic et al. mix first), and any outer
@@ -53,7 +61,7 @@ class Tracking(Neighbours):
             If `sync` allows staleness, the graph does not mix, there is an inner optimizer, or the
             channel keeps a residual.
         """
-        self.require_all(sync)
+        self.require_all(sync)  # rejects staleness
         check_mixing(self.matrices(size), self.graph)
         channel.compressor.quality(1)  # rejects compressors without an error bound
         if channel.remembers:  # remembers: keeps a residual

@@ -135,7 +135,7 @@ def check_mixing(matrices: Sequence[Matrix], name: str) -> None:
             )
     pieces = components(sum(matrices[1:], matrices[0]))
     if len(pieces) > 1:
-        listed = ", ".join(_listed(piece) for piece in pieces[:4])
+        listed = ", ".join(_format_ranks(piece) for piece in pieces[:4])
         raise ConfigurationError(
             f"{where} is disconnected: no edge joins {listed}{', ...' if len(pieces) > 4 else ''}; "
             "add an edge between them"
@@ -166,9 +166,9 @@ def _check_weights(w: Matrix, where: str) -> None:
 
 def components(w: Array) -> list[list[int]]:
     """Return the connected components of a mixing or adjacency matrix (n, n) as rank lists."""
-    left, pieces = set(range(len(w))), []
-    while left:
-        piece, frontier = set(), {min(left)}
+    unvisited, pieces = set(range(len(w))), []
+    while unvisited:
+        piece, frontier = set(), {min(unvisited)}
         while frontier:
             piece |= frontier
             touched = (w[sorted(frontier)] != 0).any(axis=0) | (w[:, sorted(frontier)] != 0).any(
@@ -176,7 +176,7 @@ def components(w: Array) -> list[list[int]]:
             )
             frontier = set(np.flatnonzero(touched).tolist()) - piece
         pieces.append(sorted(piece))
-        left -= piece
+        unvisited -= piece
     return pieces
 
 
@@ -188,9 +188,9 @@ def digest(matrices: Callable[[int], Sequence[Matrix]], size: int) -> str:
     try:
         weights = b"".join(w.tobytes() for w in matrices(size))
         return f"weights {sha256(weights).hexdigest()[:16]}"
-    except ConfigurationError as refusal:
-        return str(refusal)
+    except ConfigurationError as error:
+        return str(error)
 
 
-def _listed(piece: list[int]) -> str:
+def _format_ranks(piece: list[int]) -> str:
     return "{" + ", ".join(map(str, piece[:6])) + (", ..." if len(piece) > 6 else "") + "}"

@@ -1,7 +1,12 @@
 """The worker side of a parameter server: one client per shard of a bucket.
 
-Notation `station` the exchange's context | `lane` the bucket's state |
-        `anchor` the last synchronized model | `line` channel state | `clock` round index
+Notation
+        `station`: the exchange's context
+        `lane`: the bucket's state
+        `anchor`: the last synchronized model
+        `line`: channel state
+        `clock`: round index
+        `delta`: the update of the round
 """
 
 from __future__ import annotations
@@ -35,9 +40,10 @@ class ShardClient:
         The server if it is co-located on this rank, in which case no messages are sent.
     """
 
-    may_be_late: ClassVar[bool] = False
+    may_be_late: ClassVar[bool] = False  # whether a round can close without this worker
     models: ClassVar[bool] = False  # whether workers send models; references then start at x0
     head: ClassVar[int] = 0  # header bytes of a reply
+    # not in checkpoints
     transient: ClassVar[tuple[str, ...]] = ("x", "anchor", "delta", "box", "near", "spoken")
 
     def __init__(
@@ -46,6 +52,7 @@ class ShardClient:
         lane, part = station.lane, shard.part
         self.comm, self.rank, self.near = station.comm, shard.rank, near
         self.x, self.anchor, self.delta = lane.x[part], lane.anchor[part], lane.delta[part]
+        # channel states to the server (up) and from it (down)
         self.up = up_line(station, shard, self.x, self.models)
         self.down = down_line(station, shard, down, self.anchor)
         self.spoken: ChannelState = self.up  # the channel state of the last push
@@ -79,7 +86,7 @@ class ShardClient:
     def hear(self) -> None:
         """Decode the server's reply into the anchor."""
         if self.near is not None:
-            self.anchor[...] = self.near.told
+            self.anchor[...] = self.near.told  # told: its reply, already decoded
         else:
             payload = self.box[self.head : self.answer.nbytes]
             self.anchor[...] = self.down.receive(self.rank, payload)
@@ -90,6 +97,7 @@ class ServedExchange(Exchange):
 
     def __init__(self, ends: list[ShardClient], servers: list[Server]) -> None:
         self.ends, self.servers = ends, servers
+        # whether to pull before a round starts, to learn if it has already closed
         self.early = any(client.may_be_late for client in ends)
 
     def push(self, clock: int, finite: bool) -> None:

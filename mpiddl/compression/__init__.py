@@ -2,7 +2,9 @@
 
 A *compressor* C encodes a vector into a byte payload and decodes it again. A *channel* wraps a
 compressor and holds the state of the sender and the receivers. Neither uses a communicator. A
-compressor is unbiased with variance parameter omega, or contractive with parameter delta (base.py).
+compressor is unbiased with variance parameter omega, or contractive with parameter delta (base.py):
+E|C(v) - v|^2 is at most omega |v|^2 or (1 - delta) |v|^2, respectively. A `Key` identifies a
+message and seeds its random numbers.
 
 | spec          | compressor | guarantee                  | bytes for b entries of w bytes        |
 |---------------|------------|----------------------------|---------------------------------------|
@@ -106,11 +108,12 @@ class Memory(Described):
 
     compressor: Compressor
 
-    remembers: ClassVar[bool] = False
-    refers: ClassVar[bool] = False
+    remembers: ClassVar[bool] = False  # whether the sender keeps a residual
+    refers: ClassVar[bool] = False  # whether both ends keep a reference vector
     on_gradients: ClassVar[bool] = False  # whether the residual holds gradients, not updates
 
     def __str__(self) -> str:
+        # told: the name followed by the non-default options
         return f"{told(self, fields(self)[1:])}+{self.compressor}".removeprefix("+")
 
 

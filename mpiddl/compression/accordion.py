@@ -4,8 +4,17 @@ Source  Agarwal, Wang, Lee, Venkataraman & Papailiopoulos, "Adaptive gradient co
         critical learning regime identification", MLSys 2021, Algorithm 1.  arXiv:2010.16248
 Paper   let N be the input norm over the last T messages and M that over the T before;
         if |M - N| > a M, use low compression for the next T messages, else high compression
-Notation a `change` | T `messages` | N `length` | M `before` | high compression `inner`, as in
-        ``accordion:0.5*topk:0.01`` | low compression: `inner` with its parameter times `by`
+Notation
+        a: `change`
+        T: `messages`
+        N: `length`
+        M: `before`
+        high compression: `inner`, as in ``accordion:0.5*topk:0.01``
+        low compression: `inner` with its parameter times `by`
+        `DirectLine`: the base channel state, with one rank's buffers and message counters
+        `Chooser`: the base class, which encodes each message with one of the compressors `words`
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        `key`: identifies a message and seeds its random numbers
 Cost    that of the selected compressor, plus a selector byte; one device read every T messages
 Quality that of `inner`
 Differs from the paper: each rank and bucket decides independently, so payloads are gathered. The
@@ -30,7 +39,7 @@ from mpiddl.registry import is_number
 
 __all__ = ["Accordion"]
 
-LITTLE, MUCH = 0, 1
+LITTLE, MUCH = 0, 1  # indices into `words`: send little (high compression), or much
 
 
 @compressors.register("accordion")
@@ -77,10 +86,12 @@ class Accordion(Chooser):
     @cached_property
     def words(self) -> tuple[Compressor, ...]:
         """The compressors for high and low compression."""
+        # finer: the compressor with its parameter multiplied by this factor
         return self.inner, finer(self.inner, self.by)
 
     def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
         """Return the state that tracks the norms of vectors like `like` (b,)."""
+        # factor: 1 / (1 + omega), which makes an unbiased compressor contractive; else 1
         return _State(self, like, key, self.quality(like.size).factor if contracts else 1.0)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
@@ -101,7 +112,7 @@ class _State(DirectLine):
         self.used = self.accordion.say(self.index, v, self.payload, self._next(self.key.speaker))
         self.count += 1
         if v.size:
-            self.length = self.length + length(v)
+            self.length = self.length + length(v)  # length: the 2-norm
             if self.count % self.accordion.messages == 0:
                 now = float(on_host(self.length.reshape(1))[0])
                 changed = abs(self.before - now) > self.accordion.change * self.before

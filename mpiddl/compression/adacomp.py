@@ -4,8 +4,12 @@ Source  Chen, Choi, Brand, Agrawal, Zhang & Gopalakrishnan, "AdaComp: adaptive r
         compression for data-parallel distributed training", AAAI 2018.  arXiv:1712.02679
 Paper   C(v)_j = v_j if |v_j + d_j| >= the largest |v_l| in the bin of j, else 0;
         v is the residual plus the gradient d
-Notation v `v` (b,) | a bin has s = `size` consecutive entries |
-        1 - delta bounds the relative squared error | w bytes per uncompressed entry
+Notation
+        v: the vector to compress, of b entries
+        s: `size`, the number of consecutive entries in a bin
+        1 - delta: the bound on the relative squared error
+        w: bytes per uncompressed entry
+        `Counted`: the base class, which encodes the entries that `chosen` selects
 Cost    a 4-byte count, the values (w bytes each, or encoded by `inner`) and their indices
 Quality contractive, delta > 4 / (s + 3); the worst case has all other entries just below half of
         the largest. With `inner`, at least 1 / b of that times the delta of `inner`
@@ -63,6 +67,6 @@ class AdaComp(Counted):
     def chosen(self, v: Array, key: Key) -> Array:
         """Return the sorted indices of the nonzero entries that reach their bin's threshold."""
         xp, size = namespace(v), max(1, min(self.size, v.size))
-        bins = rows(xp.abs(v), size)
+        bins = rows(xp.abs(v), size)  # one bin per row
         large = ~(bins < bins.max(axis=1)[:, None] / 2) & (bins != 0)
         return xp.flatnonzero(large.reshape(-1)[: v.size])

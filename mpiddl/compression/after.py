@@ -4,8 +4,12 @@ Source  Tang et al., "1-bit Adam: communication efficient large-scale training w
         convergence speed", ICML 2021 (its warm-up).  arXiv:2102.02888;  Vogels, Karimireddy &
         Jaggi, "PowerSGD", NeurIPS 2019.  arXiv:1905.13727 (as trained in practice)
 Paper   C(v) = v in the first t messages, D(v) after them
-Notation t `messages` | D `inner`, as in ``after:100*sign`` | b entries |
-        w bytes per uncompressed entry
+Notation
+        t: `messages`
+        D: `inner`, as in ``after:100*sign``
+        b: the number of entries
+        w: bytes per uncompressed entry
+        `Staged`: the base class, which switches to compressor `words[i]` at message `begins[i]`
 Cost    b w bytes, then the cost of D; the first messages can be summed even if those of D cannot
 Quality that of D
 """

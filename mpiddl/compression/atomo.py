@@ -4,8 +4,15 @@ Source  Wang, Sievert, Charles, Liu, Wright & Papailiopoulos, "ATOMO: communicat
         learning via atomic sparsification", NeurIPS 2018.  arXiv:1806.04090 (spectral-ATOMO)
 Paper   M = sum of s_i u_i v_i';   C(M) = sum of (s_i / p_i) u_i v_i' over those that are drawn;
         p_i = 1 for the a largest, else (r - a) s_i / (sum of the other s): a is least with p_i <= 1
-Notation M (m1, m2) a layer | r `rank` | s `values`, descending | p `probability` | a `certain` |
-        omega bounds E|C(v) - v|^2 / |v|^2
+Notation
+        M (m1, m2): a layer
+        r: `rank`
+        s: `values`, descending
+        p: `probability`
+        a: `certain`, the number of components that are always drawn
+        omega: the bound on E|C(v) - v|^2 / |v|^2
+        `Factored`: the factors P and Q as views of a payload; `expand` computes P Q
+        `key`: identifies a message and seeds its random numbers
 Cost    as factors.py
 Quality unbiased, omega = min(m1, m2) / r - 1 of the worst layer, attained by matrices whose
         singular values are equal; errors of different senders are independent
@@ -31,31 +38,33 @@ class Atomo(OfRank):
 
     def quality(self, b: int) -> Unbiased:
         """Return omega = min(m1, m2) / r - 1 of the worst layer."""
+        # sides: min(m1, m2) of each factored layer
         return Unbiased(max((least / self.rank - 1 for least in self.sides(b)), default=0.0))
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode r weighted pairs of singular vectors for each matrix in `v` (b,)."""
         factors = Factored(self, v, payload)
-        factors.copy(v)
+        factors.copy(v)  # copy the layers that are not factored
         # thin: (layer, P, Q) of each factored matrix
+        # private(): the sender's random generator
         draws = key.private().random(len(factors.thin)).tolist()
         for (layer, p, q), draw in zip(factors.thin, draws, strict=True):
-            p[...], q[...] = self._drawn(v[layer.span].reshape(layer.rows, -1), draw)
+            p[...], q[...] = self._sample_components(v[layer.span].reshape(layer.rows, -1), draw)
         return self.wire(v.size, v.dtype).nbytes
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Decode the sum of the sampled components into `out` (b,)."""
         Factored(self, out, payload).expand(out)
 
-    def _drawn(self, m: Array, draw: float) -> tuple[Array, Array]:
+    def _sample_components(self, m: Array, draw: float) -> tuple[Array, Array]:
         """Sample u (m1, r) and weighted v' (r, m2) from `m`, given a uniform `draw` in [0, 1)."""
         xp, r, size = namespace(m), self.rank, namespace(m).abs(m).max()
         valid = xp.isfinite(size) & (size > 0)
         unit = xp.where(valid, m / xp.where(valid, size, 1), 0)  # the SVD fails on NaN
         left, values, right = xp.linalg.svd(unit, full_matrices=False)
-        order, rest = xp.arange(values.size), xp.cumsum(values[::-1])[::-1]
-        certain = xp.argmax((r - order) * values <= rest)
-        others = rest[certain]
+        order, tail_sums = xp.arange(values.size), xp.cumsum(values[::-1])[::-1]
+        certain = xp.argmax((r - order) * values <= tail_sums)
+        others = tail_sums[certain]
         fraction = xp.where(others > 0, values / xp.where(others > 0, others, 1), 1 / values.size)
         probability = xp.where(order < certain, 1, (r - certain) * fraction)
         drawn = xp.searchsorted(xp.cumsum(probability), draw + xp.arange(r), side="right")

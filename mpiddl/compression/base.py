@@ -1,7 +1,7 @@
 """The compressor base class, message keys, error bounds and collective requests.
 
 A `Key` identifies a message and seeds its random numbers. `Unbiased` and `Contractive` bound the
-compression error for every input.
+compression error for every input: C(v) is the vector v after encoding and decoding.
 
 `ChannelState.rounds` can yield a `Broadcast`, `Gather`, `Merge` or `AllToAll` request. All ranks
 must make the same request in the same round, each with its own payload, uint8 (used,). The
@@ -81,7 +81,7 @@ class Key(NamedTuple):
 class BaseCompressor(Described):
     """Base class for compressors, with defaults for the `Compressor` protocol."""
 
-    linear: ClassVar[bool] = False
+    linear: ClassVar[bool] = False  # whether messages are averaged with `ChannelState.rounds`
     at_once: ClassVar[bool] = True  # whether averaging takes a single exchange
     sized: ClassVar[bool] = True  # whether the payload size is fixed
 

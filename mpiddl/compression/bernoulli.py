@@ -3,8 +3,11 @@
 Source  Wangni, Wang, Liu & Zhang, "Gradient sparsification for communication-efficient distributed
         optimization", NeurIPS 2018.  arXiv:1710.09854 (with equal probabilities)
 Paper   C(v)_j = v_j / p with probability p, else 0
-Notation v `v` (b,) | p `ratio` | w bytes per uncompressed entry |
-        omega bounds E|C(v) - v|^2 / |v|^2
+Notation
+        v: the vector to compress, of b entries
+        p: `ratio`
+        w: bytes per uncompressed entry
+        omega: the bound on E|C(v) - v|^2 / |v|^2
 Cost    w bytes per kept entry, p b entries on average; receivers derive the mask from the key
 Quality unbiased, omega = 1 / p' - 1 for every v, p' = p + (1 - p)^b / b. With mask=private each
         sender draws its own mask; with mask=shared all use the same one and payloads can be summed

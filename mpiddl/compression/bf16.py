@@ -2,8 +2,10 @@
 
 Source  Kalamkar et al., "A study of BFLOAT16 for deep learning training", 2019.  arXiv:1905.12322
 Paper   C(v)_j = bfloat16(v_j): 8 exponent bits like a float32, 8 significant bits
-Notation v `v` (b,) | `exponent`: that of the largest magnitude, or 0 for float32 |
-        1 - delta bounds the relative squared error
+Notation
+        v: the vector to compress, of b entries
+        `exponent`: that of the largest magnitude, or 0 for float32
+        1 - delta: the bound on the relative squared error
 Cost    2 bytes per entry; float64 adds 2 bytes for the shared exponent
 Quality contractive, delta = 1 - 2^-16: the relative error of an entry is at most 1 / 257, or nearly
         1 / 256 for the largest float32 values
@@ -27,8 +29,8 @@ from mpiddl.compression.wire import Wire
 
 __all__ = ["BFloat16"]
 
-EXPONENT = 8  # exponent bits of a float32
-LARGEST = (2 - 2.0**-7) * 2.0**127
+FLOAT32_EXPONENT_BITS = 8  # exponent bits of a float32
+BFLOAT16_MAX = (2 - 2.0**-7) * 2.0**127
 
 
 @compressors.register("bf16")
@@ -38,7 +40,10 @@ class BFloat16(BaseCompressor):
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: b bfloat16 values, then a shared exponent for float64."""
-        return Wire(values=("uint16", b), exponent=("int16", int(np.finfo(dtype).nexp > EXPONENT)))
+        return Wire(
+            values=("uint16", b),
+            exponent=("int16", int(np.finfo(dtype).nexp > FLOAT32_EXPONENT_BITS)),
+        )
 
     def quality(self, b: int) -> Contractive:
         """Return delta = 1 - 2^-16."""
@@ -48,14 +53,14 @@ class BFloat16(BaseCompressor):
         """Round `v` (b,) to bfloat16, scaling float64 input first."""
         wire = self.wire(v.size, v.dtype)
         fields = wire.views(payload)
-        wide = v.size > 0 and fields.exponent.size > 0
-        fields.exponent[...] = power = exponent(v) if wide else 0
-        for part, block, scratch in blocks(v):
-            if wide:
+        needs_scaling = v.size > 0 and fields.exponent.size > 0
+        fields.exponent[...] = power = exponent(v) if needs_scaling else 0
+        for part, block, scratch in blocks(v):  # each block's slice, view and scratch buffer
+            if needs_scaling:
                 scaled(block, -power, scratch)
             else:
                 scratch[...] = block
-            fields.values[part] = _upper(scratch.astype("float32", copy=False))
+            fields.values[part] = _round_to_upper_half(scratch.astype("float32", copy=False))
         return wire.nbytes
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
@@ -69,11 +74,11 @@ class BFloat16(BaseCompressor):
                 scaled(block, fields.exponent.astype("int32"), block)
 
 
-def _upper(v: Array) -> Array:
+def _round_to_upper_half(v: Array) -> Array:
     """Return the upper halves, uint32 (b,), of `v` (b,), float32, rounded to the nearest."""
     bits = v.view("uint32")
     half = (bits >> 16 & 1) + 0x7FFF  # half a unit in the last place; ties round to even
-    half *= abs(v) < LARGEST  # truncate values that would overflow, and NaN
+    half *= abs(v) < BFLOAT16_MAX  # truncate values that would overflow, and NaN
     half += bits
     half >>= 16
     return half

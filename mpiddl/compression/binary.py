@@ -4,8 +4,12 @@ Source  Sattler, Wiedemann, Mueller & Samek, "Sparse binary compression: towards
         learning with minimal communication", IJCNN 2019, Algorithm 2.  arXiv:1805.08768
 Paper   m = mean of the k largest v_j;   n = mean of the k largest -v_j;
         C(v)_j = m on the first set if m >= n, else -n on the second set;   0 elsewhere
-Notation v `v` (b,) | k = ceil(ratio b), at least 1 | the selected set `indices` |
-        w bytes per uncompressed entry | 1 - delta bounds the relative squared error
+Notation
+        v: the vector to compress, of b entries
+        k = ceil(ratio b), at least 1
+        the selected set: `indices`
+        w: bytes per uncompressed entry
+        1 - delta: the bound on the relative squared error
 Cost    a 4-byte count, w bytes for the mean, and the indices (coding.py)
 Quality contractive, delta = 1 / max(min(b, 2 k), k + (b - k) / k), approached when one sign has
         equal magnitudes and the other has one large entry among tiny ones
@@ -46,21 +50,23 @@ class Binary(Sparsifier):
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode the mean and the indices of the dominant sign of `v` (b,)."""
         xp, fields = namespace(v), self.wire(v.size, v.dtype).views(payload)
-        sides = [self._side(v), self._side(-v)]
+        sides = [self._largest_positive(v), self._largest_positive(-v)]
+        # the norm of C(v) if the positive, or the negative, entries are sent
         up, down = on_host(xp.stack([mean * indices.size**0.5 for indices, mean in sides]))
         indices, mean = sides[int(down > up)]
         # alarm: NaN if v is not finite, else 0
         fields.mean[...] = (-mean if down > up else mean) + alarm(v)
         used = coding.write(indices, v.size, fields.positions)
-        return finish(payload, v.itemsize + used, indices.size)
+        return finish(payload, v.itemsize + used, indices.size)  # finish: append the count
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Set `out` (b,) to the mean at the selected indices and to zero elsewhere."""
         mean = payload[: out.itemsize].view(out.dtype)
         out[...] = 0 * mean
+        # number: read the count
         out[coding.read(payload[out.itemsize : -COUNT], out.size, number(payload))] = mean
 
-    def _side(self, v: Array) -> tuple[Array, Array]:
+    def _largest_positive(self, v: Array) -> tuple[Array, Array]:
         """Return the indices and the mean of the k largest positive entries of `v` (b,)."""
         xp = namespace(v)
         indices = largest(xp.maximum(v, 0), self.count(v.size))

@@ -4,9 +4,12 @@ Source  Wangni, Wang, Liu & Zhang, "Gradient sparsification for communication-ef
         optimization", NeurIPS 2018, problem (5): minimum density for a given variance.
         arXiv:1710.09854
 Paper   C(v) = D_s(v) with the least s such that |D_s(v) - v|^2 <= a |v|^2
-Notation a `lost` | D_s `inner` with its parameter s times 1, 2, 4, .., and finally identity:
-        ``budget:0.1*topk:0.001``, ``budget:0.1*qsgd:1`` |
-        1 - delta bounds the relative squared error
+Notation
+        a: `lost`
+        D_s: `inner` with its parameter s times 1, 2, 4, .., and finally identity, as in
+            ``budget:0.1*topk:0.001``, ``budget:0.1*qsgd:1``
+        1 - delta: the bound on the relative squared error
+        `Chooser`: the base class, which encodes each message with one of the compressors `words`
 Cost    that of D_s, plus a selector byte; a binary search over the candidates
 Quality contractive, delta = 1 - a
 Differs from the paper: the budget applies to the realized error rather than its expectation, so the
@@ -29,7 +32,7 @@ from mpiddl.registry import is_number
 
 __all__ = ["Budget"]
 
-MOST = 16  # number of candidates, up to 2^15 times the initial parameter
+MAX_CANDIDATES = 16  # number of candidates, up to 2^15 times the initial parameter
 
 
 @compressors.register("budget")
@@ -63,8 +66,9 @@ class Budget(Chooser):
     @cached_property
     def words(self) -> tuple[Compressor, ...]:
         """The candidate compressors from coarsest to finest, ending with identity."""
-        larger = (finer(self.inner, 2**step) for step in range(MOST))
-        return *(compressor for compressor in larger if compressor != Identity()), Identity()
+        # finer: the compressor with its parameter multiplied by this factor
+        candidates = (finer(self.inner, 2**step) for step in range(MAX_CANDIDATES))
+        return *(compressor for compressor in candidates if compressor != Identity()), Identity()
 
     def quality(self, b: int) -> Contractive:
         """Return delta = 1 - a."""
@@ -73,6 +77,7 @@ class Budget(Chooser):
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode `v` (b,) with the first candidate that meets the budget."""
         first, last = 0, len(self.words) - 1 if v.size else 0
+        # length: the 2-norm
         limit = sqrt(self.lost) * length(v) if v.size else 0
         while first < last:
             middle = (first + last) // 2

@@ -3,7 +3,7 @@
 topk:0.01        Direct(TopK(0.01))          the compression error is discarded
 ef+topk:0.01     ErrorFeedback(TopK(0.01))   the compression error is kept as a residual
 
-The package docstring lists all memories.
+A memory is the state kept between messages. The package docstring lists all memories.
 """
 
 from __future__ import annotations
@@ -27,7 +27,13 @@ from mpiddl.registry import split_unquoted
 
 __all__ = ["parse_channel", "split_channel"]
 
-KNOWN = diana, difference, error_feedback, low_pass, momentum_correction  # avoids a package scan
+MEMORY_MODULES = (
+    diana,
+    difference,
+    error_feedback,
+    low_pass,
+    momentum_correction,
+)  # avoids a package scan
 
 
 def split_channel(text: str) -> tuple[str, str, str]:
@@ -45,10 +51,14 @@ def parse_channel(text: str) -> Channel:
             + ", ".join(f"{memory}+COMPRESSOR" for memory in memories)
         )
     compressor = compressors.parse(name)
-    needed, nested = bool(plus), compressor
+    needs_bound, nested = bool(plus), compressor
     while nested is not None:
-        if needed:
+        if needs_bound:
             nested.quality(maxsize)  # raises if there is no error bound for long vectors
-        needed, nested = bool(plus) or isinstance(nested, Valued), getattr(nested, "inner", None)
+        # Valued: a sparsifier that passes the selected values to its `inner` compressor
+        needs_bound, nested = (
+            bool(plus) or isinstance(nested, Valued),
+            getattr(nested, "inner", None),
+        )
     channel: Channel = memories.parse(prefix, compressor) if plus else Direct(compressor)
     return channel

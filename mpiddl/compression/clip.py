@@ -3,7 +3,12 @@
 Source  Wen et al., "TernGrad: ternary gradients to reduce communication in distributed deep
         learning", NeurIPS 2017, section 3.3.  arXiv:1705.07878
 Paper   C(v) = D(f(v));   f(v)_j = v_j if |v_j| <= c s, else c s sign(v_j);   s = the deviation of v
-Notation v `v` (b,) | c `width` | c s `limit` | D `inner`, as in ``clip:2.5*terngrad``
+Notation
+        v: the vector to compress, of b entries
+        c: `width`
+        c s: `limit`
+        D: `inner`, as in ``clip:2.5*terngrad``
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
 Cost    that of D
 Quality no bound if b > c^2: clipping adds bias, but keeps outliers from dominating the scale
 Differs from the paper: s is the root mean square, so a constant vector is not clipped. To clip per
@@ -61,7 +66,7 @@ class Clip(CompressorWrapper):
 
     @property
     def linear(self) -> bool:  # type: ignore[override]
-        """Whether `inner` is linear."""
+        """Whether the messages of `inner` are averaged by the collectives in `rounds`."""
         return self.inner.linear
 
     @property
@@ -72,7 +77,7 @@ class Clip(CompressorWrapper):
     @property
     def words(self) -> tuple[Compressor, ...]:
         """The compressor that one rank applies to the clipped vector."""
-        return (self.inner.alone,)
+        return (self.inner.alone,)  # alone: its form outside a synchronous all-reduce
 
     def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
         """Return the state for vectors like `like` (b,); see `quality` if `contracts` is set."""
@@ -102,7 +107,7 @@ class Clip(CompressorWrapper):
         """Return `v` (b,) with its outliers clipped."""
         if not v.size:
             return v
-        limit = (length(v) * (self.width / sqrt(v.size))).astype(v.dtype)
+        limit = (length(v) * (self.width / sqrt(v.size))).astype(v.dtype)  # length: the 2-norm
         return namespace(v).clip(v, -limit, limit)
 
 

@@ -13,7 +13,9 @@ Source  Elias, "Efficient storage and retrieval by content and address of static
         1974;  Fano, "On the number of bits required to implement an associative memory", 1971
 Paper   store the l low bits of each index verbatim, and the gaps between the high parts in unary: a
         one for each index, a zero for each step of 2^l
-Notation l = floor(log2(b / k)) `low`
+Notation
+        l: `low` = floor(log2(b / k)), the number of low bits
+        block: up to `ENTRIES` consecutive entries, processed together; `parts` yields their slices
 Cost    ceil(k l / 8) + ceil((k + floor((b - 1) / 2^l)) / 8) bytes, or ceil(b / 8) if smaller. The
         size depends only on b and k, so it is not sent. For k << b it is at most 0.6 bits per index
         above the entropy log2 C(b, k)
@@ -127,7 +129,7 @@ def _columns(table: Array) -> list[Array]:
     return [table[:, column] for column in range(table.shape[1])]
 
 
-@fused
+@fused  # one kernel on a GPU
 def _pack(xp: Any, *columns: Array, bits: int) -> None:
     """Fill the bytes of each group; `columns` are its numbers, then its zeroed bytes."""
     packed = list(columns[8 // gcd(8, bits) :])
@@ -165,11 +167,11 @@ def read_signs(packed: Array, ends: Array, out: Array) -> None:
     if xp is np and out.size <= 2048:  # no longer than the table
         out[...] = ends.take(np.unpackbits(packed)[: out.size])
         return
-    every = xp.unpackbits(xp.arange(256).astype("uint8"))
-    look_up(ends[every.astype("int64")].reshape(256, 8), packed, out)
+    bits_of_all_bytes = xp.unpackbits(xp.arange(256).astype("uint8"))
+    look_up(ends[bits_of_all_bytes.astype("int64")].reshape(256, 8), packed, out)
 
 
-def _parts(b: int, k: int) -> tuple[int, int, int]:
+def _index_layout(b: int, k: int) -> tuple[int, int, int]:
     """Return l and the byte sizes of the low and high parts; l = 0 means a bitmap."""
     low = (b // k).bit_length() - 1 if k else 0
     lows, rest = -(-k * low // 8), -(-(k + (b - 1 >> low)) // 8)
@@ -179,7 +181,7 @@ def _parts(b: int, k: int) -> tuple[int, int, int]:
 
 def nbytes(b: int, k: int) -> int:
     """Return the size in bytes of `k` encoded indices out of `b`."""
-    return sum(_parts(b, k)[1:]) if k else 0
+    return sum(_index_layout(b, k)[1:]) if k else 0
 
 
 def write(chosen: Array, b: int, packed: Array) -> int:
@@ -187,7 +189,7 @@ def write(chosen: Array, b: int, packed: Array) -> int:
     xp, k = namespace(chosen), chosen.size
     if not k:
         return 0
-    low, lows, rest = _parts(b, k)
+    low, lows, rest = _index_layout(b, k)
     bits = xp.zeros(8 * (lows + rest), "uint8")
     marks = bits[8 * lows :]
     marks[_unary(xp, chosen, low) if low else chosen] = 1
@@ -202,7 +204,7 @@ def read(packed: Array, b: int, k: int) -> Array:
     xp = namespace(packed)
     if not k:
         return xp.arange(0)
-    low, lows, _ = _parts(b, k)
+    low, lows, _ = _index_layout(b, k)
     bits = xp.unpackbits(packed)
     marks = _ones(bits[8 * lows :], k)
     if not low:
@@ -328,12 +330,12 @@ def powers(v: Array, generator: Any) -> Array:
     The result holds the sign and the biased exponent: 0 for zero, 1 for the smallest normal number.
     Adding random bits to the mantissa carries into the exponent with the required probability.
     """
-    kept, raw = np.finfo(v.dtype).nmant, _raw(generator, v.size, v.dtype)
+    mantissa_bits, raw = np.finfo(v.dtype).nmant, _raw(generator, v.size, v.dtype)
     namespace(raw).invert(raw, out=raw)  # equivalent to `Generator.random() < probability`
-    raw >>= 8 * raw.itemsize - kept
+    raw >>= 8 * raw.itemsize - mantissa_bits
     bits = namespace(v).asarray(raw)
     bits += v.view(raw.dtype)
-    bits >>= kept
+    bits >>= mantissa_bits
     return bits
 
 
@@ -342,7 +344,7 @@ def exponent(v: Array) -> Array:
 
     If an entry is not finite, return the dtype's maximum exponent so that no other entry overflows.
     """
-    xp, top = namespace(v), greatest(v)
+    xp, top = namespace(v), greatest(v)  # greatest: max |v|
     return xp.where(xp.isfinite(top), xp.frexp(top)[1], np.finfo(v.dtype).maxexp).astype("int32")
 
 

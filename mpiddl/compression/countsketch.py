@@ -6,7 +6,17 @@ Source  Ivkin, Rothchild, Ullah, Braverman, Stoica & Arora, "Communication-effic
 Paper   S_rc = sum of s_r(j) v_j over all j with h_r(j) = c;   v_j is about the median of
         s_r(j) S_r,h_r(j) over r;   I = the k largest of these, of mean_i S(v_i);
         C(v_i)_j = v_ij if j is in I, else 0
-Notation v_i `v` (b,) of rank i | S `counters` (rows, c), c = columns k | h_r, s_r `pieces`
+Notation
+        v_i: `v`, the vector of rank i, of b entries
+        S: `counters` (rows, c), c = columns k
+        h_r, s_r: the counter index and the sign in row r, from `_pieces`
+        I: `chosen`
+        k = ceil(ratio b), at least 1
+        `Joint`, `JointLine`: base classes of a sparsifier whose entries all ranks select together,
+            and of its state for one bucket on one rank
+        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        `key`: identifies a message and seeds its random numbers
 Cost    two all-reduces, of rows columns k entries and of k: less than b where ratio is small
 Quality each row estimates an entry of the mean with RMS error at most |mean| / sqrt(c), so heavy
         hitters are found; there is no bound for vectors without heavy hitters
@@ -54,8 +64,8 @@ class Sketched(Joint):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        fits = type(self.rows) is type(self.columns) is int and self.rows > 0 < self.columns
-        if not fits or self.rows % 2 == 0:
+        valid = type(self.rows) is type(self.columns) is int and self.rows > 0 < self.columns
+        if not valid or self.rows % 2 == 0:
             raise ConfigurationError(
                 "countsketch requires an odd number of rows and at least 1 column, got "
                 f"{self.rows!r} and {self.columns!r}: use countsketch:{self.ratio},rows=3"
@@ -70,9 +80,10 @@ class _State(JointLine):
     def __init__(self, compressor: Sketched, like: Array, key: Key) -> None:
         super().__init__(compressor, like, key)
         self.rows, self.columns = compressor.rows, max(compressor.columns * self.k, 1)
-        blocks, draws = -(-like.size // self.columns), key.shared()
-        self.shifts = draws.integers(self.columns, size=(self.rows, blocks)).tolist()
-        self.signs = draws.choice([-1.0, 1.0], size=(self.rows, blocks)).tolist()
+        # key.shared(): a random generator that is the same on every rank
+        blocks, rng = -(-like.size // self.columns), key.shared()
+        self.shifts = rng.integers(self.columns, size=(self.rows, blocks)).tolist()
+        self.signs = rng.choice([-1.0, 1.0], size=(self.rows, blocks)).tolist()
 
     def rounds(self, v: Array) -> Generator[Array, Array, Array]:
         """Average the sketches, then the entries with the largest estimates."""
@@ -86,9 +97,9 @@ class _State(JointLine):
             estimates[row, entries] = sign * counters[row, indices]
         chosen = largest(_median(estimates), self.k)
         values = v[chosen]
-        self.note(chosen, values)
+        self.note(chosen, values)  # note: record this rank's C(v), for error feedback
         mean = yield values + alarm(v)  # alarm: NaN if v is not finite, else 0
-        return self.spread(chosen, mean)
+        return self.spread(chosen, mean)  # spread: scatter the values into a dense vector
 
     def _pieces(self, b: int) -> Iterator[tuple[int, slice, slice, float]]:
         """Yield (row, slice of the `b` entries, slice of the counters, sign)."""

@@ -5,8 +5,14 @@ Source  Koloskova, Stich & Jaggi, "Decentralized stochastic optimization and gos
         Sokolov & Fatkhullin, "EF21: a new, simpler, theoretically better, and practically faster
         error feedback", NeurIPS 2021, Algorithm 2.  arXiv:2106.05203
 Paper   q = C(v - h);   send q;   both ends:  h <- h + q
-Notation v `v` (b,) | h `mine` at the sender, `theirs[source]` at the receivers | q `direct.said()`
-        omega, or 1 - delta, bounds E|C(v) - v|^2 / |v|^2
+Notation
+        v: the vector to compress, of b entries
+        h: `mine` at the sender, `theirs[source]` at the receivers
+        q: `direct.said()`, the last message sent, decompressed
+        omega, or 1 - delta: the bound on E|C(v) - v|^2 / |v|^2
+        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        `key`: identifies a message and seeds its random numbers
 Quality for constant v the error vanishes: each message multiplies |v - h|^2 by at most 1 - delta
 Differs from the paper: references start at a value known to all ranks: 0 (EF21 may start at
 C(v_0)), or x_0 when models are sent. Non-finite vectors bypass them (`direct`). An unbiased C is
@@ -49,15 +55,16 @@ class DifferenceLine:
 
     def __init__(self, inner: ChannelState, like: Array, start: Array | None, speaker: int) -> None:
         xp = namespace(like)
+        # direct: the wrapped state, which only compresses
         self.direct, self.speaker = inner, speaker
         # at_once: whether C(v) is known before the first collective
         self.capacity, self.at_once = inner.capacity, inner.at_once
         self.start = xp.zeros_like(like) if start is None else start.copy()
-        self.mine = self.spoken = self.start.copy()
+        self.mine = self.spoken = self.start.copy()  # spoken: the receivers' estimate of v
         self.theirs: dict[int, Array] = {}
         self.mean = self.start  # mean of all references, used when messages are summed
-        self.by_sums = False
-        self.gap = xp.empty_like(like)
+        self.by_sums = False  # whether the last message went through `rounds`
+        self.gap = xp.empty_like(like)  # buffer for v - h
 
     @property
     def linear(self) -> bool:
@@ -72,7 +79,7 @@ class DifferenceLine:
             self.theirs.clear()
         namespace(v).subtract(v, self.mine, out=self.gap)
         payload = self.direct.send(self.gap)
-        self._move()
+        self._update_own_reference()
         return payload
 
     def said(self) -> Array:
@@ -93,10 +100,11 @@ class DifferenceLine:
         if self.mean is self.start:
             self.mean = self.start.copy()
         namespace(v).subtract(v, self.mine, out=self.gap)
-        mean = yield from summed(self.direct, self.gap, self._move)
+        # summed: run the collectives, and call back once this rank's C(v) is known
+        mean = yield from summed(self.direct, self.gap, self._update_own_reference)
         return self._take(self.mean, mean)
 
-    def _move(self) -> None:
+    def _update_own_reference(self) -> None:
         self.spoken = self._take(self.mine, self.direct.said())
 
     def _take(self, h: Array, change: Array) -> Array:

@@ -1,7 +1,10 @@
 """A channel without memory: the compression error is discarded.
 
 Paper   send C(v);  the receiver decodes C(v)
-Notation v `v` (b,)
+Notation
+        v: the vector to compress, of b entries
+        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
+        `key`: identifies a message and seeds its random numbers
 """
 
 from __future__ import annotations
@@ -42,6 +45,7 @@ def opened(compressor: Compressor, like: Array, key: Key, contracts: bool = Fals
     fitted = compressor.fitted(key.shapes) if key.shapes else compressor
     if hasattr(fitted, "open"):  # much faster than isinstance on a protocol
         return cast(StatefulCompressor, fitted).open(like, key, contracts)
+    # factor: 1 / (1 + omega), which makes an unbiased compressor contractive; else 1
     return DirectLine(fitted, like, key, fitted.quality(like.size).factor if contracts else 1.0)
 
 
@@ -74,11 +78,12 @@ class DirectLine:
     def __init__(self, compressor: Compressor, like: Array, key: Key, factor: float = 1.0) -> None:
         xp = namespace(like)
         self.compressor, self.key, self.factor = compressor, key, factor
-        self.linear = compressor.linear
+        self.linear = compressor.linear  # whether messages are averaged with `rounds`
         self.direct: ChannelState = self
         self.capacity = compressor.wire(like.size, like.dtype).nbytes
         self.payload = xp.empty(self.capacity, xp.uint8)
         self.used = 0
+        # messages so far, by sender
         self.turns: defaultdict[int, int] = defaultdict(lambda: key.turn)
         self.meant = xp.empty_like(like)  # last message sent, decoded
         self.heard = xp.empty_like(like)  # last message received, decoded
@@ -115,6 +120,7 @@ class DirectLine:
         return out
 
     def _next(self, sender: int) -> Key:
+        """Return the key of the next message of `sender`, and count that message."""
         turn = self.turns[sender]
         self.turns[sender] += 1
         return Key(self.key.seed, sender, self.key.bucket, turn, *self.key[4:])  # _replace is slow

@@ -4,8 +4,15 @@ Source  Horvath, Ho, Horvath, Sahu, Canini & Richtarik, "Natural compression for
         learning", 2019.  arXiv:1905.10988
 Paper   C(v)_j = |v| sign(v_j) l, where l is the unbiased stochastic rounding of r = |v_j| / |v| to
         the levels 0, 2^(1-s), .., 1/4, 1/2, 1
-Notation v `v` (b,) | |v| `norm`, the 2-norm | s `levels` | r `ratio` | level index `number` |
-        w bytes per uncompressed entry | omega bounds E|C(v) - v|^2 / |v|^2
+Notation
+        v: the vector to compress, of b entries
+        |v|: `norm`, the 2-norm
+        s: `levels`
+        r: `ratio`
+        level index: `number`
+        w: bytes per uncompressed entry
+        omega: the bound on E|C(v) - v|^2 / |v|^2
+        `key`: identifies a message and seeds its random numbers
 Cost    one norm of w bytes; 1 sign bit and ceil(log2(s + 1)) level bits per entry, packed
 Quality unbiased; with x = sqrt(b) 2^(1-s), omega = x - 1 if s = 1 or x >= 9/4, attained where all
         magnitudes are equal, else at most 1/8 + 2 x^2 / 9 (the paper's is 1/8 + min(x, x^2));
@@ -50,14 +57,17 @@ class Dithering(OfLevels):
         fields = wire.views(payload)
         fields.norm[...] = 0
         if v.size:
+            # length: the 2-norm
             fields.norm[...] = norm = length(v)
             unit = xp.where(norm > 0, norm, 1).astype(v.dtype)
+            # private(): the sender's random generator
             codes, generator = xp.empty(v.size, "uint8"), generator_for(xp, key.private())
-            for part, block, ratio in blocks(v):
+            for part, block, ratio in blocks(v):  # each block's slice, view and scratch buffer
                 xp.divide(block, unit, out=ratio)
                 xp.abs(ratio, out=ratio)
                 ratio *= 2.0 ** (self.levels - 1)  # the lowest level is 1
                 # Map r < 1 to 1 + r, else to 2 r: the mantissa is the probability of rounding up.
+                # `powers` rounds stochastically and returns the biased exponents.
                 number = powers(xp.maximum(1 + ratio, 2 * ratio), generator)
                 number -= np.finfo(v.dtype).maxexp - 1
                 codes[part] = xp.minimum(number, self.levels)

@@ -21,22 +21,22 @@ __all__ = ["CounterGenerator", "device_draws", "generator_for"]
 
 INCREMENT = 0x9E3779B97F4A7C15
 SHUFFLE_ROUNDS = 24
-_EVERYWHERE = [False]  # a stack, shared with progress threads
+_EMULATE_DEVICE = [False]  # a stack, shared with progress threads
 
 
 def generator_for(xp: Any, generator: np.random.Generator) -> Any:
     """Return a generator of `xp` arrays that is determined by the host's `generator`."""
-    return generator if xp is np and not _EVERYWHERE[-1] else CounterGenerator(xp, generator)
+    return generator if xp is np and not _EMULATE_DEVICE[-1] else CounterGenerator(xp, generator)
 
 
 @contextmanager
 def device_draws(enabled: bool = True) -> Iterator[None]:
     """Compress NumPy arrays with the random numbers of a device, to compare the two."""
-    _EVERYWHERE.append(enabled)
+    _EMULATE_DEVICE.append(enabled)
     try:
         yield
     finally:
-        _EVERYWHERE.pop()
+        _EMULATE_DEVICE.pop()
 
 
 class CounterGenerator:
@@ -95,7 +95,7 @@ def _fraction(raw: Array, bits: int, dtype: Any) -> Array:
     return (raw >> 64 - bits).astype(dtype) * 2.0**-bits
 
 
-@fused
+@fused  # one kernel on a GPU
 def _bits(xp: Any, out: Array, state: Any) -> None:
     out[...] = _hash(state, xp.arange(out.size, dtype="uint64")) >> 64 - 8 * out.dtype.itemsize
 

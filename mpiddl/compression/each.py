@@ -3,8 +3,12 @@
 Source  Wen et al., "TernGrad: ternary gradients to reduce communication in distributed deep
         learning", NeurIPS 2017, section 3.3 (layer-wise ternarizing).  arXiv:1705.07878
 Paper   C(v) = (D(v_1), .., D(v_m)) for the m layers of v
-Notation v_i (b_i,) a layer | D `inner`, as in ``each*terngrad`` | b entries |
-        omega bounds E|C(v) - v|^2 / |v|^2
+Notation
+        v_i (b_i,): a layer
+        D: `inner`, as in ``each*terngrad``
+        b: the number of entries
+        omega: the bound on E|C(v) - v|^2 / |v|^2
+        `key`: identifies a message and seeds its random numbers
 Cost    the cost of D, summed over the layers
 Quality that of D on the worst layer: unbiased if D is, with a smaller omega if omega grows with b
 Differs from the paper: D can be any compressor with a fixed payload size. A message that contains
@@ -57,7 +61,7 @@ class Each(CompressorWrapper):
     @property
     def words(self) -> tuple[Compressor, ...]:
         """The compressor that one rank applies to each layer."""
-        return (self.inner.alone,)
+        return (self.inner.alone,)  # alone: its form outside a synchronous all-reduce
 
     def fitted(self, shapes: Shapes) -> Each:
         """Return the compressor specialized to the given layer shapes."""

@@ -4,8 +4,11 @@ Source  Alistarh, Grubic, Li, Tomioka & Vojnovic, "QSGD: communication-efficient
         quantization and encoding", NeurIPS 2017, section 3.  arXiv:1610.02132;  Elias, "Universal
         codeword sets and representations of the integers", IEEE Trans. Inf. Theory 1975 (gamma)
 Paper   an integer n >= 1 is coded as floor(log2 n) zeros followed by its binary digits
-Notation l the signed level | n `number` = 2 |l|, plus 1 if l <= 0 | b entries |
-        omega bounds E|C(v) - v|^2 / |v|^2
+Notation
+        l: the signed level
+        n: `number` = 2 |l|, plus 1 if l <= 0
+        b: the number of entries
+        omega: the bound on E|C(v) - v|^2 / |v|^2
 Cost    data-dependent: the norms, plus 1 bit for level 0, 3 bits for |l| = 1, 5 bits for |l| <= 3,
         and so on; the fixed-width packing of qsgd is used if it is shorter
 Quality that of qsgd, which decodes to the same values
@@ -26,7 +29,7 @@ from mpiddl.compression.qsgd import QSGD
 
 __all__ = ["Elias"]
 
-MOST = 16  # maximum number of bits after the leading 1
+MAX_SUFFIX_BITS = 16  # maximum number of bits after the leading 1
 
 
 @compressors.register("elias")
@@ -41,7 +44,7 @@ class Elias(QSGD):
         used = super().encode(v, payload, key)
         packed = self.wire(v.size, v.dtype).views(payload).packed
         level = unpack(packed, self.bits, v.size).astype("int32") - self.levels
-        code = _written(2 * abs(level) + (level <= 0))
+        code = _gamma_encode(2 * abs(level) + (level <= 0))
         if code.size < packed.size:
             packed[: code.size] = code
             used += code.size - packed.size
@@ -55,14 +58,14 @@ class Elias(QSGD):
             fields = wire.views(expanded)
             start = fields.norm.nbytes
             expanded[:start] = payload[:start]
-            number = _read(payload[start:], out.size)
+            number = _gamma_decode(payload[start:], out.size)
             level = (number >> 1) * (1 - 2 * (number & 1)) + self.levels
             pack(level.astype("uint16" if self.bits > 8 else "uint8"), self.bits, fields.packed)
             payload = expanded
         super().decode(payload, out, key)
 
 
-def _written(number: Array) -> Array:
+def _gamma_encode(number: Array) -> Array:
     """Return the gamma code of the positive integers `number` (b,), as bytes."""
     xp = namespace(number)
     if not number.size:
@@ -72,7 +75,7 @@ def _written(number: Array) -> Array:
     ends = first[-1] + rest
     bits = xp.zeros(int(on_host(ends[-1:])[0]), "uint8")
     bits[first - 1] = 1
-    for bit in range(MOST):
+    for bit in range(MAX_SUFFIX_BITS):
         active = xp.flatnonzero(zeros > bit)
         if not active.size:
             break
@@ -80,14 +83,14 @@ def _written(number: Array) -> Array:
     return xp.packbits(bits)
 
 
-def _read(code: Array, b: int) -> Array:
+def _gamma_decode(code: Array, b: int) -> Array:
     """Decode `b` integers from the gamma code `code`, uint8."""
     xp = namespace(code)
     bits = xp.unpackbits(code)
     first = xp.flatnonzero(bits)[:b]
     zeros = xp.diff(first, prepend=-1) - 1
     ends, number = first[-1] + 1 + xp.cumsum(zeros), xp.ones(b, "int64")
-    for bit in range(MOST):
+    for bit in range(MAX_SUFFIX_BITS):
         active = xp.flatnonzero(zeros > bit)
         if not active.size:
             break

@@ -3,8 +3,14 @@
 Source  Seide et al., "1-bit stochastic gradient descent", Interspeech 2014;  Stich, Cordonnier &
         Jaggi, "Sparsified SGD with memory", NeurIPS 2018, Algorithm 1.  arXiv:1809.07599
 Paper   p = v + a e;   send C(p);   e <- p - C(p)
-Notation v `v` (b,), a model update that includes the step size | e `memory` (b,), the residual
-        C(p) `said()` | a `decay`, 1 in both papers | omega bounds E|C(v) - v|^2 / |v|^2
+Notation
+        v: `v` (b,), a model update that includes the step size
+        e: `memory` (b,), the residual
+        C(p): `said()`, the last message sent, decompressed
+        a: `decay`, 1 in both papers
+        omega: the bound on E|C(v) - v|^2 / |v|^2
+        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
 Quality for a = 1, the sum of all decoded messages + e = the sum of all v, up to rounding
 Differs from the paper: v is the update of one communication round, so the virtual iterate
 x_t - mean e_t stays exact when the step size changes. Non-finite vectors bypass the residual
@@ -77,7 +83,7 @@ class ErrorFeedbackLine:
     """Channel state with the residual e (b,), stored in `memory`."""
 
     def __init__(self, inner: ChannelState, like: Array, decay: float = 1.0) -> None:
-        self.direct, self.decay = inner, decay
+        self.direct, self.decay = inner, decay  # direct: the wrapped state, which only compresses
         # at_once: whether C(v) is known before the first collective
         self.capacity, self.at_once = inner.capacity, inner.at_once
         self.memory = namespace(like).zeros_like(like)
@@ -105,6 +111,7 @@ class ErrorFeedbackLine:
     def rounds(self, v: Array) -> Generator[Array, Array, Array]:
         """Average C(v + e) over the ranks and update the residual."""
         self._add(v)
+        # summed: run the collectives, and call back once this rank's C(v) is known
         return (yield from summed(self.direct, self.memory, self._settle))
 
     def _add(self, v: Array) -> None:
@@ -113,4 +120,5 @@ class ErrorFeedbackLine:
         self.memory += v
 
     def _settle(self) -> None:
+        """Subtract what was sent, which leaves the new residual."""
         self.memory -= self.direct.said()

@@ -5,8 +5,15 @@ Source  Xie, Kim, Zhou, Ho, Kumar, Yu & Xing, "Lighter-communication distributed
         Tropp, "Finding structure with randomness", SIAM Review 2011.  arXiv:0909.4061
 Paper   the gradient of a dense layer is A' E, with one row of A and E per sample:
         P = orthonormal basis of M Q0, Q0 random;   Q = P' M;   C(M) = P Q
-Notation M (m1, m2) a layer | r `rank` | P (m1, r), Q (r, m2) | w bytes per uncompressed entry |
-        1 - delta bounds the relative squared error
+Notation
+        M (m1, m2): a layer
+        r: `rank`
+        P (m1, r), Q (r, m2): the factors; ' is the transpose
+        w: bytes per uncompressed entry
+        1 - delta: the bound on the relative squared error
+        `Factored`: views of a payload; `first` is all P and the uncompressed layers, `second` all
+            Q, and `expand` computes P Q
+        `key`: identifies a message and seeds its random numbers
 Cost    min(r (m1 + m2), m1 m2) w bytes per matrix; biases are uncompressed
 Quality a matrix of rank r or less is sent exactly; contractive, delta = r / min(m1, m2) of the
         worst layer, on average over Q0, attained by matrices whose singular values are equal
@@ -38,7 +45,8 @@ class Factors(OfRank):
 
     def quality(self, b: int) -> Contractive:
         """Return delta = r / min(m1, m2) of the worst layer."""
-        return Contractive(min((self.rank / least for least in self.sides(b)), default=1.0))
+        # sides: min(m1, m2) of each factored layer
+        return Contractive(min((self.rank / side for side in self.sides(b)), default=1.0))
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write the factors of `v` (b,)."""

@@ -5,8 +5,13 @@ Source  Shi, Chu, Cheung & See, "Understanding top-k sparsification in distribut
 Paper   t = the 1 - k / b quantile of a normal distribution with the mean and variance of v;
         C(v)_j = v_j if |v_j| >= t, else 0;   up to three times: t <- t / 2 if fewer than 2 k / 3
         entries are selected, t <- 3 t / 2 if more than 4 k / 3
-Notation v `v` (b,) | k = ceil(ratio b), at least 1 | t `threshold` |
-        1 - delta bounds the relative squared error | w bytes per uncompressed entry
+Notation
+        v: the vector to compress, of b entries
+        k = ceil(ratio b), at least 1
+        t: `threshold`
+        1 - delta: the bound on the relative squared error
+        w: bytes per uncompressed entry
+        `Counted`: the base class, which encodes the entries that `chosen` selects
 Cost    a 4-byte count, the values (w bytes each, or encoded by `inner`) and their indices; about k
         entries for normally distributed input, otherwise up to b
 Quality contractive, delta >= 1 / b, times that of one value in `inner`: attained where all
@@ -28,7 +33,7 @@ from mpiddl.compression.sparse import Counted, Sparsifier, above
 
 __all__ = ["GaussianK"]
 
-ROUNDS = 3
+MAX_ADJUSTMENTS = 3
 
 
 @compressors.register("gaussiank")
@@ -44,13 +49,13 @@ class GaussianK(Sparsifier, Counted):
         xp, k = namespace(v), self.count(v.size)
         if k == v.size:
             return above(v, 0)
-        top = greatest(v)
-        tail = NormalDist().inv_cdf(1 - self.ratio / 2)
+        top = greatest(v)  # greatest: max |v|
+        quantile = NormalDist().inv_cdf(1 - self.ratio / 2)
         with np.errstate(invalid="ignore"):  # v may contain infinities
             scaled = v / xp.where(top > 0, top, 1).astype(v.dtype)  # keeps the squares finite
-            threshold = top * (abs(xp.mean(scaled)) + tail * xp.std(scaled))
-        found = above(v, threshold)
-        for _ in range(ROUNDS):
+            threshold = top * (abs(xp.mean(scaled)) + quantile * xp.std(scaled))
+        found = above(v, threshold)  # the indices where |v| >= threshold
+        for _ in range(MAX_ADJUSTMENTS):
             if 2 * k <= 3 * found.size <= 4 * k:
                 break
             threshold = threshold * (0.5 if found.size < k else 1.5)

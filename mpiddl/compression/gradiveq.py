@@ -4,8 +4,18 @@ Source  Yu et al., "GradiVeQ: vector quantization for bandwidth-efficient gradie
         distributed CNN training", NeurIPS 2018.  arXiv:1811.03617
 Paper   periodically, average M uncompressed and set Q to r principal components of its rows;
         otherwise rank i sends P_i = M_i Q', and all ranks decode (mean_i P_i) Q
-Notation M (m1, m2) a layer | r `rank` | P (m1, r), Q (r, m2) with orthonormal rows |
-        w bytes per uncompressed entry
+Notation
+        M (m1, m2): a layer
+        r: `rank`
+        P (m1, r), Q (r, m2): the factors; Q has orthonormal rows, and Q' is its transpose
+        w: bytes per uncompressed entry
+        `mine`, `ours`: this rank's factors, and those of the mean
+        `DirectLine`: the base channel state, with one rank's buffers and message counters
+        `Factored`: views of a payload; `first` is all P and the uncompressed layers, `second` all
+            Q, and `expand` computes P Q
+        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        `key`: identifies a message and seeds its random numbers
 Cost    an all-reduce of r m1 w bytes per matrix, or m1 m2 w once in `every` messages; biases are
         uncompressed
 Quality no bound: components outside the span of Q are dropped until the next fit. Exact for a layer
@@ -50,7 +60,7 @@ class GradiVeQ(Factors):
 
     every: int = 50
 
-    linear: ClassVar[bool] = True
+    linear: ClassVar[bool] = True  # averaged with `rounds`, not by gathering payloads
     at_once: ClassVar[bool] = False  # whether averaging takes a single exchange
     sized: ClassVar[bool] = False  # whether the payload size is fixed
 
@@ -77,6 +87,7 @@ class _State(DirectLine):
 
     def __init__(self, compressor: GradiVeQ, like: Array, key: Key) -> None:
         super().__init__(compressor, like, key)
+        # all: whether the last message was uncompressed
         self.every, self.all = compressor.every, False
         self.mine = Factored(compressor, like, self.payload)
         self.ours = Factored(compressor, like, namespace(like).zeros_like(self.payload))
@@ -96,7 +107,7 @@ class _State(DirectLine):
             self.ours.learn(self.heard)  # Q = the top right singular vectors
             self.mine.second[...] = self.ours.second
             return self.heard
-        self.mine.project(v)
+        self.mine.project(v)  # P = M Q'
         self.ours.first[...] = self.mine.first
         self.ours.first[...] = yield self.ours.first
         return self.ours.expand(self.heard)

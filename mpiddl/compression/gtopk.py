@@ -4,7 +4,15 @@ Source  Shi, Wang, Zhao, Tang, Wang, Huang & Chu, "A distributed synchronous SGD
         global top-k sparsification for low bandwidth networks", ICDCS 2019.  arXiv:1901.04359
 Paper   G_i = the k largest entries of v_i;   merge(G, H) = the k largest entries of G + H;
         along a tree of ranks: G = merge(merge(G_0, G_1), merge(G_2, G_3)) ..;   the result is G / n
-Notation v_i `v` (b,) of rank i | G `merged`, at `chosen` | k = ceil(ratio b), at least 1
+Notation
+        v_i: `v`, the vector of rank i, of b entries
+        G: `merged`, at `chosen`
+        k = ceil(ratio b), at least 1
+        `Joint`, `JointLine`: base classes of a sparsifier whose entries all ranks select together,
+            and of its state for one bucket on one rank
+        `rounds`: a generator that yields each collective to run and is sent its result
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        `key`: identifies a message and seeds its random numbers
 Cost    2 (n-1) top-k payloads in total, compared with n (n-1) for an all-gather
 Quality the result is the mean of the ranks' contributions. No delta holds for all vectors: large
         entries that cancel between ranks are never applied, and their residuals grow. This is
@@ -40,13 +48,19 @@ class GTopK(Joint):
 
 
 class _Line(JointLine):
+    """The channel state of one bucket on one rank."""
+
     def rounds(self, v: Array) -> Generator[Any, Any, Array]:
         """Merge the top-k vectors of all ranks and record this rank's contribution."""
         b, dtype = v.size, v.dtype
         self.rest = namespace(v).zeros_like(v)
         payload = self.send(v).copy()
+        # an all-reduce with `_join` as operator
         merged = yield Merge(payload, self.capacity, self._join)
+        # unpacked: the (indices, values) of a sparse payload; packed is the inverse
         (indices, values), (chosen, sums) = unpacked(payload, b, dtype), unpacked(merged, b, dtype)
+        # note: record this rank's C(v), for error feedback
+        # spread: scatter the values into a dense vector
         self.note(chosen, self.spread(indices, values)[chosen] - self.rest[chosen])
         return self.spread(chosen, sums / self.key.speakers)  # speakers: the number of senders
 

@@ -2,6 +2,11 @@
 
 Cost    b w bytes for b entries of w bytes
 Quality exact: unbiased with omega = 0; linear
+
+Notation
+        `DirectLine`: the base channel state, with one rank's buffers and message counters
+        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
 """
 
 from __future__ import annotations
@@ -23,7 +28,7 @@ __all__ = ["Identity"]
 class Identity(BaseCompressor):
     """Send every entry."""
 
-    linear: ClassVar[bool] = True
+    linear: ClassVar[bool] = True  # averaged with `rounds`, not by gathering payloads
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: b values."""

@@ -3,8 +3,11 @@
 Source  Jacob et al., "Quantization and training of neural networks for efficient integer-
         arithmetic-only inference", CVPR 2018.  arXiv:1712.05877 (the affine map, and its rounding)
 Paper   C(v)_j = low + step round((v_j - low) / step);   step = (high - low) / 255
-Notation v `v` (b,) | low, high `ends`: minimum and maximum of a block of `block` entries |
-        w bytes per uncompressed entry | 1 - delta bounds the relative squared error
+Notation
+        v: the vector to compress, of b entries
+        low, high: `ends`, minimum and maximum of a block of `block` entries
+        w: bytes per uncompressed entry
+        1 - delta: the bound on the relative squared error
 Cost    1 byte per entry, and 2 w for every block
 Quality contractive, delta = 1 - (k - 2) / (2 255^2), k = min(block, b), attained at (1, -1, 0, ..)
         in one block: 0 lies halfway between two levels, and the ends are exact
@@ -30,7 +33,7 @@ from mpiddl.kernels import fused
 __all__ = ["Int8"]
 
 STEPS = 255
-MOST = 2**16
+MAX_BLOCK = 2**16
 
 
 @compressors.register("int8")
@@ -52,9 +55,9 @@ class Int8(BaseCompressor):
     block: int = 2048
 
     def __post_init__(self) -> None:
-        if type(self.block) is not int or not 1 <= self.block <= MOST:
+        if type(self.block) is not int or not 1 <= self.block <= MAX_BLOCK:
             raise ConfigurationError(
-                f"int8 requires an integer block size in 1 .. {MOST}, got {self.block!r}: use "
+                f"int8 requires an integer block size in 1 .. {MAX_BLOCK}, got {self.block!r}: use "
                 "int8:2048"
             )
 
@@ -95,7 +98,7 @@ class Int8(BaseCompressor):
             done += len(steps)
 
 
-@fused
+@fused  # one kernel on a GPU
 def _write_ends(xp: Any, low: Array, high: Array, minima: Array, maxima: Array) -> None:
     finite = xp.isfinite(low) & xp.isfinite(high)
     minima[...] = xp.where(finite, low * 2, np.nan)

@@ -1,6 +1,8 @@
 """Base classes for global sparsifiers, whose entries are selected jointly by all ranks.
 
-Notation `word` the compressor
+Notation
+        `word`: the compressor
+        `rounds`: the generator in which a subclass runs the collectives of one message
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ __all__ = ["Joint", "JointLine", "packed", "unpacked"]
 class Joint(Sparsifier):
     """A sparsifier that selects k entries across all ranks; on its own, a rank uses top-k."""
 
-    linear: ClassVar[bool] = True
+    linear: ClassVar[bool] = True  # averaged with `rounds`, not by gathering payloads
     at_once: ClassVar[bool] = False  # whether averaging takes a single exchange
 
     @property

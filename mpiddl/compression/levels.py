@@ -29,7 +29,7 @@ class OfLevels(BaseCompressor):
 
     levels: int = 7
 
-    most: ClassVar[int]
+    most: ClassVar[int]  # the maximum number of levels, set by each subclass
 
     def __post_init__(self) -> None:
         if type(self.levels) is not int or not 1 <= self.levels <= self.most:

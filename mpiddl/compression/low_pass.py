@@ -3,7 +3,11 @@
 Source  Chen et al., "ScaleCom: scalable sparsified gradient compression for communication-efficient
         distributed training", NeurIPS 2020, Algorithm 1.  arXiv:2104.11125
 Paper   p = e + v;   send C(p);   e <- (1 - beta) e + beta (p - C(p))
-Notation v `v` (b,) | e `memory` (b,), with its previous value in `last` | C(p) `said()`
+Notation
+        v: the vector to compress, of b entries
+        e: `memory` (b,), the residual, with its previous value in `last`
+        C(p): `said()`, the last message sent, decompressed
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
 Quality beta = 1 is plain error feedback. A smaller beta makes the residuals of the ranks more
         similar, which helps global sparsifiers, but discards the fraction 1 - beta of v - C(p)
 Differs from the paper: v is the update of one communication round, as in error_feedback.py.
@@ -69,6 +73,7 @@ class LowPassLine(ErrorFeedbackLine):
         super()._add(v)
 
     def _settle(self) -> None:
+        """After a send, blend the new compression error with the previous residual."""
         super()._settle()
         self.memory -= self.last
         self.memory *= self.beta

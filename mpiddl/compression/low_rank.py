@@ -8,7 +8,10 @@ uncompressed.
 P and Q are views of the payload, so BLAS writes directly into the message. Products are computed in
 blocks small enough that BLAS does not pack them, and M is read from memory once.
 
-Notation b entries | `word` the compressor
+Notation
+        b: the number of entries
+        `word`: the compressor
+        P': the transpose of P
 """
 
 from __future__ import annotations
@@ -100,7 +103,7 @@ class OfRank(BaseCompressor):
         return Wire(plain=(dtype, plain), left=(dtype, left), right=(dtype, right))
 
 
-WORK = 10**6  # multiplications per block
+BLOCK_MULTIPLICATIONS = 10**6
 
 
 class Factored:
@@ -183,7 +186,10 @@ class Factored:
 
 def _blocks(v: Array, layer: Layer, p: Array) -> Iterator[tuple[Array, Array]]:
     """Yield matching row blocks of the matrix of `layer` in `v` (b,) and of `p` (m1, r)."""
-    m, step = v[layer.span].reshape(layer.rows, -1), WORK // (layer.columns * p.shape[1]) or 1
+    m, step = (
+        v[layer.span].reshape(layer.rows, -1),
+        BLOCK_MULTIPLICATIONS // (layer.columns * p.shape[1]) or 1,
+    )
     if namespace(v) is not np:  # blocks only help a CPU cache
         step = layer.rows
     return ((m[row : row + step], p[row : row + step]) for row in range(0, layer.rows, step))

@@ -3,7 +3,14 @@
 Source  Lin, Han, Mao, Wang & Dally, "Deep gradient compression: reducing the communication
         bandwidth for distributed training", ICLR 2018.  arXiv:1712.01887
 Paper   u <- m u + g;   v <- v + u;   send C(v);   at the indices sent: u <- 0, v <- 0
-Notation g `v` (b,), an update | m `beta` | u `pull` (b,) | v `memory` (b,) | C(v) `said()`
+Notation
+        g: `v` (b,), an update
+        m: `beta`
+        u: `pull` (b,), the momentum
+        v: `memory` (b,), the residual
+        C(v): `said()`, the last message sent, decompressed
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        `key`: identifies a message and seeds its random numbers
 Quality without masking and clipping, the sum of all decoded messages + v equals the sum of the
         momentum SGD updates, up to rounding. The method is then ef+C with the inner optimizer
         momentum:RATE, which the theorem `composition-G` covers
@@ -88,17 +95,20 @@ class MomentumLine(ErrorFeedbackLine):
         self, inner: ChannelState, like: Array, rule: MomentumCorrection, most: float
     ) -> None:
         super().__init__(inner, like)
+        # rule: the configuration; most: this sender's clipping norm
         self.rule, self.most, self.pull = rule, most, namespace(like).zeros_like(like)
 
     def _add(self, v: Array) -> None:
         xp = namespace(v)
         self.pull *= self.rule.beta
         if self.most < inf and v.size:
+            # length: the 2-norm
             v = v * (self.most / xp.maximum(length(v), self.most)).astype(v.dtype)
         self.pull += v
         super()._add(self.pull)
 
     def _settle(self) -> None:
+        """Subtract what was sent from the residual, and mask the momentum if configured."""
         decoded = self.direct.said()
         self.memory -= decoded
         if self.rule.mask:

@@ -4,8 +4,11 @@ Source  Horvath, Ho, Horvath, Sahu, Canini & Richtarik, "Natural compression for
         learning", 2019.  arXiv:1905.10988
 Paper   C(v)_j = sign(v_j) 2^e or sign(v_j) 2^(e+1), where 2^e <= |v_j| < 2^(e+1), the latter with
         probability |v_j| / 2^e - 1
-Notation v `v` (b,) | `code`: the sign and exponent bits of the floating-point representation |
-        omega bounds E|C(v) - v|^2 / |v|^2
+Notation
+        v: the vector to compress, of b entries
+        `code`: the sign and exponent bits of the floating-point representation
+        omega: the bound on E|C(v) - v|^2 / |v|^2
+        `key`: identifies a message and seeds its random numbers
 Cost    9 bits an entry of float32 (sign, 8 of exponent), 12 of float64 (sign, 11), packed
 Quality unbiased, omega = 1 / 8, attained where all magnitudes are 4/3 of powers of two; errors of
         different senders are independent
@@ -48,10 +51,11 @@ class Natural(BaseCompressor):
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write sign and power of every entry of `v` (b,)."""
         xp, wire, nan_code = namespace(v), self.wire(v.size, v.dtype), 2 ** np.finfo(v.dtype).nexp
+        # private(): the sender's random generator
         codes, generator = xp.empty(v.size, "uint16"), generator_for(xp, key.private())
-        for part, block, scratch in blocks(v):
+        for part, block, scratch in blocks(v):  # each block's slice, view and scratch buffer
             scratch[...] = block
-            code = powers(scratch, generator).astype("uint16")
+            code = powers(scratch, generator).astype("uint16")  # stochastic rounding
             _mark_nan(xp, code, block, nan_code)
             codes[part] = code
         pack(codes, 1 + np.finfo(v.dtype).nexp, wire.views(payload).packed)
@@ -59,17 +63,17 @@ class Natural(BaseCompressor):
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Overwrite `out` (b,) with plus or minus powers of two."""
-        xp, kind = namespace(out), np.finfo(out.dtype)
+        xp, finfo = namespace(out), np.finfo(out.dtype)
         packed = self.wire(out.size, out.dtype).views(payload).packed
-        codes = unpack(packed, 1 + kind.nexp, out.size)
-        for part, block, bits in blocks(out, f"uint{kind.bits}"):
+        codes = unpack(packed, 1 + finfo.nexp, out.size)
+        for part, block, bits in blocks(out, f"uint{finfo.bits}"):
             bits[...] = codes[part]
-            bits <<= kind.nmant
-            xp.clip(bits.view(out.dtype), kind.min, kind.max, out=block)
-            xp.copyto(block, np.nan, where=codes[part] == 2**kind.nexp)
+            bits <<= finfo.nmant
+            xp.clip(bits.view(out.dtype), finfo.min, finfo.max, out=block)
+            xp.copyto(block, np.nan, where=codes[part] == 2**finfo.nexp)
 
 
-@fused
+@fused  # one kernel on a GPU
 def _mark_nan(xp: Any, code: Array, v: Array, nan_code: int) -> None:
     xp.copyto(code, 0, where=code == nan_code)  # a tiny negative entry rounded to -0
     xp.copyto(code, nan_code, where=xp.logical_not(xp.isfinite(v)))

@@ -4,8 +4,17 @@ Source  Li & Hoefler, "Near-optimal sparse allreduce for distributed deep learni
         arXiv:2201.07598
 Paper   G_i = the k largest entries of v_i;   rank j sums those in region j to S_j;
         entries of S_j of magnitude >= theta are all-gathered and divided by n
-Notation v_i `v` (b,) of rank i | G_i `values` at `indices` | S_j `sums` | theta `least`, the k-th
-        largest sum | `regions`: index ranges that split G_i evenly, on average over the ranks
+Notation
+        v_i: `v`, the vector of rank i, of b entries
+        G_i: `values` at `indices`
+        S_j: `sums`
+        theta: `least`, the k-th largest sum
+        `regions`: index ranges that split G_i evenly, on average over the ranks
+        `Joint`, `JointLine`: base classes of a sparsifier whose entries all ranks select together,
+            and of its state for one bucket on one rank
+        `rounds`: a generator that yields each collective to run and is sent its result
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        `key`: identifies a message and seeds its random numbers
 Cost    an all-to-all of k entries per rank and an all-gather of about k: a rank receives about
         2 k (n-1) / n entries, nearly independent of n. Every 32 messages, also an all-reduce of
         n - 1 numbers and an all-gather of magnitudes
@@ -52,35 +61,37 @@ class _State(JointLine):
         # turn: the message's sequence number
         refresh = (self.turns[rank] - self.key.turn) % PERIOD == 0
         capacity = min(n * self.k, v.size) * v.itemsize + -(-v.size // 8)  # maximum payload size
+        # unpacked: the (indices, values) of a sparse payload; packed is the inverse
         indices, values = unpacked(self.send(v).copy(), v.size, v.dtype)
         if refresh:
-            ends = on_host((yield self._ends(indices))).astype(int).tolist()
+            ends = on_host((yield self._region_boundaries(indices))).astype(int).tolist()
             self.regions = list(pairwise([0, *ends, v.size]))
-        parts = self._parts(indices, values)
-        sums = self._added(
+        parts = self._split_by_region(indices, values)
+        sums = self._sum_region(
             (yield AllToAll(xp.concatenate(parts), capacity, [len(each) for each in parts]))
         )
         if refresh:
             candidates = abs(sums[largest(sums, min(self.k, sums.size))]).view("uint8")
-            found = yield Gather(candidates, self.k * v.itemsize)
-            self.least = xp.sort(xp.concatenate(found).view(v.dtype))[-self.k :][:1]
+            gathered = yield Gather(candidates, self.k * v.itemsize)
+            self.least = xp.sort(xp.concatenate(gathered).view(v.dtype))[-self.k :][:1]
         large = xp.flatnonzero(~(abs(sums) < self.least) & (sums != 0))  # NaN is selected too
-        found = yield Gather(packed(large, sums[large], sums.size), capacity)
+        gathered = yield Gather(packed(large, sums[large], sums.size), capacity)
         self.heard[...] = 0  # heard: the buffer for the decoded result
-        for (start, end), payload in zip(self.regions, found, strict=True):
+        for (start, end), payload in zip(self.regions, gathered, strict=True):
             large, received = unpacked(payload, end - start, v.dtype)
             self.heard[start + large] = received / n
+        # note: record this rank's C(v), for error feedback
         self.note(indices, xp.where(self.heard[indices] != 0, values, 0))
         return self.heard
 
-    def _ends(self, indices: Array) -> Array:
+    def _region_boundaries(self, indices: Array) -> Array:
         """Return the n - 1 boundaries that split this rank's `indices` (k,) evenly."""
         xp, n = namespace(indices), self.key.speakers
         # meant: the sent message, decoded
         ends = xp.concatenate((indices, xp.asarray([self.meant.size])))
         return ends[xp.arange(1, n) * self.k // n].astype("float64")
 
-    def _parts(self, indices: Array, values: Array) -> list[Array]:
+    def _split_by_region(self, indices: Array, values: Array) -> list[Array]:
         """Split this rank's entries into one payload per region."""
         starts = namespace(indices).asarray([start for start, _ in self.regions])
         cuts = on_host(namespace(indices).searchsorted(indices, starts)).tolist()
@@ -91,7 +102,7 @@ class _State(JointLine):
             )
         ]
 
-    def _added(self, payloads: list[Array]) -> Array:
+    def _sum_region(self, payloads: list[Array]) -> Array:
         """Sum the payloads for this rank's region, in rank order."""
         start, end = self.regions[self.key.speaker]
         sums = namespace(self.meant).zeros(end - start, self.meant.dtype)

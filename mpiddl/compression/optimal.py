@@ -4,8 +4,13 @@ Source  Wangni, Wang, Liu & Zhang, "Gradient sparsification for communication-ef
         optimization", NeurIPS 2018.  arXiv:1710.09854, Algorithm 3
 Paper   C(v)_j = v_j / p_j with probability p_j, else 0;   p_j = min(1, |v_j| / u);   u = |v|_1 / k;
         while more p_j reach 1:  u <- (sum of |v_j| with p_j < 1) / (k - number of p_j = 1)
-Notation v `v` (b,) | k = ceil(ratio b), at least 1: the sum of all p_j | u `unit` |
-        w bytes per uncompressed entry | omega bounds E|C(v) - v|^2 / |v|^2
+Notation
+        v: the vector to compress, of b entries
+        k = ceil(ratio b), at least 1: the sum of all p_j
+        u: `unit`
+        w: bytes per uncompressed entry
+        omega: the bound on E|C(v) - v|^2 / |v|^2
+        `key`: identifies a message and seeds its random numbers
 Cost    a 4-byte count (k on average); w bytes for the smallest magnitude, usually u, and for each
         larger one; two bits and an index per entry (coding.py)
 Quality unbiased, omega = b / k - 1, attained by equal magnitudes. For every v, the variance is
@@ -37,7 +42,7 @@ class Optimal(Sparsifier):
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format for up to b entries."""
-        return _record(b, dtype, b, self.count(b))
+        return _wire_format(b, dtype, b, self.count(b))
 
     def quality(self, b: int) -> Unbiased:
         """Return the worst-case omega, b / k - 1."""
@@ -46,27 +51,29 @@ class Optimal(Sparsifier):
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Sample entries of `v` (b,) and encode them."""
         xp = namespace(v)
-        peak = greatest(v) if v.size else xp.zeros((), v.dtype)
+        peak = greatest(v) if v.size else xp.zeros((), v.dtype)  # greatest: max |v|
         scaled = xp.abs(v) / xp.where(peak > 0, peak, 1).astype(v.dtype)
         scaled = xp.where(xp.isfinite(peak), scaled, 0)  # sample nothing if v is not finite
         unit = _unit(scaled, self.count(v.size))
+        # private(): the sender's random generator
         draws = generator_for(xp, key.private()).random(v.size, dtype=v.dtype)
         chosen = xp.flatnonzero(draws * unit < scaled)
         size = xp.maximum(xp.abs(v[chosen]), peak * unit)
         least = size.min() if size.size else 0 * peak
         larger = size[size > least]
-        wire = _record(v.size, v.dtype, size.size, larger.size)
+        wire = _wire_format(v.size, v.dtype, size.size, larger.size)
         fields = wire.views(payload)
         fields.least[...], fields.larger[...] = least, larger
+        # one bit each: whether the magnitude exceeds `least`, and whether the entry is negative
         fields.marks[...], fields.minus[...] = xp.packbits(size > least), xp.packbits(v[chosen] < 0)
         coding.write(chosen, v.size, fields.positions)
-        return finish(payload, wire.nbytes - COUNT, size.size)
+        return finish(payload, wire.nbytes - COUNT, size.size)  # finish: append the count
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into a zeroed `out` (b,); the count is read on the host."""
-        xp, k = namespace(out), number(payload)
-        rest = payload.size - _record(out.size, out.dtype, k, 0).nbytes
-        fields = _record(out.size, out.dtype, k, rest // out.itemsize).views(payload)
+        xp, k = namespace(out), number(payload)  # number: read the count
+        rest = payload.size - _wire_format(out.size, out.dtype, k, 0).nbytes
+        fields = _wire_format(out.size, out.dtype, k, rest // out.itemsize).views(payload)
         values = xp.empty(k, out.dtype)
         values[...] = fields.least
         values[xp.flatnonzero(xp.unpackbits(fields.marks))] = fields.larger
@@ -75,7 +82,7 @@ class Optimal(Sparsifier):
         out[coding.read(fields.positions, out.size, k)] = values
 
 
-def _record(b: int, dtype: Any, k: int, larger: int) -> Wire:
+def _wire_format(b: int, dtype: Any, k: int, larger: int) -> Wire:
     """Return the wire format of `k` of `b` entries, `larger` of which exceed the minimum."""
     bits, indices = ("uint8", -(-k // 8)), ("uint8", coding.nbytes(b, k))
     return Wire(
@@ -95,8 +102,8 @@ def _unit(size: Array, k: int) -> Any:
         return 0
     while True:
         unit = rest.sum() / k
-        less = rest[rest < unit]
-        saturated = rest.size - less.size
+        unsaturated = rest[rest < unit]
+        saturated = rest.size - unsaturated.size
         if not 0 < saturated < k:
             return unit
-        rest, k = less, k - saturated
+        rest, k = unsaturated, k - saturated

@@ -4,7 +4,16 @@ Source  Vogels, Karimireddy & Jaggi, "PowerSGD: practical low-rank gradient comp
         distributed optimization", NeurIPS 2019.  arXiv:1905.13727
 Paper   P <- mean_i M_i Q';   orthonormalize P;   Q <- mean_i P' M_i;   the result is P Q.
         Rank i contributes P P' M_i. The next message is warm-started from this Q
-Notation M (m1, m2) a layer | r `rank` | P (m1, r), Q (r, m2), first random, the same on all ranks
+Notation
+        M (m1, m2): a layer
+        r: `rank`
+        P (m1, r), Q (r, m2): the factors; Q starts random, the same on all ranks
+        `DirectLine`: the base channel state, with one rank's buffers and message counters
+        `Factored`: views of a payload; `first` is all P and the uncompressed layers, `second` all
+            Q, and `expand` computes P Q
+        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        `key`: identifies a message and seeds its random numbers
 Cost    as factors.py, in two all-reduces: all P with the uncompressed layers, then all Q
 Quality with warm=no, and for the first message, the bound of factors.py holds for the mean. A warm
         start has no bound, because the previous Q may be orthogonal to the new input
@@ -50,7 +59,7 @@ class PowerSGD(Factors):
 
     warm: bool = True
 
-    linear: ClassVar[bool] = True
+    linear: ClassVar[bool] = True  # averaged with `rounds`, not by gathering payloads
     at_once: ClassVar[bool] = False  # whether averaging takes a single exchange
 
     def __post_init__(self) -> None:
@@ -93,7 +102,7 @@ class _State(DirectLine):
         mine.first[...] = ours.first
         ours.first[...] = yield ours.first
         ours.straighten()
-        mine.left[...] = ours.left
+        mine.left[...] = ours.left  # left: all P
         mine.answer(v)
         ours.second[...] = mine.second
         if ours.second.size:
@@ -106,5 +115,5 @@ class _State(DirectLine):
         if not self.warm:
             self.fresh = directions(factors.second, key)
             factors.second[...] = 0
-        factors.begin(self.fresh)
+        factors.begin(self.fresh)  # normalize Q, and replace its unusable rows by random ones
         factors.project(v)

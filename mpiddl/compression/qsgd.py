@@ -4,8 +4,13 @@ Source  Alistarh, Grubic, Li, Tomioka & Vojnovic, "QSGD: communication-efficient
         quantization and encoding", NeurIPS 2017.  arXiv:1610.02132
 Paper   C(v)_j = |v| sign(v_j) l_j / s;   l_j = floor(r) + 1 with probability r - floor(r), else
         floor(r), where r = s |v_j| / |v|
-Notation v `v` (b,) | |v| `norm`, the 2-norm, of v or of each `bucket` | s `levels` |
-        w bytes per uncompressed entry | omega bounds E|C(v) - v|^2 / |v|^2
+Notation
+        v: the vector to compress, of b entries
+        |v|: `norm`, the 2-norm, of v or of each `bucket`
+        s: `levels`
+        w: bytes per uncompressed entry
+        omega: the bound on E|C(v) - v|^2 / |v|^2
+        `key`: identifies a message and seeds its random numbers
 Cost    w bytes for every norm; 1 sign bit and ceil(log2(s + 1)) level bits per entry, packed
 Quality unbiased; omega = sqrt(b) - 1 for s = 1 (attained where all magnitudes are equal), else at
         most min(b / (4 s^2), sqrt(b) / s), where b is the bucket size; errors of different
@@ -97,11 +102,14 @@ class QSGD(OfLevels):
             fields.norm[...] = 0
         else:
             least = self.levels * np.finfo(v.dtype).tiny
+            # lengths: the 2-norm of each bucket
             namespace(v).maximum(lengths(v, self.size(v.size)), least, out=fields.norm)
+            # private(): the sender's random generator
             generator = generator_for(namespace(v), key.private())
             draws = DITHERS[self.dither](generator, v.size, v.dtype, self.levels)
             # room: a buffer for the unpacked numbers
             numbers = room(fields.packed, self.bits, v.size)
+            # whole: round levels + v / unit stochastically to integers
             whole(v, self._units(fields.norm, v.size), self.levels, draws, numbers)
             pack(numbers, self.bits, fields.packed)
         return wire.nbytes
@@ -118,7 +126,7 @@ class QSGD(OfLevels):
         return units if units.size == 1 else namespace(norm).repeat(units, self.size(b))[:b]
 
 
-@fused
+@fused  # one kernel on a GPU
 def _dequantize(xp: Any, out: Array, numbers: Array, levels: int, unit: Array) -> None:
     out[...] = numbers
     out -= levels

@@ -3,8 +3,13 @@
 Source  Wangni, Wang, Liu & Zhang, "Gradient sparsification for communication-efficient distributed
         optimization", NeurIPS 2018.  arXiv:1710.09854 (with equal probabilities)
 Paper   C(v)_j = (b / k) v_j for k distinct entries j drawn at random, else 0
-Notation v `v` (b,) | k = ceil(ratio b), at least 1 |
-        omega, or 1 - delta, bounds E|C(v) - v|^2 / |v|^2 | w bytes per uncompressed entry
+Notation
+        v: the vector to compress, of b entries
+        k = ceil(ratio b), at least 1
+        omega, or 1 - delta: the bound on E|C(v) - v|^2 / |v|^2
+        w: bytes per uncompressed entry
+        `self.values`: the compressor of the selected values, `inner` or identity
+        `key`: identifies a message and seeds its random numbers
 Cost    k values (w bytes each, or encoded by `inner`); receivers derive the indices from the key
 Quality unbiased, omega = b / k - 1 for every v. With an unbiased `inner`, the factors 1 + omega
         multiply. With a contractive `inner`, values are not rescaled and its delta is multiplied by

@@ -3,8 +3,15 @@
 Source  Lin, Han, Mao, Wang & Dally, "Deep gradient compression", ICLR 2018.  arXiv:1712.01887
 Paper   t = the (ratio m)-th largest |v_j| of m random entries j;   C(v)_j = v_j if |v_j| >= t, else
         0;   if more than k entries pass, keep the k largest
-Notation v `v` (b,) | k = ceil(ratio b), at least 1 | m = ceil(sample b) `m` | t `threshold` |
-        1 - delta bounds the relative squared error | w bytes per uncompressed entry
+Notation
+        v: the vector to compress, of b entries
+        k = ceil(ratio b), at least 1
+        m = ceil(sample b) `m`
+        t: `threshold`
+        1 - delta: the bound on the relative squared error
+        w: bytes per uncompressed entry
+        `Counted`: the base class, which encodes the entries that `chosen` selects
+        `key`: identifies a message and seeds its random numbers
 Cost    a 4-byte count, at most k values (w bytes each, or encoded by `inner`) and their indices
 Quality contractive, delta >= 1 / b, times that of one value in `inner`: the sample may hold the
         largest entry, and then no other may reach it
@@ -63,8 +70,9 @@ class Sampled(Sparsifier, Counted):
         if k == v.size:
             return above(v, 0)
         xp, m = namespace(v), ceil(self.sample * v.size)
+        # private(): the sender's random generator
         drawn = generator_for(xp, key.private()).integers(0, v.size, m)
         index = m - self.count(m)
         threshold = xp.partition(xp.abs(v[drawn]), index)[index]
-        found = above(v, threshold)
+        found = above(v, threshold)  # the indices where |v| >= threshold
         return found if found.size <= k else found[largest(v[found], k)]

@@ -3,7 +3,17 @@
 Source  Chen et al., "ScaleCom: scalable sparsified gradient compression for communication-efficient
         distributed training", NeurIPS 2020, Algorithm 1 (CLT-k).  arXiv:2104.11125
 Paper   I = the top-k indices of v_l, l = t mod n;   C(v_i)_j = v_ij if j is in I, else 0
-Notation v_i `v` (b,) of rank i | t `turn` | l `leader` | I `indices` | k = ceil(ratio b) >= 1
+Notation
+        v_i: `v`, the vector of rank i, of b entries
+        t: `turn`, the message's sequence number
+        l: `leader`
+        I: `indices`
+        k = ceil(ratio b) >= 1
+        `Joint`, `JointLine`: base classes of a sparsifier whose entries all ranks select together,
+            and of its state for one bucket on one rank
+        `rounds`: a generator that yields each collective to run and is sent its result
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        `key`: identifies a message and seeds its random numbers
 Cost    a broadcast of k indices (coding.py) and an all-reduce of k values, so the payload of a rank
         is independent of n
 Quality for fixed v_i and on average over the n leaders, sum_i |C(v_i) - v_i|^2 is at most
@@ -48,6 +58,6 @@ class _State(JointLine):
             coding.write(largest(v, self.k), b, encoded)
         indices = coding.read((yield Broadcast(encoded, leader)), b, self.k)
         values = v[indices]
-        self.note(indices, values)
+        self.note(indices, values)  # note: record this rank's C(v), for error feedback
         mean = yield values + alarm(v)  # alarm: NaN if v is not finite, else 0
-        return self.spread(indices, mean)
+        return self.spread(indices, mean)  # spread: scatter the values into a dense vector

@@ -3,7 +3,9 @@
 Source  Bernstein, Wang, Azizzadenesheli & Anandkumar, "signSGD: compressed optimisation for
         non-convex problems", ICML 2018.  arXiv:1802.04434
 Paper   C(v) = sign(v)
-Notation v `v` (b,)
+Notation
+        v: the vector to compress, of b entries
+        `key`: identifies a message and seeds its random numbers
 Cost    ceil(b / 8) bytes: the signs are packed, eight to a byte
 Quality no bound, because the magnitude is dropped; error feedback cannot be used. The optimizer
         `signs` needs no magnitude and turns the mean of the signs into a majority vote

@@ -3,8 +3,14 @@
 Source  Jiang, Fu, Yang & Cui, "SketchML: accelerating distributed machine learning with data
         sketches", SIGMOD 2018
 Paper   C(v)_j = sign(v_j) m_g, g the group of |v_j| between two quantiles and m_g its mean
-Notation v `v` (b,) | s + 1 groups, s `levels` | g `group` | quantiles `ends` | m_g `means` |
-        w bytes per uncompressed entry | 1 - delta bounds the relative squared error
+Notation
+        v: the vector to compress, of b entries
+        s: `levels`; there are s + 1 groups
+        g: `group`
+        quantiles: `ends`
+        m_g: `means`
+        w: bytes per uncompressed entry
+        1 - delta: the bound on the relative squared error
 Cost    s + 1 means of w bytes; 1 sign bit and ceil(log2(s + 1)) bits for g per entry, packed
 Quality contractive, delta >= 1 / b: a group of n entries keeps 1 / n of their squares at least
 Differs from the paper: quantiles are computed over magnitudes rather than per sign, and from at
@@ -34,7 +40,7 @@ SAMPLE = 2**16  # maximum number of entries used to estimate the quantiles
 class SketchML(OfLevels):
     """Quantize to `levels` + 1 quantile bins. See `OfLevels` for `levels`."""
 
-    most: ClassVar[int] = 255
+    most: ClassVar[int] = 255  # the maximum number of levels
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: the means, then the packed bits."""
@@ -56,6 +62,7 @@ class SketchML(OfLevels):
                 group += size >= ends[end]
             entries = xp.maximum(xp.bincount(group, minlength=groups), 1)
             fields.means[...] = xp.bincount(group, size / entries[group], groups)
+            # kind: the unsigned dtype that holds this many bits
             minus = xp.signbit(v).astype(kind(self.bits)) << (self.bits - 1)
             pack(minus | group, self.bits, fields.packed)
         return wire.nbytes

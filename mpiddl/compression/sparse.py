@@ -3,6 +3,10 @@
 `Sparsifier` defines the fraction of entries to send, and `Valued` an inner compressor for their
 values. `Entries` encodes values with their indices. `Counted` appends a count, for methods that
 select a variable number of entries.
+
+Notation
+        delta: E|C(v) - v|^2 <= (1 - delta) |v|^2
+        `key`: identifies a message and seeds its random numbers
 """
 
 from __future__ import annotations
@@ -108,6 +112,7 @@ def largest(v: Array, k: int) -> Array:
     step = v.size // SAMPLE | 1  # an odd stride avoids aliasing with even matrix widths
     sample = _magnitude(v[::step])
     index = sample.size - int(k / step + 4 * sqrt(k / step) + 4)
+    # reaching(v, t): the indices where |v| >= t
     chosen = reaching(v, xp.partition(sample, index)[index]) if index > 0 else sample[:0]
     if chosen.size < k:  # the sample was too small or unrepresentative
         chosen = xp.arange(v.size)
@@ -125,7 +130,7 @@ def largest(v: Array, k: int) -> Array:
     return chosen[kept]
 
 
-@fused
+@fused  # one kernel on a GPU
 def _sort_key(xp: Any, bits: Array) -> Array:
     """Map the bits of floats to integers that decrease with the magnitude; NaN counts as inf."""
     infinity = np.array(np.inf, f"f{bits.dtype.itemsize}").view(bits.dtype).item()
@@ -189,6 +194,7 @@ class Entries(Valued):
         end = payload.size - coding.nbytes(out.size, k)
         values = namespace(out).empty(k, out.dtype)
         self.values.decode(payload[:end], values, key.held())
+        # factor: 1 / (1 + omega), which makes an unbiased compressor contractive; else 1
         if (factor := self.values.quality(k).factor) != 1:
             values *= factor
         out[...] = 0
@@ -259,7 +265,7 @@ def above(v: Array, threshold: Any) -> Array:
     found = reaching(v, xp.maximum(threshold, smallest).astype(v.dtype))
     if found.size or not v.size:
         return found
-    return reaching(v, xp.maximum(greatest(v), smallest))[:1]
+    return reaching(v, xp.maximum(greatest(v), smallest))[:1]  # greatest: max |v|
 
 
 OfShare = Sparsifier  # former name

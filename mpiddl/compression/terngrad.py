@@ -4,8 +4,17 @@ Source  Wen et al., "TernGrad: ternary gradients to reduce communication in dist
         learning", NeurIPS 2017.  arXiv:1705.07878
 Paper   C(v)_j = s sign(v_j) b_j;   b_j = 1 with probability |v_j| / s, else 0;   s = max |v|, with
         scale=shared the largest of all ranks ("scaler sharing")
-Notation v `v` (b,) | s `scale` | 1 + sign(v_j) b_j, a digit `numbers` |
-        w bytes per uncompressed entry | omega bounds E|C(v) - v|^2 / |v|^2 | `word` the compressor
+Notation
+        v: the vector to compress, of b entries
+        s: `scale`
+        `numbers`: the ternary digits 1 + sign(v_j) b_j
+        w: bytes per uncompressed entry
+        omega: the bound on E|C(v) - v|^2 / |v|^2
+        `word`: the compressor
+        `DirectLine`: the base channel state, with one rank's buffers and message counters
+        `rounds`: a generator that yields each collective to run and is sent its result
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        `key`: identifies a message and seeds its random numbers
 Cost    w bytes for the scale and ceil(b / 5): five ternary digits fill a byte (3^5 = 243);
         scale=shared gathers all scales first
 Quality unbiased, omega = (sqrt(b) - 1) / 2, attained where one magnitude is 1 and all others are
@@ -54,10 +63,10 @@ class SharedScaleLine(DirectLine):
         xp, key = namespace(v), self._next(self.key.speaker)  # speaker: the sender's rank
         own = xp.zeros(1, v.dtype)
         if v.size:
-            own[...] = greatest(v)
+            own[...] = greatest(v)  # greatest: max |v|
         scales = xp.concatenate((yield Gather(own.view("uint8"), own.nbytes))).view(v.dtype)
         scale = xp.maximum(own, xp.where(xp.isfinite(scales), scales, 0).max())
-        self.used = self.word.say(v, scale, self.payload, key)
+        self.used = self.word.say(v, scale, self.payload, key)  # say: encode with this scale
         mean = xp.zeros_like(v)
         for payload in (yield Gather(self.payload, self.capacity)):
             # heard: the buffer for the decoded result
@@ -108,6 +117,7 @@ class TernGrad(BaseCompressor):
     def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         size = like.size if self.at_once else like.size * key.speakers
+        # factor: 1 / (1 + omega), which makes an unbiased compressor contractive; else 1
         factor = self.quality(size).factor if contracts else 1.0
         return (DirectLine if self.at_once else SharedScaleLine)(self, like, key, factor)
 
@@ -132,7 +142,9 @@ class TernGrad(BaseCompressor):
             scale = namespace(v).maximum(scale, np.finfo(v.dtype).tiny)
             fields.scale[...] = scale
             numbers = namespace(v).empty(v.size, "uint8")
+            # private(): the sender's random generator
             generator = generator_for(namespace(v), key.private())
+            # whole: round 1 + v / scale stochastically to integers
             whole(v, scale, 1, DITHERS["exact"](generator, v.size, v.dtype, 1), numbers)
             numbers -= numbers > 2  # the inverse of a scale may be rounded up
             write_trits(numbers, fields.digits)

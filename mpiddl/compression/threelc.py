@@ -3,8 +3,12 @@
 Source  Lim, Andersen & Kaminsky, "3LC: lightweight and effective traffic compression for
         distributed machine learning", MLSys 2019.  arXiv:1802.07389
 Paper   C(v) = m round(v / m);   m = s max |v|;   1 <= s < 2: a larger s gives more zeros
-Notation v `v` (b,) | s `sparsity` | m `scale` | w bytes per uncompressed entry |
-        1 - delta bounds the relative squared error
+Notation
+        v: the vector to compress, of b entries
+        s: `sparsity`
+        m: `scale`
+        w: bytes per uncompressed entry
+        1 - delta: the bound on the relative squared error
 Cost    w bytes for m, plus at most ceil(b / 5): a run of 2 to 14 all-zero groups is coded as one of
         the 13 byte values that five ternary digits do not use
 Quality contractive, delta = s (2 - s) / (1 + (b - 1) s^2 / 4), attained where all entries but one
@@ -76,10 +80,10 @@ class ThreeLC(BaseCompressor):
             fields.scale[...] = 0
             return int(fields.scale.nbytes)
         limit = np.finfo(v.dtype).max / self.sparsity
-        fields.scale[...] = xp.minimum(greatest(v), limit) * self.sparsity
+        fields.scale[...] = xp.minimum(greatest(v), limit) * self.sparsity  # greatest: max |v|
         half, digits = fields.scale / 2, xp.empty_like(fields.digits)
         write_trits(1 + (v > half).astype("uint8") - (v < -half), digits)
-        code = _shortened(digits)
+        code = _run_length_encode(digits)
         fields.digits[: code.size] = code
         return int(fields.scale.nbytes + code.size)
 
@@ -87,10 +91,10 @@ class ThreeLC(BaseCompressor):
         """Decode `payload` into `out` (b,) as -1, 0 or 1 times the scale."""
         count = -(-out.size // DIGITS)
         scale = payload[: out.itemsize].view(out.dtype)
-        read_trits(_lengthened(payload[out.itemsize :], count), scale, out)
+        read_trits(_run_length_decode(payload[out.itemsize :], count), scale, out)
 
 
-def _shortened(digits: Array) -> Array:
+def _run_length_encode(digits: Array) -> Array:
     """Replace each run of up to 14 ZEROS bytes in `digits` by one byte."""
     xp = namespace(digits)
     other = digits != ZEROS
@@ -101,7 +105,7 @@ def _shortened(digits: Array) -> Array:
     return xp.where(length > 1, RUNS + length, digits[kept]).astype("uint8")
 
 
-def _lengthened(code: Array, count: int) -> Array:
+def _run_length_decode(code: Array, count: int) -> Array:
     """Expand the run-length `code` to `count` bytes."""
     xp = namespace(code)
     run = code > RUNS + 1

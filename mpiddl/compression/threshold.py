@@ -4,8 +4,12 @@ Source  Strom, "Scalable distributed DNN training using commodity GPU cloud comp
         2015;  Dryden, Moon, Jacobs & Van Essen, "Communication quantization for data-parallel
         training of deep neural networks", MLHPC 2016 (threshold:t*onebit: two means for all)
 Paper   C(v)_j = v_j if |v_j| >= t, else 0
-Notation v `v` (b,) | t `least`; the default, 0, sends all nonzero entries |
-        1 - delta bounds the relative squared error | w bytes per uncompressed entry
+Notation
+        v: the vector to compress, of b entries
+        t: `least`; the default, 0, sends all nonzero entries
+        1 - delta: the bound on the relative squared error
+        w: bytes per uncompressed entry
+        `Counted`: the base class, which encodes the entries that `chosen` selects
 Cost    a 4-byte count, the values (w bytes each, or encoded by `inner`) and their indices
 Quality contractive, delta >= 1 / b, times that of one value in `inner`: attained by equal
         magnitudes below t

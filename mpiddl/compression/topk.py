@@ -7,8 +7,11 @@ Source  Aji & Heafield, "Sparse communication for distributed gradient descent",
         Mueller & Samek, "Robust and communication-efficient federated learning from non-iid data",
         IEEE TNNLS 2020, Algorithm 1.  arXiv:1903.02891
 Paper   C(v)_j = v_j if |v_j| is among the k largest, else 0
-Notation v `v` (b,) | k = ceil(ratio b), at least 1 | 1 - delta bounds the relative squared error |
-        w bytes per uncompressed entry
+Notation
+        v: the vector to compress, of b entries
+        k = ceil(ratio b), at least 1
+        1 - delta: the bound on the relative squared error
+        w: bytes per uncompressed entry
 Cost    k values (w bytes each, or encoded by `inner`) and their indices (coding.py)
 Quality contractive, delta = k / b (attained when all magnitudes are equal), times that of `inner`;
         topk:r*sign has min(k / b, 1 / k)
@@ -41,6 +44,7 @@ class TopK(Sparsifier, Entries):
     def quality(self, b: int) -> Contractive:
         """Return delta = k / b, times that of k values in `inner`."""
         k = self.count(b)
+        # values: `inner` or identity; of_largest: its delta when applied after top-k
         return Contractive(self.values.of_largest(b, k) if b else 1.0)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
@@ -50,4 +54,4 @@ class TopK(Sparsifier, Entries):
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into `out` (b,); the other entries become 0."""
-        self.hear(payload, self.count(out.size), out, key)
+        self.hear(payload, self.count(out.size), out, key)  # hear: decode k values and indices

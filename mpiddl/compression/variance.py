@@ -4,8 +4,19 @@ Source  Tsuzuku, Imachi & Akiba, "Variance-based gradient compression for effici
         learning", ICLR 2018 workshop.  arXiv:1802.06058, Algorithm 1
 Paper   r <- r + g;   s <- s + g^2;   where r_j^2 > alpha s_j send r_j, then r_j <- 0 and s_j <- 0,
         elsewhere s_j <- zeta s_j
-Notation r `v` (b,), the input | g `v - left` | s `squares` | alpha `times` | zeta KEPT |
-        1 - delta bounds the relative squared error | w bytes per uncompressed entry
+Notation
+        r: `v` (b,), the input
+        g: `v - left`
+        s: `squares`
+        alpha: `times`
+        zeta: `SQUARES_DECAY`
+        1 - delta: the bound on the relative squared error
+        w: bytes per uncompressed entry
+        `left`: the part of the last input that was not sent
+        `DirectLine`: the base channel state, with one rank's buffers and message counters
+        `Counted`: the base class, which encodes the entries that `chosen` selects
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        `key`: identifies a message and seeds its random numbers
 Cost    a 4-byte count, the values (w bytes each, or encoded by `inner`) and their indices
 Quality contractive, delta >= 1 / b, attained by equal magnitudes in the first message. With
         `inner`, 1 / b^2 times its delta for one value, because selected entries may be small and
@@ -32,7 +43,7 @@ from mpiddl.registry import is_number
 
 __all__ = ["Variance"]
 
-KEPT = 0.999  # decay of the sum of squares of an unsent entry
+SQUARES_DECAY = 0.999  # decay of the sum of squares of an unsent entry
 
 
 @compressors.register("variance")
@@ -95,6 +106,6 @@ class _State(DirectLine):
             # tell: encode the entries at these indices, and their count
             self.used = self.sparsifier.tell(v, indices, self.payload, key)
             self.left[...] = v - self.said()  # said(): the last message sent, decompressed
-        self.squares *= KEPT
+        self.squares *= SQUARES_DECAY
         self.squares[indices] = 0
         return self.payload[: self.used]

@@ -3,8 +3,10 @@
 Source  Lin, Han, Mao, Wang & Dally, "Deep gradient compression: reducing the communication
         bandwidth for distributed training", ICLR 2018, section 3.3.  arXiv:1712.01887
 Paper   top-k with the densities 25 %, 6.25 %, 1.5625 %, 0.4 % in the first epochs, then 0.1 %
-Notation the final compressor `inner`, as in ``warmup:100*topk:0.001`` | `steps` stages of
-        `messages` messages precede it, and each divides the parameter by `by`
+Notation
+        the final compressor: `inner`, as in ``warmup:100*topk:0.001``
+        `steps`: the earlier stages, of `messages` messages; each divides the parameter by `by`
+        `Staged`: the base class, which switches to compressor `words[i]` at message `begins[i]`
 Cost    that of the current stage
 Quality that of `inner`
 Differs from the paper: the densities are 25.6 %, 6.4 %, 1.6 %, 0.4 %, then 0.1 %. Any numeric
@@ -71,6 +73,7 @@ class Warmup(Staged):
     @cached_property
     def words(self) -> tuple[Compressor, ...]:
         """The compressor of each stage, ending with `inner`."""
+        # finer: the compressor with its parameter multiplied by this factor
         early = (finer(self.inner, self.by**step) for step in range(self.steps, 0, -1))
         return *early, self.inner
 

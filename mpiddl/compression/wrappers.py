@@ -3,6 +3,10 @@
 A `Chooser` selects a compressor for each message and records the choice in the payload. A `Staged`
 wrapper switches compressors at message indices known to all ranks; `InTurn` is its state. `finer`
 derives candidates by scaling a parameter such as the ratio, the levels or the rank.
+
+Notation
+        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
+        `contracts`: whether an unbiased compressor must be scaled to be contractive
 """
 
 from __future__ import annotations
@@ -96,7 +100,7 @@ class Chooser(CompressorWrapper):
         self.words[on_host(payload[-1:])[0]].decode(payload[:-1], out, key)
 
 
-def _number(compressor: Compressor) -> str:
+def _numeric_field(compressor: Compressor) -> str:
     """Return the name of the first positional field, or "" if it is not numeric."""
     first = next((one.name for one in fields(compressor) if not one.kw_only), "")  # type: ignore[arg-type]
     return first if is_number(getattr(compressor, first, None)) else ""
@@ -104,7 +108,7 @@ def _number(compressor: Compressor) -> str:
 
 def require_number(word: Compressor, name: str) -> None:
     """Raise unless the compressor `word` has a numeric parameter for the wrapper `name`."""
-    if not _number(word):
+    if not _numeric_field(word):
         raise ConfigurationError(
             f"{name} requires a compressor with a numeric parameter, but {word} has none: use, for "
             f"example, {name}*topk:0.001"
@@ -113,7 +117,7 @@ def require_number(word: Compressor, name: str) -> None:
 
 def finer(word: Compressor, times: float) -> Compressor:
     """Scale the parameter of the compressor `word` by `times`; return identity if out of range."""
-    name = _number(word)
+    name = _numeric_field(word)
     number = getattr(word, name)
     product = Fraction(str(number)) * Fraction(str(times))  # exact decimals: 4 x 0.07 is 0.28
     try:
@@ -146,7 +150,7 @@ class InTurn:
         self.direct: ChannelState = self
         self.turns: defaultdict[int, int] = defaultdict(lambda: key.turn)  # messages per sender
         self.sums = 0  # all-reduced messages, which count for every sender
-        self.lines: dict[int, ChannelState] = {}
+        self.lines: dict[int, ChannelState] = {}  # states of the open stages
         self.last = self._state(self.speaker)
 
     @property
@@ -216,7 +220,6 @@ class Staged(CompressorWrapper):
     @property
     def at_once(self) -> bool:  # type: ignore[override]
         """Whether averaging the messages takes a single exchange."""
-        # at_once: whether averaging takes a single exchange
         return all(compressor.at_once for compressor in self.words)
 
     def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:

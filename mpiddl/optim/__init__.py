@@ -21,7 +21,7 @@ The *inner* optimizer updates a worker's local model at every step. The *outer* 
 the aggregated update to the synchronized model once per communication round. S-SGD has only an
 outer optimizer, which applies the mean gradient. Local SGD and gossip have an inner optimizer and
 an outer SGD(1), which applies the average unchanged. The input of the outer optimizer is a mean
-over the workers and the steps of a round, so n and H do not change its scale. `quasi_global` and
+over the workers and the steps of a round, so their numbers do not scale it. `quasi_global` and
 `one_bit_adam` act as both, with shared state.
 
 Reading order: options.py (the base class), sgd.py, rates.py, momentum.py, signs.py, clipped.py,

@@ -5,7 +5,11 @@ Source  Kingma & Ba, "Adam: a method for stochastic optimization", ICLR 2015, Al
         ICLR 2019.  arXiv:1711.05101
 Paper   m <- beta1 m + (1 - beta1) g;   v <- beta2 v + (1 - beta2) g^2
         x <- x - gam_k (m / (1 - beta1^k)) / (sqrt(v / (1 - beta2^k)) + eps)      k = 1, 2, ..
-Notation g `direction` | m, v `m`, `v` (b,) | k `count`, the updates so far | gam_k `rate` at t
+Notation
+        g: `direction`, the gradient
+        m, v: the first and second moments, of b entries
+        k: `count`, the updates so far
+        gam_k: `rate`, the step size at time t
 Cost    m, v and one scratch vector (b,)
 Quality invariant to the scale of the gradients, apart from eps
 Differs from the paper: the bias correction uses k, the number of updates by this optimizer; the
@@ -66,7 +70,7 @@ class Adam(Adaptive, WeightDecay):
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,), with m = v = 0."""
-        return self.penalized(_Adam(self, like), like)
+        return self.penalized(_Adam(self, like), like)  # penalized: adds weight decay
 
 
 @optimizers.register("adamw")
@@ -107,7 +111,7 @@ class Moments:
 class _Adam:
     def __init__(self, config: Adaptive, like: Array, decay: float = 0.0) -> None:
         self.rule, self.moments, self.decay = config, Moments(config, like), decay
-        self.step = specialized(_step, self.moments.xp)
+        self.step = specialized(_step, self.moments.xp)  # specialized: bound to NumPy or CuPy
         self.scratch = namespace(like).empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
@@ -117,7 +121,7 @@ class _Adam:
         self.step(moments.xp, *arrays, *scalars, decays=self.decay > 0)
 
 
-@fused
+@fused  # one kernel on a GPU
 def _average(xp: Any, m: Array, g: Array, scratch: Array, beta: float, weight: float) -> None:
     m *= beta
     xp.multiply(g, weight, out=scratch)

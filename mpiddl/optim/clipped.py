@@ -3,7 +3,11 @@
 Source  Pascanu, Mikolov & Bengio, "On the difficulty of training recurrent neural networks", ICML
         2013, Algorithm 1.  arXiv:1211.5063
 Paper   if |g| > c:  g <- c g / |g|;         x <- x - gam_t g
-Notation g `direction` | c `norm` | gam_t `rate` at t | |g| over all entries of the model
+Notation
+        g: `direction`, the gradient
+        c: `norm`
+        gam_t: `rate`, the step size at time t
+        |g|: over all entries of the model
 Cost    one scratch vector (b,)
 Quality the step norm is at most gam_t c; for |g| <= c the step is bitwise identical to SGD
 Differs from the paper: as the outer optimizer it clips the aggregated gradient, so n workers match
@@ -44,8 +48,8 @@ class Clipped(WeightDecay):
 
     norm: float = 1.0
 
-    whole_layers: ClassVar[bool] = True
-    whole_model: ClassVar[bool] = True
+    whole_layers: ClassVar[bool] = True  # layers must not be split across buckets
+    whole_model: ClassVar[bool] = True  # the norm needs all entries in one bucket
 
     def __post_init__(self) -> None:
         super().__post_init__()

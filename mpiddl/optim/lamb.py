@@ -4,7 +4,12 @@ Source  You et al., "Large batch optimization for deep learning: training BERT i
         2020, Algorithm 2.  arXiv:1904.00962
 Paper   r = (m / (1 - beta1^k)) / (sqrt(v / (1 - beta2^k)) + eps)      m, v as in Adam
         for each layer w:   w <- w - gam_t |w| / |r + decay w| (r + decay w)
-Notation w a layer of `x` | m, v, k as in adam.py | |w| / |..| the ratio in lars.py | gam_t `rate`
+Notation
+        w: a layer of `x`
+        m, v, k: Adam's first and second moments, and the number of updates
+        |w| / |r + decay w|: the trust ratio, as in lars.py
+        gam_t: `rate`, the step size at time t
+        `trust.weights`, `trust.updates`: the per-layer norms of w and of r + decay w
 Cost    m, v and two scratch vectors (b,); two numbers a layer
 Quality the step of a layer is proportional to its norm (apart from eps, with decay 0)
 Differs from the paper: phi, which may bound |w|, is the identity, as in its experiments. The ratio
@@ -46,7 +51,7 @@ class LAMB(Adaptive, WeightDecay):
     eps: float = 1e-6
     decay: float = 0.0
 
-    whole_layers: ClassVar[bool] = True
+    whole_layers: ClassVar[bool] = True  # layers must not be split across buckets
 
     def __post_init__(self) -> None:
         super().__post_init__()

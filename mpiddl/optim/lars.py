@@ -4,7 +4,12 @@ Source  You, Gitman & Ginsburg, "Large batch training of convolutional networks"
         Algorithm 1.  arXiv:1708.03888
 Paper   for each layer w:   lam = |w| / (|g| + decay |w|)
         v <- beta v + gam_t lam (g + decay w);   w <- w - v
-Notation w a layer of `x` | g `direction` | v `v` (b,) | lam the trust ratio | gam_t `rate`
+Notation
+        w: a layer of `x`
+        g: `direction`, the gradient
+        v: the momentum buffer, of b entries
+        lam: the trust ratio
+        gam_t: `rate`, the step size at time t
 Cost    v and two scratch vectors (b,); two numbers a layer
 Quality invariant to the scale of g (with decay 0)
 Differs from the paper: the trust coefficient eta (0.001 in the paper) is folded into the step size,
@@ -38,6 +43,7 @@ class Trust:
             raise ValueError(f"layers {layers} do not cover a vector of {like.size} entries")
         xp = namespace(like)
         self.xp, self.layers, self.scratch = xp, layers, xp.empty_like(like)
+        # per-layer norms: the numerators and denominators of the trust ratios
         self.weights, self.updates = (xp.zeros(len(layers), like.dtype) for _ in range(2))
 
     def norms(self, v: Array, out: Array) -> None:
@@ -83,7 +89,7 @@ class LARS(WeightDecay):
     beta: float = 0.9
     decay: float = 0.0
 
-    whole_layers: ClassVar[bool] = True
+    whole_layers: ClassVar[bool] = True  # layers must not be split across buckets
 
     def __post_init__(self) -> None:
         super().__post_init__()

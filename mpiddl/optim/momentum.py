@@ -4,7 +4,11 @@ Source  Polyak, "Some methods of speeding up the convergence of iteration method
         Math. Math. Phys., 1964;  nesterov=yes: Sutskever et al., "On the importance of
         initialization and momentum in deep learning", ICML 2013
 Paper   m <- beta m + g;   x <- x - gam_t m        nesterov:  x <- x - gam_t (g + beta m)
-Notation g `direction` | gam_t `rate` | m `m` (b,) | beta `beta`
+Notation
+        g: `direction`, the gradient
+        gam_t: `rate`, the step size at time t
+        m: the momentum buffer, of b entries
+        beta: the momentum factor
 Cost    m and one scratch vector (b,)
 Quality the effective step size is gam / (1 - beta)
 Differs from the paper: Polyak's momentum x_t - x_{t-1} includes gam; the two forms agree for a
@@ -60,12 +64,13 @@ class Momentum(WeightDecay):
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,), with m = 0."""
-        return self.penalized(_Momentum(self, like), like)
+        return self.penalized(_Momentum(self, like), like)  # penalized: adds weight decay
 
 
 class _Momentum:
     def __init__(self, config: Momentum, like: Array) -> None:
         xp = namespace(like)
+        # specialized: bound to NumPy or CuPy
         self.rule, self.xp, self.step = config, xp, specialized(_step, xp)
         self.m, self.scratch = xp.zeros_like(like), xp.empty_like(like)
 
@@ -74,7 +79,7 @@ class _Momentum:
         self.step(self.xp, x, self.m, direction, self.scratch, rate, beta, nesterov=nesterov)
 
 
-@fused
+@fused  # one kernel on a GPU
 def _step(
     xp: Any,
     x: Array,

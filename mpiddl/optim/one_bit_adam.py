@@ -8,8 +8,14 @@ Paper   T_w rounds of Adam on the uncompressed mean gradient.  Then v is frozen,
         each step:        m <- beta1 m + (1 - beta1) g;   x <- x - gam m / (sqrt(v) + eps)
         each round:       u <- mean of C(sum gam m + e);  x <- x_old - u / (sqrt(v) + eps)
                           m <- u / sum gam
-Notation T_w `warmup` | m, v those of `moments` | sqrt(v) + eps `size` | sum gam `rate_sum` |
-        gam step size
+Notation
+        T_w: `warmup`
+        m, v: Adam's first and second moments, in `moments`
+        sqrt(v) + eps: `size`
+        sum gam: `rate_sum`
+        gam: step size
+        C, e: the channel's compressor and residual
+        inner, outer: applied at each local step, and to the mean update of each round
 Cost    m, v, the denominator, its reciprocal and a scratch vector (b,)
 Quality equal to Adam during the warm-up; then one bit per entry suffices, as in ef+after:100*sign
 Differs from the paper: updates are divided by sqrt(v) + eps before compression rather than after,
@@ -57,7 +63,7 @@ class OneBitAdam(Adaptive, WeightDecay):
     def pair(self, like: Array) -> tuple[Optimizer, Optimizer]:
         """Return the inner and the outer optimizer for vectors like `like` (b,)."""
         shared = _Shared(self, like)
-        return self.penalized(_Inner(shared), like), _Outer(shared)
+        return self.penalized(_Inner(shared), like), _Outer(shared)  # penalized: adds weight decay
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return a single-worker optimizer that applies the outer update after every step."""
@@ -93,7 +99,7 @@ class _Inner:
         if not shared.warm:
             x -= direction  # makes the communicated update equal to the gradient
             return
-        moments.follow(direction, out=shared.scratch)
+        moments.follow(direction, out=shared.scratch)  # update m only
         rate = shared.rule.at(t) / (1 - shared.rule.beta1**moments.count)
         namespace(x).multiply(moments.m, shared.inverse, out=shared.scratch)
         shared.scratch *= rate

@@ -4,8 +4,11 @@ Source  Lin, Karimireddy, Stich & Jaggi, "Quasi-global momentum: accelerating de
         learning on heterogeneous data", ICML 2021, Algorithm 1 (QG-DSGDm).  arXiv:2102.04761
 Paper   each step:       x <- x - gam (g + beta m)
         each round:      m <- beta m + (1 - beta) (x_old - x) / (gam H)
-Notation g, x_old - x `direction` | m `m` (b,), shared by the inner and the outer optimizer
-        gam H `rate_sum`, the sum of the step sizes since the last synchronization
+Notation
+        g, x_old - x: `direction`
+        m: `m` (b,), shared by the inner and the outer optimizer
+        gam H: `rate_sum`, the sum of the step sizes since the last synchronization
+        inner, outer: applied at each local step, and to the aggregated update of each round
 Cost    m and one scratch vector (b,)
 Quality the workers' momenta stay close under heterogeneous data; on a single worker this is
         quasi-hyperbolic momentum
@@ -55,7 +58,7 @@ class QuasiGlobal(WeightDecay):
     def pair(self, like: Array) -> tuple[Optimizer, Optimizer]:
         """Return the inner and the outer optimizer for vectors like `like` (b,), with m = 0."""
         shared = _Shared(self, like)
-        return self.penalized(_Inner(shared), like), _Outer(shared)
+        return self.penalized(_Inner(shared), like), _Outer(shared)  # penalized: adds weight decay
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return a single-worker optimizer that applies the outer update after every step."""

@@ -2,7 +2,10 @@
 
 Source  Robbins & Monro, "A stochastic approximation method", Ann. Math. Stat., 1951.
 Paper   x <- x - gam_t g
-Notation g `direction` | gam_t `rate`
+Notation
+        g: `direction`, the gradient
+        gam_t: `rate`, the step size at time t
+        block: up to `ENTRIES` consecutive entries, processed together; `parts_of` yields them
 Cost    one scratch block
 """
 
@@ -31,13 +34,13 @@ class SGD(WeightDecay):
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,)."""
-        return self.penalized(_SGD(self, like), like)
+        return self.penalized(_SGD(self, like), like)  # penalized: adds weight decay
 
 
 class _SGD:
     def __init__(self, config: SGD, like: Array) -> None:
         self.rule, self.xp = config, namespace(like)
-        self.step = specialized(_step, self.xp)
+        self.step = specialized(_step, self.xp)  # specialized: bound to NumPy or CuPy
         self.scratch = namespace(like).empty(min(like.size, ENTRIES), like.dtype)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
@@ -54,7 +57,7 @@ class _SGD:
             )
 
 
-@fused
+@fused  # one kernel on a GPU
 def _step(xp: Any, x: Array, g: Array, scratch: Array, rate: float) -> None:
     xp.multiply(g, rate, out=scratch)
     x -= scratch

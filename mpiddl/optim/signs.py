@@ -5,7 +5,9 @@ Source  Bernstein, Wang, Azizzadenesheli & Anandkumar, "signSGD: compressed opti
         Azizzadenesheli & Anandkumar, "signSGD with majority vote is communication efficient and
         fault tolerant", ICLR 2019.  arXiv:1810.05291
 Paper   x <- x - gam_t sign(g);        the vote: x <- x - gam_t sign(sum_i sign(g_i))
-Notation g, or the mean of the workers' signs, `direction` | gam_t `rate` at t
+Notation
+        `direction`: the gradient g, or the mean of the workers' signs
+        gam_t: `rate`, the step size at time t
 Cost    one scratch vector (b,)
 Quality invariant to the scale of the gradient. All entries move by gam_t, so `down=diff+sign`
         encodes the server's reply in one bit per entry
@@ -32,7 +34,7 @@ class Signs(WeightDecay):
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,)."""
-        return self.penalized(_Signs(self, like), like)
+        return self.penalized(_Signs(self, like), like)  # penalized: adds weight decay
 
 
 class _Signs:

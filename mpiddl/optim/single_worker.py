@@ -12,6 +12,7 @@ class Alone:
     """An inner and an outer optimizer combined into one, for vectors like `like` (b,)."""
 
     def __init__(self, inner: Optimizer, outer: Optimizer, like: Array) -> None:
+        # way: buffer for the inner update, x before the step minus x after it
         self.inner, self.outer, self.way = inner, outer, namespace(like).empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:

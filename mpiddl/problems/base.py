@@ -12,8 +12,6 @@ eigenvector of a ring of n workers, the worst case for gossip.
 Stochastic gradients use the problem's dtype, float32 or float64. `loss`, `full_gradient`, `noise2`
 and `heterogeneity2` accept either dtype and evaluate, in float64, the f defined by the stored
 (possibly float32) data.
-
-Notation zeta2 heterogeneity
 """
 
 from __future__ import annotations

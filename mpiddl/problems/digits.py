@@ -28,7 +28,7 @@ Source  Y. LeCun, L. Bottou, Y. Bengio, P. Haffner, "Gradient-based learning app
         recognition", Proceedings of the IEEE 1998 (digits_cnn);  K. He, X. Zhang, S. Ren, J. Sun,
         "Identity mappings in deep residual networks", ECCV 2016.  arXiv:1603.05027 (digits_resnet)
 
-Notation zeta2 heterogeneity
+Notation  zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ from mpiddl.problems.tabular import SoftmaxRegression
 
 __all__ = ["Softmax", "convolutions", "digits_cnn", "digits_mlp", "digits_resnet", "digits_rows"]
 
-CLASSES, LEARNT = 10, 1437
+CLASSES, TRAINING_ROWS = 10, 1437
 
 
 @cache
@@ -66,11 +66,11 @@ def digits_rows() -> tuple[Array, Array]:
     features, digits = load("digits")
     rows = np.column_stack((features, digits)).astype(np.float64)
     rows = rows[stream(0, Purpose.PROBLEM).permutation(len(rows))]
-    training = rows[:LEARNT, :-1]
+    training = rows[:TRAINING_ROWS, :-1]
     rows[:, :-1] -= training.mean(axis=0)
     rows[:, :-1] /= np.sqrt(np.mean(training * training))
     rows.flags.writeable = False
-    return rows[:LEARNT], rows[LEARNT:]
+    return rows[:TRAINING_ROWS], rows[TRAINING_ROWS:]
 
 
 @problems.register("digits")
@@ -122,6 +122,7 @@ def digits_cnn(
     `options`; the default batch size is 16.
     """
     rows, held_out = digits_rows()
+    # whole: validate an integer option against its minimum
     model = convolutions(8, whole("filters", filters, 1), CLASSES)
     lam = number("lam", lam)
     return Network("digits_cnn", workers, seed, rows, held_out, model, lam, **options)

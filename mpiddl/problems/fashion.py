@@ -13,7 +13,7 @@ Format  gzip; big-endian int32: 2048 + number of axes, then the length of each; 
 `fashion_mlp` is a 784 - 32 - 10 tanh network: d = 25,450 in four layers, nearly all in the first.
 The only known constant is zeta2, for replicated data.
 
-Notation zeta2 heterogeneity
+Notation  zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 """
 
 from __future__ import annotations
@@ -68,12 +68,12 @@ def _rows(folder: str, part: str, images: int) -> Array:
     return rows
 
 
-def _read(path: str, shape: tuple[int, ...], most: int) -> Array:
-    """Return the first entries of a file, uint8 (at most `most`, *shape)."""
+def _read(path: str, shape: tuple[int, ...], limit: int) -> Array:
+    """Return the first entries of a file, uint8 (at most `limit`, *shape)."""
     try:
         with gzip.open(path) as file:
             magic, count, *found = np.frombuffer(file.read(8 + 4 * len(shape)), ">i4").tolist()
-            count = min(count, most)
+            count = min(count, limit)
             entries = np.frombuffer(file.read(count * prod(shape)), np.uint8)
         if magic != 2049 + len(shape) or tuple(found) != shape:
             raise ValueError(f"expected entries of {shape} bytes, found {tuple(found)}")
@@ -101,6 +101,7 @@ def fashion_cnn(
     the first convolution and the penalty (lam/2) |x|^2. See `Network` for `options`; the default
     batch size is 16.
     """
+    # whole: validate an integer option against its minimum
     model, lam = convolutions(SIDE, whole("filters", filters, 1), CLASSES), number("lam", lam)
     rows, held_out = fashion_rows(whole("images", images, 1))
     return Network("fashion_cnn", workers, seed, rows, held_out, model, lam, **options)

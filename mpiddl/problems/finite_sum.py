@@ -7,9 +7,14 @@
 See sampling.py for the batches and the data fractions w_i, and base.py for the shifts s_i. In every
 case, (1/n) sum f_i = f.
 
-Notation row k `_rows[k]`, its label last | n w_i `_shards.weights[i]` | n w_i/b `Batch.scale` |
-        sigma2 gradient variance | zeta2 heterogeneity
-Exact   over V_i, the rows of shard i, from the bounds that a subclass provides:
+Notation
+        row k: `_rows[k]`, its label last
+        n w_i: `_shards.weights[i]`
+        n w_i/b: `Batch.scale`
+        sigma2: gradient variance
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+Known exactly
+        over V_i, the rows of shard i, from the bounds that a subclass provides:
   L      = max_i n w_i `_curvature`(V_i) + the penalty's
   sigma2 = max_i (n w_i)^2/b `_variance_bound`(V_i), for all x; `noise2(x)` has the noise at a point
   zeta2  = the option `zeta2` for replicated data, else unknown; see `heterogeneity2(x)` at a point
@@ -105,10 +110,11 @@ class FiniteSum(Sampled):
 
     def gradient(self, x: Array, batch: Batch, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,), yielding the events of `Problem.gradient`."""
+        # _resident: the array on the device of x
         rows = self._resident(self._rows, x).take(namespace(x).asarray(batch.rows), axis=0)
-        return self._announced(rows, batch, x, out)
+        return self._gradient_events(rows, batch, x, out)
 
-    def _announced(
+    def _gradient_events(
         self, v: Array, batch: Batch, x: Array, out: Array
     ) -> Iterator[tuple[Event, int]]:
         """Like `gradient`, given the rows `v` of `batch`; computes all layers at once."""
@@ -118,7 +124,7 @@ class FiniteSum(Sampled):
         # READY: a layer's gradient is final
         yield from ((READY, layer) for layer in reversed(layers))
 
-    @QUIET
+    @QUIET  # no NumPy warnings for overflow or NaN
     def _differentiate(self, v: Array, batch: Batch, x: Array, out: Array) -> None:
         self._slope(v, x, batch.scale, out)
         out += self._penalty.slope(x)
@@ -131,7 +137,7 @@ class FiniteSum(Sampled):
         square = float(x @ x)
         if not isfinite(square):
             return square
-        return self._value(self._wide, x) + self._penalty.value(x)
+        return self._value(self._wide, x) + self._penalty.value(x)  # _wide: all rows in float64
 
     @QUIET
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
@@ -141,12 +147,12 @@ class FiniteSum(Sampled):
         if worker is not None:
             batch = self._whole_shard(worker)
             v = v[batch.rows]
-        return self._gathered(v, batch, x)
+        return self._complete_gradient(v, batch, x)
 
-    def _gathered(self, v: Array, batch: Batch, x: Array) -> Array:
-        """Run `_announced` to completion and return the gradient."""
+    def _complete_gradient(self, v: Array, batch: Batch, x: Array) -> Array:
+        """Run `_gradient_events` to completion and return the gradient."""
         out = np.empty(self.layout.size)
-        for _ in self._announced(v, batch, x, out):
+        for _ in self._gradient_events(v, batch, x, out):
             pass
         return out
 
@@ -156,6 +162,7 @@ class FiniteSum(Sampled):
         x, total = np.asarray(x, dtype=np.float64), 0.0
         workers = self._shards.distinct if worker is None else (worker,)
         for weight, v in map(self._shard, workers):
+            # _sampled: (n w_i)^2/b, or 0 for full batches
             total += self._sampled(weight) * self._variance(v, x)
         return total / len(workers)
 

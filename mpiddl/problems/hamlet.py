@@ -22,7 +22,7 @@ The models are built from parts/ and use tied embeddings:
 
 The only known constant is zeta2, for replicated data.
 
-Notation zeta2 heterogeneity
+Notation  zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 """
 
 from __future__ import annotations
@@ -56,39 +56,40 @@ __all__ = [
 ]
 
 CHARACTERS = 65  # alphabet size, and the index of the mask token
-COVERED, SIGN, ANY = 0.15, 0.8, 0.1
+MASKED_FRACTION, P_MASK_TOKEN, P_RANDOM_TOKEN = 0.15, 0.8, 0.1
 
 
 @cache
-def _parts() -> tuple[Array, Array]:
+def _split_text() -> tuple[Array, Array]:
     """Return the training text and the test text."""
     numbers, _ = text("hamlet")
     cut = len(numbers) * 9 // 10
     return numbers[:cut], numbers[cut:]
 
 
-def _pieces(length: int, more: int, texts: int) -> tuple[Array, Array]:
-    """Return `texts` training and `texts` / 4 test sequences of `length` + `more` characters.
+def _sequences(length: int, extra: int, texts: int) -> tuple[Array, Array]:
+    """Return `texts` training and `texts` / 4 test sequences of `length` + `extra` characters.
 
     Raises
     ------
     ConfigurationError
         If `length` or `texts` is out of range.
     """
-    size, found = whole("length", length, 1) + more, []
-    for part, count in zip(_parts(), (whole("texts", texts, 1), -(-texts // 4)), strict=True):
+    # whole: validate an integer option against its minimum
+    size, found = whole("length", length, 1) + extra, []
+    for part, count in zip(_split_text(), (whole("texts", texts, 1), -(-texts // 4)), strict=True):
         if size > len(part):
             raise ConfigurationError(
-                f"length = {length}: must be at most {len(part) - more} to fit in the text"
+                f"length = {length}: must be at most {len(part) - extra} to fit in the text"
             )
-        begins = np.linspace(0, len(part) - size, count).astype(np.intp)
-        found.append(part[begins[:, None] + np.arange(size)].astype(np.float64))
+        starts = np.linspace(0, len(part) - size, count).astype(np.intp)
+        found.append(part[starts[:, None] + np.arange(size)].astype(np.float64))
     return found[0], found[1]
 
 
 def continued(length: int, texts: int) -> tuple[Array, Array]:
     """Return next-character training rows (texts, 2 length) and test rows; float64."""
-    training, held_out = _pieces(length, 1, texts)
+    training, held_out = _sequences(length, 1, texts)
     return (
         np.column_stack((training[:, :-1], training[:, 1:])),
         np.column_stack((held_out[:, :-1], held_out[:, 1:])),
@@ -97,24 +98,28 @@ def continued(length: int, texts: int) -> tuple[Array, Array]:
 
 def covered_places(length: int) -> int:
     """Return the number of masked positions: 15 % of `length`, at least one."""
-    return max(1, round(COVERED * length))
+    return max(1, round(MASKED_FRACTION * length))
 
 
 def covered(length: int, texts: int) -> tuple[Array, Array]:
     """Return masked training rows (texts, length + 2 masked positions) and test rows; float64."""
-    training, held_out = _pieces(length, 0, texts)
-    return _cover(training, 0), _cover(held_out, 1)
+    training, held_out = _sequences(length, 0, texts)
+    return _mask(training, 0), _mask(held_out, 1)
 
 
-def _cover(pieces: Array, key: int) -> Array:
-    """Return the masked `pieces`, the masked positions and the original characters."""
-    random, (count, length) = stream(0, Purpose.PROBLEM, key), pieces.shape
+def _mask(sequences: Array, key: int) -> Array:
+    """Return the masked `sequences`, the masked positions and the original characters."""
+    random, (count, length) = stream(0, Purpose.PROBLEM, key), sequences.shape
     positions = random.permuted(np.tile(np.arange(length), (count, 1)), axis=1)
     positions = positions[:, : covered_places(length)]
-    original = np.take_along_axis(pieces, positions, axis=1)
+    original = np.take_along_axis(sequences, positions, axis=1)
     draws, others = random.random(original.shape), random.integers(CHARACTERS, size=original.shape)
-    shown = np.where(draws < SIGN, CHARACTERS, np.where(draws < SIGN + ANY, others, original))
-    masked = pieces.copy()
+    shown = np.where(
+        draws < P_MASK_TOKEN,
+        CHARACTERS,
+        np.where(draws < P_MASK_TOKEN + P_RANDOM_TOKEN, others, original),
+    )
+    masked = sequences.copy()
     np.put_along_axis(masked, positions, shown, axis=1)
     return np.column_stack((masked, positions, original))
 

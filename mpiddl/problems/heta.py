@@ -6,9 +6,15 @@
     bez    A_i = 2 a_i a_i' + I/2, b_i = 0, x0 = (1, 1, 1); a_1 = (-3, 2, 2) and its rotations;
            three workers only
 
-Notation A_i `matrices` (n, d, d) | b_i `centres` (n, d) | noise and shifts s_i: synthetic.py |
-        gam step size | sigma2 gradient variance | zeta2 heterogeneity
-Exact   L and mu over all f_i by eigenvalues (bez: 69/2 and 1/2; f itself 103/6 and 7/6);
+Notation
+        A_i: `matrices` (n, d, d)
+        b_i: `centres` (n, d)
+        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
+        gam: step size
+        sigma2: gradient variance
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+Known exactly
+        L and mu over all f_i by eigenvalues (bez: 69/2 and 1/2; f itself 103/6 and 7/6);
         x* = (sum A_i)^-1 sum A_i b_i. heterogeneity2 grows with |x|: zeta2 is unknown for n > 1
 Use     heta: H local steps of gradient descent converge to the x with sum M_i x = sum M_i b_i,
         M_i = I - (I - gam A_i)^H, which is not x*.
@@ -37,7 +43,7 @@ from mpiddl.problems.synthetic import Synthetic
 __all__ = ["Quadratics", "bez", "heta"]
 
 
-class Pull(NamedTuple):
+class NoiseBatch(NamedTuple):
     """The batch of one stochastic gradient: noise plus shift (d,), and the worker."""
 
     extra: Array
@@ -90,18 +96,19 @@ class Quadratics(Synthetic):
 
     def batch(self, worker: int, step: int) -> Any:
         """Return the noise plus shift for this worker and step, and the worker."""
-        return Pull(super().batch(worker, step), worker)
+        return NoiseBatch(super().batch(worker, step), worker)
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,): one product gives all layers."""
         layers = range(len(self._spans))
         yield from ((NEED, layer) for layer in layers)  # NEED: a layer of x is about to be read
-        self._pull(x, batch, out)
+        self._worker_gradient(x, batch, out)
         # READY: a layer's gradient is final
         yield from ((READY, layer) for layer in reversed(layers))
 
-    @QUIET
-    def _pull(self, x: Array, batch: Pull, out: Array) -> None:
+    @QUIET  # no NumPy warnings for overflow or NaN
+    def _worker_gradient(self, x: Array, batch: NoiseBatch, out: Array) -> None:
+        # _resident: the array on the device of x
         xp, centre = namespace(x), self._resident(self._centres, x)[batch.worker]
         xp.matmul(self._resident(self._matrices, x)[batch.worker], x - centre, out=out)
         out += xp.asarray(batch.extra)
@@ -133,6 +140,7 @@ def heta(
     `options` as in `Synthetic`.
     """
     a = np.array(spectrum_of(spectrum, above=True))
+    # whole: validate an integer option against its minimum
     n, d = whole("workers", workers, 1), len(a)
     require_at_most(n, MAX_WORKERS, "workers")
     matrices, centres = np.empty((n, d, d)), np.empty((n, d))

@@ -4,9 +4,16 @@
 
     f(x) = sum_j h(x_j)      h(t) = L t^2/2 for |t| <= c,  L c |t| - L c^2/2 beyond
 
-Notation L `_scale` | c `_width` | noise and shifts s_i: synthetic.py | gam step size |
-        sigma2 gradient variance | zeta2 heterogeneity
-Exact   L, mu = 0 (convex); |f_j'| <= L c; the unique minimum is f(0) = 0
+Notation
+        L: `_scale`
+        c: `_width`
+        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
+        gam: step size
+        sigma2: gradient variance
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+        `_value`, `_slope`: the loss and its gradient
+Known exactly
+        L, mu = 0 (convex); |f_j'| <= L c; the unique minimum is f(0) = 0
 Why     gradient descent with step gam from |x0| = R attains f(x_T) - f* = L R^2/(4 T gam L + 2) if
         c = R/sqrt(d)/(2 T gam L + 1), in exact arithmetic (theorem gd-convex). One coordinate is
         the known extremal function; with equal entries of x0 the sum of d of them is one too.
@@ -17,8 +24,12 @@ Source  Drori & Teboulle, "Performance of first-order methods for smooth convex 
     f(x) = sum_j a_j c^2 (sqrt(1 + (x_j/c)^2) - 1)      f_j' = a_j x_j/sqrt(1 + (x_j/c)^2)
     f_j'' = a_j/(1 + (x_j/c)^2)^(3/2)                   in (0, a_j]: a_j at 0
 
-Notation a `_spectrum` (d,) | c `_width` | noise and shifts s_i: synthetic.py
-Exact   L = max a, mu = 0 (convex, asymptotically linear); the unique minimum is f(0) = 0
+Notation
+        a: `_spectrum` (d,)
+        c: `_width`
+        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
+Known exactly
+        L = max a, mu = 0 (convex, asymptotically linear); the unique minimum is f(0) = 0
         G2 = sum_j (a_j c)^2 + sigma2 + zeta2 bounds (1/n) sum E|g_i|^2 everywhere, and is tight
         as |x| grows: the shifts sum to zero, so there is no cross term
 Use     local-sgd-convex-iid: in the linear region, local models drift apart as fast as that theorem
@@ -76,7 +87,7 @@ class Huber(Synthetic):
         **options: Any,
     ) -> None:
         self._scale, self._width = number("L", L, above=True), number("c", c, above=True)
-        d = whole("d", d, 1)
+        d = whole("d", d, 1)  # whole: validate an integer option against its minimum
         super().__init__("huber", workers, seed, d=d, curvature=(self._scale, 0.0), **options)
         self.optimum = np.zeros(d)
 
@@ -134,4 +145,4 @@ class PseudoHuber(Synthetic):
         xp.divide(x, self._width, out=out)
         xp.hypot(out, 1.0, out=out)
         xp.divide(x, out, out=out)
-        out *= self._resident(self._spectrum, x)[span]
+        out *= self._resident(self._spectrum, x)[span]  # _resident: the array on the device of x

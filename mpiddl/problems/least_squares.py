@@ -7,9 +7,18 @@ y_k = a_k.1 + z_k with normal z, so the spectrum of A'A/m is approximately s. Se
 real data and finite_sum.py for sampling and sharding. The theorem bsp-sc-sampling applies with
 batch = 1, Lmax = `sample_smoothness` and sigma*^2 = noise2(x*).
 
-Notation sigma2 gradient variance | zeta2 heterogeneity | Lmax per-sample smoothness |
-        row k of `_rows` is (a_k, y_k), k-th row of A (m, d) | over A_i, the rows of shard i:
-Exact   L = max_i n w_i maxeig(A_i'A_i/m_i); mu = min_i n w_i mineig(A_i'A_i/m_i), or 0 if a shard
+Notation
+        sigma2: gradient variance
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+        Lmax: per-sample smoothness
+        (a_k, y_k): row k of `_rows`
+        A: the matrix (m, d) of all a_k
+        A_i: the m_i rows of worker i's shard
+        n w_i: the weight of that shard
+        `_value`, `_slope`: the loss and its gradient
+        `v`: some rows of the data
+Known exactly
+        L = max_i n w_i maxeig(A_i'A_i/m_i); mu = min_i n w_i mineig(A_i'A_i/m_i), or 0 if a shard
         is empty or numerically singular
         optimum and f_star by a linear solve; None if the minimiser is not unique
 Unknown sigma2: the variance is unbounded; `noise2(x)` evaluates it at a point
@@ -84,14 +93,14 @@ class LeastSquares(FiniteSum):
         least = np.inf
         for weight, v in map(self._shard, self._shards.distinct):
             spectrum = self._spectrum(v)
-            visible = spectrum[0] > 1e-12 * spectrum[-1]
-            least = min(least, weight * float(spectrum[0]) if visible else 0.0)
+            nonsingular = spectrum[0] > 1e-12 * spectrum[-1]
+            least = min(least, weight * float(spectrum[0]) if nonsingular else 0.0)
         return least
 
     @property
     def sample_smoothness(self) -> float:
         """Lmax = max_k |a_k|^2, smoothness of the loss of every single row."""
-        return float(np.max(np.sum(self._wide[:, :-1] ** 2, axis=1)))
+        return float(np.max(np.sum(self._wide[:, :-1] ** 2, axis=1)))  # _wide: all rows in float64
 
     @cached_property
     def optimum(self) -> Array | None:
@@ -111,6 +120,7 @@ def least_squares(
     `samples` rows whose A'A/m has about the `spectrum`; `options` as in `LeastSquares`.
     """
     s = np.array(spectrum_of(spectrum))
+    # whole: validate an integer option against its minimum
     draws = stream(0, Purpose.PROBLEM).standard_normal((whole("samples", samples, 1), len(s) + 1))
     draws[:, :-1] *= np.sqrt(s)
     draws[:, -1] += draws[:, :-1].sum(axis=1)

@@ -13,9 +13,18 @@ maxeig(V'V)/(4 m). Since q_k = 1/2 + c_k with |c_k| <= 1/2, Minkowski's inequali
 variance of -q v over the rows by (s + r)^2/4, where s^2 is the variance and r^2 the mean square of
 v.
 
-Notation v_k `_rows[k]` | V `v` (m, d) | V_i the rows of shard i | x `x` (d,) | lam `_penalty.lam` |
-        sigma2 gradient variance | zeta2 heterogeneity
-Exact   L = max_i n w_i maxeig(V_i'V_i)/(4 m_i) + lam, for every f_i; mu = lam
+Notation
+        v_k: `_rows[k]`
+        V: `v` (m, d)
+        V_i: the rows of shard i
+        x: the model, of d parameters
+        lam: `_penalty.lam`
+        sigma2: gradient variance
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+        n w_i, m_i, b: the weight and size of worker i's shard, and the batch size
+        `_value`, `_slope`: the loss and its gradient
+Known exactly
+        L = max_i n w_i maxeig(V_i'V_i)/(4 m_i) + lam, for every f_i; mu = lam
         sigma2 = max_i (n w_i)^2/b variance_bound(V_i), for all x; f_star by Newton's method
 
 `breast_cancer` classifies 569 breast masses from 30 features of their cell nuclei; d = 31 with the
@@ -87,7 +96,7 @@ def loss_hessian(v: Array, x: Array) -> Array:
 
 def variance(v: Array, x: Array) -> float:
     """Return the variance of -q_k v_k for uniform k, summed over coordinates."""
-    return _around_mean(refusals(v @ x)[:, np.newaxis] * v)
+    return _row_variance(refusals(v @ x)[:, np.newaxis] * v)
 
 
 def curvature_bound(v: Array) -> float:
@@ -97,14 +106,14 @@ def curvature_bound(v: Array) -> float:
 
 def variance_bound(v: Array) -> float:
     """Return an upper bound on `variance` for all x."""
-    return (sqrt(_around_mean(v)) + sqrt(_mean_square(v))) ** 2 / 4
+    return (sqrt(_row_variance(v)) + sqrt(_mean_square(v))) ** 2 / 4
 
 
 def _mean_square(rows: Array) -> float:
     return float(np.vdot(rows, rows)) / max(len(rows), 1)
 
 
-def _around_mean(rows: Array) -> float:
+def _row_variance(rows: Array) -> float:
     return _mean_square(rows - rows.sum(axis=0) / max(len(rows), 1))
 
 
@@ -184,7 +193,7 @@ class Logistic(FiniteSum):
 
     def accuracy(self, x: Array) -> float:
         """Return the training accuracy of the prediction sign((a_k, 1).x); 0 counts as -1."""
-        y = self._wide[:, -1]
+        y = self._wide[:, -1]  # _wide: all rows in float64
         products = y * (self._wide @ np.asarray(x, dtype=np.float64))
         return float(np.mean((products > 0) == (y > 0)))
 
@@ -235,6 +244,6 @@ def logistic_nonconvex(workers: int, seed: int, *, alpha: float = 0.1, **options
 
     Its weight is `alpha` > 0; `options` as in `Logistic`, 16 rows per gradient by default.
     """
-    penalty = Valleys(number("alpha", alpha, above=True))
+    penalty = Valleys(number("alpha", alpha, above=True))  # the nonconvex penalty
     options = {"name": "logistic_nonconvex", **options}
     return Logistic.from_arrays(*load("breast_cancer"), workers, seed, penalty=penalty, **options)

@@ -11,8 +11,15 @@ on the host.
 A row may have several labels, such as the next character at each position of a sequence. l_k is
 then the mean over its labels.
 
-Notation a, y the input and label columns of a row | z logits, one vector per label | e dl/dz
-Exact   the gradient variance, computed from the per-sample gradients of all rows
+Notation
+        a, y: the input and label columns of a row
+        z: logits, one vector per label
+        e: dl/dz
+        `w`, `g`: parameter arrays and their gradients
+        `batch.shift`: a per-worker constant in the gradient, which adds heterogeneity
+        `v`: some rows of the data
+Known exactly
+        the gradient variance, computed from the per-sample gradients of all rows
 """
 
 from __future__ import annotations
@@ -105,7 +112,7 @@ class Network(FiniteSum):
         """Return x0 (d,); each layer is initialized from its own random stream."""
         x = np.zeros(self.layout.size)
         streams = (stream(self.seed, Purpose.START, k) for k in count())
-        self._model.begin(self._arrays(x), streams)
+        self._model.begin(self._arrays(x), streams)  # begin: initialize the parameters
         return x.astype(self.dtype)
 
     def _arrays(self, x: Array) -> list[Array]:
@@ -113,27 +120,29 @@ class Network(FiniteSum):
         pairs = zip(self._spans, self.layout.shapes, strict=True)
         return [x[span].reshape(shape) for span, shape in pairs]
 
-    def _parted(self, v: Array) -> tuple[Array, Array]:
+    def _split_labels(self, v: Array) -> tuple[Array, Array]:
         """Split rows into inputs and flattened class labels."""
         return v[:, : -self._labels], v[:, -self._labels :].astype(np.intp).reshape(-1)
 
     def _outputs(self, v: Array, x: Array) -> tuple[Array, Array]:
         """Return the outputs (k, C) for the rows `v`, and their classes (k,)."""
-        (a, y), w = self._parted(v), self._arrays(x)
+        (a, y), w = self._split_labels(v), self._arrays(x)
         pieces = (a[k : k + PIECE] for k in range(0, max(len(a), 1), PIECE))
-        # ahead: the forward pass
+        # ahead: the forward pass; finished: run it to the end, ignoring its events
         z = np.concatenate([finished(self._model.ahead(w, piece))[0] for piece in pieces])
         return z.reshape(len(y), z.shape[-1]), y
 
-    def _passes(self, v: Array, scale: float, w: list[Array], g: list[Array]) -> Steps[None]:
+    def _forward_backward(
+        self, v: Array, scale: float, w: list[Array], g: list[Array]
+    ) -> Steps[None]:
         """Run forward and backward; write `scale` times the summed row gradients into `g`."""
-        a, y = self._parted(v)
+        a, y = self._split_labels(v)
         z, kept = yield from self._model.ahead(w, a)
         e = cross_entropy_slope(z.reshape(len(y), z.shape[-1]), y)
         e *= scale / self._labels
         yield from self._model.behind(w, kept, e.reshape(z.shape), g)  # behind: the backward pass
 
-    def _announced(
+    def _gradient_events(
         self, v: Array, batch: Batch, x: Array, out: Array
     ) -> Iterator[tuple[Event, int]]:
         steps, quiet = self._steps(v, batch, x, out), copy_context()
@@ -144,7 +153,9 @@ class Network(FiniteSum):
     def _steps(self, v: Array, batch: Batch, x: Array, out: Array) -> Iterator[tuple[Event, int]]:
         """Backpropagate and add the penalty and shift, without suppressing NumPy warnings."""
         penalised = self._penalty.L > 0
-        for event, layer in self._passes(v, batch.scale, self._arrays(x), self._arrays(out)):
+        for event, layer in self._forward_backward(
+            v, batch.scale, self._arrays(x), self._arrays(out)
+        ):
             if event is READY and (penalised or batch.shift):  # READY: a layer's gradient is final
                 g = out[self._spans[layer]]
                 if penalised:
@@ -152,11 +163,11 @@ class Network(FiniteSum):
                 g += batch.shift
             yield event, layer
 
-    def _gathered(self, v: Array, batch: Batch, x: Array) -> Array:
-        out = super()._gathered(v[:PIECE], batch, x)
+    def _complete_gradient(self, v: Array, batch: Batch, x: Array) -> Array:
+        out = super()._complete_gradient(v[:PIECE], batch, x)
         g, w = np.empty_like(out), self._arrays(x)
         for k in range(PIECE, len(v), PIECE):
-            finished(self._passes(v[k : k + PIECE], batch.scale, w, self._arrays(g)))
+            finished(self._forward_backward(v[k : k + PIECE], batch.scale, w, self._arrays(g)))
             out += g
         return out
 
@@ -166,12 +177,12 @@ class Network(FiniteSum):
     def _variance(self, v: Array, x: Array) -> float:
         w, g, mean, squares = self._arrays(x), np.empty_like(x), np.zeros_like(x), 0.0
         for k in range(len(v)):
-            finished(self._passes(v[k : k + 1], 1.0, w, self._arrays(g)))
+            finished(self._forward_backward(v[k : k + 1], 1.0, w, self._arrays(g)))
             squares += float(g @ g) / len(v)
             mean += g / len(v)
         return max(squares - float(mean @ mean), 0.0)
 
-    @QUIET
+    @QUIET  # no NumPy warnings for overflow or NaN
     def test_accuracy(self, x: Array) -> float:
         """Return the top-1 accuracy on the held-out labels."""
         z, y = self._outputs(self._held_out, np.asarray(x, dtype=np.float64))

@@ -3,9 +3,14 @@
     f(x) = sum_j (L/2) x_j^2/(1 + x_j^2)       f_j' = L x_j/(1 + x_j^2)^2
     f_j'' = L (1 - 3 x_j^2)/(1 + x_j^2)^3      in [-L/4, L]: L at 0, -L/4 at 1
 
-Notation L `_scale` | noise and shifts s_i: synthetic.py | sigma2 gradient variance |
-        zeta2 heterogeneity
-Exact   smooth with L, not convex (mu unknown), unique minimum f(0) = 0, |f_j'| <= 0.3248 L.
+Notation
+        L: `_scale`
+        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
+        sigma2: gradient variance
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+        `_value`, `_slope`: the loss and its gradient
+Known exactly
+        smooth with L, not convex (mu unknown), unique minimum f(0) = 0, |f_j'| <= 0.3248 L.
 """
 
 from __future__ import annotations
@@ -66,7 +71,7 @@ class NonConvex(Synthetic):
         self, workers: int, seed: int, *, d: int = 10, L: float = 1.0, **options: Any
     ) -> None:
         self._scale = number("L", L, above=True)
-        d = whole("d", d, 1)
+        d = whole("d", d, 1)  # whole: validate an integer option against its minimum
         super().__init__("nc", workers, seed, d=d, curvature=(self._scale, None), **options)
         self.optimum = np.zeros(d)
 

@@ -4,8 +4,12 @@
     spec   f(x) = 1/2 sum_j a_j x_j^2       L = max a, mu = min a
     het    the same with zeta2 = 1: f_i = f + <s_i, x>, minimised at -s_i/a
 
-Notation a `_spectrum` (d,) | noise and shifts s_i: synthetic.py | sigma2 gradient variance |
-        zeta2 heterogeneity
+Notation
+        a: `_spectrum` (d,)
+        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
+        sigma2: gradient variance
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+        `_value`, `_slope`: the loss and its gradient
 Why     under a fixed step size the mean and the covariance of a linear method follow linear
         recursions, so that the expected error is known exactly.
 """
@@ -74,6 +78,7 @@ class Quadratic(Synthetic):
         return 0.5 * float(self._spectrum @ (x * x))
 
     def _slope(self, x: Array, out: Array, span: slice) -> None:
+        # _resident: the array on the device of x
         namespace(x).multiply(self._resident(self._spectrum, x)[span], x, out=out)
 
 
@@ -83,6 +88,7 @@ def iso(workers: int, seed: int, *, d: int = 10, L: float = 1.0, **options: Any)
 
     f(x) = (L/2) |x|^2 over `d` parameters, L > 0; `options` as in `Synthetic`.
     """
+    # whole: validate an integer option against its minimum
     spectrum = (number("L", L, above=True),) * whole("d", d, 1)
     return Quadratic("iso", workers, seed, spectrum, **options)
 

@@ -10,7 +10,9 @@ With replicated data or equal shards, the mean of n gradients of b rows each equ
 over those n b rows, so the effective batch size is n b. With full batches (`batch=None`), the mean
 is grad f even for unequal shards.
 
-Notation zeta2 heterogeneity
+Notation
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+        n w_i: the weight of worker i's shard; 1 for replicated data or equal shards
 """
 
 from __future__ import annotations
@@ -85,6 +87,7 @@ class Sampled(Base):
     ) -> None:
         super().__init__(name, workers, seed, layout, dtype, zeta2)
         self._rows = rows.astype(self.dtype, order="C", copy=False)
+        # whole: validate an integer option against its minimum
         self._batch = None if batch is None else whole("batch", batch, 1)
         if sharding == "disjoint":
             labels = rows[:, -1] if sort else None

@@ -47,6 +47,7 @@ class Shards:
 
 def replicated(samples: int, workers: int) -> Shards:
     """Return all `samples` rows for each of `workers`; ConfigurationError below 1."""
+    # whole: validate an integer option against its minimum
     rows = np.arange(whole("samples", samples, 1))
     workers = whole("workers", workers, 1)
     return Shards((rows,) * workers, (1.0,) * workers, shared=True)

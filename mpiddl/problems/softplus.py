@@ -3,9 +3,16 @@
     f(x) = sum_j log(1 + exp(a x_j))/a - c x_j + mu x_j^2/2      f_j' = q(a x_j) - c + mu x_j
     f_j'' = a q (1 - q) + mu in (mu, a/4 + mu]                   q(z) = 1/(1 + exp(-z))
 
-Notation a `_steepness` | c `_tilt` | mu `_mu` | noise and shifts s_i: synthetic.py |
-        sigma2 gradient variance | zeta2 heterogeneity
-Exact   L = a/4 + mu, attained at 0; mu, approached as |x| grows; x* (equal entries) by Newton
+Notation
+        a: `_steepness`
+        c: `_tilt`
+        mu: `_mu`
+        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
+        sigma2: gradient variance
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+        `_value`, `_slope`: the loss and its gradient
+Known exactly
+        L = a/4 + mu, attained at 0; mu, approached as |x| grows; x* (equal entries) by Newton
 Why     f' is nonlinear, so noise biases the mean iterate. The number of local steps therefore
         affects the loss even with homogeneous workers (local-sgd-convex-iid, local-sgd-sc-iid).
 """
@@ -64,16 +71,17 @@ class Softplus(Synthetic):
         self._steepness, self._mu = number("a", a, above=True), number("mu", mu, above=True)
         self._tilt = number("c", c, -np.inf)
         curvature = (self._steepness / 4 + self._mu, self._mu)
-        d = whole("d", d, 1)
+        d = whole("d", d, 1)  # whole: validate an integer option against its minimum
         super().__init__("softplus", workers, seed, d=d, curvature=curvature, **options)
-        minimiser = newton(self._derivative, self._second, np.zeros(1))
+        minimiser = newton(self._derivative, self._hessian, np.zeros(1))
         self.optimum = np.full(d, minimiser[0])
         self.constants = replace(self.constants, f_star=self.loss(self.optimum))
 
     def _derivative(self, x: Array) -> Array:
+        # refusals(z) = 1/(1 + exp(z)) = q(-z)
         return refusals(-self._steepness * x) - self._tilt + self._mu * x
 
-    def _second(self, x: Array) -> Array:
+    def _hessian(self, x: Array) -> Array:
         q = refusals(self._steepness * x)
         return np.diag(self._steepness * q * (1.0 - q) + self._mu)
 

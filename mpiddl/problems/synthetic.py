@@ -2,9 +2,13 @@
 
     f_i(x) = f(x) + <s_i, x>          g_i(x) = grad f(x) + s_i + N(0, sigma2/d I)
 
-Notation s_i `_shifts[i]`, all entries equal, see base.py | sigma2/d `_deviation` squared |
-        sigma2 gradient variance | zeta2 heterogeneity
-Exact   zeta2, at every x. The noise has E|.|^2 = sigma2 at every x and is independent over
+Notation
+        s_i: `_shifts[i]`, all entries equal, see base.py
+        sigma2/d: `_deviation` squared
+        sigma2: gradient variance
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+Known exactly
+        zeta2, at every x. The noise has E|.|^2 = sigma2 at every x and is independent over
         workers and steps.
 """
 
@@ -51,7 +55,7 @@ class Synthetic(Base):
     zeta2 : float
         (1/n) sum |s_i|^2, see `Base`.
     radius : float
-        l entries of x0 are equal.
+        The norm |x0|; all entries of x0 are equal.
     layers : int
         Number of nearly equal layers into which x is split, 1 to d.
 
@@ -77,6 +81,7 @@ class Synthetic(Base):
         layers: int = 1,
         dtype: Any = np.float64,
     ) -> None:
+        # whole: validate an integer option against its minimum
         layout = _pieces(d, whole("layers", layers, 1))
         super().__init__(name, workers, seed, layout, dtype, zeta2)
         self._sigma2 = number("sigma2", sigma2)
@@ -118,7 +123,7 @@ class Synthetic(Base):
             out[span] += batch[span]
             yield READY, layer  # READY: a layer's gradient is final
 
-    @QUIET
+    @QUIET  # no NumPy warnings for overflow or NaN
     def _differentiate(self, x: Array, out: Array, span: slice) -> None:
         self._slope(x, out, span)
 

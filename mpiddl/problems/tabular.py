@@ -3,8 +3,13 @@
     ridge     f(x) = (1/m) sum_k (a_k.x - y_k)^2/2 + (lam/2) |x|^2
     softmax   f(x) = (1/m) sum_k (log sum_c exp(z_c) - z_y) + (lam/2) |x|^2      z = (a_k, 1) X
 
-Notation  A_i: the m_i rows of shard i, for softmax with a column of ones | n w_i: its weight |
-        sigma2 gradient variance | zeta2 heterogeneity | Lmax per-sample smoothness
+Notation
+        A_i: the m_i rows of shard i, for softmax with a column of ones
+        n w_i: its weight
+        sigma2: gradient variance
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+        Lmax: per-sample smoothness
+        `v`: some rows of the data
 Ridge     L, mu  = those of `LeastSquares`, plus lam; sigma2 is unbounded
 Softmax   L      = max_i n w_i maxeig(A_i'A_i)/(2 m_i) + lam, because the Hessian in z is at most
                    1/2 (Bohning 1992); mu = lam
@@ -60,7 +65,7 @@ class RidgeRegression(LeastSquares):
     @cached_property
     def optimum(self) -> Array:
         """The minimiser x* of f, float64 (d,), read only."""
-        a, y = self._wide[:, :-1], self._wide[:, -1]
+        a, y = self._wide[:, :-1], self._wide[:, -1]  # _wide: all rows in float64
         x = np.linalg.solve(a.T @ a + len(a) * self._lam * np.eye(a.shape[1]), a.T @ y)
         x.flags.writeable = False
         return x
@@ -113,6 +118,7 @@ class SoftmaxRegression(Network):
         return float(np.linalg.eigvalsh(a.T @ a)[-1]) / (2 * max(len(v), 1))
 
     def _variance(self, v: Array, x: Array) -> float:
+        # _outputs: the logits and labels; e: the gradient of each row's loss in its logits
         a, e, m = self._design(v), cross_entropy_slope(*self._outputs(v, x)), max(len(v), 1)
         mean = a.T @ e / m
         squares = float((a * a).sum(axis=1) @ (e * e).sum(axis=1)) / m  # |a_k' e_k|^2

@@ -1,4 +1,8 @@
-"""Algorithms with quantized or sparsified messages."""
+"""Algorithms with quantized or sparsified messages.
+
+Variant strings read: synchronization / architecture / compression / schedule / optimizer.
+`ef+` adds error feedback, and `diff+` compresses the difference from a reference vector.
+"""
 
 from __future__ import annotations
 

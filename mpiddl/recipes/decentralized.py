@@ -1,4 +1,7 @@
-"""Decentralized algorithms: ranks communicate only with their neighbours in a graph."""
+"""Decentralized algorithms: ranks communicate only with their neighbours in a graph.
+
+Variant strings read: synchronization / architecture / compression / schedule / optimizer.
+"""
 
 from __future__ import annotations
 

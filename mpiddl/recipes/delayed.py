@@ -1,4 +1,7 @@
-"""Algorithms with delayed, partial or skipped all-reduces."""
+"""Algorithms with delayed, partial or skipped all-reduces.
+
+Variant strings read: synchronization / architecture / compression / schedule / optimizer.
+"""
 
 from __future__ import annotations
 

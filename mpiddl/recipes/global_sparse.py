@@ -1,4 +1,8 @@
-"""Global sparsification: the workers select the entries jointly."""
+"""Global sparsification: the workers select the entries jointly.
+
+Variant strings read: synchronization / architecture / compression / schedule / optimizer.
+`ef+` adds error feedback.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Algorithms with low-rank compression of each layer."""
+"""Algorithms with low-rank compression of each layer.
+
+Variant strings read: synchronization / architecture / compression / schedule / optimizer.
+`ef+` adds error feedback. In `A>B`, A takes the local steps and B applies their mean.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Parameter server algorithms: backup workers, asynchronous updates and elastic averaging."""
+"""Parameter server algorithms: backup workers, asynchronous updates and elastic averaging.
+
+Variant strings read: synchronization / architecture / compression / schedule / optimizer.
+"""
 
 from __future__ import annotations
 

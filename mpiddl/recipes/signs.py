@@ -1,4 +1,8 @@
-"""Sign-based and 1-bit algorithms."""
+"""Sign-based and 1-bit algorithms.
+
+Variant strings read: synchronization / architecture / compression / schedule / optimizer.
+The compressor `sign` also sends a scale; `signs` does not. `down=` compresses server replies.
+"""
 
 from __future__ import annotations
 

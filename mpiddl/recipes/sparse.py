@@ -1,4 +1,8 @@
-"""Algorithms that sparsify by thresholds, sampling or sketches."""
+"""Algorithms that sparsify by thresholds, sampling or sketches.
+
+Variant strings read: synchronization / architecture / compression / schedule / optimizer.
+`ef+` adds error feedback, and `A*B` encodes the values that A selects with B.
+"""
 
 from __future__ import annotations
 

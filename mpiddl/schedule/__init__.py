@@ -9,6 +9,9 @@
 | `partitioned:SIZE,..` | Partitioned | chunks of layers, earliest layers first                |
 | `planned:SECONDS,..`  | Planned     | merged or partitioned, by predicted step time          |
 
+A bucket is a slice of the flat model that is sent as a unit, and a plan is the list of buckets.
+A problem yields NEED before it reads a layer, and READY once that layer's gradient is final.
+
 A schedule is a pure function from a layout and an item size to a plan. Without compression, the
 plan affects only rounding, and not even that if the summation order is independent of position. For
 compressors that work per bucket, the plan is part of the algorithm.

@@ -6,7 +6,9 @@ Source  Sergeev & Del Balso, "Horovod: fast and easy distributed deep learning i
 Paper   for layer l = L .. 1, as the backward pass makes them ready:
             if l does not fit into the open bucket:  close it, open the next
             put l into the open bucket
-Notation l `layer` | bucket capacity `size`, as in 25MB
+Notation
+        l: `layer`
+        bucket capacity: `size`, as in 25MB
 Cost    one exchange per bucket and round: less latency than layerwise, and all buckets except that
         of the first layers overlap the backward pass
 Differs from the paper: the plan is computed once, from sizes alone. Horovod fuses whichever tensors

@@ -12,7 +12,12 @@ Idea    Dynamic programming. Messages are sent sequentially, last layers first. 
         Finishing earlier never delays later messages, so T_0 is optimal over all 2^(L-1) plans.
         Making each message as long as possible, from the first layer on, gives an optimal plan with
         the fewest messages
-Notation l layer | r_i `ready` | a `alpha` | b `beta` | m_ij bytes of layers i .. j-1, from `prefix`
+Notation
+        l: layer
+        r_i: `ready`
+        a: `alpha`
+        b: `beta`
+        m_ij: bytes of layers i .. j-1, from `prefix`
 Cost    from one message per layer (a = 0) to a single message (large a). Planning takes O(L):
         the term under the minimum falls with j while T_j > r_i and then rises, so only two j count
 Differs from the paper: the plan is optimal. The paper's greedy rule looks one layer ahead, and
@@ -55,7 +60,7 @@ def merge(
     prefix, starts = [0.0, *accumulate(map(float, nbytes))], list(map(float, ready))
     ends, best = [0.0] * (count + 1), [count] * count
 
-    def ending(first: int, stop: int) -> float:
+    def completion_time(first: int, stop: int) -> float:
         """Return the completion time of a message of the layers first .. stop - 1."""
         return max(ends[stop], starts[first]) + alpha + beta * (prefix[stop] - prefix[first])
 
@@ -65,12 +70,12 @@ def merge(
             sent -= 1
         shorter = max(sent - 1, first + 1)
         ends[first], best[first] = min(
-            (ending(first, sent), sent), (ending(first, shorter), shorter)
+            (completion_time(first, sent), sent), (completion_time(first, shorter), shorter)
         )
     found, first, deadline = [], 0, ends[0]
     while first < count:
         stop = best[first]
-        while stop < count and ending(first, stop + 1) <= deadline + ROUNDING * ends[0]:
+        while stop < count and completion_time(first, stop + 1) <= deadline + ROUNDING * ends[0]:
             stop += 1
         found.append(range(first, stop))
         deadline -= alpha + beta * (prefix[stop] - prefix[first])

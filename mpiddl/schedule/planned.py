@@ -5,9 +5,13 @@ Idea    A step is modelled from the start of a backward pass to the end of the n
         waits for its exchange. Merging pays the least latency, but all exchanges must complete
         before the forward pass. Chunks pay more, but later layers can arrive while earlier ones
         compute. The faster plan is chosen, or the merged one in a tie
-Credit  `AHEAD` chunks. A credit of one, as in P3, lets early layers start sooner and is slightly
+Credit  `CREDIT_CHUNKS`. One chunk, as in P3, lets early layers start sooner and is slightly
         faster if links never idle, but a rank then sends nothing while it processes received data
-Notation alpha, beta as in `Timed`; a forward pass takes half as long as a backward pass
+Notation
+        alpha, beta: seconds per exchange and per byte
+        credit: the limit on the bytes in flight
+        `seconds`: each layer's backward time; its forward pass takes half as long
+        `ready`: the time at which each layer's gradient is complete
 Cost    a few predictions of some milliseconds each, once before the run
 Quality if the given times are accurate, no slower than `whole`, `layerwise` or `fused`, whose plans
         `merged` also considers. A single message is chosen when it is best
@@ -31,7 +35,7 @@ from mpiddl.schedule.timed import Timed
 
 __all__ = ["Planned"]
 
-AHEAD = 4  # chunks in flight
+CREDIT_CHUNKS = 4  # chunks in flight
 HALVINGS = 7  # candidate chunk sizes range from the largest layer down to 1/128 of it
 
 
@@ -54,7 +58,7 @@ class Planned(Timed):
                 > MAX_BUCKETS
             ):
                 return
-            yield Partitioned(f"{size}B", f"{AHEAD * size}B").plan(layout, itemsize)
+            yield Partitioned(f"{size}B", f"{CREDIT_CHUNKS * size}B").plan(layout, itemsize)
 
     def step(self, plan: Plan, layout: Layout, itemsize: int) -> float:
         """Return the seconds from the start of a backward pass to the end of the next forward pass.
@@ -63,15 +67,15 @@ class Planned(Timed):
         first; a bucket whose predecessors are all complete needs no credit.
         """
         backward, ready = self.seconds(layout).tolist(), self.ready(layout).tolist()
-        coming = sorted(plan.buckets, key=lambda b: (-b.layers[0], b.index), reverse=True)
+        not_ready = sorted(plan.buckets, key=lambda b: (-b.layers[0], b.index), reverse=True)
         credit = inf if plan.credit is None else plan.credit
         done, oldest, waiting = set[int](), 0, list[int]()  # oldest: the first incomplete bucket
         in_flight = deque[tuple[float, int]]()  # (completion time, bucket)
-        free, completed = 0.0, [0.0] * len(backward)
-        while coming or in_flight:
-            if coming and not (in_flight and in_flight[0][0] < ready[coming[-1].layers[0]]):
-                now = ready[coming[-1].layers[0]]
-                heappush(waiting, coming.pop().index)
+        link_free_at, completed = 0.0, [0.0] * len(backward)
+        while not_ready or in_flight:
+            if not_ready and not (in_flight and in_flight[0][0] < ready[not_ready[-1].layers[0]]):
+                now = ready[not_ready[-1].layers[0]]
+                heappush(waiting, not_ready.pop().index)
             else:
                 now, index = in_flight.popleft()
                 done.add(index)
@@ -85,8 +89,8 @@ class Planned(Timed):
                 if nbytes > credit and waiting[0] != oldest:
                     break
                 credit -= nbytes
-                free = max(free, now) + self.alpha + self.beta * nbytes
-                in_flight.append((free, heappop(waiting)))
+                link_free_at = max(link_free_at, now) + self.alpha + self.beta * nbytes
+                in_flight.append((link_free_at, heappop(waiting)))
         end = 0.0
         for arrival, seconds in zip(completed, backward, strict=True):
             end = max(end, arrival) + seconds / 2
@@ -94,6 +98,8 @@ class Planned(Timed):
 
 
 @lru_cache(maxsize=8)
-def _best(how: Planned, layout: Layout, itemsize: int, _: tuple[float, ...]) -> Plan:
+def _best(schedule: Planned, layout: Layout, itemsize: int, _: tuple[float, ...]) -> Plan:
     """Return the best plan; the layer times are in the cache key because their file may change."""
-    return min(how.tried(layout, itemsize), key=lambda plan: how.step(plan, layout, itemsize))
+    return min(
+        schedule.tried(layout, itemsize), key=lambda plan: schedule.step(plan, layout, itemsize)
+    )

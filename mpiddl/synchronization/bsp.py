@@ -2,7 +2,7 @@
 
 Source  Valiant, "A bridging model for parallel computation", Communications of the ACM, 1990.
 Paper   superstep t:  compute;  communicate;  barrier
-Notation t `clock`
+Notation  t: `clock`, the index of the communication round
 Cost    one exchange per step
 """
 

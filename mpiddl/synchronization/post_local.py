@@ -3,7 +3,10 @@
 Source  Lin, Stich, Patel & Jaggi, "Don't use large mini-batches, use local SGD", ICLR 2020.
         arXiv:1808.07217
 Paper   t < T':  mini-batch SGD;   t >= T':  local SGD with H steps
-Notation H `period` | T' `after`
+Notation
+        H: `period`
+        T': `after`
+        `clock`: round index
 Cost    one exchange per step for T' steps, then one every H steps
 """
 

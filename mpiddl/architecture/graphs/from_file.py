@@ -63,26 +63,27 @@ def _matrix(graph: GraphFile, n: int) -> Matrix:
         remedy = "Start as many ranks as it has rows, or list edges as two ranks per line"
         raise file_error(graph.path, None, cause, remedy)
     if np.isin(w, (0, 1)).all() and np.array_equal(w, w.T):
-        return metropolis(links(w))
-    return _repaired(graph, w)
+        return metropolis(links(w))  # links: the adjacency matrix
+    return _rescale_if_rounded(graph, w)
 
 
 def _is_edge_list(graph: GraphFile, n: int) -> bool:
+    """Tell an edge list from a matrix; a 2 x 2 or 3 x 3 table could be either."""
     values = graph.values
     rows, width = values.shape
     if graph.kind is not None:
         return graph.kind == "edges"
     if width not in (2, 3) or rows != width:
         return width in (2, 3)
-    ends = values[:, :2]
-    if (ends != ends.round()).any():
+    endpoints = values[:, :2]
+    if (endpoints != endpoints.round()).any():
         return False
     if rows != n:
         return width == 2 or not np.isin(values, (0, 1)).all()
-    pairs = {frozenset(pair) for pair in ends.tolist()}
+    pairs = {frozenset(pair) for pair in endpoints.tolist()}
     nodes = set(range(n)), set(range(1, n + 1))
     complete = len(pairs) == n * (n - 1) // 2 and all(len(pair) == 2 for pair in pairs)
-    return complete and set(ends.flat) in nodes
+    return complete and set(endpoints.flat) in nodes
 
 
 def _edge(graph: GraphFile, row: int) -> str:
@@ -92,15 +93,17 @@ def _edge(graph: GraphFile, row: int) -> str:
 
 def _edge_rows(graph: GraphFile, n: int) -> dict[tuple[int, int], int]:
     """Return the row of each (sender, receiver); an undirected edge has both directions."""
-    ends = graph.values[:, :2]
-    first = int((ends == n).any() and not (ends == 0).any())
-    for row in np.flatnonzero(~np.isin(ends, np.arange(first, first + n)).all(axis=1)).tolist():
+    endpoints = graph.values[:, :2]
+    first = int((endpoints == n).any() and not (endpoints == 0).any())
+    for row in np.flatnonzero(
+        ~np.isin(endpoints, np.arange(first, first + n)).all(axis=1)
+    ).tolist():
         numbered = f"the {n} ranks are numbered {first} .. {first + n - 1}"
         cause = f"{_edge(graph, row)} is out of range: {numbered}"
         raise graph.error(row, cause, "Start one rank for each node, or correct the edge")
     if first:
         notify(graph.path, f"the nodes 1 .. {n} are read as ranks 0 .. {n - 1}")
-    pairs = [(i, j) for i, j in (ends - first).astype(int).tolist()]
+    pairs = [(i, j) for i, j in (endpoints - first).astype(int).tolist()]
     both_ways = not graph.directed and {(j, i) for i, j in pairs} == {*pairs}
     rows: dict[tuple[int, int], int] = {}
     for row, (i, j) in enumerate(pairs):
@@ -133,6 +136,7 @@ def _from_edges(graph: GraphFile, n: int) -> Matrix:
             remedy = "Remove it; self-weights are added automatically"
             raise graph.error(row, f"{_edge(graph, row)} is a self-loop", remedy)
         np.fill_diagonal(w, 0)
+        # shares: equal weights in each column
         return shares(w > 0) if graph.directed else metropolis(w > 0)
     if not graph.directed:
         for i, j in np.argwhere(np.abs(w - w.T) > ROUNDING).tolist():
@@ -142,7 +146,7 @@ def _from_edges(graph: GraphFile, n: int) -> Matrix:
     if others:
         notify(graph.path, "the edge weights are mixing weights; each rank keeps the remainder")
     w[others, others] = np.maximum(1 - w.sum(axis=0), 0)[others]
-    return _repaired(graph, w)
+    return _rescale_if_rounded(graph, w)
 
 
 def _rounding_errors(graph: GraphFile, w: Matrix) -> Matrix:
@@ -154,7 +158,7 @@ def _rounding_errors(graph: GraphFile, w: Matrix) -> Matrix:
     return np.where(w > 0, errors, 0.0)
 
 
-def _repaired(graph: GraphFile, w: Matrix) -> Matrix:
+def _rescale_if_rounded(graph: GraphFile, w: Matrix) -> Matrix:
     """Rescale W if only rounding keeps it from being stochastic. Other faults are left in it."""
     if graph.decimals < 1 or not ((w >= 0) & (w <= 1)).all():
         return w

@@ -1,6 +1,7 @@
 """Random graphs: directed, Erdos-Renyi and regular.
 
-Each graph is determined by n, its parameter and the seed.
+Each graph is determined by the number n of ranks, its parameter and the seed. W is its mixing
+matrix, lam the second largest singular value of W, and `linked` its adjacency matrix.
 
 `DirectedRandom` is a directed ring i -> i + 1, which ensures strong connectivity, plus every other
 directed edge with probability P. Out-degrees differ, so no locally chosen weights are doubly
@@ -74,7 +75,7 @@ class DirectedRandom(Described):
         linked = rng.random((n, n)) < self.chance
         linked[(np.arange(n) + 1) % n, np.arange(n)] = True
         np.fill_diagonal(linked, False)
-        return shares(linked)
+        return shares(linked)  # equal weights in each column
 
 
 ATTEMPTS = 50
@@ -176,18 +177,18 @@ class RandomRegular(Described):
                 f"degree < n, an even n * degree, and degree > 1 unless n = 2): use "
                 f"{' or '.join(f'random_regular:{degree}' for degree in nearest)}"
             )
-        return metropolis(_linked(n, self.degree, self.seed))
+        return metropolis(_connected_regular(n, self.degree, self.seed))
 
 
 @lru_cache(maxsize=16)  # called by every simulated rank
-def _linked(n: int, degree: int, seed: int) -> Array:
-    few = min(degree, n - 1 - degree)
+def _connected_regular(n: int, degree: int, seed: int) -> Array:
+    sampled_degree = min(degree, n - 1 - degree)
     for attempt in count():
         rng = stream(seed, Purpose.GRAPH, n, degree, attempt)
-        linked = _sample_regular(rng, n, few)
+        linked = _sample_regular(rng, n, sampled_degree)
         if linked is None:
             continue
-        if few < degree:
+        if sampled_degree < degree:
             linked = ~linked & ~np.eye(n, dtype=bool)
         if len(components(linked)) == 1:
             return linked
@@ -200,17 +201,17 @@ def _possible(n: int, degree: int) -> bool:
 
 def _sample_regular(rng: np.random.Generator, n: int, degree: int) -> Array | None:
     """Sample a regular adjacency matrix, bool (n, n); None if half-edges remain unpairable."""
-    linked, ends = np.zeros((n, n), bool), np.repeat(np.arange(n), degree)
-    while ends.size:
-        rng.shuffle(ends)
-        left: list[int] = []
-        for i, j in ends.reshape(-1, 2).tolist():
+    linked, half_edges = np.zeros((n, n), bool), np.repeat(np.arange(n), degree)
+    while half_edges.size:
+        rng.shuffle(half_edges)
+        unpaired: list[int] = []
+        for i, j in half_edges.reshape(-1, 2).tolist():
             if i == j or linked[i, j]:
-                left += i, j
+                unpaired += i, j
             else:
                 linked[i, j] = linked[j, i] = True
-        free = sorted(set(left))
-        if (linked[np.ix_(free, free)] | np.eye(len(free), dtype=bool)).all() and left:
+        free = sorted(set(unpaired))
+        if (linked[np.ix_(free, free)] | np.eye(len(free), dtype=bool)).all() and unpaired:
             return None
-        ends = np.array(left, dtype=int)
+        half_edges = np.array(unpaired, dtype=int)
     return linked

@@ -1,6 +1,7 @@
 """Deterministic graphs: ring, path, star, torus, hypercube, exponential and others.
 
-lam is |W - J|_2 with J = 11^T / n. The package docstring has a table of all graphs.
+W is the mixing matrix of n ranks. One gossip step multiplies their distance from the mean by at
+most lam = |W - J|_2, with J = 11^T / n. The package docstring has a table of all graphs.
 
 Source  for the exponential graphs: Assran, Loizou, Ballas & Rabbat, "Stochastic gradient push for
         distributed deep learning", ICML 2019.  arXiv:1811.10792;  Ying et al., "Exponential graph
@@ -212,10 +213,10 @@ class TwoLevel(Described):
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n)."""
         group = min(self.group, n)
-        node, place = np.divmod(np.arange(n), group)
+        node, local_rank = np.divmod(np.arange(n), group)
         linked = node[:, None] == node
-        after = (node + 1) % (node[-1] + 1) * group + place
-        (there,) = np.nonzero(after < n)
-        linked[there, after[there]] = linked[after[there], there] = True
+        next_peer = (node + 1) % (node[-1] + 1) * group + local_rank
+        (has_peer,) = np.nonzero(next_peer < n)
+        linked[has_peer, next_peer[has_peer]] = linked[next_peer[has_peer], has_peer] = True
         np.fill_diagonal(linked, False)
         return metropolis(linked)

@@ -3,15 +3,20 @@
 Source  A. Vaswani et al., "Attention is all you need", NeurIPS 2017.  arXiv:1706.03762
 Paper   for each head, k wide:    S = softmax(Q K'/sqrt(k))      Z = S V
         causal: a position attends to itself and earlier positions
-Back    with e = dL/dZ:    V: S'e      Q: B K      K: B'Q
+Backward pass
+        with e = dL/dZ:    V: S'e      Q: B K      K: B'Q
         B = S (D - sum D S)/sqrt(k),  D = e V',  sums over the key positions
 
 Differs from the paper: the input and output projections are separate dense layers, so this layer
 has no parameters. The bias of K does not affect the output; its gradient is pure rounding error,
 which is a stress test for adaptive optimizers.
 
-Notation Q, K, V `q`, `k`, `v` (b, heads, T, width of a head) | S `weights` (b, heads, T, T) |
-        `a` input | `e` output gradient | `kept` saved by `forward`
+Notation
+        Q, K, V: `q`, `k`, `v` (b, heads, T, width of a head)
+        S: `weights` (b, heads, T, T)
+        `a`: input
+        `e`: output gradient
+        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -47,7 +52,7 @@ class Attention(Part):
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, tuple[Array, Array]]]:
         """Return Z with the heads concatenated."""
-        yield from ()
+        yield from ()  # a generator without events, since there are no parameters
         xp, (b, length, columns) = namespace(a), a.shape
         q, k, v = self._split(a, 3)
         scores = q @ xp.swapaxes(k, 2, 3)

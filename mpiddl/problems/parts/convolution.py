@@ -8,8 +8,11 @@ BLAS computes the products; the remaining cost is copying the patches.
 Source  K. Chellapilla, S. Puri, P. Simard, "High performance convolutional neural networks for
         document processing", IWFHR 2006
 Cost    the patches take k^2 times the memory of the input and are kept until the backward pass
-Notation `a` input | `e` output gradient | `w`, `g` parameters and their gradients |
-        `kept` saved by `forward`
+Notation
+        `a`: input
+        `e`: output gradient
+        `w`, `g`: parameters and their gradients
+        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -31,8 +34,8 @@ def _patches(a: Array, k: int) -> Array:
     (b, height, width, channels), xp, edge = a.shape, namespace(a), k // 2
     padded = xp.zeros((b, height + k - 1, width + k - 1, channels), dtype=a.dtype)
     padded[:, edge : edge + height, edge : edge + width] = a
-    image, down, right, one = padded.strides
-    shape, strides = (b, height, width, k, k * channels), (image, down, right, down, one)
+    image, down, right, channel = padded.strides
+    shape, strides = (b, height, width, k, k * channels), (image, down, right, down, channel)
     patches = xp.lib.stride_tricks.as_strided(padded, shape, strides)  # not copied yet
     if channels == 1:  # copy along image rows, which are the contiguous axis here
         patches = xp.ascontiguousarray(patches.transpose(3, 4, 0, 1, 2)).transpose(2, 3, 4, 0, 1)
@@ -56,7 +59,7 @@ class Convolution(Dense):
 
     def __init__(self, channels: int, filters: int, size: int = 3, *, first: bool = False) -> None:
         super().__init__(size * size * channels, filters, first=True)  # skip the patch gradient
-        self._size, self._data = size, first
+        self._size, self._data = size, first  # _data: whether the input needs no gradient
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Array]]:
         """Return z (b, height, width, filters)."""
@@ -66,11 +69,11 @@ class Convolution(Dense):
         self, w: Sequence[Array], kept: Array, e: Array, g: Sequence[Array]
     ) -> Steps[Array | None]:
         """Return the input gradient, or None for the first layer."""
-        grad_input = None if self._data else self._back(w[0], e)  # must precede READY
+        grad_input = None if self._data else self._input_gradient(w[0], e)  # must precede READY
         yield from super().backward(w, kept, e, g)
         return grad_input
 
-    def _back(self, filters: Array, e: Array) -> Array:
+    def _input_gradient(self, filters: Array, e: Array) -> Array:
         k, outputs = self._size, e.shape[-1]
         rotated = filters.reshape(k, k, -1, outputs)[::-1, ::-1].transpose(0, 1, 3, 2)
         rows = _patches(e, k).reshape(-1, k * k * outputs)
@@ -78,6 +81,6 @@ class Convolution(Dense):
         return grad_input.reshape(*e.shape[:-1], grad_input.shape[-1])
 
     def _total(self, e: Array, out: Array) -> None:
-        """As in `Dense`; over so many short rows a product is much faster than a sum."""
+        """Sum the rows of `e` into `out`; for many short rows a product is much faster."""
         xp = namespace(e)
         xp.matmul(xp.ones(len(e), dtype=e.dtype), e, out=out)

@@ -5,8 +5,11 @@
 The weights and the bias are separate arrays. They give large and tiny messages, which shows the
 benefit of tensor fusion. `a` (.., inputs) may have any number of leading axes.
 
-Notation `a` input | `e` output gradient | `w`, `g` parameters and their gradients |
-        `kept` saved by `forward`
+Notation
+        `a`: input
+        `e`: output gradient
+        `w`, `g`: parameters and their gradients
+        `kept`: saved by `forward`
 """
 
 from __future__ import annotations

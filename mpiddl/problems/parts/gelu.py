@@ -2,8 +2,12 @@
 
 Source  D. Hendrycks, K. Gimpel, "Gaussian error linear units (GELUs)", 2016.  arXiv:1606.08415
 Paper   z = a (1 + t)/2        t = tanh(c (a + k a^3))        c = sqrt(2/pi), k = 0.044715
-Notation `a` input | `e` output gradient | `kept` saved by `forward`
-Back    dz/da = (1 + t)/2 + a (1 - t^2)/2 c (1 + 3 k a^2)
+Notation
+        `a`: input
+        `e`: output gradient
+        `kept`: saved by `forward`
+Backward pass
+        dz/da = (1 + t)/2 + a (1 - t^2)/2 c (1 + 3 k a^2)
 
 Differs from the paper: the tanh approximation is used as the definition, so the gradient is exact.
 """
@@ -26,7 +30,7 @@ class Gelu(Part):
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, tuple[Array, Array]]]:
         """Return z."""
-        yield from ()
+        yield from ()  # a generator without events, since there are no parameters
         t = a * a
         t *= C * K
         t += C
@@ -43,11 +47,11 @@ class Gelu(Part):
         """Return e dz/da."""
         yield from ()
         a, t = kept
-        grad_input, flat = a * a, t * t
+        grad_input, t_squared = a * a, t * t
         grad_input *= 3.0 * C * K
         grad_input += C
         grad_input *= a
-        grad_input *= namespace(a).subtract(1.0, flat, out=flat)
+        grad_input *= namespace(a).subtract(1.0, t_squared, out=t_squared)
         grad_input += t
         grad_input += 1.0
         grad_input *= e

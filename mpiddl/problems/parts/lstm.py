@@ -4,7 +4,8 @@ Source  S. Hochreiter, J. Schmidhuber, "Long short-term memory", Neural Computat
         the forget gate of F. Gers, J. Schmidhuber, F. Cummins, Neural Computation 12, 2000
 Paper   i, f, o = sigmoid and m = tanh of the columns of a_t + h_{t-1} U        h_0 = c_0 = 0
         c_t = f c_{t-1} + i m        h_t = o tanh c_t
-Back    from the last t; e = dL/dh_t, including the term from t + 1; d = dL/dc_t:
+Backward pass
+        from the last t; e = dL/dh_t, including the term from t + 1; d = dL/dc_t:
         d += e o (1 - tanh^2 c_t)
         s_t = (d m, d c_{t-1}, e tanh c_t, d i) times the derivatives of sigmoid and tanh
         d <- d f      grad a_t = s_t      grad h_{t-1} += s_t U'      grad U = sum h_{t-1}'s_t
@@ -12,8 +13,14 @@ Back    from the last t; e = dL/dh_t, including the term from t + 1; d = dL/dc_t
 Differs from the paper: a preceding dense layer computes the input projections a_t for all positions
 at once; only the recurrence is sequential.
 
-Notation a_t, s_t (b, 4 p) | h_t, c_t (b, p) | U (p, 4 p) | `a` input | `e` output gradient |
-        `w`, `g` parameters and their gradients | `kept` saved by `forward`
+Notation
+        a_t, s_t (b, 4 p): the input projections and their gradients; b samples, p hidden units
+        h_t, c_t (b, p): the hidden and the cell state
+        U (p, 4 p): the recurrent weights
+        `a`: input
+        `e`: output gradient
+        `w`, `g`: parameters and their gradients
+        `kept`: saved by `forward`
 """
 
 from __future__ import annotations

@@ -2,7 +2,10 @@
 
 a = (characters, positions)      z = F(characters) at these positions      gradient elsewhere: 0
 
-Notation `a` input | `e` output gradient | `kept` saved by `forward`
+Notation
+        `a`: input
+        `e`: output gradient
+        `kept`: saved by `forward`
 """
 
 from __future__ import annotations

@@ -2,14 +2,22 @@
 
 Source  J. Ba, J. Kiros, G. Hinton, "Layer normalization", 2016.  arXiv:1607.06450
 Paper   u = (a - mean a)/sqrt(var a + eps)      z = gain u + bias       means over the last axis
-Back    with s = gain e:  grad a = (s - mean s - u mean(s u))/sqrt(var a + eps)
+Backward pass
+        with s = gain e:  grad a = (s - mean s - u mean(s u))/sqrt(var a + eps)
 
 Batch normalisation (Ioffe & Szegedy 2015) is avoided because it couples the samples of a batch: n
 workers with b samples each would no longer match one worker with n b. Its running statistics would
 also be per-worker state outside x.
 
-Notation gain, bias `w` | u `u` (k, c) | 1/sqrt(var a + eps) `r` (k, 1) | eps `EPSILON` |
-        `a` input | `e` output gradient | `g` gradients of `w` | `kept` saved by `forward`
+Notation
+        gain, bias: `w`
+        u (k, c): the normalised input
+        1/sqrt(var a + eps): `r` (k, 1)
+        eps: `EPSILON`
+        `a`: input
+        `e`: output gradient
+        `g`: gradients of `w`
+        `kept`: saved by `forward`
 """
 
 from __future__ import annotations

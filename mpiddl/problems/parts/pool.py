@@ -3,7 +3,10 @@
 Source  Y. LeCun, L. Bottou, Y. Bengio, P. Haffner, "Gradient-based learning applied to document
         recognition", Proceedings of the IEEE 1998. Unlike max pooling, averaging is smooth
 
-Notation `a` input | `e` output gradient | `kept` saved by `forward`
+Notation
+        `a`: input
+        `e`: output gradient
+        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ class Pool(Part):
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Shape]]:
         """Return (b, height/2, width/2, channels)."""
-        yield from ()
+        yield from ()  # a generator without events, since there are no parameters
         z = a[:, ::2] + a[:, 1::2]
         z = z[:, :, ::2] + z[:, :, 1::2]
         z *= 0.25

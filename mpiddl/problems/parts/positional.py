@@ -3,9 +3,13 @@
 Source  J. Gehring et al., "Convolutional sequence to sequence learning", ICML 2017.
         arXiv:1705.03122
 Paper   z_t = a_t + P_t        P (T, p) is initialized from N(0, 1/p)
-Notation `a` input | `e` output gradient | `w`, `g` parameters and their gradients |
-        `kept` saved by `forward`
-Back    P_t: sum of e_t over rows      grad a = e
+Notation
+        `a`: input
+        `e`: output gradient
+        `w`, `g`: parameters and their gradients
+        `kept`: saved by `forward`
+Backward pass
+        P_t: sum of e_t over rows      grad a = e
 
 Attention needs them because it does not otherwise depend on the order of its inputs.
 """

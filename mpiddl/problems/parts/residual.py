@@ -3,7 +3,10 @@
 Source  K. He, X. Zhang, S. Ren, J. Sun, "Deep residual learning for image recognition", CVPR 2016.
         arXiv:1512.03385
 
-Notation `a` input | `e` output gradient | `kept` saved by `forward`
+Notation
+        `a`: input
+        `e`: output gradient
+        `kept`: saved by `forward`
 """
 
 from __future__ import annotations

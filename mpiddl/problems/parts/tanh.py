@@ -2,7 +2,10 @@
 
 Unlike ReLU, it keeps f smooth, as the theorems assume, although L is unknown.
 
-Notation `a` input | `e` output gradient | `kept` saved by `forward`
+Notation
+        `a`: input
+        `e`: output gradient
+        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ class Tanh(Part):
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Array]]:
         """Return tanh(a), which is all that `backward` needs."""
-        yield from ()
+        yield from ()  # a generator without events, since there are no parameters
         z = namespace(a).tanh(a)
         return z, z
 

@@ -3,9 +3,13 @@
 Source  O. Press, L. Wolf, "Using the output embedding to improve language models", EACL 2017.
         arXiv:1608.05859
 Paper   a = E[characters]      h = F(a)      z = h E'        E (C, p) is initialized from N(0, 1/p)
-Notation `a` input | `e` output gradient | `w`, `g` parameters and their gradients |
-        `kept` saved by `forward`
-Back    grad h = e E        grad E = e'h, plus grad a summed by character
+Notation
+        `a`: input
+        `e`: output gradient
+        `w`, `g`: parameters and their gradients
+        `kept`: saved by `forward`
+Backward pass
+        grad h = e E        grad E = e'h, plus grad a summed by character
 
 E is needed first and its gradient is ready last, although the term e'h is computed first. No
 schedule can therefore overlap its message with the backward pass.

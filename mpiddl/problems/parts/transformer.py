@@ -33,9 +33,10 @@ def transformer(length: int, width: int, heads: int, blocks: int, causal: bool) 
     ConfigurationError
         If a size is below 1, `blocks` is negative, or `heads` does not divide `width`.
     """
+    # whole: validate an integer option against its minimum
     if whole("width", width, 1) % whole("heads", heads, 1):
         raise ConfigurationError(f"heads = {heads}: must divide width = {width}")
-    parts: list[Part] = [Places(length, width)]
+    parts: list[Part] = [Places(length, width)]  # positional embeddings
     for _ in range(whole("blocks", blocks, 0)):
         attention = (Dense(width, 3 * width), Attention(heads, causal), Dense(width, width))
         mlp = (Dense(width, 4 * width), Gelu(), Dense(4 * width, width))
