@@ -11,6 +11,9 @@ curves               reference recursions and predicted curves on real data
 compressors, mixing  constants of compressors and of graphs
 cost, wire           communication cost and message sizes
 report               all checks of a theorem together
+
+A recursion is an algorithm's update rule, run in NumPy without MPI. A trial is one configuration of
+it on a test problem, whose runs are compared with a theorem.
 """
 
 from theory import _compat  # noqa: F401 - makes former module paths importable

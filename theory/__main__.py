@@ -32,7 +32,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return cli.run(options)
     console = Console()
     if options.command == "list":
-        console.print(_listed(), _compressors(), sep="\n")
+        console.print(_theorem_table(), _compressor_table(), sep="\n")
         console.print(
             "omega: E|C(v) - v|^2 <= omega |v|^2, C unbiased; delta: E|C(v) - v|^2 <= (1 - delta) "
             "|v|^2; k of b entries are sent, s levels",
@@ -69,7 +69,7 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _listed() -> Table:
+def _theorem_table() -> Table:
     listed = Table("theorem", "bounds", "source")
     for name, theorem in THEOREMS.items():
         source = f"{theorem.source.authors} {theorem.source.year}"
@@ -78,7 +78,7 @@ def _listed() -> Table:
     return listed
 
 
-def _compressors() -> Table:
+def _compressor_table() -> Table:
     listed = Table("compressor", "constant for vectors of b entries", "attained by")
     for name, constant in CONSTANTS.items():
         listed.add_row(name, str(constant), constant.attained or "-")

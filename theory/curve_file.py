@@ -1,4 +1,9 @@
-"""Read training logs: a column of steps, columns of logged quantities, and optionally seeds."""
+"""Read training logs: a column of steps, columns of logged quantities, and optionally seeds.
+
+The role of a column is the key of `COLUMNS` that it supplies. grad_norm2 is |grad f|^2, grad_norm1
+the gradient's 1-norm, distance2 is |x - x*|^2, and consensus the distance of the workers' models
+from their mean.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Numerical evaluation of SymPy expressions, compiled once and called with symbol values.
 
-Notation gam step size
+`letters` are the names of an expression's symbols, such as "gam" for the step size.
 """
 
 from __future__ import annotations
@@ -65,5 +65,5 @@ class Precise(Evaluated):
 
 def _number(value: float) -> Any:
     """Convert integers, which may be summation limits, to `int` and other numbers to `mpf`."""
-    whole = isinstance(value, int | np.integer)
-    return int(value) if whole else mpmath.mpf(float(value))
+    is_integer = isinstance(value, int | np.integer)
+    return int(value) if is_integer else mpmath.mpf(float(value))

@@ -1,4 +1,10 @@
-"""A theorem and its proof as text: `python -m theory show`."""
+"""A theorem and its proof as text: `python -m theory show`.
+
+Each section is a sequence of (label, text) lines. An axiom is a named inequality that the proof
+uses without deriving it. It is assumed, sampled (tested on random instances) or proved separately.
+A side condition says what a step's vectors must be in the algorithm's update rule (the recursion).
+A limit is a special case in which the theorem reduces to another.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +31,7 @@ __all__ = ["abbreviated", "legend", "show"]
 Lines = Iterator[tuple[str, object]]
 
 # Names for pretty-printing: sigma2 is sigma squared, not sigma with subscript 2.
-_DRAWN = {
+_PRETTY_SYMBOLS = {
     symbol(letter): sp.Symbol(shown, positive=True)
     for letter, shown in {
         "sigma2": "sigma^2",
@@ -92,7 +98,9 @@ def show(console: Console, theorem: Theorem) -> None:
     report, setting = check(theorem, mutants=False), setting_of(theorem)
     proofs = [run(theorem, case)[0] for case in theorem.cases if report.derived]
     section("", _statement(theorem))
-    drawn = sp.pretty(theorem.bound.subs(_DRAWN, simultaneous=True), num_columns=console.width)
+    drawn = sp.pretty(
+        theorem.bound.subs(_PRETTY_SYMBOLS, simultaneous=True), num_columns=console.width
+    )
     console.out(drawn, highlight=False)
     section("", [("where", f"{letter} = {meaning}") for letter, meaning in theorem.where.items()])
     section("", _recommended(theorem.tuned))

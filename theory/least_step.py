@@ -51,6 +51,6 @@ def least_step(
     later = [*accumulate(reversed(computed))][::-1]
     before = [0, *accumulate(ahead)] if waits else [0] * len(computed)
     return max(
-        al + together + rest + first
-        for together, rest, first in zip(accumulate(sent), later, before, strict=False)
+        al + transfer + computation + waiting
+        for transfer, computation, waiting in zip(accumulate(sent), later, before, strict=False)
     )

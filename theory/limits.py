@@ -3,7 +3,11 @@
 Each reduction is proved symbolically: EQUALS by an exact zero test, IMPLIED_BY by the sign of the
 difference of the bounds on the first theorem's domain. ``python -m theory.limits`` lists them.
 
-Notation lam = 1 - spectral gap
+A `Limit` names the other theorem (`to`), and the values to substitute in this one (`substitution`)
+and in the other (`target`). A `Domain` proves signs under given conditions. `written` expands a
+theorem's abbreviations.
+
+Notation  lam = 1 - spectral gap; H: local steps; n: workers; delta = 1: no compression
 """
 
 from __future__ import annotations
@@ -24,19 +28,19 @@ def objection(theorem: Theorem, limit: Limit) -> str:
     target = THEOREMS[limit.to]
     if theorem.measure.quantity != target.measure.quantity:
         return f"{theorem.measure.name} is not {target.measure.name}"
-    here = dict(limit.substitution)
-    there = here if limit.target is None else dict(limit.target)
-    conditions = [c.subs(here) for c in (*theorem.conditions, *limit.assuming)]
+    source_values = dict(limit.substitution)
+    target_values = source_values if limit.target is None else dict(limit.target)
+    conditions = [c.subs(source_values) for c in (*theorem.conditions, *limit.assuming)]
     if sp.false in conditions:
         return "the conditions exclude the limit"
     domain = Domain(c for c in conditions if c != sp.true)
     for condition in target.requirements:
-        required = condition.subs(there)
+        required = condition.subs(target_values)
         if required != sp.true and not domain.implies(required):
             return f"{limit.to} needs {required}"
     left, right = (
         domain.resolve(evaluated(side.written(side.bound).subs(values)))
-        for side, values in ((theorem, here), (target, there))
+        for side, values in ((theorem, source_values), (target, target_values))
     )
     if limit.kind is Kind.EQUALS:
         return "" if same(left, right) else f"{left} is not {right}"

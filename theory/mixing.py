@@ -33,7 +33,7 @@ Source  Xiao & Boyd, "Fast linear iterations for distributed averaging", Systems
         2004; Boyd, Diaconis, Parrilo & Xiao, "Fastest mixing Markov chain on graphs with
         symmetries", SIAM J. Optim., 2009.
 
-Notation bW = |I - W|_2
+Notation  bW = |I - W|_2; n: workers; S: seeds; d: parameters
 """
 
 from __future__ import annotations
@@ -119,9 +119,9 @@ def _two_level_spectrum(n: int, group: int) -> Ends:
     return _product_spectrum(("complete", group), ("ring", n // group))
 
 
-def _ring_eigenvalue(side: sp.Expr, turns: sp.Expr | int) -> sp.Expr:
-    """Return the Laplacian eigenvalue of a ring of `side` workers at frequency `turns`."""
-    return 2 - 2 * sp.cos(2 * sp.pi * turns / side)
+def _ring_eigenvalue(side: sp.Expr, frequency: sp.Expr | int) -> sp.Expr:
+    """Return the Laplacian eigenvalue of a ring of `side` workers at frequency `frequency`."""
+    return 2 - 2 * sp.cos(2 * sp.pi * frequency / side)
 
 
 ENDS: dict[str, Ends | Callable[..., Ends]] = {
@@ -169,11 +169,11 @@ def _exponential(n: int) -> Any:
 
 def _one_peer_lam(n: int) -> float:
     """Return lam for one period of one_peer_exponential."""
-    whole = 1 << (n - 1).bit_length()
-    return sin(pi * (whole - n) / n) / (whole * sin(pi / n)) if n > 1 else 0.0
+    power_of_two = 1 << (n - 1).bit_length()
+    return sin(pi * (power_of_two - n) / n) / (power_of_two * sin(pi / n)) if n > 1 else 0.0
 
 
-def _read(topology: str, n: int) -> tuple[str, sp.Expr]:
+def _parse_topology(topology: str, n: int) -> tuple[str, sp.Expr]:
     """Parse a topology into its graph and the s in (1 - s) I + s W, for default weights W."""
     graph, *options = topology.split(",")
     damping = sp.Integer(1)
@@ -199,7 +199,7 @@ def lam(topology: str, n: int) -> float:
     """
     if topology == "one_peer_exponential":
         return _one_peer_lam(n)
-    graph, damping = _read(topology, n)
+    graph, damping = _parse_topology(topology, n)
     if graph == "exponential":
         found = np.abs(1 + float(damping) * (_exponential(n) - 1))
         return float(found.max(initial=0.0))
@@ -209,7 +209,7 @@ def lam(topology: str, n: int) -> float:
 
 def least(topology: str, n: int) -> float:
     """Return the smallest eigenvalue of a symmetric W. Raises ValueError like `lam`."""
-    graph, damping = _read(topology, n)
+    graph, damping = _parse_topology(topology, n)
     return float(1 + damping * (ends(graph, n).eigenvalues[1] - 1)) if n > 1 else 1.0
 
 
@@ -233,7 +233,7 @@ def matrix(topology: str, n: int) -> Floats:
     ValueError
         If the topology is unknown, or n workers cannot form it.
     """
-    graph, damping = _read(topology, n)
+    graph, damping = _parse_topology(topology, n)
     name, *arguments = graph.split(":")
     if name not in _MATRICES:
         raise ValueError(f"unknown topology {topology!r}")
@@ -241,14 +241,14 @@ def matrix(topology: str, n: int) -> Floats:
     return w if damping == 1 else eye + float(damping) * (w - eye)
 
 
-def _equal(adjacency: Any) -> Floats:
+def _equal_weights(adjacency: Any) -> Floats:
     """Return equal weights on each worker and its in-neighbours, given the adjacency (n, n)."""
     w = np.minimum(np.eye(len(adjacency)) + (np.asarray(adjacency) != 0), 1)
     weights: Floats = w / w.sum(axis=1)[:, None]
     return weights
 
 
-def _cycle(n: int) -> Floats:
+def _ring_adjacency(n: int) -> Floats:
     return np.roll(np.eye(n), 1, axis=1) + np.roll(np.eye(n), -1, axis=1)
 
 
@@ -261,31 +261,33 @@ def _laplacian(edges: list[tuple[int, int]], n: int) -> Floats:
 
 def _product(first: Floats, second: Floats) -> Floats:
     """Return equal weights on the Cartesian product; the index of `second` varies fastest."""
-    return _equal(np.kron(first, np.eye(len(second))) + np.kron(np.eye(len(first)), second))
+    return _equal_weights(np.kron(first, np.eye(len(second))) + np.kron(np.eye(len(first)), second))
 
 
 def _torus(n: int) -> Floats:
     a, b = sides(n)
-    return _product(_cycle(a), _cycle(b))
+    return _product(_ring_adjacency(a), _ring_adjacency(b))
 
 
 def _two_level(n: int, group: int) -> Floats:
     group = min(group, n)
     if group < 1 or n % group:
         raise ValueError(f"{n} workers cannot be split into nodes of {group}")
-    return _product(_cycle(n // group), np.ones((group, group)))
+    return _product(_ring_adjacency(n // group), np.ones((group, group)))
 
 
 def _cube(n: int) -> Floats:
     if n & (n - 1):
         raise ValueError(f"a hypercube needs 2^m workers, got {n}")
     differ = np.bitwise_xor.outer(np.arange(n), np.arange(n))
-    return _equal((differ & (differ - 1)) == 0)
+    return _equal_weights((differ & (differ - 1)) == 0)
 
 
 def _exponential_matrix(n: int) -> Floats:
     offsets = range((n - 1).bit_length())
-    return _equal(sum((np.roll(np.eye(n), -(2**j), axis=1) for j in offsets), np.zeros((n, n))))
+    return _equal_weights(
+        sum((np.roll(np.eye(n), -(2**j), axis=1) for j in offsets), np.zeros((n, n)))
+    )
 
 
 def one_peer(n: int) -> tuple[Floats, ...]:
@@ -295,7 +297,7 @@ def one_peer(n: int) -> tuple[Floats, ...]:
 
 
 def _lopsided(n: int) -> Floats:
-    w = _equal(_cycle(n))
+    w = _equal_weights(_ring_adjacency(n))
     w[0, 0] += 1
     w[0] /= w[0].sum()
     return w
@@ -303,7 +305,7 @@ def _lopsided(n: int) -> Floats:
 
 _MATRICES: dict[str, Callable[..., Floats]] = {
     "complete": lambda n: np.full((n, n), 1 / n),
-    "ring": lambda n: _equal(_cycle(n)),
+    "ring": lambda n: _equal_weights(_ring_adjacency(n)),
     "path": lambda n: np.eye(n) - _laplacian([(i, i + 1) for i in range(n - 1)], n) / min(n, 3),
     "star": lambda n: np.eye(n) - _laplacian([(0, i) for i in range(1, n)], n) / n,
     "torus": _torus,
@@ -371,7 +373,7 @@ def meet(x: Floats, pairs: NDArray[np.int64]) -> None:
     x[seeds, pairs] = x[seeds, pairs].mean(axis=1, keepdims=True)
 
 
-TURNS = ("one_peer_exponential",)
+TURNS = ("one_peer_exponential",)  # the graphs that change from round to round
 
 
 def cycle(topology: str, n: int) -> tuple[Floats, ...]:

@@ -2,6 +2,15 @@
 
 A theorem holds if its derivation, the axiom samplers and identities behind it, its trials, slopes
 and worst case all pass, and every negative control fails at its designated stage.
+
+derivation        the symbolic proof; a mutant is a copy with one deliberate mistake, to be
+                  `noticed`
+axiom             an inequality that the proof uses; a sampler tests it, or an identity proves it
+trial             a simulation of the algorithm (its recursion) on a test problem
+stage             one inequality of the proof, measured on a trial
+negative control  a trial with an injected fault
+slope             the measured exponent of the error in the steps T or the workers n
+worst case        a problem on which the bound is attained
 """
 
 from __future__ import annotations
@@ -150,21 +159,21 @@ def table(reports: Iterable[Report]) -> Table:
     slopes in T and n, worst-case measured / bound, negative controls detected, and the verdict.
     """
     heads = ("theorem", "derivation", "stages", "slopes", "attained", "controls", "verdict")
-    drawn = Table(*heads, box=SIMPLE_HEAD, padding=0, show_edge=False)
+    result = Table(*heads, box=SIMPLE_HEAD, padding=0, show_edge=False)
     for report in reports:
         verdict = Text("holds", "green") if report.ok else Text("FAILS", "bold red")
-        drawn.add_row(report.name, *_cells(report), verdict)
-    return drawn
+        result.add_row(report.name, *_cells(report), verdict)
+    return result
 
 
 def foundations(report: Report) -> Table:
     """Return what a theorem assumes, and which parts of its proof are sampled and proved."""
-    basis, drawn = report.symbolic.basis, Table.grid(padding=(0, 2))
-    drawn.add_column(min_width=9)
-    drawn.add_row("  assumed", Text("; ".join(text for _, text in basis.assumed)))
+    basis, grid = report.symbolic.basis, Table.grid(padding=(0, 2))
+    grid.add_column(min_width=9)
+    grid.add_row("  assumed", Text("; ".join(text for _, text in basis.assumed)))
     for status, items in (("sampled", basis.sampled), ("proved", basis.proved)):
-        drawn.add_row(f"  {status}", Text(", ".join(name for name, _ in items)))
-    return drawn
+        grid.add_row(f"  {status}", Text(", ".join(name for name, _ in items)))
+    return grid
 
 
 def _cells(report: Report) -> list[str]:

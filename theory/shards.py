@@ -1,4 +1,4 @@
-"""The shards of a compressed reduce-scatter."""
+"""Split a bucket of parameters into the slices (shards) that ranks own in a reduce-scatter."""
 
 from __future__ import annotations
 

@@ -1,4 +1,13 @@
-"""The parts of a theorem's statement: sources, assumptions, error measures and proof steps."""
+"""The parts of a theorem's statement: sources, assumptions, error measures and proof steps.
+
+The virtual model is the mean model less any updates still held in residuals or momentum. An axiom
+is a named inequality that a proof uses without deriving it. Constants such as sigma2 are listed in
+`theory.symbols`.
+
+Notation  f_i, g_i: worker i's objective and stochastic gradient; X: all models; C: compressor;
+          W: mixing matrix; J: exact averaging; P, w: push-sum matrix and weights;
+          c: clipping threshold, or a worker's count of updates (clock); s: staleness bound
+"""
 
 from __future__ import annotations
 

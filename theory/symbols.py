@@ -7,6 +7,10 @@ formula in these symbols.
 
 Units: steps are counts, vectors are in units of x, f in units of f. So gam is x^2/f, L and mu are
 f/x^2, sigma2, zeta2 and G2 are (f/x)^2.
+
+In the meanings, f_i and g_i are worker i's objective and stochastic gradient, X stacks the models,
+v is their mean less any pending updates, and W is the mixing matrix. Push-sum has the matrix P, its
+Perron vector phi and the weights w_i.
 """
 
 from __future__ import annotations

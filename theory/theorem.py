@@ -3,6 +3,10 @@
 Each module of `theory.catalogue` holds one family of theorems. A bound is stated in the notation of
 `theory.symbols`. `derive` computes it from named axioms with `theory.proof.derivation`, and
 `theory.proof.check.check` compares the two. Assumptions and measures are in `theory.statement`.
+
+An axiom is an inequality that a proof uses without deriving it, and a mutant is a proof with one
+deliberate mistake. The recursion is the algorithm's update rule. Worker i of n takes its gradient
+at y_i, and v is the mean model less any pending updates.
 """
 
 from __future__ import annotations

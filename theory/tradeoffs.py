@@ -31,8 +31,8 @@ Ethernet and 0.1 s per gradient, one entry in thirty can be hidden:
 >>> round(float(density(0.1, n=32, b=25_000_000, w=4, al=2e-5, be=8e-10)), 3)
 0.033
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity | tauavg mean delay |
-         al seconds per message | be seconds per byte | w bytes per entry
+Notation  gam: step size; sigma2: gradient variance; zeta2: heterogeneity; tauavg: mean delay;
+          al: seconds per message; be: seconds per byte; w: bytes per entry; eps: target error
 """
 
 from __future__ import annotations
@@ -67,6 +67,7 @@ class Trade(NamedTuple):
     step: sp.Expr
 
 
+# The trade-offs by parameter name (`letter`); a family is a module of `theory.catalogue`.
 LETTERS: Mapping[str, Trade] = {
     "H": Trade("local_sgd_convex", "local-sgd-convex-iid", {}, gs + es / H),
     "delta": Trade("ef_convex", "ef-sgd-convex", {symbol("zeta2"): sp.S.Zero}, gs + delta * es),
@@ -96,9 +97,9 @@ def fastest(letter: str) -> sp.Expr:
 
 def choice(letter: str, **numbers: float) -> float:
     """Return the best value of the parameter `letter` within its range, given the other symbols."""
-    ends = {"H": (1, inf), "delta": (0, 1), "s": (0, numbers["es"] / numbers["gs"])}
+    ranges = {"H": (1, inf), "delta": (0, 1), "s": (0, numbers["es"] / numbers["gs"])}
     known = {symbol(name): value for name, value in numbers.items()}
-    low, high = ends[letter]
+    low, high = ranges[letter]
     return min(max(float(fastest(letter).subs(known)), low), high)
 
 
@@ -124,8 +125,8 @@ def density(
         Name of an all-gather algorithm in `theory.cost`.
     """
 
-    def late(k: int) -> bool:
+    def too_slow(k: int) -> bool:
         payload = int(PAYLOAD["topk"](b, w, Fraction(k, b)))
         return ALLGATHER[gather].at(n=n, b=payload, al=al, be=be).time > seconds
 
-    return Fraction(bisect_left(range(1, b + 1), True, key=late), b)
+    return Fraction(bisect_left(range(1, b + 1), True, key=too_slow), b)

@@ -1,4 +1,9 @@
-"""The command `python -m theory verify`: all checks on all cores, with progress."""
+"""The command `python -m theory verify`: all checks on all cores, with progress.
+
+There is one task per theorem (`theory.report.verify`), one for the compressors' error constants,
+and one for the axioms and identities, the basic inequalities that proofs build on. `quick` skips
+the mutants (proofs with a deliberate mistake) and the slopes (measured convergence rates).
+"""
 
 from __future__ import annotations
 

@@ -3,18 +3,18 @@
 Multiply by the time per step to get wall-clock time. With the step size tuned for each T, every
 bound here has the form
 
-    2 L Delta `short`/T + 2 (2 L Delta `noise`/T)^(1/2) + 2 (2 L Delta/T)^(2/3) `apart`^(1/3)
+    2 L Delta `inverse_step`/T + 2 (2 L Delta `noise`/T)^(1/2) + 2 (2 L Delta/T)^(2/3) `drift`^(1/3)
 
 which decreases in T, so bisection finds the smallest T. `PROMISES` stores the three coefficients as
 strings in the notation of `theory.symbols`, because importing SymPy and the catalogue would
 dominate the run time of `advise`. tests/theory/test_wall_clock.py checks them against the
 catalogue.
 
-Notation mom momentum | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
-         G2 bound on E|g|^2 | omega relative variance of an unbiased compressor |
-         lam = 1 - spectral gap | Pw workers of the server | taumax largest delay |
-         tauC most other gradients in flight | H local steps | tau delay | s staleness bound |
-         delta contraction of a biased compressor
+Notation  mom: momentum; sigma2: gradient variance; zeta2: heterogeneity; Delta = f(x0) - f*;
+          G2: bound on E|g|^2; omega: relative variance of an unbiased compressor;
+          lam = 1 - spectral gap; Pw: workers of the server; taumax: largest delay;
+          tauC: most other gradients in flight; H: local steps; tau: delay; s: staleness bound;
+          delta: contraction of a biased compressor
 """
 
 from __future__ import annotations
@@ -27,9 +27,10 @@ __all__ = ["PROMISES", "clocks"]
 MOST = 2.0**80  # upper limit of the search, in steps
 
 LATE = "(H - 1)*(2*H - 1)/6"  # the mean of k^2 over the k < H steps of a round
-MIXED = "lam/(1 - lam)"
-LOST = "sqrt(1 - delta)/(1 - sqrt(1 - delta))"
-START = f"(H*({MIXED} + {LOST} + 2*{MIXED}*{LOST}) + mom/(1 - mom) + tau)"
+GOSSIP = "lam/(1 - lam)"  # the consensus distance that gossip leaves, per unit of update
+RESIDUAL = "sqrt(1 - delta)/(1 - sqrt(1 - delta))"  # of error feedback, per unit of update
+# How far a worker can be from the virtual (mean) model when a round starts, in gradient steps.
+START = f"(H*({GOSSIP} + {RESIDUAL} + 2*{GOSSIP}*{RESIDUAL}) + mom/(1 - mom) + tau)"
 
 PROMISES = {  # (1 / (L * largest step size), variance term, drift term)
     "bsp-nonconvex": ("1", "sigma2/n", "0"),
@@ -47,7 +48,7 @@ PROMISES = {  # (1 / (L * largest step size), variance term, drift term)
         "lam**2*(2*sqrt(zeta2)/(1 - lam) + sqrt(2*sigma2*(1 - 1/n)/(1 - lam)))**2",
     ),
     "composition-G": ("1", "sigma2/n", f"G2*({START}**2 + {START}*(H - 1) + {LATE})"),
-    "asgd-feedback": ("1", "sigma2", f"G2*(Pw*{LOST} + tau)**2"),
+    "asgd-feedback": ("1", "sigma2", f"G2*(Pw*{RESIDUAL} + tau)**2"),
     "asgd-nonconvex": ("1 + 2*sqrt(taumax*tauC)", "2*sigma2", "0"),
     "asgd-quant": ("1 + omega + 2*sqrt((taumax + omega)*tauC)", "2*(1 + omega)*sigma2", "0"),
     "ssp-nonconvex": ("1 + 2*(Pw - 1)*sqrt(2*s + 1)", "2*sigma2", "0"),
@@ -76,12 +77,12 @@ def clocks(theorem: str, epsilon: float, **letters: float) -> float:
     NameError
         If a symbol has no value.
     """
-    short, noise, apart = (eval(part, vars(math) | letters) for part in PROMISES[theorem])
+    inverse_step, noise, drift = (eval(part, vars(math) | letters) for part in PROMISES[theorem])
     first = 2 * letters["L"] * letters["Delta"]
 
     def guaranteed(steps: float) -> bool:
         fraction = first / steps
-        value = fraction * short + 2 * sqrt(fraction * noise) + 2 * cbrt(fraction**2 * apart)
+        value = fraction * inverse_step + 2 * sqrt(fraction * noise) + 2 * cbrt(fraction**2 * drift)
         return bool(value <= epsilon)
 
     if not guaranteed(MOST):

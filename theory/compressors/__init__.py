@@ -7,7 +7,12 @@ contractive  E|C(x) - x|^2 <= (1 - delta) |x|^2
 
 `theory.compressors.outcomes` computes the exact moments of C(x).
 
-Notation b entries | k entries kept | s levels | one = sum |x_j| | two = |x|^2
+An entry of `CONSTANTS` is Constant(is it unbiased, omega or delta, the vectors that attain it,
+proof). A proof checks the algebra of its docstring with SymPy. It writes a hypothesis x >= y as
+x = y + p, with a slack variable p or q >= 0.
+
+Notation  b: entries; k: entries kept; s: levels; one = sum |x_j|; two = |x|^2; rest = b - k;
+          kept, lost: the retained part of |x|^2, and the squared error
 """
 
 from __future__ import annotations
@@ -28,6 +33,7 @@ b, s, omega = symbol("b"), symbol("s"), symbol("omega")
 k = sp.Symbol("k", positive=True)
 one, two = sp.symbols("one two", positive=True)
 rest, p, q, u = sp.symbols("rest p q u", nonnegative=True)
+# Proves signs for all values of the symbols, with no further condition.
 EVERYWHERE = Domain()
 
 HALF = sp.Rational(1, 2**11)
@@ -81,24 +87,24 @@ def _mean_magnitude() -> bool:
     """|x - (one/b) sign x|^2 = two - one^2/b, and one^2 >= two by induction on the entries."""
     scale, entry = one / b, sp.Symbol("x", positive=True)
     exact = is_zero(two - 2 * scale * one + b * scale**2 - (two - one**2 / b))
-    more = (entry + one) ** 2 - (entry**2 + two)
-    return exact and EVERYWHERE.nonnegative(more.subs(two, one**2 - p))
+    induction_step = (entry + one) ** 2 - (entry**2 + two)
+    return exact and EVERYWHERE.nonnegative(induction_step.subs(two, one**2 - p))
 
 
 def _l1_l2_inequality() -> bool:
     """one^2 <= b two, by induction with the hypothesis two = (one^2 + p)/b, p >= 0."""
     entry = sp.Symbol("x", positive=True)
-    more = ((b + 1) * (entry**2 + two) - (entry + one) ** 2).subs(two, (one**2 + p) / b)
-    return is_zero(more - (b * entry - one) ** 2 / b - p * (1 + 1 / b))
+    induction_step = ((b + 1) * (entry**2 + two) - (entry + one) ** 2).subs(two, (one**2 + p) / b)
+    return is_zero(induction_step - (b * entry - one) ** 2 / b - p * (1 + 1 / b))
 
 
-def _one_level() -> bool:
+def _qsgd_one_level() -> bool:
     """For two = 1, entry r rounds to 1 with probability r: variance sum r (1 - r) = one - 1."""
     r = sp.Symbol("r", positive=True)
     return is_zero(r * (1 - r) ** 2 + (1 - r) * r**2 - (r - r**2)) and _l1_l2_inequality()
 
 
-def _levels() -> bool:
+def _qsgd() -> bool:
     """With s r = floor + u, the variance u (1 - u)/s^2 is at most 1/(4 s^2) and u/s^2 <= r/s."""
     loss = u * (1 - u) ** 2 + (1 - u) * u**2
     quarter = is_zero(sp.Rational(1, 4) - loss - (u - sp.Rational(1, 2)) ** 2)
@@ -112,7 +118,7 @@ def _fp16() -> bool:
     return is_zero(allowed - lost - above * b / sp.Integer(2) ** 78)
 
 
-def _shrunk() -> bool:
+def _scaled() -> bool:
     """Expand E|Q/(1 + omega) - x|^2 with E|Q|^2 = (1 + omega) two - p, p >= 0."""
     second = (1 + omega) * two - p
     loss = second / (1 + omega) ** 2 - 2 * two / (1 + omega) + two
@@ -121,7 +127,7 @@ def _shrunk() -> bool:
 
 EQUAL = "all magnitudes equal"
 EVERY = "every vector"
-FEW_LEVELS = sp.Min(b / (4 * s**2), sp.sqrt(b) / s)
+QSGD_OMEGA = sp.Min(b / (4 * s**2), sp.sqrt(b) / s)
 
 CONSTANTS: dict[str, Constant] = {
     "identity": Constant(True, sp.Integer(0), EVERY, _identity),
@@ -129,16 +135,16 @@ CONSTANTS: dict[str, Constant] = {
     "sign": Constant(False, 1 / b, "one nonzero entry", _mean_magnitude),
     "randk": Constant(True, b / k - 1, EVERY, _random_scaled),
     "randk, not scaled": Constant(False, k / b, EVERY, _random),
-    "qsgd, s = 1": Constant(True, sp.sqrt(b) - 1, EQUAL, _one_level),
-    "qsgd, s > 1": Constant(True, FEW_LEVELS, "", _levels),
+    "qsgd, s = 1": Constant(True, sp.sqrt(b) - 1, EQUAL, _qsgd_one_level),
+    "qsgd, s > 1": Constant(True, QSGD_OMEGA, "", _qsgd),
     "fp16": Constant(
         False, 1 - HALF**2 - b / sp.Integer(2) ** 78, "", _fp16, "1 - 1/2^22 - b/2^78"
     ),
     **QUANTIZERS,
     **SPARSIFIERS,
     "topk*sign": Constant(False, sp.Min(k / b, 1 / k), "", _topk_sign),
-    **THIN,
-    "Q/(1 + omega)": Constant(False, 1 / (1 + omega), "every vector, if tight for Q", _shrunk),
+    **THIN,  # the low-rank compressors
+    "Q/(1 + omega)": Constant(False, 1 / (1 + omega), "every vector, if tight for Q", _scaled),
 }
 """Constants by compressor name.
 

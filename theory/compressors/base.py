@@ -1,6 +1,9 @@
 """The record type for a compressor's worst-case guarantee and its proof.
 
-Notation omega relative variance of an unbiased compressor
+An unbiased compressor has E|C(x) - x|^2 <= omega |x|^2, and a contractive one has
+E|C(x) - x|^2 <= (1 - delta) |x|^2.
+
+Notation  b: entries of x; k: entries kept; s: quantization levels
 """
 
 from __future__ import annotations

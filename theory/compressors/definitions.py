@@ -3,6 +3,8 @@
 A definition maps the inputs of all messages and workers, v (T, n, b), to the decompressed messages
 C(v) of the same shape. `streams(t, i, layer)` is the random generator of worker i for message t,
 or with i = None the one that workers share. Inputs must have no zeros or ties, and b is a square.
+
+Notation  T: messages; n: workers; b: entries; ratio: the fraction of entries kept
 """
 
 from __future__ import annotations
@@ -72,6 +74,7 @@ def _stateless(rule: Callable[[Array, Options, Random], Array], shared: bool = F
 
 def _deterministic(name: str, parameter: Callable[[Options, int], Any]) -> Definition:
     """Return the definition from the exact mean, which is the only outcome."""
+    # SAID[name] returns the mean and the squared error of C(v), for rows v and one parameter.
     return _stateless(lambda v, options, _: SAID[name](v[None], parameter(options, v.size))[0][0])
 
 
@@ -151,6 +154,7 @@ def _gaussiank(v: Array, options: Options, random: Random) -> Array:
 
 
 def _variance(v: Array, setting: Setting) -> Array:
+    # An entry is sent once its square exceeds `times` the decayed sum of its squared increments.
     result, squares, unsent = np.empty_like(v), 0.0 * v[0], 0.0 * v[0]
     for t, r in enumerate(v):
         squares = squares + (r - unsent) ** 2
@@ -230,12 +234,14 @@ def _after(v: Array, setting: Setting) -> Array:
 
 def _warmup(v: Array, setting: Setting) -> Array:
     options = setting.options
-    left = np.maximum(options["steps"] - np.arange(len(v)) // options["messages"], 0)
-    return np.array([*map(_top, v, INNER_RATIO * float(options["by"]) ** left)])
+    # There are `steps` stages of `messages` messages; each divides the ratio by `by`.
+    stages = np.maximum(options["steps"] - np.arange(len(v)) // options["messages"], 0)
+    return np.array([*map(_top, v, INNER_RATIO * float(options["by"]) ** stages)])
 
 
 def _budget(v: Array, options: Options, random: Random) -> Array:
     ratio = INNER_RATIO
+    # `lost` is the largest allowed relative squared error.
     while np.sum((v - _top(v, ratio)) ** 2) > options["lost"] * (v @ v):
         ratio *= 2
     return _top(v, ratio)
@@ -243,6 +249,7 @@ def _budget(v: Array, options: Options, random: Random) -> Array:
 
 def _accordion(v: Array, setting: Setting) -> Array:
     options, norms = setting.options, np.linalg.norm(v, axis=2)
+    # Send `by` times as many entries, except after two windows of nearly equal total norm.
     result, window = _top(v, INNER_RATIO * options["by"]), options["messages"]
     for t in range(2 * window, len(v), window):
         before, last = norms[t - 2 * window : t].reshape(2, window, -1).sum(axis=1)

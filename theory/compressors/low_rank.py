@@ -4,7 +4,11 @@ P is an orthonormal basis of M Q0, where Q0 is random with r columns. The decomp
 retains the fraction pi_i = |P' u_i|^2 of singular value i. A vector of b entries is reshaped into a
 matrix of floor(sqrt b) rows and a remainder.
 
-Notation b entries | k the rank r of the factors
+A guarantee is Constant(is it unbiased, omega or delta, the vectors that attain it, proof, display
+text). E|C(x) - x|^2 / |x|^2 is at most omega if C is unbiased, and else at most 1 - delta.
+
+Notation  b: entries; k: the rank r of the factors; M: the matrix to compress, m1 x m2;
+          s_i, u_i: its singular values and left singular vectors
 """
 
 from __future__ import annotations
@@ -32,7 +36,7 @@ def _random_projection() -> bool:
     """Larger singular values retain larger fractions, so delta = r / min(m1, m2).
 
     In the basis u_i, the rows of M Q0 are s_i g_i with i.i.d. g_i. Let x and y be the g of two rows
-    with squared singular values s + p and s. The first row retains `part`(s + p, s), where
+    with squared singular values s + p and s. The first row retains `retained`(s + p, s), where
     X = x'B^-1 x, Y = y'B^-1 y, G = X Y - (x'B^-1 y)^2 >= 0 and B is the Gram matrix of the other
     rows. Swapping x and y preserves the distribution and gives the second row a fraction that is
     never larger. The fractions sum to r, so Chebyshev's sum inequality, proved by induction, gives
@@ -41,12 +45,12 @@ def _random_projection() -> bool:
     s, p, X, Y, G = sp.symbols("s p X Y G", nonnegative=True)
     u, v, m, n = sp.symbols("u v m n")
 
-    def part(mine: sp.Expr, other: sp.Expr) -> sp.Expr:
+    def retained(mine: sp.Expr, other: sp.Expr) -> sp.Expr:
         own = mine * X + mine * other * G
         return own / (1 + own + other * Y)
 
-    more = Domain().nonnegative(sp.together(part(s + p, s) - part(s, s + p)))
-    return more and is_zero(u * m + v * n - u * n - v * m - (u - v) * (m - n))
+    monotone = Domain().nonnegative(sp.together(retained(s + p, s) - retained(s, s + p)))
+    return monotone and is_zero(u * m + v * n - u * n - v * m - (u - v) * (m - n))
 
 
 def _atomo() -> bool:
@@ -63,8 +67,8 @@ def _atomo() -> bool:
     return Domain().nonnegative(sp.together(allowed - (S1**2 / c - S2)))
 
 
-SHORTER = k * (rows + columns) < rows * columns
-DELTA = sp.Piecewise((k / rows, SHORTER), (1, True))
+FACTORS_ARE_SMALLER = k * (rows + columns) < rows * columns
+DELTA = sp.Piecewise((k / rows, FACTORS_ARE_SMALLER), (1, True))
 WORST = "orthogonal rows of equal norm"
 FACTORS = Constant(
     False, DELTA, WORST, _random_projection, "r / min(m1, m2) of the worst matrix that is factored"
@@ -74,7 +78,7 @@ THIN: dict[str, Constant] = {
     "powersgd": FACTORS,
     "atomo": Constant(
         True,
-        sp.Piecewise((rows / k - 1, SHORTER), (0, True)),
+        sp.Piecewise((rows / k - 1, FACTORS_ARE_SMALLER), (0, True)),
         WORST,
         _atomo,
         "min(m1, m2) / r - 1 of the worst matrix that is factored",
@@ -88,13 +92,13 @@ def factored(x: Floats, r: int) -> tuple[Floats, Floats]:
 
     For r = 1, the expected retained fraction of singular value i is s_i / (s_1 + s_2).
     """
-    size, two = x.shape[-1], isqrt(x.shape[-1])
-    if r * (two + size // two) >= two * (size // two):
+    size, height = x.shape[-1], isqrt(x.shape[-1])
+    if r * (height + size // height) >= height * (size // height):
         return x.copy(), np.zeros(len(x))
-    matrices = x[:, : size - size % two].reshape(len(x), two, -1)
+    matrices = x[:, : size - size % height].reshape(len(x), height, -1)
     left, values, right = np.linalg.svd(matrices, full_matrices=False)
     kept = left * (values**2 / values.sum(axis=1, keepdims=True))[:, None] @ right
-    mean = np.hstack((kept.reshape(len(x), -1), x[:, size - size % two :]))
+    mean = np.hstack((kept.reshape(len(x), -1), x[:, size - size % height :]))
     return mean, values.prod(axis=1)
 
 

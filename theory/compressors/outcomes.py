@@ -3,7 +3,11 @@
 Each function in `SAID` takes row vectors x (m, b), for small b, and one parameter. It returns E
 C(x) (m, b) and E|C(x) - x|^2 (m,), with exact expectations over all random outcomes.
 
-Notation omega relative variance of an unbiased compressor
+`Said` is the type of that pair: the mean decompressed vector and the mean squared error. A
+`Constant` bounds that error by omega |x|^2 or by (1 - delta) |x|^2.
+
+Notation  omega: relative variance of an unbiased compressor; m: test vectors; b: entries;
+          k: entries kept; s: quantization levels
 """
 
 from __future__ import annotations
@@ -64,15 +68,15 @@ def _two_means(x: Floats, parameter: int) -> tuple[Floats, Floats]:
     return decoded, ((decoded - x) ** 2).sum(axis=-1)
 
 
-def _groups(x: Floats, s: int) -> tuple[Floats, Floats]:
+def _sketchml(x: Floats, s: int) -> tuple[Floats, Floats]:
     """Replace magnitudes with group means, split at s quantiles; ties go to the upper group."""
     size, decoded, b = np.abs(x), np.zeros_like(x), x.shape[-1]
-    ends = np.sort(size, axis=-1)[:, np.arange(1, s + 1) * b // (s + 1)]
-    group = (size[:, :, None] >= ends[:, None]).sum(axis=-1)
+    quantiles = np.sort(size, axis=-1)[:, np.arange(1, s + 1) * b // (s + 1)]
+    group = (size[:, :, None] >= quantiles[:, None]).sum(axis=-1)
     for number in range(s + 1):
-        there = group == number
-        count = np.maximum(there.sum(axis=-1, keepdims=True), 1)
-        decoded += there * (there * size).sum(axis=-1, keepdims=True) / count
+        members = group == number
+        count = np.maximum(members.sum(axis=-1, keepdims=True), 1)
+        decoded += members * (members * size).sum(axis=-1, keepdims=True) / count
     decoded *= np.where(x < 0, -1, 1)
     return decoded, ((decoded - x) ** 2).sum(axis=-1)
 
@@ -109,7 +113,7 @@ QUANTIZED: dict[str, Callable[[Floats, int], tuple[Floats, Floats]]] = {
     "terngrad": _ternary,
     "natural": _natural,
     "onebit": _two_means,
-    "sketchml": _groups,
+    "sketchml": _sketchml,
     "bf16": _bf16,
     "dithering": _dithered,
     "int8": _int8,
@@ -222,16 +226,16 @@ def _one_sign(x: Floats, k: int) -> tuple[Floats, Floats]:
 def _random_rounded(x: Floats, k: int) -> tuple[Floats, Floats]:
     """Natural compression after random-k, which keeps entries with probability k/b, times b/k."""
     mean, loss = QUANTIZED["natural"](x, 0)
-    two = (x**2).sum(axis=-1)
-    return mean, x.shape[-1] / k * (loss + two) - two
+    norm2 = (x**2).sum(axis=-1)
+    return mean, x.shape[-1] / k * (loss + norm2) - norm2
 
 
 def _largest_rounded(x: Floats, k: int) -> tuple[Floats, Floats]:
     """Natural compression after top-k, scaled by 8/9 to make it contractive."""
     kept, factor = _keep_largest(x, np.array([[k]])), 8 / 9
     mean, loss = QUANTIZED["natural"](kept, 0)
-    two, large = (x**2).sum(axis=-1), (kept**2).sum(axis=-1)
-    return factor * mean, factor**2 * (loss + large) - 2 * factor * large + two
+    norm2, kept_norm2 = (x**2).sum(axis=-1), (kept**2).sum(axis=-1)
+    return factor * mean, factor**2 * (loss + kept_norm2) - 2 * factor * kept_norm2 + norm2
 
 
 SPARSIFIED: dict[str, Callable[[Floats, int], tuple[Floats, Floats]]] = {
@@ -254,18 +258,18 @@ Said = tuple[Floats, Floats]
 ROUNDING = 1e-12
 
 
-def _one(x: Floats, c: Floats) -> Said:
+def _moments_of_output(x: Floats, c: Floats) -> Said:
     """Return the moments of a deterministic compressor from its output."""
     loss: Floats = ((c - x) ** 2).sum(axis=-1)
     return c, loss
 
 
 def _identity(x: Floats, parameter: int) -> Said:
-    return _one(x, x.copy())
+    return _moments_of_output(x, x.copy())
 
 
 def _topk(x: Floats, k: int) -> Said:
-    return _one(x, compress("topk", k, x))
+    return _moments_of_output(x, compress("topk", k, x))
 
 
 def _sparse_ternary(x: Floats, k: int) -> Said:
@@ -274,11 +278,11 @@ def _sparse_ternary(x: Floats, k: int) -> Said:
     values, decoded = np.take_along_axis(x, largest, axis=-1), np.zeros_like(x)
     mean = np.abs(values).mean(axis=-1, keepdims=True)
     np.put_along_axis(decoded, largest, np.where(values < 0, -mean, mean), axis=-1)
-    return _one(x, decoded)
+    return _moments_of_output(x, decoded)
 
 
 def _sign(x: Floats, parameter: int) -> Said:
-    return _one(x, compress("sign", 0, x))
+    return _moments_of_output(x, compress("sign", 0, x))
 
 
 def _masked(x: Floats, k: int, scale: float) -> Said:
@@ -314,15 +318,15 @@ def _fp16(x: Floats, parameter: int) -> Said:
     """Cast to float16 after scaling the largest magnitude into [2^14, 2^15) by a power of two."""
     exponent = np.frexp(np.abs(x).max(axis=-1, keepdims=True))[1]
     halves = np.ldexp(x, 15 - exponent).astype(np.float16).astype(np.float64)
-    return _one(x, np.ldexp(halves, exponent - 15))
+    return _moments_of_output(x, np.ldexp(halves, exponent - 15))
 
 
-def _shrunk(x: Floats, k: int) -> Said:
+def _rescaled_randk(x: Floats, k: int) -> Said:
     """Random-k scaled by 1/(1 + omega); the error follows from its second moment."""
     mean, loss = _randk(x, k)
-    omega, two = x.shape[-1] / k - 1, (x**2).sum(axis=-1)
-    second = loss + two
-    return mean / (1 + omega), second / (1 + omega) ** 2 - 2 * two / (1 + omega) + two
+    omega, norm2 = x.shape[-1] / k - 1, (x**2).sum(axis=-1)
+    second = loss + norm2
+    return mean / (1 + omega), second / (1 + omega) ** 2 - 2 * norm2 / (1 + omega) + norm2
 
 
 SAID: dict[str, Callable[[Floats, int], Said]] = {
@@ -340,7 +344,7 @@ SAID: dict[str, Callable[[Floats, int], Said]] = {
     "factors": factored,
     "powersgd": factored,
     "atomo": drawn,
-    "Q/(1 + omega)": _shrunk,
+    "Q/(1 + omega)": _rescaled_randk,
 }
 """Exact moments for `theory.compressors.CONSTANTS`; the parameter, if used, is k or s."""
 
@@ -352,22 +356,24 @@ def adversaries(b: int, s: int, rng: np.random.Generator) -> Floats:
     the s levels, values just above powers of two, and a wide dynamic range.
     """
     signs = rng.choice([-1.0, 1.0], size=(7, b))
-    alone = np.eye(b)[0]
+    one_hot = np.eye(b)[0]
     halfway = (np.arange(b) % s + 0.5) / s
     above = (1 + 2.0**-11) * 2.0 ** -rng.integers(0, 5, size=b)
     special = [
         np.ones(b),
-        alone,
-        alone + (1 - alone) / (1 + np.sqrt(b)),
-        alone + (1 - alone) * s / 8,
+        one_hot,
+        one_hot + (1 - one_hot) / (1 + np.sqrt(b)),
+        one_hot + (1 - one_hot) * s / 8,
         halfway,
         above,
         np.geomspace(1, 1e-12, b),
     ]
     random = rng.standard_normal((40, b)) * np.exp(3 * rng.standard_normal((40, b)) * rng.random())
-    apart = np.zeros(b)  # as a matrix, its rows are orthogonal
-    apart[:: b // isqrt(b) + 1] = 1
-    plain = np.stack([apart, np.full(b, 4 / 3), alone, alone - np.eye(b)[1]])  # signs matter here
+    orthogonal = np.zeros(b)  # as a matrix, its rows are orthogonal
+    orthogonal[:: b // isqrt(b) + 1] = 1
+    plain = np.stack(
+        [orthogonal, np.full(b, 4 / 3), one_hot, one_hot - np.eye(b)[1]]
+    )  # signs matter here
     rows: Floats = np.concatenate((signs * np.stack(special), random, plain))
     return rows
 
@@ -385,7 +391,7 @@ def allowed(constant: Constant, b: int, parameter: int) -> float:
 
 
 # Rows of `adversaries` that attain a constant, keyed by the first word of `Constant.attained`.
-_WHERE = {
+_ATTAINING_ROWS = {
     "every": slice(None),
     "all": slice(0, 1),
     "one": slice(1, 2),
@@ -406,11 +412,13 @@ def objections(name: str, constant: Constant) -> list[str]:
     found = [] if constant.proof() else ["not proved"]
     for b, parameter in ((b, p) for b in (2, 5, 8) for p in _PARAMETERS.get(name, (1, 2))):
         x = adversaries(b, parameter, np.random.default_rng([b, parameter]))
-        lost, most = shares(name, x, parameter), allowed(constant, b, parameter)
+        errors, limit = shares(name, x, parameter), allowed(constant, b, parameter)
         setting = f"b = {b}, k or s = {parameter}"
-        if not np.all(lost <= most + ROUNDING):
+        if not np.all(errors <= limit + ROUNDING):
             found.append(f"violated for {setting}")
-        if not np.allclose(lost[_WHERE[constant.attained.partition(" ")[0]]], most, atol=ROUNDING):
+        if not np.allclose(
+            errors[_ATTAINING_ROWS[constant.attained.partition(" ")[0]]], limit, atol=ROUNDING
+        ):
             found.append(f"not attained for {setting}")
         if constant.unbiased and not np.allclose(SAID[name](x, parameter)[0], x, atol=ROUNDING):
             found.append(f"biased for {setting}")

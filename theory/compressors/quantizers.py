@@ -1,7 +1,11 @@
 """Worst-case constants of quantizers, with proofs. See `theory.compressors`.
 
-Notation b entries | s levels or block size | r a magnitude, relative to the maximum or the norm |
-         omega relative variance of an unbiased compressor
+An entry is Constant(is it unbiased, omega or delta, the vectors that attain it, proof, display
+text). E|C(v) - v|^2 / |v|^2 is at most omega if C is unbiased, and else at most 1 - delta. A proof
+checks the algebra of its docstring with SymPy; p and q are slack variables >= 0.
+
+Notation  b: entries; s: levels or block size; r: a magnitude, relative to the maximum or the norm;
+          omega: relative variance of an unbiased compressor
 """
 
 from __future__ import annotations
@@ -17,11 +21,12 @@ __all__ = ["QUANTIZERS"]
 
 b, s = symbol("b"), symbol("s")
 r = sp.Symbol("r", nonnegative=True)
+# Dithering: x is sqrt(b) times the lowest level. omega is NEAR if x < FAR and s > 1, else x - 1.
 x = sp.sqrt(b) * 2 ** (1 - s)
 FAR, NEAR = sp.Rational(9, 4), sp.Rational(1, 8) + 2 * x**2 / 9
-UPPER = sp.Rational(1, 2**8)
+EPS = sp.Rational(1, 2**8)
 """Bound on the relative error of rounding to 8 significant bits."""
-STEPS = 255
+STEPS = 255  # intervals between the 256 levels of int8
 
 
 def _ternary() -> bool:
@@ -51,9 +56,9 @@ def _two_means() -> bool:
 
 def _bf16() -> bool:
     """Rounding in [1, 2] has relative error at most 2^-8, even when saturating at 2 - 2^-7."""
-    cut = 2 - 2 * UPPER
-    last = UPPER * (2 - r) - (2 - r - cut)  # margin of a saturated entry 2 - r, r >= 0
-    return Domain().nonnegative(UPPER * (1 + r) - UPPER) and is_zero(last - (1 - UPPER) * r)
+    cut = 2 - 2 * EPS
+    last = EPS * (2 - r) - (2 - r - cut)  # margin of a saturated entry 2 - r, r >= 0
+    return Domain().nonnegative(EPS * (1 + r) - EPS) and is_zero(last - (1 - EPS) * r)
 
 
 def _dithered() -> bool:
@@ -86,7 +91,7 @@ QUANTIZERS: dict[str, Constant] = {
     "natural": Constant(True, sp.Rational(1, 8), "4/3 times powers of two", _natural),
     "onebit": Constant(False, 1 / b, "positive one-hot vector", _two_means),
     "sketchml": Constant(False, 1 / b, "", _two_means),
-    "bf16": Constant(False, 1 - UPPER**2, "", _bf16, "1 - 1/2^16"),
+    "bf16": Constant(False, 1 - EPS**2, "", _bf16, "1 - 1/2^16"),
     "dithering": Constant(
         True,
         sp.Piecewise((x - 1, sp.Or(sp.Eq(s, 1), x >= FAR)), (NEAR, True)),

@@ -1,10 +1,14 @@
 """Worst-case constants of sparsifiers, with proofs. See `theory.compressors`.
 
+An entry is Constant(is it unbiased, omega or delta, the vectors that attain it, proof, display
+text). E|C(x) - x|^2 / |x|^2 is at most omega if C is unbiased, and else at most 1 - delta. A proof
+checks the algebra of its docstring with SymPy; p and q are slack variables >= 0.
+
 `LED` covers cyclic-leader top-k, in which the ranks take turns choosing the indices that all send.
 
-Notation b entries | k entries kept, exactly or on average | s bin size | n ranks |
-         two = sum_i |x_i|^2, where x_i is the vector of rank i |
-         omega relative variance of an unbiased compressor
+Notation  b: entries; k: entries kept, exactly or on average; s: bin size; n: ranks;
+          two = sum_i |x_i|^2, where x_i is the vector of rank i;
+          omega: relative variance of an unbiased compressor
 """
 
 from __future__ import annotations
@@ -24,6 +28,7 @@ b, s, n = (symbol(x) for x in ("b", "s", "n"))
 
 k, c = sp.symbols("k c", positive=True)
 m, p, q, t, rest, more = sp.symbols("m p q t rest more", nonnegative=True)
+# Proves signs for all values of the symbols, with no further condition.
 EVERYWHERE = Domain()
 NATURAL = sp.Rational(9, 8)
 """1 + omega of rounding to powers of two."""
@@ -46,10 +51,10 @@ def _optimal() -> bool:
     same holds where p = 1 and size = u + q, because c <= 1. The differences c - p sum to 0.
     """
     size = p * m  # m is u
-    drawn = size**2 * (1 / c - 1 / p) + m**2 * (c - p) - m**2 * (c - p) ** 2 / c
+    sampled_case = size**2 * (1 / c - 1 / p) + m**2 * (c - p) - m**2 * (c - p) ** 2 / c
     less = 1 / (1 + rest)  # c, at most 1
-    sure = (m + q) ** 2 * (1 / less - 1) + m**2 * (less - 1)
-    return is_zero(drawn) and EVERYWHERE.nonnegative(sure) and _bernoulli()
+    always_kept_case = (m + q) ** 2 * (1 / less - 1) + m**2 * (less - 1)
+    return is_zero(sampled_case) and EVERYWHERE.nonnegative(always_kept_case) and _bernoulli()
 
 
 def _random_rounded() -> bool:
@@ -103,14 +108,15 @@ def _one_of_two_signs() -> bool:
 
 
 EQUAL = "all magnitudes equal"
-COINS = k / b + (1 - k / b) ** b / b
+# The probability that an entry is sent, if an empty Bernoulli mask is replaced by one entry.
+KEEP_PROBABILITY = k / b + (1 - k / b) ** b / b
 FACTOR = s / 4  # sparsity multiplier of 3LC, with s in quarters
 
 SPARSIFIERS: dict[str, Constant] = {
     "threshold": Constant(False, 1 / b, f"{EQUAL}, below threshold", _keeps_largest),
     "sampled": Constant(False, 1 / b, "", _keeps_largest),
     "gaussiank": Constant(False, 1 / b, "", _keeps_largest),
-    "bernoulli": Constant(True, 1 / COINS - 1, "every vector", _bernoulli),
+    "bernoulli": Constant(True, 1 / KEEP_PROBABILITY - 1, "every vector", _bernoulli),
     "optimal": Constant(True, b / k - 1, EQUAL, _optimal),
     "variance": Constant(False, 1 / b, f"{EQUAL}, first step", _keeps_largest),
     "adacomp": Constant(False, 4 / (sp.Min(b, s) + 3), "", _adacomp),

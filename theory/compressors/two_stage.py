@@ -1,6 +1,10 @@
 """Error bounds of the compressed reduce-scatter R = C(u), u = mean_i C(v_i).
 
-Both are relative to V^2 = mean_i |v_i|^2, and take the constant of C on the worst shard: squared
+Each of n workers compresses its vector v_i with C. The owner of a shard, one slice of the vector,
+averages what it receives and compresses that again. E|C(x) - x|^2 / |x|^2 is at most omega for an
+unbiased C, and 1 - delta for a contractive one.
+
+Bounds are relative to V^2 = mean_i |v_i|^2, and take the constant of C on the worst shard: squared
 errors and norms add over shards. v is the exact mean, so |v| <= V.
 """
 

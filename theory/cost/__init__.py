@@ -2,8 +2,8 @@
 
 Model    Sending m bytes takes al + be m, and reducing them takes ga m. A rank can send one message
          and receive one at the same time (full duplex). Empty blocks are sent too.
-Notation n ranks | b entries | w bytes per entry | m = b w | al seconds per message |
-         be seconds per byte sent | ga seconds per byte reduced
+Notation n: ranks; b: entries; w: bytes per entry; m = b w; al: seconds per message;
+         be: seconds per byte sent; ga: seconds per byte reduced
 Totals   Messages and bytes are summed over ranks; time ends when the last rank finishes. Times of
          double trees and of variable-length payloads are exact recurrences; all other costs are
          closed forms.

@@ -13,8 +13,8 @@ Time    ready[i] is the time at which rank i finishes the previous steps. In eac
 Source  Sanders, Speck & Traff, "Two-tree algorithms for full bandwidth broadcast, reduction and
         scan", 2009.
 
-Notation n ranks | b entries | w bytes per entry | al seconds per message |
-         be seconds per byte sent | ga seconds per byte added
+Notation  n: ranks; b: entries; w: bytes per entry; al: seconds per message;
+          be: seconds per byte sent; ga: seconds per byte added
 """
 
 from __future__ import annotations
@@ -65,8 +65,8 @@ class double_tree_time(sp.Function):  # type: ignore[misc]  # named as it prints
         n, b, w, count = (int(each) for each in args[:4])
         ticks = lcm(*(int(each.q) for each in args[4:]))  # per second: all times are integers
         al, be, ga = (int(each * ticks) for each in args[4:])
-        halves = _cut(b, 2)
-        sizes = [[w * size for size in _cut(half, count)] for half in halves]
+        halves = _split_sizes(b, 2)
+        sizes = [[w * size for size in _split_sizes(half, count)] for half in halves]
         plan, ready = _plan(n), [0] * n
         for first, down in ((plan.up, False), (plan.down, True)):
             steps = defaultdict(list)
@@ -75,11 +75,11 @@ class double_tree_time(sp.Function):  # type: ignore[misc]  # named as it prints
                 for index, size in enumerate(sizes[tree]):
                     steps[step + 2 * index].append((*(ends[::-1] if down else ends), size))
             for step in sorted(steps):
-                ready = _after(ready, steps[step], al, be, 0 if down else ga)
+                ready = _finish_times(ready, steps[step], al, be, 0 if down else ga)
         return sp.Rational(max(ready), ticks)
 
 
-def _after(
+def _finish_times(
     ready: list[int], step: list[tuple[int, int, int]], al: int, be: int, ga: int
 ) -> list[int]:
     """Return each rank's finish time after one step of (source, dest, bytes) transfers."""
@@ -91,31 +91,33 @@ def _after(
     return [end + addition for end, addition in zip(after, added, strict=True)]
 
 
-def _cut(size: int, parts: int) -> list[int]:
+def _split_sizes(size: int, parts: int) -> list[int]:
     """Return the sizes of parts that differ by one at most, the longer ones first."""
     return [size // parts + (index < size % parts) for index in range(parts)]
 
 
 def _plan(n: int) -> Plan:
-    above = {(tree, (c - 1 - tree) % n): p for tree in (0, 1) for c, p in _parent_pairs(1, n, None)}
-    above = {edge: (p - 1 - edge[0]) % n for edge, p in sorted(above.items())}
-    below = defaultdict(list)
-    for (tree, child), parent in above.items():
-        below[tree, parent].append((tree, child))
-    colour = _coloured(above, below)
+    parents = {
+        (tree, (c - 1 - tree) % n): p for tree in (0, 1) for c, p in _parent_pairs(1, n, None)
+    }
+    parents = {edge: (p - 1 - edge[0]) % n for edge, p in sorted(parents.items())}
+    children = defaultdict(list)
+    for (tree, child), parent in parents.items():
+        children[tree, parent].append((tree, child))
+    colour = _coloured(parents, children)
 
     def next_step(edge: Edge, before: list[int]) -> int:
         step = max(before, default=-1) + 1
         return step if step % 2 == colour[edge] else step + 1
 
     def climb(edge: Edge) -> int:
-        return next_step(edge, [climb(each) for each in below[edge]])
+        return next_step(edge, [climb(each) for each in children[edge]])
 
     def descend(edge: Edge) -> int:
-        over = (edge[0], above[edge])
-        return next_step(edge, [descend(over)] if over in above else [])
+        over = (edge[0], parents[edge])
+        return next_step(edge, [descend(over)] if over in parents else [])
 
-    return Plan(above, {edge: climb(edge) for edge in above}, {e: descend(e) for e in above})
+    return Plan(parents, {edge: climb(edge) for edge in parents}, {e: descend(e) for e in parents})
 
 
 def _parent_pairs(low: int, high: int, parent: int | None) -> list[tuple[int, int]]:
@@ -127,15 +129,15 @@ def _parent_pairs(low: int, high: int, parent: int | None) -> list[tuple[int, in
     return own + _parent_pairs(low, root - 1, root) + _parent_pairs(root + 1, high, root)
 
 
-def _coloured(above: dict[Edge, int], below: dict[Edge, list[Edge]]) -> dict[Edge, int]:
+def _coloured(parents: dict[Edge, int], children: dict[Edge, list[Edge]]) -> dict[Edge, int]:
     """Return the parity of every edge."""
     conflicts = defaultdict(list)
-    for tree, child in above:
-        siblings = below[tree, above[tree, child]]
+    for tree, child in parents:
+        siblings = children[tree, parents[tree, child]]
         conflicts[tree, child] = [each for each in siblings if each != (tree, child)]
-        conflicts[tree, child] += [(1 - tree, child)] if (1 - tree, child) in above else []
+        conflicts[tree, child] += [(1 - tree, child)] if (1 - tree, child) in parents else []
     colour: dict[Edge, int] = {}
-    for start in above:
+    for start in parents:
         frontier = {start} - colour.keys()
         parity = 0
         while frontier:

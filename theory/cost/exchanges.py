@@ -1,15 +1,22 @@
 """Costs of collectives other than all-reduce, parameter servers, gossip and joint compressors.
 
+A `Cost` is (messages, bytes, seconds) as formulas, with the first two summed over ranks. `Cost.at`
+turns it into numbers, an `Evaluated`. A joint compressor, such as PowerSGD, runs its own
+collectives. A shard is the slice of the vector that one rank or server owns.
+
 For compressed gossip, pass the size from `theory.wire.MESSAGE` as b, with w = 1.
 
 The compressors in `RENEWED` refresh their state periodically. Their functions return the cost of a
 round with a refresh and of one without. They assume that all ranks send the same vector, and count
 its selected entries in `heard`, as `theory.wire.COUNTED` does.
 
-Notation L = ceil(log2 n) | s servers | e = ceil(b/s), entries of the longest shard |
-         heard (b,) the decompressed vector of one rank | n ranks | b entries | w bytes per entry |
-         m bytes of the vector | al seconds per message | be seconds per byte sent |
-         ga seconds per byte added
+From `theory.wire`: `kept` is the number of entries that a sparsifier sends, `positions` the bytes
+of their indices, and `factored` the entries of the two low-rank factors. `smaller` is min.
+
+Notation  L = ceil(log2 n); s: servers; e = ceil(b/s), entries of the longest shard;
+          heard (b,): the decompressed vector of one rank; n: ranks; b: entries; w: bytes per entry;
+          m: bytes of the vector; al: seconds per message; be: seconds per byte sent;
+          ga: seconds per byte added
 """
 
 from __future__ import annotations
@@ -138,10 +145,10 @@ def _ring_steps(sizes: Sequence[int]) -> Iterator[tuple[int, list[int]]]:
 def _bruck_steps(sizes: Sequence[int]) -> Iterator[tuple[int, list[int]]]:
     ranks, known = len(sizes), 1
     while known < ranks:
-        handed = range(min(known, ranks - known))
+        forwarded = range(min(known, ranks - known))
         yield (
             -known,
-            [sum(sizes[(rank + k) % ranks] + HEADER for k in handed) for rank in range(ranks)],
+            [sum(sizes[(rank + k) % ranks] + HEADER for k in forwarded) for rank in range(ranks)],
         )
         known *= 2
 
@@ -228,8 +235,8 @@ def eager(mean: Cost, pushes: int | sp.Expr, rounds: int | sp.Expr) -> Cost:
     rounds : int or sympy.Expr
         Number of averaging rounds.
     """
-    called = mean.bytes + (n - 1) * n * COUNT
-    return Cost(pushes + rounds * (mean.messages + n - 1), rounds * called, sp.nan)
+    round_bytes = mean.bytes + (n - 1) * n * COUNT
+    return Cost(pushes + rounds * (mean.messages + n - 1), rounds * round_bytes, sp.nan)
 
 
 def dynamic(number: Cost, mean: Cost, clocks: int | sp.Expr, means: int | sp.Expr) -> Cost:
@@ -401,7 +408,7 @@ def pairwise(meetings: int | sp.Expr) -> Cost:
     return Cost(2 * sp.sympify(meetings), 2 * meetings * m, sp.nan)
 
 
-END = 8  # bytes of a region boundary (float64)
+BOUNDARY_BYTES = 8  # bytes of a region boundary (float64)
 
 
 def gradiveq(
@@ -421,16 +428,16 @@ def oktopk_renewed(
     split the k selected entries evenly. All ranks send the same vector, so exactly those k sums
     reach the threshold.
     """
-    places = np.flatnonzero(heard)
-    k = places.size
+    indices = np.flatnonzero(heard)
+    k = indices.size
     cuts = [j * k // n for j in range(n + 1)]
-    ends = [0, *places[cuts[1:-1]].tolist(), heard.size]
+    ends = [0, *indices[cuts[1:-1]].tolist(), heard.size]
     selected, sizes = (
         [end - start for start, end in itertools.pairwise(each)] for each in (cuts, ends)
     )
-    later = oktopk(gather, w, sizes, [selected] * n, selected)
-    found = gathered(gather, [min(k, size) * w for size in sizes])
-    return summed(mean.at(n=n, b=n - 1, w=END), found, later), later
+    regular = oktopk(gather, w, sizes, [selected] * n, selected)
+    magnitudes = gathered(gather, [min(k, size) * w for size in sizes])
+    return summed(mean.at(n=n, b=n - 1, w=BOUNDARY_BYTES), magnitudes, regular), regular
 
 
 RENEWED: dict[str, Callable[..., tuple[Evaluated, Evaluated]]] = {

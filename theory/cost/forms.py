@@ -1,7 +1,7 @@
-"""Symbols, integer functions and the exactly evaluated `Cost` type.
+"""`Cost`: the messages, bytes and time of an exchange as formulas, and the symbols they use.
 
-Notation n ranks | b entries | w bytes per entry | al seconds per message |
-         be seconds per byte sent | ga seconds per byte added
+Notation  n: ranks; b: entries; w: bytes per entry; al: seconds per message;
+          be: seconds per byte sent; ga: seconds per byte added
 """
 
 from __future__ import annotations

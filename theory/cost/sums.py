@@ -1,9 +1,11 @@
 """Costs of the all-reduce algorithms.
 
-Notation k = floor(log2 n) | p = 2^k | r = n - p | g ranks per row or node | N = n / g |
-         P chunks per half of the vector | n ranks | b entries | w bytes per entry |
-         m bytes of the vector | al seconds per message | be seconds per byte sent |
-         ga seconds per byte added
+A `Cost` is (messages, bytes, seconds) as formulas, with the first two summed over ranks.
+
+Notation  k = floor(log2 n); p = 2^k; r = n - p; g: ranks per row or node; N = n / g;
+          P: chunks per half of the vector; n: ranks; b: entries; w: bytes per entry;
+          m: bytes of the vector; al: seconds per message; be: seconds per byte sent;
+          ga: seconds per byte added
 Fold    The first 2 r ranks reduce in pairs, which leaves p ranks, and share the result at the end.
 Totals  All algorithms except recursive doubling send 2 (n - 1) m bytes, for any n and b:
         naive     n - 1 vectors in, n - 1 vectors out
@@ -35,10 +37,10 @@ __all__ = ["ALLREDUCE", "allreduce"]
 PIECE = 2**18  # maximum chunk size of the double tree, in bytes
 _i = sp.Symbol("i", integer=True, positive=True)
 m = b * w
-LEAST = 2 * (n - 1) * m
+OPTIMAL_BYTES = 2 * (n - 1) * m
 
 
-def _folding() -> dict[str, Cost]:
+def _power_of_two_costs() -> dict[str, Cost]:
     k = floor_log2(n)
     p, r = 2**k, n - 2**k
     fold = sp.Min(1, r) * (2 * (al + be * m) + ga * m)
@@ -47,7 +49,7 @@ def _folding() -> dict[str, Cost]:
     doubled = k * p + 2 * r
     return {
         "recursive_doubling": Cost(doubled, doubled * m, k * (al + be * m + ga * m) + fold),
-        "halving_doubling": Cost(2 * k * p + 2 * r, LEAST, steps + fold),
+        "halving_doubling": Cost(2 * k * p + 2 * r, OPTIMAL_BYTES, steps + fold),
     }
 
 
@@ -61,20 +63,22 @@ def _two_levels(name: str, g: Any) -> Cost:
     """Return the cost of rings within groups of `g` ranks and all-reduces across groups."""
     groups, slices = n / g, sp.ceiling(b / g)
     if name == "torus":
-        return Cost(2 * n * (g - 1 + groups - 1), LEAST, _ring(g, b) + _ring(groups, slices))
-    between = _folding()["halving_doubling"]
+        return Cost(
+            2 * n * (g - 1 + groups - 1), OPTIMAL_BYTES, _ring(g, b) + _ring(groups, slices)
+        )
+    between = _power_of_two_costs()["halving_doubling"]
     messages = 2 * n * (g - 1) + g * between.messages.subs(n, groups)
     level = between.time.subs({n: groups, b: slices}, simultaneous=True)
-    return Cost(messages, LEAST, _ring(g, b) + level)
+    return Cost(messages, OPTIMAL_BYTES, _ring(g, b) + level)
 
 
 def _costs() -> dict[str, Cost]:
     levels = ceil_log2(n)
     return {
-        "naive": Cost(2 * (n - 1), LEAST, (n - 1) * (2 * (al + be * m) + ga * m)),
-        "ring": Cost(2 * n * (n - 1), LEAST, _ring(n, b)),
-        "tree": Cost(2 * (n - 1), LEAST, levels * (2 * (al + be * m) + ga * m)),
-        **_folding(),
+        "naive": Cost(2 * (n - 1), OPTIMAL_BYTES, (n - 1) * (2 * (al + be * m) + ga * m)),
+        "ring": Cost(2 * n * (n - 1), OPTIMAL_BYTES, _ring(n, b)),
+        "tree": Cost(2 * (n - 1), OPTIMAL_BYTES, levels * (2 * (al + be * m) + ga * m)),
+        **_power_of_two_costs(),
         **{name: _two_levels(name, square_side(n)) for name in ("torus", "hierarchical")},
         "double_tree": double_tree(PIECE),
     }
@@ -83,7 +87,7 @@ def _costs() -> dict[str, Cost]:
 def double_tree(piece: int) -> Cost:
     """Return the cost of a double tree with chunks of at most `piece` bytes."""
     count = pieces(b, w, piece)
-    return Cost(4 * (n - 1) * count, LEAST, double_tree_time(n, b, w, count, al, be, ga))
+    return Cost(4 * (n - 1) * count, OPTIMAL_BYTES, double_tree_time(n, b, w, count, al, be, ga))
 
 
 ALLREDUCE: dict[str, Cost] = _costs()

@@ -1,4 +1,12 @@
-"""A distributed SGD algorithm as plain data."""
+"""A distributed SGD algorithm as plain data: the input of the NumPy reference implementation.
+
+A round is a worker's work between two exchanges. A bucket is a part of the model that is sent as a
+unit. A compressor's memory is its state between messages: error feedback (ef; efg on gradients; lp
+with a low-pass filter; mc with momentum correction), or a reference vector from which differences
+are sent (diff, diana).
+
+Notation  S: independent runs; omega, 1 - delta: bounds on E|C(v) - v|^2 / |v|^2
+"""
 
 from __future__ import annotations
 
@@ -205,9 +213,9 @@ class Algorithm:
         for bucket, (span, shapes) in enumerate(self.buckets):
             for k, part in enumerate(np.array_split(np.arange(span.start, span.stop), servers)):
                 if part.size:
-                    own = slice(int(part[0]), int(part[-1]) + 1)
-                    server, layers = (span.start + k) % servers, shapes if own == span else ()
-                    blocks.append(Block(len(blocks), bucket, server, own, layers))
+                    shard = slice(int(part[0]), int(part[-1]) + 1)
+                    server, layers = (span.start + k) % servers, shapes if shard == span else ()
+                    blocks.append(Block(len(blocks), bucket, server, shard, layers))
         return blocks
 
     def server_rank(self, block: Block) -> int:

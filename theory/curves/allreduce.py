@@ -1,4 +1,12 @@
-"""Reference update rules of the all-reduce architectures. u_i is the update of worker i."""
+"""Reference update rules of the all-reduce architectures. u_i is the update of worker i.
+
+A `Rule` is a generator that updates one block, a slice of the model. `workers.take` waits for the
+updates of round t, and `workers.give` hands out the model for the next round. `Senders.send`
+returns the decompressed values C(u_i) of one `Link`, a stream of messages.
+
+Notation  n: workers; S: independent runs; s: staleness; outer: the optimizer applied to the mean;
+          r: the model after the last averaging
+"""
 
 from __future__ import annotations
 

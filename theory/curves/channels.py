@@ -8,6 +8,14 @@
     diana   h + C(v - h);  h <- h + C(v - h) / (1 + omega)
 
 With ef, lp, mc and diff, an unbiased compressor is scaled by 1 / (1 + omega).
+
+A memory is a sender's state between messages: error feedback (ef), with a low-pass filter (lp) or
+momentum correction (mc), or difference coding (diff, diana). A link is one stream of messages, and
+a turn is a message's sequence number at its sender. `Draws` supplies the random numbers: fresh
+ones, or those of a library run that is being reproduced (the followed run).
+
+Notation  v: the vector to send; C: compressor; e: residual; u: momentum; h: reference vector;
+          omega: relative variance of C; S: independent runs
 """
 
 from __future__ import annotations
@@ -97,12 +105,12 @@ class Senders:
         if self.channel.compressor == "powersgd":
             return self._low_rank(v, int(turns[0]))
         result = self._compress(v, senders, turns)
-        theirs = self.draws.inputs(self.link, senders, turns, v)
-        if theirs is None:
+        run_inputs = self.draws.inputs(self.link, senders, turns, v)
+        if run_inputs is None:
             return result
-        other = self._compress(theirs, senders, turns)
+        other = self._compress(run_inputs, senders, turns)
         rounding = ROUNDING * np.abs(v).max(axis=-1, initial=1.0)
-        same_input = np.abs(theirs - v).max(axis=-1) <= rounding
+        same_input = np.abs(run_inputs - v).max(axis=-1) <= rounding
         tie = same_input & (np.abs(other - result).max(axis=-1) > rounding)
         self.draws.ties += int(tie.sum())
         return np.where(tie[..., None], other, result)

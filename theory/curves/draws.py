@@ -1,4 +1,9 @@
-"""The random numbers of a recursion."""
+"""Random numbers for the NumPy reference implementation of an algorithm (its recursion).
+
+A turn is a message's sequence number at its sender, and a shard is a worker's part of the data. A
+tie is a message whose compression depends on rounding error, as when top-k chooses between two
+equal magnitudes.
+"""
 
 from __future__ import annotations
 

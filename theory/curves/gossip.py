@@ -2,6 +2,15 @@
 
 X (n, S, size) holds the models and U the updates. With the consensus step size gamma, W below is
 (1 - gamma) I + gamma W, and mix(Y) = Y + (W - I) C(Y).
+
+A `Rule` is a generator that updates one block, a slice of the model, and yields while it waits.
+`workers.take` returns the updates of round t, and `workers.give` hands out the model for the next
+round. `send` returns the decompressed value C(Y). `logs` holds each worker's part of the arrival
+order of an asynchronous run (`theory.curves.orders`).
+
+Notation  n: workers; S: independent runs; W: mixing matrix; G: gradients;
+          outer: the optimizer applied to the exchange's result;
+          cta: combine, then adapt (mix first)
 """
 
 from __future__ import annotations

@@ -1,4 +1,19 @@
-"""Which theorem of the catalogue covers an algorithm on a data set, and with which constants."""
+"""Which theorem of the catalogue covers an algorithm on a data set, and with which constants.
+
+`algorithm.up` and `.down` are the compression of workers and of servers. Their `memory` is error
+feedback (ef, efg) or difference coding (diff, diana). `averages` means that every round moves one
+common model by the mean update, and `mixes` means synchronous gossip, after the gradient step (atc)
+or before it (cta). The virtual sequence v moves by the uncompressed, undelayed mean gradient.
+
+Constants are keyed by their names in `theory.symbols`.
+
+Notation  gam: step size; H: local steps; mom: momentum; Tp: warm-up steps;
+          a: shift in gam_t = 1 / (mu (t + a)); Delta = f(x0) - f*; R2 = |x0 - x*|^2;
+          zs: heterogeneity at x*; omega, 1 - delta: bounds on the relative compression error;
+          lam = 1 - spectral gap of W; bW = |I - W|_2; neg = max(0, -least eigenvalue of W);
+          gc: consensus step size; tau: delay; Pw: workers of the server;
+          tauC: other gradients in flight
+"""
 
 from __future__ import annotations
 
@@ -90,7 +105,7 @@ def guarantee(
     NoTheorem
         If no theorem covers the algorithm, or no step size meets its conditions.
     """
-    name, own = _select(algorithm, model, order)
+    name, specific = _select(algorithm, model, order)
     theorem, x0, L = catalogue.THEOREMS[name], model.x0[None], model.smoothness
     values = {
         "n": algorithm.n,
@@ -102,20 +117,20 @@ def guarantee(
         "zs": float((model.local(optimum[None, None])[0] ** 2).sum() / model.n),
         **constants_at(model, x0[None]),
         **algorithm.compression(),
-        **own,
+        **specific,
     }
     distance = {Measure.DIST: "distance", Measure.DIST_X: "worker_distance"}.get(theorem.measure)
     quantity = distance or ("virtual" if name in VIRTUAL else "gradient")
     initial = values["R2"] if distance else float((model.gradient(x0) ** 2).sum())
     updates = algorithm.n if algorithm.asynchronous else 1
     found = Guarantee(theorem, values, Experiment(quantity), initial, updates)
-    if a := own.get("a"):
+    if a := specific.get("a"):
         return replace(found, experiment=Experiment(quantity, 1 / (model.ridge * a), a, a))
     best = _best_step(found, steps)
     if best is None:
         raise NoTheorem(f"no step size meets the conditions of {name}")
-    spreading = algorithm.period / ((1 - own.get("lam", 0)) * values.get("delta", 1))
-    experiment = Experiment(quantity, best, transient=4 * spreading)
+    mixing_steps = algorithm.period / ((1 - specific.get("lam", 0)) * values.get("delta", 1))
+    experiment = Experiment(quantity, best, transient=4 * mixing_steps)
     return replace(found, experiment=experiment, strongly_convex=_strongly_convex(found, steps))
 
 
@@ -168,8 +183,8 @@ def _independent(algorithm: Algorithm) -> bool:
 
 def _averaging(algorithm: Algorithm, model: LinearModel) -> tuple[str, dict[str, float]]:
     up, local = algorithm.up, algorithm.period > 1
-    contracts = "delta" in algorithm.compression()
-    feedback = contracts and up.memory in ("ef", "efg")  # equivalent at a constant step size
+    contractive = "delta" in algorithm.compression()
+    feedback = contractive and up.memory in ("ef", "efg")  # equivalent at a constant step size
     feedback = feedback and up.memory_options.get("decay", 1) == 1
     if algorithm.staleness:
         if not local and (up.lossless or feedback):
@@ -209,8 +224,8 @@ def _decentralized(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
     if algorithm.mixes and up.lossless and order == "atc":
         return "composition-G", {"lam": lam, "tau": 0, "mom": 0}
     if algorithm.mixes and up.memory == "diff" and order == "atc" and algorithm.compression():
-        own = {"lam": measured_lam(graph), "bW": distance_from_identity(graph)}
-        return "choco-sgd", {**own, "gc": algorithm.options["gamma"]}
+        constants = {"lam": measured_lam(graph), "bW": distance_from_identity(graph)}
+        return "choco-sgd", {**constants, "gc": algorithm.options["gamma"]}
     if name == "dcd" and _independent(algorithm):
         return "dcd-psgd", {"lam": lam, "bW": distance_from_identity(w)}
     if name == "d2" and up.lossless:
@@ -234,5 +249,5 @@ def _asynchronous(
         return "ssp-nonconvex", {"Pw": n, "s": s, "tau": (2 * s + 1) * (n - 1)}
     pushes = np.array(order().events[0] * 2)  # a long run repeats the order
     longest = max(np.diff(np.flatnonzero(pushes == i)).max() - 1 for i in range(n))
-    own = {"tau": float(longest), "taumax": float(longest), "tauavg": n - 1, "tauC": n - 1}
-    return "asgd-nonconvex" if up.lossless else "asgd-quant", own
+    delays = {"tau": float(longest), "taumax": float(longest), "tauavg": n - 1, "tauC": n - 1}
+    return "asgd-nonconvex" if up.lossless else "asgd-quant", delays

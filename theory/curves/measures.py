@@ -1,4 +1,12 @@
-"""The quantities that theorems bound, and the constants that they need, along reference runs."""
+"""The quantities that theorems bound, and the constants that they need, along reference runs.
+
+A reference run is a run of the NumPy implementation in `theory.curves.recursion`. A round is a
+worker's steps between two exchanges. An `Order` is the logged arrival order that an asynchronous
+algorithm replays; `shown=None` takes all workers' models at the same round.
+
+Notation  n: workers; S: independent runs; d: parameters; gam: step size; sigma2: gradient variance;
+          G2 = mean_i E|g_i|^2; zeta2 = mean_i |grad f_i - grad f|^2
+"""
 
 from __future__ import annotations
 
@@ -59,7 +67,7 @@ def constants_at(model: LinearModel, x: Array) -> dict[str, float]:
     }
 
 
-def _sampled(total: int, density: int) -> list[int]:
+def _sample_times(total: int, density: int) -> list[int]:
     """Return times below `total`: all early ones, later with odd strides of about t / density."""
     times = [0]
     while times[-1] < total - 1:
@@ -89,7 +97,7 @@ def measure(
     algorithm = replace(algorithm, outer=replace(algorithm.outer, schedule=None))
     algorithm = algorithm.with_step(experiment.step, schedule)
     averaged = experiment.quantity in ("gradient", "virtual")
-    gradients_due, constants_due = set(_sampled(steps, 16)), set(_sampled(steps, 4))
+    gradients_due, constants_due = set(_sample_times(steps, 16)), set(_sample_times(steps, 4))
     constants: list[dict[str, float]] = []
 
     def group(draws: Draws) -> tuple[Array, Array]:
@@ -106,7 +114,7 @@ def measure(
         if order is None:
             result = iterate(algorithm, model, draws, [rounds], observer=observe)
         else:  # workers have no common step, so the model is observed between rounds
-            points = [*_sampled(rounds, 16), rounds]
+            points = [*_sample_times(rounds, 16), rounds]
             result = iterate(algorithm, model, draws, points, replace(order, shown=None))
             visited = dict(zip(starts[points].tolist(), result.model, strict=True))
             constants.extend(constants_at(model, x[None]) for x in result.model if with_constants)

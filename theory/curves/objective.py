@@ -1,9 +1,12 @@
-"""Objectives of the recursions: linear models on a sharded data set.
+"""Linear models on a sharded data set, for the NumPy reference implementations (recursions).
 
     f_i(x) = w_i mean_{k in shard i} phi(a_k X, y_k) + (ridge / 2) |x|^2,      f = mean_i f_i
 
 X (p, C) is x as a matrix, with C = 1 except for softmax. w_i is the size of shard i over the mean
 size. A stochastic gradient draws `batch` rows of the shard with replacement.
+
+Notation  a_k, y_k: features and target of row k; phi: one row's loss; m: rows; p: features;
+          C: outputs; d = p C; n: workers; S: independent runs
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reference optimizers."""
+"""SGD, momentum, Adam and signSGD in NumPy, as a reference for the library's optimizers."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ class OptimizerState:
 
     def __init__(self, optimizer: Optimizer, shape: tuple[int, ...]) -> None:
         self.optimizer = optimizer
+        # The momentum buffer or first moment, Adam's second moment, and Adam's step count.
         self.m, self.v, self.count = np.zeros(shape), np.zeros(shape), np.zeros((*shape[:-1], 1))
 
     def step(self, g: Array, t: Any, who: Any = ...) -> Array:

@@ -3,6 +3,15 @@
 Three kinds of rule are recomputed from the order, without trusting the run's own bookkeeping:
 staleness (no read is older than the bound), quorum (a round has enough contributions) and delivery
 (every update arrives exactly once, over an edge of the graph).
+
+A block is a slice of the model that is exchanged as a unit: a bucket, or one server's part of it.
+The log has one row per event, with these columns:
+
+lane, place       the bucket, and the server or worker at which the event happened
+choice            the timing-dependent outcome, such as whose update arrived or which version was
+                  read
+worker, clock     the worker concerned, and its round
+delay, staleness  how late an update was, and how many rounds a read lacked
 """
 
 from __future__ import annotations
@@ -52,7 +61,7 @@ def read_order(algorithm: Algorithm, log: Mapping[str, Array], rounds: int) -> O
     RuleViolation
         If the log breaks a rule.
     """
-    readers = {"allreduce": _partial_rounds, "gossip": _versions, "pairwise": _meetings}
+    readers = {"allreduce": _partial_rounds, "gossip": _versions, "pairwise": _pairwise_events}
     reader: Any = _backup if algorithm.options.get("backup") else _pushes
     reader = readers.get(algorithm.architecture, reader)
     events = [reader(algorithm, log, block, rounds) for block in algorithm.blocks]
@@ -60,18 +69,18 @@ def read_order(algorithm: Algorithm, log: Mapping[str, Array], rounds: int) -> O
     require(age <= algorithm.staleness, f"staleness: the run logged a read {age} rounds old")
     if algorithm.served:
         return Order(rounds, events, None)
-    shown = [_at(log, SNAPSHOTS, i)["choice"] for i in range(algorithm.n)]
+    shown = [_rows_at(log, SNAPSHOTS, i)["choice"] for i in range(algorithm.n)]
     return Order(rounds, events, np.array(shown).T)
 
 
-def _at(log: Mapping[str, Array], bucket: int, place: int) -> dict[str, list[int]]:
+def _rows_at(log: Mapping[str, Array], bucket: int, place: int) -> dict[str, list[int]]:
     rows = np.flatnonzero((log["lane"] == bucket) & (log["place"] == place))
     return {name: column[rows].tolist() for name, column in log.items()}
 
 
 def _pushes(algorithm: Algorithm, log: Mapping[str, Array], block: Block, rounds: int) -> list[int]:
     """Return the workers in the order in which a server applied their updates."""
-    order, counts = _at(log, block.bucket, block.server)["choice"], [0] * algorithm.n
+    order, counts = _rows_at(log, block.bucket, block.server)["choice"], [0] * algorithm.n
     expected = dict.fromkeys(range(algorithm.n), rounds)
     require(Counter(order) == expected, "delivery: a server lost or repeated an update")
     for i in order:
@@ -83,13 +92,18 @@ def _pushes(algorithm: Algorithm, log: Mapping[str, Array], block: Block, rounds
 
 def _backup(algorithm: Algorithm, log: Mapping[str, Array], block: Block, rounds: int) -> list[int]:
     """Return the workers in the order in which their updates, late ones included, arrived."""
-    own, quorum = _at(log, block.bucket, block.server), algorithm.n - algorithm.options["backup"]
-    on_time = [clock for clock, delay in zip(own["clock"], own["delay"], strict=True) if not delay]
+    rows, quorum = (
+        _rows_at(log, block.bucket, block.server),
+        algorithm.n - algorithm.options["backup"],
+    )
+    on_time = [
+        clock for clock, delay in zip(rows["clock"], rows["delay"], strict=True) if not delay
+    ]
     expected = np.repeat(np.arange(rounds), quorum).tolist()
     require(on_time == expected, f"quorum: a round did not close with exactly {quorum} updates")
-    pushes = Counter(zip(own["choice"], own["clock"], strict=True))
+    pushes = Counter(zip(rows["choice"], rows["clock"], strict=True))
     require(max(pushes.values()) == 1, "delivery: a server received an update twice")
-    return own["choice"]
+    return rows["choice"]
 
 
 def _partial_rounds(
@@ -98,7 +112,7 @@ def _partial_rounds(
     """Return for each all-reduce the workers that contribute, and those that read its result."""
     n, quorum = algorithm.n, algorithm.options["quorum"]
     quorum = {"majority": n // 2 + 1, "solo": 1}.get(quorum, quorum)
-    columns = [_at(log, block.bucket, place)["choice"] for place in range(2 * n)]
+    columns = [_rows_at(log, block.bucket, place)["choice"] for place in range(2 * n)]
     lengths = [len(columns[0])] * n + [rounds] * n
     require([*map(len, columns)] == lengths, "delivery: a rank missed an all-reduce or a read")
     counts, reads = np.array([[0, *column] for column in columns[:n]]).T, np.array(columns[n:]).T
@@ -125,11 +139,11 @@ def _versions(
     """Return each worker's neighbours, and the versions (rounds, neighbours) that it mixed."""
     result = []
     for i, weights in enumerate(algorithm.matrices[0]):
-        own, neighbours = _at(log, block.bucket, i), [j for j, w in enumerate(weights) if w]
+        rows, neighbours = _rows_at(log, block.bucket, i), [j for j, w in enumerate(weights) if w]
         neighbours = [j for j in neighbours if j != i]
-        complete = own["worker"] == neighbours * rounds
+        complete = rows["worker"] == neighbours * rounds
         require(complete, f"delivery: worker {i} did not mix with every neighbour in every round")
-        versions = np.array(own["choice"], int).reshape(rounds, len(neighbours))
+        versions = np.array(rows["choice"], int).reshape(rounds, len(neighbours))
         age = (np.arange(rounds)[:, None] - versions).max(initial=0)
         require(age <= algorithm.staleness, f"staleness: worker {i} mixed a model {age} rounds old")
         ordered = (np.diff(versions, axis=0) >= 0).all() and (versions[-1] == rounds - 1).all()
@@ -138,22 +152,22 @@ def _versions(
     return result
 
 
-def _meetings(
+def _pairwise_events(
     algorithm: Algorithm, log: Mapping[str, Array], block: Block, rounds: int
 ) -> list[tuple[list[int], list[int]]]:
     """Return each worker's events, and its partner in each round.
 
     An event is the worker itself (a request and a read in turn) or the neighbour that it answers.
     """
-    logs = [_at(log, block.bucket, i) for i in range(algorithm.n)]
-    answered = Counter((i, j) for j, own in enumerate(logs) for i in own["choice"] if i != j)
+    logs = [_rows_at(log, block.bucket, i) for i in range(algorithm.n)]
+    answered = Counter((i, j) for j, rows in enumerate(logs) for i in rows["choice"] if i != j)
     asked: Counter[tuple[int, int]] = Counter()
     result = []
-    for i, own in enumerate(logs):
-        mine = [j for who, j in zip(own["choice"], own["worker"], strict=True) if who == i]
-        require(len(mine) == 2 * rounds, f"delivery: worker {i} lost or repeated an update")
-        asked.update((i, j) for j in mine[1::2] if algorithm.n > 1)
-        result.append((own["choice"], mine[1::2]))
+    for i, rows in enumerate(logs):
+        partners = [j for who, j in zip(rows["choice"], rows["worker"], strict=True) if who == i]
+        require(len(partners) == 2 * rounds, f"delivery: worker {i} lost or repeated an update")
+        asked.update((i, j) for j in partners[1::2] if algorithm.n > 1)
+        result.append((rows["choice"], partners[1::2]))
     require(asked == answered, "delivery: a request was not answered exactly once")
     edges = [algorithm.matrices[0][pair] for pair in asked]
     require(edges, "delivery: two workers averaged that are not neighbours")

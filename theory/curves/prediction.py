@@ -5,6 +5,14 @@ g + H (x - m) + noise of covariance Q, where g, H and Q are quadratures over the
 round of a worker is then an affine map with noise, and mean and covariance follow a closed
 recursion through averaging, delays and mixing. This is exact for least squares (QSGD's rounding
 variance aside), and otherwise an approximation for step sizes up to `step_limit`.
+
+`algorithm.up` is the workers' compression. `averages` means that every round moves one common model
+by the mean update, and `mixes` means synchronous gossip, which in the order "cta" comes before the
+gradient step.
+
+Notation  m, c: mean and covariance of a model; n: workers; d: parameters; s: staleness;
+          gam: step size; omega: relative variance of the compressor; phi: one row's loss;
+          C in a shape: outputs per row
 """
 
 from __future__ import annotations
@@ -99,21 +107,21 @@ def _averaged(closure: _Closure, steps: Sequence[int]) -> Iterator[tuple[Array, 
 def _mixed(closure: _Closure, steps: Sequence[int]) -> Iterator[tuple[Array, Array]]:
     """Yield the moments of the mean model. The covariance has shape (n, d, n, d)."""
     algorithm, n, d = closure.algorithm, closure.model.n, closure.model.d
-    m, c, own = np.tile(closure.model.x0, (n, 1)), np.zeros((n, d, n, d)), np.arange(n)
+    m, c, diagonal = np.tile(closure.model.x0, (n, 1)), np.zeros((n, d, n, d)), np.arange(n)
     matrices = algorithm.mixing
     for t, count in enumerate(steps):
-        w, u = matrices[t % len(matrices)], closure.round(m, c[own, :, own], count)
+        w, u = matrices[t % len(matrices)], closure.round(m, c[diagonal, :, diagonal], count)
         if algorithm.options.get("order") == "cta":
             m = w @ m - u.mean
             for _ in range(2):  # from the left, and after transposing from the right
                 c = c.reshape(n, d, -1)
                 c = (times(w, c) - u.jacobian @ c).reshape(n, d, n, d).transpose(2, 3, 0, 1)
-            c[own, :, own] += u.noise
+            c[diagonal, :, diagonal] += u.noise
         else:
             m, a = w @ (m - u.mean), np.eye(d) - u.jacobian
             half = (a @ c.reshape(n, d, -1)).reshape(-1, n, d).transpose(1, 2, 0)
             c = (a @ half).reshape(n, d, n, d)
-            c[own, :, own] += u.noise
+            c[diagonal, :, diagonal] += u.noise
             c = w @ times(w, c)
         yield m.mean(axis=0), c.mean(axis=0).mean(axis=1)
 
@@ -127,13 +135,13 @@ def _compression_noise(algorithm: Algorithm, u: Update, c: Array) -> Array:
     covariance, added = u.jacobian @ c @ u.jacobian.mT + u.noise, np.zeros_like(c)
     for block in algorithm.blocks:
         span, size = block.span, block.size
-        mean, spread = u.mean[:, span], covariance[:, span, span]
+        mean, block_covariance = u.mean[:, span], covariance[:, span, span]
         if up.compressor == "randk":
-            second = spread.sum(axis=0) + mean.T @ mean
+            second = block_covariance.sum(axis=0) + mean.T @ mean
             scale = up.constants(size)["omega"] / max(size - 1, 1)
             added[span, span] = scale * (size * np.diag(second.diagonal()) - second)
         elif size > 1:
-            variance = np.maximum(spread.diagonal(axis1=1, axis2=2), 0)
+            variance = np.maximum(block_covariance.diagonal(axis1=1, axis2=2), 0)
             rounding = _rounding_variance(mean, variance, up.options["levels"])
             added[span, span] = np.diag(rounding.sum(axis=0))
     return added / len(u.mean) ** 2
@@ -172,10 +180,10 @@ class _Closure:
     def _outputs(self, m: Array, c: Array) -> Array:
         """Return every row's outputs at the quadrature nodes: (n, rows, nodes, C)."""
         mean = (self.design @ m[..., None]).reshape(self.shape[:3])[:, :, None]
-        spread = (self.design @ c).reshape(self.shape) @ self.design.reshape(self.shape).mT
+        covariance = (self.design @ c).reshape(self.shape) @ self.design.reshape(self.shape).mT
         if self.model.outputs == 1:
-            return mean + self.nodes * np.sqrt(np.maximum(spread, 0))
-        values, vectors = np.linalg.eigh(spread)
+            return mean + self.nodes * np.sqrt(np.maximum(covariance, 0))
+        values, vectors = np.linalg.eigh(covariance)
         return mean + (self.nodes * np.sqrt(np.maximum(values, 0))[:, :, None]) @ vectors.mT
 
     def _sum_over_rows(self, matrices: Array) -> Array:

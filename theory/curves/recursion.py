@@ -1,4 +1,10 @@
-"""Run the reference recursion of an algorithm."""
+"""Run an algorithm's reference recursion: its update rule in NumPy, for S runs at once.
+
+Each block, a slice of the model that is exchanged as a unit, has one or more rules: generators that
+yield while they wait for an update. `iterate` alternates between computing gradients and advancing
+the rules. `Draws` supplies the random numbers. An `Order` is the logged arrival order of an
+asynchronous run, and its `shown` is each worker's round at each point of the curve.
+"""
 
 from __future__ import annotations
 
@@ -43,9 +49,9 @@ class Iterates(NamedTuple):
 def groups(algorithm: Algorithm, runs: int, *seed: int) -> Iterator[tuple[slice, Draws]]:
     """Split independent runs into groups that fit the cache; yield each with its draws."""
     size = algorithm.n * sum(block.size for block in algorithm.blocks)
-    most = 1 if algorithm.architecture == "dynamic" else max(1, min(128, STATE // size))
-    for first in range(0, runs, most):
-        count = min(most, runs - first)
+    group_size = 1 if algorithm.architecture == "dynamic" else max(1, min(128, STATE // size))
+    for first in range(0, runs, group_size):
+        count = min(group_size, runs - first)
         yield slice(first, first + count), Draws(count, *seed, first)
 
 

@@ -1,1 +1,1 @@
-"""The algorithms as NumPy recursions, independent of the library."""
+"""The algorithms' update rules (recursions) in NumPy, independent of the library."""

@@ -14,12 +14,12 @@ def unrolled(first: Floats, factors: Floats, added: Floats) -> Floats:
 
     Two steps compose to one affine map, which halves the recursion.
     """
-    found = np.empty((len(factors) + 1, *first.shape))
+    x = np.empty((len(factors) + 1, *first.shape))
     if len(factors) < 2:
-        found[0] = first
+        x[0] = first
     else:
         even, odd = slice(0, -1, 2), slice(1, None, 2)
         twice = factors[odd] * factors[even], factors[odd] * added[even] + added[odd]
-        found[::2] = unrolled(first, *twice)
-    found[1::2] = factors[::2] * found[:-1:2] + added[::2]
-    return found
+        x[::2] = unrolled(first, *twice)
+    x[1::2] = factors[::2] * x[:-1:2] + added[::2]
+    return x

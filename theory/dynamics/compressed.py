@@ -18,8 +18,13 @@ signs    step along the signs; a zero counts as +1 at even t and as -1 at odd t
 clipped  clip the direction to norm at most `clip`
 skewed   zero-mean noise that is small and negative with probability 0.6, else large and positive
 
-Notation gam step size | sigma2 gradient variance |
-         omega relative variance of an unbiased compressor
+A `Trial` is the configuration of a run, and `oracle` its test problem. The quadratics have
+curvature a and a linear term s_i for worker i. A `Trajectory` records the points y at which the
+gradients g were taken, and the model v.
+
+Notation  gam: step size; sigma2: gradient variance;
+          omega: relative variance of an unbiased compressor; S: seeds; T: steps; n: workers;
+          d: parameters
 """
 
 from __future__ import annotations
@@ -39,9 +44,9 @@ if TYPE_CHECKING:
 
 __all__ = ["ASTRAY", "LOUD", "compress", "lottery", "run", "second_moments", "skewed", "stepped"]
 
-_EDGE = 0.25  # skewed noise is positive where standard normal noise exceeds this
-_UP = erfc(_EDGE / sqrt(2)) / 2
-ASTRAY = sqrt(_UP / (1 - _UP))
+_SKEW_THRESHOLD = 0.25  # skewed noise is positive where standard normal noise exceeds this
+_P_POSITIVE = erfc(_SKEW_THRESHOLD / sqrt(2)) / 2
+ASTRAY = sqrt(_P_POSITIVE / (1 - _P_POSITIVE))
 """Magnitude of the negative value of skewed noise, in standard deviations."""
 
 
@@ -52,14 +57,14 @@ def stepped(rule: str, clip: float, mean: Floats, t: int | NDArray[np.int64]) ->
         return signs
     if rule == "clipped":
         length = np.linalg.norm(mean, axis=-1, keepdims=True)
-        cut: Floats = mean * (clip / np.maximum(length, clip))
-        return cut
+        clipped: Floats = mean * (clip / np.maximum(length, clip))
+        return clipped
     return mean
 
 
 def skewed(noise: Floats, size: float) -> Floats:
     """Map normal `noise` to skewed noise with the same standard deviation, `size`."""
-    drawn: Floats = np.where(noise > _EDGE * size, size / ASTRAY, -ASTRAY * size)
+    drawn: Floats = np.where(noise > _SKEW_THRESHOLD * size, size / ASTRAY, -ASTRAY * size)
     return drawn
 
 
@@ -148,6 +153,8 @@ def second_moments(trial: Trial, oracle: Quadratic) -> Floats:
     n, d, a = trial.n, oracle.d, oracle.a
     omega, gam = d / trial.k - 1, trial.steps()[:, None]
     noise, shared = oracle.sigma2 / d, trial.masks == "shared"
-    apart = 0.0 if shared else (oracle.s**2).mean(axis=0) / n
+    heterogeneity = 0.0 if shared else (oracle.s**2).mean(axis=0) / n
     factors = (1 - gam * a) ** 2 + omega * (gam * a) ** 2 / (1 if shared else n)
-    return unrolled(oracle.x0**2, factors, gam**2 * (noise / n + omega * (apart + noise / n)))
+    return unrolled(
+        oracle.x0**2, factors, gam**2 * (noise / n + omega * (heterogeneity + noise / n))
+    )

@@ -1,6 +1,7 @@
-"""The delta or omega of a trial's compressor: guaranteed, and observed in a run.
+"""The error constant of a simulated compressor: guaranteed, and observed in a run.
 
-Notation omega relative variance of an unbiased compressor
+E|C(v) - v|^2 / |v|^2 is at most omega for an unbiased compressor, and 1 - delta for a contractive
+one. k is the number of entries kept, or of QSGD's levels.
 """
 
 from __future__ import annotations
@@ -30,8 +31,9 @@ def shown(run: Trajectory, steps: Floats) -> float:
     This is the minimum over steps, with squared norms averaged over seeds and workers. The proofs
     need only this value, not the worst case over all vectors.
     """
+    # e: the residuals; wanted: the compressor inputs, divided by the step sizes `steps`.
     assert run.e is not None
     assert run.wanted is not None
-    size = square(steps[:, None, None] * run.wanted).mean(axis=(0, 2))
-    lost = square(run.e[:, 1:]).mean(axis=(0, 2))[size > 0] / size[size > 0]
-    return 1 - float(lost.max())
+    input2 = square(steps[:, None, None] * run.wanted).mean(axis=(0, 2))
+    relative_error = square(run.e[:, 1:]).mean(axis=(0, 2))[input2 > 0] / input2[input2 > 0]
+    return 1 - float(relative_error.max())

@@ -1,4 +1,9 @@
-"""Recursions of CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum.
+"""NumPy simulations of CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum.
+
+A `Trial` configures the run: `order` names the algorithm, `H` is the number of local steps, and
+start="apart" means pure averaging from distinct models. `oracle` is the test problem. A
+`Trajectory` records the models y, their gradients g, the mean model v (less any pending momentum)
+and the compression errors e.
 
 Compressed gossip. Let X be the models after the local steps, Y the models after the previous
 exchange, and H the public estimates of the models:
@@ -6,7 +11,7 @@ exchange, and H the public estimates of the models:
 choco  H <- H + C(X - H);  X <- X + gc (W H - H)
 dcd    X <- Y + C(W Y - Y + X - Y)
 
-With `refers` = 0, the estimate is C(X) instead. In CHOCO-SGD the compression error stays in X - H
+With `trial.refers` = 0, the estimate is C(X). In CHOCO-SGD the compression error stays in X - H
 until the next message; in DCD-PSGD it moves the mean model.
 
 D2 and gradient tracking correct for heterogeneous gradients:
@@ -42,8 +47,9 @@ leaves     a star centred on worker 0; lam = 1/2 for n > 2
 rows       negative control: the transpose of one_way, which is only row-stochastic
 others     doubly stochastic: `theory.mixing`
 
-Notation gam step size | mom momentum | neg = max(0, -least eigenvalue of W) |
-         gc consensus step size
+Notation  gam: step size; mom: momentum; neg = max(0, -least eigenvalue of W);
+          gc: consensus step size; W: mixing matrix; C: compressor; S: seeds; T: steps; n: workers;
+          d: parameters
 """
 
 from __future__ import annotations
@@ -74,15 +80,15 @@ def run_compressed_gossip(trial: Trial, oracle: Base, x: Floats, xi: NDArray[Any
     graph, gc = graph_and_share(trial.topology)
     mixing = gc * (matrix(graph, trial.n) - np.eye(trial.n))
     # lottery: the compressors' uniform random draws
-    steps, u, apart = trial.steps(), lottery(trial, oracle.d), trial.start == "apart"
+    steps, u, no_gradients = trial.steps(), lottery(trial, oracle.d), trial.start == "apart"
     shape = (len(x), trial.T, *x.shape[1:])
-    y, g, inputs, lost = np.empty(shape), np.zeros(shape), np.zeros(shape), np.zeros(shape)
+    y, g, inputs, errors = np.empty(shape), np.zeros(shape), np.zeros(shape), np.zeros(shape)
     v, before, m = np.empty((len(x), trial.T + 1, oracle.d)), x, np.zeros_like(x)
     # refers: nonzero if workers keep reference vectors
-    v[:, 0], e, h = x.mean(axis=1), m, x if trial.refers and not apart else m
+    v[:, 0], e, h = x.mean(axis=1), m, x if trial.refers and not no_gradients else m
     for t in range(trial.T):
         y[:, t], e = x, e if trial.order == "choco" else m * 0
-        if not apart:
+        if not no_gradients:
             g[:, t] = oracle.stochastic(x, xi[:, t])
         m = trial.mom * m + g[:, t]
         x = x - steps[t] * m
@@ -95,12 +101,12 @@ def run_compressed_gossip(trial: Trial, oracle: Base, x: Floats, xi: NDArray[Any
             else:
                 x = before + decoded
             before = x
-        lost[:, t] = e
+        errors[:, t] = e
         v[:, t + 1] = (x - steps[t] * trial.mom / (1 - trial.mom) * m).mean(axis=1)
     if trial.order == "dcd":
         # said: the decompressed gradients; wanted: the compressor inputs
-        return Trajectory(y, g, v, said=g + lost / steps[:, None, None], wanted=inputs)
-    e = np.concatenate((np.zeros_like(lost[:, :1]), lost), axis=1)
+        return Trajectory(y, g, v, said=g + errors / steps[:, None, None], wanted=inputs)
+    e = np.concatenate((np.zeros_like(errors[:, :1]), errors), axis=1)
     return Trajectory(y, g, v, e, wanted=inputs)
 
 

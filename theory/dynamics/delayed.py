@@ -6,7 +6,12 @@ where coordinates decouple. For curvature a,
     x_{t+1} = x_t - gam (a x_{read_t} + xi_t),    x_t = m_t - gam sum_{s<t} K_{t,s} xi_s,
     m_{t+1} = m_t - gam a m_{read_t},             K_{t+1,.} = K_{t,.} - gam a K_{read_t,.} + e_t.
 
-Notation gam step size | sigma2 gradient variance
+Here read_t = t - tau_t is the step whose model was read, m the mean of x, K its response to the
+noise xi, and e_t a unit vector. A `Trial` is the configuration of a run (`memory` is 1 with error
+feedback), and `oracle` its test problem.
+
+Notation  gam: step size; sigma2: gradient variance; y_t = x_{read_t}; C: compressor; S: seeds;
+          T: steps; d: parameters
 """
 
 from __future__ import annotations
@@ -50,28 +55,28 @@ def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
 
     With error feedback, v = x - sum_i e_i, and only this sum of the residuals is recorded.
     """
-    planned = plans(trial)
-    read, worker = (np.stack([getattr(plan, x) for plan in planned]) for x in ("read", "worker"))
+    schedules = plans(trial)
+    read, worker = (np.stack([getattr(plan, x) for plan in schedules]) for x in ("read", "worker"))
     steps, seeds = trial.steps(), np.arange(trial.seeds)
     u = lottery(replace(trial, n=1), oracle.d)  # lottery: the compressors' uniform random draws
     y, g, decoded = np.empty(xi.shape), np.empty(xi.shape), np.empty(xi.shape)
     x = np.empty((trial.seeds, trial.T + 1, oracle.d))
-    e, kept = np.zeros((trial.seeds, trial.n, oracle.d)), np.zeros_like(x)
+    e, residual_sum = np.zeros((trial.seeds, trial.n, oracle.d)), np.zeros_like(x)
     x[:, 0] = oracle.x0
     for t in range(trial.T):
         y[:, t, 0] = x[seeds, read[:, t]]
         g[:, t] = decoded[:, t] = oracle.gradients(y[:, t]) + xi[:, t]
         if trial.compressor != "identity":
-            own = e[seeds, worker[:, t]]
-            p = g[:, t, 0] + trial.memory * own / steps[t]
+            residual = e[seeds, worker[:, t]]
+            p = g[:, t, 0] + trial.memory * residual / steps[t]
             decoded[:, t, 0] = compress(trial.compressor, trial.k, p, u[:, t, 0])
             if trial.memory:
                 e[seeds, worker[:, t]] = steps[t] * (p - decoded[:, t, 0])
-                kept[:, t + 1] = e.sum(axis=1)
+                residual_sum[:, t + 1] = e.sum(axis=1)
         x[:, t + 1] = x[:, t] - steps[t] * decoded[:, t, 0]
-    delays = np.stack([plan.delays for plan in planned])
+    delays = np.stack([plan.delays for plan in schedules])
     if trial.compressor != "identity" and trial.memory:
-        return Trajectory(y, g, x - kept, kept[:, :, None], delays=delays)
+        return Trajectory(y, g, x - residual_sum, residual_sum[:, :, None], delays=delays)
     return Trajectory(y, g, x, said=decoded, delays=delays)  # said: the decompressed gradients
 
 
@@ -90,12 +95,14 @@ def second_moments(read: Ints, steps: Floats, oracle: Quadratic) -> SecondMoment
         where = oracle.a == a
         for x0 in np.unique(oracle.x0[where]):
             one = where & (oracle.x0 == x0)
-            found = _mode(read, steps, float(a), float(x0), oracle.sigma2 / oracle.d)
+            found = _coordinate_moments(read, steps, float(a), float(x0), oracle.sigma2 / oracle.d)
             squares[:, one], missed[:, one] = (part[:, None] for part in found)
     return SecondMoments(squares, missed)
 
 
-def _mode(read: Ints, steps: Floats, a: float, x0: float, variance: float) -> tuple[Floats, Floats]:
+def _coordinate_moments(
+    read: Ints, steps: Floats, a: float, x0: float, variance: float
+) -> tuple[Floats, Floats]:
     """Return E x_t^2 (T + 1,) and E (x_t - y_t)^2 (T,) of one coordinate."""
     last = {int(r): t for t, r in enumerate(read)}  # last use of each row of K
     m, k = np.empty(read.size + 1), {0: np.zeros(read.size)}

@@ -4,6 +4,8 @@ Each of n workers repeatedly reads the model, computes a gradient and pushes it.
 worker may start clock c once all workers have pushed their clocks < c - s. The delay of a push is
 the number of updates applied since its read. The schedule depends only on computation times, never
 on gradient values.
+
+A worker's clock is the number of gradients that it has pushed.
 """
 
 from __future__ import annotations
@@ -79,20 +81,20 @@ def schedule(
     """
     done, read = [0] * n, [0] * n
     waiting, running = set(range(n)), list[tuple[float, int]]()
-    taken: list[tuple[int, int]] = []
+    pushes: list[tuple[int, int]] = []
     now = 0.0
-    while len(taken) < steps:
+    while len(pushes) < steps:
         for worker in sorted(waiting):
             if done[worker] - min(done) <= staleness:
                 waiting.remove(worker)
-                read[worker] = len(taken)
+                read[worker] = len(pushes)
                 heapq.heappush(running, (now + durations(worker, done[worker]), worker))
         now, worker = heapq.heappop(running)
-        taken.append((worker, read[worker]))
+        pushes.append((worker, read[worker]))
         done[worker] += 1
         if done[worker] < clocks:
             waiting.add(worker)
-    workers, reads = np.array(taken, dtype=np.int64).T
+    workers, reads = np.array(pushes, dtype=np.int64).T
     return Schedule(workers, reads)
 
 
@@ -155,9 +157,9 @@ def largest_delay(n: int, staleness: int) -> int:
     before it reads). Reads may be arbitrarily late. Only practical for small n.
     """
     first = ((0, -1),) * n
-    seen, open_, largest = {first}, [first], 0
-    while open_:
-        state = open_.pop()
+    seen, frontier, largest = {first}, [first], 0
+    while frontier:
+        state = frontier.pop()
         for i, (clock, age) in enumerate(state):
             rest = state[:i] + state[i + 1 :]
             if age >= 0:
@@ -171,5 +173,5 @@ def largest_delay(n: int, staleness: int) -> int:
             found = tuple(sorted((c - lowest, a) for c, a in after))
             if found not in seen:
                 seen.add(found)
-                open_.append(found)
+                frontier.append(found)
     return largest

@@ -1,7 +1,12 @@
 """Graph constants of CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum.
 
-Notation lam = 1 - spectral gap | bW = |I - W|_2 | neg = max(0, -least eigenvalue of W) |
-         gc consensus step size
+The `*_ORDERS` are the values of `Trial.order` that select these algorithms. Push-sum has three
+graphs of its own: one_way (a directed ring in which worker 0 also sends to all), leaves (a star),
+and rows (the transpose of one_way, deliberately invalid).
+
+Notation  lam = 1 - spectral gap; bW = |I - W|_2; neg = max(0, -least eigenvalue of W);
+          gc: consensus step size; W: mixing matrix; 1 - delta: relative squared compression error;
+          w: push-sum weights
 """
 
 from __future__ import annotations
@@ -48,11 +53,11 @@ def best_share(lam: float, bW: float, delta: float) -> float:
     r is the larger eigenvalue of a symmetric matrix that is linear in gc. It is therefore convex: a
     linear term plus the square root of a quadratic.
     """
-    lost, gap = sqrt(1 - delta), 1 - lam
-    pulled = bW * lost
+    error, gap = sqrt(1 - delta), 1 - lam
+    coupling = bW * error
     root = sqrt(bW / (gap + bW))
-    numerator = (1 - lost) * ((gap + pulled) + (gap - pulled) * root)
-    return min(1.0, numerator / ((gap + pulled) ** 2 + 4 * bW * pulled)) if lost else 1.0
+    numerator = (1 - error) * ((gap + coupling) + (gap - coupling) * root)
+    return min(1.0, numerator / ((gap + coupling) ** 2 + 4 * bW * coupling)) if error else 1.0
 
 
 TRACKING_ORDERS = ("d2", "tracking")
@@ -100,11 +105,11 @@ def contraction(p: Floats) -> float:
 def skew(p: Floats) -> float:
     """Return sqrt(max / min) of w_i^2 / phi_i over all workers and rounds."""
     phi, w = perron(p), np.ones(len(p))
-    seen = []
+    ratios = []
     for _ in range(STEPS):
-        seen.append(w**2 / phi)
+        ratios.append(w**2 / phi)
         w = p @ w
-    return float(np.sqrt(np.max(seen) / np.min(seen)))
+    return float(np.sqrt(np.max(ratios) / np.min(ratios)))
 
 
 def push_sum_constants(topology: str, n: int) -> dict[str, float]:

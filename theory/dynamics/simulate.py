@@ -1,4 +1,4 @@
-"""Simulation of a trial as a matrix recursion in NumPy.
+"""Simulate a trial, one algorithm on one test problem (`oracle`), as a NumPy matrix recursion.
 
 X (S, n, d) holds the models of S seeds and n workers. Every recursion records the query points y,
 the stochastic gradients g, and the virtual sequence v (S, T + 1, d). The latter is the mean model
@@ -30,7 +30,17 @@ feedback, the error C(p_i) - p_i also moves v and is attributed to the round's l
 
 It records g = n g_i for worker i and 0 for the others, so the mean model moves by -gam/n mean g.
 
-Notation gam step size | mom momentum | sigma2 gradient variance
+The fields of `Trial` that select the recursion:
+
+order      the gossip algorithm; "share" is push-sum and "pairs" pairwise averaging
+start      "apart": distinct initial models and no gradients
+memory     the multiple of the residual e that is added to a message; 1 is error feedback
+staleness  if set, an asynchronous parameter server
+falling    if set, SSP with the step size falling / sqrt(t + 1)
+topology   the graph; those in `TURNS` change from round to round
+
+Notation  gam: step size; mom: momentum; sigma2: gradient variance; W: mixing matrix;
+          J: exact averaging; C: compressor; G: the workers' gradients
 """
 
 from __future__ import annotations
@@ -65,8 +75,8 @@ __all__ = [
 
 def needed(trial: Trial) -> bool:
     """Whether the trial requires `run_composed`."""
-    rounds = trial.compressor != "identity" and (trial.H > 1 or trial.topology != "complete")
-    return bool(trial.mom or trial.after or trial.late or trial.topology in TURNS or rounds)
+    combined = trial.compressor != "identity" and (trial.H > 1 or trial.topology != "complete")
+    return bool(trial.mom or trial.after or trial.late or trial.topology in TURNS or combined)
 
 
 def exchanges(trial: Trial) -> list[int]:
@@ -88,7 +98,7 @@ def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     # lottery: the compressors' uniform random draws
     steps, u = trial.steps(), lottery(trial, oracle.d)
     period = cycle(trial.topology, trial.n)
-    number = {step: place for place, step in enumerate(exchanges(trial))}
+    round_of = {step: index for index, step in enumerate(exchanges(trial))}
     shape = (trial.seeds, trial.T, trial.n, oracle.d)
     y, g, v = np.empty(shape), np.empty(shape), np.empty((trial.seeds, trial.T + 1, oracle.d))
     past = np.empty((trial.T + 1, trial.seeds, trial.n, oracle.d))
@@ -103,14 +113,14 @@ def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
         m = trial.mom * m + g[:, t]
         x = x - steps[t] * m
         decoded[:, t] = g[:, t]
-        if t in number:
+        if t in round_of:
             if trial.compressor != "identity":
                 p = synchronized - x + trial.memory * e
                 received = compress(trial.compressor, trial.k, p, u[:, t])
                 x, e = synchronized - received, p - received if trial.memory else e
                 inputs[:, t] = p / steps[t]
                 decoded[:, t] += (received - p) / steps[t]
-            synchronized = x = period[number[t] % len(period)] @ x
+            synchronized = x = period[round_of[t] % len(period)] @ x
         residuals[:, t + 1] = e
         past[t + 1] = x
         virtual[t] = x - e - steps[t] * trial.mom / (1 - trial.mom) * m if trial.mom else x - e
@@ -127,9 +137,9 @@ def run_pairwise(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
     pairs, n, seeds = edges(trial.topology, trial.n), trial.n, np.arange(trial.seeds)
     streams = [np.random.default_rng([seed, 3]) for seed in range(trial.seeds)]
     # pace: the workers' speed profile
-    turns = np.stack([s.choice(n, trial.T, p=chances(n, trial.pace)) for s in streams])
-    meetings = [s.integers(max(1, len(pairs)), size=trial.T) for s in streams]
-    met = pairs[np.stack(meetings)] if len(pairs) else None
+    active_workers = np.stack([s.choice(n, trial.T, p=chances(n, trial.pace)) for s in streams])
+    edge_indices = [s.integers(max(1, len(pairs)), size=trial.T) for s in streams]
+    chosen_pairs = pairs[np.stack(edge_indices)] if len(pairs) else None
     y, v = (
         np.empty((trial.seeds, trial.T, n, oracle.d)),
         np.empty((trial.seeds, trial.T + 1, oracle.d)),
@@ -139,11 +149,11 @@ def run_pairwise(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
     v[:, 0] = oracle.x0
     for t in range(trial.T):
         y[:, t] = x
-        active = turns[:, t]
+        active = active_workers[:, t]
         g[seeds, t, active] = n * oracle.stochastic(x, drawn[:, t])[seeds, active]
         x = x - trial.gam / n * g[:, t]
-        if met is not None:
-            meet(x, met[:, t])
+        if chosen_pairs is not None:
+            meet(x, chosen_pairs[:, t])
         v[:, t + 1] = x.mean(axis=1)
     return Trajectory(y, g, v)
 
@@ -156,35 +166,37 @@ def simulate(trial: Trial) -> Trajectory:
     ValueError
         If H does not divide T.
     """
-    real = trial.real()
-    oracle = real.oracle()
-    if real.order not in COMPRESSED_ORDERS and needed(real):
-        return run_composed(real, oracle, draw(real, oracle))
-    if real.T % real.H:
-        raise ValueError(f"H={real.H} does not divide T={real.T}")
-    starts = np.broadcast_to(oracle.x0, (real.seeds, real.n, oracle.d)).copy()
-    if real.start == "apart":
-        starts = np.stack([scattered(seed, real.n, oracle.d) for seed in range(real.seeds)])
-    if real.order in COMPRESSED_ORDERS:
-        return run_compressed_gossip(real, oracle, starts, draw(real, oracle))
-    if real.start == "apart":
-        if real.order == "share":
-            return run_push_sum(real, starts)
-        return _mixed(real, None, starts, np.zeros((real.seeds, real.T, real.n, oracle.d)))
-    if real.falling is not None:
-        return views.run(real, oracle, draw(replace(real, n=1), oracle))
-    if real.staleness is not None:
-        return delayed.run(real, oracle, draw(replace(real, n=1), oracle))
-    xi = draw(real, oracle)
-    if real.order in TRACKING_ORDERS:
-        return run_tracking(real, oracle, xi)
-    if real.order == "pairs":
-        return run_pairwise(real, oracle, xi)
-    if real.compressor != "identity" or real.rule != "sgd":
+    executed = trial.real()
+    oracle = executed.oracle()
+    if executed.order not in COMPRESSED_ORDERS and needed(executed):
+        return run_composed(executed, oracle, draw(executed, oracle))
+    if executed.T % executed.H:
+        raise ValueError(f"H={executed.H} does not divide T={executed.T}")
+    starts = np.broadcast_to(oracle.x0, (executed.seeds, executed.n, oracle.d)).copy()
+    if executed.start == "apart":
+        starts = np.stack([scattered(seed, executed.n, oracle.d) for seed in range(executed.seeds)])
+    if executed.order in COMPRESSED_ORDERS:
+        return run_compressed_gossip(executed, oracle, starts, draw(executed, oracle))
+    if executed.start == "apart":
+        if executed.order == "share":
+            return run_push_sum(executed, starts)
+        return _mixed(
+            executed, None, starts, np.zeros((executed.seeds, executed.T, executed.n, oracle.d))
+        )
+    if executed.falling is not None:
+        return views.run(executed, oracle, draw(replace(executed, n=1), oracle))
+    if executed.staleness is not None:
+        return delayed.run(executed, oracle, draw(replace(executed, n=1), oracle))
+    xi = draw(executed, oracle)
+    if executed.order in TRACKING_ORDERS:
+        return run_tracking(executed, oracle, xi)
+    if executed.order == "pairs":
+        return run_pairwise(executed, oracle, xi)
+    if executed.compressor != "identity" or executed.rule != "sgd":
         # refers: the reference vector's step size, 0 if there is none
-        kept = real.memory and not real.refers and real.rule == "sgd"
-        return _feedback(real, oracle, xi) if kept else compressed.run(real, oracle, xi)
-    return _mixed(real, oracle, starts, xi)
+        feedback = executed.memory and not executed.refers and executed.rule == "sgd"
+        return _feedback(executed, oracle, xi) if feedback else compressed.run(executed, oracle, xi)
+    return _mixed(executed, oracle, starts, xi)
 
 
 def scattered(seed: int, n: int, d: int) -> Floats:

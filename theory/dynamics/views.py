@@ -4,6 +4,11 @@ Update t = c n + p is made by worker p at clock c and equals -gam_t g_t(y_t). Th
 the first `seen[t, q]` updates of each worker q. The reference model x_t includes all updates before
 t, that is, the first c + (q < p) of each q. An update is misplaced in a view if exactly one of y_t
 and x_t includes it.
+
+A clock counts one worker's updates. A `Trial` is the configuration of a run, `oracle` its test
+problem, and `pace` the name of a model of the workers' speeds.
+
+Notation  gam_t: step size; s: staleness bound; S: seeds; T: updates; n: workers; d: parameters
 """
 
 from __future__ import annotations
@@ -76,17 +81,17 @@ def misplaced(seen: Ints) -> int:
     """Return the maximum number of views in which one update is misplaced; seen is (T, n)."""
     steps, n = seen.shape
     clock, worker = np.divmod(np.arange(steps), n)
-    fixed = clock[:, None] + (np.arange(n) < worker[:, None])
+    in_reference = clock[:, None] + (np.arange(n) < worker[:, None])
     ends = np.zeros((n, steps // n + 1), dtype=np.int64)
-    np.add.at(ends, (np.arange(n), np.minimum(fixed, seen)), 1)
-    np.add.at(ends, (np.arange(n), np.maximum(fixed, seen)), -1)
+    np.add.at(ends, (np.arange(n), np.minimum(in_reference, seen)), 1)
+    np.add.at(ends, (np.arange(n), np.maximum(in_reference, seen)), -1)
     return int(np.cumsum(ends, axis=1).max())
 
 
 def run(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
     """Return the trajectories in update-index order, given the random draws (S, T, 1, ...)."""
-    found, n, steps = observed(trial), trial.n, trial.steps()
-    order, seen = (np.stack(part) for part in zip(*found, strict=True))
+    views, n, steps = observed(trial), trial.n, trial.steps()
+    order, seen = (np.stack(part) for part in zip(*views, strict=True))
     seeds, workers = np.arange(trial.seeds), np.arange(n)
     moved = np.zeros((trial.seeds, n, trial.T // n + 1, oracle.d))  # cumulative updates
     y = np.empty((trial.seeds, trial.T, 1, oracle.d))

@@ -1,6 +1,17 @@
-"""Base trials and grids of T and n that the `RATES` of several theorem families share.
+"""Shared configurations for measuring how the error falls with the steps T and the workers n.
 
-Notation sigma2 gradient variance
+Theorem families use them in their `RATES`, which `theory.empirical.slopes` runs. A run is
+Trial(theorem, problem, n, T, ...); the theorem and the step size are filled in there.
+
+RATE_ISO, RATE_FAR        SGD on a quadratic, starting near the optimum and farther from it
+RATE_FEEDBACK, RATE_MASK  the quadratic with top-k and error feedback, and with plain random-k
+RATE_BUMPS                local SGD on the nonconvex problem
+RATE_LEVELS, RATE_KEPT    the same with plain QSGD, and with top-k and error feedback
+RATE_LONG, RATE_SHORT     values of T
+RATE_WIDE                 values of n
+
+Notation  sigma2: gradient variance; d: dimension; radius = |x0 - x*|; H: local steps;
+          k: entries kept, or levels; memory=0: no error feedback
 
 Test problems: iso (isotropic quadratic), nc (nonconvex).
 """

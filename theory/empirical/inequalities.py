@@ -1,17 +1,29 @@
 """Per-step inequalities and measures shared by several theorem families.
 
-A stage is a function (measured, values) -> (left, right); left is (S,), one number per seed, right
+A stage is one inequality left <= right of a proof, tested on recorded runs. `measured` holds their
+statistics for S seeds and T steps, and `values` the claimed constants by name. v is the mean model
+less any pending updates, y_i the point at which worker i takes its gradient g_i, and m the mean of
+the exact gradients there.
+
+It is a function (measured, values) -> (left, right); left is (S,), one number per seed, right
 is (S,) or a number. Averages run over t = 0 .. T-1.
 
 The descent stage of every nonconvex theorem is the master lemma. With A, B, Q the averages of
 |grad f(v)|^2, |m|^2 and |grad f(v) - m|^2:
     A + (1 - gam L) B <= 2 (f(v_0) - f(v_T)) / (gam T) + gam L sigma2 / n + Q
-That of the others is their one-step inequality in e_t = |v_t - x*|^2, summed with weights
 
 The other theorems sum their one-step inequality in e_t = |v_t - x*|^2 with weights 1 / gam_t^2, so
 that all steps contribute equally and the right side is the variance sigma2 / n.
 
-Notation gam step size | sigma2 gradient variance | C0 initial consensus distance
+The fields of `measured`:
+
+gradient, mean_gradient, deviation  the three squared norms behind A, B and Q
+noise                               |mean g - m|^2
+drift                               |sum over t of a worker's noise|^2 / T
+spread                              mean_i |y_i - v|^2; its average is the perturbation P
+loss, error                         f(v) - f* and |v - x*|^2
+
+Notation  gam: step size; sigma2: gradient variance; C0: initial consensus distance
 """
 
 from __future__ import annotations
@@ -100,9 +112,9 @@ def master(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The descent lemma, summed over t."""
     eta, L = values["gam"], values["L"]
     left = average(measured.gradient) + (1 - eta * L) * average(measured.mean_gradient)
-    fallen = measured.loss[:, 0] - measured.loss[:, -1]
-    noisy = eta * L * values["sigma2"] / values["n"]
-    right = 2 * fallen / (eta * values["T"]) + noisy + average(measured.deviation)
+    decrease = measured.loss[:, 0] - measured.loss[:, -1]
+    noise_term = eta * L * values["sigma2"] / values["n"]
+    right = 2 * decrease / (eta * values["T"]) + noise_term + average(measured.deviation)
     return left, right
 
 
@@ -166,8 +178,8 @@ def grows(squares: Floats) -> Floats:
 def disagreement(measured: Measured) -> Floats:
     """Return the final |X - J X|_F relative to its initial value; rounding error counts as 0."""
     start, last = np.sqrt(measured.spread[:, 0]), np.sqrt(measured.spread[:, -1])
-    left = np.where(last > measured.tolerance * start, last, 0.0)
-    return np.divide(left, start, out=np.zeros_like(left), where=start > 0)
+    remaining = np.where(last > measured.tolerance * start, last, 0.0)
+    return np.divide(remaining, start, out=np.zeros_like(remaining), where=start > 0)
 
 
 def relative(values: Values) -> Values:

@@ -1,9 +1,13 @@
-"""Recorded trajectories and the quantities that the stages measure on them.
+"""Recorded runs, and the statistics needed to test each inequality (stage) of a proof on them.
 
 v is the virtual sequence, y_i the point at which the stochastic gradient g_i is evaluated, and m
 the mean of the exact gradients at the y_i. With compression, c_i is the decompressed gradient and
 p_i the compressor's input (g_i unless recorded). If a message covers several steps, c_i = g_i
 except at the last step, which carries the whole compression error.
+
+The virtual sequence is the mean model less any updates still held in residuals or momentum.
+
+Notation  S: seeds; T: steps; n: workers; d: parameters; gam_t: step size
 """
 
 from __future__ import annotations
@@ -72,15 +76,15 @@ def messages(said: Floats, g: Floats, own: Floats, wanted: Floats, rest: Floats)
     The decompressed gradients `said`, stochastic gradients `g`, exact gradients `own` and
     compressor inputs `wanted` are (S, T, n, d). `rest` (n, d) holds the exact gradients at x*.
     """
-    loss, mean = said - g, said.mean(axis=2)
+    error, mean = said - g, said.mean(axis=2)
     before = np.concatenate((np.zeros_like(said[:, :1]), said[:, :-1]), axis=1)
-    aligned = (np.sign(wanted) * loss).sum(axis=1)
+    aligned = (np.sign(wanted) * error).sum(axis=1)
     return Messages(
-        lost=square(loss.mean(axis=2)),
+        lost=square(error.mean(axis=2)),
         size=square(wanted).mean(axis=-1),
         mean_size=square(wanted.mean(axis=2)),
-        bias=(square(loss.sum(axis=1)) + square(aligned)).mean(axis=-1) / (2 * g.shape[1]),
-        wrong=square(loss).mean(axis=-1),
+        bias=(square(error.sum(axis=1)) + square(aligned)).mean(axis=-1) / (2 * g.shape[1]),
+        wrong=square(error).mean(axis=-1),
         news=square(g - before).mean(axis=-1),
         heard=square(mean),
         heard_wrong=square(mean - own.mean(axis=2)),
@@ -223,27 +227,27 @@ def measure(
     oracle, tolerance : Oracle, float
         Exact values and gradients of the problem, and the relative rounding tolerance.
     """
-    before, own = run.v[:, :-1], oracle.gradients(run.y)
-    slope, m = oracle.gradient(before), own.mean(axis=2)
-    drift = square((run.g - own).sum(axis=1)).mean(axis=-1) / run.g.shape[1]
-    apart = square(run.y - before[:, :, None]).mean(axis=-1)
+    before, exact = run.v[:, :-1], oracle.gradients(run.y)
+    gradient, m = oracle.gradient(before), exact.mean(axis=2)
+    drift = square((run.g - exact).sum(axis=1)).mean(axis=-1) / run.g.shape[1]
+    distance2 = square(run.y - before[:, :, None]).mean(axis=-1)
     kept, pushed = _residual_norms(run, steps)
     return Measured(
-        noise=_cleaned(square(run.g.mean(axis=2) - m), square(run.g), tolerance),
-        gradient=square(slope),
+        noise=_zero_if_rounding(square(run.g.mean(axis=2) - m), square(run.g), tolerance),
+        gradient=square(gradient),
         mean_gradient=square(m),
-        deviation=_cleaned(square(slope - m), square(slope), tolerance),
-        drift=_cleaned(drift, square(run.g), tolerance),
-        spread=_cleaned(apart, square(run.v), tolerance),
+        deviation=_zero_if_rounding(square(gradient - m), square(gradient), tolerance),
+        drift=_zero_if_rounding(drift, square(run.g), tolerance),
+        spread=_zero_if_rounding(distance2, square(run.v), tolerance),
         steepness=square(run.g).mean(axis=-1),
-        entries=np.abs(slope).sum(axis=-1),
-        along=_along(slope, run.v, steps),
+        entries=np.abs(gradient).sum(axis=-1),
+        along=_along(gradient, run.v, steps),
         loss=oracle.value(run.v) - oracle.f_star,
         loss_at_x=oracle.value(run.y.mean(axis=2)) - oracle.f_star,
         distance=None if oracle.optimum is None else square(run.v - oracle.optimum),
         kept=kept,
         pushed=pushed,
-        messages=_message_statistics(run, own, oracle),
+        messages=_message_statistics(run, exact, oracle),
         delays=run.delays,
         misplaced=run.misplaced,
         tolerance=tolerance,
@@ -260,19 +264,19 @@ def _residual_norms(run: Trajectory, steps: Floats) -> tuple[Floats | None, Floa
 
 def _along(slope: Floats, v: Floats, steps: Floats) -> Floats:
     """Return <slope_t, v_t - v_{t+1}> / gam_t, (S, T); 0 where gam_t = 0."""
-    gone = -(slope * np.diff(v, axis=1)).sum(axis=-1)
-    along: Floats = np.divide(gone, steps, out=np.zeros_like(gone), where=steps > 0)
+    progress = -(slope * np.diff(v, axis=1)).sum(axis=-1)
+    along: Floats = np.divide(progress, steps, out=np.zeros_like(progress), where=steps > 0)
     return along
 
 
-def _message_statistics(run: Trajectory, own: Floats, oracle: Oracle) -> Messages | None:
+def _message_statistics(run: Trajectory, exact: Floats, oracle: Oracle) -> Messages | None:
     """Return the compression statistics, if messages were recorded."""
     if run.said is None:
         return None
-    best = np.zeros(own.shape[-1]) if oracle.optimum is None else oracle.optimum
-    rest = oracle.gradients(np.broadcast_to(best, own.shape[2:]))
+    optimum = np.zeros(exact.shape[-1]) if oracle.optimum is None else oracle.optimum
+    at_optimum = oracle.gradients(np.broadcast_to(optimum, exact.shape[2:]))
     inputs = run.g if run.wanted is None else run.wanted
-    return messages(run.said, run.g, own, inputs, rest)
+    return messages(run.said, run.g, exact, inputs, at_optimum)
 
 
 def square(x: Floats) -> Floats:
@@ -281,7 +285,7 @@ def square(x: Floats) -> Floats:
     return norm2
 
 
-def _cleaned(small: Floats, large: Floats, tolerance: float) -> Floats:
+def _zero_if_rounding(small: Floats, large: Floats, tolerance: float) -> Floats:
     """Return `small`, or zeros if it is rounding error relative to the squared norms `large`."""
     return np.zeros_like(small) if small.max() <= tolerance**2 * large.max() else small
 

@@ -1,7 +1,7 @@
-"""Measured convergence rates in T and n at the tuned step size.
+"""Measure how the error falls with the steps T and the workers n, and compare with the theorem.
 
-For each theorem with a tuned step size, the recursion runs on a grid of T (n fixed) and a grid of n
-(T fixed), and a log-log slope is fitted to the error. Linear recursions use exact moments; the
+For each theorem with a tuned step size, the algorithm runs on a grid of T (n fixed) and a grid of n
+(T fixed), and a log-log slope is fitted to the error. Linear updates use exact moments; the
 others use a mean over seeds with a jackknife interval. The slope is compared with the same fit of
 the bound, so that logarithmic and lower-order terms affect both.
 
@@ -10,7 +10,11 @@ must be below its cap and the initial error must have decayed (gam L T is large)
 the bound must be close to its asymptotic exponent. Otherwise the check fails. For noiseless
 theorems the tuned step size is the largest allowed one for every T.
 
-Notation gam step size
+The error is the quantity that the theorem bounds, and the tuned step size is the one that it
+recommends for given T and n. A `Trial` configures one NumPy simulation of the algorithm: `oracle()`
+is its test problem, `steps()` its step sizes and `values()` its constants by name.
+
+Notation  gam: step size; L: smoothness; S: seeds
 """
 
 from __future__ import annotations
@@ -36,7 +40,7 @@ __all__ = ["TOLERANCE", "Slope", "slopes"]
 
 TOLERANCE = 0.1  # allowed difference between the measured slope and the bound's
 ASYMPTOTIC = 0.2  # allowed difference between the bound's slope on the grid and as T -> inf
-FORGOTTEN = 0.01  # largest remaining fraction of the initial error
+MAX_REMAINING = 0.01  # largest remaining fraction of the initial error
 
 
 @dataclass(frozen=True)
@@ -78,6 +82,7 @@ class Slope:
         return f"{self.axis}: {measured.value:.3f} {limits}, bound {self.expected:.3f}{where}"
 
 
+# By theorem: the base trial, the values of T and the values of n.
 RATES: Rates = {
     name: row
     for family in families().values()
@@ -90,14 +95,14 @@ def slopes(theorem: str) -> tuple[Slope, ...]:
     tuned = THEOREMS[theorem].tuned
     if tuned is None:
         return ()
-    base, long, wide = RATES[theorem]
+    base, T_grid, n_grid = RATES[theorem]
     base = replace(base, theorem=theorem)
-    in_t = [replace(base, T=steps) for steps in long]
-    in_n = [replace(base, n=workers) for workers in wide]
+    in_t = [replace(base, T=steps) for steps in T_grid]
+    in_n = [replace(base, n=workers) for workers in n_grid]
     rate_t, rate_n = float(tuned.rate_T), float(tuned.rate_n)
     distinct = {(trial.T, trial.n): trial for trial in (*in_t, *in_n)}  # the two grids cross
-    errors = {point: _left(_tuned(trial)) for point, trial in distinct.items()}
-    return _slope("T", long, in_t, rate_t, errors), _slope("n", wide, in_n, rate_n, errors)
+    errors = {point: _error(_with_tuned_step(trial)) for point, trial in distinct.items()}
+    return _slope("T", T_grid, in_t, rate_t, errors), _slope("n", n_grid, in_n, rate_n, errors)
 
 
 def _slope(
@@ -107,18 +112,21 @@ def _slope(
     rate: float,
     errors: dict[tuple[int, int], Floats],
 ) -> Slope:
-    trials = [_tuned(trial) for trial in trials]
+    trials = [_with_tuned_step(trial) for trial in trials]
     bounds = [THEOREMS[trial.theorem].at(**trial.values()) for trial in trials]
     samples = np.stack([errors[trial.T, trial.n] for trial in trials], axis=1)
     exact = len(samples) == 1
     measured = exact_slope(points, samples[0]) if exact else slope(points, samples)
     expected = exact_slope(points, bounds).value
-    return Slope(axis, points, rate, expected, measured, all(_free(trial) for trial in trials))
+    return Slope(
+        axis, points, rate, expected, measured, all(_noise_dominates(trial) for trial in trials)
+    )
 
 
-def _tuned(trial: Trial) -> Trial:
+def _with_tuned_step(trial: Trial) -> Trial:
     """Return the trial with the tuned step size; decreasing schedules are unchanged."""
     tuned = THEOREMS[trial.theorem].tuned
+    # A trial with an offset has the step sizes 1 / (mu (t + offset)).
     if tuned is None or trial.offset is not None:
         return trial
     values = {name: np.float64(value) for name, value in trial.values().items()}
@@ -127,18 +135,19 @@ def _tuned(trial: Trial) -> Trial:
     return replace(trial, gam=float(step))
 
 
-def _free(trial: Trial) -> bool:
+def _noise_dominates(trial: Trial) -> bool:
     """Whether a T-dependent step size is below its cap and the initial error has decayed."""
-    gam, longer = trial.steps(), _tuned(replace(trial, T=2 * trial.T)).steps()
+    gam, gam_at_2T = trial.steps(), _with_tuned_step(replace(trial, T=2 * trial.T)).steps()
     tuned = THEOREMS[trial.theorem].tuned
     constant = tuned is not None and not tuned.step.has(symbol("T"), symbol("t"))
-    left_of_start = np.prod(np.abs(1 - gam * trial.oracle().L))
-    return bool((constant or longer[-1] < 0.9 * gam[-1]) and left_of_start <= FORGOTTEN)
+    remaining = np.prod(np.abs(1 - gam * trial.oracle().L))
+    return bool((constant or gam_at_2T[-1] < 0.9 * gam[-1]) and remaining <= MAX_REMAINING)
 
 
-def _left(trial: Trial) -> Floats:
-    """Return the left side of the bound: exact, (1,), or of every seed, (S,)."""
+def _error(trial: Trial) -> Floats:
+    """Return the error that the theorem bounds: exact, (1,), or of every seed, (S,)."""
     if linear(trial):
         return moments(trial).left(THEOREMS[trial.theorem].measure)[-1:]
     run = simulate(trial)
+    # ENTRIES says how each theorem is checked; `left` computes the left side of error <= bound.
     return ENTRIES[trial.theorem].left(measure(run, trial.steps(), trial.oracle()))

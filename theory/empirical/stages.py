@@ -29,8 +29,11 @@ A stage fails if the lower confidence limit of its ratio (Student's t over seeds
 exceeds 1 by more than the rounding tolerance. Averages run over t = 0 .. T-1. The checks use only
 arrays, an oracle and the claimed constants, so they apply to any implementation.
 
-Notation gam step size | sigma2 gradient variance | G2 bound on E|g|^2 |
-         omega relative variance of an unbiased compressor
+The virtual sequence is the mean model less any updates still held in momentum or in the residuals
+e. An update is misplaced in a worker's view if exactly one of y and v includes it.
+
+Notation  gam: step size; sigma2: gradient variance; G2: bound on E|g|^2;
+          omega: relative variance of an unbiased compressor
 """
 
 from __future__ import annotations
@@ -74,7 +77,8 @@ def evaluate(
     ValueError
         If shapes disagree with each other or with the claimed n and T.
     """
-    _shapes(run, values)
+    _check_shapes(run, values)
+    # The theorem's own stages, its step sizes, and the quantity that it bounds (`left`).
     entry = ENTRIES[theorem]
     claim = entry.at(values)
     # holds() returns the violated conditions: empty if the bound applies
@@ -84,15 +88,20 @@ def evaluate(
         return (conditions,)
     steps = entry.steps(values)
     measured = measure(run, steps, oracle, tolerance)
-    moved = np.diff(run.v, axis=1) + steps[:, None] * entry.moves(run, values)
+    update_error = np.diff(run.v, axis=1) + steps[:, None] * entry.moves(run, values)
     ratios = {name: ratio(*sides(measured, values)) for name, sides in entry.stages.items()}
     ratios["bound"] = ratio(entry.left(measured), THEOREMS[theorem].at(**claim))
     limit = 1 + math.sqrt(tolerance)  # allow for rounding when the bound is tight
-    found = (Stage(name, r.value, r.low, r.high, limit) for name, r in ratios.items())
-    return (conditions, _exact("identity", moved, run, tolerance), *_reads(run, tolerance), *found)
+    stages = (Stage(name, r.value, r.low, r.high, limit) for name, r in ratios.items())
+    return (
+        conditions,
+        _exact("identity", update_error, run, tolerance),
+        *_reads(run, tolerance),
+        *stages,
+    )
 
 
-def _shapes(run: Trajectory, values: Mapping[str, float]) -> None:
+def _check_shapes(run: Trajectory, values: Mapping[str, float]) -> None:
     seeds, steps, n, d = run.y.shape
     if run.g.shape != run.y.shape or run.v.shape != (seeds, steps + 1, d):
         raise ValueError(f"y {run.y.shape}, g {run.g.shape} and v {run.v.shape} disagree")

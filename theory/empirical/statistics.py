@@ -2,6 +2,8 @@
 
 A bound counts as violated only if the lower confidence limit of measured / bound exceeds 1, since
 half of the point estimates of a tight bound do. Intervals use Student's t distribution.
+
+Notation  S: seeds; m: points of a curve
 """
 
 from __future__ import annotations
@@ -61,8 +63,8 @@ def ratio(above: Any, below: Any, coverage: float = COVERAGE) -> Estimate:
     value = float(top.mean()) / scale
     if not np.isfinite(value):
         return Estimate(value, value, value)
-    spread = mean((top - value * bottom) / scale, coverage)
-    return Estimate(value, value + spread.low, value + spread.high)
+    residual = mean((top - value * bottom) / scale, coverage)
+    return Estimate(value, value + residual.low, value + residual.high)
 
 
 def _fit(x: Floats, y: Floats) -> Floats:
@@ -91,13 +93,13 @@ def slope(x: Any, samples: Any, resamples: int = 1000, coverage: float = 0.95) -
     coverage : float
         Two-sided coverage of the interval.
     """
-    where, rows = np.log(np.asarray(x, dtype=np.float64)), np.asarray(samples, dtype=np.float64)
-    value = float(_fit(where, np.log(rows.mean(axis=0))))
+    log_x, rows = np.log(np.asarray(x, dtype=np.float64)), np.asarray(samples, dtype=np.float64)
+    value = float(_fit(log_x, np.log(rows.mean(axis=0))))
     seeds = len(rows)
     if seeds == 1:
         return Estimate(value, value, value)
     means = (np.delete(rows, seed, axis=0).mean(axis=0) for seed in range(seeds))
-    leave_one_out = np.array([_fit(where, np.log(row)) for row in means])
+    leave_one_out = np.array([_fit(log_x, np.log(row)) for row in means])
     return mean(seeds * value - (seeds - 1) * leave_one_out, coverage)
 
 
@@ -107,7 +109,7 @@ def exact_slope(x: Any, values: Any) -> Estimate:
     The interval spans the slopes between neighbouring points, so it shows how far the curve is from
     a power law.
     """
-    where = np.log(np.asarray(x, dtype=np.float64))
+    log_x = np.log(np.asarray(x, dtype=np.float64))
     logs = np.log(np.asarray(values, dtype=np.float64))
-    local = np.diff(logs) / np.diff(where)
-    return Estimate(float(_fit(where, logs)), float(local.min()), float(local.max()))
+    local = np.diff(logs) / np.diff(log_x)
+    return Estimate(float(_fit(log_x, logs)), float(local.min()), float(local.max()))

@@ -1,11 +1,15 @@
 """Trials and negative controls as plain data, with the settings that theorem families share.
 
-Notation sigma2 gradient variance | zeta2 heterogeneity | G2 bound on E|g|^2 |
-         G0 initial squared error of the gradient estimates | Fd^2 bound on E|x - x*|^2 / 2 |
-         Ltil mean-square smoothness | omega relative variance of an unbiased compressor |
-         nu mean-square contraction of random gossip | neg = max(0, -least eigenvalue of W) |
-         Tp synchronous steps before local steps begin | Pw workers of the server |
-         taumax largest delay | tauavg mean delay | tauC most other gradients in flight
+A trial is an algorithm and a test problem on which a theorem is tested. Its runs must satisfy each
+inequality (stage) of the proof; `theory.empirical.stages` lists them. A negative control injects a
+fault, which one named stage must detect.
+
+Notation  sigma2: gradient variance; zeta2: heterogeneity; G2: bound on E|g|^2;
+          G0: initial squared error of the gradient estimates; Fd^2: bound on E|x - x*|^2 / 2;
+          Ltil: mean-square smoothness; omega: relative variance of an unbiased compressor;
+          nu: mean-square contraction of random gossip; neg = max(0, -least eigenvalue of W);
+          Tp: synchronous steps before local steps begin; Pw: workers of the server;
+          taumax: largest delay; tauavg: mean delay; tauC: most other gradients in flight
 """
 
 from __future__ import annotations
@@ -172,8 +176,8 @@ class Trial:
 
     def real(self) -> Trial:
         """Return the configuration to execute, with the negative control's overrides applied."""
-        broken = self.control.run if self.control else {}
-        return replace(self, control=None, **broken)
+        overrides = self.control.run if self.control else {}
+        return replace(self, control=None, **overrides)
 
     def oracle(self) -> Base:
         """Return the test problem; parameter-server trials use a single objective f."""
@@ -203,15 +207,16 @@ class Trial:
         values |= self._graph()
         if self.second_moment is not None:
             values["G2"] = self.second_moment
+        # Heta: quadratics with a Hessian per worker, on which the run has a biased fixed point.
         if isinstance(oracle, Heta) and self.order == "atc":
             w = matrix(self.topology, self.n)
             values |= bias.distances(oracle, bias.models(oracle, self.gam, self.H, w))
-        values |= qualities(self.compressor, self.k, oracle.d)
+        values |= qualities(self.compressor, self.k, oracle.d)  # its delta or omega
         if self.refers and "delta" in values:
             # All f_i have the same Hessian; G0 bounds the error of the first messages.
             first = oracle.gradients(np.broadcast_to(oracle.x0, (self.n, oracle.d)))
-            left = 1 - values["delta"]
-            values |= {"Ltil": oracle.L, "G0": left * float((first**2).sum() / self.n)}
+            error_ratio = 1 - values["delta"]
+            values |= {"Ltil": oracle.L, "G0": error_ratio * float((first**2).sum() / self.n)}
         values |= self._delays()
         if self.falling is not None:  # the distance bound Fd that implies this step size
             worst = 2 * values["G2"] * (values["s"] + 1) * values["Pw"]
@@ -251,10 +256,14 @@ class Trial:
         return claimed | {"taumax": longest, "tau": longest}
 
 
+# Options of test problems. BENT is for noiseless quadratics with a Hessian per worker.
 FLAT = tuple(np.geomspace(0.1, 1, 10))  # curvatures over one decade: kappa = 10
 BENT: dict[str, Any] = {"spectrum": tuple(np.geomspace(0.5, 1, 6)), "sigma2": 0.0}  # for heta
 FAR = {"zeta2": 25.0, "sigma2": 0.5}  # heterogeneity dominates the noise
 
+# Control(the fault, the stage that must fail, the fields that inject it). The stage "identity"
+# tests the update rule, "perturbation" how far the models drift apart, and "faithful" that
+# compression is unbiased.
 SHARED = Control("all workers draw the same noise", "noise", {"noise": "shared"})
 FROZEN = Control("every step draws the same noise", "unbiased", {"noise": "frozen"})
 ALONE = Control("workers never average", "perturbation", {"H": 200})

@@ -20,7 +20,9 @@ steps multiply x - c_i by M_i = (I - gam A_i)^H, so the fixed point after mixing
 
 For W = J this is local GD with one common model: sum_i (I - M_i) x = sum_i (I - M_i) c_i.
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity
+Notation  gam: step size; sigma2: gradient variance; zeta2: heterogeneity; n: workers;
+          H: local steps; u: the unit vector along (1, .., 1); J: exact averaging;
+          Heta: the test problem with Hessians A_i
 """
 
 from __future__ import annotations
@@ -81,23 +83,23 @@ class Bent:
         """
         steps, c = np.arange(H + 1), self.c
         powers = (1 - gam * (1 + self.bend * c)) ** steps[:, None]
-        kept = powers.mean(axis=1)
-        drive = -gam * sqrt(self.zeta2) * (_before(powers) @ c) / self.n
-        noise = gam**2 * self.sigma2 / self.n**2 * _before(powers**2).sum(axis=1)
+        decay = powers.mean(axis=1)
+        drift = -gam * sqrt(self.zeta2) * (_exclusive_cumsum(powers) @ c) / self.n
+        noise = gam**2 * self.sigma2 / self.n**2 * _exclusive_cumsum(powers**2).sum(axis=1)
         mean, variance = np.full(T + 1, start), np.zeros(T + 1)
         for first in range(0, T, H):
             round_ = slice(first, first + H + 1)
-            mean[round_] = kept * mean[first] + drive
-            variance[round_] = kept**2 * variance[first] + noise
+            mean[round_] = decay * mean[first] + drift
+            variance[round_] = decay**2 * variance[first] + noise
         return mean, variance
 
     def disagreement(self, mean: Floats, variance: Floats) -> float:
         """Return the largest E (1/n) sum |grad f_i - grad f|^2 at mean models of these moments."""
-        apart = (self.bend * mean + sqrt(self.zeta2)) ** 2 + self.bend**2 * variance
-        return float(apart.max())
+        heterogeneity = (self.bend * mean + sqrt(self.zeta2)) ** 2 + self.bend**2 * variance
+        return float(heterogeneity.max())
 
 
-def _before(powers: Floats) -> Floats:
+def _exclusive_cumsum(powers: Floats) -> Floats:
     """Return the exclusive cumulative sum of the rows of `powers` (H + 1, n)."""
     sums: Floats = np.cumsum(powers, axis=0) - powers
     return sums
@@ -107,11 +109,11 @@ def models(problem: Heta, gam: float, H: int, w: Floats) -> Floats:
     """Return the fixed point (n, d) of H local steps followed by mixing with W (n, n)."""
     n, d = problem.b.shape
     centres = problem.b - np.linalg.solve(problem.A, problem.s[..., None])[..., 0]
-    left = np.linalg.matrix_power(np.eye(d) - gam * problem.A, H)
-    moved = centres - np.einsum("ijk,ik->ij", left, centres)
-    mixed = np.einsum("ij,jkm->ikjm", w, left).reshape(n * d, n * d)
-    end: Floats = np.linalg.solve(np.eye(n * d) - mixed, (w @ moved).ravel())
-    return end.reshape(n, d)
+    decay = np.linalg.matrix_power(np.eye(d) - gam * problem.A, H)
+    moved = centres - np.einsum("ijk,ik->ij", decay, centres)
+    mixed = np.einsum("ij,jkm->ikjm", w, decay).reshape(n * d, n * d)
+    fixed_point: Floats = np.linalg.solve(np.eye(n * d) - mixed, (w @ moved).ravel())
+    return fixed_point.reshape(n, d)
 
 
 def distances(problem: Heta, ends: Floats) -> dict[str, float]:

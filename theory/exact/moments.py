@@ -1,5 +1,9 @@
 """Exact second moments of linear recursions: bounds and rates without sampling noise.
 
+A `Trial` configures an algorithm on a test problem (`oracle`), and `real()` is what it executes,
+with any injected fault. The problems iso, spec and het are quadratics with curvatures a_j,
+per-worker linear terms s and additive noise xi.
+
 On iso, spec and het the recursions of BSP, local SGD and gossip are linear, and W is symmetric.
 They decouple across coordinates j and eigenvectors u_k of W. With x_jk = u_k' x_j (x_j holds
 coordinate j of all workers) and W_t = W every H steps, else I,
@@ -25,7 +29,8 @@ where b = (-gam, 1). The distance to v = x - eta mom m is eta mom |m|.
 Moments for parameter servers are in `theory.dynamics.delayed`, for least squares in
 `theory.exact.noise`, and for random-k in `theory.dynamics.compressed`.
 
-Notation gam step size | mom momentum | sigma2 gradient variance
+Notation  gam: step size; mom: momentum; sigma2: gradient variance; W: mixing matrix;
+          H: local steps; eta = gam / (1 - mom)
 """
 
 from __future__ import annotations
@@ -56,24 +61,25 @@ class Squares(NamedTuple):
 
 def heavy(trial: Trial) -> bool:
     """Whether the trial is synchronous, uncompressed SGD with heavy-ball momentum."""
-    one = trial.H == 1 and (trial.topology, trial.compressor) == ("complete", "identity")
-    alone = trial.noise == "own" and trial.staleness is None and not trial.late
-    return bool(trial.mom and one and alone)
+    exact_average = trial.H == 1 and (trial.topology, trial.compressor) == ("complete", "identity")
+    # "own": each worker draws independent noise; late: a constant gradient delay.
+    undelayed = trial.noise == "own" and trial.staleness is None and not trial.late
+    return bool(trial.mom and exact_average and undelayed)
 
 
 def momentum_second_moments(trial: Trial, oracle: Quadratic) -> Squares:
     """Return the moments of momentum SGD. The workers' linear terms cancel in the mean."""
     gam, mom, a = trial.gam, trial.mom, oracle.a
-    move = np.empty((oracle.d, 2, 2))
-    move[:, 0, 0], move[:, 0, 1] = 1 - gam * a, -gam * mom
-    move[:, 1, 0], move[:, 1, 1] = a, mom
+    transition = np.empty((oracle.d, 2, 2))
+    transition[:, 0, 0], transition[:, 0, 1] = 1 - gam * a, -gam * mom
+    transition[:, 1, 0], transition[:, 1, 1] = a, mom
     noise = oracle.sigma2 / (trial.n * oracle.d) * np.outer((-gam, 1), (-gam, 1))
     second = np.zeros((oracle.d, 2, 2))  # raw second moments of (x, m): u u' + C
     second[:, 0, 0] = oracle.x0**2
     found = np.empty((trial.T + 1, oracle.d, 2))
     for t in range(trial.T + 1):
         found[t] = np.diagonal(second, axis1=1, axis2=2)
-        second = move @ second @ move.transpose(0, 2, 1) + noise
+        second = transition @ second @ transition.transpose(0, 2, 1) + noise
     ahead = (gam * mom / (1 - mom)) ** 2 * found[:, :, 1].sum(axis=1)
     return Squares(found[:, :, 0], ahead)
 
@@ -116,12 +122,16 @@ class Moments:
 def linear(trial: Trial) -> bool:
     """Whether exact moments are available for `trial.real()`."""
     real = trial.real()
+    # "apart": pure averaging from distinct models; order: the gossip algorithm.
     if real.start == "apart" or real.order in (*TRACKING_ORDERS, *COMPRESSED_ORDERS):
         return False
     w = cycle(real.topology, real.n)[0]
+    # TURNS: time-varying graphs; after: synchronous steps before local steps begin.
     plain = real.topology not in TURNS and not (real.after or real.late)
     plain = plain and (not real.mom or heavy(real))
-    plain = plain and (real.compressor == "identity" or _masked(real)) and real.rule == "sgd"
+    plain = (
+        plain and (real.compressor == "identity" or _is_plain_randk(real)) and real.rule == "sgd"
+    )
     if isinstance(real.oracle(), LeastSquares):
         uniform = real.H == 1 and real.topology == "complete" and real.staleness is None
         return plain and uniform and real.noise == "own"
@@ -145,16 +155,16 @@ def moments(trial: Trial) -> Moments:
         return Moments(*sampled, spread=np.zeros_like(sampled.dist))
     assert isinstance(oracle, Quadratic)
     if real.staleness is not None:
-        return _served(real, oracle)
-    if _masked(real):
+        return _server_moments(real, oracle)
+    if _is_plain_randk(real):
         squares = compressed.second_moments(real, oracle)
-        return _of_one(squares, np.zeros(real.T + 1), oracle)
+        return _from_squares(squares, np.zeros(real.T + 1), oracle)
     if real.mom:
-        return _of_one(*momentum_second_moments(real, oracle), oracle)
-    return _mixed(real, oracle)
+        return _from_squares(*momentum_second_moments(real, oracle), oracle)
+    return _mixing_moments(real, oracle)
 
 
-def _mixed(real: Trial, oracle: Quadratic) -> Moments:
+def _mixing_moments(real: Trial, oracle: Quadratic) -> Moments:
     """Moments of local steps with periodic mixing by W."""
     n, a, steps = real.n, oracle.a[:, None], real.steps()[:, None, None]
     factors, basis = _modes(matrix(real.topology, n))
@@ -168,28 +178,28 @@ def _mixed(real: Trial, oracle: Quadratic) -> Moments:
     mean = unrolled(start, shrink, -after * steps * s)
     squares = mean**2 + unrolled(np.zeros_like(start), shrink**2, (after * steps) ** 2 * noise)
     average, spread = squares[:, :, 0] / n, squares[:, :, 1:].sum(axis=(1, 2)) / n
-    return _of_one(average, spread, oracle)
+    return _from_squares(average, spread, oracle)
 
 
-def _served(real: Trial, oracle: Quadratic) -> Moments:
+def _server_moments(real: Trial, oracle: Quadratic) -> Moments:
     """Moments of a server's model under the first seed's schedule; spread is E|x_t - y_t|^2."""
     plan = delayed.plans(replace(real, seeds=1))[0]
     squares, missed = delayed.second_moments(plan.read, real.steps(), oracle)
-    return _of_one(squares, missed.sum(axis=1), oracle)
+    return _from_squares(squares, missed.sum(axis=1), oracle)
 
 
-def _of_one(squares: Floats, spread: Floats, oracle: Quadratic) -> Moments:
+def _from_squares(squares: Floats, spread: Floats, oracle: Quadratic) -> Moments:
     """Moments of one model from E x_t^2 by coordinate, (T + 1, d)."""
     gradsq, gap = squares @ oracle.a**2, squares @ oracle.a / 2
     return Moments(gradsq, gap, squares.sum(axis=1), spread)
 
 
-def _masked(real: Trial) -> bool:
+def _is_plain_randk(real: Trial) -> bool:
     """Whether the trial is synchronous random-k SGD without error feedback."""
     # refers: the reference vector's step size, 0 if there is none
-    forgotten = not real.memory and not real.refers and real.noise == "own"
-    together = real.topology == "complete" and real.H == 1 and real.staleness is None
-    return forgotten and together and real.compressor == "randk"
+    stateless = not real.memory and not real.refers and real.noise == "own"
+    synchronous = real.topology == "complete" and real.H == 1 and real.staleness is None
+    return stateless and synchronous and real.compressor == "randk"
 
 
 def _modes(w: Floats) -> tuple[Floats, Floats]:

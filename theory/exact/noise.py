@@ -17,7 +17,8 @@ mean of a a', and n independently sampled rows,
     M' = M - gam (A M + M A) + gam^2 ((1/n) C + (1 - 1/n) A M A),    m' = m - gam A m,
     C = mean of a a' (a'M a - 2 r a.m + r^2) over the samples.
 
-Notation gam step size | sigma2 gradient variance
+Notation  gam: step size; sigma2: gradient variance; xi_i: gradient noise; e_i: residual;
+          k of d: entries sent
 """
 
 from __future__ import annotations
@@ -51,20 +52,20 @@ def distances(n: int, q: float, gam: float, sigma2: float, T: int, start: float 
     -------
     float64 (T + 1,)
     """
-    found = np.full(T + 1, start)
+    distance2 = np.full(T + 1, start)
     A, B, C, D = start, 0.0, 0.0, 0.0
     for t in range(T):
-        own = gam**2 * (A + sigma2) + 2 * gam * B + C
-        other = gam**2 * A + 2 * gam * B + D
-        crossed = gam * A + B
-        moved = (q * own + (n - 1) * q**2 * other) / n
+        pi_pi = gam**2 * (A + sigma2) + 2 * gam * B + C
+        pi_pj = gam**2 * A + 2 * gam * B + D
+        x_pi = gam * A + B
+        step2 = (q * pi_pi + (n - 1) * q**2 * pi_pj) / n
         A, B = (
-            A - 2 * q * crossed + moved,
-            (1 - q) * (crossed - (n - 1) / n * q * other),
+            A - 2 * q * x_pi + step2,
+            (1 - q) * (x_pi - (n - 1) / n * q * pi_pj),
         )
-        C, D = (1 - q) * own, (1 - q) ** 2 * other
-        found[t + 1] = A
-    return found
+        C, D = (1 - q) * pi_pi, (1 - q) ** 2 * pi_pj
+        distance2[t + 1] = A
+    return distance2
 
 
 class Sampled(NamedTuple):

@@ -13,10 +13,13 @@ delay-stability    iso, a step size just below the stability threshold; 1 in the
 d2-stability       smallest eigenvalue -1/3, a small step size; 1 in the limit
 gossip-consensus   start at the top singular vector of W - J; 1 at every T
 
-Notation gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
-         L1 sum of coordinate-wise smoothness constants |
-         s1 sum of coordinate-wise noise deviations | lam = 1 - spectral gap |
-         C0 initial consensus distance
+A `Trial` configures one simulated run; `offset` is the a of the step size 1 / (mu (t + a)),
+memory=0 turns error feedback off, and "own" masks are independent between workers.
+
+Notation  gam: step size; sigma2: gradient variance; zeta2: heterogeneity; Delta = f(x0) - f*;
+          L1: sum of coordinate-wise smoothness constants;
+          s1: sum of coordinate-wise noise deviations; lam = 1 - spectral gap;
+          C0: initial consensus distance; W: mixing matrix; J: exact averaging
 
 Test problems: iso (isotropic quadratic).
 """
@@ -70,10 +73,10 @@ def exact_ratios(trial: Trial) -> Floats:
         If the recursion is not linear, or a condition of the theorem is violated.
     """
     theorem, values = THEOREMS[trial.theorem], trial.values()
-    left = moments(trial).left(theorem.measure)
-    when = np.arange(trial.H, trial.T + 1, trial.H)
-    bounds = np.array([theorem.at(**{**values, "T": int(steps)}) for steps in when])
-    ratios: Floats = left[when - 1] / bounds
+    errors = moments(trial).left(theorem.measure)
+    horizons = np.arange(trial.H, trial.T + 1, trial.H)
+    bounds = np.array([theorem.at(**{**values, "T": int(steps)}) for steps in horizons])
+    ratios: Floats = errors[horizons - 1] / bounds
     return ratios
 
 
@@ -108,6 +111,7 @@ def _clipped() -> WorstCase:
     trial = Trial("clipped-gd", "iso", n=1, T=400, gam=0.5, options={"sigma2": 0.0}, seeds=1)
     trial = replace(trial, rule="clipped", clip=1.0)
     run = measure(simulate(trial), trial.steps(), trial.oracle())
+    # along: the inner product of the gradient and the clipped gradient.
     ratio = run.along.mean() / THEOREMS[trial.theorem].at(**trial.values())
     return WorstCase(trial.theorem, "iso, gam = 0.5, clipping inactive", float(ratio))
 
@@ -119,8 +123,8 @@ def _sign_walk() -> WorstCase:
     """
     T, c = 10**6, 1000
     x = np.arange(-(2**15), 2**15)
-    way = np.cos(2 * np.pi * np.fft.fftfreq(x.size)[1:])
-    visits = np.concatenate(([1.0], (1 - way**T) / (1 - way) / T))
+    eigenvalues = np.cos(2 * np.pi * np.fft.fftfreq(x.size)[1:])
+    visits = np.concatenate(([1.0], (1 - eigenvalues**T) / (1 - eigenvalues) / T))
     slopes = np.fft.ifft(visits * np.fft.fft(np.clip(np.abs(x) / c, 0, 1))).real
     bound = THEOREMS["sign-sgd"].at(n=1, T=T, gam=1.0, Delta=2.5 * c, L1=1 / c, s1=1.0)
     ratio = float(slopes[x == 3 * c][0]) / bound
@@ -136,12 +140,14 @@ def _mask(theorem: str, masks: str) -> WorstCase:
 
 def _delay() -> WorstCase:
     name = "delay-stability"
-    longest = Evaluated(name, THRESHOLD)
-    moduli = [modes(late, 0.9999 * longest({"tau": late, "L": 1.0}))[0] for late in range(21)]
+    limit = Evaluated(name, THRESHOLD)
+    # modes: the moduli of the characteristic roots, largest first.
+    moduli = [modes(delay, 0.9999 * limit({"tau": delay, "L": 1.0}))[0] for delay in range(21)]
     return WorstCase(name, "0.9999 of the largest stable step size, tau <= 20", float(max(moduli)))
 
 
 def _d2() -> WorstCase:
+    # largest: the largest modulus of D2's characteristic roots.
     found = [largest(-1 / 3, step) for step in np.geomspace(1e-6, 1.999, 50)]
     return WorstCase("d2-stability", "eigenvalue -1/3, steps from 1e-6 to 1.999", max(found))
 

@@ -1,1 +1,5 @@
-"""The proof engine: linear forms, inference rules, lemmas and the checks of a derivation."""
+"""The proof engine: linear forms, inference rules, lemmas and the checks of a derivation.
+
+Read `forms` (how an inequality is represented), then `derivation` (how two are combined), `rules`
+(how one step becomes T steps) and `check` (how the result is compared with the theorem).
+"""

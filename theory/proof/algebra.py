@@ -183,7 +183,8 @@ def _numeric(e: sp.Expr, seed: int | None) -> Any:
         return _numeric(sp.Pow(*GENERATORS[e]), seed)
     if e.is_Symbol:
         return _numeric(
-            sp.Rational(_REFERENCE.get(e.name, "1/2")) if seed is None else _number(e, seed), seed
+            sp.Rational(_REFERENCE.get(e.name, "1/2")) if seed is None else _random_value(e, seed),
+            seed,
         )
     if isinstance(e, sp.Sum):
         ((index, *ends),) = e.limits
@@ -205,12 +206,12 @@ def _sum_is_zero(expression: sp.Expr) -> bool:
     Either the summand and the rest both vanish, or induction on H shows that they cancel.
     """
     sums = sorted(expression.atoms(sp.Sum), key=str)
-    marks = [sp.Dummy() for _ in sums]
-    linear = sp.expand(expression.xreplace(dict(zip(sums, marks, strict=True))))
-    factors = [linear.coeff(mark) for mark in marks]
-    rest = linear - sp.Add(*(c * mark for c, mark in zip(factors, marks, strict=True)))
+    dummies = [sp.Dummy() for _ in sums]
+    linear = sp.expand(expression.xreplace(dict(zip(sums, dummies, strict=True))))
+    factors = [linear.coeff(dummy) for dummy in dummies]
+    rest = linear - sp.Add(*(c * dummy for c, dummy in zip(factors, dummies, strict=True)))
     limits = sums[0].limits
-    if any(total.limits != limits for total in sums) or sp.expand(rest).free_symbols & {*marks}:
+    if any(total.limits != limits for total in sums) or sp.expand(rest).free_symbols & {*dummies}:
         return False
     index, low, high = limits[0]
     term = sp.Add(*(c / factors[0] * x.function for c, x in zip(factors, sums, strict=True)))
@@ -235,7 +236,7 @@ def evaluated(expression: sp.Expr) -> sp.Expr:
 
 
 @cache
-def _number(variable: sp.Symbol, seed: int) -> sp.Rational:
+def _random_value(variable: sp.Symbol, seed: int) -> sp.Rational:
     draw = random.Random(f"{variable} {seed}")
     small = sp.Rational(draw.randint(5, 30), 97)
     return sp.Integer(draw.randint(2, 6)) if variable.is_integer else small
@@ -244,7 +245,7 @@ def _number(variable: sp.Symbol, seed: int) -> sp.Rational:
 @cache
 def at_point(expression: sp.Expr, seed: int) -> sp.Expr:
     """Evaluate exactly at a random point: integer symbols in 2..6, all others below 1/3."""
-    point = {x: _number(x, seed) for x in expression.free_symbols}
+    point = {x: _random_value(x, seed) for x in expression.free_symbols}
     return expression.subs(point).doit()
 
 

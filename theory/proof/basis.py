@@ -1,4 +1,10 @@
-"""What a theorem rests on: which parts are assumed, which sampled and which proved."""
+"""What a theorem rests on: which parts are assumed, which sampled and which proved.
+
+An axiom is a named inequality, a sum of labelled terms >= 0, that proofs use without deriving it.
+It is ASSUMED if it is a hypothesis of the theorem, SAMPLED if it is tested on random instances from
+a sampler, and PROVED if an identity, a SymPy check in `theory.proof.identities`, backs it. Side
+conditions say what a proof's vectors must be in the algorithm, and are tested on simulated runs.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +31,7 @@ DRAWS = 60  # random instances of each axiom
 Items = tuple[tuple[str, str], ...]
 
 # The identities behind axioms. That a square is non-negative needs none.
-_BEHIND = {
+_IDENTITIES_OF_AXIOM = {
     "square": (),
     "young": ("young",),
     "minkowski": ("young", "minkowski"),
@@ -60,7 +66,7 @@ def basis(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> Basis:
     if theorem.tuned is not None:  # see `log_step` and `short_rounds`
         axioms += ["exponential"] * theorem.tuned.value.has(sp.log, sp.exp)
         identities += ["growth"] * theorem.tuned.value.has(sp.exp)
-    identities += [identity for name in axioms for identity in _BEHIND.get(name, ())]
+    identities += [identity for name in axioms for identity in _IDENTITIES_OF_AXIOM.get(name, ())]
 
     def labelled(status: Status) -> dict[str, str]:
         return {name: AXIOMS[name].text for name in axioms if AXIOMS[name].status is status}
@@ -88,13 +94,13 @@ def axiom_problems(name: str) -> list[str]:
     axiom = AXIOMS[name]
     if axiom.status is Status.ASSUMED:
         return [] if axiom.needs else [f"axiom {name} is assumed but names no assumption"]
-    if name not in SAMPLERS or (axiom.status is Status.PROVED and name not in _BEHIND):
+    if name not in SAMPLERS or (axiom.status is Status.PROVED and name not in _IDENTITIES_OF_AXIOM):
         return [f"axiom {name} is labelled {axiom.status.value}, but has no sampler or identity"]
-    return list(_sampled(name, axiom, SAMPLERS[name]))
+    return list(_sampling_problems(name, axiom, SAMPLERS[name]))
 
 
 @cache
-def _sampled(name: str, *definitions: object) -> tuple[str, ...]:
+def _sampling_problems(name: str, *definitions: object) -> tuple[str, ...]:
     """Sample once per process for the same axiom and sampler, the `definitions`."""
     rng = np.random.default_rng(7)
     drawn = [sample(name, rng) for _ in range(DRAWS)]

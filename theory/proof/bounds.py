@@ -1,5 +1,14 @@
 """Shared lemmas for bounded gradients, fixed points and delayed gradients.
 
+A `Claim` is an inequality that is linear in atoms: norms, inner products and named scalars. A stack
+is one vector per worker; u~ is its deviation from the mean, u' its next value, and `sq(u)` is
+E|u|^2. F is E f - f*, NOISE the gradient noise and LOSS the mean compression error.
+
+`proof.axiom` instantiates a named inequality of `theory.axioms`; "shorter" says that a stack's mean
+or deviation is no longer than the stack. `substitute(a, b, x)` eliminates x from a with b, `absorb`
+drops a term of the right sign, `root` takes square roots, and `isolate` solves for an atom.
+`unroll` solves after <= r before + c, and `transfer` reuses a bound at another step.
+
 Bounded gradients
 -----------------
 These proofs apply the descent lemma at a virtual iterate v. Minkowski's inequality bounds the
@@ -26,23 +35,23 @@ parts are 0, so the average over reads is at most the average over steps. The cr
 arises because C(p_i) - p_i + e_i does not cancel in a neighbourhood average. It vanishes if W = J
 or C is the identity.
 
-Notation d = s - x | p the compressor input | r = y - v | w the change of v during the delay |
-         gam step size | mom momentum | sigma2 gradient variance | zs heterogeneity at x* |
-         Delta = f(x0) - f* | G2 bound on E|g|^2 |
-         omega relative variance of an unbiased compressor | lam = 1 - spectral gap
+Notation  d = s - x; p: the compressor input; r = y - v; w: the change of v during the delay;
+          gam: step size; mom: momentum; sigma2: gradient variance; zs: heterogeneity at x*;
+          Delta = f(x0) - f*; G2: bound on E|g|^2;
+          omega: relative variance of an unbiased compressor; lam = 1 - spectral gap
 
 Fixed points
 ------------
 Without noise, a gradient step contracts the distance between two runs by rho = 1 - gam mu.
 
-Notation z the difference of the iterates | g the difference of their gradients | p = z - gam g
+Notation  z: the difference of the iterates; g: the difference of their gradients; p = z - gam g
 
 Delayed gradients
 -----------------
 The descent lemma is applied at x_t with a gradient computed at an earlier model y_t. Then
 x_t - y_t = -gam (sum g + sum xi + sum q), summed over the window of t (`theory.axioms.delays`).
 
-Notation h = grad f(x_t) | g = grad f(y_t) | xi the noise | q the compression error, if any
+Notation  h = grad f(x_t); g = grad f(y_t); xi: the noise; q: the compression error, if any
 """
 
 from __future__ import annotations
@@ -201,11 +210,12 @@ def _step_bound(
     return part(proof, claim, Vector.of(base), whole(base.name), per_step)
 
 
+# `along` is the update of one step, and `pace` bounds the norm of the vector in it.
 def displacement(proof: Proof, along: Vector, pace: Claim) -> tuple[Vector, sp.Expr]:
     """Return the update d_H = s - x_H of one round and a bound on its norm."""
     d, after, update = whole("d"), whole("d'"), whole("d_H")
-    walk = _step_bound(proof, after, d, along, pace)
-    bound = unroll(proof, walk, norm(d), norm(after), ZERO, steps=H)
+    one_step = _step_bound(proof, after, d, along, pace)
+    bound = unroll(proof, one_step, norm(d), norm(after), ZERO, steps=H)
     transfer(proof, norm(after), bound, norm(update))
     return update, bound
 
@@ -221,7 +231,7 @@ def _residual_bound(proof: Proof, along: Vector, per_step: Claim) -> Claim:
     return proof.bounded(norm(e), e_bound, "for all t")
 
 
-def _start(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Expr:
+def _consensus_bound(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Expr:
     """Bound the consensus distance |s~| after gossip, uniformly over rounds."""
     z, after, first, last, mixed = map(Vector.deviation, ("z", "z'", "s", "x_H", "s'"))
     moved = repeat(proof, step, norm(z), norm(after), norm(last), norm(first))
@@ -238,6 +248,7 @@ def _start(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Expr:
     return unroll(proof, claim, norm(first), norm(mixed), ZERO, forever=True)
 
 
+# `steep` is the bound |g| <= sqrt(G2) from `steepness`.
 def lag(proof: Proof, step: sp.Expr, steep: Claim) -> Claim:
     """Bound |v_t - v_{t - tau}|, where each step changes v by -step times the mean gradient."""
     g, delay = whole("g"), Scalar("max tau")
@@ -265,9 +276,9 @@ def radius(proof: Proof, what: Mechanisms, step: sp.Expr) -> tuple[Vector, sp.Ex
     e_bound = _residual_bound(proof, gain * u, per_step) if what.feedback else None
     z, after = Vector.deviation("z"), Vector.deviation("z'")
     update = Vector({base._replace(part="deviation"): -gain for base in u.terms})
-    walk = _step_bound(proof, after, z, update, per_step)
-    start = _start(proof, walk, e_bound) if what.gossip else what.apart
-    deviation = unroll(proof, walk, norm(z), norm(after), start, steps=k)
+    one_step = _step_bound(proof, after, z, update, per_step)
+    start = _consensus_bound(proof, one_step, e_bound) if what.gossip else what.apart
+    deviation = unroll(proof, one_step, norm(z), norm(after), start, steps=k)
 
     e, m, w, r = Vector.mean("e"), Vector.mean("m"), Vector.mean("w"), whole("r")
     parts = z + e if e_bound else z
@@ -309,6 +320,7 @@ def _tidied(vector: Vector) -> Vector:
 
 HALF, UNIT = sp.Rational(1, 2), sp.Integer(1)
 
+# The assumptions of the bounded-gradient theorems, and their condition that H divides T.
 BOUNDED = frozenset({Assumption.SMOOTH, Assumption.SECOND_MOMENT}) | INDEPENDENT_NOISE
 ROUNDS = sp.Eq(sp.Mod(T, H), 0)
 
@@ -330,16 +342,16 @@ def tuned(
     noise: sp.Expr = sigma2,
 ) -> Tuned:
     """Return the tuned step size, scaled by `share`, for the mean squared radius `apart`."""
-    spread = L**2 * G2 * apart
+    drift = L**2 * G2 * apart
     return Tuned(
         step=sp.Min(
             share / L,
             share * sp.sqrt(2 * Delta * n / (L * T * noise)),
-            share * sp.cbrt(2 * Delta / (spread * T)),
+            share * sp.cbrt(2 * Delta / (drift * T)),
         ),
         value=2 * Delta * L / T
         + 2 * sp.sqrt(2 * L * Delta * noise / (n * T))
-        + 2 * sp.cbrt(spread) * sp.cbrt(2 * Delta / T) ** 2,
+        + 2 * sp.cbrt(drift) * sp.cbrt(2 * Delta / T) ** 2,
         rate_T=-HALF,
         rate_n=-HALF,
         compute=power_step(share / L, prepare),
@@ -429,17 +441,17 @@ def given(proof: Proof, vector: Vector, length: sp.Expr) -> Claim:
     return proof.known(norm(vector), length)
 
 
-Mean = Callable[[], Claim]
+Mean = Callable[[], Claim]  # returns a bound on the mean delay
 DELAY = Scalar("tau_t")
 
 
 def _bound_noise(proof: Proof, claim: Claim, g: Vector, lossy: bool) -> Claim:
     """Bound the noise |xi|^2 of a message g + xi and, if `lossy`, its error |q|^2."""
-    xi, noise, lost = NOISE.part("mean"), Scalar("noise"), Scalar("Var q")
+    xi, noise, error_variance = NOISE.part("mean"), Scalar("noise"), Scalar("Var q")
     if lossy:
-        claim = proof.substitute(claim, proof.define(lost, LOSS), sq(LOSS))
-        upper = lemmas.drop_noise(proof, proof.axiom("relative_loss", g + xi, lost))
-        claim = proof.substitute(claim, upper, lost)
+        claim = proof.substitute(claim, proof.define(error_variance, LOSS), sq(LOSS))
+        upper = lemmas.drop_noise(proof, proof.axiom("relative_loss", g + xi, error_variance))
+        claim = proof.substitute(claim, upper, error_variance)
     claim = proof.substitute(claim, proof.define(noise, xi), sq(xi))
     return proof.substitute(claim, proof.axiom("summed_variance", noise, ONE), noise)
 
@@ -475,15 +487,15 @@ def nonconvex(
     claim = lemmas.drop_noise(proof, lemmas.drop_loss(proof, claim))
     claim = _bound_noise(proof, claim, g, lossy)
     (cross,) = inner(h, g).terms
-    missed = Vector.mean("sum g") + Vector.mean("sum e")
-    claim = proof.substitute(claim, proof.axiom("smooth", h - g, gam * missed), cross)
+    since_read = Vector.mean("sum g") + Vector.mean("sum e")
+    claim = proof.substitute(claim, proof.axiom("smooth", h - g, gam * since_read), cross)
     claim = _bound_window(proof, claim, longest, within, lossy)
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
     claim = proof.substitute(claim, proof.axiom("counted", within, g, times), within)
     claim = proof.substitute(claim, mean(), DELAY)
-    lost = omega if lossy else sp.Integer(0)
+    variance = omega if lossy else sp.Integer(0)
     claim = proof.absorb(
-        claim, sq(g), at={L: _critical_smoothness(1 + lost, times * (longest + lost))}
+        claim, sq(g), at={L: _critical_smoothness(1 + variance, times * (longest + variance))}
     )
     return proof.isolate(claim, sq(h))
 

@@ -6,6 +6,14 @@ Mutation testing confirms that the check detects mistakes. A proof mutant double
 one coefficient of an axiom instance or one-step inequality, or skips an inference rule. A statement
 mutant doubles, drops or negates one term of the bound, or relaxes a step size condition by a factor
 of 2. In each case the engine must reject the proof or derive a bound other than the stated one.
+
+An axiom is a named inequality that a proof uses without deriving it, and a gap is a step that
+nothing justifies. The parts of a `Theorem` that are checked:
+
+cases, where  parts of the parameter range with a derivation each; abbreviations in the bound
+perturbation  a bound on how far the points where gradients are taken are from the mean model
+limits        special cases in which it reduces to another theorem
+tuned         the recommended step size gam, the bound there, and its exponents in T and n
 """
 
 from __future__ import annotations
@@ -109,10 +117,10 @@ def all_mutants(theorem: Theorem) -> Iterator[Mutant]:
         for text, bound in statement_mutants(theorem.bound):
             noticed = not same(computed, _stated(theorem, case, bound))
             yield Mutant(f"{prefix}bound: {text}", noticed)
-    yield from _wider(theorem)
+    yield from _relaxed_conditions(theorem)
 
 
-def _wider(theorem: Theorem) -> Iterator[Mutant]:
+def _relaxed_conditions(theorem: Theorem) -> Iterator[Mutant]:
     """Try each step size condition relaxed by a factor of 2."""
     for condition in theorem.conditions:
         if isinstance(condition, sp.Eq):
@@ -134,10 +142,10 @@ def statement_mutants(bound: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
     """Yield mutants of `bound` in which one summand or the whole expression is changed."""
     for factor, kind in ((2, "doubled"), (-1, "negated")):
         yield f"all {kind}", factor * bound
-    yield from _changed(bound)
+    yield from _summand_mutants(bound)
 
 
-def _changed(expression: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
+def _summand_mutants(expression: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
     """Yield copies of `expression`, each with one argument of one Add changed."""
     rebuild = expression.func
     for i, part in enumerate(expression.args):
@@ -147,7 +155,7 @@ def _changed(expression: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
         if isinstance(expression, sp.Add):
             for kind, factor in Mutation.FACTORS.items():
                 yield f"{part} {kind}", rebuild(*rest[:i], factor * part, *rest[i + 1 :])
-        for text, inside in _changed(part):
+        for text, inside in _summand_mutants(part):
             yield text, rebuild(*rest[:i], inside, *rest[i + 1 :])
 
 
@@ -244,9 +252,11 @@ def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Proof], bool]:
         unsound = objections(theorem, proof, bound)
         problems += unsound
         sound = sound and not unsound
-        odd = sorted(x.name for x in proof.used ^ theorem.assumes)
-        if odd:
-            problems.append(f"used but not assumed, or assumed but not used: {', '.join(odd)}")
+        mismatched = sorted(x.name for x in proof.used ^ theorem.assumes)
+        if mismatched:
+            problems.append(
+                f"used but not assumed, or assumed but not used: {', '.join(mismatched)}"
+            )
     if not equal:
         problems.append("the derived bound differs from the stated bound")
     return proofs, equal and sound

@@ -7,6 +7,13 @@ proof run with a `Mutation` must fail or yield a different bound (`theory.proof.
 
 A rule also accepts a claim that the kernel has not derived, so that it can be tried alone. The
 claim is then listed in `Proof.gaps`, and the derivation proves no theorem.
+
+atom    an expected inner product (`Inner`), a `Norm` or a named `Scalar`; `ONE` is the constant 1
+claim   form >= 0 or form = 0, where a `Form` is a linear combination of atoms
+axiom   a named claim of `theory.axioms`, used without derivation
+domain  the parameter values that meet the theorem's conditions; it proves signs
+line    a numbered step of the proof; its `Scope` says at which iterations it holds
+letter  a symbol that abbreviates an expression
 """
 
 from __future__ import annotations
@@ -73,7 +80,8 @@ class Proof:
     sites : dict of str to tuple of str
         Where the derivation can be mutated, and how.
     perturbation : Expr or None
-        The bound on the perturbation P, if the derivation has found one.
+        The bound on the mean squared distance between the points at which gradients are taken and
+        the virtual (mean) model, if the derivation has found one.
     letters : dict
         Further substitutions for `written`. The kernel ignores them: see `abbreviate`.
     """
@@ -212,7 +220,7 @@ class Proof:
             self.refuse(f"{atom} may be negative")
         if varies(value) and line.scope is Scope.ALWAYS:
             self.refuse(f"the bound {value} depends on the step")
-        variable = _letter(len(facts.letters) + 1)
+        variable = _bound_symbol(len(facts.letters) + 1)
         facts.letters[variable] = value
         claim = at_most(atom, variable)
         facts.add(claim, because, f"by {{}}, writing {variable} for the bound", [line], line.scope)
@@ -376,7 +384,7 @@ def _step(line: Line) -> Step:
 
 
 @cache
-def _letter(number: int) -> Bound:
+def _bound_symbol(number: int) -> Bound:
     return Bound(f"b{number}", positive=True)
 
 

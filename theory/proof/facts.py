@@ -3,6 +3,12 @@
 This is the private state of a `Proof`. Only the kernel writes to it: `derivation`, `rules`,
 `lyapunov` and `roots`. Claims are looked up by value, so one that was built or edited elsewhere
 is not found. Using it leaves a gap, and `theory.proof.check` rejects a proof with gaps.
+
+A `Claim` states form >= 0 (or = 0). A `Form` is a linear combination of atoms: inner products and
+norms of named vectors (`Base`), named scalars, and the constant `ONE`. A side condition says what
+those names must be in the algorithm, such as "z' is z after one step".
+
+Notation  t: step, of T; k: step within a round of local steps
 """
 
 from __future__ import annotations

@@ -162,7 +162,7 @@ class Vector:
         return self + (-other)
 
     def __str__(self) -> str:
-        return _sum((c, base) for base, c in self.terms.items() if c != 0)
+        return _sum_text((c, base) for base, c in self.terms.items() if c != 0)
 
 
 @dataclass(frozen=True)
@@ -216,14 +216,14 @@ class Form:
         return Form({a: c for a, c in self.terms.items() if a not in atoms})
 
     def __str__(self) -> str:
-        return _sum((c, atom) for atom, c in self.terms.items())
+        return _sum_text((c, atom) for atom, c in self.terms.items())
 
 
-def _sum(terms: Iterable[tuple[sp.Expr, Atom | Base]]) -> str:
-    return " + ".join(_shown(sp.sympify(c), x) for c, x in terms).replace("+ -", "- ") or "0"
+def _sum_text(terms: Iterable[tuple[sp.Expr, Atom | Base]]) -> str:
+    return " + ".join(_term_text(sp.sympify(c), x) for c, x in terms).replace("+ -", "- ") or "0"
 
 
-def _shown(coefficient: sp.Expr, atom: Atom | Base) -> str:
+def _term_text(coefficient: sp.Expr, atom: Atom | Base) -> str:
     if atom == ONE:
         return _text(coefficient)
     if coefficient == 1:
@@ -292,6 +292,7 @@ class Claim:
     equality: bool = False
 
     def __str__(self) -> str:
+        # Terms that are negative at typical parameter values are printed on the left.
         minus = {a: -c for a, c in self.form.terms.items() if at_reference(c).is_negative}
         plus = self.form.without(*minus)
         left, right = (

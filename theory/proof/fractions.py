@@ -17,6 +17,7 @@ from sympy.polys.rings import PolyElement, PolyRing
 
 __all__ = ["Fractions", "variables"]
 
+# A numerator, and the denominator's factors with their multiplicities.
 _Quotient = tuple[PolyElement, Counter[PolyElement]]
 
 
@@ -55,9 +56,11 @@ def _factored(p: PolyElement) -> tuple[int, Counter[PolyElement]]:
     terms = frozenset((tuple(m[i] - lowest[i] for i in used), c) for m, c in p.items())
     constant, factors = _irreducible(terms, len(used)) if used else (int(p.LC), [])
     for factor, power in factors:
-        spread = ((dict(zip(used, m, strict=True)), c) for m, c in factor.items())
+        sparse_terms = ((dict(zip(used, m, strict=True)), c) for m, c in factor.items())
         found[
-            ring.from_dict({tuple(m.get(i, 0) for i in range(ring.ngens)): c for m, c in spread})
+            ring.from_dict(
+                {tuple(m.get(i, 0) for i in range(ring.ngens)): c for m, c in sparse_terms}
+            )
         ] += power
     if abs(constant) > 1:
         found[ring(abs(constant))] += 1

@@ -3,8 +3,15 @@
 Each entry of `IDENTITIES` returns True if SymPy confirms it, typically by induction or by
 completing a square. Symbols are local to this module, and q' denotes the next value of q.
 
-Notation in `wrong_sign` and `vote`: h the magnitude of a gradient coordinate
-         d the standard deviation of the noise | p any positive number | gam step size
+In `wrong_sign` and `vote`, h is the magnitude of a gradient coordinate, d the standard deviation of
+the noise, and p any positive number. In the pq identities, p is the part of a bound that comes from
+drift and q the part from noise.
+
+An axiom is a named inequality that proofs use without deriving it. A stack is one formal vector per
+worker, and `inner` expands an inner product into a `Form`, a linear combination of terms.
+
+Notation  gam: step size; H: local steps; tau: delay;
+          THRESHOLD: the largest stable step size at that delay
 """
 
 from __future__ import annotations
@@ -27,6 +34,7 @@ __all__ = ["IDENTITIES", "vote", "wrong_sign"]
 k, H = (symbol(x) for x in ("k", "H"))
 
 d, h, p = sp.symbols("d h p", positive=True)
+# Proves signs for all values of the symbols, with no further condition.
 EVERYWHERE = Domain()
 
 

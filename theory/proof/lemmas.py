@@ -3,10 +3,20 @@
 A lemma is a function of the running proof, so a mutation of one of its axioms reaches every theorem
 that uses it.
 
-Notation x the models | z = x - x*, or the deviations of the models | g the gradients
-         h = grad f(v) | xi the noise | F = E f - f* | u' the value of u after the step |
-         gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
-         lam = 1 - spectral gap
+A `Claim` is an inequality that is linear in atoms: norms, inner products and named scalars. A stack
+is one vector per worker, the sum of its mean and its deviation. The steps of a proof:
+
+axiom(name, ...)      instantiate a named inequality of `theory.axioms`
+substitute(a, b, x)   eliminate the atom x from claim a with claim b
+absorb, relax         drop a term of the right sign; enlarge a coefficient
+root, isolate         take square roots; solve for an atom
+telescope, pq_unroll  average over T steps; solve a recursion with drift and noise
+
+Notation  x: the models; z = x - x*, or the deviations of the models; g: the gradients;
+          h = grad f(v); xi: the noise; F = E f - f*; u': the value of u after the step;
+          gam: step size; sigma2: gradient variance; zeta2: heterogeneity; Delta = f(x0) - f*;
+          lam = 1 - spectral gap; v, xbar: the virtual and the mean model;
+          e: error-feedback residual (memory); 1 - delta: relative squared compression error
 """
 
 from __future__ import annotations
@@ -46,8 +56,8 @@ F, F_NEXT, F_LAST = Scalar("F"), Scalar("F'"), Scalar("F''")
 F_LOCAL, F_ROUND = Scalar("F+"), Scalar("F_H")  # before communication: any step, a round's last
 NOISE = Vector.stack("xi")
 LOSSES = Vector.stack("q")  # compression errors, drawn after the gradient noise
-LOSS = LOSSES.part("mean")
-_TOTAL = Scalar("noise")
+LOSS = LOSSES.part("mean")  # the mean compression error, not a training loss
+_VARIANCE = Scalar("noise")
 
 
 def sq(vector: Vector) -> Inner:
@@ -83,20 +93,20 @@ def drop_loss(proof: Proof, claim: Claim) -> Claim:
 def mean_noise(proof: Proof, claim: Claim) -> Claim:
     """E|mean_i xi_i|^2 <= sigma2 / n."""
     atom = sq(NOISE.part("mean"))
-    claim = proof.substitute(claim, proof.axiom("independent", NOISE, _TOTAL), atom)
-    return proof.substitute(claim, proof.axiom("bounded_variance", _TOTAL), _TOTAL)
+    claim = proof.substitute(claim, proof.axiom("independent", NOISE, _VARIANCE), atom)
+    return proof.substitute(claim, proof.axiom("bounded_variance", _VARIANCE), _VARIANCE)
 
 
 def stack_noise(proof: Proof, claim: Claim) -> Claim:
     """(1/n) sum_i E|xi_i|^2 <= sigma2."""
-    split = proof.axiom("pythagoras", NOISE, _TOTAL)
+    split = proof.axiom("pythagoras", NOISE, _VARIANCE)
     claim = proof.substitute(claim, split, sq(NOISE.part("mean")))
-    return proof.substitute(claim, proof.axiom("bounded_variance", _TOTAL), _TOTAL)
+    return proof.substitute(claim, proof.axiom("bounded_variance", _VARIANCE), _VARIANCE)
 
 
 def deviation_noise(proof: Proof, claim: Claim) -> Claim:
     """(1/n) sum_i E|xi_i - mean xi|^2 <= sigma2 (1 - 1/n)."""
-    split = proof.axiom("pythagoras", NOISE, _TOTAL)
+    split = proof.axiom("pythagoras", NOISE, _VARIANCE)
     claim = proof.substitute(claim, split, sq(NOISE.part("deviation")))
     return mean_noise(proof, claim)
 
@@ -120,8 +130,8 @@ def gradient_step(proof: Proof, claim: Claim, z: Vector, g: Vector) -> Claim:
     """
     cocoercive = proof.axiom("strongly_cocoercive", g, z)
     claim = proof.substitute(claim, cocoercive, Inner(*sorted((*g.terms, *z.terms))))
-    short = proof.domain.nonnegative(-claim.form[sq(g)])
-    return proof.substitute(claim, proof.axiom("expanding" if short else "smooth", g, z), sq(g))
+    small = proof.domain.nonnegative(-claim.form[sq(g)])
+    return proof.substitute(claim, proof.axiom("expanding" if small else "smooth", g, z), sq(g))
 
 
 def nonexpansive(proof: Proof, claim: Claim, z: Vector, g: Vector) -> Claim:
@@ -141,11 +151,11 @@ def drift(proof: Proof, y: Vector, z: Vector, *, iid: bool, mixed: Vector | None
     lipschitz = proof.absorb(proof.axiom("smooth", u, z), sq(u.part("mean")))
     claim = proof.axiom("minkowski", y, (mixed or z) - gam * (u.part("deviation") + w))
     if mixed is not None:
-        closer = proof.root(proof.axiom("mixing", z, mixed))
-        claim = proof.substitute(claim, closer, Norm(*mixed.terms))
+        contraction = proof.root(proof.axiom("mixing", z, mixed))
+        claim = proof.substitute(claim, contraction, Norm(*mixed.terms))
     claim = proof.substitute(claim, proof.root(lipschitz), Norm(*u.part("deviation").terms))
-    spread = proof.axiom("equal", w) if iid else proof.root(proof.axiom("heterogeneity", w))
-    return proof.substitute(claim, spread, Norm(*w.terms))
+    heterogeneity = proof.axiom("equal", w) if iid else proof.root(proof.axiom("heterogeneity", w))
+    return proof.substitute(claim, heterogeneity, Norm(*w.terms))
 
 
 def consensus(

@@ -1,5 +1,10 @@
 """Inference rules for certificates, Lyapunov functions and linear stability.
 
+A `Claim` states form >= 0, where a `Form` is a linear combination of atoms: norms, inner products,
+named scalars and the constant `ONE`. A prime marks the next value. `proof.mutated` and
+`proof.one_step` return their input, except in mutation tests, where they change one labelled term.
+`proof._facts` records the steps.
+
 `certificate` proves an inequality as a non-negative combination of known ones. A semidefinite
 program finds such multipliers for a fixed number of steps; here they are symbolic, so one identity
 covers every T and step size. Squares enter as inequalities |u|^2 >= 0. The identity must be exact.
@@ -29,7 +34,7 @@ The smallest such step size has k = 0 and phi = pi/(2 tau + 1). Every root on th
 outwards as gam grows, since Re(z'/z) is a positive multiple of (2 tau + 1)(1 - cos phi). So every
 larger step size is unstable, and the limit is exact.
 
-Notation gam step size
+Notation  gam: step size; tau: delay; L: largest curvature
 """
 
 from __future__ import annotations
@@ -253,18 +258,18 @@ def boundary(proof: Proof) -> sp.Expr:
     """
     label = proof.visit("modes")
     terms = {"next": sp.Integer(1), "now": sp.Integer(-1), "late": gam * L}
-    now, here, late = (
+    c_next, c_now, c_delayed = (
         form[ONE]
         for form in proof.mutated(label, {x: Form.of(ONE, c) for x, c in terms.items()}, KINDS)
     )
-    if not is_zero(now + here) or not Domain().nonnegative(now, strict=True):
+    if not is_zero(c_next + c_now) or not Domain().nonnegative(c_next, strict=True):
         proof.refuse("z = 1 is not a root at step size 0")
-    if not Domain().nonnegative(late, strict=True):
+    if not Domain().nonnegative(c_delayed, strict=True):
         proof.refuse("a small step size does not move the root z = 1 inwards")
     angle = _angle(proof)
     if not outwards():
         proof.refuse("a root may re-enter the unit circle")
-    limit = 2 * now * sp.sin(angle / 2) / (late / gam)
+    limit = 2 * c_next * sp.sin(angle / 2) / (c_delayed / gam)
     reason = f"the first root on the unit circle is z = exp(i {angle})"
     proof._facts.add(f"no root is on the unit circle for gam < {limit}", label, reason)
     proof._facts.identities.append("delay_threshold")
@@ -276,13 +281,13 @@ def _angle(proof: Proof) -> sp.Expr:
     """Return the smallest phi > 0 at which z - 1 and -z^(-tau) have the same argument."""
     label = proof.visit("angle")
     terms = {"chord": sp.Rational(1, 2), "late": tau, "square": sp.pi / 2, "against": -sp.pi}
-    chord, turned, square, against = (
+    chord, delay, right_angle, minus_pi = (
         form[ONE]
         for form in proof.mutated(label, {x: Form.of(ONE, c) for x, c in terms.items()}, KINDS)
     )
-    angle = sp.factor(-(square + against) / (chord + turned))
+    angle = sp.factor(-(right_angle + minus_pi) / (chord + delay))
     reason = "compare arguments in z - 1 = -gam L z^(-tau), for a root z = exp(i phi)"
-    proof._facts.add(f"({chord + turned}) phi + {square} = pi", label, reason)
+    proof._facts.add(f"({chord + delay}) phi + {right_angle} = pi", label, reason)
     return angle
 
 

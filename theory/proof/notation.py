@@ -1,4 +1,9 @@
-"""The names that occur in a derivation, with their definitions."""
+"""The names that occur in a derivation, with their definitions.
+
+They form the legend of a printed proof. A name is a vector (`Base`), a `Scalar` or a SymPy symbol.
+Its meaning comes from the theorem's `Setting` or from a step of the proof; the obligations, the
+side conditions of all steps, tell which step that is.
+"""
 
 from __future__ import annotations
 

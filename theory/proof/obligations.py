@@ -4,6 +4,20 @@ The algebra of a proof treats names as formal vectors. A side condition ties the
 algorithm: the descent lemma needs a gradient and the step between its two points, and telescoping
 needs consecutive values of one quantity. Each is a function of a `Witness` and the arguments of
 the axiom or rule. An axiom without an entry in `CONDITIONS` cannot be used.
+
+An axiom is a named inequality of `theory.axioms`, and the recursion is the algorithm simulated in
+NumPy. `_condition` takes the names that it serves, separated by spaces, and the condition in words.
+The witness `w` gives names their values: `w(x)` is x at every step, and `w.equal(x, y, mask)`
+compares up to rounding. `r = w.run` is the run (`theory.proof.runs`):
+
+x, y, v, star   the models, the points where gradients are taken, the virtual model, and x*
+exact, sampled  the exact and the stochastic gradients
+t, k, last      the step, its index in its round of H steps, and that round's last step
+window_sum      the sum over the steps between reading a model and applying its gradient
+misplaced       the updates that are in only one of a worker's stale view and the reference model
+root, phi       S = sqrt(I - W), and the Perron vector of the push-sum matrix P
+trial           the configuration: `after` warm-up steps (Tp), a delay of `late` steps, stale views
+                if `falling` is set, and "own" (independent) or shared masks
 """
 
 from __future__ import annotations
@@ -45,7 +59,7 @@ def _condition(names: str, text: str) -> Callable[[Test], Test]:
     return register
 
 
-def _is(names: str, text: str, value: Callable[[Witness], Array]) -> None:
+def _quantity(names: str, text: str, value: Callable[[Witness], Array]) -> None:
     """Register axioms about one particular quantity."""
     _condition(names, f"{{0}} is {text}")(lambda w, argument: w.equal(argument, value(w)))
 
@@ -187,7 +201,9 @@ def _step(w: Witness, here: Scalar, there: Scalar, gradient: Vector, step: Vecto
     "interpolation",
     "{2} and {3} are the gradients at the points of {0} and {1}, which are {4} apart",
 )
-def _both(w: Witness, here: Scalar, there: Scalar, g: Vector, h: Vector, step: Vector) -> bool:
+def _interpolation(
+    w: Witness, here: Scalar, there: Scalar, g: Vector, h: Vector, step: Vector
+) -> bool:
     return _step(w, here, there, g, step) and _step(w, there, here, h, -step)
 
 
@@ -264,11 +280,11 @@ def _sampled_from_minimum(w: Witness, gap: Scalar, moved: Vector) -> bool:
 
 # --- Noise and heterogeneity ---
 
-_is("bounded_variance", "the workers' gradient variance", lambda w: square(w.run.noise))
-_is("second_moment", "the stochastic gradient", lambda w: w.run.sampled)
-_is("pull_at_minimum", "grad f_i(x*)", lambda w: w.run.gradients(w.run.star))
-_is("noise_at_minimum", "grad f_j(x*)", lambda w: w.run.stochastic(w.run.star))
-_is("within_reach", "x_t - x*", lambda w: w.run.v - w.run.star)
+_quantity("bounded_variance", "the workers' gradient variance", lambda w: square(w.run.noise))
+_quantity("second_moment", "the stochastic gradient", lambda w: w.run.sampled)
+_quantity("pull_at_minimum", "grad f_i(x*)", lambda w: w.run.gradients(w.run.star))
+_quantity("noise_at_minimum", "grad f_j(x*)", lambda w: w.run.stochastic(w.run.star))
+_quantity("within_reach", "x_t - x*", lambda w: w.run.v - w.run.star)
 
 
 @_condition("martingale_orthogonal", "{1} is gradient noise, and {0} is fixed before it is drawn")
@@ -292,7 +308,7 @@ def _variances(w: Witness, within: Scalar, count: Scalar) -> bool:
 
 
 @_condition("heterogeneity", "{0} is grad f_i - grad f at one point")
-def _spread(w: Witness, spread: Vector) -> bool:
+def _heterogeneity(w: Witness, spread: Vector) -> bool:
     return any(_common(w, x) and w.equal(spread, deviation(w.run.gradients(x))) for x in w.points)
 
 
@@ -341,9 +357,9 @@ def _compression_variance(w: Witness, inputs: Vector, variance: Scalar) -> bool:
 
 
 @_condition("own_losses", "{0} is the mean of independent errors, and {1} their variance")
-def _own_errors(w: Witness, error: Vector, variance: Scalar) -> bool:
-    q, own = w.run.errors, w.run.trial.masks == "own"
-    return own and w.equal(error.part("mean"), mean(q)) and w.equal(variance, square(q))
+def _independent_errors(w: Witness, error: Vector, variance: Scalar) -> bool:
+    q, independent = w.run.errors, w.run.trial.masks == "own"
+    return independent and w.equal(error.part("mean"), mean(q)) and w.equal(variance, square(q))
 
 
 @_condition("one_mask", "{1} is the variance of the mean error {0}")
@@ -356,7 +372,7 @@ def _sign_step(w: Witness, here: Scalar, there: Scalar, gradient: Vector, signs:
     return w.equal(np.abs(w(signs)), 1) and _step(w, here, there, gradient, -symbol("gam") * signs)
 
 
-def _wrong(gradient: Array, votes: Array) -> Array:
+def _wrong_sign_cost(gradient: Array, votes: Array) -> Array:
     return dot(np.abs(gradient), gradient * votes < 0)
 
 
@@ -366,26 +382,26 @@ def _split(w: Witness, length: Scalar, gradient: Vector, signs: Vector, wrong: S
     return (
         w.equal(np.abs(s), 1)
         and w.equal(length, dot(h, np.sign(h)))
-        and w.equal(wrong, _wrong(h, s))
+        and w.equal(wrong, _wrong_sign_cost(h, s))
     )
 
 
-_is(
+_quantity(
     "sign_of_mean",
     "the cost of the mean gradient's wrong signs",
-    lambda w: _wrong(mean(w.run.exact), mean(w.run.sampled)),
+    lambda w: _wrong_sign_cost(mean(w.run.exact), mean(w.run.sampled)),
 )
-_is(
+_quantity(
     "vote",
     "the cost of the majority's wrong signs",
-    lambda w: _wrong(mean(w.run.exact), mean(np.sign(w.run.sampled))),
+    lambda w: _wrong_sign_cost(mean(w.run.exact), mean(np.sign(w.run.sampled))),
 )
 
 
 @_condition("clipping", "{1} is {0}, clipped")
-def _clipped(w: Witness, gradient: Vector, cut: Vector) -> bool:
+def _clipped(w: Witness, gradient: Vector, clipped: Vector) -> bool:
     h, c = w(gradient), w.run.trial.clip
-    return c > 0 and w.equal(cut, h * c / np.maximum(np.sqrt(square(h)), c))
+    return c > 0 and w.equal(clipped, h * c / np.maximum(np.sqrt(square(h)), c))
 
 
 # --- Gossip ---
@@ -444,26 +460,26 @@ def _weighted(w: Witness, scaled: Vector, apart: Vector) -> bool:
     return any(w.equal(scaled, x * w(apart)) for x in (now, later(now), w.run.initial(now)))
 
 
-def _active(w: Witness, part: Callable[[Array], Array], turn: Vector) -> bool:
-    return w.run.trial.order == "pairs" and w.equal(turn, part(w.run.applied))
+def _active(w: Witness, part: Callable[[Array], Array], update: Vector) -> bool:
+    return w.run.trial.order == "pairs" and w.equal(update, part(w.run.applied))
 
 
 @_condition("by_lot", "{1} is the active worker's estimate of {2}, and {0} is fixed beforehand")
-def _estimate(w: Witness, known: Vector, turn: Vector, gradients: Vector) -> bool:
+def _estimate(w: Witness, known: Vector, update: Vector, gradients: Vector) -> bool:
     return w.predictable(known, "worker") and any(
-        _active(w, part, turn) and w.equal(gradients, part(w.run.sampled))
+        _active(w, part, update) and w.equal(gradients, part(w.run.sampled))
         for part in (mean, deviation)
     )
 
 
 @_condition("one_moves", "{0} is the active worker's gradient among {1}")
-def _one_moves(w: Witness, turn: Vector, gradients: Vector) -> bool:
-    return _active(w, mean, turn) and w.equal(gradients, w.run.sampled)
+def _one_moves(w: Witness, update: Vector, gradients: Vector) -> bool:
+    return _active(w, mean, update) and w.equal(gradients, w.run.sampled)
 
 
 @_condition("others_stay", "{0} is the deviation of the active worker's estimate of {1}")
-def _others_stay(w: Witness, turn: Vector, gradients: Vector) -> bool:
-    return _active(w, deviation, turn) and w.equal(gradients, w.run.sampled)
+def _others_stay(w: Witness, update: Vector, gradients: Vector) -> bool:
+    return _active(w, deviation, update) and w.equal(gradients, w.run.sampled)
 
 
 @_condition("meeting", "{0} is the deviation before a random pair averages, and {1} after")
@@ -478,9 +494,11 @@ def _meeting(w: Witness, before: Vector, after: Vector) -> bool:
 
 # --- Delays ---
 
-_is("latest longest_delay gate", "the largest delay", lambda w: w.run.scalar(w.run.delays.max()))
-_is("most_under_way one_each", "the concurrency", lambda w: w.run.scalar(w.run.concurrency))
-_is("mean_delay", "the delay", lambda w: w.run.scalar(w.run.delays))
+_quantity(
+    "latest longest_delay gate", "the largest delay", lambda w: w.run.scalar(w.run.delays.max())
+)
+_quantity("most_under_way one_each", "the concurrency", lambda w: w.run.scalar(w.run.concurrency))
+_quantity("mean_delay", "the delay", lambda w: w.run.scalar(w.run.delays))
 
 
 @_condition("delays_add_up", "{0} is the delay, and {1} the concurrency")
@@ -519,11 +537,11 @@ def _misplaced(w: Witness) -> Array:
     return np.full((r.trial.T,) * 2, np.nan) if r.trial.falling is None else np.abs(r.misplaced)
 
 
-def _affected(w: Witness) -> Array:
+def _most_misplaced(w: Witness) -> Array:
     return w.run.scalar(_misplaced(w).sum(axis=0).max())
 
 
-_is("views_differ", "the largest number of views that misplace one update", _affected)
+_quantity("views_differ", "the largest number of views that misplace one update", _most_misplaced)
 
 
 @_condition("apart", "{0} is the gradient, {1} the misplaced updates and {2} their step sizes")
@@ -539,7 +557,7 @@ def _view_error(w: Witness, gradient: Vector, missed: Vector, steps: Scalar) -> 
 @_condition("swapped", "{0} sums {1} over misplaced updates, each in at most {2} views")
 def _swapped(w: Witness, steps: Scalar, step: Scalar, times: sp.Expr) -> bool:
     return w.equal(steps, np.tensordot(_misplaced(w), w(step), 1)) and _at_most(
-        w, _affected(w), times
+        w, _most_misplaced(w), times
     )
 
 

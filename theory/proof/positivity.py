@@ -5,6 +5,10 @@ example, ``gam L <= 1`` becomes ``gam = 1 / (L (1 + s))``, which covers exactly 
 holds. An expression then becomes a quotient of polynomials in free non-negative variables, and is
 non-negative if no coefficient is negative. The test is sound but incomplete: True is a proof, and
 False means that none was found.
+
+`canonical` replaces each root or symbolic power by a variable, a generator, and `GENERATORS` maps
+it back to (base, exponent). `LOCALS` holds the symbols of `theory.symbols` by name, such as the
+step size gam. In SymPy, `lts` and `gts` are the lesser and the greater side of an inequality.
 """
 
 from __future__ import annotations
@@ -67,11 +71,11 @@ class Domain:
         self._ranged = set().union(*(c.free_symbols for c in order))
 
     def _begin(self) -> None:
-        self._map: dict[sp.Symbol, sp.Expr] = {}
-        self._weak: set[sp.Symbol] = {LOCALS[x] for x in _MAY_VANISH}
-        self._fresh: list[sp.Symbol] = []
+        self._map: dict[sp.Symbol, sp.Expr] = {}  # eliminated symbols, in the free variables
+        self._weak: set[sp.Symbol] = {LOCALS[x] for x in _MAY_VANISH}  # variables that may be 0
+        self._fresh: list[sp.Symbol] = []  # the slack variables
         self._closed: set[sp.Symbol] = set()  # powers that may be 0, so no strict inequality
-        self._facts: list[tuple[sp.Expr, bool]] = []
+        self._facts: list[tuple[sp.Expr, bool]] = []  # unsolved conditions: (slack, is strict)
         self._signs: dict[tuple[sp.Expr, bool], bool] = {}
 
     def also(self, *conditions: sp.Rel) -> Domain:

@@ -1,6 +1,9 @@
 """The stability of D2 on quadratics, from the roots of its characteristic polynomial.
 
-The recursion and the polynomial are in `theory.dynamics.decentralized`.
+D2 iterates X_{t+1} = W (2 X_t - X_{t-1} - gam (G_t - G_{t-1})) on models X with gradients G. For an
+eigenvalue l of the mixing matrix W, the polynomial is z^2 - l (2 - gam L) z + l (1 - gam L).
+
+Notation  gam: step size; L: curvature; neg = max(0, -least eigenvalue of W)
 """
 
 from __future__ import annotations
@@ -26,8 +29,8 @@ def inside() -> bool:
     2 (1 - c0) w + (1 + b + c0), over (1 - w)^2. With positive coefficients both its roots have
     negative real parts, as their sum is negative, and their product positive.
     """
-    moved = sp.together((z**2 + b * z + c0).subs(z, (1 + w) / (1 - w)) * (1 - w) ** 2)
-    return is_zero(moved - ((1 - b + c0) * w**2 + 2 * (1 - c0) * w + (1 + b + c0)))
+    transformed = sp.together((z**2 + b * z + c0).subs(z, (1 + w) / (1 - w)) * (1 - w) ** 2)
+    return is_zero(transformed - ((1 - b + c0) * w**2 + 2 * (1 - c0) * w + (1 + b + c0)))
 
 
 def modes(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
@@ -45,6 +48,7 @@ def modes(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
     label, step = proof.visit("modes"), gam * L
     terms = {"next": z**2, "now": -2 * own * z, "pull": own * step * z}
     terms |= {"before": own, "push": -own * step}
+    # The terms are unchanged, except in mutation tests. Form.of(ONE, e) wraps the constant e.
     parts = proof.mutated(label, {x: Form.of(ONE, e) for x, e in terms.items()}, KINDS)
     polynomial = Form.total(parts)[ONE]
     if not is_zero(polynomial.subs(own, 1) - (z - 1) * (z - 1 + step)):
@@ -52,8 +56,8 @@ def modes(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
     if not inside():
         proof.refuse("the stability criterion is not proved")
     at = {x: polynomial.subs(z, x) for x in (1, -1, 0)}
-    short = sp.expand(at[-1].subs(gam, 0))
-    lowest = -short.subs(own, 0) / sp.diff(short, own)
+    small_step_margin = sp.expand(at[-1].subs(gam, 0))
+    lowest = -small_step_margin.subs(own, 0) / sp.diff(small_step_margin, own)
     for form in (at[1], at[-1], 1 - at[0], 1 + at[0]):
         if not proof.domain.nonnegative(sp.expand(form.subs(own, lowest)), strict=True):
             proof.refuse(f"{form} may not be positive at l = {lowest}")
@@ -62,4 +66,4 @@ def modes(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
     claim = f"the roots z of {polynomial} are stable for eigenvalues l >= {lowest} of W"
     proof._facts.add(claim, label, "the signs of the polynomial at z = 1, -1 and 0")
     proof._facts.stable_if["d2"] = (neg <= -lowest,)
-    return short.subs(own, -neg), 1 + at[0].subs(own, 1)
+    return small_step_margin.subs(own, -neg), 1 + at[0].subs(own, 1)

@@ -7,6 +7,15 @@ step sizes. The remaining rules sum or average over rounds of H steps; unlike `a
 The closed forms are proved by induction in `theory.proof.identities`. The coefficients of each
 one-step inequality are registered as mutation sites. That `after` is the next value of
 `before`, which starts from `start`, is a side condition (`theory.proof.obligations`).
+
+A `Claim` states form >= 0. The form is a linear combination of atoms (norms, inner products, named
+scalars), so `form[x]` is the coefficient of x and `form[ONE]` the constant. A mutation site is a
+term that mutation tests change to see the proof fail. `proof._facts` records each result as a
+numbered `Line`, whose `Scope` says at which steps it holds.
+
+Notation  t: step, of T; k: step within a round; gam_t: step size;
+          rho: contraction factor of a step; pace: growth of a bound per step;
+          window: the steps between reading a model and applying its gradient
 """
 
 from __future__ import annotations
@@ -230,15 +239,15 @@ def pq_unroll(
     if not before.nonnegative:
         proof.refuse(f"{before} is not a square")
     roots = proof.one_step(f"{label} roots", roots)
-    here = Norm(before.left)
-    others = {x: c for x, c in roots.form.terms.items() if x not in (here, ONE)}
-    (whole,) = others if list(others.values()) == [-1] else (None,)
-    if not isinstance(whole, Norm):
+    norm_z = Norm(before.left)
+    others = {x: c for x, c in roots.form.terms.items() if x not in (norm_z, ONE)}
+    (norm_y,) = others if list(others.values()) == [-1] else (None,)
+    if not isinstance(norm_y, Norm):
         proof.refuse(f"not of the form |y| <= r |z| + a: {roots}")
-    moved = Inner(whole.base, whole.base)
-    c2, b2 = _recursion(proof, f"{label} squares", squares, moved, after)
+    square_y = Inner(norm_y.base, norm_y.base)
+    c2, b2 = _recursion(proof, f"{label} squares", squares, square_y, after)
     c = sp.sqrt(c2)
-    q, a = c * roots.form[here], c * roots.form[ONE]
+    q, a = c * roots.form[norm_z], c * roots.form[ONE]
     for value in (c2, q, a, b2):
         if not proof.domain.nonnegative(value):
             proof.refuse(f"{value} may be negative")
@@ -325,8 +334,8 @@ def add_up(
     for atom, c in rest.terms.items():
         if not is_zero(c - c.subs(t, 0)):
             proof.refuse(f"the coefficient {c} of {atom} depends on t")
-    whole = Form.of(ONE, weight.subs(t, T - 1) * most / T)
-    result = Claim(Form({a: c.subs(t, 0) for a, c in rest.terms.items()}) + whole)
+    boundary_term = Form.of(ONE, weight.subs(t, T - 1) * most / T)
+    result = Claim(Form({a: c.subs(t, 0) for a, c in rest.terms.items()}) + boundary_term)
     facts.add(result, label, "Abel summation of {}", uses, Scope.AVERAGE)
     facts.require("next_step", before, after)
     facts.require("value", name, gam_t)
@@ -406,7 +415,7 @@ def once_a_round(
     return result
 
 
-def _line(proof: Proof, bound: sp.Expr, start: sp.Expr, pace: sp.Expr) -> None:
+def _require_linear_in_k(proof: Proof, bound: sp.Expr, start: sp.Expr, pace: sp.Expr) -> None:
     if sp.Tuple(start, pace).has(k) or not is_zero(bound - start - k * pace):
         proof.refuse(f"{bound} is not {start} + k {pace}")
 
@@ -415,7 +424,7 @@ def average_line(
     proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, pace: sp.Expr
 ) -> tuple[Claim, sp.Expr]:
     """Average `bound` over k < H; it is proved to be start + k pace."""
-    _line(proof, bound, start, pace)
+    _require_linear_in_k(proof, bound, start, pace)
     mean = start + pace * (H - 1) / 2
     proof._facts.identities.append("sums_in_a_round")
     return _averaged(proof, atom, bound, mean)
@@ -425,7 +434,7 @@ def average_square(
     proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, pace: sp.Expr
 ) -> tuple[Claim, sp.Expr]:
     """Average the square of `bound` over k < H; `bound` is proved to be start + k pace."""
-    _line(proof, bound, start, pace)
+    _require_linear_in_k(proof, bound, start, pace)
     mean = start**2 + start * pace * (H - 1) + pace**2 * (H - 1) * (2 * H - 1) / 6
     proof._facts.identities.append("sums_in_a_round")
     return _averaged(proof, atom, bound**2, mean)
@@ -448,11 +457,11 @@ def late(proof: Proof, atom: Atom, bound: sp.Expr, begin: sp.Expr) -> tuple[Clai
 
 def largest(proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, pace: sp.Expr) -> sp.Expr:
     """Return the maximum over k < H of `bound`, which is proved to be start + k pace."""
-    _line(proof, bound, start, pace)
+    _require_linear_in_k(proof, bound, start, pace)
     if not proof.domain.nonnegative(pace):
         proof.refuse(f"{pace} may be negative")
-    line, most = _in_round(proof, atom, bound), start + (H - 1) * pace
-    return proof._facts.bound(atom, most, "largest", "k < H in {}", [line], Scope.ALWAYS)
+    line, maximum = _in_round(proof, atom, bound), start + (H - 1) * pace
+    return proof._facts.bound(atom, maximum, "largest", "k < H in {}", [line], Scope.ALWAYS)
 
 
 def transfer(proof: Proof, atom: Atom, bound: sp.Expr, to: Atom) -> Claim:

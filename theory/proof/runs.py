@@ -1,8 +1,13 @@
-"""One recorded run of a recursion, with the operations that give a proof's names their values.
+"""One simulated run of an algorithm, with the operations that give a proof's names their values.
 
 A vector is an array (steps, n, d), or (steps, 1, d) if all workers share it. A scalar is
 (steps, 1, 1). A quantity of a round has the same value at all of its steps. The terms of a window
 have a further leading axis j. The run continues beyond T, so that step T - 1 has a successor.
+
+A round is the H steps between two exchanges, and a window is the steps between reading a model and
+applying its gradient. `oracle` is the test problem. `trial` is the configuration, with `after`
+synchronous warm-up steps, a gradient delay of `late` steps, momentum `mom`, and the gossip
+algorithm `order`.
 """
 
 from __future__ import annotations
@@ -219,6 +224,7 @@ class Run:
         name, n = self.trial.topology, self.y.shape[1]
         if self.trial.order in COMPRESSED_ORDERS:
             name, _ = graph_and_share(name)
+        # TURNS: the time-varying graphs; shares: the mixing or push-sum matrix of a fixed one.
         return cycle(name, n) if name in TURNS else (shares(name, n),)
 
     def mix(self, u: Array, ago: int = 0) -> Array:

@@ -1,8 +1,17 @@
-"""What a proof is about: a recursion, and the meaning of each name on its runs.
+"""What a proof is about: an update rule (recursion), and the value of each name on its runs.
 
 A setting is part of a theorem's statement. `theory.proof.witness` runs its recursion and checks
 the side conditions of the proof with these values. `python -m theory show` prints the texts. A
 name that the proof defines itself needs no entry.
+
+`NAMES` is the default notation, and the other tables extend or override it. In them, `r` is a
+simulated `Run`, `later` shifts by one step, and `r.start` and `r.end` take the value at the first
+and last step of the round. A read is the step at which a delayed gradient's model was fetched.
+
+Notation  x_i: worker i's model; y_i: where it takes its gradient;
+          v: the mean model less pending updates; gam: step size; H: local steps; Tp: warm-up steps;
+          mom: momentum; tau: delay; a: shift of a decreasing step size; gc: consensus step size;
+          m: period of a time-varying graph
 """
 
 from __future__ import annotations
@@ -146,6 +155,6 @@ LAG = {
 }
 
 TOP_K: dict[str, Any] = {"compressor": "topk", "k": 2}
-UNBIASED: dict[str, Any] = {"compressor": "qsgd", "k": 2, "memory": 0}
+UNBIASED: dict[str, Any] = {"compressor": "qsgd", "k": 2, "memory": 0}  # no error feedback
 SGD = Setting(NAMES, parameters=("sigma2",))
 GOSSIP = SGD.but(topology="ring")

@@ -2,6 +2,15 @@
 
 It does if it has no gaps, its side conditions hold on runs of the theorem's recursion, and the
 bound that it returns is one that the kernel derived for the theorem's measure.
+
+gap             a step that was used without being derived (but `r.gap(x)` is f(x) - f*)
+side condition  what a step's formal vectors must be in the algorithm; an `Obligation`
+recursion       the algorithm simulated in NumPy, as the theorem's `Setting` selects it
+kernel          `Proof` and its inference rules, which bound atoms: norms, inner products, scalars
+measure         the quantity that the theorem bounds
+witness         the values of the proof's names on a run r, which has models x, gradient points y,
+                virtual model v, residuals e and minimizer `star`
+perturbation    the average of |y - v|^2
 """
 
 from __future__ import annotations
@@ -29,16 +38,17 @@ _AVERAGE = (Scope.AVERAGE, Scope.ROUND_AVERAGE, Scope.ALWAYS)
 _LAST = (Scope.LAST, Scope.ALWAYS)
 
 
-def _cut(r: Run) -> Array:
+def _clipped_measure(r: Run) -> Array:
     norm = np.sqrt(square(r.gradient(r.v)))
     return np.asarray(np.minimum(norm, r.trial.clip or np.nan) * norm)
 
 
+# For each measure: the steps for which its bound must have been derived, and its value on a run.
 _MEASURES: dict[Measure, tuple[tuple[Scope, ...], Callable[[Run], Array]]] = {
     Measure.GRADSQ: (_AVERAGE, lambda r: square(r.gradient(r.v))),
     Measure.GRADSQ_X: (_AVERAGE, lambda r: square(r.gradient(r.x))),
     Measure.GRAD1: (_AVERAGE, lambda r: dot(r.gradient(r.v), np.sign(r.gradient(r.v)))),
-    Measure.CUT: (_AVERAGE, _cut),
+    Measure.CUT: (_AVERAGE, _clipped_measure),
     Measure.GAP: (_AVERAGE, lambda r: r.gap(r.v)),
     Measure.GAP_X: (_AVERAGE, lambda r: r.gap(r.x)),
     Measure.LAST_GAP: (_LAST, lambda r: r.gap(later(r.x))),

@@ -7,7 +7,8 @@ reciprocals, so the value is ``b/(limit T) + 2 sum_p c_p g_p^p`` (the tuning lem
 al. 2020). A bound that is at most ``(1 - gam mu)^T R2 + gam v/mu + ...`` takes gam = log(K)/(mu T),
 where exp(-gam mu T) = 1/K.
 
-Notation gam step size | sigma2 gradient variance | R2 = |x0 - x*|^2
+Notation  gam: step size; sigma2: gradient variance; R2 = |x0 - x*|^2; T: steps; n: workers;
+          mu: strong convexity
 """
 
 from __future__ import annotations
@@ -50,7 +51,9 @@ def forgetting(noise: sp.Expr) -> sp.Expr:
 
 K = forgetting(sigma2)
 
+# Maps a theorem to its tuned step size and the bound at that step size.
 Compute = Callable[[Theorem], tuple[sp.Expr, sp.Expr]]
+# Relaxes a bound to one of the two forms. The `Domain` proves signs under the theorem's conditions.
 Prepare = Callable[[sp.Expr, Domain], sp.Expr]
 
 
@@ -59,13 +62,13 @@ def enlarge(*pairs: tuple[sp.Expr, sp.Expr]) -> Prepare:
 
     def prepare(bound: sp.Expr, domain: Domain) -> sp.Expr:
         for old, new in pairs:
-            mark = sp.Dummy("m", positive=True)
-            marked = bound.subs(old, mark)
-            if not marked.has(mark):
+            dummy = sp.Dummy("m", positive=True)
+            marked = bound.subs(old, dummy)
+            if not marked.has(dummy):
                 raise Refused(f"{old} does not occur in {bound}")
-            if not domain.nonnegative(new - old) or not domain.nonnegative(sp.diff(marked, mark)):
+            if not domain.nonnegative(new - old) or not domain.nonnegative(sp.diff(marked, dummy)):
                 raise Refused(f"{old} may not be enlarged to {new}")
-            bound = marked.subs(mark, new)
+            bound = marked.subs(dummy, new)
         return bound
 
     return prepare
@@ -113,12 +116,12 @@ def power_step(limit: sp.Expr, prepare: Prepare = as_stated) -> Compute:
             raise Refused(f"{scaled / (gam * T)} is not of the form b/(gam T) + c gam + e gam^2")
         steps, value = [limit], b / (limit * T)
         for p, c in ((p, c) for p, c in enumerate(cs) if c != 0):
-            mark = sp.Dummy("c", positive=True)
-            best = (b / (mark * T)) ** sp.Rational(1, p + 1)
-            if not is_zero(mark * best**p - b / (best * T)):
+            dummy = sp.Dummy("c", positive=True)
+            best = (b / (dummy * T)) ** sp.Rational(1, p + 1)
+            if not is_zero(dummy * best**p - b / (best * T)):
                 raise Refused(f"the step size {best} does not balance its term")
-            steps.append(best.xreplace({mark: c}))
-            value += (2 * mark * best**p).xreplace({mark: c})
+            steps.append(best.xreplace({dummy: c}))
+            value += (2 * dummy * best**p).xreplace({dummy: c})
         return sp.Min(*steps, evaluate=False), value
 
     return compute
@@ -177,6 +180,7 @@ def counterexample(theorem: Theorem, tuned: Tuned) -> str:
         with np.errstate(all="ignore"):
             at["gam"], value, *admissible = evaluate(at)
         if all(admissible):
+            # holds() returns the violated conditions.
             if theorem.holds(**at) or not theorem.at(**at) <= value * (1 + 1e-9):
                 where = ", ".join(f"{x} = {at[x]:.3g}" for x in evaluate.letters)
                 return f"the step size is inadmissible, or the bound exceeds the value, at {where}"

@@ -1,9 +1,13 @@
-"""Runs of a theorem's recursion on which the side conditions of its proof are tested.
+"""Simulated runs of a theorem's algorithm (recursion), to test the side conditions of its proof.
 
 Side conditions are identities, such as "this vector is the step that the recursion takes". They
 are tested at every step of a run, to rounding error, with no statistics. The runs are generic, so
 that nothing holds by accident: the objectives are not quadratic and differ between workers, and
 the two runs share no parameter value. They use `simulate`, as the trials do.
+
+A `Setting` selects the algorithm and says what the proof's names mean. `Facts` holds what the proof
+has defined and derived. A `Trial` configures the simulation, and the keys of `values` are the
+symbols of `theory.symbols`.
 """
 
 from __future__ import annotations
@@ -40,6 +44,8 @@ _OPERATIONS: dict[type, Callable[..., Any]] = {
     sp.exp: np.exp,
     sp.log: np.log,
 }
+# One row per run: workers, local steps, warm-up steps, delay, period of a time-varying graph,
+# staleness bound, shift of a decreasing step size, step size, and length in rounds.
 _PARAMETERS: tuple[dict[str, Any], ...] = (
     {"n": 5, "H": 3, "Tp": 4, "tau": 2, "m": 3, "s": 1, "a": 9.3, "gam": 0.113, "rounds": 6},
     {"n": 9, "H": 5, "Tp": 2, "tau": 6, "m": 4, "s": 2, "a": 13.7, "gam": 0.071, "rounds": 7},
@@ -95,25 +101,28 @@ def _run(setting: Setting, equal: bool, chosen: dict[str, Any]) -> Run:
     values |= {name: chosen[name] for name in ("n", "gam", *free) if name in chosen}
     if "m" in free:
         values["n"] = 2 ** values["m"]
-    direct = {"H": "H", "Tp": "after", "tau": "late", "mom": "mom", "a": "offset"}
-    fields = {direct[name]: values[name] for name in free if name in direct} | dict(setting.fields)
+    field_of_symbol = {"H": "H", "Tp": "after", "tau": "late", "mom": "mom", "a": "offset"}
+    fields = {
+        field_of_symbol[name]: values[name] for name in free if name in field_of_symbol
+    } | dict(setting.fields)
     if chosen is _PARAMETERS[1]:  # nothing may rely on a symmetric W or an orthogonal residual
         if fields.get("topology") == "ring" and fields.get("order") != "pairs":
             fields["topology"] = "exponential"
         if fields.get("compressor") == "topk":
+            # 0.8 times top-k
             fields["compressor"] = "damped"
     n, period = values["n"], chosen["H"]
     values["T"] = fields.get("after", 0) + chosen["rounds"] * period
     steps = values["T"] + 3 * period
-    if "omega" in free:
+    if "omega" in free:  # DIANA: the step size of its reference vectors
         fields["refers"] = 1 / (1 + values["omega"])
-    if "gc" in free:
+    if "gc" in free:  # compressed gossip: the consensus step size
         fields["topology"] += f",gamma={values['gc']}"
-    if "Pw" in free:
+    if "Pw" in free:  # a server that applies one gradient per step
         s = fields["staleness"] = chosen["s"]
         values |= {"Pw": n, "n": 1, "s": s, "tau": (2 * s + 1) * (n - 1)}
         steps = n * math.ceil(steps / n)
-    if "Fd" in free:
+    if "Fd" in free:  # stale views, with the step size falling / sqrt(t + 1)
         fields["falling"] = values["Fd"] / math.sqrt(2 * values["G2"] * (values["s"] + 1) * n)
     if "problem" in fields:
         trial = Trial("", n=n, T=steps, gam=values["gam"], seeds=1, **fields)
@@ -261,9 +270,11 @@ class Witness:
         steps = r.t[self.steps - r.trial.H : self.steps]
         for t in steps:
             at = int(r.last[t]) if event == "compression" else int(t)
+            # Steps from the event until each record depends on it: gradient points, virtual model,
+            # residuals, decompressed gradients, then gradients and compressor inputs.
             unknown = {"y": 1, "v": 1, "e": 1, "said": 0}
             unknown |= dict.fromkeys(("g", "wanted"), int(event == "compression"))
-            hidden = {x: _hidden(getattr(r.record, x), at + wait) for x, wait in unknown.items()}
+            hidden = {x: _nan_from(getattr(r.record, x), at + wait) for x, wait in unknown.items()}
             past = replace(r, record=replace(r.record, **hidden))
             if event == "noise":  # the draws may be indices, so change them instead
                 past = replace(past, draws=np.concatenate((r.draws[:t], r.draws[t - 1 : -1])))
@@ -272,7 +283,7 @@ class Witness:
         return True
 
 
-def _hidden(recorded: Array | None, step: int) -> Any:
+def _nan_from(recorded: Array | None, step: int) -> Any:
     if recorded is None:
         return None
     hidden = recorded.copy()

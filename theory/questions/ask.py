@@ -1,4 +1,10 @@
-"""What a theorem promises for given constants: step size, iterations and the dominating term."""
+"""What a theorem promises for given constants: step size, iterations and the dominating term.
+
+Constants have the names of `theory.symbols`; `CAUSES` groups them by meaning. A `Bound` is the
+theorem's bound at those constants, and its floor is its limit as T grows.
+
+Notation  gam: step size; T: steps; a: shift in gam_t = 1 / (mu (t + a))
+"""
 
 from __future__ import annotations
 
@@ -116,6 +122,7 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
     if found.measure in STABILITY:
         answer.notes.append("this theorem states which step sizes are stable; it gives no rate")
         return answer
+    # One gradient per step: on an asynchronous server, or from one random worker (BY_LOT).
     on_server = bound.symbols & {"Pw", "tauC", "tau"} and "n" not in bound.symbols
     if on_server or Assumption.BY_LOT in found.assumes:
         answer.notes.append("T counts the gradients of all workers together")

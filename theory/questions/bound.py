@@ -1,4 +1,12 @@
-"""A theorem's bound and conditions at a user's constants, some of which may be missing."""
+"""A theorem's bound and conditions at a user's constants, some of which may be missing.
+
+Constants have the names of `theory.symbols`. `theorem.written` expands abbreviations, `Evaluated`
+and `Precise` compile an expression whose symbol names are `letters`, and `slackened` lets an
+inequality tolerate rounding.
+
+Notation  gam: step size; T: steps; H: steps per round; Tp: warm-up steps;
+          n, Pw: workers, and those of an asynchronous server; sigma2: gradient variance
+"""
 
 from __future__ import annotations
 
@@ -19,7 +27,7 @@ __all__ = ["INITIAL", "MAX_STEPS", "STABILITY", "Bound", "evaluate", "names"]
 INITIAL = frozenset({"Delta", "R2", "C0", "B0", "G0"})  # describe the initial point
 STABILITY = (Measure.GROWTH, Measure.GROWTH_X)  # these theorems have conditions but no rate
 MAX_STEPS = 10**24
-FOREVER = 10**200
+FOREVER = 10**200  # stands for an infinite T
 
 
 def names(*expressions: sp.Basic) -> set[str]:

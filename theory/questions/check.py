@@ -2,6 +2,18 @@
 
 The evidence is taken in order of strength: divergence, the bound, the trend, then floor and
 exponent. The last two are asymptotic statements, so they cannot fail a run that meets the bound.
+
+floor, exponent     the level that a curve approaches, and its log-log slope. `Bound` predicts them
+                    and `Fit` measures them; `bound.floor` is None if it is positive but unknown.
+tail, raw, overall  the slopes in the last factor of 4, 10 and 100 in steps, floor included
+Conversion          lower * logged column <= target <= upper * logged column, where the target is
+                    the quantity that the theorem bounds
+absolute            the curve is 0 at the optimum; False for a loss whose minimum f_star is unknown
+resolution          the size of the curve's rounding errors
+vacuous             the bound is above the curve's initial value
+
+Notation  gam: step size; a: shift in gam_t = 1 / (mu (t + a));
+          Delta, R2, C0: initial f - f*, |x - x*|^2 and consensus distance
 """
 
 from __future__ import annotations
@@ -182,16 +194,18 @@ def _require_minimum(loss: Curve, f_star: float) -> None:
         )
 
 
-def _long_enough(one: Curve) -> bool:
-    return bool(len(one.t) >= MIN_POINTS and one.t[-1] >= max(MIN_STEPS, MIN_SPAN * one.t[0]))
+def _long_enough(series: Curve) -> bool:
+    return bool(
+        len(series.t) >= MIN_POINTS and series.t[-1] >= max(MIN_STEPS, MIN_SPAN * series.t[0])
+    )
 
 
 def _broken_run(evidence: Evidence, logged: dict[str, list[Run]]) -> Finding | None:
     """Find a run that explodes or freezes, which the mean over runs could hide."""
-    chosen, doubt = evidence.conversion, None
+    chosen, undecided = evidence.conversion, None
     for column in dict.fromkeys((chosen.column, "loss")):
         for run in logged.get(column, ()):
-            one = curve(column, [run], evidence.bound.values.get("f_star"))
+            series = curve(column, [run], evidence.bound.values.get("f_star"))
             y, subject = run.values, _subject(column, run)
             permitted = evidence.curve and evidence.within_floor(evidence.curve.mean[-1])
             early = np.abs(y[: max(2, len(y) // 10)]).max()
@@ -200,14 +214,16 @@ def _broken_run(evidence: Evidence, logged: dict[str, list[Run]]) -> Finding | N
             if y[-1] > limit * early > 0 and not permitted:
                 reason = f"diverged: {subject} grows from {y[0]:.3g} to {y[-1]:.3g}"
                 return Finding(Verdict.FAILS, reason)
-            index = frozen_from(one) if _long_enough(one) else None
+            index = frozen_from(series) if _long_enough(series) else None
             if index == 0 or (index and not permitted):
                 where = f"{y[-1]:.6g} from step {run.steps[index]:.0f} on"
                 if not 0 < index < ABRUPT:
                     return Finding(Verdict.FAILS, f"stalled: {subject} is exactly {where}")
                 reason = f"{subject} is exactly {where}: it has either converged or stalled"
-                doubt = Finding(Verdict.UNDECIDED, reason, evidence.more("log every early step"))
-    return doubt
+                undecided = Finding(
+                    Verdict.UNDECIDED, reason, evidence.more("log every early step")
+                )
+    return undecided
 
 
 def _judge(evidence: Evidence, main: Curve, loss: Curve | None) -> Finding:
@@ -294,10 +310,10 @@ def _by_trend(evidence: Evidence, one: Curve) -> Finding | None:
     return Finding(Verdict.FAILS, f"stalled: {reason}", advice if floor_possible else "")
 
 
-def _levels_off(one: Curve) -> bool:
+def _levels_off(series: Curve) -> bool:
     """Whether the last third adds less than a tenth of the decrease."""
-    _, middle, last = (part.mean() for part in np.array_split(one.mean, 3))
-    return bool(middle - last < 0.1 * (one.mean[0] - last))
+    _, middle, last = (part.mean() for part in np.array_split(series.mean, 3))
+    return bool(middle - last < 0.1 * (series.mean[0] - last))
 
 
 def _reaches(exponent: Exponent | None, predicted: float) -> bool:

@@ -3,6 +3,10 @@
 The bound is on an expectation, so a correct run exceeds a tight bound half of the time. It counts
 as violated only if a lower confidence limit of measured / bound is above 1 in some window of steps.
 The limit comes from the seeds or, with a further allowance, from five batches of the window.
+
+A `Curve` has S runs at m steps, with rounding errors of size `resolution`. The `Conversion` puts
+the bounded quantity between `lower` and `upper` times the logged one; `averaged` means that the
+theorem bounds its mean over steps. gam is a constant step size.
 """
 
 from __future__ import annotations
@@ -20,6 +24,7 @@ from theory.testbed import Floats
 
 __all__ = ["Comparison", "bound_along", "compare"]
 
+# The constants of gradient noise and of compression, from `theory.symbols`.
 RANDOM = ("sigma2", "ss", "s1", "G2", "omega", "delta")  # if all are absent or 0, runs are exact
 ALLOWANCE = 1.5  # for a deviation of one run that lasts through a whole window
 IMPLAUSIBLE = 30.0  # a squared Gaussian exceeds this multiple of its mean with probability 4e-8

@@ -1,4 +1,8 @@
-"""Parse and validate the constants given as NAME=VALUE."""
+"""Parse and validate the constants given as NAME=VALUE.
+
+The names are those of `theory.symbols`, which gives each a description (`MEANING`), a SymPy symbol
+(`LOCALS`) and the inequalities that it must satisfy (`RANGE`).
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ ALIASES = {
     "epsilon": "eps",
 }
 LARGEST = 1e30
-LIMITS = {"H": 1e5, "m": 100}
+LIMITS = {"H": 1e5, "m": 100}  # the most local steps, and the longest period of a graph
 
 
 class InputError(ValueError):
@@ -96,6 +100,7 @@ def validated(values: Mapping[str, float]) -> dict[str, float]:
             result[name] = int(value)
     for name in values:
         for fact in RANGE.get(name, ()):
+            # The inequality with a tolerance for rounding; `letters` are the names in it.
             test = Evaluated(name, slackened(fact))
             if set(test.letters) <= set(values) and not test(values):
                 given = ", ".join(f"{x}={values[x]:g}" for x in test.letters)

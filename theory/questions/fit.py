@@ -4,6 +4,9 @@ Values are averaged in bins of equal width in log t before any logarithm is take
 causes no bias and late steps do not outweigh early ones. The floor is c in the weighted
 least-squares fit of c + A (1 + t/t0)^p, which includes geometric decay as p -> -inf. The exponent
 is the log-log slope of the excess over the floor, in the last decade in which that is measurable.
+
+A `Curve` has S runs at m steps. It is `absolute` if it is 0 at the optimum, unlike a loss with an
+unknown minimum f*, and `resolution` is the size of its rounding errors.
 """
 
 from __future__ import annotations

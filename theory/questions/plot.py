@@ -1,4 +1,9 @@
-"""The figure of `check`: the curve, its running mean, floor, fitted and predicted slope, bound."""
+"""The figure of `check`: the curve, its running mean, floor, fitted and predicted slope, bound.
+
+The floor is the level that the curve approaches. The conversion puts the quantity that the theorem
+bounds between `lower` and `upper` times the logged one. A curve is `absolute` if it is 0 at the
+optimum.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +26,8 @@ def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
     """Return a Matplotlib figure, in the units of the logged column."""
     from matplotlib.figure import Figure  # an optional dependency
 
-    drawn = Figure(figsize=(7.5, 4.8), layout="constrained")
-    axes, chosen, fit = drawn.subplots(), evidence.conversion, evidence.fit
+    fig = Figure(figsize=(7.5, 4.8), layout="constrained")
+    axes, conversion, fit = fig.subplots(), evidence.conversion, evidence.fit
     shown = np.unique(np.geomspace(1, len(curve.t), MAX_POINTS).round().astype(int)) - 1
     t, bins = curve.t[shown], binned(curve.t, curve.runs)
     axes.set_xscale("log")
@@ -30,7 +35,7 @@ def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
         axes.set_yscale("log", nonpositive="mask")
     axes.plot(t, curve.mean[shown], color="0.8", linewidth=0.7, label="logged")
     axes.plot(bins.t, bins.y, "o", color="C0", markersize=3, label="mean of each bin")
-    if chosen.averaged:
+    if conversion.averaged:
         average = running_mean(curve.t, curve.mean)
         axes.plot(t, average[shown], color="C0", label="mean over steps so far")
     lowest = axes.get_ylim()[0]
@@ -47,17 +52,17 @@ def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
                 y = floor + start * (x / x[0]) ** power
                 axes.plot(x - fit.shift, y, style, label=f"{name} exponent {power:.2f}")
     values = evidence.bound.values
-    scale = factor(chosen.lower, values) or factor(chosen.upper, values)
+    scale = factor(conversion.lower, values) or factor(conversion.upper, values)
     if evidence.comparison and scale:
-        label = "bound" if chosen.column == chosen.target else "bound, converted"
-        axes.plot(t, bound_along(evidence.bound, t, chosen.averaged) / scale, "C3", label=label)
+        label = "bound" if conversion.column == conversion.target else "bound, converted"
+        axes.plot(t, bound_along(evidence.bound, t, conversion.averaged) / scale, "C3", label=label)
         if axes.get_yscale() == "log":
             axes.set_ylim(bottom=max(axes.get_ylim()[0], lowest / 1e3))
     name = "loss - f*" if curve.column == "loss" and curve.absolute else curve.column
     axes.set(
         xlabel="step, counted from 1",
-        ylabel=name if chosen.power == 1 else f"sqrt({name})",
+        ylabel=name if conversion.power == 1 else f"sqrt({name})",
         title=f"{evidence.bound.theorem.name}: {finding.verdict.name}",
     )
     axes.legend(fontsize="small")
-    return drawn
+    return fig

@@ -2,6 +2,11 @@
 
 With e = |x - x*|^2, smoothness gives |grad f|^2 <= 2 L (f - f*) <= L^2 e, and strong convexity
 gives |grad f|^2 >= 2 mu (f - f*) >= mu^2 e.
+
+The columns grad_norm2, grad_norm1 and distance2 are |grad f|^2, |grad f|_1 and e. The target is the
+column that the theorem bounds directly.
+
+Notation  d: parameters; S: runs; m: logged steps
 """
 
 from __future__ import annotations

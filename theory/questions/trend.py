@@ -1,4 +1,8 @@
-"""The coarse shape of a curve: whether it falls, rises, stays level or freezes."""
+"""The coarse shape of a curve: whether it falls, rises, stays level or freezes.
+
+`curve.resolution` is the size of its rounding errors, and `curve.absolute` says that it is 0 at the
+optimum.
+"""
 
 from __future__ import annotations
 
@@ -69,10 +73,10 @@ def trend(curve: Curve) -> Trend:
         and (count > 1 or level > y[len(y) // 2 :].max() + 2 * noise)  # noise may be skewed
     ]
     line, span = linregress(np.log(curve.t), y), math.log(curve.t[-1] / curve.t[0])
-    drop, doubt = -float(line.slope) * span, float(np.nan_to_num(line.stderr)) * span
-    if drop > SIGMAS * doubt + curve.resolution and y[0] - end > noise:
+    drop, stderr = -float(line.slope) * span, float(np.nan_to_num(line.stderr)) * span
+    if drop > SIGMAS * stderr + curve.resolution and y[0] - end > noise:
         falls.append(min(drop, float(y[0]) - end))
-    suggested = drop > 2 * doubt + 0.05 * abs(end) or abs(y[0] - end) > 2 * noise + 0.2 * abs(end)
+    suggested = drop > 2 * stderr + 0.05 * abs(end) or abs(y[0] - end) > 2 * noise + 0.2 * abs(end)
     early = min(noise, float(np.diff(y[:20], 2).std()) / math.sqrt(6))
     growing = bool((np.diff(tenths[4:]) > curve.resolution).all())
     above_start = all(end > level for level, _ in heads[:3]) and any(
@@ -90,7 +94,7 @@ def trend(curve: Curve) -> Trend:
         noise=noise,
         fall=max(falls, default=0.0),
         rise=rise if significant else 0.0,
-        unclear=bool(suggested or doubt > 0.3 * abs(end)),
+        unclear=bool(suggested or stderr > 0.3 * abs(end)),
         above_start=above_start and end - y[0] > 0.05 * abs(y[0]),
         growing=growing,
     )

@@ -1,6 +1,11 @@
 """Random instances that test that the axioms hold and that strengthened versions fail.
 
-Notation lam = 1 - spectral gap
+An axiom is a named inequality of `theory.axioms`: its labelled terms sum to >= 0, or to 0.
+`SAMPLERS` maps its name to a function that draws Instance(the axiom's arguments, values of the
+vectors, of the scalars, of the symbols). A vector's value, a stack, is an array (equally likely
+outcomes, WORKERS, ENTRIES), and `points` draws one with a single outcome.
+
+Notation  lam = 1 - spectral gap
 """
 
 from __future__ import annotations
@@ -69,9 +74,9 @@ def _mean_of_noise(rng: np.random.Generator) -> Instance:
 
 def _gossip(rng: np.random.Generator) -> Instance:
     """A ring with a random self-weight, sometimes applied to its slowest mode."""
-    loop = np.eye(WORKERS)
+    eye = np.eye(WORKERS)
     weight = rng.uniform(0.1, 0.45)
-    matrix = (1 - 2 * weight) * loop + weight * (np.roll(loop, 1, 0) + np.roll(loop, -1, 0))
+    matrix = (1 - 2 * weight) * eye + weight * (np.roll(eye, 1, 0) + np.roll(eye, -1, 0))
     left, values, _ = np.linalg.svd(matrix - 1 / WORKERS)
     before = points(rng)
     if rng.random() < 0.5:
@@ -101,7 +106,7 @@ def _squares(rng: np.random.Generator) -> Instance:
     return Instance((x,), {"x": points(rng)})
 
 
-def _split(rng: np.random.Generator) -> Instance:
+def _pythagoras(rng: np.random.Generator) -> Instance:
     stack = points(rng)
     return Instance((x, TOTAL), {"x": stack}, {TOTAL: float((stack**2).sum(axis=2).mean())})
 
@@ -119,7 +124,7 @@ def _minkowski(rng: np.random.Generator) -> Instance:
     return Instance((Vector.deviation("z"), parts), stacks)
 
 
-def _growth(rng: np.random.Generator) -> Instance:
+def _quadratic_growth(rng: np.random.Generator) -> Instance:
     drawn = from_minimum(CURVATURE)(rng)
     gap, _, offset = drawn.arguments
     return replace(drawn, arguments=(gap, offset))
@@ -132,13 +137,14 @@ def _exponential(rng: np.random.Generator) -> Instance:
 # Negative curvature, for axioms that are tight only on nonconvex functions.
 CONCAVE = -SMOOTHNESS / 4
 
+# A numeric argument is the lowest curvature of the random test functions; CURVATURE is mu.
 SAMPLERS: dict[str, Draw] = {
     "descent": between(CONCAVE),
     "convex_lower": between(0.0),
     "strong_convex_gap": from_minimum(CURVATURE),
     "convex_smooth_gap": from_minimum(0.0),
     "interpolation": interpolated(0.0),
-    "quadratic_growth": _growth,
+    "quadratic_growth": _quadratic_growth,
     "cocoercive_pairs": within(0.0),
     "strongly_cocoercive": differences(CURVATURE),
     "smooth": differences(CONCAVE),
@@ -148,7 +154,7 @@ SAMPLERS: dict[str, Draw] = {
     "mixing": _gossip,
     "contraction": _top_one,
     "square": _squares,
-    "pythagoras": _split,
+    "pythagoras": _pythagoras,
     "young": _young,
     "minkowski": _minkowski,
     "exponential": _exponential,

@@ -1,15 +1,19 @@
 """Random instances of the axioms on compression, heterogeneity, finite sums, signs and clipping.
 
+The tables map the name of an axiom, an inequality of `theory.axioms`, to a function that draws
+Instance(its arguments, values of the vectors, of the scalars, of the symbols). A vector's value is
+an array (equally likely outcomes, WORKERS, ENTRIES). In axiom names, "loss" is compression error.
+
 The compressor is random-1 of three entries, scaled by 3, so omega = 2. All combinations of masks
 are enumerated, so expectations are exact. For finite sums, each outcome is one loss f_j.
 
 Skewed noise has a two-point distribution, the worst case for a single sign. Symmetric unimodal
 noise is uniform, with the gradient sometimes just below its standard deviation.
 
-Notation gam step size | Ltil mean-square smoothness | Lmax per-sample smoothness |
-         L1 sum of coordinate-wise smoothness constants |
-         s1 sum of coordinate-wise noise deviations |
-         omega relative variance of an unbiased compressor
+Notation  gam: step size; Ltil: mean-square smoothness; Lmax: per-sample smoothness;
+          L1: sum of coordinate-wise smoothness constants;
+          s1: sum of coordinate-wise noise deviations;
+          omega: relative variance of an unbiased compressor
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ from theory.samplers.instances import ENTRIES, SMOOTHNESS, WORKERS, Draw, Floats
 __all__ = ["COMPRESSOR_SAMPLERS", "FINITE_SUM_SAMPLERS", "SIGN_SAMPLERS"]
 
 x, y = Vector.stack("x"), Vector.stack("y")
-LOST = Scalar("lost")
+LOST = Scalar("lost")  # the variance of compression
 
 
 def _inputs(rng: np.random.Generator) -> Floats:
@@ -46,67 +50,67 @@ def _masks(*, shared: bool) -> Floats:
     return factors
 
 
-def _known_and_loss(rng: np.random.Generator) -> Instance:
+def _known_and_error(rng: np.random.Generator) -> Instance:
     inputs = _inputs(rng)
-    loss = (_masks(shared=False) - 1) * inputs
+    error = (_masks(shared=False) - 1) * inputs
     known = inputs if rng.random() < 0.5 else points(rng)
-    return Instance((x, y), {"x": np.broadcast_to(known, loss.shape), "y": loss})
+    return Instance((x, y), {"x": np.broadcast_to(known, error.shape), "y": error})
 
 
-def _relative(rng: np.random.Generator) -> Instance:
+def _relative_variance(rng: np.random.Generator) -> Instance:
     inputs = _inputs(rng)
-    lost = float((((_masks(shared=True) - 1) * inputs) ** 2).sum(axis=2).mean())
-    return Instance((x, LOST), {"x": inputs}, {LOST: lost}, {"omega": ENTRIES - 1})
+    variance = float((((_masks(shared=True) - 1) * inputs) ** 2).sum(axis=2).mean())
+    return Instance((x, LOST), {"x": inputs}, {LOST: variance}, {"omega": ENTRIES - 1})
 
 
-def _own(rng: np.random.Generator) -> Instance:
-    loss = (_masks(shared=False) - 1) * _inputs(rng)
-    lost = float((loss**2).sum(axis=2).mean())
-    return Instance((x, LOST), {"x": loss}, {LOST: lost}, {"n": WORKERS})
+def _independent_masks(rng: np.random.Generator) -> Instance:
+    error = (_masks(shared=False) - 1) * _inputs(rng)
+    variance = float((error**2).sum(axis=2).mean())
+    return Instance((x, LOST), {"x": error}, {LOST: variance}, {"n": WORKERS})
 
 
-def _one(rng: np.random.Generator) -> Instance:
+def _shared_mask(rng: np.random.Generator) -> Instance:
     inputs, masks = _inputs(rng), _masks(shared=True)
     mean = (masks[:, 0] - 1) * inputs.mean(axis=1)
-    lost = float((mean**2).sum(axis=1).mean())
-    return Instance((x, LOST), {"x": (masks - 1) * inputs}, {LOST: lost})
+    variance = float((mean**2).sum(axis=1).mean())
+    return Instance((x, LOST), {"x": (masks - 1) * inputs}, {LOST: variance})
 
 
 def _on_average(rng: np.random.Generator) -> Instance:
     """A different quadratic per worker, all evaluated at the same two points."""
     curvatures = SMOOTHNESS * rng.random((1, WORKERS, 1))
-    apart = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, ENTRIES))
+    offset = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, ENTRIES))
     arguments = (y, Vector.mean("x"))
     average = float(np.sqrt((curvatures**2).mean()))
-    return Instance(arguments, {"x": apart, "y": curvatures * apart}, {}, {"Ltil": average})
+    return Instance(arguments, {"x": offset, "y": curvatures * offset}, {}, {"Ltil": average})
 
 
 def _gap(rng: np.random.Generator) -> Instance:
     """Like `_on_average`, sometimes with maximal curvatures; the mean objective has x* = 0."""
     curvatures = SMOOTHNESS * rng.choice([rng.random((1, WORKERS, 1)), np.ones((1, WORKERS, 1))])
-    apart = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, ENTRIES))
-    gap = float((curvatures / 2 * apart**2).sum(axis=2).mean())
+    offset = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, ENTRIES))
+    gap = float((curvatures / 2 * offset**2).sum(axis=2).mean())
     arguments = (Scalar("gap"), y)
-    return Instance(arguments, {"y": curvatures * apart}, {Scalar("gap"): gap}, {"L": SMOOTHNESS})
+    return Instance(arguments, {"y": curvatures * offset}, {Scalar("gap"): gap}, {"L": SMOOTHNESS})
 
 
 COMPRESSOR_SAMPLERS: dict[str, Draw] = {
-    "loss_orthogonal": _known_and_loss,
-    "relative_loss": _relative,
-    "own_losses": _own,
-    "one_mask": _one,
+    "loss_orthogonal": _known_and_error,
+    "relative_loss": _relative_variance,
+    "own_losses": _independent_masks,
+    "one_mask": _shared_mask,
     "smooth_on_average": _on_average,
     "smooth_gap_on_average": _gap,
 }
 
 
-LOSSES = 6
+LOSSES = 6  # terms f_j of a finite sum
 
 x_mean, y_mean = Vector.mean("x"), Vector.mean("y")
 TOTAL, GAP = Scalar("total"), Scalar("gap")
 
 
-def _drawn(rng: np.random.Generator) -> Instance:
+def _sample_gradients(rng: np.random.Generator) -> Instance:
     """Per-sample gradients, shared by all workers, and their variance."""
     gradients = rng.normal(size=(LOSSES, 1, ENTRIES)) + rng.normal(size=ENTRIES)
     mean = gradients.mean(axis=0, keepdims=True)
@@ -125,11 +129,12 @@ def _losses(rng: np.random.Generator) -> Instance:
     return Instance((GAP, x_mean), {"x": curvatures * here}, {GAP: gap}, {"Lmax": SMOOTHNESS})
 
 
-FINITE_SUM_SAMPLERS: dict[str, Draw] = {"drawn": _drawn, "expected_smoothness": _losses}
+FINITE_SUM_SAMPLERS: dict[str, Draw] = {"drawn": _sample_gradients, "expected_smoothness": _losses}
 
 
 g, s = Vector.stack("g"), Vector.stack("s")
 HERE, THERE = Scalar("f(x)"), Scalar("f(y)")
+# The gradient's 1-norm, and the part of it in entries whose sign is sent wrongly.
 LENGTH, WRONG = Scalar("length"), Scalar("wrong")
 
 
@@ -146,14 +151,14 @@ def _quadratic(rng: np.random.Generator) -> Instance:
 
 def _signs(rng: np.random.Generator) -> Instance:
     """Random signs, some of which disagree with the gradient."""
-    slope = points(rng)
-    signs = rng.choice([-1.0, 1.0], size=slope.shape)
-    wrong = np.where(signs * slope < 0, np.abs(slope), 0.0)
-    scalars = {LENGTH: float(np.abs(slope).sum() / WORKERS), WRONG: float(wrong.sum() / WORKERS)}
-    return Instance((LENGTH, g, s, WRONG), {"g": slope, "s": signs}, scalars)
+    gradient = points(rng)
+    signs = rng.choice([-1.0, 1.0], size=gradient.shape)
+    wrong = np.where(signs * gradient < 0, np.abs(gradient), 0.0)
+    scalars = {LENGTH: float(np.abs(gradient).sum() / WORKERS), WRONG: float(wrong.sum() / WORKERS)}
+    return Instance((LENGTH, g, s, WRONG), {"g": gradient, "s": signs}, scalars)
 
 
-def _mean(rng: np.random.Generator) -> Instance:
+def _sign_of_mean(rng: np.random.Generator) -> Instance:
     """A scalar gradient h > 0, whose sign is wrong if the mean noise of n workers is below -h.
 
     A worker's noise is -a with probability 1 - p, else (1 - p) a / p, so its variance is 1.
@@ -173,20 +178,20 @@ def _vote(rng: np.random.Generator) -> Instance:
     n, h = int(rng.integers(1, 9)), float(rng.choice([0.95, rng.uniform(0, 2)]))
     right = min(1.0, 0.5 + h / np.sqrt(12))
     votes = range(n // 2 + 1)
-    lost = sum(comb(n, k) * right**k * (1 - right) ** (n - k) for k in votes)
-    return Instance((WRONG,), {}, {WRONG: h * lost}, {"n": n, "s1": 1.0})
+    p_wrong = sum(comb(n, k) * right**k * (1 - right) ** (n - k) for k in votes)
+    return Instance((WRONG,), {}, {WRONG: h * p_wrong}, {"n": n, "s1": 1.0})
 
 
-def _cut(rng: np.random.Generator) -> Instance:
-    slope = points(rng)
-    cut = stepped("clipped", float(rng.choice([0.1, 1e3])), slope, 0)
-    return Instance((g, s), {"g": slope, "s": cut})
+def _clipping(rng: np.random.Generator) -> Instance:
+    gradient = points(rng)
+    clipped = stepped("clipped", float(rng.choice([0.1, 1e3])), gradient, 0)
+    return Instance((g, s), {"g": gradient, "s": clipped})
 
 
 SIGN_SAMPLERS: dict[str, Draw] = {
     "descent_by_entry": _quadratic,
     "right_or_wrong": _signs,
-    "sign_of_mean": _mean,
+    "sign_of_mean": _sign_of_mean,
     "vote": _vote,
-    "clipping": _cut,
+    "clipping": _clipping,
 }

@@ -1,9 +1,20 @@
 """Random instances of the axioms on delays, stability of delayed recursions, and stale views.
 
+The tables map the name of an axiom, an inequality of `theory.axioms`, to a function that draws
+Instance(its arguments, values of the vectors, of the scalars, of the symbols). A vector's value, a
+stack, is an array (equally likely outcomes, workers, ENTRIES).
+
 Stacks have one worker, because the server applies one gradient per step. For axioms about averages
 over t, the outcomes are the steps.
 
-Notation gam step size | G2 bound on E|g|^2 | Pw workers of the server
+A window is the steps between a worker's read and its push, and WITHIN is the sum of squared norms
+over it. A pace is a model of the workers' speeds, and a clock counts one worker's updates. A view
+is the model that a worker sees; an update is misplaced if the view lacks an earlier or includes a
+later one. The delayed recursion is x_{t+1} = x_t - gam a x_{t-delay}, and `modes` returns the
+moduli of its characteristic roots.
+
+Notation  gam: step size; G2: bound on E|g|^2; Pw: workers of the server; s: staleness bound;
+          a: curvature
 """
 
 from __future__ import annotations
@@ -71,7 +82,7 @@ def _orthogonal(rng: np.random.Generator) -> Instance:
     return Instance((x, WITHIN), {"x": noise.sum(axis=1)}, {WITHIN: within})
 
 
-def _gated(rng: np.random.Generator) -> tuple[Delays, dict[str, float]]:
+def _ssp_delays(rng: np.random.Generator) -> tuple[Delays, dict[str, float]]:
     """Return SSP delays of two to four workers under a random or a worst-case schedule."""
     n, staleness = int(rng.integers(2, 5)), int(rng.integers(0, 4))
     pace: Durations = ahead(staleness)
@@ -81,13 +92,13 @@ def _gated(rng: np.random.Generator) -> tuple[Delays, dict[str, float]]:
     return found, {"Pw": n, "s": staleness}
 
 
-def _gate(rng: np.random.Generator) -> Instance:
-    found, symbols = _gated(rng)
+def _ssp_largest_delay(rng: np.random.Generator) -> Instance:
+    found, symbols = _ssp_delays(rng)
     return Instance((COUNT,), {}, {COUNT: found.longest}, symbols)
 
 
-def _one_each(rng: np.random.Generator) -> Instance:
-    found, symbols = _gated(rng)
+def _ssp_concurrency(rng: np.random.Generator) -> Instance:
+    found, symbols = _ssp_delays(rng)
     return Instance((COUNT,), {}, {COUNT: found.under_way}, symbols)
 
 
@@ -96,8 +107,8 @@ DELAY_SAMPLERS: dict[str, Draw] = {
     "counted": _counted,
     "delays_add_up": _added_up,
     "orthogonal_sum": _orthogonal,
-    "gate": _gate,
-    "one_each": _one_each,
+    "gate": _ssp_largest_delay,
+    "one_each": _ssp_concurrency,
 }
 
 
@@ -123,7 +134,7 @@ def _crossings(delay: int) -> list[float]:
     return sorted({round(float(2 * np.sin(angle / 2)), 9) for angle in angles})
 
 
-def _stay(rng: np.random.Generator) -> Instance:
+def _between_crossings(rng: np.random.Generator) -> Instance:
     """Two step sizes between which no root crosses the unit circle."""
     delay = int(rng.integers(6))
     ends = [0.0, *_crossings(delay), 3.0]
@@ -142,14 +153,14 @@ def _inside(rng: np.random.Generator) -> Instance:
     return Instance((AFTER,), {}, {AFTER: found})
 
 
-STABILITY_SAMPLERS: dict[str, Draw] = {"modes_stay": _stay, "modes_inside": _inside}
+STABILITY_SAMPLERS: dict[str, Draw] = {"modes_stay": _between_crossings, "modes_inside": _inside}
 
 
 LENGTH, STEP = Scalar("length"), Scalar("step")
 g, w = Vector.mean("g"), Vector.mean("w")
 
 
-def _apart(rng: np.random.Generator) -> Instance:
+def _view_error(rng: np.random.Generator) -> Instance:
     """A gradient and three signed updates, sometimes all parallel."""
     gradients = rng.normal(size=(4, 1, 1, ENTRIES))
     signs = rng.choice([-1.0, 1.0], size=3)
@@ -172,11 +183,11 @@ def most_apart(workers: int, clocks: int, s: int, rng: np.random.Generator | Non
     clock, worker = np.divmod(np.arange(workers * clocks), workers)
     after = np.arange(clock.size)[:, None] > np.arange(clock.size)  # row: view, column: update
     between = np.abs(clock[:, None] - clock) <= s
-    open_ = between & (worker[:, None] != worker)
-    wrong = open_ if rng is None else open_ & (rng.random(open_.shape) < rng.random())
+    optional = between & (worker[:, None] != worker)
+    wrong = optional if rng is None else optional & (rng.random(optional.shape) < rng.random())
     seen = after ^ wrong
-    surely = (clock < clock[:, None] - s) | ((worker == worker[:, None]) & (clock < clock[:, None]))
-    assert np.all(seen[surely])
+    always = (clock < clock[:, None] - s) | ((worker == worker[:, None]) & (clock < clock[:, None]))
+    assert np.all(seen[always])
     return int((seen != after).sum(axis=0).max())
 
 
@@ -205,7 +216,7 @@ def _falling(rng: np.random.Generator) -> Instance:
 
 VIEW_SAMPLERS: dict[str, Draw] = {
     "convex_gap": from_minimum(0.0),
-    "apart": _apart,
+    "apart": _view_error,
     "views_differ": _views,
     "swapped": _swapped,
     "falling_steps": _falling,

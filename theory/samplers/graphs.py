@@ -1,10 +1,16 @@
 """Random instances of the axioms on norms, mixing matrices and pairwise gossip.
 
+The tables map the name of an axiom, an inequality of `theory.axioms`, to a function that draws
+Instance(its arguments, values of the vectors, of the scalars, of the symbols). A vector's value, a
+stack, is an array (equally likely outcomes, WORKERS, ENTRIES). An argument refers to the `whole`
+stack, its mean over workers, or its deviation from that mean.
+
 The matrices are W, the push-sum matrix P, and S = (I - W)^(1/2). For pairwise gossip, the outcomes
 enumerate all active workers or all edges.
 
-Notation lam = 1 - spectral gap | nu mean-square contraction of random gossip | bW = |I - W|_2 |
-         skew imbalance of the push-sum weights
+Notation  lam = 1 - spectral gap; nu: mean-square contraction of random gossip; bW = |I - W|_2;
+          skew: imbalance of the push-sum weights; W: mixing matrix; phi: Perron vector of P;
+          mode: an eigenvector
 """
 
 from __future__ import annotations
@@ -63,7 +69,8 @@ LENGTH_SAMPLERS: dict[str, Draw] = {
 }
 
 
-GROWTH = Scalar("growth")
+GROWTH = Scalar("growth")  # the largest modulus of D2's characteristic roots
+# Two vectors, each with its product with S.
 U, MOVED, V, MOVED_V = (Vector.deviation(name) for name in "usvt")
 
 
@@ -101,13 +108,13 @@ def _symmetric(rng: np.random.Generator) -> Instance:
     return Instance((U, MOVED, V, MOVED_V), stacks)
 
 
-def _moved(rng: np.random.Generator) -> Instance:
+def _times_root(rng: np.random.Generator) -> Instance:
     root, mode, lam = _root(rng)
     u = _stack(rng, mode)
     return Instance((U, MOVED), {"u": u, "s": _times(root, u)}, {}, {"lam": lam})
 
 
-def _pulled(rng: np.random.Generator) -> Instance:
+def _gossip_update(rng: np.random.Generator) -> Instance:
     """A random stack, or the ring's fastest mode, which maximizes |(W - I) u|."""
     w = _ring(rng, 0.45)
     u = _stack(rng, np.array([1.0, -1, 1, -1])[:, None])
@@ -117,15 +124,15 @@ def _pulled(rng: np.random.Generator) -> Instance:
 
 
 def _attained(rng: np.random.Generator) -> Instance:
-    """As `_moved`; the fastest mode of a ring with weights 1/4 has eigenvalue 0."""
-    instance = _moved(rng)
+    """As `_times_root`; the fastest mode of a ring with weights 1/4 has eigenvalue 0."""
+    instance = _times_root(rng)
     if rng.random() < 0.5:
         u = np.broadcast_to(np.array([1.0, -1, 1, -1])[:, None], (1, WORKERS, ENTRIES))
         instance.stacks = {"u": u, "s": u}
     return instance
 
 
-def _doubly(rng: np.random.Generator) -> Instance:
+def _doubly_stochastic(rng: np.random.Generator) -> Instance:
     """A random stack, sometimes identical across workers."""
     before = points(rng)
     if rng.random() < 0.5:
@@ -134,7 +141,7 @@ def _doubly(rng: np.random.Generator) -> Instance:
     return Instance((whole("u"), whole("s")), {"u": before, "s": after})
 
 
-def _settles(rng: np.random.Generator) -> Instance:
+def _d2_growth(rng: np.random.Generator) -> Instance:
     """A random eigenvalue >= -1/3 and curvature, each sometimes at its lower limit."""
     eigenvalue = rng.uniform(-1 / 3, 1) if rng.random() < 0.5 else -1 / 3
     curvature = rng.uniform(0.01, 1.99) if rng.random() < 0.5 else 1e-9
@@ -160,20 +167,20 @@ def _push_sum(rng: np.random.Generator) -> Instance:
 
 def _weights(rng: np.random.Generator) -> Instance:
     """Ratios w_i^2 / phi_i in [1, skew^2], sometimes all at one endpoint."""
-    apart, skew = points(rng), rng.uniform(1.5, 3)
+    deviation, skew = points(rng), rng.uniform(1.5, 3)
     ratios = rng.uniform(1, skew**2, size=(WORKERS, 1))
     ratios = (ratios, np.ones((WORKERS, 1)), np.full((WORKERS, 1), skew**2))[rng.integers(3)]
-    stacks = {"u": np.sqrt(ratios) * apart, "s": apart}
+    stacks = {"u": np.sqrt(ratios) * deviation, "s": deviation}
     return Instance((whole("u"), whole("s")), stacks, {}, {"skew": skew})
 
 
 NEIGHBOUR_SAMPLERS: dict[str, Draw] = {
-    "no_farther": _doubly,
-    "pulled": _pulled,
+    "no_farther": _doubly_stochastic,
+    "pulled": _gossip_update,
     "symmetric": _symmetric,
     "root_shrinks": _attained,
-    "root_keeps": _moved,
-    "settles": _settles,
+    "root_keeps": _times_root,
+    "settles": _d2_growth,
     "sharing": _push_sum,
     "read_out": _weights,
     "written_in": _weights,
@@ -185,8 +192,8 @@ ALL = Vector.of(Base("g", "whole"))
 
 def _single_worker_updates(gradients: Floats) -> Floats:
     """Return the update for each active worker, (n, n, d), from gradients (1, n, d)."""
-    turns: Floats = WORKERS * np.eye(WORKERS)[:, :, None] * gradients
-    return turns
+    updates: Floats = WORKERS * np.eye(WORKERS)[:, :, None] * gradients
+    return updates
 
 
 def _random_worker(rng: np.random.Generator) -> Instance:

@@ -1,5 +1,10 @@
 """Numerical instances of axioms, and the random functions that generate them.
 
+An axiom is a named inequality of `theory.axioms`. Its terms are forms: linear combinations of inner
+products and norms of named vectors (`Base`), named scalars and the constant `ONE`. An instance
+gives these names values, and a `Draw` returns a random one. `low` is the lowest curvature of the
+test function.
+
 A stack is an array (outcomes, workers, entries). All outcomes are enumerated, so their mean is an
 exact expectation. The functions are quadratics, log-cosh and x^2/(1 + x^2). They include the
 extreme curvatures, so every constant in an axiom is attained.
@@ -96,13 +101,13 @@ def _separable(rng: np.random.Generator, low: float) -> Callable[[Floats], tuple
         values = (top - low) * np.log(np.cosh(points)) + low * points**2 / 2
         return float(values.sum(axis=2).mean()), (top - low) * np.tanh(points) + low * points
 
-    def bumps(points: Floats) -> tuple[float, Floats]:
+    def nonconvex(points: Floats) -> tuple[float, Floats]:
         values = top / 2 * points**2 / (1 + points**2)
         return float(values.sum(axis=2).mean()), top * points / (1 + points**2) ** 2
 
     if kind < 3:
         return quadratic
-    return log_cosh if low >= 0 else bumps
+    return log_cosh if low >= 0 else nonconvex
 
 
 def points(rng: np.random.Generator) -> Floats:
@@ -115,10 +120,10 @@ def between(low: float) -> Draw:
 
     def draw(rng: np.random.Generator) -> Instance:
         function, here, there = _separable(rng, low), points(rng), points(rng)
-        (at_x, slope), (at_y, _) = function(here), function(there)
+        (at_x, gradient), (at_y, _) = function(here), function(there)
         return Instance(
             (HERE, THERE, g, z),
-            {"g": slope, "z": there - here},
+            {"g": gradient, "z": there - here},
             {HERE: at_x, THERE: at_y},
             LETTERS,
         )
@@ -131,10 +136,10 @@ def interpolated(low: float) -> Draw:
 
     def draw(rng: np.random.Generator) -> Instance:
         function, here, there = _separable(rng, low), points(rng), points(rng)
-        (at_x, slope), (at_y, slope_there) = function(here), function(there)
+        (at_x, gradient), (at_y, gradient_there) = function(here), function(there)
         return Instance(
             (HERE, THERE, g, Vector.stack("h"), z),
-            {"g": slope, "h": slope_there, "z": there - here},
+            {"g": gradient, "h": gradient_there, "z": there - here},
             {HERE: at_x, THERE: at_y},
             LETTERS,
         )
@@ -147,8 +152,8 @@ def from_minimum(low: float) -> Draw:
 
     def draw(rng: np.random.Generator) -> Instance:
         here = points(rng)
-        gap, slope = _separable(rng, low)(here)
-        return Instance((HERE, g, z), {"g": slope, "z": here}, {HERE: gap}, LETTERS)
+        gap, gradient = _separable(rng, low)(here)
+        return Instance((HERE, g, z), {"g": gradient, "z": here}, {HERE: gap}, LETTERS)
 
     return draw
 

@@ -1,4 +1,8 @@
-"""The table of rates for a terminal, and as Markdown, LaTeX and JSON."""
+"""The table of rates for a terminal, and as Markdown, LaTeX and JSON.
+
+A `Row` is one combination of architecture, synchronization and compression. Its convex and
+non-convex cells hold `Result`s, each a theorem with its rate as a sum of monomials.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,7 @@ RESULT = ("objective", "rate", "linear speed-up after", "theorem")
 MEASURED = "Measured exponents at the tuned step size"
 MEASURED_HEADS = ("theorem", "in", "predicted", "bound on the grid", "measured", "verified")
 UNMEASURED = "The report has no exponents; verify measures them unless --quick is given."
-PIPE_WIDTH = 150
+PIPE_WIDTH = 150  # columns, if the output is not a terminal
 
 
 class Measured(NamedTuple):
@@ -109,6 +113,7 @@ def _monomial(monomial: sp.Expr, tex: bool) -> str:
     else:
         root = rf"\left({inner}\right)^{{{common}}}" if tex else f"({inner})^({common})"
     rest = sp.Mul(*(base**x for base, x in powers.items() if base not in roots))
+    # zzz is a placeholder for the root that sorts after the other symbols.
     return show(rest * sp.Symbol("zzz") ** sign).replace("zzz", root)
 
 

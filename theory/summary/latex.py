@@ -1,6 +1,9 @@
 """Symbols, measures and assumptions in LaTeX, in the subset that Markdown renderers leave intact.
 
 A measure or assumption without an entry here is shown as plain text.
+
+A measure is the quantity that a theorem bounds. The tables are keyed by the names in
+`theory.symbols`, and by the members of `Measure` and `Assumption` in `theory.statement`.
 """
 
 from __future__ import annotations

@@ -2,6 +2,12 @@
 
 Every parameter is rewritten as a variable that is at least 1 and grows with the difficulty, such
 as 1 / (1 - lam). A monomial is then dropped if another has no smaller exponent in any of them.
+
+GAP       1 / spectral gap of the graph, which is 1 - lam or, for random gossip, 1 - nu
+RATIO     1 / delta of a contractive compressor: d / k for top-k
+VARIANCE  1 + omega, where omega is the relative variance of an unbiased compressor
+MEMORY    1 / (1 - momentum)
+NOISE     the gradients' standard deviation, heterogeneity and size
 """
 
 from __future__ import annotations
@@ -22,6 +28,7 @@ __all__ = ["SHOWN", "exponent", "order", "rescaled", "transient"]
 n, T = symbol("n"), symbol("T")
 GAP, RATIO, VARIANCE, MEMORY = sp.symbols("GAP RATIO VARIANCE MEMORY", positive=True)
 NOISE = sigma, zeta, G = sp.symbols("sigma zeta G", positive=True)  # of any size
+# The symbols of `theory.symbols` in these variables.
 RESCALED = {
     **dict.fromkeys(("L", "Lmax", "Ltil", "mu", "a", "Delta", "R2", "Fd", "G0"), sp.Integer(1)),
     **dict.fromkeys(("sigma2", "ss"), sigma**2),
@@ -33,6 +40,7 @@ RESCALED = {
     "mom": 1 - 1 / MEMORY,
     "bW": sp.Integer(2),  # its largest value
 }
+# The variables as they are printed.
 SHOWN = {
     GAP: 1 / sp.Symbol("p", positive=True),
     RATIO: 1 / symbol("delta"),

@@ -1,4 +1,9 @@
-"""The documentation page that states every theorem: `python -m theory page`."""
+"""The documentation page that states every theorem: `python -m theory page`.
+
+A family is one module of `theory.catalogue`. A theorem's `measure` is the quantity that it bounds,
+`where` holds its abbreviations, and `tuned` its recommended step size gam. `basis` lists the facts
+behind its proof: sampled (tested numerically) or proved.
+"""
 
 from __future__ import annotations
 
@@ -90,14 +95,14 @@ def _symbols(theorems: list[Theorem]) -> str:
 
 def page() -> str:
     """Return the page as Markdown with LaTeX formulas."""
-    found = {one: name for name, family in families().items() for one in family.THEOREMS}
-    theorems = sorted(found, key=lambda theorem: theorem.name)
+    family_of = {one: name for name, family in families().items() for one in family.THEOREMS}
+    theorems = sorted(family_of, key=lambda theorem: theorem.name)
     parts = [
         INTRODUCTION,
         ", ".join(f"[{one.name}](#{one.name.lower()})" for one in theorems),
         *("## Table of rates", markdown(rows(), None)),
         *("## Notation", NOTATION, _symbols(theorems)),
         "## Statements",
-        *(part for one in theorems for part in _statement(one, found[one])),
+        *(part for one in theorems for part in _statement(one, family_of[one])),
     ]
     return "\n\n".join(parts)

@@ -2,6 +2,21 @@
 
 No theorem is listed by name. Its assumptions and symbols say which setting it is about, and which
 others it covers as a special case, such as H = 1. A cell shows the most direct result.
+
+`at` is the substitution that gives the special case. The assumptions `A` that identify a setting:
+
+GATE, VIEWS               an SSP server
+DELAYS, LATE              delayed gradients
+MIXING, SYMMETRIC, TURNS  gossip on a fixed or (TURNS) time-varying graph
+SHARING, PULLING          push-sum; compressed gossip
+MEETINGS, BY_LOT          random pairs average; one random worker steps at a time
+CONTRACTION, FAITHFUL     a contractive compressor (delta); an unbiased one (omega)
+SMOOTH_BY_ENTRY           sign methods
+UNBIASED                  stochastic gradients
+
+Notation  n, Pw: workers; T: steps; H: local steps; gam: step size; mom: momentum;
+          s: staleness bound; tau: delay; tauC: other gradients in flight; lam = 1 - spectral gap;
+          gc: consensus step size; b: entries; w: bytes per entry
 """
 
 from __future__ import annotations

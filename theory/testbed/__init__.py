@@ -12,7 +12,9 @@ least_squares  one random row per gradient            sampling noise
 Every method is vectorised over leading axes (seeds, steps): the last axis is the coordinate, the
 one before it is the worker in methods that take per-worker arrays.
 
-Notation sigma2 gradient variance | zeta2 heterogeneity
+Notation  sigma2: gradient variance; zeta2: heterogeneity; d: dimension; L: smoothness;
+          spectrum: the curvatures a_j; radius = |x0|; c: where the linear tails begin;
+          spread: distance of heta's per-worker centres from 0
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The oracle protocol and the base class of the test problems.
 
-Notation Delta = f(x0) - f* | R2 = |x0 - x*|^2 | L1 sum of coordinate-wise smoothness constants
+Notation  Delta = f(x0) - f*; R2 = |x0 - x*|^2; L1: sum of coordinate-wise smoothness constants
 """
 
 from __future__ import annotations
@@ -83,11 +83,11 @@ class Base:
     @property
     def values(self) -> dict[str, float]:
         """The problem constants by symbol name."""
-        away = self.x0 if self.optimum is None else self.x0 - self.optimum
+        offset = self.x0 if self.optimum is None else self.x0 - self.optimum
         return {
             "n": self.n,
             "L": self.L,
             "L1": self.d * self.L,
             "Delta": float(self.value(self.x0)) - self.f_star,
-            "R2": float(np.sum(away**2)),
+            "R2": float(np.sum(offset**2)),
         }

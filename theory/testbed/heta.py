@@ -1,9 +1,10 @@
 """Quadratics with a different Hessian per worker, on which local steps and gossip are biased.
 
 f_i(x) = (x - b_i)'A_i(x - b_i)/2 + <s_i, x>, A_i = Q_i diag(a) Q_i'. Rotations Q_i and centres b_i
-are generated from a fixed seed per worker; the s_i are as in `synthetic`.
+are generated from a fixed seed per worker; the s_i sum to 0, as in `synthetic`. The name Heta
+stands for heterogeneous A.
 
-Notation zeta2 heterogeneity | zs heterogeneity at x*
+Notation  zeta2: heterogeneity; zs: heterogeneity at x*
 """
 
 from __future__ import annotations
@@ -42,8 +43,8 @@ class Heta(Synthetic):
     @cached_property
     def optimum(self) -> Floats:
         """The minimiser x* of f, (d,): (sum A_i) x* = sum A_i b_i."""
-        drive = np.einsum("ijk,ik->j", self.A, self.b)
-        return np.linalg.solve(self.A.sum(axis=0), drive)
+        right_side = np.einsum("ijk,ik->j", self.A, self.b)
+        return np.linalg.solve(self.A.sum(axis=0), right_side)
 
     @cached_property
     def f_star(self) -> float:
@@ -52,14 +53,14 @@ class Heta(Synthetic):
 
     def value(self, v: Floats) -> Floats:
         """Return f(v): (..., d) -> (...)."""
-        apart = v[..., None, :] - self.b
-        value: Floats = np.einsum("...ij,ijk,...ik->...", apart, self.A, apart) / (2 * self.n)
+        offset = v[..., None, :] - self.b
+        value: Floats = np.einsum("...ij,ijk,...ik->...", offset, self.A, offset) / (2 * self.n)
         return value
 
     def gradient(self, v: Floats) -> Floats:
         """Return grad f(v): (..., d) -> (..., d)."""
-        apart = v[..., None, :] - self.b
-        gradient: Floats = np.einsum("ijk,...ik->...j", self.A, apart) / self.n
+        offset = v[..., None, :] - self.b
+        gradient: Floats = np.einsum("ijk,...ik->...j", self.A, offset) / self.n
         return gradient
 
     def gradients(self, y: Floats) -> Floats:
@@ -70,9 +71,9 @@ class Heta(Synthetic):
     @property
     def values(self) -> dict[str, float]:
         """The problem constants by symbol name; no zeta2 bounds the heterogeneity for n > 1."""
-        at = self.gradients(np.broadcast_to(self.optimum, (self.n, self.d)))
+        at_optimum = self.gradients(np.broadcast_to(self.optimum, (self.n, self.d)))
         found = super().values | {
             "mu": float(np.linalg.eigvalsh(self.A).min()),
-            "zs": float((at**2).sum(axis=1).mean()),
+            "zs": float((at_optimum**2).sum(axis=1).mean()),
         }
         return found if self.n == 1 else {x: v for x, v in found.items() if x != "zeta2"}

@@ -7,8 +7,11 @@ integer for integer arguments. Pass a size to `theory.cost` as b = bytes, w = 1.
 vector. They count nonzeros, so an `inner` compressor must not produce zeros. If sender and receiver
 sample the indices from a shared seed, zeros are sent too, so the input must contain none.
 
-Notation b entries | w bytes per entry | heard (b,) the decompressed vector | k its nonzeros |
-         other arguments are the compressor's options
+`inner` and `words` are size functions (`Words`) of another compressor. A joint compressor, such as
+gtopk, normally runs its own collective; `theory.cost` counts that.
+
+Notation  b: entries; w: bytes per entry; heard (b,): the decompressed vector; k: its nonzeros;
+          other arguments are the compressor's options
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ __all__ = [
     "positions",
 ]
 
-TRITS = 5  # 3^5 is less than 2^8
+TRITS_PER_BYTE = 5  # 3^5 is less than 2^8
 HALF_BYTES = 2  # a float16 value, or the shared int16 exponent
 
 
@@ -70,7 +73,7 @@ def qsgd(b: Any, w: Any, levels: Any, bucket: int = 0, dither: str = "exact") ->
 
 def terngrad(b: Any, w: Any, scale: str = "own") -> sp.Expr:
     """A ternary digit per entry, five to a byte, and one scale."""
-    return w + sp.ceiling(sp.sympify(b) / TRITS)
+    return w + sp.ceiling(sp.sympify(b) / TRITS_PER_BYTE)
 
 
 def natural(b: Any, w: Any) -> sp.Expr:
@@ -136,8 +139,8 @@ def positions(b: Any, k: Any) -> sp.Expr:
         return sp.Integer(0)
     b, k = sp.sympify(b), sp.sympify(k)
     low = sp.floor(sp.log(b / k, 2))
-    split = sp.ceiling(k * low / 8) + sp.ceiling((k + sp.floor((b - 1) / 2**low)) / 8)
-    return sp.Min(sp.ceiling(b / 8), split)
+    elias_fano = sp.ceiling(k * low / 8) + sp.ceiling((k + sp.floor((b - 1) / 2**low)) / 8)
+    return sp.Min(sp.ceiling(b / 8), elias_fano)
 
 
 def topk(b: Any, w: Any, ratio: Any, inner: Words | None = None) -> sp.Expr:
@@ -166,13 +169,13 @@ SPARSE: dict[str, Callable[..., sp.Expr]] = {
 """Payload sizes of the sparsifiers, by name; joint compressors assume a single sender."""
 
 
-NUMBER = 4  # a count, uint32
+COUNT_BYTES = 4  # a count, uint32
 
 
 def entries(heard: Any, w: int, *, inner: Words | None = None, **numbers: Any) -> int:
     """A count, the values (optionally compressed by `inner`), and their indices."""
     k = int(np.count_nonzero(heard))
-    return NUMBER + (k * w if inner is None else inner(k)) + int(positions(heard.size, k))
+    return COUNT_BYTES + (k * w if inner is None else inner(k)) + int(positions(heard.size, k))
 
 
 def elias(heard: Any, w: int, levels: int, bucket: int = 0, dither: str = "exact") -> int:
@@ -194,22 +197,22 @@ def coins(heard: Any, w: int, **numbers: Any) -> int:
 
 def optimal(heard: Any, w: int, **numbers: Any) -> int:
     """A count, the smallest magnitude, two bits per kept entry, larger values, and indices."""
-    size = np.abs(heard[heard != 0])
-    more = int((size > size.min()).sum()) if size.size else 0
-    bits = 2 * -(-int(size.size) // 8)
-    return NUMBER + w + bits + more * w + int(positions(heard.size, size.size))
+    magnitudes = np.abs(heard[heard != 0])
+    larger = int((magnitudes > magnitudes.min()).sum()) if magnitudes.size else 0
+    bits = 2 * -(-int(magnitudes.size) // 8)
+    return COUNT_BYTES + w + bits + larger * w + int(positions(heard.size, magnitudes.size))
 
 
 def binary(heard: Any, w: int, ratio: Any) -> int:
     """A count, one mean, and the indices."""
-    return NUMBER + w + int(positions(heard.size, np.count_nonzero(heard)))
+    return COUNT_BYTES + w + int(positions(heard.size, np.count_nonzero(heard)))
 
 
 def threelc(heard: Any, w: int, sparsity: Any) -> int:
     """A scale and five ternary digits per byte; a run of up to 14 zero bytes takes one byte."""
     bytes_ = [bool(np.any(heard[start : start + 5])) for start in range(0, heard.size, 5)]
-    runs = [(any_, len(list(run))) for any_, run in groupby(bytes_)]
-    return w + sum(length if any_ else -(-length // 14) for any_, length in runs)
+    runs = [(nonzero, len(list(run))) for nonzero, run in groupby(bytes_)]
+    return w + sum(length if nonzero else -(-length // 14) for nonzero, length in runs)
 
 
 COUNTED: dict[str, Callable[..., int]] = {
