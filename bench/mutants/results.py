@@ -26,7 +26,7 @@ class Observation:
 
 def read(folder: Path, exit_code: str) -> Observation:
     """Return the failed checks in a command's result folder, which its exit code must confirm."""
-    failed = {}
+    failed: dict[str, str] = {}
     if (path := folder / "table.json").exists():
         for row in json.loads(path.read_text("utf-8")):
             checks = row["checks"].items()

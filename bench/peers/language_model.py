@@ -18,7 +18,7 @@ from mpiddl.errors import ConfigurationError
 
 __all__ = ["language_model"]
 
-BLOCKS, BLOCK, PAIRS = 5, 4, 7  # a block of steps is one round of DiLoCo
+BLOCKS, BLOCK, PAIRS = 3, 4, 7  # a block of steps is one round of DiLoCo
 
 
 def language_model(comm: MPICommunicator) -> Iterator[Measure]:
