@@ -1,4 +1,9 @@
-"""The option declarations and help texts of the commands."""
+"""The option declarations and help texts of the commands.
+
+Among the value parsers, `whole` takes an integer with a minimum, `number` a nonnegative number,
+`above` a positive one and `steps` a list of step sizes. `reader` turns a parser's
+ConfigurationError into a usage error.
+"""
 
 from __future__ import annotations
 
@@ -287,6 +292,7 @@ def _add_peers(parser: argparse.ArgumentParser) -> None:
         "default: the first four, or target on several hosts")  # fmt: skip
 
 
+# command -> the function that adds its options
 ADD = {
     "run": _add_run,
     "verify": _add_verify,

@@ -184,7 +184,7 @@ def load_plugins(argv: Sequence[str]) -> None:
 
 
 def _check_run(parser: ArgumentParser, values: dict[str, Any]) -> None:
-    """Reject options of `run` that would have no effect."""
+    """Reject options of `run` that would have no effect; "pace" is --stragglers."""
     files = [text for text in values["problems"] if text not in problems]
     if values["full"] and (values["sharding"] not in (None, "replicated") or values["pace"]):
         parser.error("--full has replicated data and no stragglers: leave it out to set these")

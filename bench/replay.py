@@ -91,10 +91,10 @@ def outcome(run: Run, network: Network, spans: list[Span] | None = None) -> Curv
 
 def made_again(recorded: Recorded, network: Preset | None = None) -> Again:
     """Replay `recorded` on `network` (default: the recorded network)."""
-    where, spans = network or recorded.network, list[Any]()
+    preset, spans = network or recorded.network, list[Any]()
     with device_draws(GPU in recorded.arithmetic):
-        same = outcome(recorded.run, where.network, spans)
-        return Again(recorded, where, same, outcome(recorded.free, where.network), spans)
+        replayed = outcome(recorded.run, preset.network, spans)
+        return Again(recorded, preset, replayed, outcome(recorded.free, preset.network), spans)
 
 
 def differences(recorded: Recorded, curve: Curve) -> list[str]:
@@ -104,19 +104,21 @@ def differences(recorded: Recorded, curve: Curve) -> list[str]:
     a server may reply either before or after its own rank takes an earlier one. Rounding errors are
     allowed if the recorded ranks round differently from this process.
     """
-    wrong, again = [], curve.as_dict()
+    wrong, columns = [], curve.as_dict()
     for name in COLUMNS:
-        was, now = recorded.curve[name], again[name]
+        original, replayed = recorded.curve[name], columns[name]
         if name in TIMED:
             continue
-        if len(was) != len(now):
-            return [f"{len(was)} rows were recorded, {len(now)} were replayed"]
-        if name in METRICS and not recorded.bitwise and close(was, now):
+        if len(original) != len(replayed):
+            return [f"{len(original)} rows were recorded, {len(replayed)} were replayed"]
+        if name in METRICS and not recorded.bitwise and close(original, replayed):
             continue
-        rows = range(len(was) - 1, len(was)) if name in SENT else range(len(was))
+        rows = range(len(original) - 1, len(original)) if name in SENT else range(len(original))
         for row in rows:
-            if was[row] != now[row]:
-                wrong.append(f"{name}, row {row}: recorded {was[row]!r}, replayed {now[row]!r}")
+            if original[row] != replayed[row]:
+                wrong.append(
+                    f"{name}, row {row}: recorded {original[row]!r}, replayed {replayed[row]!r}"
+                )
                 break
     return wrong
 
@@ -237,8 +239,8 @@ def write_trace(path: Path, spans: Sequence[Span], run: Run) -> None:
 
 def events(spans: Sequence[Span], run: Run) -> Iterator[dict[str, Any]]:
     """Yield the trace events of `spans`: metadata first, then the rest in time order."""
-    found, tracks = [], set()
-    free: dict[tuple[int, int], int] = {}  # end of the last event on each compute track
+    timed_events, tracks = [], set()
+    busy_until: dict[tuple[int, int], int] = {}  # end of the last event on each compute track
     for span in sorted(spans, key=lambda span: (span.start, span.end)):
         begin, end = round(span.start * 1e9), round(span.end * 1e9)
         if span.kind == "transfer":
@@ -246,20 +248,20 @@ def events(spans: Sequence[Span], run: Run) -> Iterator[dict[str, Any]]:
             rows = [(span.rank, SEND, outward), (span.peer, RECEIVE, inward)]
         else:
             tid = COMPUTE
-            while free.get((span.rank, tid), 0) > begin:
+            while busy_until.get((span.rank, tid), 0) > begin:
                 tid += 1
-            free[span.rank, tid] = end
+            busy_until[span.rank, tid] = end
             rows = [(span.rank, tid, span.label)]
         for rank, tid, name in rows:
             tracks.add((rank, tid))
-            found.append(_complete(rank, tid, name, begin, end, span))
+            timed_events.append(_complete(rank, tid, name, begin, end, span))
     for rank in sorted({rank for rank, _ in tracks}):
         yield _metadata("process_name", rank, 0, name=_rank_name(rank, run))
         yield _metadata("process_sort_index", rank, 0, sort_index=rank)
     for rank, tid in sorted(tracks):
         yield _metadata("thread_name", rank, tid, name=_track_name(tid))
         yield _metadata("thread_sort_index", rank, tid, sort_index=tid)
-    yield from found
+    yield from timed_events
 
 
 def _complete(rank: int, tid: int, name: str, begin: int, end: int, span: Span) -> dict[str, Any]:

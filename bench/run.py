@@ -1,4 +1,8 @@
-"""The command `run`: curves checked against theory, or with --full the tables and all claims."""
+"""The command `run`: curves checked against theory, or with --full the tables and all claims.
+
+A table is one problem, with a row per variant. A claim is a prediction with the runs that test it
+(`bench.claims`). The twelve cells are four synchronization modes on three architectures.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +54,7 @@ if TYPE_CHECKING:
 
 __all__ = ["machine_of", "network_of", "opening", "refuse_together", "run", "told"]
 
-told = from_root
+told = from_root  # former name
 
 
 def refuse_together(comm: MPICommunicator, out: Path | None, *, file: bool = False) -> None:
@@ -112,21 +116,24 @@ def _tables(
     """Return the tables, and the default variants that cannot be run here; collective."""
     tables, left_out = list[Table](), dict[Entry, str]()
     for name in options.problems or DEFAULT:
-        whole = learnt(name, comm.size, options.seed)  # learnt: the named problem, cached
-        require_device(comm, options.device, whole)
+        instance = learnt(name, comm.size, options.seed)  # learnt: the named problem, cached
+        require_device(comm, options.device, instance)
         compute = options.compute
         if compute is None:
-            compute = from_root(comm, partial(gradient_seconds, whole))
+            compute = from_root(comm, partial(gradient_seconds, instance))
         terms = Terms(comm.size, options.seed, SEEDS[options.quick], network.network, compute)
-        grid = options.grid or grid_of(whole, options.quick)
-        asked = from_root(comm, partial(freed, options.entries, whole, compute, network.network))
-        wanted = asked or entries_of(name, options.quick)
-        reasons = dict(Table(name, wanted, 1, grid, terms).impossible())
+        grid = options.grid or grid_of(instance, options.quick)
+        # freed: resolve the density of `topk:free`
+        requested = from_root(
+            comm, partial(freed, options.entries, instance, compute, network.network)
+        )
+        candidates = requested or entries_of(name, options.quick)
+        reasons = dict(Table(name, candidates, 1, grid, terms).impossible())
         for entry, reason in reasons.items():
-            if entry in asked:
+            if entry in requested:
                 raise ConfigurationError(reason)
         left_out |= reasons
-        entries = [entry for entry in wanted if entry not in reasons]
+        entries = [entry for entry in candidates if entry not in reasons]
         steps = round_up(options.steps or STEPS[options.quick], entries)
         tables.append(Table(name, entries, steps, grid, terms))
     return tables, list(left_out.items())
@@ -149,7 +156,7 @@ def _cells(options: Options, network: Preset) -> Cells | None:
     return Cells(Setting(network.network, seed=options.seed))
 
 
-def _drawn(
+def _timelines(
     comm: MPICommunicator, options: Options, network: Preset, progress: Progress
 ) -> list[Timeline]:
     """Return the timelines on rank 0, if a report will be written; collective."""
@@ -157,14 +164,14 @@ def _drawn(
     return timelines(comm, network.network) if options.out else []
 
 
-def _chosen(
-    comm: MPICommunicator, found: Found, tables: Sequence[Table], grid: Cells | None
+def _tuned_step_sizes(
+    comm: MPICommunicator, outcomes: Found, tables: Sequence[Table], cell_runs: Cells | None
 ) -> tuple[list[Choice], tuple[Cells, Chosen] | None]:
     """Return the step sizes of the tables, and of the cells, if there are any; collective."""
-    choices = from_root(comm, lambda: [table.choose(found) for table in tables])
-    if grid is None:
+    choices = from_root(comm, lambda: [table.choose(outcomes) for table in tables])
+    if cell_runs is None:
         return choices, None
-    return choices, (grid, from_root(comm, lambda: grid.choose(found, None)))
+    return choices, (cell_runs, from_root(comm, lambda: cell_runs.choose(outcomes, None)))
 
 
 def _with_folder(comm: MPICommunicator, options: Options, console: Any) -> Options:
@@ -188,7 +195,7 @@ def _with_folder(comm: MPICommunicator, options: Options, console: Any) -> Optio
 
 
 def _curves(
-    comm: MPICommunicator, options: Options, network: Preset, budget: Budget, tests: list[Job]
+    comm: MPICommunicator, options: Options, network: Preset, budget: Budget, claim_jobs: list[Job]
 ) -> int:
     """Check every row's curve against theory; return the exit code on rank 0."""
     rows, notices = select_rows(comm, options, network)
@@ -206,33 +213,36 @@ def _curves(
         runner = JobRunner(comm, progress)
         train_rows(runner, rows, results)
         runner.seconds["rows"] = perf_counter() - began
-        runner.make("claims", tests)
-    drawn, memory = timelines(comm, network.network) if options.out else [], _memory(comm)
+        runner.make("claims", claim_jobs)
+    schedules, memory = timelines(comm, network.network) if options.out else [], _memory(comm)
     if results is None:
         return 0
-    judged = [*verdicts(options.claimed, runner.found, budget)]
-    return results.finish(judged, drawn, stages=runner.seconds, **memory)
+    claim_verdicts = [*verdicts(options.claimed, runner.found, budget)]
+    return results.finish(claim_verdicts, schedules, stages=runner.seconds, **memory)
 
 
 def _full(
-    comm: MPICommunicator, options: Options, network: Preset, budget: Budget, tests: list[Job]
+    comm: MPICommunicator, options: Options, network: Preset, budget: Budget, claim_jobs: list[Job]
 ) -> int:
     """Compare variants at tuned step sizes, and the twelve cells; return rank 0's exit code."""
     tables, left_out = _tables(comm, options, network)
-    grid = _cells(options, network)
-    trials = [*chain(*(table.trials() for table in tables)), *(grid.trials() if grid else ())]
+    cell_runs = _cells(options, network)
+    trials = [
+        *chain(*(table.trials() for table in tables)),
+        *(cell_runs.trials() if cell_runs else ()),
+    ]
     check(trials)
-    placed = partial(replace, device=options.device)
+    on_device = partial(replace, device=options.device)
     console, machine = opening(comm, options.device)
     options = _with_folder(comm, options, console)
     with Progress(console) as progress:
         runner = JobRunner(comm, progress)
-        found = runner.make("claims and step sizes", [*tests, *map(placed, trials)])
-        choices, cells = _chosen(comm, found, tables, grid)
+        outcomes = runner.make("claims and step sizes", [*claim_jobs, *map(on_device, trials)])
+        choices, cells = _tuned_step_sizes(comm, outcomes, tables, cell_runs)
         finals = [one.finals(steps) for one, steps in zip(tables, choices, strict=True)]
         jobs = chain(*finals, cells[0].finals(cells[1]) if cells else ())
-        runner.make("variants", [*map(placed, jobs)])
-        drawn = _drawn(comm, options, network, progress)
+        runner.make("variants", [*map(on_device, jobs)])
+        schedules = _timelines(comm, options, network, progress)
         machine |= _memory(comm)
         if console is None:
             return 0
@@ -240,7 +250,7 @@ def _full(
 
         made = Made(tables, choices, left_out, budget, runner.found, runner.seconds, cells)
         report = Report(options, made, network)
-        report.save(machine, drawn)
+        report.save(machine, schedules)
     report.show(console)
     return report.code
 
@@ -260,8 +270,8 @@ def run(options: Options) -> None:
         refuse_together(comm, options.out)
         network = network_of(comm, options.network)
         budget = Budget(comm.size, options.seeds, options.seed, network.network, options.quick)
-        tests = [job for name in options.claimed for job in claims[name].jobs(budget)]
-        check(tests)
-        code = (_full if options.full else _curves)(comm, options, network, budget, tests)
+        claim_jobs = [job for name in options.claimed for job in claims[name].jobs(budget)]
+        check(claim_jobs)
+        code = (_full if options.full else _curves)(comm, options, network, budget, claim_jobs)
     if code:
         raise SystemExit(code)

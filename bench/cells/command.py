@@ -1,4 +1,7 @@
-"""The `cells` command: compare the twelve cells in simulated time."""
+"""The `cells` command: compare the twelve cells in simulated time.
+
+A cell is one of four synchronization modes on one of three architectures.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ def cells(options: Options) -> None:
     """
     parse(options.stragglers, options.seed)  # validate before starting MPI
     with communicator() as comm:
-        refuse_together(comm, options.out)
+        refuse_together(comm, options.out)  # raises on all ranks if --out is unusable
         network = network_of(comm, options.network)
         setting = _setting(options, network.network)
         runs = Cells(setting)
@@ -37,16 +40,16 @@ def cells(options: Options) -> None:
         console, _ = opening(comm)  # prints the header; console is None except on rank 0
         with Progress(console) as progress:
             runner = JobRunner(comm, progress)
-            found = runner.make("step sizes of cells", runs.trials())
+            outcomes = runner.make("step sizes of cells", runs.trials())
             # told: compute on rank 0 and broadcast
-            choice = told(comm, lambda: runs.choose(found, options.target))
-            found = runner.make("cells", runs.finals(choice))
+            choice = told(comm, lambda: runs.choose(outcomes, options.target))
+            outcomes = runner.make("cells", runs.finals(choice))
         if console is None:
             return
         from bench.cells.results import Results  # rank 0 only
         from bench.cells.table import show
 
-        results = Results(runs, choice, found, network.name)
+        results = Results(runs, choice, outcomes, network.name)
         show(console, results)
         if options.out is not None:
             from bench.cells.files import save

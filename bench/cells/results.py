@@ -1,4 +1,7 @@
-"""The result of each algorithm, and the best algorithm of each cell; used on rank 0 only."""
+"""The result of each algorithm, and the best algorithm of each cell; used on rank 0 only.
+
+A cell is one synchronization mode (labelled in `WHEN`) on one architecture (in `WHOM`).
+"""
 
 from __future__ import annotations
 
@@ -113,7 +116,7 @@ class Results:
     def __init__(self, cells: Cells, choice: Choice, found: Found, network: str) -> None:
         self.cells, self.choice, self.network = cells, choice, network
         self.all = [
-            Result(one, choice.steps[one], runs, _took(runs, choice.target))
+            Result(one, choice.steps[one], runs, _cost_to_target(runs, choice.target))
             for one, runs in cells.outcomes(choice, found).items()
         ]
 
@@ -141,5 +144,5 @@ class Results:
         return [result.as_dict(id(result) in best, self.setting) for result in self.all]
 
 
-def _took(runs: Sequence[Outcome], target: Target) -> Reached | None:
+def _cost_to_target(runs: Sequence[Outcome], target: Target) -> Reached | None:
     return None if any(run.diverged for run in runs) else reached(runs, target)

@@ -2,6 +2,8 @@
 
 All algorithms have the same stragglers and the same number of steps per worker. An asynchronous run
 ends when its fastest worker has taken that many, so that the slowest does not finish alone.
+
+A cell is one of four synchronization modes on one of three architectures.
 """
 
 from __future__ import annotations
@@ -116,14 +118,16 @@ class Cells:
     def run(self, algorithm: Algorithm, gam: float, seed: int) -> Run:
         """Return one run."""
         setting, variant = self.setting, algorithm.entry.variant(gam)  # gam: the step size
-        pace, last_rounds = parse(setting.stragglers, seed), None
-        clocks = clocks_of(variant.sync, setting.steps)
-        if clocks and variant.sync.staleness == inf:
-            steps = [variant.sync.steps(clock) for clock in range(clocks)]
-            last_rounds = ends(pace, setting.workers, steps)
+        compute_times, last_rounds = parse(setting.stragglers, seed), None
+        rounds = clocks_of(variant.sync, setting.steps)
+        if rounds and variant.sync.staleness == inf:
+            steps = [variant.sync.steps(index) for index in range(rounds)]
+            last_rounds = ends(compute_times, setting.workers, steps)
         # learnt: the named problem, cached
         problem = learnt(setting.problem, setting.workers, seed)
-        return Run(variant, problem, clocks, -(-clocks // SNAPSHOTS), pace, ends=last_rounds)
+        return Run(
+            variant, problem, rounds, -(-rounds // SNAPSHOTS), compute_times, ends=last_rounds
+        )
 
     def _key(self, algorithm: Algorithm, gam: float, seed: int) -> Hashable:
         return "cells", self.setting, algorithm, gam, seed
@@ -146,7 +150,9 @@ class Cells:
         if given is not None:
             return Target(given, "given")
         baseline, setting = self.wanted[0], self.setting
-        halves = [_half(found[self._key(baseline, gam, setting.seed)]) for gam in setting.grid]
+        halves = [
+            _gap_halfway(found[self._key(baseline, gam, setting.seed)]) for gam in setting.grid
+        ]
         if not isfinite(min(halves)):
             raise ConfigurationError(
                 f"{baseline.name} diverges with every step size in {setting.grid}: specify a "
@@ -165,9 +171,9 @@ class Cells:
         target = self._target(found, given)
 
         def time_then_loss(_: Algorithm, outcome: Outcome) -> tuple[float, float]:
-            took = None if outcome.diverged else reached([outcome], target)
-            last = float(outcome.curve["loss"][-1])
-            return took.seconds if took else inf, last if isfinite(last) else inf
+            cost = None if outcome.diverged else reached([outcome], target)
+            final_loss = float(outcome.curve["loss"][-1])
+            return cost.seconds if cost else inf, final_loss if isfinite(final_loss) else inf
 
         return Choice(target, self._sweep.choose(found, time_then_loss))
 
@@ -180,7 +186,7 @@ class Cells:
         return self._sweep.outcomes(choice.steps, found)
 
 
-def _half(outcome: Outcome) -> float:
+def _gap_halfway(outcome: Outcome) -> float:
     """Return f - f* after half of the rounds."""
     curve, f_star = outcome.curve, outcome.job.run.problem.constants.f_star or 0.0
     row = int((curve["clock"] >= curve["clock"][-1] / 2).argmax())

@@ -1,4 +1,8 @@
-"""Terminal tables of the twelve cells; imported on rank 0 only."""
+"""Terminal tables of the twelve cells; imported on rank 0 only.
+
+A cell is one synchronization mode (labelled in `WHEN`) on one architecture (in `WHOM`). A result's
+`took` is its time and bytes to the target loss, or None if it never gets there.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,9 @@ rank 0, the only rank that imports SymPy and SciPy). The predicted and the execu
 are set separately, so a test can make them disagree: every claim has such a negative control.
 The "Broken if" header of each module names the defects that make its claim fail.
 
+Below, n is the number of workers, T of steps and H of local steps, and s is the staleness bound.
+The twelve cells are four synchronization modes on three architectures.
+
 | file                  | theorem                        | measured                               |
 |-----------------------|--------------------------------|----------------------------------------|
 | `linear_speedup`      | bsp-sc-const                   | slope of the stationary error in n     |
@@ -97,9 +100,12 @@ class Budget:
         return min(self.ranks, USUAL) if self.quick else self.ranks
 
     def job(self, key: Hashable, run: Run, *, watched: bool = False) -> Job:
-        """Return `run` as a job; the first seed also runs under MPI if there are enough ranks."""
-        real = run.problem.seed == self.seed and run.ranks <= self.ranks
-        return Job(key, run, watched, real)
+        """Return `run` as a job; the first seed also runs under MPI if there are enough ranks.
+
+        With `watched`, the job records its iterates and gradients.
+        """
+        under_mpi = run.problem.seed == self.seed and run.ranks <= self.ranks
+        return Job(key, run, watched, under_mpi)
 
     def told(self, ranks: int) -> str:
         """Describe the seeds of a run on `ranks` ranks, and whether one ran under MPI."""

@@ -34,7 +34,11 @@ from mpiddl.variant import Variant
 
 __all__ = ["AdvisorIsRight"]
 
-PLACES = ((1, 5.0), (100, 2.0), (100, 0.2))  # scenarios: link slowdown, compute / all-reduce time
+SCENARIOS = (
+    (1, 5.0),
+    (100, 2.0),
+    (100, 0.2),
+)  # scenarios: link slowdown, compute / all-reduce time
 RIVALS = 6  # method families run per scenario
 STEPS = 8
 
@@ -50,9 +54,9 @@ class AdvisorIsRight:
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return runs of the recommended method and the best of each family, per scenario."""
         return [
-            job(place, method, setting)
-            for place in PLACES
-            for setting in [at(place, budget.network, budget.seed)]
+            job(scenario, method, setting)
+            for scenario in SCENARIOS
+            for setting in [_setting(scenario, budget.network, budget.seed)]
             for method in [*fastest(setting), self.said(setting)]
         ]
 
@@ -66,41 +70,42 @@ class AdvisorIsRight:
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Count the scenarios in which no method beats the recommendation by more than 5%."""
         ratios, misses, points = [], [], list[tuple[float, float]]()
-        for place in PLACES:
-            setting = at(place, budget.network, budget.seed)
-            recommended, kinds = self.said(setting), fastest(setting)
-            times = [taken(found, place, one) for one in kinds]
-            ratios.append(taken(found, place, recommended) / min(times))
-            points += zip((one.seconds for one in kinds), times, strict=True)
+        for scenario in SCENARIOS:
+            setting = _setting(scenario, budget.network, budget.seed)
+            recommended, rivals = self.said(setting), fastest(setting)
+            times = [_step_seconds(found, scenario, one) for one in rivals]
+            ratios.append(_step_seconds(found, scenario, recommended) / min(times))
+            points += zip((one.seconds for one in rivals), times, strict=True)
             if ratios[-1] > 1 + ERROR:
-                misses.append(f"{recommended.named}, not {kinds[times.index(min(times))].named}")
-        right = len(PLACES) - len(misses)
+                misses.append(f"{recommended.named}, not {rivals[times.index(min(times))].named}")
+        right = len(SCENARIOS) - len(misses)
         reason = (
-            f"scenarios (of {len(PLACES)}) within {ERROR:.0%} of the fastest method; time "
+            f"scenarios (of {len(SCENARIOS)}) within {ERROR:.0%} of the fastest method; time "
             f"/ best time: {', '.join(f'{ratio:.3f}' for ratio in ratios)}; {len(points)} "
             f"methods, n = {USUAL}, simulated{'; missed: ' * bool(misses)}{'; '.join(misses)}"
         )
-        return equal(self.subject, len(PLACES), [right], reason).drawn(
+        # drawn: with plots attached; met: plots simulated against predicted times
+        return equal(self.subject, len(SCENARIOS), [right], reason).drawn(
             met("Time per step (s)", "predicted", "methods", points)
         )
 
 
 @cache
-def at(place: tuple[int, float], network: Network, seed: int) -> Setting:
-    """Return the workload and cluster of the scenario `place`."""
-    slower, iterations = place
-    link = replace(network, beta=slower * network.beta)
-    cluster = Cluster("", link, nodes=USUAL)
+def _setting(scenario: tuple[int, float], network: Network, seed: int) -> Setting:
+    """Return the workload and cluster of the scenario `scenario`."""
+    slowdown, compute_ratio = scenario
+    link = replace(network, beta=slowdown * network.beta)
+    cluster = Cluster("", link, nodes=USUAL)  # USUAL: the default number of workers
     layout = problem("digits_mlp", USUAL, seed).layout
     layers = [
         Layer(name, shape, size)
         for name, shape, size in zip(layout.names, layout.shapes, layout.sizes, strict=True)
     ]
-    sum_ = float(summed(cluster)["halving_doubling"](np.array(4.0 * layout.size)))
-    workload = Workload("digits_mlp", 16, iterations * sum_, tuple(layers))
+    allreduce_seconds = float(summed(cluster)["halving_doubling"](np.array(4.0 * layout.size)))
+    workload = Workload("digits_mlp", 16, compute_ratio * allreduce_seconds, tuple(layers))
     # words: the candidate compressors
-    free = tuple(replace(compressor, encode=0.0, decode=0.0) for compressor in words(layout))
-    return Setting(workload, cluster, free, Constant(workload.seconds))
+    costless = tuple(replace(compressor, encode=0.0, decode=0.0) for compressor in words(layout))
+    return Setting(workload, cluster, costless, Constant(workload.seconds))
 
 
 @cache
@@ -116,8 +121,8 @@ def job(place: tuple[int, float], method: Method, setting: Setting) -> Job:
     run = Run(
         variant,
         task,
-        clocks(method),
-        every=clocks(method),
+        _rounds(method),
+        every=_rounds(method),
         compute=setting.workload.seconds,
         shares=tuple(one.work for one in setting.workload.layers),
     )
@@ -125,15 +130,16 @@ def job(place: tuple[int, float], method: Method, setting: Setting) -> Job:
     return Job(("advisor_is_right", place, method.line), run, network=setting.cluster.link)
 
 
-def clocks(method: Method) -> int:
+def _rounds(method: Method) -> int:
     """Return the number of rounds in `STEPS` steps, at least two."""
     return max(2, STEPS // method.period)
 
 
-def taken(found: Found, place: tuple[int, float], method: Method) -> float:
+def _step_seconds(found: Found, scenario: tuple[int, float], method: Method) -> float:
     """Return the simulated seconds per step."""
-    seconds = found["advisor_is_right", place, method.line].curve["seconds"]
-    return float(seconds[-1]) / (clocks(method) * method.period)
+    # found: the outcomes of all jobs, by key
+    seconds = found["advisor_is_right", scenario, method.line].curve["seconds"]
+    return float(seconds[-1]) / (_rounds(method) * method.period)
 
 
 claims.register("advisor_is_right")(AdvisorIsRight())

@@ -8,8 +8,8 @@ Measured    the mean of |x_t|^2 relative to its exact value for the logged arriv
             simulator and under MPI. With equally fast workers, where every delay is n - 1, also
             relative to the bound, and to the delay-free bound bsp-nonconvex, which it violates
 Broken if   the actual delays differ from the logged ones, or there are no delays
-Notation    gam step size | sigma2 gradient variance | Delta = f(x0) - f* | taumax largest delay |
-            tauavg mean delay | tauC most other gradients in flight
+Notation    gam: step size | sigma2: gradient variance | Delta = f(x0) - f* |
+            taumax: largest delay | tauavg: mean delay | tauC: most other gradients in flight
 """
 
 from __future__ import annotations
@@ -33,26 +33,28 @@ from theory.dynamics.events import PACES, Delays, Ints
 
 __all__ = ["DelayBound", "DelayNoise"]
 
-CLOCKS, D, RADIUS, GAM = 80, 40, 0.5, 0.2  # GAM is the server's step size
-SECOND = 5e-4  # seconds per unit of compute time
+ROUNDS, DIM, RADIUS, STEP_SIZE = 80, 40, 0.5, 0.2  # RADIUS is |x0|; the step size is the server's.
+TIME_UNIT = 5e-4  # seconds per unit of compute time
 
 
-def job(budget: Budget, pace: str, n: int, seed: int, gam: float = GAM) -> Job:
-    """Return a job with n workers and one asynchronous server."""
+def job(budget: Budget, pace: str, n: int, seed: int, gam: float = STEP_SIZE) -> Job:
+    """Return a job with n workers of the speed profile `pace`, and one asynchronous server."""
     durations = PACES[pace](n, seed)
+    # iso: the quadratic |x|^2 / 2
     run = Run(
         Variant.parse(f"asp / ps:servers=1 / identity / whole / sgd:{n * gam!r}"),
-        iso(n, seed, d=D, radius=RADIUS),
-        CLOCKS,
-        every=CLOCKS,
-        compute=lambda worker, step: SECOND * durations(worker, step),
+        iso(n, seed, d=DIM, radius=RADIUS),
+        ROUNDS,
+        every=ROUNDS,
+        compute=lambda worker, step: TIME_UNIT * durations(worker, step),
     )
+    # watched: record iterates and gradients in `traces`
     return budget.job(("asynchronous", pace, n, seed), run, watched=True)
 
 
 def squares(run: Outcome) -> Array:
     """Return |x_t|^2 before every push, (T,)."""
-    models = run.traces[-1].v
+    models = run.traces[-1].v  # the last rank is the server; v is its model after each push
     assert models is not None
     x = np.vstack((run.job.run.problem.start(), models[:-1]))
     return np.einsum("td,td->t", x, x)
@@ -61,8 +63,8 @@ def squares(run: Outcome) -> Array:
 def delays(run: Outcome) -> Ints:
     """Return the delay of every push, (T,)."""
     assert run.services is not None  # services: the event log
-    found: Ints = run.services[:, FIELDS.index("delay")]
-    return found
+    result: Ints = run.services[:, FIELDS.index("delay")]
+    return result
 
 
 @dataclass(frozen=True)
@@ -83,19 +85,22 @@ class DelayNoise:
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Compare the mean of |x_t|^2 with its exact value for each seed."""
         n = self.workers
+        # found: the outcomes of all jobs, by key
         runs = [found["asynchronous", "random", n, seed] for seed in budget.all_seeds]
-        known = [self.exact(delays(run)) for run in runs]
+        expected = [self.exact(delays(run)) for run in runs]
         observed = [squares(run) for run in runs]
         longest = max(int(delays(run).max()) for run in runs)
+        # told: the number of seeds and where they ran, as text
         reason = (
             f"mean |x_t|^2 / exact value; delays up to {longest}; n = {n}, {budget.told(n + 1)}"
         )
-        means, exact = ([one.mean() for one in some] for some in (observed, known))
-        steps = np.arange(CLOCKS * n)
+        means, exact = ([one.mean() for one in curves] for curves in (observed, expected))
+        steps = np.arange(ROUNDS * n)
         lines = (
             measured("measured", steps, observed),
-            line("exact", steps, np.mean(known, 0), "theory"),
+            line("exact", steps, np.mean(expected, 0), "theory"),
         )
+        # drawn: with plots attached; attained: tests that the ratio of two means is 1
         return attained(self.subject, means, exact, reason).drawn(
             Series("Asynchronous steps", "pushes t", "|x_t|^2", lines, log_y=True)
         )
@@ -106,19 +111,19 @@ class DelayNoise:
         from theory.testbed import Quadratic
 
         steps = np.arange(recorded.size)
-        read = steps - np.minimum(steps, (self.believed * recorded).astype(np.int64))
-        oracle = Quadratic(1, D, 1.0, 1.0, 0.0, RADIUS, np.ones(D))
-        moments = second_moments(read, np.full(read.size, GAM), oracle)
+        read_at = steps - np.minimum(steps, (self.believed * recorded).astype(np.int64))
+        objective = Quadratic(1, DIM, 1.0, 1.0, 0.0, RADIUS, np.ones(DIM))
+        moments = second_moments(read_at, np.full(read_at.size, STEP_SIZE), objective)
         total: Array = moments.squares[:-1].sum(axis=1)
         return total
 
 
 @dataclass(frozen=True)
 class DelayBound:
-    """The bound for round-robin workers; runs use step size `gam`, the bound assumes `GAM`."""
+    """The bound for round-robin workers; runs use step size `gam`, the bound `STEP_SIZE`."""
 
     workers: int = 4
-    gam: float = GAM
+    gam: float = STEP_SIZE
 
     subject: ClassVar[Subject] = Subject(
         "ASP meets its delay bound but not the BSP bound", "asgd-nonconvex"
@@ -136,26 +141,32 @@ class DelayBound:
         n = self.workers
         runs = [found["asynchronous", "even", n, seed] for seed in budget.all_seeds]
         observed, stats = [squares(run) for run in runs], Delays.of(delays(runs[0]))
-        known = {"T": CLOCKS * n, "gam": GAM, "L": 1.0, "sigma2": 1.0, "Delta": RADIUS**2 / 2}
+        symbols = {
+            "T": ROUNDS * n,
+            "gam": STEP_SIZE,
+            "L": 1.0,
+            "sigma2": 1.0,
+            "Delta": RADIUS**2 / 2,
+        }
         delay_terms = {"taumax": stats.longest, "tauC": stats.under_way, "tauavg": stats.mean}
-        limit = THEOREMS[self.subject.theorem].at(**known, **delay_terms)
-        fresh = THEOREMS["bsp-nonconvex"].at(n=1, **known)
-        kept, broken = (
+        limit = THEOREMS[self.subject.theorem].at(**symbols, **delay_terms)
+        delay_free = THEOREMS["bsp-nonconvex"].at(n=1, **symbols)
+        main, control = (
             bound(self.subject, [one.mean() for one in observed], [value] * len(observed), "")
-            for value in (limit, fresh)
+            for value in (limit, delay_free)
         )
         reason = (
-            f"mean |grad f|^2 / bound; ratio to the delay-free bound {broken.measured:.2f}; "
+            f"mean |grad f|^2 / bound; ratio to the delay-free bound {control.measured:.2f}; "
             f"n = {n}, delay {stats.longest}, {budget.seeds} seeds, simulated"
         )
-        steps = np.arange(CLOCKS * n)
+        steps = np.arange(ROUNDS * n)
         lines = (
             measured("measured", steps, observed),
             line("bound on the mean", steps, limit, "bound"),
-            line("delay-free bound on the mean", steps, fresh, "bound"),
+            line("delay-free bound on the mean", steps, delay_free, "bound"),
         )
         # told_apart: the second verdict is a negative control and must fail
-        return replace(told_apart(kept, broken), reason=reason).drawn(
+        return replace(told_apart(main, control), reason=reason).drawn(
             Series("Stale gradients", "pushes t", "|grad f(x_t)|^2", lines, log_y=True)
         )
 

@@ -5,7 +5,7 @@ Formula     a round ends after n - b pushes, and the server replies to them in s
                 time per round = t + c' (n - b) + c,
             where t, c and c' are the times of a gradient, a push and a reply. The error is that of
             n - b workers without delay, which theory.dynamics.delayed gives exactly
-Problem     f = |x|^2 / 2 with additive noise, started at the minimum. The last worker is `FACTOR`
+Problem     f = |x|^2 / 2 with additive noise, started at the minimum. The last worker is `SLOWDOWN`
             times slower, so its pushes arrive after their rounds have ended
 Measured    simulated time per round relative to the formula; the mean of |x_t|^2 after a burn-in,
             which must match the exact value for n - b workers and not that for n
@@ -35,9 +35,9 @@ from mpiddl.variant import Variant
 
 __all__ = ["BackupWorkers"]
 
-WORKERS, SPARE, FACTOR = 5, 1, 10.0
-D, WIDTH, GAM = 400, 8, 0.2  # vector length, bytes per entry, step size
-CLOCKS, FIRST = 60, 15  # total rounds, burn-in rounds
+WORKERS, SPARE, SLOWDOWN = 5, 1, 10.0
+DIM, ITEMSIZE, STEP_SIZE = 400, 8, 0.2
+ROUNDS, BURN_IN = 60, 15
 TOLERANCE = 1e-3  # relative, on time: a straggler's push delays the others by one message
 
 
@@ -54,52 +54,61 @@ class BackupWorkers:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per seed, simulated on the benchmark's network."""
-        text = f"bsp / ps:servers=1,backup={self.spare} / identity / whole / sgd:{GAM}"
-        second = gradient(budget.network)
+        text = f"bsp / ps:servers=1,backup={self.spare} / identity / whole / sgd:{STEP_SIZE}"
+        seconds = _gradient_seconds(budget.network)
         jobs = []
         for seed in budget.all_seeds:
-            pace = parse(f"slow:{second!r},worker={WORKERS - 1},factor={FACTOR}", seed)
-            problem = iso(WORKERS, seed, d=D, radius=0.0)
-            run = Run(Variant.parse(text), problem, CLOCKS, every=1, compute=pace)
+            pace = parse(f"slow:{seconds!r},worker={WORKERS - 1},factor={SLOWDOWN}", seed)
+            # iso: the quadratic |x|^2 / 2
+            problem = iso(WORKERS, seed, d=DIM, radius=0.0)
+            run = Run(Variant.parse(text), problem, ROUNDS, every=1, compute=pace)
             jobs.append(Job(("backup_workers", self.spare, seed), run, network=budget.network))
         return jobs
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check time and error, and return the worse verdict."""
+        # found: the outcomes of all jobs, by key
         runs = [found["backup_workers", self.spare, seed].curve for seed in budget.all_seeds]
-        taken = [float(np.diff(run["seconds"])[1:].mean()) for run in runs]
-        timely = equal(
-            self.subject, 1.0, [one / clock(budget.network) for one in taken], "", TOLERANCE
+        round_times = [float(np.diff(run["seconds"])[1:].mean()) for run in runs]
+        time_verdict = equal(
+            self.subject,
+            1.0,
+            [one / _round_seconds(budget.network) for one in round_times],
+            "",
+            TOLERANCE,
         )
-        noise = [run["distance2"][FIRST:].mean() for run in runs]
-        few, all_ = (
-            attained(self.subject, noise, [exact(n)[FIRST:].mean()] * len(noise), "")
+        # distance2: |x - x*|^2
+        noise = [run["distance2"][BURN_IN:].mean() for run in runs]
+        # attained: tests that the ratio of two means is 1
+        few, full = (
+            attained(self.subject, noise, [exact(n)[BURN_IN:].mean()] * len(noise), "")
             for n in (WORKERS - SPARE, WORKERS)
         )
         reason = (
-            f"round time / formula {timely.measured:.4f}, tolerance {TOLERANCE:g}; "
+            f"round time / formula {time_verdict.measured:.4f}, tolerance {TOLERANCE:g}; "
             f"|x|^2 / exact value for n - 1 "
-            f"workers {few.measured:.3f}, for n {all_.measured:.2f}; n = {WORKERS}, {budget.seeds} "
+            f"workers {few.measured:.3f}, for n {full.measured:.2f}; n = {WORKERS}, {budget.seeds} "
             "seeds, simulated"
         )
         # told_apart: the second verdict is a negative control and must fail
-        verdict = worst([timely, told_apart(few, all_)])
-        return replace(verdict, reason=reason).drawn(*pictures(runs, budget.network))
+        verdict = worst([time_verdict, told_apart(few, full)])
+        # drawn: with plots attached
+        return replace(verdict, reason=reason).drawn(*_plots(runs, budget.network))
 
 
-def pictures(runs: Sequence[Curve], network: Network) -> tuple[Series, Series]:
+def _plots(runs: Sequence[Curve], network: Network) -> tuple[Series, Series]:
     """Return plots of time and error against the round."""
-    clocks, predicted = np.arange(CLOCKS + 1), clock(network)
-    waits = predicted + (FACTOR - 1) * gradient(network)
+    rounds, predicted = np.arange(ROUNDS + 1), _round_seconds(network)
+    waits = predicted + (SLOWDOWN - 1) * _gradient_seconds(network)
     time = (
-        measured("measured", clocks, [run["seconds"] for run in runs]),
-        line("formula", clocks, predicted * clocks, "theory"),
-        line("no backup (approx.)", clocks, waits * clocks, "theory"),
+        measured("measured", rounds, [run["seconds"] for run in runs]),
+        line("formula", rounds, predicted * rounds, "theory"),
+        line("no backup (approx.)", rounds, waits * rounds, "theory"),
     )
     noise = (
-        measured("measured", clocks, [run["distance2"] for run in runs]),
-        line("n - 1 workers", clocks, exact(WORKERS - SPARE), "theory"),
-        line("n workers", clocks, exact(WORKERS), "theory"),
+        measured("measured", rounds, [run["distance2"] for run in runs]),
+        line("n - 1 workers", rounds, exact(WORKERS - SPARE), "theory"),
+        line("n workers", rounds, exact(WORKERS), "theory"),
     )
     return (
         Series("Time with one slow worker", "round", "simulated seconds", time),
@@ -107,22 +116,23 @@ def pictures(runs: Sequence[Curve], network: Network) -> tuple[Series, Series]:
     )
 
 
-def message(network: Network, more: int = 0) -> float:
+def _message_seconds(network: Network, more: int = 0) -> float:
     """Return the seconds to send one vector plus `more` bytes."""
-    return network.alpha + network.beta * (D * WIDTH + more)
+    return network.alpha + network.beta * (DIM * ITEMSIZE + more)
 
 
-def gradient(network: Network) -> float:
+def _gradient_seconds(network: Network) -> float:
     """Return the seconds per gradient, long enough that no transfer makes a worker miss a round."""
-    return max(1e-3, 50 * message(network))
+    return max(1e-3, 50 * _message_seconds(network))
 
 
-def clock(network: Network) -> float:
+def _round_seconds(network: Network) -> float:
     """Return the predicted seconds per round."""
     from theory.cost.exchanges import VERDICT
 
-    push, reply = message(network), message(network, VERDICT)
-    return gradient(network) + (WORKERS - SPARE) * reply + push
+    # VERDICT: the bytes of a reply's header
+    push, reply = _message_seconds(network), _message_seconds(network, VERDICT)
+    return _gradient_seconds(network) + (WORKERS - SPARE) * reply + push
 
 
 def exact(workers: int) -> Array:
@@ -130,8 +140,8 @@ def exact(workers: int) -> Array:
     from theory.dynamics.delayed import second_moments
     from theory.testbed import Quadratic
 
-    oracle = Quadratic(1, D, 1.0, 1.0 / workers, 0.0, 0.0, np.ones(D))
-    moments = second_moments(np.arange(CLOCKS), np.full(CLOCKS, GAM), oracle)
+    objective = Quadratic(1, DIM, 1.0, 1.0 / workers, 0.0, 0.0, np.ones(DIM))
+    moments = second_moments(np.arange(ROUNDS), np.full(ROUNDS, STEP_SIZE), objective)
     total: Array = moments.squares.sum(axis=1)
     return total
 

@@ -48,11 +48,11 @@ class BytesOnTheWire:
         formula, wrong = self.formula or per_clock, []
         predicted = sent = runs = 0
         for outcome in found.values():
-            cost = formula(outcome.job.run)
+            cost = formula(outcome.job.run)  # messages and bytes per round
             if cost is None:
                 continue
             runs += 1
-            predicted += int(cost.bytes * mean_clocks(outcome.job.run))
+            predicted += int(cost.bytes * _mean_rounds(outcome.job.run))
             sent += outcome.sent
             if not agrees(outcome, cost.messages, cost.bytes):
                 wrong.append(str(outcome.job.run.variant))
@@ -61,12 +61,12 @@ class BytesOnTheWire:
         reason = f"bytes and messages at every snapshot of {runs} runs"
         if wrong:
             reason = f"{len(wrong)} of {runs} runs differ, the first is {wrong[0]}"
-        outcome_ = Decision.FAILS if wrong else Decision.HOLDS
+        decision = Decision.FAILS if wrong else Decision.HOLDS
         args = (self.subject.claim, self.subject.theorem, predicted, sent, sent, sent)
-        return Verdict(*args, outcome_, reason)
+        return Verdict(*args, decision, reason)
 
 
-def mean_clocks(run: Run) -> Fraction:
+def _mean_rounds(run: Run) -> Fraction:
     """Return the mean number of rounds per worker, allowing for workers that stop early."""
     return Fraction(sum(run.all_clocks), run.problem.workers)
 
@@ -76,13 +76,14 @@ def agrees(outcome: Outcome, messages: int, nbytes: int) -> bool:
 
     With staleness, workers may be mid-round at a snapshot, so only the last one is checked.
     """
-    run, rounds = outcome.job.run, mean_clocks(outcome.job.run)
+    run, rounds = outcome.job.run, _mean_rounds(outcome.job.run)
 
     def counted(curve: Curve, name: str, total: int) -> bool:
         if late(run):
             return bool(curve[name][-1] == float(total * rounds))
         return bool((curve[name] == total * curve["clock"]).all())
 
+    # real: the curve under MPI
     curves = [curve for curve in (outcome.curve, outcome.real) if curve is not None]
     return outcome.sent == outcome.received == nbytes * rounds and all(
         counted(curve, name, total)

@@ -30,10 +30,10 @@ if TYPE_CHECKING:
 
 __all__ = ["CollectiveCost"]
 
-LEAST = 2  # minimum number of workers
-ENTRIES, WIDTH, SHARE, CLOCKS = 720, 8, 0.25, 3
+MIN_WORKERS = 2
+ENTRIES, ITEMSIZE, DENSITY, ROUNDS = 720, 8, 0.25, 3
 TOLERANCE = 1e-9  # relative, for rounding errors accumulated in times
-SPARSE = f"topk:{SHARE}"  # compressor for the all-gather runs
+SPARSE = f"topk:{DENSITY}"  # compressor for the all-gather runs
 
 
 def exchanges() -> list[str]:
@@ -57,13 +57,14 @@ class CollectiveCost:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per exchange."""
-        n = budget.workers(LEAST)
-        problem = iso(n, budget.seed, d=entries(n))
+        n = budget.workers(MIN_WORKERS)
+        # iso: the quadratic |x|^2 / 2
+        problem = iso(n, budget.seed, d=_vector_length(n))
         return [
             replace(
                 budget.job(
                     ("collective_cost", text),
-                    Run(Variant.parse(f"bsp / {text} / whole / sgd:0.1"), problem, CLOCKS, every=1),
+                    Run(Variant.parse(f"bsp / {text} / whole / sgd:0.1"), problem, ROUNDS, every=1),
                 ),
                 network=budget.network,
             )
@@ -74,6 +75,7 @@ class CollectiveCost:
         """Count the exchanges whose cost matches the formula."""
         wrong, points = [], []
         for text in exchanges():
+            # found: the outcomes of all jobs, by key
             outcome = found["collective_cost", text]
             cost = formula(self.pretended.get(text, text), budget)
             if cost is None:
@@ -82,29 +84,31 @@ class CollectiveCost:
             taken = 2 * seconds[1] if text.startswith("ps") else seconds[-1] - seconds[-2]
             points.append((cost.time, float(taken)))
             timely = abs(taken - cost.time) <= TOLERANCE * cost.time
-            if not (timely and counted(outcome, cost)):
+            if not (timely and _counts_match(outcome, cost)):
                 wrong.append(text)
         reason = (
             f"exchanges (of {len(points)}) matching in all three, time within {TOLERANCE:g}; "
-            f"n = {budget.workers(LEAST)}"
+            f"n = {budget.workers(MIN_WORKERS)}"
         )
         if wrong:
             reason = f"{reason}; first mismatch: {wrong[0]}"
+        # drawn: with plots attached; met: plots simulated against predicted times
         return equal(self.subject, len(points), [len(points) - len(wrong)], reason).drawn(
             met("Time per round (s)", "formula", "exchanges", points)
         )
 
 
-def entries(n: int) -> int:
+def _vector_length(n: int) -> int:
     """Return the length of the vector, which n divides."""
     return n * -(-ENTRIES // n)
 
 
-def counted(outcome: Outcome, cost: Evaluated) -> bool:
+def _counts_match(outcome: Outcome, cost: Evaluated) -> bool:
     """Return whether total messages and bytes match `cost`, simulated and under MPI."""
+    # real: the curve under MPI
     curves = [curve for curve in (outcome.curve, outcome.real) if curve is not None]
     return all(
-        curve[name][-1] == total * CLOCKS
+        curve[name][-1] == total * ROUNDS
         for curve in curves
         for name, total in (("messages", cost.messages), ("bytes", cost.bytes))
     )
@@ -115,8 +119,8 @@ def formula(text: str, budget: Budget) -> Evaluated | None:
     from theory.cost import ALLGATHER, ALLREDUCE, gossip_by, parameter_server
     from theory.wire import PAYLOAD
 
-    n = budget.workers(LEAST)
-    b, network = entries(n), budget.network
+    n = budget.workers(MIN_WORKERS)
+    b, network = _vector_length(n), budget.network
 
     def at(cost: Cost, b: int, w: int = 1) -> Evaluated:
         # al, be, ga: seconds per message, per byte sent and per byte added
@@ -125,13 +129,13 @@ def formula(text: str, budget: Budget) -> Evaluated | None:
     architecture: Any = Variant.parse(f"bsp / {text} / whole / sgd:1").architecture
     kind, _, name = text.partition(" / ")[0].rpartition(":")
     if kind == "gossip":
-        return at(gossip_by(architecture.matrices(n)[0]), b, WIDTH)
+        return at(gossip_by(architecture.matrices(n)[0]), b, ITEMSIZE)
     if "gather=" in name:
-        payload = int(PAYLOAD["topk"](b, WIDTH, SHARE))
+        payload = int(PAYLOAD["topk"](b, ITEMSIZE, DENSITY))
         return at(ALLGATHER[name.removeprefix("gather=")], payload)
     if architecture.served:  # served: servers hold the global model
-        return at(parameter_server(architecture.servers or None), b, WIDTH)
-    return at(ALLREDUCE[name], b, WIDTH) if name in ALLREDUCE else None
+        return at(parameter_server(architecture.servers or None), b, ITEMSIZE)
+    return at(ALLREDUCE[name], b, ITEMSIZE) if name in ALLREDUCE else None
 
 
 claims.register("collective_cost")(CollectiveCost())

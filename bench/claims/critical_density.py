@@ -5,12 +5,12 @@ Theorem     ef-sgd-nonconvex with delta = k/d. The lowest density at which the b
             theory.exact.noise gives the exact error, hence the critical density to one grid step
 Problem     f = |x|^2 / 2 with additive noise, started at the minimum; independent random-k with
             error feedback (ef+randk:k/d). The step size is the one that bsp-nonconvex recommends
-            for `HORIZON` rounds: with more workers or less noise it is larger, and tolerates less
+            for a fixed horizon: with more workers or less noise it is larger, and tolerates less
             sparsification
 Measured    the mean of |x_t|^2 over the second half of the run, relative to density 1 with the same
             noise
 Broken if   fewer entries are sent than claimed
-Notation    gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f*
+Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity | Delta = f(x0) - f*
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from mpiddl.variant import Variant
 
 __all__ = ["CriticalDensity"]
 
-ONE_OF = (1, 2, 4, 8, 20)  # compression ratios d/k
-CLOCKS, FIRST = 64, 32
-USUAL, QUICK = Map((2, 4), (0.1, 0.5)), Map((2,), (0.1,))
-LINE = "bsp / allreduce / ef+randk:{} / whole / sgd:{}>sgd:1"
+RATIOS = (1, 2, 4, 8, 20)  # compression ratios d/k
+ROUNDS, BURN_IN = 64, 32
+GRID, QUICK_GRID = Map((2, 4), (0.1, 0.5)), Map((2,), (0.1,))
+VARIANT = "bsp / allreduce / ef+randk:{} / whole / sgd:{}>sgd:1"
 
 
 @dataclass(frozen=True)
@@ -53,44 +53,46 @@ class CriticalDensity:
             Job(
                 ("critical_density", n, sigma2, ratio, seed),
                 Run(
-                    Variant.parse(LINE.format(1 / ratio, step(n, sigma2))),
+                    Variant.parse(VARIANT.format(1 / ratio, step(n, sigma2))),
                     problem(n, seed, sigma2),
-                    CLOCKS,
+                    ROUNDS,
                     every=1,
                 ),
             )
-            for n, sigma2 in the_map(budget).places  # places: the grid's (n, sigma2) points
-            for ratio in ONE_OF
+            for n, sigma2 in _grid(budget).places  # places: the grid's (n, sigma2) points
+            for ratio in RATIOS
             for seed in budget.all_seeds[:SEEDS]
         ]
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check the critical density at every (n, sigma2)."""
-        grid = the_map(budget)
+        grid = _grid(budget)
         points = {("", *at): self.point(found, budget, *at) for at in grid.places}
         return grid.judged(self.subject, points, "Density", "1 / density")
 
     def point(self, found: Found, budget: Budget, n: int, sigma2: float) -> Point:
         """Return the measured and predicted errors at one (n, sigma2)."""
+        # found: the outcomes of all jobs, by key
         errors = [
-            [error(found["critical_density", n, sigma2, ratio, seed]) for ratio in ONE_OF]
+            [error(found["critical_density", n, sigma2, ratio, seed]) for ratio in RATIOS]
             for seed in budget.all_seeds[:SEEDS]
         ]
-        assumed = [max(1.0, self.counted * ratio) for ratio in ONE_OF]
-        known = [predicted(n, sigma2, 1 / ratio) for ratio in assumed]
-        bounds, exact = zip(*known, strict=True)
-        return Point(n, ONE_OF, errors, bounds, exact)
+        assumed = [max(1.0, self.counted * ratio) for ratio in RATIOS]
+        predictions = [predicted(n, sigma2, 1 / ratio) for ratio in assumed]
+        bounds, exact = zip(*predictions, strict=True)
+        return Point(n, RATIOS, errors, bounds, exact)
 
 
-def the_map(budget: Budget) -> Map:
+def _grid(budget: Budget) -> Map:
     """Return the grid of n and sigma2."""
-    return QUICK if budget.quick else USUAL
+    return QUICK_GRID if budget.quick else GRID
 
 
 def error(run: Any) -> float:
-    """Return the mean of |x_t|^2 over t = FIRST .. CLOCKS - 1."""
-    found = float(run.curve["distance2"][FIRST:CLOCKS].mean())
-    return found if isfinite(found) and not run.diverged else inf
+    """Return the mean of |x_t|^2 over t = BURN_IN .. ROUNDS - 1."""
+    # distance2: |x - x*|^2
+    result = float(run.curve["distance2"][BURN_IN:ROUNDS].mean())
+    return result if isfinite(result) and not run.diverged else inf
 
 
 def predicted(n: int, sigma2: float, density: float) -> tuple[float, float]:
@@ -99,11 +101,11 @@ def predicted(n: int, sigma2: float, density: float) -> tuple[float, float]:
     from theory.exact.noise import distances
 
     theorem, gam = THEOREMS["ef-sgd-nonconvex"], step(n, sigma2)
-    known = {"n": n, "T": CLOCKS, "gam": gam, "L": 1.0, "sigma2": sigma2, "zeta2": 0.0}
-    known |= {"Delta": 0.0, "delta": density}
+    symbols = {"n": n, "T": ROUNDS, "gam": gam, "L": 1.0, "sigma2": sigma2, "zeta2": 0.0}
+    symbols |= {"Delta": 0.0, "delta": density}
     # holds() returns the violated conditions: empty if the bound applies
-    limit = inf if theorem.holds(**known) else theorem.at(**known)
-    return limit, float(distances(n, density, gam, sigma2, CLOCKS)[FIRST:CLOCKS].mean())
+    limit = inf if theorem.holds(**symbols) else theorem.at(**symbols)
+    return limit, float(distances(n, density, gam, sigma2, ROUNDS)[BURN_IN:ROUNDS].mean())
 
 
 claims.register("critical_density")(CriticalDensity())

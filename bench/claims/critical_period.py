@@ -1,4 +1,4 @@
-"""The critical period: the H that adds 25% error, as a function of n and sigma2.
+"""The critical period: how many local steps H add 25% error, by workers n and noise sigma2.
 
 Theorem     local-sgd-convex-iid, local-sgd-nonconvex. The largest H whose bound is within 25% of
             the bound at H = 1 must add at most 25% measured error. Both bounds are loose, so this
@@ -11,7 +11,7 @@ Problem     homogeneous workers ("alike"): softplus, since H has no effect on qu
 Measured    f(xbar) - f* and |xbar - x*|^2 respectively, averaged over steps 32 and 64 of a run
             started at the minimum, relative to H = 1 with the same noise
 Broken if   the prediction undercounts local steps, or workers average more often than claimed
-Notation    gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f* |
+Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity | Delta = f(x0) - f* |
             R2 = |x0 - x*|^2
 """
 
@@ -37,23 +37,24 @@ from mpiddl.variant import Variant
 
 __all__ = ["CriticalPeriod"]
 
-GAM, BEND = 0.1, 1 / 3
+STEP_SIZE, CURVATURE_SPREAD = 0.1, 1 / 3
 PERIODS = (1, 2, 4, 8, 16, 32)
-STEPS, ROW = 64, 32  # total steps, and steps between snapshots, for every H
-USUAL, QUICK = Map((2, 6, 16), (0.5, 5.0, 50.0)), Map((2, 8), (5.0,))
+STEPS, SNAPSHOT_STEPS = 64, 32  # total steps, and steps between snapshots, for every H
+GRID, QUICK_GRID = Map((2, 6, 16), (0.5, 5.0, 50.0)), Map((2, 8), (5.0,))
 KINDS = ("alike", "unlike")
 _LABELS = {"alike": "iid", "unlike": "non-iid"}
-D = {"alike": 10, "unlike": 2000}  # small d: much noise per entry; large d: a precise mean
-LINE = "local:{} / allreduce:naive / identity / whole / sgd:{}"
+DIM = {"alike": 10, "unlike": 2000}  # small d: much noise per entry; large d: a precise mean
+VARIANT = "local:{} / allreduce:naive / identity / whole / sgd:{}"
 
 
 @cache
 def problem(kind: str, n: int, seed: int, sigma2: float) -> Problem:
     """Return the problem, started at its minimum."""
     if kind == "alike":
-        return AtMinimum(Softplus(n, seed, sigma2=sigma2, d=D[kind]))
+        return AtMinimum(Softplus(n, seed, sigma2=sigma2, d=DIM[kind]))
     # Bent: a quadratic whose curvature differs between workers
-    return Bent(iso(n, seed, sigma2=sigma2, d=D[kind], zeta2=1.0, radius=0.0), BEND)
+    # iso: the quadratic |x|^2 / 2
+    return Bent(iso(n, seed, sigma2=sigma2, d=DIM[kind], zeta2=1.0, radius=0.0), CURVATURE_SPREAD)
 
 
 @dataclass(frozen=True)
@@ -74,21 +75,21 @@ class CriticalPeriod:
             Job(
                 ("critical_period", kind, n, sigma2, H, seed),
                 Run(
-                    Variant.parse(LINE.format(H, GAM)),
+                    Variant.parse(VARIANT.format(H, STEP_SIZE)),
                     problem(kind, n, seed, sigma2),
                     STEPS // H,
-                    every=ROW // H,
+                    every=SNAPSHOT_STEPS // H,
                 ),
             )
             for kind in KINDS
-            for n, sigma2 in the_map(budget).places  # places: the grid's (n, sigma2) points
+            for n, sigma2 in _grid(budget).places  # places: the grid's (n, sigma2) points
             for H in dict.fromkeys(self.periods)
             for seed in budget.all_seeds[:SEEDS]
         ]
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check the critical period at every (n, sigma2) of both problems."""
-        grid = the_map(budget)
+        grid = _grid(budget)
         points = {
             (_LABELS[kind], *at): self.point(found, budget, kind, *at)
             for kind in KINDS
@@ -98,51 +99,53 @@ class CriticalPeriod:
 
     def point(self, found: Found, budget: Budget, kind: str, n: int, sigma2: float) -> Point:
         """Return the measured and predicted errors at one (n, sigma2)."""
+        # found: the outcomes of all jobs, by key
         errors = [
             [error(kind, found["critical_period", kind, n, sigma2, H, seed]) for H in self.periods]
             for seed in budget.all_seeds[:SEEDS]
         ]
         assumed = [max(1, round(self.counted * H)) for H in PERIODS]
         if kind == "alike":
-            return Point(n, PERIODS, errors, [alike(n, sigma2, H) for H in assumed])
-        bounds, exact = zip(*(unlike(n, sigma2, H) for H in assumed), strict=True)
+            return Point(n, PERIODS, errors, [_iid_bound(n, sigma2, H) for H in assumed])
+        bounds, exact = zip(*(_non_iid_prediction(n, sigma2, H) for H in assumed), strict=True)
         return Point(n, PERIODS, errors, bounds, exact)
 
 
-def the_map(budget: Budget) -> Map:
+def _grid(budget: Budget) -> Map:
     """Return the grid of n and sigma2."""
-    return QUICK if budget.quick else USUAL
+    return QUICK_GRID if budget.quick else GRID
 
 
 def error(kind: str, run: Any) -> float:
-    """Return the mean error of the snapshots from step `ROW` on."""
+    """Return the mean error of the snapshots from step `SNAPSHOT_STEPS` on."""
+    # distance2: |x - x*|^2
     column, minimum = "distance2", 0.0
     if kind == "alike":
         column, minimum = "loss", run.job.run.problem.constants.f_star
-    return float(np.mean(run.curve[column][run.curve["step"] >= ROW] - minimum))
+    return float(np.mean(run.curve[column][run.curve["step"] >= SNAPSHOT_STEPS] - minimum))
 
 
-def alike(n: int, sigma2: float, H: int) -> float:
+def _iid_bound(n: int, sigma2: float, H: int) -> float:
     """Return the bound for homogeneous workers."""
     from theory.catalogue import THEOREMS
 
     L = Softplus(n, 0).constants.L or 0.0
-    known = {"n": n, "T": STEPS, "gam": GAM, "L": L, "sigma2": sigma2, "R2": 0.0}
-    return THEOREMS["local-sgd-convex-iid"].at(H=H, **known)
+    symbols = {"n": n, "T": STEPS, "gam": STEP_SIZE, "L": L, "sigma2": sigma2, "R2": 0.0}
+    return THEOREMS["local-sgd-convex-iid"].at(H=H, **symbols)
 
 
-def unlike(n: int, sigma2: float, H: int) -> tuple[float, float]:
+def _non_iid_prediction(n: int, sigma2: float, H: int) -> tuple[float, float]:
     """Return the bound and the exact error for heterogeneous workers."""
     from theory.catalogue import THEOREMS
     from theory.exact.bias import Bent as Exact
 
-    known = Exact(n, BEND, 1.0, sigma2)
-    mean, variance = known.moments(H, STEPS, GAM)
-    zeta2 = known.disagreement(mean, variance)
+    analysis = Exact(n, CURVATURE_SPREAD, 1.0, sigma2)
+    mean, variance = analysis.moments(H, STEPS, STEP_SIZE)
+    zeta2 = analysis.disagreement(mean, variance)
     bound = THEOREMS["local-sgd-nonconvex"].at(
-        n=n, T=STEPS, H=H, gam=GAM, L=known.L, sigma2=sigma2, zeta2=zeta2, Delta=0.0
+        n=n, T=STEPS, H=H, gam=STEP_SIZE, L=analysis.L, sigma2=sigma2, zeta2=zeta2, Delta=0.0
     )
-    return bound, float((mean**2 + variance)[ROW::ROW].mean())
+    return bound, float((mean**2 + variance)[SNAPSHOT_STEPS::SNAPSHOT_STEPS].mean())
 
 
 claims.register("critical_period")(CriticalPeriod())

@@ -11,8 +11,8 @@ Problem     f = |x|^2 / 2 with additive noise, started at the minimum; each all-
 Measured    the mean of |x_t|^2 over the second half of the run, where x_t is the model after t
             updates, relative to s = 0 with the same noise
 Broken if   updates are applied later than claimed
-Notation    gam step size | sigma2 gradient variance | Delta = f(x0) - f* | taumax largest delay |
-            tauavg mean delay | tauC most other gradients in flight
+Notation    gam: step size | sigma2: gradient variance | Delta = f(x0) - f* |
+            taumax: largest delay | tauavg: mean delay | tauC: most other gradients in flight
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ from mpiddl.variant import Variant
 
 __all__ = ["CriticalStaleness", "step"]
 
-LATE = (0, 1, 2, 4, 8, 16)
-MEANS, FIRST, D = 48, 24, 1000  # applied updates, burn-in updates, dimension
-HORIZON, DELTA = 2048, 0.5
-USUAL, QUICK = Map((2, 6, 16), (0.1, 1.0, 10.0)), Map((2, 8), (1.0,))
-LINE = "ssp:{} / allreduce:naive / identity / whole / sgd:{}"
+STALENESS = (0, 1, 2, 4, 8, 16)
+UPDATES, BURN_IN, DIM = 48, 24, 1000
+HORIZON, DELTA = 2048, 0.5  # the rounds and the f(x0) - f* for which the step size is tuned
+GRID, QUICK_GRID = Map((2, 6, 16), (0.1, 1.0, 10.0)), Map((2, 8), (1.0,))
+VARIANT = "ssp:{} / allreduce:naive / identity / whole / sgd:{}"
 
 
 def step(n: int, sigma2: float) -> float:
@@ -51,8 +51,9 @@ def step(n: int, sigma2: float) -> float:
 @cache
 def problem(n: int, seed: int, sigma2: float) -> Problem:
     """Return the problem, started at its minimum."""
-    found: Problem = iso(n, seed, sigma2=sigma2, d=D, radius=0.0)
-    return found
+    # iso: the quadratic |x|^2 / 2
+    result: Problem = iso(n, seed, sigma2=sigma2, d=DIM, radius=0.0)
+    return result
 
 
 @dataclass(frozen=True)
@@ -71,44 +72,46 @@ class CriticalStaleness:
             Job(
                 ("critical_staleness", n, sigma2, s, seed),
                 Run(
-                    Variant.parse(LINE.format(s, step(n, sigma2))),
+                    Variant.parse(VARIANT.format(s, step(n, sigma2))),
                     problem(n, seed, sigma2),
-                    MEANS + s,
+                    UPDATES + s,
                     every=1,
                 ),
             )
-            for n, sigma2 in the_map(budget).places  # places: the grid's (n, sigma2) points
-            for s in LATE
+            for n, sigma2 in _grid(budget).places  # places: the grid's (n, sigma2) points
+            for s in STALENESS
             for seed in budget.all_seeds[:SEEDS]
         ]
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check the critical staleness at every (n, sigma2)."""
-        grid = the_map(budget)
+        grid = _grid(budget)
         points = {("", *at): self.point(found, budget, *at) for at in grid.places}
         return grid.judged(self.subject, points, "Delay", "s in rounds", log_y=False)
 
     def point(self, found: Found, budget: Budget, n: int, sigma2: float) -> Point:
         """Return the measured and predicted errors at one (n, sigma2)."""
+        # found: the outcomes of all jobs, by key
         errors = [
-            [error(found["critical_staleness", n, sigma2, s, seed], s) for s in LATE]
+            [error(found["critical_staleness", n, sigma2, s, seed], s) for s in STALENESS]
             for seed in budget.all_seeds[:SEEDS]
         ]
-        assumed = [round(self.counted * s) for s in LATE]
+        assumed = [round(self.counted * s) for s in STALENESS]
         gam, noise = step(n, sigma2), sigma2 / n
         bounds = [limit(gam, noise, s) for s in assumed]
-        return Point(n, LATE, errors, bounds, [exact(gam, noise, s) for s in assumed])
+        return Point(n, STALENESS, errors, bounds, [exact(gam, noise, s) for s in assumed])
 
 
-def the_map(budget: Budget) -> Map:
+def _grid(budget: Budget) -> Map:
     """Return the grid of n and sigma2."""
-    return QUICK if budget.quick else USUAL
+    return QUICK_GRID if budget.quick else GRID
 
 
 def error(run: Any, s: int) -> float:
-    """Return the mean of |x_t|^2 over t = FIRST .. MEANS - 1; x_t is reached in round t + s."""
-    found = float(run.curve["distance2"][FIRST + s : MEANS + s].mean())
-    return found if isfinite(found) and not run.diverged else inf
+    """Return the mean of |x_t|^2 over t = BURN_IN .. UPDATES - 1; x_t is reached in round t + s."""
+    # distance2: |x - x*|^2
+    result = float(run.curve["distance2"][BURN_IN + s : UPDATES + s].mean())
+    return result if isfinite(result) and not run.diverged else inf
 
 
 def limit(gam: float, noise: float, s: int) -> float:
@@ -117,21 +120,21 @@ def limit(gam: float, noise: float, s: int) -> float:
 
     theorem = THEOREMS["asgd-nonconvex"]
     delay_terms = dict.fromkeys(("taumax", "tauC", "tauavg"), s)
-    known = {"T": MEANS, "gam": gam, "L": 1.0, "sigma2": noise, "Delta": 0.0, **delay_terms}
+    symbols = {"T": UPDATES, "gam": gam, "L": 1.0, "sigma2": noise, "Delta": 0.0, **delay_terms}
     # holds() returns the violated conditions: empty if the bound applies
-    return inf if theorem.holds(**known) else theorem.at(**known)
+    return inf if theorem.holds(**symbols) else theorem.at(**symbols)
 
 
 @cache
 def exact(gam: float, noise: float, s: int) -> float:
-    """Return the mean of E|x_t|^2 over t = FIRST .. MEANS - 1."""
+    """Return the mean of E|x_t|^2 over t = BURN_IN .. UPDATES - 1."""
     from theory.dynamics.delayed import second_moments
     from theory.testbed import Quadratic
 
-    read = np.maximum(np.arange(MEANS) - s, 0)
-    oracle = Quadratic(1, 1, 1.0, noise, 0.0, 0.0, np.ones(1))
-    squares = second_moments(read, np.full(MEANS, gam), oracle).squares.sum(axis=1)
-    return float(squares[FIRST:MEANS].mean())
+    read_at = np.maximum(np.arange(UPDATES) - s, 0)
+    objective = Quadratic(1, 1, 1.0, noise, 0.0, 0.0, np.ones(1))
+    squares = second_moments(read_at, np.full(UPDATES, gam), objective).squares.sum(axis=1)
+    return float(squares[BURN_IN:UPDATES].mean())
 
 
 claims.register("critical_staleness")(CriticalStaleness())

@@ -7,8 +7,8 @@ Problem     heta: noiseless quadratics with a different curvature on each worker
 Measured    that mean relative to the bound: diff+topk meets it and plain topk stalls above it.
             Error feedback, also plotted, stalls at a lower level that depends on gam
 Broken if   sender and receiver do not keep the reference vector
-Notation    gam step size | sigma2 gradient variance | Delta = f(x0) - f* |
-            G0 initial squared error of the gradient estimates | Ltil mean-square smoothness
+Notation    gam: step size | sigma2: gradient variance | Delta = f(x0) - f* |
+            G0: initial squared error of the gradient estimates | Ltil: mean-square smoothness
 """
 
 from __future__ import annotations
@@ -29,24 +29,24 @@ from mpiddl.variant import Variant
 
 __all__ = ["Difference"]
 
-WORKERS, CLOCKS, GAM, SHARE = 4, 300, 0.1, 0.2
-LINE = "bsp / allreduce / {} / whole / sgd:{}"
+WORKERS, ROUNDS, STEP_SIZE, DENSITY = 4, 300, 0.1, 0.2
+VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
 SPECTRUM = tuple(float(a) for a in np.geomspace(0.1, 1.0, 10))
-REMEMBERED = f"ef+topk:{SHARE}"
+ERROR_FEEDBACK = f"ef+topk:{DENSITY}"
 
 
-def learnt(seed: int) -> Quadratics:
+def _problem(seed: int) -> Quadratics:
     """Return the problem; it has no noise, so the seed does not matter."""
-    found: Quadratics = heta(WORKERS, seed, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
-    return found
+    result: Quadratics = heta(WORKERS, seed, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
+    return result
 
 
 @dataclass(frozen=True)
 class Difference:
     """The claim; `referring` compresses differences, `forgetting` the gradients themselves."""
 
-    referring: str = f"diff+topk:{SHARE}"
-    forgetting: str = f"topk:{SHARE}"
+    referring: str = f"diff+topk:{DENSITY}"
+    forgetting: str = f"topk:{DENSITY}"
 
     subject: ClassVar[Subject] = Subject("top-k of differences converges exactly", "ef21")
 
@@ -56,45 +56,53 @@ class Difference:
             budget.job(
                 ("difference", channel),
                 Run(
-                    Variant.parse(LINE.format(channel, GAM)),
-                    learnt(budget.seed),
-                    CLOCKS,
+                    Variant.parse(VARIANT.format(channel, STEP_SIZE)),
+                    _problem(budget.seed),
+                    ROUNDS,
                     every=1,
                 ),
             )
-            for channel in dict.fromkeys((self.referring, self.forgetting, REMEMBERED))
+            for channel in dict.fromkeys((self.referring, self.forgetting, ERROR_FEEDBACK))
         ]
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check that EF21 meets the bound and plain top-k violates it."""
         from theory.catalogue import THEOREMS
 
-        problem = learnt(budget.seed)
+        problem = _problem(budget.seed)
         x, constants = problem.start(), problem.constants
-        first = [float(np.sum(problem.full_gradient(x, i) ** 2)) for i in range(WORKERS)]
-        known = {"gam": GAM, "L": constants.L or 0.0, "Ltil": constants.L or 0.0, "delta": SHARE}
-        known["G0"] = (1 - SHARE) * sum(first) / WORKERS  # after the first message, from h = 0
-        known["Delta"] = problem.loss(x) - (constants.f_star or 0.0)
+        initial_norms2 = [float(np.sum(problem.full_gradient(x, i) ** 2)) for i in range(WORKERS)]
+        symbols = {
+            "gam": STEP_SIZE,
+            "L": constants.L or 0.0,
+            "Ltil": constants.L or 0.0,
+            "delta": DENSITY,
+        }
+        # After the first message, starting from zero reference vectors.
+        symbols["G0"] = (1 - DENSITY) * sum(initial_norms2) / WORKERS
+        symbols["Delta"] = problem.loss(x) - (constants.f_star or 0.0)
         theorem = THEOREMS[self.subject.theorem]
-        limit = theorem.at(T=CLOCKS, **known)
+        limit = theorem.at(T=ROUNDS, **symbols)
+        # found: the outcomes of all jobs, by key
         runs = {
             channel: found["difference", channel].curve["grad_norm2"]
-            for channel in (self.referring, self.forgetting, REMEMBERED)
+            for channel in (self.referring, self.forgetting, ERROR_FEEDBACK)
         }
-        kept, broken = (
+        main, control = (
             bound(self.subject, [runs[channel][:-1].mean()], [limit], "", exact=True)
             for channel in (self.referring, self.forgetting)
         )
         reason = (
-            f"|grad f|^2 / bound; plain topk {broken.measured:.2g}; final values "
+            f"|grad f|^2 / bound; plain topk {control.measured:.2g}; final values "
             f"{runs[self.referring][-1]:.0e} and {runs[self.forgetting][-1]:.0e}; n = {WORKERS}"
         )
-        clocks = np.arange(CLOCKS + 1)
-        lines = [line(channel, clocks, np.maximum(run, 1e-16)) for channel, run in runs.items()]
-        means = [theorem.at(T=T, **known) for T in clocks[5::5]]
-        lines.append(line("bound on running mean", clocks[5::5], means, "bound"))
+        rounds = np.arange(ROUNDS + 1)
+        lines = [line(channel, rounds, np.maximum(run, 1e-16)) for channel, run in runs.items()]
+        means = [theorem.at(T=T, **symbols) for T in rounds[5::5]]
+        lines.append(line("bound on running mean", rounds[5::5], means, "bound"))
         # told_apart: the second verdict is a negative control and must fail
-        return replace(told_apart(kept, broken), reason=reason).drawn(
+        # drawn: with plots attached
+        return replace(told_apart(main, control), reason=reason).drawn(
             Series("Bias of top-k", "round", "|grad f|^2", tuple(lines), log_y=True)
         )
 

@@ -15,7 +15,7 @@ Sources     Beznosikov, Horvath, Richtarik & Safaryan, "On biased compression fo
 Measured    the mean of |grad f(x_t)|^2 relative to the bound, with and without error feedback,
             under the same noise
 Broken if   the residual is lost: both runs then violate the bound
-Notation    gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f*
+Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity | Delta = f(x0) - f*
 """
 
 from __future__ import annotations
@@ -35,18 +35,18 @@ from mpiddl.variant import Variant
 
 __all__ = ["ErrorFeedback"]
 
-CLOCKS, SIGMA2 = 200, 0.1
+ROUNDS, SIGMA2 = 200, 0.1
 THEOREM = "ef-sgd-nonconvex"
-LINE = "bsp / allreduce / {} / whole / sgd:{}>sgd:1"
+VARIANT = "bsp / allreduce / {} / whole / sgd:{}>sgd:1"
 
 
-def apart(seed: int) -> Quadratics:
+def _topk_counterexample(seed: int) -> Quadratics:
     """Return the three-worker problem on which plain top-1 diverges."""
-    found: Quadratics = bez(3, seed, sigma2=SIGMA2)
-    return found
+    result: Quadratics = bez(3, seed, sigma2=SIGMA2)
+    return result
 
 
-def opposed(seed: int) -> Quadratics:
+def _sign_counterexample(seed: int) -> Quadratics:
     """Return the two-worker problem on which gradient signs cancel."""
     a = np.array([(1.5, -0.5), (-0.5, 1.5)])
     matrices = 2 * a[:, :, np.newaxis] * a[:, np.newaxis, :]
@@ -63,7 +63,7 @@ class ErrorFeedback:
 
     remembering: str = "ef+topk:0.3"
     forgetting: str = "topk:0.3"
-    problem: Callable[[int], Quadratics] = apart
+    problem: Callable[[int], Quadratics] = _topk_counterexample
     gam: float = 0.006
     delta: float = 1 / 3
     subject: Subject = Subject("top-k meets its bound only with error feedback", THEOREM)
@@ -75,13 +75,14 @@ class ErrorFeedback:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return two runs per seed."""
+        # watched: record iterates and gradients in `traces`
         return [
             budget.job(
                 ("error_feedback", channel, seed),
                 Run(
-                    Variant.parse(LINE.format(channel, self.gam)),
+                    Variant.parse(VARIANT.format(channel, self.gam)),
                     self.problem(seed),
-                    CLOCKS,
+                    ROUNDS,
                     every=1,
                 ),
                 watched=True,
@@ -92,27 +93,30 @@ class ErrorFeedback:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check that the bound holds with error feedback and is violated without."""
-        runs, others = (
+        # found: the outcomes of all jobs, by key
+        runs, without_feedback = (
             [found["error_feedback", channel, seed] for seed in budget.all_seeds]
             for channel in self.channels
         )
         limits, workers = [self.limit(run) for run in runs], runs[0].job.run.problem.workers
-        kept, broken = (
-            bound(self.subject, [run.curve["grad_norm2"][:-1].mean() for run in some], limits, "")
-            for some in (runs, others)
+        main, control = (
+            bound(self.subject, [run.curve["grad_norm2"][:-1].mean() for run in group], limits, "")
+            for group in (runs, without_feedback)
         )
+        # told: the number of seeds and where they ran, as text
         reason = (
-            f"|grad f|^2 / bound; {broken.measured:.2g} without error feedback; n = {workers}, "
+            f"|grad f|^2 / bound; {control.measured:.2g} without error feedback; n = {workers}, "
             f"{budget.told(workers)}"
         )
-        clocks = runs[0].curve["clock"]
+        rounds = runs[0].curve["clock"]
         lines = (
-            measured("with error feedback", clocks, [run.curve["grad_norm2"] for run in runs]),
-            measured("without", clocks, [run.curve["grad_norm2"] for run in others]),
-            line("bound on the mean", clocks, sum(limits) / len(limits), "bound"),
+            measured("with error feedback", rounds, [run.curve["grad_norm2"] for run in runs]),
+            measured("without", rounds, [run.curve["grad_norm2"] for run in without_feedback]),
+            line("bound on the mean", rounds, sum(limits) / len(limits), "bound"),
         )
         # told_apart: the second verdict is a negative control and must fail
-        return replace(told_apart(kept, broken), reason=reason).drawn(
+        # drawn: with plots attached
+        return replace(told_apart(main, control), reason=reason).drawn(
             Series(
                 f"{self.forgetting} with and without error feedback",
                 "round",
@@ -130,7 +134,7 @@ class ErrorFeedback:
         curvatures = np.linalg.eigvalsh(problem.matrices.mean(axis=0))  # of f; smaller than of f_i
         return THEOREMS[THEOREM].at(
             n=problem.workers,
-            T=CLOCKS,
+            T=ROUNDS,
             gam=self.gam,
             L=float(curvatures[-1]),
             sigma2=SIGMA2,
@@ -143,7 +147,7 @@ class ErrorFeedback:
 SIGNS = ErrorFeedback(
     "ef+sign",
     "sign",
-    opposed,
+    _sign_counterexample,
     0.02,
     1 / 2,
     Subject("sign meets its bound only with error feedback", THEOREM),

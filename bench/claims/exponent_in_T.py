@@ -11,7 +11,7 @@ Regime      noise-dominated. gam L is 0.1 at the smallest T (0.05 with error fee
             decayed. Error feedback therefore needs a larger T: before that the variance is still
             building up, which flattens the slope
 Broken if   the step size does not scale as prescribed: a constant one gives slope 0
-Notation    gam step size | sigma2 gradient variance | zeta2 heterogeneity | R2 = |x0 - x*|^2
+Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity | R2 = |x0 - x*|^2
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from mpiddl.variant import Variant
 
 __all__ = ["Decreasing", "Tuned"]
 
-LINE = "bsp / allreduce / {} / whole / sgd:{}"
-TIMES = 1, 2, 4, 8  # multiples of the smallest T
-T_DECREASING, D = (16, 32, 64, 128, 256), 1000
-HALF = 0.5  # top-k density of the error-feedback runs
+VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
+MULTIPLES = 1, 2, 4, 8  # multiples of the smallest T
+T_DECREASING, DIM = (16, 32, 64, 128, 256), 1000
+DENSITY = 0.5  # top-k density of the error-feedback runs
 
 
 @dataclass(frozen=True)
@@ -53,7 +53,7 @@ class Tuned:
     @property
     def lengths(self) -> list[int]:
         """The run lengths T."""
-        return [times * self.shortest for times in TIMES]
+        return [times * self.shortest for times in MULTIPLES]
 
     @property
     def sigma2(self) -> float:
@@ -67,11 +67,12 @@ class Tuned:
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per T and seed."""
         n = self.workers
+        # iso: the quadratic |x|^2 / 2
         return [
             budget.job(
                 ("tuned", self.words, self.power, T, seed),
                 Run(
-                    Variant.parse(LINE.format(self.words, self.step(T))),
+                    Variant.parse(VARIANT.format(self.words, self.step(T))),
                     iso(n, seed, d=100, sigma2=self.sigma2),
                     T,
                     every=1,
@@ -87,9 +88,10 @@ class Tuned:
 
         theorem, n = THEOREMS[self.subject.theorem], self.workers
         assert theorem.tuned is not None
-        known = {"n": n, "L": 1.0, "R2": 1.0, "sigma2": self.sigma2}
-        known |= {"zeta2": 0.0, "delta": HALF}
-        limits = [theorem.at(T=T, gam=self.step(T), **known) for T in self.lengths]
+        symbols = {"n": n, "L": 1.0, "R2": 1.0, "sigma2": self.sigma2}
+        symbols |= {"zeta2": 0.0, "delta": DENSITY}
+        limits = [theorem.at(T=T, gam=self.step(T), **symbols) for T in self.lengths]
+        # found: the outcomes of all jobs, by key
         gaps = [
             [
                 found["tuned", self.words, self.power, T, seed].curve["loss"][:-1].mean()
@@ -97,6 +99,7 @@ class Tuned:
             ]
             for seed in budget.all_seeds
         ]
+        # told: the number of seeds and where they ran, as text
         reason = (
             f"slope over T = {self.lengths[0]} .. {self.lengths[-1]}, n = {n}, {budget.told(n)}"
         )
@@ -105,6 +108,7 @@ class Tuned:
             measured("measured", self.lengths, gaps),
             line(theorem.name, self.lengths, limits, "bound"),
         )
+        # drawn: with plots attached
         return verdict.drawn(
             Series("Mean suboptimality", "rounds T", "f(x) - f*", lines, log_x=True, log_y=True)
         )
@@ -123,11 +127,11 @@ class Decreasing:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per seed."""
-        variant = Variant.parse(LINE.format("identity", self.rate))
+        variant = Variant.parse(VARIANT.format("identity", self.rate))
         return [
             budget.job(
                 ("decreasing", self.rate, seed),
-                Run(variant, iso(self.workers, seed, d=D), T_DECREASING[-1], every=4),
+                Run(variant, iso(self.workers, seed, d=DIM), T_DECREASING[-1], every=4),
             )
             for seed in budget.all_seeds
         ]
@@ -153,13 +157,14 @@ class Decreasing:
 
     def errors(self, curve: Any) -> list[float]:
         """Return |x_T - x*|^2 at every T."""
+        # distance2: |x - x*|^2
         return [curve["distance2"][curve["clock"] == T][0] for T in T_DECREASING]
 
 
-REMEMBERED = Subject("top-k with error feedback keeps the T^(-1/2) rate", "ef-sgd-convex")
+WITH_FEEDBACK = Subject("top-k with error feedback keeps the T^(-1/2) rate", "ef-sgd-convex")
 
 claims.register("exponent_in_T")(Tuned())
 claims.register("exponent_in_T_remembered")(
-    Tuned(words=f"ef+topk:{HALF}", first=0.05, shortest=256, subject=REMEMBERED)
+    Tuned(words=f"ef+topk:{DENSITY}", first=0.05, shortest=256, subject=WITH_FEEDBACK)
 )
 claims.register("exponent_in_T_decreasing")(Decreasing())

@@ -10,8 +10,9 @@ Measured    final consensus distance relative to the bound, with and without ref
             The bound is loose, so the contraction per round must also be within `TOLERANCE` of
             that of uncompressed gossip: the references converge faster than the models
 Broken if   the reference vectors are lost, gamma is wrong, or there are fewer levels than claimed
-Notation    omega relative variance of an unbiased compressor | C0 initial consensus distance |
-            B0 initial error of the public estimates
+Notation    X: the workers' models, one per row | J X: their mean | delta = 1 / (1 + omega) |
+            omega: relative variance of an unbiased compressor | C0: initial consensus distance |
+            B0: initial error of the public estimates
 """
 
 from __future__ import annotations
@@ -34,13 +35,14 @@ from mpiddl.variant import Variant
 
 __all__ = ["FewWords"]
 
-WORKERS, GRAPH, SHARE, LEVELS, ENTRIES, CLOCKS = 4, "ring", 0.28, 16, 100, 60
+WORKERS, GRAPH, GAMMA, LEVELS, ENTRIES, ROUNDS = 4, "ring", 0.28, 16, 100, 60
 TOLERANCE = 0.01  # relative, of the contraction per round
-LINE = f"bsp / gossip:{GRAPH},gamma={SHARE} / {{}} / whole / sgd:1"
+LINE = f"bsp / gossip:{GRAPH},gamma={GAMMA} / {{}} / whole / sgd:1"
 
 
-def learnt(seed: int) -> Scattered:
+def _problem(seed: int) -> Scattered:
     """Return a pure averaging problem, whose first step scatters the workers."""
+    # iso: the quadratic |x|^2 / 2
     return Scattered(iso(WORKERS, seed, d=ENTRIES))
 
 
@@ -60,7 +62,7 @@ class FewWords:
         return [
             budget.job(
                 ("few_words", channel, seed),
-                Run(Variant.parse(LINE.format(channel)), learnt(seed), CLOCKS, every=1),
+                Run(Variant.parse(LINE.format(channel)), _problem(seed), ROUNDS, every=1),
             )
             for channel in dict.fromkeys((self.referring, self.forgetting))
             for seed in budget.all_seeds
@@ -71,6 +73,8 @@ class FewWords:
         from theory.mixing import lam
 
         names = self.referring, self.forgetting
+        # found: the outcomes of all jobs, by key
+        # consensus2: the workers' mean squared distance from their average
         distances = [
             [
                 np.sqrt(found["few_words", channel, seed].curve["consensus2"])
@@ -79,26 +83,29 @@ class FewWords:
             for channel in names
         ]
         limits = np.array([limit(seed) for seed in budget.all_seeds])
-        kept, broken = (
+        main, control = (
             bound(self.subject, [run[-1] for run in runs], limits[:, -1], "") for runs in distances
         )
-        half, exact = CLOCKS // 2, lam(f"{GRAPH},gamma={SHARE}", WORKERS)
+        half, exact = ROUNDS // 2, lam(f"{GRAPH},gamma={GAMMA}", WORKERS)
         rates = [(run[-1] / run[-1 - half]) ** (1 / half) for run in distances[0]]
+        # alike: tests that the ratio of two means is within a tolerance of 1
         verdict = alike(self.subject, rates, [exact] * len(rates), "", TOLERANCE)
         # told_apart: the second verdict is a negative control and must fail
-        if (bounded := told_apart(kept, broken)).outcome is not Outcome.HOLDS:
+        if (bounded := told_apart(main, control)).outcome is not Outcome.HOLDS:
             verdict = worst([verdict, bounded])
+        # told: the number of seeds and where they ran, as text
         reason = (
             f"contraction per round {np.mean(rates):.4f} / {exact:.4f} without compression, "
-            f"tolerance {TOLERANCE:.0%}; consensus distance / bound {kept.measured:.2g}, and "
-            f"{broken.measured:.2g} when compressing models; n = {WORKERS}, {budget.told(WORKERS)}"
+            f"tolerance {TOLERANCE:.0%}; consensus distance / bound {main.measured:.2g}, and "
+            f"{control.measured:.2g} when compressing models; n = {WORKERS}, {budget.told(WORKERS)}"
         )
-        clocks = np.arange(1, CLOCKS + 1)
+        rounds = np.arange(1, ROUNDS + 1)
         lines = [
-            measured(name, clocks, [run[1:] for run in runs])
+            measured(name, rounds, [run[1:] for run in runs])
             for name, runs in zip(names, distances, strict=True)
         ]
-        lines.append(line("bound", clocks, limits.mean(axis=0), "bound"))
+        lines.append(line("bound", rounds, limits.mean(axis=0), "bound"))
+        # drawn: with plots attached
         return replace(verdict, reason=reason).drawn(
             Series("Compressed gossip", "round", "|X - J X|", tuple(lines), log_y=True)
         )
@@ -110,13 +117,13 @@ def limit(seed: int) -> Array:
     from theory.dynamics.compressor_constants import qualities
     from theory.dynamics.graph_constants import compressed_gossip_constants
 
-    problem = learnt(seed)
+    problem = _problem(seed)
     offsets = np.stack([problem.batch(worker, 0) for worker in range(WORKERS)])
-    known = compressed_gossip_constants(f"{GRAPH},gamma={SHARE}", WORKERS)
-    known["delta"] = 1 / (1 + qualities("qsgd", LEVELS, ENTRIES)["omega"])
-    known["C0"] = float(np.sqrt(((offsets - offsets.mean(axis=0)) ** 2).sum() / WORKERS))
-    known["B0"] = float(np.sqrt((offsets**2).sum() / WORKERS))
-    return np.array([THEOREMS["choco"].at(T=T, **known) for T in range(1, CLOCKS + 1)])
+    symbols = compressed_gossip_constants(f"{GRAPH},gamma={GAMMA}", WORKERS)
+    symbols["delta"] = 1 / (1 + qualities("qsgd", LEVELS, ENTRIES)["omega"])
+    symbols["C0"] = float(np.sqrt(((offsets - offsets.mean(axis=0)) ** 2).sum() / WORKERS))
+    symbols["B0"] = float(np.sqrt((offsets**2).sum() / WORKERS))
+    return np.array([THEOREMS["choco"].at(T=T, **symbols) for T in range(1, ROUNDS + 1)])
 
 
 claims.register("few_words")(FewWords())

@@ -25,10 +25,10 @@ from mpiddl.variant import Variant
 
 __all__ = ["FreeDensity"]
 
-LEAST = 2  # minimum number of workers
-ENTRIES, WIDTH, HIDES = 4000, 8, 0.2
+MIN_WORKERS = 2
+ENTRIES, ITEMSIZE, HIDES = 4000, 8, 0.2
 DENSITIES = (0.01, 0.03, 0.1, 0.15, 0.25, 0.4, 1.0)
-CLOCKS, FIRST = 8, 3  # total rounds, first steady-state round
+ROUNDS, BURN_IN = 8, 3  # total rounds, first steady-state round
 TOLERANCE = 1e-9  # relative, for rounding errors accumulated in times
 
 
@@ -44,16 +44,17 @@ class FreeDensity:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per density; simulated."""
-        n = budget.workers(LEAST)
+        n = budget.workers(MIN_WORKERS)
+        # iso: the quadratic |x|^2 / 2
         return [
             Job(
                 ("free_density", density),
                 Run(
                     Variant.parse(f"ssp:1 / allreduce / ef+topk:{density} / whole / sgd:0.1"),
                     iso(n, budget.seed, d=ENTRIES),
-                    CLOCKS,
+                    ROUNDS,
                     every=1,
-                    compute=gradient(budget),
+                    compute=_gradient_seconds(budget),
                 ),
                 network=budget.network,
             )
@@ -64,18 +65,20 @@ class FreeDensity:
         """Count the densities at which communication is hidden or exposed as predicted."""
         from theory.tradeoffs import density
 
-        n, compute = budget.workers(LEAST), gradient(budget)
+        n, compute = budget.workers(MIN_WORKERS), _gradient_seconds(budget)
         al, be = budget.network.alpha, budget.network.beta  # seconds per message and per byte
-        free = float(density(self.believed * compute, n=n, b=ENTRIES, w=WIDTH, al=al, be=be))
-        times = [seconds(found["free_density", one].curve["seconds"]) for one in DENSITIES]
+        cutoff = float(density(self.believed * compute, n=n, b=ENTRIES, w=ITEMSIZE, al=al, be=be))
+        # found: the outcomes of all jobs, by key
+        times = [_round_seconds(found["free_density", one].curve["seconds"]) for one in DENSITIES]
         right = [
-            (time <= compute * (1 + TOLERANCE)) == (one <= free)
+            (time <= compute * (1 + TOLERANCE)) == (one <= cutoff)
             for one, time in zip(DENSITIES, times, strict=True)
         ]
         reason = (
-            f"densities (of {len(right)}) hidden or exposed as predicted; threshold {free:.3g}; "
+            f"densities (of {len(right)}) hidden or exposed as predicted; threshold {cutoff:.3g}; "
             f"tolerance {TOLERANCE:g}; n = {n}, simulated"
         )
+        # drawn: with plots attached
         return equal(self.subject, len(right), [sum(right)], reason).drawn(
             Series(
                 "Time per round",
@@ -83,23 +86,23 @@ class FreeDensity:
                 "round time / gradient time",
                 (
                     line("simulated", DENSITIES, [time / compute for time in times]),
-                    line("threshold", [free, free], [1, max(times) / compute], "theory"),
+                    line("threshold", [cutoff, cutoff], [1, max(times) / compute], "theory"),
                 ),
                 log_x=True,
             )
         )
 
 
-def gradient(budget: Budget) -> float:
+def _gradient_seconds(budget: Budget) -> float:
     """Return the seconds per gradient."""
-    others, network = budget.workers(LEAST) - 1, budget.network
-    sent = HIDES * ENTRIES * WIDTH * others
+    others, network = budget.workers(MIN_WORKERS) - 1, budget.network
+    sent = HIDES * ENTRIES * ITEMSIZE * others
     return others.bit_length() * network.alpha + sent * network.beta
 
 
-def seconds(times: Array) -> float:
+def _round_seconds(times: Array) -> float:
     """Return the mean seconds per round in the steady state."""
-    return float(times[CLOCKS - 1] - times[FIRST]) / (CLOCKS - 1 - FIRST)
+    return float(times[ROUNDS - 1] - times[BURN_IN]) / (ROUNDS - 1 - BURN_IN)
 
 
 claims.register("free_density")(FreeDensity())

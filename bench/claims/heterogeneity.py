@@ -6,9 +6,9 @@ Theorem     without noise, D-PSGD (adapt then combine) converges to the fixed po
 Problem     heta: quadratics with a different curvature and minimum on each worker, plus a gradient
             shift of adjustable size zeta2
 Measured    sqrt((1/n) sum |x_i - x*|^2) after the last round, for every zeta2: for D-PSGD it equals
-            that of the fixed point, for the others it is below `THERE`
+            that of the fixed point, for the others it is below `CONVERGED`
 Broken if   D-PSGD is claimed to reach x*, or the others to stall
-Notation    gam step size | sigma2 gradient variance | zeta2 heterogeneity
+Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from mpiddl.variant import Variant
 
 __all__ = ["Heterogeneity"]
 
-WORKERS, CLOCKS, GAM = 6, 140, 0.4
+WORKERS, ROUNDS, STEP_SIZE = 6, 140, 0.4
 GRAPH, SPECTRUM = "ring", tuple(float(a) for a in np.geomspace(0.25, 1.0, 6))
 ZETA2 = (0.0, 1.0, 4.0)
-SHOWN = 1.0  # the zeta2 whose curves are plotted
-THERE, TOLERANCE = 1e-10, 1e-8
+PLOTTED = 1.0  # the zeta2 whose curves are plotted
+CONVERGED, TOLERANCE = 1e-10, 1e-8
 
 
 @dataclass(frozen=True)
@@ -56,9 +56,9 @@ class Heterogeneity:
             Job(
                 ("heterogeneity", architecture, zeta2),
                 Run(
-                    Variant.parse(f"bsp / {architecture} / identity / whole / sgd:{GAM}"),
-                    learnt(budget.seed, zeta2),
-                    CLOCKS,
+                    Variant.parse(f"bsp / {architecture} / identity / whole / sgd:{STEP_SIZE}"),
+                    _problem(budget.seed, zeta2),
+                    ROUNDS,
                     every=4,
                 ),
             )
@@ -71,48 +71,52 @@ class Heterogeneity:
         names, errors = (self.stalls, *self.converge), {}
         for name in names:
             for zeta2 in ZETA2:
+                # found: the outcomes of all jobs, by key
                 curve = found["heterogeneity", name, zeta2].curve
+                # distance2: |x - x*|^2
+                # consensus2: the workers' mean squared distance from their average
                 errors[name, zeta2] = np.sqrt(curve["consensus2"] + curve["distance2"])
         stalled = [float(errors[self.stalls, zeta2][-1]) for zeta2 in ZETA2]
-        exact = [distance(learnt(budget.seed, zeta2)) for zeta2 in ZETA2]
+        exact = [_fixed_point_error(_problem(budget.seed, zeta2)) for zeta2 in ZETA2]
         remaining = np.max([errors[name, zeta2][-1] for name in self.converge for zeta2 in ZETA2])
         reason = (
             f"error of {self.stalls} / error of the fixed point, tolerance {TOLERANCE:g}, zeta2 = "
             f"{', '.join(f'{zeta2:g}' for zeta2 in ZETA2)}; error of {' and '.join(self.converge)} "
-            f"{remaining:.0e}, limit {THERE:g}; n = {WORKERS}, simulated"
+            f"{remaining:.0e}, limit {CONVERGED:g}; n = {WORKERS}, simulated"
         )
         ratios = [seen / value for seen, value in zip(stalled, exact, strict=True)]
         verdict = equal(self.subject, 1.0, ratios, reason, TOLERANCE)
-        if not remaining < THERE:  # also catches NaN
+        if not remaining < CONVERGED:  # also catches NaN
             verdict = replace(verdict, outcome=Decision.FAILS)
-        clocks = found["heterogeneity", self.stalls, SHOWN].curve["clock"]
-        lines = [line(name, clocks, np.maximum(errors[name, SHOWN], 1e-16)) for name in names]
-        lines.append(line("fixed point of D-PSGD", clocks, exact[ZETA2.index(SHOWN)], "theory"))
+        rounds = found["heterogeneity", self.stalls, PLOTTED].curve["clock"]
+        lines = [line(name, rounds, np.maximum(errors[name, PLOTTED], 1e-16)) for name in names]
+        lines.append(line("fixed point of D-PSGD", rounds, exact[ZETA2.index(PLOTTED)], "theory"))
         ended = line(self.stalls, ZETA2, stalled), line("fixed point", ZETA2, exact, "theory")
         label = "|x_i - x*|"
+        # drawn: with plots attached
         return verdict.drawn(
-            Series(f"Heterogeneity, zeta2 = {SHOWN:g}", "round", label, tuple(lines), log_y=True),
+            Series(f"Heterogeneity, zeta2 = {PLOTTED:g}", "round", label, tuple(lines), log_y=True),
             Series("Bias of D-PSGD", "zeta2", label, ended),
         )
 
 
-def learnt(seed: int, zeta2: float) -> Quadratics:
+def _problem(seed: int, zeta2: float) -> Quadratics:
     """Return the problem; it has no noise, so the seed does not matter."""
     options = {"spectrum": SPECTRUM, "sigma2": 0.0, "radius": 0.0}
-    found: Quadratics = heta(WORKERS, seed, zeta2=zeta2, **options)
-    return found
+    result: Quadratics = heta(WORKERS, seed, zeta2=zeta2, **options)
+    return result
 
 
-def distance(problem: Quadratics) -> float:
+def _fixed_point_error(problem: Quadratics) -> float:
     """Return sqrt((1/n) sum |x_i - x*|^2) at the fixed point of D-PSGD."""
     from theory.mixing import matrix
 
     n, d = WORKERS, problem.layout.size
     w, zero = matrix(GRAPH, n), np.zeros(d)
-    pull = -GAM * np.stack([problem.full_gradient(zero, i) for i in range(n)])
-    step = np.eye(d) - GAM * problem.matrices
-    moved = np.einsum("ij,jkl->ikjl", w, step).reshape(n * d, n * d)
-    x: Array = np.linalg.solve(np.eye(n * d) - moved, (w @ pull).ravel()).reshape(n, d)
+    offset = -STEP_SIZE * np.stack([problem.full_gradient(zero, i) for i in range(n)])
+    step = np.eye(d) - STEP_SIZE * problem.matrices
+    iteration_matrix = np.einsum("ij,jkl->ikjl", w, step).reshape(n * d, n * d)
+    x: Array = np.linalg.solve(np.eye(n * d) - iteration_matrix, (w @ offset).ravel()).reshape(n, d)
     return float(np.sqrt(np.sum((x - problem.optimum) ** 2) / n))
 
 

@@ -7,7 +7,7 @@ Problem     digits_mlp, a small image classifier, with 32 samples per gradient
 Measured    training loss of n workers relative to one worker after equally many samples, with 15%
             tolerance for the changing gradient; also the loss with an unscaled step size
 Broken if   the step size is not scaled: n workers then make 1/n of the progress
-Notation    sigma2 gradient variance
+Notation    gam: step size | sigma2: gradient variance
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ from mpiddl.variant import Variant
 __all__ = ["LargeBatch"]
 
 WORKERS, STEPS, SNAPSHOTS = 8, 256, 8
-GAM, WARM_UP, ALLOWED = 0.1, 2, 0.15
-LINE = "bsp / allreduce / identity / whole / sgd:{}"
+STEP_SIZE, WARM_UP, TOLERANCE = 0.1, 2, 0.15
+VARIANT = "bsp / allreduce / identity / whole / sgd:{}"
 BATCH = 32
 
 
@@ -48,12 +48,12 @@ class LargeBatch:
     def kinds(self) -> dict[str, tuple[int, str]]:
         """The number of workers and the step size of each configuration, by label."""
         return {
-            "1 worker": (1, f"{GAM}"),
+            "1 worker": (1, f"{STEP_SIZE}"),
             f"{WORKERS} workers, step times {self.scale:g}": (
                 WORKERS,
-                f"{GAM * self.scale!r}@warmup:{WARM_UP}",
+                f"{STEP_SIZE * self.scale!r}@warmup:{WARM_UP}",
             ),
-            f"{WORKERS} workers, the same step": (WORKERS, f"{GAM}"),
+            f"{WORKERS} workers, the same step": (WORKERS, f"{STEP_SIZE}"),
         }
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
@@ -62,7 +62,7 @@ class LargeBatch:
             budget.job(
                 ("large_batch", n, rate, seed),
                 Run(
-                    Variant.parse(LINE.format(rate)),
+                    Variant.parse(VARIANT.format(rate)),
                     problem("digits_mlp", n, seed, batch=BATCH),
                     STEPS // n,
                     every=STEPS // n // SNAPSHOTS,
@@ -74,19 +74,22 @@ class LargeBatch:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Compare the final loss under the scaled step size with that of one worker."""
+        # found: the outcomes of all jobs, by key
         losses = {
             kind: [found["large_batch", n, rate, seed].curve["loss"] for seed in budget.all_seeds]
             for kind, (n, rate) in self.kinds.items()
         }
-        one, scaled, same = ([curve[-1] for curve in curves] for curves in losses.values())
+        single, scaled, unscaled = ([curve[-1] for curve in curves] for curves in losses.values())
+        # told: the number of seeds and where they ran, as text
         reason = (
-            f"loss after {STEPS * BATCH} samples / loss of one worker, {100 * ALLOWED:.0f} % "
-            f"tolerance; unscaled step {np.mean(same) / np.mean(one):.2g}; n = {WORKERS}, "
+            f"loss after {STEPS * BATCH} samples / loss of one worker, {100 * TOLERANCE:.0f} % "
+            f"tolerance; unscaled step {np.mean(unscaled) / np.mean(single):.2g}; n = {WORKERS}, "
             f"{budget.told(WORKERS)}"
         )
         samples = np.arange(SNAPSHOTS + 1) * (STEPS // SNAPSHOTS) * BATCH
         lines = tuple(measured(kind, samples, curves) for kind, curves in losses.items())
-        return alike(self.subject, scaled, one, reason, ALLOWED).drawn(
+        # drawn: with plots attached
+        return alike(self.subject, scaled, single, reason, TOLERANCE).drawn(
             Series("Batches of n times 32 images", "samples", "loss", lines, log_y=True)
         )
 

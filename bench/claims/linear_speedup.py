@@ -7,7 +7,7 @@ Measured    log-log slope against n of the mean of |x_t - x*|^2 after a burn-in,
 Regime      noise-dominated: the initial error decays by (1 - gam L)^(2 BURN_IN) = 6e-8 during the
             burn-in
 Broken if   the workers share their noise: the slope is then 0
-Notation    gam step size | sigma2 gradient variance | R2 = |x0 - x*|^2
+Notation    gam: step size | sigma2: gradient variance | R2 = |x0 - x*|^2
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from mpiddl.variant import Variant
 
 __all__ = ["LinearSpeedup"]
 
-VARIANT, GAM = "bsp / allreduce / identity / whole / sgd:0.5", 0.5
-CLOCKS, BURN_IN = 24, 12
+VARIANT, STEP_SIZE = "bsp / allreduce / identity / whole / sgd:0.5", 0.5
+ROUNDS, BURN_IN = 24, 12
 LEAST = 8  # n goes at least this far: a slope through fewer points is unreliable
 
 
@@ -50,7 +50,7 @@ class LinearSpeedup:
         variant = Variant.parse(VARIANT)
         return [
             budget.job(
-                ("linear_speedup", n, seed), Run(variant, self.problem(n, seed), CLOCKS, every=1)
+                ("linear_speedup", n, seed), Run(variant, self.problem(n, seed), ROUNDS, every=1)
             )
             for n in self.sizes(budget.ranks)
             for seed in budget.all_seeds
@@ -62,14 +62,19 @@ class LinearSpeedup:
 
         theorem, sizes = THEOREMS[self.subject.theorem], self.sizes(budget.ranks)
         assert theorem.tuned is not None
+        # found: the outcomes of all jobs, by key; distance2: |x - x*|^2
         errors = [
             [found["linear_speedup", n, seed].curve["distance2"][BURN_IN:].mean() for n in sizes]
             for seed in budget.all_seeds
         ]
-        limits = [theorem.at(n=n, T=CLOCKS, gam=GAM, L=1, mu=1, R2=1, sigma2=1) for n in sizes]
+        limits = [
+            theorem.at(n=n, T=ROUNDS, gam=STEP_SIZE, L=1, mu=1, R2=1, sigma2=1) for n in sizes
+        ]
+        # told: the number of seeds and where they ran, as text
         reason = f"slope of the error over n = {sizes[0]} .. {sizes[-1]}, {budget.told(LEAST)}"
         verdict = exponent(self.subject, sizes, errors, float(theorem.tuned.rate_n), reason)
         lines = measured("measured", sizes, errors), line(theorem.name, sizes, limits, "theory")
+        # drawn: with plots attached
         return verdict.drawn(
             Series("Stationary error", "workers n", "|x - x*|^2", lines, log_x=True, log_y=True)
         )

@@ -1,12 +1,14 @@
 """The consensus distance of local SGD stays within its bound.
 
 Theorem     the consensus lemma of local-sgd-nonconvex: the mean over steps of (1/n) sum
-            |x_i - xbar|^2 is at most the mean over k < H of (drift_k + spread_k)^2. Noise
-            accumulates in quadrature, heterogeneity linearly
-Problem     the nonconvex problem nc, with zeta2 = 1
+            |x_i - xbar|^2 is at most the mean over k < H of (drift_k + spread_k)^2. After k local
+            steps, drift_k bounds the distance due to heterogeneity, which accumulates linearly, and
+            spread_k that due to noise, which accumulates in quadrature
+Problem     `NonConvex`, a synthetic function, with zeta2 = 1
 Measured    that mean at the points where gradients are evaluated, relative to the bound
 Broken if   workers average less often than claimed
-Notation    gam step size | sigma2 gradient variance | zeta2 heterogeneity | Delta = f(x0) - f*
+Notation    x_i: worker i's model | xbar: the mean of all n | H: local steps | L: smoothness |
+            gam: step size | sigma2: gradient variance | zeta2: heterogeneity | Delta = f(x0) - f*
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from mpiddl.variant import Variant
 
 __all__ = ["LocalConsensus"]
 
-WORKERS, STEPS, GAM, ZETA2 = 4, 160, 0.05, 1.0
+WORKERS, STEPS, STEP_SIZE, ZETA2 = 4, 160, 0.05, 1.0
 
 
 @dataclass(frozen=True)
@@ -44,7 +46,10 @@ class LocalConsensus:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per seed."""
-        variant = Variant.parse(f"local:{self.period} / allreduce / identity / whole / sgd:{GAM}")
+        variant = Variant.parse(
+            f"local:{self.period} / allreduce / identity / whole / sgd:{STEP_SIZE}"
+        )
+        # watched: record iterates and gradients in `traces`
         return [
             budget.job(
                 ("local_consensus", self.period, seed),
@@ -56,37 +61,44 @@ class LocalConsensus:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Compare the mean squared distance from the average model with its bound."""
+        # found: the outcomes of all jobs, by key
         runs = [found["local_consensus", self.period, seed] for seed in budget.all_seeds]
-        distances = [spread(run) for run in runs]
+        distances = [_consensus_distances(run) for run in runs]
+        # told: the number of seeds and where they ran, as text
         reason = (
             f"|x_i - xbar|^2 / bound, H = {self.claimed}, n = {WORKERS}, {budget.told(WORKERS)}"
         )
-        limits = [lemma(self.claimed)] * len(runs)
-        verdict = bound(self.subject, [one.mean() for one in distances], limits, reason)
-        rounds = [one.reshape(-1, self.period).mean(axis=0) for one in distances]
+        limits = [_consensus_bound(self.claimed)] * len(runs)
+        verdict = bound(self.subject, [by_step.mean() for by_step in distances], limits, reason)
+        by_local_step = [by_step.reshape(-1, self.period).mean(axis=0) for by_step in distances]
         steps = range(1, self.claimed)
-        per_step = [k * lemma(k) - (k - 1) * lemma(k - 1) for k in range(2, self.claimed + 1)]
+        per_step = [
+            k * _consensus_bound(k) - (k - 1) * _consensus_bound(k - 1)
+            for k in range(2, self.claimed + 1)
+        ]
         lines = (
-            measured("measured", range(1, self.period), [one[1:] for one in rounds]),
+            measured("measured", range(1, self.period), [by_step[1:] for by_step in by_local_step]),
             line("lemma", steps, per_step, "bound"),
         )
+        # drawn: with plots attached
         return verdict.drawn(
             Series("Worker drift", "steps since the last average", "|x_i - xbar|^2", lines)
         )
 
 
-def lemma(period: int) -> float:
+def _consensus_bound(period: int) -> float:
     """Return the bound on the mean consensus distance for `period` local steps; 0 for period 0."""
     from theory.catalogue import THEOREMS
 
     if not period:
         return 0.0
     problem = NonConvex(WORKERS, 0, zeta2=ZETA2)
+    # perturbation_at: evaluates the theorem's consensus lemma
     return THEOREMS[LocalConsensus.subject.theorem].perturbation_at(
         n=WORKERS,
         T=STEPS * period,  # any whole number of rounds
         H=period,
-        gam=GAM,
+        gam=STEP_SIZE,
         L=problem.constants.L or 0.0,
         sigma2=problem.constants.sigma2 or 0.0,
         zeta2=ZETA2,
@@ -94,8 +106,8 @@ def lemma(period: int) -> float:
     )
 
 
-def spread(run: Outcome) -> Array:
-    """Return (1/n) sum |y_i - ybar|^2 at every step, (T,)."""
+def _consensus_distances(run: Outcome) -> Array:
+    """Return (1/n) sum |y_i - ybar|^2, (T,); worker i evaluates its gradient at y_i."""
     models = np.stack([trace.y for trace in run.traces])
     distances: Array = ((models - models.mean(axis=0)) ** 2).sum(axis=2).mean(axis=0)
     return distances

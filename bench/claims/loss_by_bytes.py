@@ -4,7 +4,7 @@ Theorem     none is evaluated: an upper bound cannot rank two methods. With erro
             makes about the same progress, and the same bytes allow more rounds
 Problem     logistic regression on breast_cancer. All runs use the step size of the benchmark's grid
             that is best without compression
-Measured    f - f* of each compressor relative to uncompressed SGD, after the bytes of `PLAIN`
+Measured    f - f* of each compressor relative to uncompressed SGD, after the bytes of `BUDGET`
             uncompressed rounds: at most 1
 Regime      each entry is sent many times. With one entry of 31 per message, 32 rounds are too few
             for this step size; random-k with a small k needs a smaller step size
@@ -31,8 +31,8 @@ from mpiddl.variant import Variant
 
 __all__ = ["LossByBytes"]
 
-WORKERS, BATCH, STEP = 4, 128, 1.0
-PLAIN, CLOCKS = 8, 32  # byte budget in uncompressed rounds; maximum number of rounds
+WORKERS, BATCH, STEP_SIZE = 4, 128, 1.0
+BUDGET, ROUNDS = 8, 32  # byte budget in uncompressed rounds; maximum number of rounds
 UNCOMPRESSED = "identity"
 FEW = ("ef+sign", "ef+qsgd:4", "ef+topk:0.1")  # used in quick mode and in the plot
 MORE = (
@@ -42,7 +42,7 @@ MORE = (
 
 
 @cache
-def learnt(seed: int) -> Problem:
+def _problem(seed: int) -> Problem:
     """Return the problem, cached so that all runs share it."""
     return problem("breast_cancer", WORKERS, seed, batch=BATCH)
 
@@ -68,9 +68,9 @@ class LossByBytes:
             budget.job(
                 ("loss_by_bytes", channel, seed),
                 Run(
-                    Variant.parse(f"bsp / allreduce / {channel} / whole / sgd:{STEP:g}"),
-                    learnt(seed),
-                    CLOCKS,
+                    Variant.parse(f"bsp / allreduce / {channel} / whole / sgd:{STEP_SIZE:g}"),
+                    _problem(seed),
+                    ROUNDS,
                     every=1,
                 ),
             )
@@ -80,25 +80,30 @@ class LossByBytes:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check that no compressor has a higher loss than the baseline."""
-        plain, *others = (
+        # found: the outcomes of all jobs, by key
+        uncompressed, *compressed = (
             [found["loss_by_bytes", channel, seed] for seed in budget.all_seeds]
             for channel in self.channels(budget)
         )
-        most = plain[0].curve["bytes"][PLAIN]
-        baseline = [gap_at(one, most) for one in plain]
+        max_bytes = uncompressed[0].curve["bytes"][BUDGET]
+        baseline = [gap_at(one, max_bytes) for one in uncompressed]
         verdicts = [
-            bound(self.subject, [gap_at(one, most) for one in runs], baseline, "")
-            for runs in others
+            bound(self.subject, [gap_at(one, max_bytes) for one in runs], baseline, "")
+            for runs in compressed
         ]
+        # told: the number of seeds and where they ran, as text
         reason = (
-            f"f - f* relative to uncompressed SGD, worst of {len(others)} compressors; "
+            f"f - f* relative to uncompressed SGD, worst of {len(compressed)} compressors; "
             f"best {min(one.measured for one in verdicts):.2g}; n = {WORKERS}, "
             f"{budget.told(WORKERS)}"
         )
         lines = (
             measured(name, runs[0].curve["bytes"][1:], [gaps(one)[1:] for one in runs])
-            for name, runs in zip(("uncompressed", *self.few), (plain, *others), strict=False)
+            for name, runs in zip(
+                ("uncompressed", *self.few), (uncompressed, *compressed), strict=False
+            )
         )
+        # drawn: with plots attached
         return replace(worst(verdicts), reason=reason).drawn(
             Series("Loss by bytes", "bytes", "f - f*", tuple(lines), log_x=True, log_y=True)
         )
@@ -106,8 +111,8 @@ class LossByBytes:
 
 def gaps(run: Outcome) -> Array:
     """Return f - f* at every round."""
-    found: Array = run.curve["loss"] - (run.job.run.problem.constants.f_star or 0.0)
-    return found
+    result: Array = run.curve["loss"] - (run.job.run.problem.constants.f_star or 0.0)
+    return result
 
 
 def gap_at(run: Outcome, most: float) -> float:

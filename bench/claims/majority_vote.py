@@ -8,9 +8,9 @@ Measured    log-log slope against n = 7, 15, 31 of the cost
             |grad f(x_0)|_1 - (f(x_0) - f(x_T)) / (gam T). For Gaussian noise the cost scales as E
             |median of n samples|, which is proportional to n^(-1/2) within 3% for n >= 7
 Broken if   the workers share their noise: the vote is then no better than one worker's sign
-Notation    gam step size | sigma2 gradient variance | Delta = f(x0) - f* |
-            L1 sum of coordinate-wise smoothness constants |
-            s1 sum of coordinate-wise noise deviations
+Notation    gam: step size | sigma2: gradient variance | Delta = f(x0) - f* |
+            L1: sum of coordinate-wise smoothness constants |
+            s1: sum of coordinate-wise noise deviations
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ from mpiddl.variant import Variant
 
 __all__ = ["MajorityVote"]
 
-SIZES, CLOCKS, GAM = (7, 15, 31), 16, 1e-3
-VARIANT = f"bsp / ps:servers=1,down=diff+sign / signs / whole / signs:{GAM}"
-D, TIP = 2000, 0.01  # dimension, and width of the cone's smoothed tip
-SLOPES = np.geomspace(0.003, 3, D)  # the noise has standard deviation 1
-CONE = partial(PseudoHuber, spectrum=SLOPES / TIP, c=TIP, sigma2=D, radius=D**0.5)
+WORKERS, ROUNDS, STEP_SIZE = (7, 15, 31), 16, 1e-3
+VARIANT = f"bsp / ps:servers=1,down=diff+sign / signs / whole / signs:{STEP_SIZE}"
+DIM, TIP = 2000, 0.01  # dimension, and width of the cone's smoothed tip
+SLOPES = np.geomspace(0.003, 3, DIM)  # the noise has standard deviation 1
+CONE = partial(PseudoHuber, spectrum=SLOPES / TIP, c=TIP, sigma2=DIM, radius=DIM**0.5)
 
 
 @dataclass(frozen=True)
@@ -53,9 +53,9 @@ class MajorityVote:
         variant = Variant.parse(VARIANT)
         return [
             budget.job(
-                ("majority_vote", n, seed), Run(variant, self.problem(n, seed), CLOCKS, CLOCKS)
+                ("majority_vote", n, seed), Run(variant, self.problem(n, seed), ROUNDS, ROUNDS)
             )
-            for n in SIZES
+            for n in WORKERS
             for seed in budget.all_seeds
         ]
 
@@ -63,16 +63,21 @@ class MajorityVote:
         """Compare the slope in n with that of the bound's noise floor."""
         from theory.catalogue import THEOREMS
 
-        bound = THEOREMS[self.subject.theorem]
+        theorem = THEOREMS[self.subject.theorem]
+        # found: the outcomes of all jobs, by key
         losses = [
-            [found["majority_vote", n, seed].curve["loss"] for n in SIZES]
+            [found["majority_vote", n, seed].curve["loss"] for n in WORKERS]
             for seed in budget.all_seeds
         ]
-        costs = [[SLOPES.sum() - (f[0] - f[-1]) / (GAM * CLOCKS) for f in row] for row in losses]
-        floors = [bound.at(n=n, T=1, gam=1, Delta=0, L1=0, s1=D) for n in SIZES]
-        reason = f"slope of the cost of sign errors, n = 7 .. 31, {budget.told(SIZES[0] + 1)}"
-        lines = measured("measured", SIZES, costs), line(bound.name, SIZES, floors, "bound")
-        return exponent(self.subject, SIZES, costs, -0.5, reason).drawn(
+        costs = [
+            [SLOPES.sum() - (f[0] - f[-1]) / (STEP_SIZE * ROUNDS) for f in row] for row in losses
+        ]
+        floors = [theorem.at(n=n, T=1, gam=1, Delta=0, L1=0, s1=DIM) for n in WORKERS]
+        # told: the number of seeds and where they ran, as text
+        reason = f"slope of the cost of sign errors, n = 7 .. 31, {budget.told(WORKERS[0] + 1)}"
+        lines = measured("measured", WORKERS, costs), line(theorem.name, WORKERS, floors, "bound")
+        # drawn: with plots attached
+        return exponent(self.subject, WORKERS, costs, -0.5, reason).drawn(
             Series("Sign errors", "workers n", "cost of sign errors", lines, log_x=True, log_y=True)
         )
 

@@ -9,7 +9,7 @@ Measured    the final ratio |x_{t+1} - x*| / |x_t - x*|, which equals that radiu
             until |x - x*| falls to `TARGET` times its initial value, which must be fewer with
             momentum than without, each at its best (gam, out) on a grid
 Broken if   the run or the prediction omits the momentum
-Notation    gam step size | sigma2 gradient variance
+Notation    gam, out: inner and outer step size | A: Hessian | sigma2: gradient variance
 Source      Wang, Tantia, Ballas & Rabbat, "SlowMo", ICLR 2020.  arXiv:1910.00643
 """
 
@@ -33,9 +33,12 @@ from mpiddl.variant import Variant
 
 __all__ = ["OuterMomentum"]
 
-WORKERS, PERIOD, CLOCKS = 4, 4, 320
+WORKERS, PERIOD, ROUNDS = 4, 4, 320
 SPECTRUM = np.geomspace(0.003, 1.0, 10)
-GAMS, OUTS = np.linspace(0.02, 1.98, 99), np.linspace(0.1, 4.0, 40)  # inner, outer step sizes
+INNER_STEP_SIZES, OUTER_STEP_SIZES = (
+    np.linspace(0.02, 1.98, 99),
+    np.linspace(0.1, 4.0, 40),
+)  # inner, outer step sizes
 TARGET, END = 1e-6, 1e-4  # relative distances; the rate is measured from END to TARGET
 TOLERANCE = 1e-3
 
@@ -55,40 +58,44 @@ class OuterMomentum:
         """Return one noiseless run with momentum and one without."""
         jobs = []
         for beta in dict.fromkeys((self.beta, 0.0)):
-            gam, out = best(beta)
+            gam, out = _best_step_sizes(beta)
             optimizers = f"sgd:{gam!r}>momentum:{out!r},beta={beta}"
             variant = Variant.parse(f"local:{PERIOD} / allreduce / identity / whole / {optimizers}")
             problem = het(WORKERS, budget.seed, spectrum=SPECTRUM, sigma2=0.0)
-            jobs.append(Job(("outer_momentum", beta), Run(variant, problem, CLOCKS, every=1)))
+            jobs.append(Job(("outer_momentum", beta), Run(variant, problem, ROUNDS, every=1)))
         return jobs
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check the contraction rate near the target, and that momentum reaches it first."""
+        # found: the outcomes of all jobs, by key; distance2: |x - x*|^2
         errors = {
             beta: np.sqrt(found["outer_momentum", beta].curve["distance2"])
             for beta in (self.beta, 0.0)
         }
-        with_it, without = (reached(errors[beta], TARGET) for beta in (self.beta, 0.0))
-        predicted = float(radius(self.claimed, *best(self.beta)))
-        end = slice(reached(errors[self.beta], END), with_it + 1)
+        with_momentum, without = (
+            _first_round_below(errors[beta], TARGET) for beta in (self.beta, 0.0)
+        )
+        predicted = float(radius(self.claimed, *_best_step_sizes(self.beta)))
+        end = slice(_first_round_below(errors[self.beta], END), with_momentum + 1)
         tail = errors[self.beta][end]
         reason = (
             f"contraction per round, tolerance {TOLERANCE:g}; "
-            f"{with_it} rounds to {TARGET:g} of the initial distance, "
+            f"{with_momentum} rounds to {TARGET:g} of the initial distance, "
             f"{without} without momentum; H = {PERIOD}, n = {WORKERS}, simulated"
         )
         rates = [float(rate) for rate in tail[1:] / tail[:-1]]
         verdict = equal(self.subject, predicted, rates, reason, TOLERANCE)
-        if not with_it < without:
+        if not with_momentum < without:
             verdict = replace(verdict, outcome=Decision.FAILS)
-        clocks = np.arange(with_it + 1)
-        law = tail[-1] * predicted ** (clocks - with_it)
+        rounds = np.arange(with_momentum + 1)
+        predicted_curve = tail[-1] * predicted ** (rounds - with_momentum)
         lines = (
-            line(f"beta = {self.beta:g}", clocks, errors[self.beta][: with_it + 1]),
+            line(f"beta = {self.beta:g}", rounds, errors[self.beta][: with_momentum + 1]),
             line("without", np.arange(without + 1), errors[0.0][: without + 1]),
-            line("radius", clocks, law, "theory"),
+            line("radius", rounds, predicted_curve, "theory"),
             line("target", np.arange(without + 1), TARGET * errors[0.0][0], "theory"),
         )
+        # drawn: with plots attached
         return verdict.drawn(Series("Outer momentum", "round", "|x - x*|", lines, log_y=True))
 
 
@@ -97,21 +104,21 @@ def radius(beta: float, gam: float | Array, out: float | Array) -> Array:
     q = 1 - (1 - np.asarray(gam)[..., None] * SPECTRUM) ** PERIOD
     trace = 1 + beta - np.asarray(out)[..., None] * q  # of matrices with determinant beta
     root = np.sqrt(trace**2 - 4 * beta + 0j)
-    found: Array = np.maximum(abs(trace + root), abs(trace - root)).max(axis=-1) / 2
-    return found
+    result: Array = np.maximum(abs(trace + root), abs(trace - root)).max(axis=-1) / 2
+    return result
 
 
-def best(beta: float) -> tuple[float, float]:
+def _best_step_sizes(beta: float) -> tuple[float, float]:
     """Return the inner and outer step sizes that minimize the spectral radius."""
-    radii = radius(beta, GAMS[:, None], OUTS)
+    radii = radius(beta, INNER_STEP_SIZES[:, None], OUTER_STEP_SIZES)
     gam, out = np.unravel_index(np.argmin(radii), radii.shape)
-    return float(GAMS[gam]), float(OUTS[out])
+    return float(INNER_STEP_SIZES[gam]), float(OUTER_STEP_SIZES[out])
 
 
-def reached(away: Array, share: float) -> int:
-    """Return the first round with `away <= share * away[0]`, or the last round if there is none."""
-    hits = np.flatnonzero(away <= share * away[0])
-    return int(hits[0]) if len(hits) else len(away) - 1
+def _first_round_below(distances: Array, fraction: float) -> int:
+    """Return the first round within `fraction` of the initial distance, or else the last round."""
+    hits = np.flatnonzero(distances <= fraction * distances[0])
+    return int(hits[0]) if len(hits) else len(distances) - 1
 
 
 claims.register("outer_momentum")(OuterMomentum())

@@ -1,5 +1,6 @@
 """No schedule beats the lower bound on step time, and `planned` is no slower than `whole`.
 
+Schedules   `whole` sends the gradient as one message; `planned` chooses buckets by predicted time
 Theorem     theory.least_step: for any l, sending the layers up to l cannot overlap with computing
             the layers from l on
 Problem     the synthetic model of `bench.timelines`, on two workers under every schedule. The
@@ -29,8 +30,9 @@ from mpiddl.schedule import schedules
 
 __all__ = ["Overlap"]
 
+# Transfer time / total latency, and gradient time / message time.
 LENGTHS, WORK = {"short": 0.1, "long": 3.0}, (0.3, 1.0, 3.0)
-SLOWER, SLACK, CLOCKS = 16, 1.05, 4
+SLOWER, SLACK, ROUNDS = 16, 1.05, 4
 ROUNDING = 1e-9  # relative, for rounding errors accumulated in times
 
 
@@ -48,11 +50,11 @@ class Overlap:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per setting and schedule; simulated."""
-        network = slow(budget)
+        network = _slow_network(budget)
         return [
             Job(
                 ("overlap", length, work, name),
-                replace(run, clocks=CLOCKS, every=CLOCKS),  # clocks: communication rounds
+                replace(run, clocks=ROUNDS, every=ROUNDS),  # clocks: communication rounds
                 network=network,
             )
             for length, latencies in LENGTHS.items()
@@ -62,52 +64,57 @@ class Overlap:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Compare every run with the lower bound, and the planned runs with `whole`."""
-        vs_bound, vs_whole, pictures = [], [], []
+        vs_bound, vs_whole, plots = [], [], []
         for length in LENGTHS:
+            # found: the outcomes of all jobs, by key
             steps = [
-                {name: step(found["overlap", length, work, name]) for name in schedules}
+                {name: _step_seconds(found["overlap", length, work, name]) for name in schedules}
                 for work in WORK
             ]
-            least = [self.believed * shortest(budget, length, work) for work in WORK]
-            for some, limit in zip(steps, least, strict=True):
+            lower_bounds = [self.believed * _lower_bound(budget, length, work) for work in WORK]
+            for by_schedule, limit in zip(steps, lower_bounds, strict=True):
                 vs_bound += [
-                    self.bound(limit * (1 - ROUNDING), seconds) for seconds in some.values()
+                    self.bound(limit * (1 - ROUNDING), seconds) for seconds in by_schedule.values()
                 ]
-                planned, whole = [some[self.planned]], [some["whole"]]
+                planned, whole = [by_schedule[self.planned]], [by_schedule["whole"]]
                 vs_whole.append(at_most(self.subject, planned, whole, SLACK, exact=True))
             ratios = {
-                name: [some[name] / t for some, t in zip(steps, least, strict=True)]
+                name: [
+                    by_schedule[name] / t
+                    for by_schedule, t in zip(steps, lower_bounds, strict=True)
+                ]
                 for name in schedules
             }
-            pictures.append(picture(length, ratios))
+            plots.append(_plot(length, ratios))
         nearest, slowest = worst(vs_bound), worst(vs_whole)
         reason = (
             f"lower bound / step time, best of {len(vs_bound)} runs; {self.planned} / whole, "
             f"at most {SLACK}: {slowest.measured:.2f}; simulated"
         )
-        return replace(worst([nearest, slowest]), reason=reason).drawn(*pictures)
+        # drawn: with plots attached
+        return replace(worst([nearest, slowest]), reason=reason).drawn(*plots)
 
     def bound(self, seconds: float, limit: float) -> Verdict:
         """Check that `seconds` is at most `limit`."""
         return bound(self.subject, [seconds], [limit], "", exact=True)
 
 
-def slow(budget: Budget) -> Network:
+def _slow_network(budget: Budget) -> Network:
     """Return the benchmark's network with `SLOWER` times the cost per byte."""
     network = budget.network
     return Network(network.alpha, SLOWER * network.beta, SLOWER * network.gamma)
 
 
-def step(run: Outcome) -> float:
+def _step_seconds(run: Outcome) -> float:
     """Return the seconds per step of `run`."""
     return float(run.curve["seconds"][-1]) / run.job.run.clocks
 
 
-def shortest(budget: Budget, length: str, work: float) -> float:
+def _lower_bound(budget: Budget, length: str, work: float) -> float:
     """Return the lower bound on the seconds per step."""
     from theory.least_step import least_step
 
-    network = slow(budget)
+    network = _slow_network(budget)
     alpha, beta = exchange(network)
     run = runs(network, LENGTHS[length], work)["whole"]
     forward, backward = run.passes(0, 0)
@@ -116,9 +123,9 @@ def shortest(budget: Budget, length: str, work: float) -> float:
     return least_step(forward, backward, sent, alpha)
 
 
-def picture(length: str, over: Mapping[str, Sequence[float]]) -> Series:
+def _plot(length: str, ratios: Mapping[str, Sequence[float]]) -> Series:
     """Return a plot of each schedule's step time relative to the lower bound."""
-    lines = [line(name, WORK, steps) for name, steps in over.items()]
+    lines = [line(name, WORK, steps) for name, steps in ratios.items()]
     lines.append(line("theory.least_step", WORK, 1.0, "bound"))
     return Series(
         f"Step time, {length} vectors",

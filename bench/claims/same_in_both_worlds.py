@@ -36,8 +36,10 @@ class SameInBothWorlds:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Count the bitwise identical runs."""
+        # found: the outcomes of all jobs, by key
         compared = [outcome for outcome in found.values() if outcome.same is not None]
         wrong = [outcome for outcome in compared if not outcome.same]
+        # Runs that differ only in their floating-point results, on ranks that round differently.
         rounded = [outcome for outcome in found.values() if outcome.rounded]
         if rounded and not wrong:
             far = sum(bool(outcome.differs) for outcome in rounded)

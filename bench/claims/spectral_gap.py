@@ -7,6 +7,7 @@ Theorem     gossip-consensus: |X_T - J X_0| <= lam^T |X_0 - J X_0|, attained by 
 Measured    workers start along the slowest mode of W and only average. Every round (or cycle) must
             contract their distance by lam, up to rounding; the complete graph has lam = 0
 Broken if   a graph or its weights differ from the claimed ones
+Notation    X: the workers' models, one per row | W: mixing matrix | J: the matrix that averages all
 """
 
 from __future__ import annotations
@@ -51,8 +52,8 @@ GRAPHS = (
     "star,weights=fastest",
     "ring,gamma=0.5",
 )
-LEAST = 4  # minimum number of workers: a ring of three is complete
-CLOCKS = 8
+MIN_WORKERS = 4  # minimum number of workers: a ring of three is complete
+ROUNDS = 8
 TOLERANCE = 1e-9
 
 
@@ -67,8 +68,8 @@ def turn(text: str, n: int) -> list[Array]:
 
 def whole_turn(text: str, n: int) -> Array:
     """Return the product of the mixing matrices of one cycle, (n, n)."""
-    found: Array = reduce(np.matmul, reversed(turn(text, n)))
-    return found
+    result: Array = reduce(np.matmul, reversed(turn(text, n)))
+    return result
 
 
 def gap_of(text: str, n: int) -> float:
@@ -85,6 +86,7 @@ class Slowest(Scattered):
     """Pure averaging along `mode` (n,): worker i starts at x0 - mode_i."""
 
     def __init__(self, workers: int, seed: int, mode: Array) -> None:
+        # iso: the quadratic |x|^2 / 2
         super().__init__(iso(workers, seed, d=1))
         self.mode = mode
 
@@ -103,19 +105,19 @@ class SpectralGap:
 
     def modes(self, n: int) -> dict[str, Array]:
         """Return the unit-norm slowest mode of W for each graph that `n` workers can form."""
-        known = [graph for graph in self.graphs if turn(graph, n)]
-        return {graph: np.linalg.svd(whole_turn(graph, n) - 1 / n)[2][0] for graph in known}
+        feasible = [graph for graph in self.graphs if turn(graph, n)]
+        return {graph: np.linalg.svd(whole_turn(graph, n) - 1 / n)[2][0] for graph in feasible}
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run of pure averaging per graph."""
-        n = budget.workers(LEAST)
+        n = budget.workers(MIN_WORKERS)
         return [
             budget.job(
                 ("spectral_gap", graph),
                 Run(
                     Variant.parse(f"bsp / gossip:{graph} / identity / whole / sgd:1"),
                     Slowest(n, budget.seed, mode),
-                    CLOCKS,
+                    ROUNDS,
                     every=1,
                 ),
             )
@@ -127,20 +129,23 @@ class SpectralGap:
         from theory.catalogue import THEOREMS
 
         theorem = THEOREMS[self.subject.theorem]
-        n, lines, right = budget.workers(LEAST), [], 0
+        n, lines, matches = budget.workers(MIN_WORKERS), [], 0
         for graph, mode in self.modes(n).items():
-            predicted, m = gap_of(self.graphs[graph], n), len(turn(graph, n))
+            predicted, cycle_length = gap_of(self.graphs[graph], n), len(turn(graph, n))
+            # found: the outcomes of all jobs, by key
+            # consensus2: the workers' mean squared distance from their average
             distance = np.sqrt(n * found["spectral_gap", graph].curve["consensus2"])
             distance[0] = np.linalg.norm(mode - mode.mean())  # snapshot 0 precedes the scattering
-            clock, distance = range(0, CLOCKS + 1, m), distance[::m]
+            rounds, distance = range(0, ROUNDS + 1, cycle_length), distance[::cycle_length]
             factor = theorem.at(lam=predicted, T=1, C0=1.0)
-            right += bool((abs(distance[1:] - factor * distance[:-1]) < TOLERANCE).all())
-            law = distance[0] * predicted ** np.arange(len(clock))
+            matches += bool((abs(distance[1:] - factor * distance[:-1]) < TOLERANCE).all())
+            expected = distance[0] * predicted ** np.arange(len(rounds))
             if predicted > TOLERANCE:
-                lines += [line(graph, clock, distance), line("lam^t", clock, law, "theory")]
+                lines += [line(graph, rounds, distance), line("lam^t", rounds, expected, "theory")]
         count = len(self.modes(n))
         reason = f"graphs (of {count}) where every step matches lam within {TOLERANCE:g}; n = {n}"
-        return equal(self.subject, count, [right], reason).drawn(
+        # drawn: with plots attached
+        return equal(self.subject, count, [matches], reason).drawn(
             Series("Consensus distance", "round", "|X - J X|", tuple(lines), log_y=True)
         )
 

@@ -14,8 +14,8 @@ Regime      gam = 0.3 and delays of at most a few rounds; the asynchronous serve
             noise. Delays, and hence the constant, depend slightly on n, so the slope's whole
             confidence interval must be within `TOLERANCE` of -1
 Broken if   the workers share their noise (the slope is then 0), or do not mix their models
-Notation    gam step size | sigma2 gradient variance | Delta = f(x0) - f* | taumax largest delay |
-            tauavg mean delay | tauC most other gradients in flight
+Notation    gam: step size | sigma2: gradient variance | Delta = f(x0) - f* |
+            taumax: largest delay | tauavg: mean delay | tauC: most other gradients in flight
 """
 
 from __future__ import annotations
@@ -43,6 +43,7 @@ from theory.dynamics.events import Delays
 
 __all__ = ["SpeedupOfCells"]
 
+# A cell is one synchronization mode on one architecture.
 CELLS = (
     "bsp / allreduce",
     "bsp / ps:servers=1",
@@ -57,12 +58,12 @@ CELLS = (
     "asp / ps:servers=1",
     "asp / pairwise:complete",
 )
-GAM, STEPS, EVERY, D = 0.3, 8, 2, 1000
+STEP_SIZE, STEPS, SNAPSHOT_STEPS, DIM = 0.3, 8, 2, 1000
 SIZES, FEW = (8, 32, 256), (8, 32)  # numbers of workers, by default and in quick mode
 SEEDS = 3  # maximum with 256 workers: d is large, so each run has low variance
 TOLERANCE = 0.25
 SPREAD = 0.5
-PACE = "lognormal:1e-3,sigma=0.2"
+COMPUTE_TIMES = "lognormal:1e-3,sigma=0.2"
 NETWORK = NETWORKS["10gbe"].network
 LONG = 100  # rounds needed to reach the stationary state
 
@@ -71,13 +72,13 @@ LONG = 100  # rounds needed to reach the stationary state
 class SpeedupOfCells:
     """The claim; `problem` builds the problem from a number of workers and a seed."""
 
-    problem: Callable[[int, int], Problem] = partial(iso, d=D, radius=0.0)
+    problem: Callable[[int, int], Problem] = partial(iso, d=DIM, radius=0.0)
 
     subject: ClassVar[Subject] = Subject("all twelve cells have linear speedup", "bsp-sc-const")
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per cell, size and seed; simulated."""
-        seeds, sizes = repeated(budget)
+        seeds, sizes = _seeds_and_sizes(budget)
         return [
             Job(("speedup_of_cells", cell, n, seed), self.run(cell, n, seed), network=NETWORK)
             for cell in CELLS
@@ -87,16 +88,17 @@ class SpeedupOfCells:
 
     def run(self, cell: str, n: int, seed: int) -> Run:
         """Return one run of `STEPS` gradients per worker."""
-        variant = Variant.parse(f"{cell} / identity / whole / sgd:{GAM}")
-        clocks = STEPS // variant.sync.period
-        every = max(1, EVERY // variant.sync.period)
-        return Run(variant, self.problem(n, seed), clocks, every, parse(PACE, seed))
+        variant = Variant.parse(f"{cell} / identity / whole / sgd:{STEP_SIZE}")
+        rounds = STEPS // variant.sync.period
+        every = max(1, SNAPSHOT_STEPS // variant.sync.period)
+        return Run(variant, self.problem(n, seed), rounds, every, parse(COMPUTE_TIMES, seed))
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check the slope of every cell, and return the worst verdict."""
         from theory.catalogue import THEOREMS
 
-        seeds, sizes = repeated(budget)
+        seeds, sizes = _seeds_and_sizes(budget)
+        # found: the outcomes of all jobs, by key
         runs = {
             cell: [[found["speedup_of_cells", cell, n, seed] for n in sizes] for seed in seeds]
             for cell in CELLS
@@ -104,13 +106,15 @@ class SpeedupOfCells:
         errors = {cell: [[error(one) for one in row] for row in runs[cell]] for cell in CELLS}
         tuned = THEOREMS[self.subject.theorem].tuned
         assert tuned is not None
-        each = {
-            cell: near(exponent(self.subject, sizes, errors[cell], float(tuned.rate_n), ""))
+        slopes = {
+            cell: _within_tolerance(
+                exponent(self.subject, sizes, errors[cell], float(tuned.rate_n), "")
+            )
             for cell in CELLS
         }
-        verdict = worst([*each.values()])
-        cell = next(cell for cell in CELLS if each[cell] is verdict)
-        kept = sum(one.outcome is Outcome.HOLDS for one in each.values())
+        verdict = worst([*slopes.values()])
+        cell = next(cell for cell in CELLS if slopes[cell] is verdict)
+        held = sum(one.outcome is Outcome.HOLDS for one in slopes.values())
         spreads = {
             cell: worst([self._spread(column) for column in zip(*runs[cell], strict=True)])
             for cell in CELLS
@@ -120,29 +124,31 @@ class SpeedupOfCells:
             verdict = worst([verdict, widest])
         reason = (
             f"slope over n = {sizes[0]} .. {sizes[-1]} in the worst cell, {cell}; "
-            f"{kept} of {len(CELLS)} cells are within {TOLERANCE:g}; squared consensus distance "
+            f"{held} of {len(CELLS)} cells are within {TOLERANCE:g}; squared consensus distance "
             f"/ that of isolated workers {widest.measured:.2f}, limit {SPREAD:g}, in "
             f"{next(one for one in CELLS if spreads[one] is widest)}; {len(seeds)} seeds, simulated"
         )
         verdict = replace(verdict, reason=reason)
-        if not all(small(one) for row in runs["asp / ps:servers=1"] for one in row):
+        if not all(_step_size_admissible(one) for row in runs["asp / ps:servers=1"] for one in row):
             verdict = undecided(self.subject, "delays are too long for this step size", -1.0)
-        return verdict.drawn(*pictures(sizes, errors))
+        # drawn: with plots attached
+        return verdict.drawn(*_plots(sizes, errors))
 
     def _spread(self, runs: Sequence[JobOutcome]) -> Verdict:
         """Compare the final consensus distance of one cell and size with no communication."""
         n = runs[0].job.run.problem.workers
-        isolated = (1 - 1 / n) * GAM / (2 - GAM) * (1 - (1 - GAM) ** (2 * STEPS))
+        isolated = (1 - 1 / n) * STEP_SIZE / (2 - STEP_SIZE) * (1 - (1 - STEP_SIZE) ** (2 * STEPS))
+        # consensus2: the workers' mean squared distance from their average
         final = [run.curve["consensus2"][-1] for run in runs]
         return at_most(self.subject, final, [isolated] * len(runs), SPREAD)
 
 
-def repeated(budget: Budget) -> tuple[Sequence[int], Sequence[int]]:
+def _seeds_and_sizes(budget: Budget) -> tuple[Sequence[int], Sequence[int]]:
     """Return the seeds and the numbers of workers."""
     return (budget.all_seeds, FEW) if budget.quick else (budget.all_seeds[:SEEDS], SIZES)
 
 
-def near(slope: Verdict) -> Verdict:
+def _within_tolerance(slope: Verdict) -> Verdict:
     """Return `slope`, judged by whether its interval is within `TOLERANCE` of the prediction."""
     low, high = slope.predicted - TOLERANCE, slope.predicted + TOLERANCE
     outcome = Outcome.UNDECIDED
@@ -156,19 +162,20 @@ def near(slope: Verdict) -> Verdict:
 def error(run: JobOutcome) -> float:
     """Return the mean of |x - x*|^2 over the second half of the steps."""
     late = run.curve["step"] >= STEPS / 2
+    # distance2: |x - x*|^2
     return float(run.curve["distance2"][late].mean())
 
 
-def small(run: JobOutcome) -> bool:
+def _step_size_admissible(run: JobOutcome) -> bool:
     """Return whether the step size satisfies asgd-nonconvex for the logged delays."""
     from theory.catalogue import THEOREMS
 
     assert run.services is not None  # services: the event log
-    n, late = run.job.run.problem.workers, Delays.of(run.services[:, FIELDS.index("delay")])
-    delay_terms = {"taumax": late.longest, "tauC": late.under_way, "tauavg": late.mean}
-    known = {"T": STEPS * n, "gam": GAM / n, "L": 1.0, "sigma2": 1.0, "Delta": 0.0}
+    n, delays = run.job.run.problem.workers, Delays.of(run.services[:, FIELDS.index("delay")])
+    delay_terms = {"taumax": delays.longest, "tauC": delays.under_way, "tauavg": delays.mean}
+    symbols = {"T": STEPS * n, "gam": STEP_SIZE / n, "L": 1.0, "sigma2": 1.0, "Delta": 0.0}
     # holds() returns the violated conditions: empty if the bound applies
-    return not THEOREMS["asgd-nonconvex"].holds(**known, **delay_terms)
+    return not THEOREMS["asgd-nonconvex"].holds(**symbols, **delay_terms)
 
 
 def exact(n: int, delay: int = 0) -> float:
@@ -177,12 +184,12 @@ def exact(n: int, delay: int = 0) -> float:
     from theory.testbed import Quadratic
 
     steps = np.arange(LONG)
-    oracle = Quadratic(1, 1, 1.0, 1.0 / n, 0.0, 0.0, np.ones(1))
-    moments = second_moments(np.maximum(steps - delay, 0), np.full(LONG, GAM), oracle)
+    objective = Quadratic(1, 1, 1.0, 1.0 / n, 0.0, 0.0, np.ones(1))
+    moments = second_moments(np.maximum(steps - delay, 0), np.full(LONG, STEP_SIZE), objective)
     return float(moments.squares[-1].sum())
 
 
-def pictures(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Series, Series]:
+def _plots(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Series, Series]:
     """Return plots of the error and of n times the error."""
     unit = exact(1)
     scaled = {cell: np.array(errors[cell]) * np.array(sizes) / unit for cell in CELLS}

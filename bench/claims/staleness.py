@@ -31,15 +31,15 @@ from theory.dynamics.events import PACES, Durations, Ints
 
 __all__ = ["Staleness", "ZeroStaleness"]
 
-WORKERS, CLOCKS = 3, 60
-SECOND = 5e-4  # seconds per unit of compute time
+WORKERS, ROUNDS = 3, 60
+TIME_UNIT = 5e-4  # seconds per unit of compute time
 PEERS = 4  # a power of two, so that averaging identical models for a snapshot is exact
-SENT = ("seconds", "bytes", "messages")  # columns in which server and all-reduce differ
+IGNORED_COLUMNS = ("seconds", "bytes", "messages")  # columns in which server and all-reduce differ
 
 
 def seconds(durations: Durations, worker: int, step: int) -> float:
     """Return the seconds of one gradient."""
-    return SECOND * durations(worker, step)
+    return TIME_UNIT * durations(worker, step)
 
 
 @dataclass(frozen=True)
@@ -58,10 +58,11 @@ class Staleness:
         text = f"{self.variant} / ps:servers=1 / identity / whole / sgd:0.1"
         jobs = []
         for seed in budget.all_seeds:
+            # iso: the quadratic |x|^2 / 2
             run = Run(
                 Variant.parse(text),
                 iso(WORKERS, seed),
-                CLOCKS,
+                ROUNDS,
                 compute=partial(seconds, PACES["random"](WORKERS, seed)),
             )
             jobs.append(budget.job(("staleness", self.variant, seed), run))
@@ -69,22 +70,25 @@ class Staleness:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check the maximum staleness and the maximum delay."""
+        # found: the outcomes of all jobs, by key
         runs = [found["staleness", self.variant, seed] for seed in budget.all_seeds]
-        missing, delay = column(runs, "staleness"), column(runs, "delay")
-        latest = (2 * self.claimed + 1) * (WORKERS - 1)
+        staleness, delay = column(runs, "staleness"), column(runs, "delay")
+        max_delay = (2 * self.claimed + 1) * (WORKERS - 1)
+        # told: the number of seeds and where they ran, as text
         reason = (
-            f"maximum staleness in {missing.size} pulls; maximum delay {delay.max()}, bound "
-            f"{latest}; n = {WORKERS}, {budget.told(WORKERS + 1)}"
+            f"maximum staleness in {staleness.size} pulls; maximum delay {delay.max()}, bound "
+            f"{max_delay}; n = {WORKERS}, {budget.told(WORKERS + 1)}"
         )
-        verdict = equal(self.subject, self.claimed, [int(missing.max())], reason)
-        if delay.max() > latest:
+        verdict = equal(self.subject, self.claimed, [int(staleness.max())], reason)
+        if delay.max() > max_delay:
             verdict = replace(verdict, outcome=Decision.FAILS)
+        # drawn: with plots attached
         return verdict.drawn(
             Series(
                 "Staleness and delay",
                 "staleness in clocks, or delay in pushes",
                 "relative frequency",
-                (shares("staleness", missing), shares("delay in pushes", delay)),
+                (shares("staleness", staleness), shares("delay in pushes", delay)),
             )
         )
 
@@ -92,10 +96,10 @@ class Staleness:
 def column(runs: Sequence[Outcome], name: str) -> Ints:
     """Return one field of the servers' event logs, concatenated over runs."""
     # services: the event log
-    found: Ints = np.concatenate(
+    result: Ints = np.concatenate(
         [run.services[:, FIELDS.index(name)] for run in runs if run.services is not None]
     )
-    return found
+    return result
 
 
 def shares(label: str, numbers: Ints) -> Line:
@@ -121,7 +125,7 @@ class ZeroStaleness:
                 Run(
                     Variant.parse(f"{text} / identity / whole / sgd:0.1"),
                     iso(PEERS, seed),
-                    CLOCKS,
+                    ROUNDS,
                     every=4,
                 ),
             )
@@ -137,7 +141,7 @@ class ZeroStaleness:
             equals += all(
                 np.array_equal(one[name], other[name], equal_nan=True)
                 for name in COLUMNS
-                if name not in SENT
+                if name not in IGNORED_COLUMNS
             )
         reason = (
             f"curves (of {budget.seeds}) identical to those of {self.other}; n = {PEERS}, "

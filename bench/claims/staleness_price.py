@@ -7,7 +7,7 @@ Problem     f = |x|^2 / 2 with additive noise, started at the minimum; each all-
 Measured    the mean of |x_t|^2 after a burn-in, relative to its exact value, for every s. At the
             largest s it must differ from the delay-free value
 Broken if   updates are applied earlier or later than claimed
-Notation    gam step size
+Notation    gam: step size
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ from mpiddl.variant import Variant
 
 __all__ = ["StalenessPrice"]
 
-WORKERS, D, GAM = 2, 200, 0.1
-CLOCKS, FIRST = 120, 40  # total rounds, burn-in rounds
+WORKERS, DIM, STEP_SIZE = 2, 200, 0.1
+ROUNDS, BURN_IN = 120, 40
 STALENESS = (0, 1, 2, 4, 8)
 
 
@@ -47,13 +47,14 @@ class StalenessPrice:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per staleness and seed."""
+        # iso: the quadratic |x|^2 / 2
         return [
             budget.job(
                 ("staleness_price", s, seed),
                 Run(
-                    Variant.parse(f"ssp:{s} / allreduce / identity / whole / sgd:{GAM}"),
-                    iso(WORKERS, seed, d=D, radius=0.0),
-                    CLOCKS,
+                    Variant.parse(f"ssp:{s} / allreduce / identity / whole / sgd:{STEP_SIZE}"),
+                    iso(WORKERS, seed, d=DIM, radius=0.0),
+                    ROUNDS,
                     every=1,
                 ),
             )
@@ -63,30 +64,36 @@ class StalenessPrice:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Compare the error at every staleness with its exact value."""
-        noise = [
+        # found: the outcomes of all jobs, by key; distance2: |x - x*|^2
+        errors = [
             [
-                float(found["staleness_price", s, seed].curve["distance2"][FIRST:-1].mean())
+                float(found["staleness_price", s, seed].curve["distance2"][BURN_IN:-1].mean())
                 for seed in budget.all_seeds
             ]
             for s in self.run
         ]
-        known = [exact(s)[FIRST:].mean() for s in self.claimed]
-        each = [
-            attained(self.subject, seen, [value] * len(seen), "")
-            for seen, value in zip(noise, known, strict=True)
+        expected = [exact(s)[BURN_IN:].mean() for s in self.claimed]
+        # attained: tests that the ratio of two means is 1
+        verdicts = [
+            attained(self.subject, samples, [value] * len(samples), "")
+            for samples, value in zip(errors, expected, strict=True)
         ]
-        kept, longest = worst(each), self.claimed[-1]
-        fresh = attained(self.subject, noise[-1], [exact(0)[FIRST:].mean()] * len(noise[-1]), "")
+        main, longest = worst(verdicts), self.claimed[-1]
+        control = attained(
+            self.subject, errors[-1], [exact(0)[BURN_IN:].mean()] * len(errors[-1]), ""
+        )
+        # told: the number of seeds and where they ran, as text
         reason = (
-            f"mean |x_t|^2 / exact value, s = {self.claimed[each.index(kept)]}; s = "
-            f"{longest} vs. s = 0: {fresh.measured:.2f}; n = {WORKERS}, {budget.told(WORKERS)}"
+            f"mean |x_t|^2 / exact value, s = {self.claimed[verdicts.index(main)]}; s = "
+            f"{longest} vs. s = 0: {control.measured:.2f}; n = {WORKERS}, {budget.told(WORKERS)}"
         )
         lines = (
-            measured("measured", self.claimed, list(np.transpose(noise))),
-            line("exact", self.claimed, known, "theory"),
+            measured("measured", self.claimed, list(np.transpose(errors))),
+            line("exact", self.claimed, expected, "theory"),
         )
         # told_apart: the second verdict is a negative control and must fail
-        return replace(told_apart(kept, fresh), reason=reason).drawn(
+        # drawn: with plots attached
+        return replace(told_apart(main, control), reason=reason).drawn(
             Series("Cost of staleness", "staleness s in rounds", "|x|^2", lines)
         )
 
@@ -96,11 +103,11 @@ def exact(s: int) -> Array:
     from theory.dynamics.delayed import second_moments
     from theory.testbed import Quadratic
 
-    clocks = np.arange(CLOCKS)
-    oracle = Quadratic(1, D, 1.0, 1.0 / WORKERS, 0.0, 0.0, np.ones(D))
-    steps = np.full(CLOCKS, GAM)
-    moments: Array = second_moments(np.maximum(clocks - s, 0), steps, oracle).squares.sum(axis=1)
-    return moments[np.maximum(clocks - s, 0)]  # the first update is applied after s rounds
+    rounds = np.arange(ROUNDS)
+    objective = Quadratic(1, DIM, 1.0, 1.0 / WORKERS, 0.0, 0.0, np.ones(DIM))
+    steps = np.full(ROUNDS, STEP_SIZE)
+    moments: Array = second_moments(np.maximum(rounds - s, 0), steps, objective).squares.sum(axis=1)
+    return moments[np.maximum(rounds - s, 0)]  # the first update is applied after s rounds
 
 
 claims.register("staleness_price")(StalenessPrice())

@@ -37,24 +37,27 @@ from mpiddl.variant import Variant
 
 __all__ = ["TimeToTarget"]
 
-WORKERS, STEP, TARGET = 8, 0.2, 0.15
-CLOCKS, MOST = 16, 28  # rounds per worker; under ASP, rounds of the fastest worker
+WORKERS, STEP_SIZE, TARGET = 8, 0.2, 0.15
+ROUNDS, ASP_ROUNDS = 16, 28  # rounds per worker; under ASP, rounds of the fastest worker
 SPREAD = 0.5
 ISOLATED = "{} / gossip:ring,gamma=1e-12"  # the same steps, with negligible mixing
 SLOW = "slow:1e-3,factor=4"
-PACES = (SLOW, "lognormal:1e-3,sigma=1", "intermittent:1e-3,chance=0.1,factor=10")
+STRAGGLER_MODELS = (SLOW, "lognormal:1e-3,sigma=1", "intermittent:1e-3,chance=0.1,factor=10")
 
 
 @dataclass(frozen=True)
 class TimeToTarget:
-    """Each variant in `lines`, most asynchronous first, is no slower than the next."""
+    """Each variant in `lines`, most asynchronous first, is no slower than the next.
+
+    `paces` are the straggler models under which this is tested.
+    """
 
     lines: tuple[str, str, str] = (
         "asp / ps:servers=1",
         "ssp:3 / ps:servers=1",
         "bsp / ps:servers=1",
     )
-    paces: tuple[str, ...] = PACES
+    paces: tuple[str, ...] = STRAGGLER_MODELS
     subject: Subject = Subject(
         "with stragglers, ASP is faster than SSP, and SSP than BSP", "1 / (t_max mean_i 1/t_i)"
     )
@@ -69,14 +72,16 @@ class TimeToTarget:
         }
 
     def _spread(self, found: Found, budget: Budget, pace: str, text: str) -> Verdict:
-        own, isolated = (
+        # found: the outcomes of all jobs, by key
+        # consensus2: the workers' mean squared distance from their average
+        mixing, isolated = (
             [
                 found["time_to_target", pace, one, seed].curve["consensus2"][-1]
                 for seed in budget.all_seeds
             ]
             for one in (text, self._baselines[text])
         )
-        return at_most(self.subject, own, isolated, SPREAD)
+        return at_most(self.subject, mixing, isolated, SPREAD)
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one simulated run per straggler model, variant and seed."""
@@ -90,20 +95,20 @@ class TimeToTarget:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Compare the first variant with the last, and check the order of adjacent ones."""
-        verdicts, summaries, pictures = [], [], []
+        verdicts, summaries, plots = [], [], []
         for pace in self.paces:
             runs = [
                 [found["time_to_target", pace, text, seed] for seed in budget.all_seeds]
                 for text in self.lines
             ]
-            times = [[reached(one) for one in some] for some in runs]
+            times = [[_seconds_to_target(one) for one in group] for group in runs]
             first, middle = (bound(self.subject, times[i], times[-1], "") for i in (0, 1))
-            nearby = (bound(self.subject, *pair, "") for pair in pairwise(times))
-            verdicts += [first, *(one for one in nearby if one.outcome is Decision.FAILS)]
+            adjacent = (bound(self.subject, *pair, "") for pair in pairwise(times))
+            verdicts += [first, *(one for one in adjacent if one.outcome is Decision.FAILS)]
             ratio = np.mean([formula(parse(pace, seed)) for seed in budget.all_seeds])
             name = pace.partition(":")[0]
             summaries.append(f"{name} {first.measured:.2f} ({ratio:.2f}; {middle.measured:.2f})")
-            pictures.append(self.picture(name, runs))
+            plots.append(self.picture(name, runs))
         one, other, last = (text.partition(" / ")[0] for text in self.lines)
         reason = (
             f"time to {TARGET:g} of the initial f - f*, {one} / {last} (formula; {other} "
@@ -116,13 +121,14 @@ class TimeToTarget:
                 f"; squared consensus distance / that of isolated workers {widest.measured:.2f}, "
                 f"limit {SPREAD:g}"
             )
-        return replace(worst(verdicts), reason=reason).drawn(*pictures)
+        # drawn: with plots attached
+        return replace(worst(verdicts), reason=reason).drawn(*plots)
 
     def picture(self, name: str, runs: Sequence[Sequence[Outcome]]) -> Series:
         """Return a plot of f - f* against time, up to the end of the second variant's runs."""
         grid = np.linspace(0, max(one.curve["seconds"][-1] for one in runs[1]), 40)
         lines = [
-            measured(text, grid, [at(one, grid) for one in some])
+            measured(text, grid, [_gaps_at(one, grid) for one in some])
             for text, some in zip(self.lines, runs, strict=True)
         ]
         lines.append(line("target", grid, TARGET * gaps(runs[-1][0])[0], "theory"))
@@ -132,39 +138,39 @@ class TimeToTarget:
 
 
 def run(text: str, pace: Pace) -> Run:
-    """Return a run; under ASP it ends when the fastest worker completes `MOST` rounds."""
-    variant = Variant.parse(f"{text} / identity / whole / sgd:{STEP}")
+    """Return a run; under ASP it ends when the fastest worker completes `ASP_ROUNDS` rounds."""
+    variant = Variant.parse(f"{text} / identity / whole / sgd:{STEP_SIZE}")
     task = learnt("breast_cancer", WORKERS, pace.seed)  # learnt: the named problem, cached
     if variant.sync.staleness < inf:
-        return Run(variant, task, CLOCKS, every=1, compute=pace)
-    last_rounds = ends(pace, WORKERS, [1] * MOST)
-    return Run(variant, task, MOST, every=1, compute=pace, ends=last_rounds)
+        return Run(variant, task, ROUNDS, every=1, compute=pace)
+    last_rounds = ends(pace, WORKERS, [1] * ASP_ROUNDS)
+    return Run(variant, task, ASP_ROUNDS, every=1, compute=pace, ends=last_rounds)
 
 
 def formula(pace: Pace) -> float:
     """Return the ratio of ASP time to BSP time for n gradients."""
-    times = np.array([[pace(i, step) for step in range(CLOCKS)] for i in range(WORKERS)])
+    times = np.array([[pace(i, step) for step in range(ROUNDS)] for i in range(WORKERS)])
     return float(1 / (times.max(axis=0).mean() * np.mean(1 / times.mean(axis=1))))
 
 
 def gaps(run: Outcome) -> Array:
     """Return f - f* at every round."""
-    found: Array = run.curve["loss"] - (run.job.run.problem.constants.f_star or 0.0)
-    return found
+    result: Array = run.curve["loss"] - (run.job.run.problem.constants.f_star or 0.0)
+    return result
 
 
-def reached(run: Outcome) -> float:
+def _seconds_to_target(run: Outcome) -> float:
     """Return the simulated seconds to the target, or NaN if it is not reached."""
     gap = gaps(run)
     hits = np.flatnonzero(gap <= TARGET * gap[0])
     return float(run.curve["seconds"][hits[0]]) if len(hits) else nan
 
 
-def at(run: Outcome, seconds: Array) -> Array:
+def _gaps_at(run: Outcome, seconds: Array) -> Array:
     """Return the most recent f - f* at each time in `seconds` (m,)."""
     known = np.searchsorted(run.curve["seconds"], seconds, side="right") - 1
-    found: Array = gaps(run)[known]
-    return found
+    result: Array = gaps(run)[known]
+    return result
 
 
 claims.register("time_to_target")(TimeToTarget())

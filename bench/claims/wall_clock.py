@@ -10,9 +10,9 @@ Measured    simulated time until |x|^2 <= `EPS` at the predicted best value, rel
             measured best: at most `EXACT`, or `BOUNDS` for the choice from bounds, which ignore
             heterogeneous curvature and overestimate the cost of staleness
 Broken if   the prediction assumes that communication is free
-Notation    gam step size | sigma2 gradient variance | zeta2 heterogeneity |
-            gs seconds per gradient | es seconds per exchange |
-            al, be seconds per message and per byte
+Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity |
+            gs: seconds per gradient | es: seconds per exchange |
+            al, be: seconds per message and per byte
 """
 
 from __future__ import annotations
@@ -37,18 +37,18 @@ from mpiddl.variant import Variant
 
 __all__ = ["WallClock"]
 
-N, D, GAM, SIGMA2, BEND = 4, 200, 0.2, 1.0, 1 / 3
-FAR, EPS = 4.0, 0.1  # |x_0|, and the target for |x|^2
+N, DIM, STEP_SIZE, SIGMA2, CURVATURE_SPREAD = 4, 200, 0.2, 1.0, 1 / 3
+RADIUS, EPS = 4.0, 0.1  # |x_0|, and the target for |x|^2
 NETWORK = Network(2e-5, 5e-8)  # slow enough that bandwidth matters for 200 entries
 STEPS = 32
 EXACT, BOUNDS = 1.25, 2.0
-LINES = {
+VARIANTS = {
     "H": "local:{} / allreduce / identity / whole / sgd:{}",
     "1/delta": "bsp / allreduce / ef+randk:{} / whole / sgd:{}>sgd:1",
     "s": "ssp:{} / allreduce / identity / whole / sgd:{}",
 }
 VALUES = {"H": (1, 2, 4, 8, 16), "1/delta": (1, 2, 3, 4, 8), "s": (0, 1, 2, 4, 8)}
-GRADIENT = {"H": 2.5e-5, "1/delta": 3.5e-5, "s": 2e-4}  # seconds
+GRADIENT_SECONDS = {"H": 2.5e-5, "1/delta": 3.5e-5, "s": 2e-4}  # seconds
 
 
 @dataclass(frozen=True)
@@ -71,48 +71,52 @@ class WallClock:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Check the predicted best value of each parameter."""
-        verdicts, summaries, pictures = [], [], []
+        verdicts, summaries, plots = [], [], []
         for name, values in VALUES.items():
+            # found: the outcomes of all jobs, by key
             taken = [measured(found["wall_clock", name, value]) for value in values]
-            expected = [predicted(name, value, self.believed) for value in values]
+            expected = [_predicted_seconds(name, value, self.believed) for value in values]
             best, exact = min(taken), int(np.argmin(expected))
-            by_bounds = chosen(name, self.believed)
+            by_bounds = _choice_from_bounds(name, self.believed)
             for index, slack in ((exact, EXACT), (by_bounds, BOUNDS)):
                 verdicts.append(at_most(self.subject, [taken[index]], [best], slack, exact=True))
             summaries.append(
                 f"{name} = {values[exact]} takes {taken[exact] / best:.2f} times the best time, "
                 f"{values[by_bounds]} (from bounds) {taken[by_bounds] / best:.2f}"
             )
-            pictures.append(picture(name, taken, expected))
+            plots.append(_plot(name, taken, expected))
         reason = (
             f"{'; '.join(summaries)}; limits {EXACT:g}, and {BOUNDS:g} from bounds; "
             f"n = {N}, simulated"
         )
-        return replace(worst(verdicts), reason=reason).drawn(*pictures)
+        # drawn: with plots attached
+        return replace(worst(verdicts), reason=reason).drawn(*plots)
 
 
-def run(letter: str, value: int, seed: int) -> Run:
-    """Return the run with the parameter named `letter` set to `value`."""
-    argument = 1 / value if letter == "1/delta" else value
-    heterogeneous = letter == "H"
-    quadratic = iso(N, seed, d=D, sigma2=SIGMA2, radius=FAR, zeta2=float(heterogeneous))
+def run(parameter: str, value: int, seed: int) -> Run:
+    """Return the run with the parameter of that name set to `value`."""
+    argument = 1 / value if parameter == "1/delta" else value
+    heterogeneous = parameter == "H"
+    # iso: the quadratic |x|^2 / 2
+    quadratic = iso(N, seed, d=DIM, sigma2=SIGMA2, radius=RADIUS, zeta2=float(heterogeneous))
     # Bent: a quadratic whose curvature differs between workers
     return Run(
-        Variant.parse(LINES[letter].format(argument, GAM)),
-        Bent(quadratic, BEND) if heterogeneous else quadratic,
-        STEPS // period(letter, value),
+        Variant.parse(VARIANTS[parameter].format(argument, STEP_SIZE)),
+        Bent(quadratic, CURVATURE_SPREAD) if heterogeneous else quadratic,
+        STEPS // _period(parameter, value),
         every=1,
-        compute=GRADIENT[letter],
+        compute=GRADIENT_SECONDS[parameter],
     )
 
 
-def period(letter: str, value: int) -> int:
+def _period(parameter: str, value: int) -> int:
     """Return the number of steps per round."""
-    return value if letter == "H" else 1
+    return value if parameter == "H" else 1
 
 
 def measured(run: Outcome) -> float:
     """Return the simulated seconds to the target error."""
+    # distance2: |x - x*|^2
     return reached(run.curve["distance2"], run.curve["seconds"])
 
 
@@ -122,12 +126,12 @@ def reached(errors: Array, seconds: Array) -> float:
     return float(seconds[hits[0]]) if hits.size else inf
 
 
-def predicted(letter: str, value: int, believed: float) -> float:
+def _predicted_seconds(parameter: str, value: int, believed: float) -> float:
     """Return the predicted seconds to the target, with communication scaled by `believed`."""
-    gradient, exchange = GRADIENT[letter], believed * travel(letter, value)
-    errors = exact(letter, value)
-    if letter != "s":
-        clock = period(letter, value) * gradient + exchange
+    gradient, exchange = GRADIENT_SECONDS[parameter], believed * _exchange_seconds(parameter, value)
+    errors = exact(parameter, value)
+    if parameter != "s":
+        clock = _period(parameter, value) * gradient + exchange
         return reached(errors, clock * np.arange(len(errors)))
     begun, ended = [0.0], [0.0]
     for clock in range(len(errors) - 1):  # one all-reduce is in flight at a time
@@ -136,54 +140,64 @@ def predicted(letter: str, value: int, believed: float) -> float:
     return reached(errors, np.array(begun))
 
 
-def travel(letter: str, value: int) -> float:
+def _exchange_seconds(parameter: str, value: int) -> float:
     """Return the seconds of an exchange."""
     from theory.cost import ALLGATHER, ALLREDUCE
 
     network = {"al": NETWORK.alpha, "be": NETWORK.beta}
-    if letter == "1/delta":
-        return ALLGATHER["bruck"].at(n=N, b=ceil(D / value), w=8, **network).time
-    return ALLREDUCE["halving_doubling"].at(n=N, b=D, w=8, **network).time
+    if parameter == "1/delta":
+        return ALLGATHER["bruck"].at(n=N, b=ceil(DIM / value), w=8, **network).time
+    return ALLREDUCE["halving_doubling"].at(n=N, b=DIM, w=8, **network).time
 
 
-def exact(letter: str, value: int) -> Array:
+def exact(parameter: str, value: int) -> Array:
     """Return E|x|^2 after every round."""
     from theory.dynamics.delayed import second_moments
     from theory.exact.bias import Bent as Exact
     from theory.exact.noise import distances
     from theory.testbed import Quadratic
 
-    if letter == "H":
-        mean, variance = Exact(N, BEND, 1.0, SIGMA2).moments(value, STEPS, GAM, FAR)
+    if parameter == "H":
+        mean, variance = Exact(N, CURVATURE_SPREAD, 1.0, SIGMA2).moments(
+            value, STEPS, STEP_SIZE, RADIUS
+        )
         return (mean**2 + variance)[::value]
-    if letter == "1/delta":
-        return distances(N, 1 / value, GAM, SIGMA2, STEPS, FAR**2)
-    clocks = np.arange(STEPS + 1)
-    oracle = Quadratic(1, D, 1.0, SIGMA2 / N, 0.0, FAR, np.ones(D))
-    read = np.maximum(clocks - value, 0)
-    return second_moments(read[:-1], np.full(STEPS, GAM), oracle).squares.sum(axis=1)[read]
+    if parameter == "1/delta":
+        return distances(N, 1 / value, STEP_SIZE, SIGMA2, STEPS, RADIUS**2)
+    rounds = np.arange(STEPS + 1)
+    objective = Quadratic(1, DIM, 1.0, SIGMA2 / N, 0.0, RADIUS, np.ones(DIM))
+    read_at = np.maximum(rounds - value, 0)
+    return second_moments(read_at[:-1], np.full(STEPS, STEP_SIZE), objective).squares.sum(axis=1)[
+        read_at
+    ]
 
 
-def chosen(letter: str, believed: float) -> int:
+def _choice_from_bounds(parameter: str, believed: float) -> int:
     """Return the index of the value closest to the choice from the bounds."""
     from theory.tradeoffs import choice
 
-    numbers = {"L": 1.0, "n": N, "sigma2": SIGMA2, "gam": GAM, "gs": GRADIENT[letter]}
-    numbers["es"] = believed * travel(letter, 1)
-    name = letter.rpartition("/")[2]
+    numbers = {
+        "L": 1.0,
+        "n": N,
+        "sigma2": SIGMA2,
+        "gam": STEP_SIZE,
+        "gs": GRADIENT_SECONDS[parameter],
+    }
+    numbers["es"] = believed * _exchange_seconds(parameter, 1)
+    name = parameter.rpartition("/")[2]
     wanted = choice(name, eps=EPS if name == "s" else EPS / 2, **numbers)  # |grad f|^2, or f - f*
-    values = np.array(VALUES[letter], float)
-    return int(np.argmin(abs(values - (1 / wanted if letter == "1/delta" else wanted))))
+    values = np.array(VALUES[parameter], float)
+    return int(np.argmin(abs(values - (1 / wanted if parameter == "1/delta" else wanted))))
 
 
-def picture(letter: str, taken: Sequence[float], told: Sequence[float]) -> Series:
+def _plot(parameter: str, taken: Sequence[float], expected: Sequence[float]) -> Series:
     """Return a plot of time against the parameter, for the values that reach the target."""
     lines = []
-    for name, seconds, kind in (("measured", taken, "measured"), ("exact", told, "theory")):
+    for name, seconds, kind in (("measured", taken, "measured"), ("exact", expected, "theory")):
         hits = [index for index, time in enumerate(seconds) if isfinite(time)]
-        x, y = ([column[index] for index in hits] for column in (VALUES[letter], seconds))
+        x, y = ([column[index] for index in hits] for column in (VALUES[parameter], seconds))
         lines.append(line(name, x, y, kind))
-    return Series(f"Time to target, by {letter}", letter, "simulated seconds", tuple(lines))
+    return Series(f"Time to target, by {parameter}", parameter, "simulated seconds", tuple(lines))
 
 
 claims.register("wall_clock")(WallClock())

@@ -5,7 +5,7 @@ Problem     the worst-case Huber function for T steps, linear until the last ite
             heterogeneous (zeta2 = 1), which does not affect the mean gradient
 Measured    f(x_T) - f* without noise, which equals the bound up to rounding
 Broken if   the step size or the number of steps is wrong
-Notation    gam step size | sigma2 gradient variance | zeta2 heterogeneity | R2 = |x0 - x*|^2
+Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity | R2 = |x0 - x*|^2
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ from mpiddl.variant import Variant
 
 __all__ = ["WorstCase"]
 
-WORKERS, CLOCKS, GAM, D = 4, 40, 0.5, 10
+WORKERS, ROUNDS, STEP_SIZE, DIM = 4, 40, 0.5, 10
 TOLERANCE = 1e-9  # relative
 
 
 @dataclass(frozen=True)
 class WorstCase:
-    """The claim; the run uses step size `gam`, the bound assumes `GAM`."""
+    """The claim; the run uses step size `gam`, the bound assumes `STEP_SIZE`."""
 
-    gam: float = GAM
+    gam: float = STEP_SIZE
 
     subject: ClassVar[Subject] = Subject(
         "gradient descent attains its worst-case bound", "gd-convex"
@@ -43,28 +43,30 @@ class WorstCase:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run; the seed does not matter."""
-        width = 1 / sqrt(D) / (2 * CLOCKS * GAM + 1)
-        problem = Huber(WORKERS, budget.seed, d=D, c=width, sigma2=0.0, zeta2=1.0)
+        width = 1 / sqrt(DIM) / (2 * ROUNDS * STEP_SIZE + 1)
+        problem = Huber(WORKERS, budget.seed, d=DIM, c=width, sigma2=0.0, zeta2=1.0)
         variant = Variant.parse(f"bsp / allreduce / identity / whole / sgd:{self.gam}")
-        return [budget.job(("worst_case", self.gam), Run(variant, problem, CLOCKS, every=1))]
+        return [budget.job(("worst_case", self.gam), Run(variant, problem, ROUNDS, every=1))]
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Compare the final f - f* with the bound."""
         from theory.catalogue import THEOREMS
 
-        theorem, clocks = THEOREMS[self.subject.theorem], np.arange(CLOCKS + 1)
-        limits = [theorem.at(T=T, gam=GAM, L=1, R2=1) for T in clocks[1:]]
+        theorem, rounds = THEOREMS[self.subject.theorem], np.arange(ROUNDS + 1)
+        limits = [theorem.at(T=T, gam=STEP_SIZE, L=1, R2=1) for T in rounds[1:]]
+        # found: the outcomes of all jobs, by key
         gaps = found["worst_case", self.gam].curve["loss"]
         reason = (
-            f"f(x) - f* after {CLOCKS} rounds on the Huber function, relative tolerance "
+            f"f(x) - f* after {ROUNDS} rounds on the Huber function, relative tolerance "
             f"{TOLERANCE:g}; n = {WORKERS}"
         )
         tolerance = TOLERANCE * limits[-1]
         verdict = equal(self.subject, limits[-1], [float(gaps[-1])], reason, tolerance)
         lines = (
-            line("measured", clocks, gaps),
-            line("bound for T steps", clocks[1:], limits, "bound"),
+            line("measured", rounds, gaps),
+            line("bound for T steps", rounds[1:], limits, "bound"),
         )
+        # drawn: with plots attached
         return verdict.drawn(Series("The worst case", "round", "f(x) - f*", lines, log_y=True))
 
 

@@ -1,4 +1,4 @@
-"""The check `definition`, for compressors that the reference recursion does not compute itself.
+"""The check `definition`, for compressors that the NumPy reference of a run does not compute.
 
 Simulated workers exchange test vectors through the library's compressor. What each one sends, and
 the mean that each one receives, must equal the formula in `theory.compressors.definitions` with the
@@ -31,7 +31,7 @@ __all__ = ["check_definitions", "check_lossless"]
 
 MESSAGES, WORKERS, SIDE = 36, 3, 8  # a test vector is a SIDE x SIDE matrix
 TOLERANCE = 1e-9  # relative to the largest entry of a round
-LARGEST = {"messages": 4, "every": 4, "rank": 3, "block": 24, "bucket": 24, "size": 24}
+OPTION_CAPS = {"messages": 4, "every": 4, "rank": 3, "block": 24, "bucket": 24, "size": 24}
 """Options are capped so that they take effect on the test vectors."""
 
 
@@ -52,6 +52,7 @@ def check_definitions(*compressors: Any) -> Check:
 def check_lossless(compressor: Any) -> Check:
     """Check a bitwise round trip: float32 rounding can stay within the reference's tolerance."""
     v = np.random.default_rng(0).standard_normal(SIDE**2)
+    # opened: one rank's compressor state; speakers: the number of senders
     sender, receiver = (opened(compressor, v, Key(0, rank, 0, speakers=2)) for rank in (0, 1))
     if error := abs(receiver.receive(0, sender.send(v)) - v).max():
         return Check(Status.FAILED, f"{compressor} changes a test vector by up to {error:.1e}")
@@ -69,7 +70,9 @@ def _parts(compressor: Any) -> Iterator[Any]:
     while compressor is not None:
         if compressor.name in DEFINITIONS and getattr(compressor, "dither", "exact") == "exact":
             options = _options(compressor)
-            changes = {name: min(options[name], LARGEST[name]) for name in options.keys() & LARGEST}
+            changes = {
+                name: min(options[name], OPTION_CAPS[name]) for name in options.keys() & OPTION_CAPS
+            }
             if isinstance(compressor, CompressorWrapper):
                 changes["inner"] = (RandK if compressor.name == "each" else TopK)(INNER_RATIO)
             elif "inner" in options:
@@ -105,18 +108,18 @@ def _exchange(compressor: Any, v: Array, comm: SimulatedCommunicator, _: Engine)
     state = opened(compressor, v[0, 0], Key(0, comm.rank, 0, speakers=comm.size, shapes=layers))
     communicate = Answers(comm, collective("ring"), allgathers["ring"])
     sent, received = result = np.empty((2, *v[:, 0].shape))
-    for t, own in enumerate(v[:, comm.rank].copy()):
-        if not state.linear:
-            payloads = yield from communicate(Gather(state.send(own), state.capacity), 0)
-            sent[t] = state.said()
+    for t, vector in enumerate(v[:, comm.rank].copy()):
+        if not state.linear:  # payloads that cannot be summed are all-gathered
+            payloads = yield from communicate(Gather(state.send(vector), state.capacity), 0)
+            sent[t] = state.said()  # the decompressed value of the message just sent
             received[t] = sum(state.receive(*one) for one in enumerate(payloads)) / comm.size
             continue
         # `summed` calls back once this worker's own message is known
-        rounds = summed(state, own, partial(_record, state, sent[t]))
-        request = next(rounds)
+        collectives = summed(state, vector, partial(_record, state, sent[t]))
+        request = next(collectives)
         try:
             while True:
-                request = rounds.send((yield from communicate(request, 0)))
+                request = collectives.send((yield from communicate(request, 0)))
         except StopIteration as stop:
             received[t] = stop.value
     return result

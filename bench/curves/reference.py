@@ -1,4 +1,10 @@
-"""Check an MPI run against the reference recursion, the rules of its log, and the simulator."""
+"""Check an MPI run against the reference recursion, the rules of its log, and the simulator.
+
+The recursion is the algorithm's independent NumPy implementation in `theory.curves`. It uses the
+run's random numbers, and the arrival order in the run's event log (`services`). An `Outcome` has
+the MPI curve in `real` and the simulated one in `curve`. An algorithm's `up` is the compression of
+the workers' messages, and `down` that of a server's replies.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +86,7 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
 def _require_placement(algorithm: Algorithm) -> None:
     """Check where the optimizer acts, because the recursion takes this from the library."""
     memory, local = algorithm.up.memory, algorithm.inner is not None
-    if memory in ("ef", "efg", "lp", "mc"):
+    if memory in ("ef", "efg", "lp", "mc"):  # the kinds of error feedback
         held = "model updates" if local else "gradients"
         require(local != (memory == "efg"), f"feedback: the residual of {memory} holds {held}")
 
@@ -127,6 +133,8 @@ def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tup
     draws = unguided_draws = RunDraws(run.problem.seed)
     expected, scale = unguided = follow(objective, draws)
     if errors(measured, *unguided).max() > TOLERANCE and not algorithm.up.lossless:
+        # Rounding may have broken a tie in the compressor differently. Repeat, guided by the run's
+        # own compressor inputs.
         draws = RunDraws(draws.seed, compressor_inputs(outcome.job.placed, outcome.services))
         expected, scale = follow(objective, draws)
     differences = errors(measured, expected, scale)

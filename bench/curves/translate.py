@@ -1,4 +1,9 @@
-"""Describe a run's variant as the plain data that the reference recursions take."""
+"""Describe a run's variant as the plain data that the reference recursions take.
+
+A recursion is an algorithm's independent NumPy implementation in `theory.curves`. A channel is a
+compressor with its memory, such as error feedback: `up` for the workers' messages, `down` for a
+server's replies. `variant.seats` holds the inner (local) and the outer optimizer.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +53,7 @@ def algorithm_of(run: Run) -> Algorithm:
     variant: Any = run.variant
     sync, layout, n = variant.sync, run.problem.layout, run.problem.workers
     up, down = (_channel(channel, n, layout.size) for channel in _channels(run))
-    steps = sync.start(run.clocks)
+    steps = sync.start(run.clocks)  # gradients per worker in all rounds
     return Algorithm(
         n,
         tuple((bucket.span, layout.whole(bucket.span)) for bucket in run.plan.buckets),
@@ -108,12 +113,12 @@ def _channel(channel: Any, n: int, size: int) -> Channel:
     return Channel("external", options, channel.name, _options(channel), external)
 
 
-def _optimizer(rule: Any, steps: int) -> Optimizer:
-    rate = getattr(rule, "rate", 1.0)
+def _optimizer(optimizer: Any, steps: int) -> Optimizer:
+    rate = getattr(optimizer, "rate", 1.0)
     if not isinstance(rate, Rate):
-        return Optimizer(rule.name, rate, None, _options(rule))
+        return Optimizer(optimizer.name, rate, None, _options(optimizer))
     schedule = np.array([rate(t) / rate.base for t in range(steps)])
-    return Optimizer(rule.name, rate.base, schedule, _options(rule))
+    return Optimizer(optimizer.name, rate.base, schedule, _options(optimizer))
 
 
 def _matrices(architecture: Any, n: int) -> tuple[Array, ...]:

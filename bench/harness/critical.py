@@ -5,7 +5,7 @@ predicted for increasing values of one parameter. The critical value is the larg
 the error stays within 1 + `SHARE` times its first value. The value that a bound allows must meet
 that limit when measured; an exact prediction must match to one grid step.
 
-Notation sigma2 gradient variance
+H is the number of local steps, s the staleness bound, and sigma2 the gradient variance.
 """
 
 from __future__ import annotations
@@ -87,10 +87,10 @@ class Point:
         """Whether the measured critical value is within one grid step of the exact one."""
         if self.exact is None:
             return Outcome.HOLDS
-        known, (_, low, high) = self.predicted(self.exact), self.measured()
-        if known - 1 <= low and high <= known + 1:
+        predicted, (_, low, high) = self.predicted(self.exact), self.measured()
+        if predicted - 1 <= low and high <= predicted + 1:
             return Outcome.HOLDS
-        disjoint = high < known - 1 or low > known + 1
+        disjoint = high < predicted - 1 or low > predicted + 1
         return Outcome.FAILS if disjoint else Outcome.UNDECIDED
 
 
@@ -100,14 +100,14 @@ def judged(subject: Subject, points: Sequence[Point], reason: str) -> Verdict:
     The verdict fails if any point fails. Otherwise it is undecided if any point is undecided or has
     only one seed, since confidence intervals need at least two.
     """
-    found = [(point.promise, point.met) for point in points]
-    right = sum(set(pair) == {Outcome.HOLDS} for pair in found)
-    verdict = equal(subject, len(points), [right], reason)
-    if any(Outcome.FAILS in pair for pair in found):
+    outcomes = [(point.promise, point.met) for point in points]
+    matches = sum(set(pair) == {Outcome.HOLDS} for pair in outcomes)
+    verdict = equal(subject, len(points), [matches], reason)
+    if any(Outcome.FAILS in pair for pair in outcomes):
         return verdict
-    few = any(len(point.errors) < 2 for point in points)
-    sure = right == len(points) and not few
-    return replace(verdict, outcome=Outcome.HOLDS if sure else Outcome.UNDECIDED)
+    too_few_seeds = any(len(point.errors) < 2 for point in points)
+    conclusive = matches == len(points) and not too_few_seeds
+    return replace(verdict, outcome=Outcome.HOLDS if conclusive else Outcome.UNDECIDED)
 
 
 def lines(points: Sequence[Point], label: str = "") -> list[Line]:
@@ -117,14 +117,14 @@ def lines(points: Sequence[Point], label: str = "") -> list[Line]:
         tuple(float(point.values[point.measured()[part]]) for point in points) for part in range(3)
     )
     label = f", {label}" if label else ""
-    found = [Line(f"measured{label}", x, value, "measured", low, high)]
-    for name, kind, side in (("exact", "theory", "exact"), ("bound", "bound", "bound")):
-        known = [getattr(point, side) for point in points]
-        if None not in known:
-            indices = [point.predicted(one) for point, one in zip(points, known, strict=True)]
+    plot_lines = [Line(f"measured{label}", x, value, "measured", low, high)]
+    for name, kind, attribute in (("exact", "theory", "exact"), ("bound", "bound", "bound")):
+        predictions = [getattr(point, attribute) for point in points]
+        if None not in predictions:
+            indices = [point.predicted(one) for point, one in zip(points, predictions, strict=True)]
             y = tuple(float(point.values[at]) for point, at in zip(points, indices, strict=True))
-            found.append(Line(f"{name}{label}", x, y, kind))
-    return found
+            plot_lines.append(Line(f"{name}{label}", x, y, kind))
+    return plot_lines
 
 
 @dataclass(frozen=True)
@@ -152,20 +152,20 @@ class Map:
 
         `parameter` is the name used in plot titles, and `unit` labels the y-axis.
         """
-        every = list(points.values())
-        costs = [one.costs()[one.predicted(one.bound)].value for one in every]
+        all_points = list(points.values())
+        costs = [one.costs()[one.predicted(one.bound)].value for one in all_points]
         reason = (
-            f"points (of {len(every)}) as predicted within one grid value, "
+            f"points (of {len(all_points)}) as predicted within one grid value, "
             f"n = {', '.join(map(str, self.workers))}, "
             f"sigma2 = {', '.join(map('{:g}'.format, self.noise))}; largest error ratio "
-            f"{max(costs):.2f}, limit {1 + SHARE:g}; {len(every[0].errors)} seeds, simulated"
+            f"{max(costs):.2f}, limit {1 + SHARE:g}; {len(all_points[0].errors)} seeds, simulated"
         )
         kinds = dict.fromkeys(kind for kind, _, _ in points)
-        pictures = [
+        plots = [
             Series(
                 f"{parameter} for {SHARE:.0%} more error, sigma2 = {sigma2:g}",
                 "workers n",
-                f"{unit} (capped at {every[0].values[-1]})",
+                f"{unit} (capped at {all_points[0].values[-1]})",
                 tuple(
                     one
                     for kind in kinds
@@ -176,4 +176,4 @@ class Map:
             )
             for sigma2 in self.noise
         ]
-        return judged(subject, every, reason).drawn(*pictures)
+        return judged(subject, all_points, reason).drawn(*plots)

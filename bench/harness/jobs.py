@@ -25,7 +25,7 @@ __all__ = ["Found", "Job", "Made", "Outcome"]
 __all__ += ["check", "difference", "digest", "exposed", "late", "stale"]
 
 TIMED = ("seconds",)  # columns that necessarily differ between the simulator and MPI
-SENT = ("bytes", "messages")
+SENT = ("bytes", "messages")  # the traffic columns
 METRICS = ("loss", "grad_norm2", "consensus2", "distance2", "accuracy")  # affected by rounding
 
 
@@ -158,12 +158,12 @@ class Outcome:
     @classmethod
     def of(cls, job: Job, simulated: Made, real: Made | None, replay: Made | None) -> Outcome:
         """Combine the executions of `job`; `replay` simulates a timing-dependent MPI run `real`."""
-        last = real or simulated
-        arithmetic = last.arithmetic if job.device == "cpu" else last.arithmetic | {GPU}
-        expected, chance, rounded = replay or simulated, late(job.run), False
-        differs = difference(expected, real, chance) if real else ""
+        preferred = real or simulated
+        arithmetic = preferred.arithmetic if job.device == "cpu" else preferred.arithmetic | {GPU}
+        expected, traffic_lags, rounded = replay or simulated, late(job.run), False
+        differs = difference(expected, real, traffic_lags) if real else ""
         if real and differs and len(expected.arithmetic | arithmetic) > 1:
-            differs = difference(expected, real, chance, bitwise=False)
+            differs = difference(expected, real, traffic_lags, bitwise=False)
             rounded = not differs
             if rounded and not all(close(expected.curve[c], real.curve[c]) for c in METRICS):
                 differs = f"the curve by more than {TOLERANCE:g}, which rounding errors can reach"
@@ -172,11 +172,11 @@ class Outcome:
         return cls(
             job,
             simulated.curve,
-            simulated.diverged or last.diverged,
-            last.sent,
-            last.received,
-            last.traces,
-            last.services,
+            simulated.diverged or preferred.diverged,
+            preferred.sent,
+            preferred.received,
+            preferred.traces,
+            preferred.services,
             real.curve if real else None,
             not differs if real and not rounded else None,
             differs,
@@ -186,7 +186,7 @@ class Outcome:
         )
 
 
-Found = Mapping[Hashable, Outcome]
+Found = Mapping[Hashable, Outcome]  # the outcomes of finished jobs, by job key
 
 
 def check(jobs: Iterable[Job]) -> None:

@@ -138,19 +138,19 @@ def exponent(
     rows = np.asarray(samples, dtype=np.float64)
     if len(rows) < FEWEST or not (np.isfinite(rows).all() and (rows > 0).all()):
         return undecided(subject, f"{reason}: no slope from {len(rows)} usable seeds", predicted)
-    found = slope(x, rows, coverage=COVERAGE)
-    return _inside(subject, predicted, found, reason, Relation.SLOPE)
+    estimate = slope(x, rows, coverage=COVERAGE)
+    return _inside(subject, predicted, estimate, reason, Relation.SLOPE)
 
 
 def _inside(
-    subject: Subject, predicted: float, found: Any, reason: str, relation: Relation
+    subject: Subject, predicted: float, estimate: Any, reason: str, relation: Relation
 ) -> Verdict:
-    """Test that the interval of `found` contains the prediction and is narrow enough."""
-    inside = found.low <= predicted <= found.high
+    """Test that the interval of `estimate` contains the prediction and is narrow enough."""
+    inside = estimate.low <= predicted <= estimate.high
     outcome = Outcome.HOLDS if inside else Outcome.FAILS
-    if inside and found.high - found.low > 2 * WIDEST:
+    if inside and estimate.high - estimate.low > 2 * WIDEST:
         outcome, reason = Outcome.UNDECIDED, f"{reason}: the interval is too wide"
-    numbers = predicted, found.value, found.low, found.high
+    numbers = predicted, estimate.value, estimate.low, estimate.high
     return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason, relation)
 
 
@@ -158,11 +158,11 @@ def _ratio(subject: Subject, measured: Any, other: Any, reason: str, fewest: int
     """Return an estimate of E[measured] / E[other], or an UNDECIDED verdict if there is none."""
     from theory.empirical.statistics import ratio
 
-    found, seeds = ratio(measured, other), len(np.atleast_1d(measured))
-    if seeds < fewest or not (found.value >= 0 and isfinite(found.value)):
-        why = f"the ratio is {found.value:.3g}, from {seeds} seeds"
+    estimate, seeds = ratio(measured, other), len(np.atleast_1d(measured))
+    if seeds < fewest or not (estimate.value >= 0 and isfinite(estimate.value)):
+        why = f"the ratio is {estimate.value:.3g}, from {seeds} seeds"
         return undecided(subject, f"{reason}: {why}", 1.0)
-    return found
+    return estimate
 
 
 def bound(
@@ -181,38 +181,38 @@ def bound(
     exact : bool
         Whether the run is deterministic, so that one seed suffices.
     """
-    found = _ratio(subject, measured, limit, reason, 1 if exact else FEWEST)
-    if isinstance(found, Verdict):
-        return replace(found, relation=Relation.AT_MOST)
+    estimate = _ratio(subject, measured, limit, reason, 1 if exact else FEWEST)
+    if isinstance(estimate, Verdict):
+        return replace(estimate, relation=Relation.AT_MOST)
     outcome = Outcome.UNDECIDED
-    if found.high <= 1:
+    if estimate.high <= 1:
         outcome = Outcome.HOLDS
-    elif found.low > 1:
+    elif estimate.low > 1:
         outcome = Outcome.FAILS
-    numbers = 1.0, found.value, found.low, found.high
+    numbers = 1.0, estimate.value, estimate.low, estimate.high
     return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason, Relation.AT_MOST)
 
 
 def attained(subject: Subject, measured: Any, value: Any, reason: str) -> Verdict:
     """Test that E[measured] / E[value] = 1. Both have shape (S,), as in `bound`."""
-    found = _ratio(subject, measured, value, reason)
-    if isinstance(found, Verdict):
-        return found
-    return _inside(subject, 1.0, found, reason, Relation.EQUAL)
+    estimate = _ratio(subject, measured, value, reason)
+    if isinstance(estimate, Verdict):
+        return estimate
+    return _inside(subject, 1.0, estimate, reason, Relation.EQUAL)
 
 
 def alike(subject: Subject, measured: Any, other: Any, reason: str, tolerance: float) -> Verdict:
     """Test that the whole interval of E[measured] / E[other] is within `tolerance` of 1."""
-    found = _ratio(subject, measured, other, reason)
-    if isinstance(found, Verdict):
-        return found
+    estimate = _ratio(subject, measured, other, reason)
+    if isinstance(estimate, Verdict):
+        return estimate
     low, high = 1 - tolerance, 1 + tolerance
     outcome = Outcome.UNDECIDED
-    if low <= found.low and found.high <= high:
+    if low <= estimate.low and estimate.high <= high:
         outcome = Outcome.HOLDS
-    elif found.high < low or found.low > high:
+    elif estimate.high < low or estimate.low > high:
         outcome = Outcome.FAILS
-    numbers = 1.0, found.value, found.low, found.high
+    numbers = 1.0, estimate.value, estimate.low, estimate.high
     return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason)
 
 
@@ -231,9 +231,9 @@ def worst(verdicts: Sequence[Verdict]) -> Verdict:
     """
 
     def order(verdict: Verdict) -> tuple[int, float]:
-        above = float(np.nan_to_num(verdict.measured - verdict.predicted))
-        bad = (Outcome.HOLDS, Outcome.UNDECIDED, Outcome.FAILS).index(verdict.outcome)
-        return bad, above if verdict.relation is Relation.AT_MOST else abs(above)
+        excess = float(np.nan_to_num(verdict.measured - verdict.predicted))
+        severity = (Outcome.HOLDS, Outcome.UNDECIDED, Outcome.FAILS).index(verdict.outcome)
+        return severity, excess if verdict.relation is Relation.AT_MOST else abs(excess)
 
     return max(verdicts, key=order)
 

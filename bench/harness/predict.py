@@ -2,6 +2,9 @@
 
 The formulas are independent of the implementation; a variant is inspected only to select one. They
 are SymPy expressions, so only rank 0 imports this module.
+
+There are n workers, and a vector has b entries of w bytes. `Words` is a function from the number of
+entries to a payload's bytes. A `linear` compressor has payloads that an all-reduce can sum.
 """
 
 from __future__ import annotations
@@ -58,15 +61,15 @@ def per_clock(run: Run) -> Evaluated | None:
     """
     if run.ends is not None and not _uniform_cost(run.variant.architecture):
         return None
-    total, width = Evaluated(0, 0, 0.0), np.dtype(run.problem.dtype).itemsize
+    total, itemsize = Evaluated(0, 0, 0.0), np.dtype(run.problem.dtype).itemsize
     layout = run.problem.layout
     for bucket in run.variant.plan(run.problem).buckets:
-        frozen: Any = run.variant.architecture, run.variant.channel.compressor
+        components: Any = run.variant.architecture, run.variant.channel.compressor
         shapes = layout.whole(bucket.span)
-        part = _bucket_cost(*frozen, shapes, bucket.size, width, run.problem.workers)
-        if part is None:
+        cost = _bucket_cost(*components, shapes, bucket.size, itemsize, run.problem.workers)
+        if cost is None:
             return None
-        total = Evaluated(total.messages + part.messages, total.bytes + part.bytes, 0.0)
+        total = Evaluated(total.messages + cost.messages, total.bytes + cost.bytes, 0.0)
     return total
 
 
@@ -140,18 +143,18 @@ def _bucket_cost(
     if isinstance(architecture, AllReduce) and architecture.quorum == "all":
         gather = ALLGATHER[architecture.gather]
         if not compressor.linear:
-            whole = gather.at(n=n, b=size_of(b), w=1)
+            gathered = gather.at(n=n, b=size_of(b), w=1)
             form = reduction(architecture.reduce, architecture.collective)
             if form == "gather" or not scatters("scatter", compressor, shapes, b, f"f{w}", n):
-                return whole
+                return gathered
             shards = shards_of(b, n, shapes)
             sizes = [words_of(compressor.fitted(one.shapes), w)(one.size) for one in shards]
             sharded = scattered(architecture.gather, n, sizes)
-            return sharded if form == "scatter" or sharded.bytes < whole.bytes else whole
+            return sharded if form == "scatter" or sharded.bytes < gathered.bytes else gathered
         cost = allreduce(architecture.collective)
-        if cost is not None and compressor.name in JOINT:
-            numbers = numbers_of(compressor.fitted(shapes), w)
-            return JOINT[compressor.name](cost, gather, n, b, w, **numbers)
+        if cost is not None and compressor.name in JOINT:  # workers compress together
+            parameters = numbers_of(compressor.fitted(shapes), w)
+            return JOINT[compressor.name](cost, gather, n, b, w, **parameters)
         return None if cost is None else cost.at(n=n, b=size_of(b) // w, w=w)
     return None
 

@@ -4,6 +4,9 @@ Each simulation runs on one rank. Every rank computes the same assignment, longe
 scheduling needs no communication. Under MPI, jobs that need fewer ranks than are available run
 concurrently on subcommunicators. Timing-dependent runs are then replayed in the simulator with
 their recorded arrival order. Results are gathered on rank 0.
+
+`Made` is the result of one execution. A `stale` run depends on timing: its event log, `services`,
+gives the `script`, the arrival order to replay. A `watched` job also records its iterates.
 """
 
 from __future__ import annotations
@@ -83,10 +86,10 @@ def joined(team: Sequence[Part]) -> Made:
 
 
 # Approximate simulation cost per rank, in microseconds, for load balancing.
-MESSAGE, USUAL = 20, 8  # per message; typical number of messages in a serverless exchange
-SERVED = 45  # per push and reply
-DECODED = 10  # per gathered payload
-GRADIENT, ENTRY = 30, 0.1  # per step; per vector entry
+MESSAGE_COST, TYPICAL_MESSAGES = 20, 8  # per message; messages in a serverless exchange
+SERVER_COST = 45  # per push and reply
+DECODE_COST = 10  # per gathered payload
+GRADIENT_COST, ENTRY_COST = 30, 0.1  # per step; per vector entry
 
 
 @contextmanager
@@ -137,12 +140,12 @@ def effort(run: Run) -> float:
     """Estimate the time to simulate `run`, in microseconds."""
     variant, size, architecture = run.variant, run.ranks, run.variant.architecture
     buckets = len(variant.plan(run.problem).buckets)
-    exchange = float(MESSAGE * USUAL)
+    exchange = float(MESSAGE_COST * TYPICAL_MESSAGES)
     if architecture.served:
-        exchange = SERVED * (architecture.servers or size)
+        exchange = SERVER_COST * (architecture.servers or size)
     elif architecture.gradients and not variant.channel.compressor.linear:
-        exchange += DECODED * size
-    steps = variant.sync.period * (GRADIENT + ENTRY * run.problem.layout.size)
+        exchange += DECODE_COST * size
+    steps = variant.sync.period * (GRADIENT_COST + ENTRY_COST * run.problem.layout.size)
     return run.clocks * size * (buckets * exchange + steps)
 
 
@@ -153,9 +156,9 @@ def dealt(jobs: Sequence[Job], ranks: int) -> list[list[int]]:
     heapify(load)
     efforts = [effort(job.run) for job in jobs]
     for index in sorted(range(len(jobs)), key=lambda index: -efforts[index]):
-        taken, rank = load[0]
+        rank_load, rank = load[0]
         assignments[rank].append(index)
-        heapreplace(load, (taken + efforts[index], rank))
+        heapreplace(load, (rank_load + efforts[index], rank))
     return assignments
 
 
@@ -197,24 +200,24 @@ class JobRunner:
         fresh = [job for job in jobs if job.key not in self._known]
         self._known.update(job.key for job in fresh)
         self._simulated |= self._simulate(f"{title}, simulated", fresh)
-        wanted = [job for job in jobs if job.mpi]
-        real, scripts = self._under_mpi(f"{title}, under MPI", wanted)
+        mpi_jobs = [job for job in jobs if job.mpi]
+        mpi_results, scripts = self._under_mpi(f"{title}, under MPI", mpi_jobs)
         replay_jobs = [
             Job(job.key, replace(job.run, script=scripts[job.key]), job.watched, device=job.device)
-            for job in wanted
+            for job in mpi_jobs
             if job.key in scripts
         ]
         replays = self._simulate(f"{title}, replayed", replay_jobs)
         if self.comm.rank:
             return {}
-        found = {
+        outcomes = {
             job.key: Outcome.of(
-                job, self._simulated[job.key], real.get(job.key), replays.get(job.key)
+                job, self._simulated[job.key], mpi_results.get(job.key), replays.get(job.key)
             )
             for job in jobs
         }
-        self.found |= found
-        return found
+        self.found |= outcomes
+        return outcomes
 
     def under_mpi(self, job: Job) -> Made | None:
         """Run one job on all ranks without simulating it; return the result on rank 0."""
@@ -228,12 +231,12 @@ class JobRunner:
             return {}
         self._begin(title, len(jobs))
         assignments = dealt(jobs, self.comm.size)
-        local, made = assignments[self.comm.rank], []
+        local, results = assignments[self.comm.rank], []
         for count, index in enumerate(local):
-            made.append(simulated(jobs[index]))
+            results.append(simulated(jobs[index]))
             done = (len(jobs) * (count + 1)) // len(local) - (len(jobs) * count) // len(local)
             self.progress.advance(done)
-        gathered = self._gather(title, made)
+        gathered = self._gather(title, results)
         if gathered is None:
             return {}
         return {

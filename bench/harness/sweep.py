@@ -25,9 +25,9 @@ from mpiddl.train import Run
 __all__ = ["Choice", "Sweep", "Table", "Terms", "gap", "learnt", "require_stragglers", "round_up"]
 
 SNAPSHOTS = 16  # approximate maximum per run
-HEAVY = 3 << 18  # approximate limit on the values in a run's snapshots, which one process holds
+MAX_SNAPSHOT_VALUES = 3 << 18  # per run, approximately; one process holds them all
 
-Choice = Mapping[Entry, float | None]
+Choice = Mapping[Entry, float | None]  # each variant's step size; None if it sets its own
 V = TypeVar("V")  # a variant to tune
 C = TypeVar("C")  # a candidate setting, usually a step size
 
@@ -190,11 +190,13 @@ class Table:
         return learnt(self.name, self.terms.ranks - servers, seed)
 
     def run(self, entry: Entry, gam: float | None, seed: int) -> Run:
-        """Return one run."""
-        variant, found = entry.variant(gam), self.problem(entry, seed)  # gam: the step size
-        clocks = clocks_of(variant.sync, self.steps)
-        most = max(2, min(SNAPSHOTS, HEAVY // (found.layout.size * self.terms.ranks)))
-        return Run(variant, found, clocks, -(-clocks // most), self.terms.compute)
+        """Return one run with step size `gam`."""
+        variant, instance = entry.variant(gam), self.problem(entry, seed)
+        rounds = clocks_of(variant.sync, self.steps)
+        snapshots = max(
+            2, min(SNAPSHOTS, MAX_SNAPSHOT_VALUES // (instance.layout.size * self.terms.ranks))
+        )
+        return Run(variant, instance, rounds, -(-rounds // snapshots), self.terms.compute)
 
     def key(self, entry: Entry, gam: float | None, seed: int) -> Hashable:
         """Return the job key of one run."""

@@ -76,9 +76,9 @@ def agreed_target(given: float | None, runs: Mapping[Entry, Sequence[Outcome]]) 
     entry = (
         baseline if baseline in finite else min(finite, key=lambda entry: float(finite[entry][-1]))
     )
-    clocks = runs[entry][0].curve["clock"]
-    half = int(np.argmax(clocks >= clocks[-1] / 2))
-    meaning = f"the value of {entry.name} at round {clocks[half]:.0f} of {clocks[-1]:.0f}"
+    rounds = runs[entry][0].curve["clock"]
+    half = int(np.argmax(rounds >= rounds[-1] / 2))
+    meaning = f"the value of {entry.name} at round {rounds[half]:.0f} of {rounds[-1]:.0f}"
     return Target(float(finite[entry][half]), meaning)
 
 
@@ -86,9 +86,9 @@ def reached(outcomes: Sequence[Outcome], target: Target | None) -> Reached | Non
     """Return the time and bytes at the first snapshot that meets `target`, or None."""
     if target is None:
         return None
-    good = _gaps(outcomes) <= target.value
-    if not good.any():
+    below_target = _gaps(outcomes) <= target.value
+    if not below_target.any():
         return None
-    first = int(np.argmax(good))
+    first = int(np.argmax(below_target))
     seconds, nbytes = (float(_mean(outcomes, name)[first]) for name in ("seconds", "bytes"))
     return Reached(seconds, nbytes)

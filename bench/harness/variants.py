@@ -92,8 +92,8 @@ def freed(
             "--compute"
         )
     compressor = f"topk:{float(DIGITS.divide(ratio.numerator, ratio.denominator)):g}"
-    found = (replace(entry, line=entry.line.replace(FREE, compressor)) for entry in entries)
-    return tuple(dict.fromkeys(found))
+    resolved = (replace(entry, line=entry.line.replace(FREE, compressor)) for entry in entries)
+    return tuple(dict.fromkeys(resolved))
 
 
 NAMED = {
@@ -156,8 +156,8 @@ NAMED = {
     "local-4-gossip": "local:4 / gossip:exponential / identity / whole",
     "local-4-gossip-ring": "local:4 / gossip:ring / identity / whole",
 }
-DEFAULT = ("breast_cancer", "digits_mlp")
-TELLING = {  # rows of --full by problem: (with --quick, without)
+DEFAULT = ("breast_cancer", "digits_mlp")  # the default problems
+FULL_ROWS = {  # rows of --full by problem: (with --quick, without)
     "breast_cancer": (
         "bsp ef-top-k local-4 pipe-1 ps-2 asp gossip-ring stale-gossip-3 ad-psgd",
         "bsp qsgd top-k ef-top-k sign ef-sign ef-rand-k ef-scalecom ef21 local-4 local-16 "
@@ -179,7 +179,7 @@ GRIDS = {  # step sizes, chosen to bracket the optimum
     "hamlet_encoder": (0.1, 0.3, 1.0, 3.0),
     "hamlet_lstm": (1.0, 3.0, 10.0, 30.0),
 }
-RELATIVE = (0.01, 0.03, 0.1, 0.3, 1.0)  # for other problems, in units of 1/L
+RELATIVE_GRID = (0.01, 0.03, 0.1, 0.3, 1.0)  # for other problems, in units of 1/L
 STEPS = 32, 12  # gradients per worker in --full: (default, --quick)
 SEEDS = 4, 3  # seeds per row in --full: (default, --quick)
 
@@ -277,13 +277,13 @@ def shared_entry_files(comm: Any, entries: Sequence[Entry]) -> AbstractContextMa
 
 def entries_of(problem: str, quick: bool) -> tuple[Entry, ...]:
     """Return the default variants of `run --full` for `problem`."""
-    names = TELLING.get(problem, TELLING[DEFAULT[0]])[0 if quick else 1].split()
+    names = FULL_ROWS.get(problem, FULL_ROWS[DEFAULT[0]])[0 if quick else 1].split()
     return tuple(Entry(NAMED[name]) for name in names)
 
 
 def grid_of(problem: Problem, quick: bool = False) -> tuple[float, ...]:
     """Return the default step-size grid for `problem`."""
     scale = problem.constants.L or 1.0
-    relative = tuple(float(f"{step / scale:.2g}") for step in RELATIVE)
+    relative = tuple(float(f"{step / scale:.2g}") for step in RELATIVE_GRID)
     grid = GRIDS.get(problem.name, relative)
     return grid[:-1] if quick else grid

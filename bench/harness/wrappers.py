@@ -82,8 +82,8 @@ class Log:
         if worker not in self.y:
             empty = np.empty((0, x.size))
             return Trace(empty, empty, x, None, v=np.stack(self.v))
-        kept = self.e.get(worker)
-        e = np.stack([np.zeros_like(x), *kept]) if kept else None
+        residuals = self.e.get(worker)
+        e = np.stack([np.zeros_like(x), *residuals]) if residuals else None
         messages = (
             np.stack(log[worker]) if log[worker] else None for log in (self.said, self.spoken)
         )
@@ -146,8 +146,8 @@ class SharedNoise(Wrapped):
         if not isinstance(drawn, np.ndarray):
             return drawn
         x = self.start()
-        own = self.full_gradient(x, worker) - self.full_gradient(x, 0)
-        return drawn + own
+        shift = self.full_gradient(x, worker) - self.full_gradient(x, 0)
+        return drawn + shift
 
 
 class FrozenNoise(Wrapped):
@@ -192,10 +192,10 @@ class Watched(Wrapped):
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Log the gradient, and `x` at the first READY event, before any layer is updated."""
-        worker, own = batch
+        worker, inner_batch = batch
         y, g = self.log.y[worker], self.log.g[worker]
         first = True
-        for event, layer in self.inner.gradient(x, own, out):
+        for event, layer in self.inner.gradient(x, inner_batch, out):
             if event is READY:
                 if first:
                     y.append(x.copy())
@@ -208,7 +208,10 @@ class Watched(Wrapped):
 
 @dataclass(frozen=True)
 class WatchedChannel:
-    """A channel that logs each message's input, and its residual or decompressed value."""
+    """A channel that logs each message's input, and its residual or decompressed value.
+
+    A channel is a compressor with the state that its sender and receivers keep between messages.
+    """
 
     inner: Channel
     log: Log = field(compare=False)
@@ -235,17 +238,17 @@ class WatchedChannel:
         """Return the channel state of `inner`, with logging added to `send`."""
         state: Any = self.inner.open(like, key, start)
         # speaker: the sender's rank
-        send, log, sender, kept = state.send, self.log, key.speaker, self.remembers
+        send, log, sender, has_residual = state.send, self.log, key.speaker, self.remembers
 
         def watched_send(v: Array) -> Array:
             payload: Array = send(v)
             log.spoken[sender].append(v.copy())
-            (log.e if kept else log.said)[sender].append(
-                (state.memory if kept else state.said()).copy()
+            (log.e if has_residual else log.said)[sender].append(
+                (state.memory if has_residual else state.said()).copy()
             )
             return payload
 
-        if kept or not isinstance(self.compressor, Identity):
+        if has_residual or not isinstance(self.compressor, Identity):
             state.send = watched_send
         opened: ChannelState = state
         return opened

@@ -1,4 +1,7 @@
-"""The report's twelve cells: four synchronization modes on three architectures."""
+"""The report's twelve cells: four synchronization modes on three architectures.
+
+`WHEN` holds the labels of the modes, and `WHOM` those of the architectures.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ ABOUT = (
 
 
 def section(cells: Sequence[CellRecord], draws: bool) -> Iterator[tuple[str, str, Markup]]:
-    """Yield the section's id, title and content, if there are cells."""
+    """Yield the section's id, title and content, if there are cells; with plots if `draws`."""
     if cells:
         parts = [
             element("p", ABOUT, class_="about"),
@@ -61,18 +64,18 @@ def _table(cells: Sequence[CellRecord]) -> Markup:
     return scrolling(table, "table of the twelve cells")
 
 
-def _cell(one: CellRecord | None, soonest: float, fewest: float) -> Markup:
-    if one is None:
+def _cell(record: CellRecord | None, soonest: float, fewest: float) -> Markup:
+    if record is None:
         return element("td", element("small", "left out"))
-    if one.seconds_to_target is None:
-        return element("td", one.algorithm, element("small", one.outcome))
+    if record.seconds_to_target is None:
+        return element("td", record.algorithm, element("small", record.outcome))
     values = []
     for text, is_least in (
-        (seconds(one.seconds_to_target), one.seconds_to_target == soonest),
-        (size(one.bytes_to_target), one.bytes_to_target == fewest),
+        (seconds(record.seconds_to_target), record.seconds_to_target == soonest),
+        (size(record.bytes_to_target), record.bytes_to_target == fewest),
     ):
         values.append(element("strong", f"{text} \u2605") if is_least else element("span", text))
-    return element("td", one.algorithm, element("small", values[0], ", ", values[1]))
+    return element("td", record.algorithm, element("small", values[0], ", ", values[1]))
 
 
 def _or_inf(value: float | None) -> float:
@@ -87,22 +90,24 @@ def panels(cells: Sequence[CellRecord]) -> Iterator[tuple[str, Markup, list[Stro
     flat = np.concatenate([y for _, y in curves.values()])
     flat = flat[np.isfinite(flat) & (flat > 0)]
     start = max(float(y[0]) for _, y in curves.values())
-    heights = (float(flat.min()) / 1.3, start * 1.3) if flat.size else None
-    ends = [
+    y_range = (float(flat.min()) / 1.3, start * 1.3) if flat.size else None
+    end_times = [
         float(x[-1]) for one in cells if one.outcome != "diverged" for x in (curves[id(one)][0],)
     ]
     axes = Axes(
-        "simulated time", y_label, False, heights is not None, "seconds",
-        x_range=(0.0, float(np.quantile(ends, 0.75)) if ends else 1.0), y_range=heights,
+        "simulated time", y_label, False, y_range is not None, "seconds",
+        x_range=(0.0, float(np.quantile(end_times, 0.75)) if end_times else 1.0), y_range=y_range,
     )  # fmt: skip
     for architecture in WHOM.values():
-        own = [
+        records = [
             one for one in cells if one.architecture == architecture and one.outcome != "diverged"
         ]
-        ranked = sorted(own, key=lambda one: _or_inf(one.seconds_to_target))
+        ranked = sorted(records, key=lambda one: _or_inf(one.seconds_to_target))
         best = [one for one in ranked if one.best_of_cell]
         strokes = [
-            Stroke("", *curves[id(one)], "muted", thin=True) for one in own if not one.best_of_cell
+            Stroke("", *curves[id(one)], "muted", thin=True)
+            for one in records
+            if not one.best_of_cell
         ]
         strokes += [
             Stroke(
@@ -118,6 +123,6 @@ def panels(cells: Sequence[CellRecord]) -> Iterator[tuple[str, Markup, list[Stro
         yield architecture, panel(strokes, axes, alt), strokes
 
 
-def _curve(one: CellRecord) -> tuple[np.ndarray, np.ndarray]:
-    x = np.array(one.curve.seconds, dtype=np.float64)
-    return x, np.array(one.curve.loss, dtype=np.float64) - (one.f_star or 0.0)
+def _curve(record: CellRecord) -> tuple[np.ndarray, np.ndarray]:
+    x = np.array(record.curve.seconds, dtype=np.float64)
+    return x, np.array(record.curve.loss, dtype=np.float64) - (record.f_star or 0.0)

@@ -17,20 +17,24 @@ from bench.output.schema import CheckRecord, Row, Series
 
 __all__ = ["sections", "unfinished_page"]
 
-LOOKS = {"measured": ("blue", ""), "reference": ("orange", "5 2"), "theory": ("ink", "3 3")}
+LINE_STYLES = {"measured": ("blue", ""), "reference": ("orange", "5 2"), "theory": ("ink", "3 3")}
+# status -> (symbol, CSS class)
 MARKS = {"passed": ("✓", "right"), "failed": ("✗", "wrong"), "undecided": ("?", "star")}
-ALWAYS = (
+ALWAYS_SHOWN = (
     "reference",
     "prediction",
     "rate",
     "bound",
     "distance",
     "bytes",
-)  # other checks: only with news
+)  # of the others, `_figure` omits those that do not apply, and routine passes
 
 
 def sections(bench: Bench, draws: bool) -> Iterator[tuple[str, str, Markup]]:
-    """Yield the id, title and content of one section per problem with checked rows."""
+    """Yield the id, title and content of one section per problem with checked rows.
+
+    `bench` is the content of a result folder. Plots are included if `draws` is true.
+    """
     plots = {(one.problem, one.name): one.series for one in bench.plots if draws}
     for number, problem in enumerate(bench.problems, 1):
         rows = [row for row in bench.rows if row.problem == problem and row.verdict]
@@ -42,9 +46,9 @@ def sections(bench: Bench, draws: bool) -> Iterator[tuple[str, str, Markup]]:
 
 def _figure(row: Row, plots: Sequence[Series]) -> Markup:
     title = element("h4", row.name, " ", badge(row.verdict), element("small", row.variant))
-    names = [name for name in ALWAYS if name in row.checks]
+    names = [name for name in ALWAYS_SHOWN if name in row.checks]
     for name, check in row.checks.items():
-        if name not in ALWAYS and check.status in MARKS:
+        if name not in ALWAYS_SHOWN and check.status in MARKS:
             if check.status != "passed" or name not in ("divergence", "simulator"):
                 names.append(name)
     checks = element("ul", *(_check(name, row.checks[name]) for name in names), class_="checks")
@@ -67,7 +71,7 @@ def _plot(row: Row, series: Series) -> Markup:
         y = np.array(line.y, dtype=float)
         y[np.abs(y) > 1e100] = np.nan
         low, high = (band and np.array(band, dtype=float) for band in (line.low, line.high))
-        colour, dash = LOOKS.get(line.kind, LOOKS["measured"])
+        colour, dash = LINE_STYLES.get(line.kind, LINE_STYLES["measured"])
         strokes.append(
             Stroke(line.label, np.array(line.x, dtype=float), y, colour, low, high, dash)
         )

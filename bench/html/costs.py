@@ -26,11 +26,11 @@ def costs(ranks: int, network: Network) -> Markup:
         for name, cost in ALLREDUCE.items()
     }
     table = np.array(list(times.values()))
-    first = [list(times)[at] for at in dict.fromkeys(table.argmin(axis=0).tolist())]
-    order = first + [name for name in times if name not in first]
+    fastest = [list(times)[at] for at in dict.fromkeys(table.argmin(axis=0).tolist())]
+    order = fastest + [name for name in times if name not in fastest]
     x, strokes = WIDTH * np.array(LENGTHS, dtype=np.float64), []
     for number, name in enumerate(order, 1):
-        thin = name not in first
+        thin = name not in fastest
         colour = "muted" if thin else COLOURS[(number - 1) % len(COLOURS)]
         dash = DASHES[(number - 1) // len(COLOURS) % len(DASHES)] if not thin else ""
         strokes.append(
@@ -45,7 +45,7 @@ def costs(ranks: int, network: Network) -> Markup:
             )
         )
     axes = Axes("message size", "time relative to the fastest", True, True, "bytes")
-    alt = f"All-reduce time against message size: {', '.join(first)} are fastest"
+    alt = f"All-reduce time against message size: {', '.join(fastest)} are fastest"
     return element(
         "figure", panel(strokes, axes, alt), element("figcaption", legend(strokes)), class_="wide"
     )

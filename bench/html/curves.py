@@ -29,11 +29,13 @@ from theory.empirical.statistics import mean
 
 __all__ = ["WHEN", "curves", "gap_name"]
 
+# The colour of each synchronization mode.
 WHEN = {"bsp": "blue", "local": "green", "ssp": "orange", "asp": "purple"}
 ALSO_LOCAL = ("post_local", "growing")
-MOST = 5  # maximum numbered lines per plot
+MAX_NUMBERED = 5  # maximum numbered lines per plot
 COVERAGE = 0.95
-ABSCISSAE = (
+# (column, label, unit)
+X_AXES = (
     ("clock", "communication round", "plain"),
     ("bytes", "bytes sent, all ranks", "bytes"),
     ("seconds", "simulated time", "seconds"),
@@ -81,23 +83,25 @@ def curves(bench: Bench, problem: str) -> Markup:
     if not traces:
         return element("p", "No curves were written for this problem.", class_="note")
     y_label = gap_name(bench, problem)
-    spans = {name: _span([trace.x[name] for trace in traces]) for name, *_ in ABSCISSAE}
+    x_ranges = {name: _span([trace.x[name] for trace in traces]) for name, *_ in X_AXES}
     rows: defaultdict[str, list[Trace]] = defaultdict(list)
     for trace in traces:
         rows[trace.family].append(trace)
-    heights = _heights(traces)
-    return join(_row(problem, title, own, spans, heights, y_label) for title, own in rows.items())
+    y_range = _y_range(traces)
+    return join(
+        _row(problem, title, group, x_ranges, y_range, y_label) for title, group in rows.items()
+    )
 
 
 def _traces(bench: Bench, problem: str, f_star: float | None) -> Iterator[Trace]:
     """Yield the mean curve of every row, preferring simulated runs to MPI runs."""
-    found: defaultdict[tuple[str, str], list[CurveRecord]] = defaultdict(list)
+    records: defaultdict[tuple[str, str], list[CurveRecord]] = defaultdict(list)
     for record in bench.curves:
         if record.problem == problem and record.chosen and record.clock:
-            found[record.name, record.world].append(record)  # world: "mpi" or "simulator"
+            records[record.name, record.world].append(record)  # world: "mpi" or "simulator"
     for row in bench.rows:
         if row.problem == problem:
-            runs = found[row.name, "simulator"] or found[row.name, "mpi"]
+            runs = records[row.name, "simulator"] or records[row.name, "mpi"]
             if runs:
                 yield _trace(row, runs, f_star or 0.0)
 
@@ -123,7 +127,7 @@ def _span(values: Sequence[Array]) -> tuple[float, float]:
     return (float(flat.min()), float(flat.max())) if flat.size else (0.5, 1.0)
 
 
-def _heights(traces: Sequence[Trace]) -> tuple[float, float] | None:
+def _y_range(traces: Sequence[Trace]) -> tuple[float, float] | None:
     """Return the shared y range, from below the smallest value to above the initial one."""
     flat = np.concatenate([trace.y for trace in traces])
     positive = flat[np.isfinite(flat) & (flat > 0)]
@@ -137,8 +141,8 @@ def _row(
     problem: str,
     title: str,
     traces: Sequence[Trace],
-    spans: dict[str, tuple[float, float]],
-    heights: tuple[float, float] | None,
+    x_ranges: dict[str, tuple[float, float]],
+    y_range: tuple[float, float] | None,
     y_label: str,
 ) -> Markup:
     """Return a row of plots, one per x axis, with a shared legend."""
@@ -146,11 +150,11 @@ def _row(
     colours = {id(trace): WHEN.get(trace.kind[0], "red") for trace in chosen}
     pictures: list[Markup] = []
     strokes: list[Stroke] = []
-    for name, label, unit in ABSCISSAE:
+    for name, label, unit in X_AXES:
         log = name != "clock"
-        least, most = spans[name]
+        least, most = x_ranges[name]
         span = (least / 1.15, most * 1.3) if log else (0.0, most)
-        axes = Axes(label, y_label, log, heights is not None, unit, x_range=span, y_range=heights)
+        axes = Axes(label, y_label, log, y_range is not None, unit, x_range=span, y_range=y_range)
         strokes, used = [], defaultdict[str, int](int)
         rest = [trace for trace in traces if id(trace) not in colours]
         strokes += [Stroke("", trace.x[name], trace.y, "muted", thin=True) for trace in rest]
@@ -178,7 +182,7 @@ def _choose(traces: Sequence[Trace]) -> list[Trace]:
     firsts: dict[Any, Trace] = {}
     for trace in ranked:
         firsts.setdefault(trace.kind, trace)
-    best = {id(trace) for trace in list(firsts.values())[:MOST]}
+    best = {id(trace) for trace in list(firsts.values())[:MAX_NUMBERED]}
     others = (id(trace) for trace in ranked if id(trace) not in best)
-    best.update(list(others)[: MOST - len(best)])
+    best.update(list(others)[: MAX_NUMBERED - len(best)])
     return [trace for trace in ranked if id(trace) in best]

@@ -15,9 +15,10 @@ from bench.output.schema import Line, Replay, Series, VerdictRecord
 
 __all__ = ["claims", "staleness"]
 
-MEASURED = ("blue", "green", "purple", "orange")
+MEASURED_COLOURS = ("blue", "green", "purple", "orange")
 MANY = 8  # with more lines than this, only measurements are numbered
-AGES = (
+# (column of the event log, label, colour)
+HISTOGRAMS = (
     ("staleness", "staleness: rounds missing in a pull", "orange"),
     ("delay", "delay: pushes between pull and push", "purple"),
 )
@@ -47,10 +48,10 @@ def _strokes(lines: Sequence[Line]) -> list[Stroke]:
     seen: Counter[str] = Counter()
     strokes, many = list[Stroke](), len(lines) > MANY
     for line in lines:
-        at, measured = seen[line.kind], line.kind == "measured"
+        index, measured = seen[line.kind], line.kind == "measured"
         seen[line.kind] += 1
-        number = at + 1 if many else sum(seen.values())
-        colour, dash = _style(line.kind, at if measured or not many else 0)
+        number = index + 1 if many else sum(seen.values())
+        colour, dash = _style(line.kind, index if measured or not many else 0)
         x, y, low, high = (
             None if column is None else np.array(column, dtype=np.float64)
             for column in (line.x, line.y, line.low, line.high)
@@ -62,12 +63,14 @@ def _strokes(lines: Sequence[Line]) -> list[Stroke]:
     return strokes
 
 
-def _style(kind: str, at: int) -> tuple[str, str]:
-    """Return the colour and dashes of line number `at` of a kind: measured, bound or theory."""
+def _style(kind: str, index: int) -> tuple[str, str]:
+    """Return the colour and dashes of line number `index` of a kind: measured, bound or theory."""
     if kind == "measured":
-        return MEASURED[at % len(MEASURED)], DASHES[at // len(MEASURED) % len(DASHES)]
+        return MEASURED_COLOURS[index % len(MEASURED_COLOURS)], DASHES[
+            index // len(MEASURED_COLOURS) % len(DASHES)
+        ]
     colour, first = ("red", 0) if kind == "bound" else ("ink", 1)
-    return colour, DASHES[1 + (at + first) % (len(DASHES) - 1)]
+    return colour, DASHES[1 + (index + first) % (len(DASHES) - 1)]
 
 
 def staleness(replays: Sequence[Replay]) -> Markup:
@@ -77,7 +80,7 @@ def staleness(replays: Sequence[Replay]) -> Markup:
 
 def _histograms(replay: Replay) -> Markup:
     pictures, caption = [], []
-    for column, label, colour in AGES:
+    for column, label, colour in HISTOGRAMS:
         values = replay.column(column)
         if not values.size:
             continue

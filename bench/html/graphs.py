@@ -41,11 +41,11 @@ def gap(turn: Sequence[Matrix]) -> float:
 
 
 def _figure(name: str, ranks: int | None) -> Markup:
-    turn = cycle(find(name), RANKS)
-    drawn_gap, w = plain(gap(turn), 3), sum(turn[1:], turn[0])
+    matrices = cycle(find(name), RANKS)
+    drawn_gap, w = plain(gap(matrices), 3), sum(matrices[1:], matrices[0])
     oneway = " one way" if (w != w.T).any() else ""
-    rounds = f" in {len(turn)} rounds" if len(turn) > 1 else ""
-    facts = [f"1 - λ = {drawn_gap}{rounds}", f"{edges(turn[0])} messages{oneway}"]
+    rounds = f" in {len(matrices)} rounds" if len(matrices) > 1 else ""
+    facts = [f"1 - λ = {drawn_gap}{rounds}", f"{edges(matrices[0])} messages{oneway}"]
     if ranks is not None and ranks != RANKS:
         try:
             run_gap = plain(gap(cycle(find(name), ranks)), 3)
@@ -121,10 +121,10 @@ def _cube(n: int) -> list[Point]:
     length = RADIUS * sin(pi / (2 * bits))  # puts the outermost vertices at distance RADIUS
     return [
         (
-            length * sum(sign * cos(angle) for sign, angle in zip(own, angles, strict=True)),
-            length * sum(sign * sin(angle) for sign, angle in zip(own, angles, strict=True)),
+            length * sum(sign * cos(angle) for sign, angle in zip(vertex, angles, strict=True)),
+            length * sum(sign * sin(angle) for sign, angle in zip(vertex, angles, strict=True)),
         )
-        for own in signs
+        for vertex in signs
     ]
 
 
@@ -132,11 +132,11 @@ def _nodes(n: int) -> list[Point]:
     """Return positions for nodes of four ranks each, arranged in a circle."""
     ranks = range(n)
     angles = [2 * pi * (rank // 4 + 0.5) / (n // 4) - pi / 2 for rank in ranks]
-    own = [
+    offsets = [
         (14 * cos(angle), 14 * sin(angle))
         for angle in (pi / 2 * (rank % 4 + 0.3) for rank in ranks)
     ]
-    return [(30 * cos(t) + x, 30 * sin(t) + y) for t, (x, y) in zip(angles, own, strict=True)]
+    return [(30 * cos(t) + x, 30 * sin(t) + y) for t, (x, y) in zip(angles, offsets, strict=True)]
 
 
 PLACES: dict[str, Callable[[int], list[Point]]] = {

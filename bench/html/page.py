@@ -15,7 +15,7 @@ from bench.output.schema import Machine
 
 __all__ = ["page"]
 
-REMEDY = (
+NO_MATPLOTLIB = (
     "Plots are missing: matplotlib is not installed. Install it with "
     'pip install "mpiddl[report]" and rebuild the report with '
     "python -m mpiddl.bench report DIR."
@@ -25,13 +25,14 @@ ABOUT = (
     "the architecture, the compressor and the communication schedule. A round is the interval "
     "between two exchanges of a worker."
 )
+# The description of each synchronization mode.
 WHEN = {
     "bsp": "synchronize after every step",
     "local": "synchronize after several local steps",
     "ssp": "no worker is more than s rounds ahead",
     "asp": "no worker waits for another",
 }
-READING = (
+HOW_TO_READ = (
     "The tables show each variant at the best step size of its grid. Curves come from a simulator "
     "of the network above, which sends the same bytes and computes the same values as MPI. For "
     "runs repeated under MPI, the table shows whether the curves are bitwise identical. Bands and "
@@ -49,9 +50,9 @@ UNFINISHED = "This run did not finish; the page shows the rows that did."
 
 
 def page(bench: Bench) -> str:
-    """Return the report as an HTML document."""
+    """Return the report of a result folder's contents, `bench`, as an HTML document."""
     style = Markup((Path(__file__).parent / "style.css").read_text("utf-8"))
-    draws = can_draw()
+    with_plots = can_draw()
     head = element(
         "head",
         element("meta", charset="utf-8"),
@@ -60,12 +61,12 @@ def page(bench: Bench) -> str:
         element("title", "mpiddl bench"),
         element("style", style),
     )
-    sections = [*_problems(bench, draws), *cells.section(bench.cells, draws)]
-    sections += [*timelines.section(bench.timelines), *_claims(bench, draws), _graphs(bench)]
-    sections += [*_staleness(bench, draws), *_costs(bench, draws)]
-    checked = [*checks.sections(bench, draws)]
-    introduction = [element("p", text, class_="reading") for text in (ABOUT, READING)]
-    introduction = [_machine(bench.machine), *introduction, *([_colours()] if draws else [])]
+    sections = [*_problems(bench, with_plots), *cells.section(bench.cells, with_plots)]
+    sections += [*timelines.section(bench.timelines), *_claims(bench, with_plots), _graphs(bench)]
+    sections += [*_staleness(bench, with_plots), *_costs(bench, with_plots)]
+    checked = [*checks.sections(bench, with_plots)]
+    introduction = [element("p", text, class_="reading") for text in (ABOUT, HOW_TO_READ)]
+    introduction = [_machine(bench.machine), *introduction, *([_colours()] if with_plots else [])]
     if bench.plots:
         introduction = [element("p", CHECKED, class_="about")]
         sections = [*checked, *sections, ("machine", "Machine", _machine(bench.machine))]
@@ -77,7 +78,7 @@ def page(bench: Bench) -> str:
         element("header", element("h1", "mpiddl bench"), _summary(bench)),
         None if bench.machine.finished else element("p", UNFINISHED, class_="notice"),
         *introduction,
-        None if draws else element("p", REMEDY, class_="notice", role="alert"),
+        None if with_plots else element("p", NO_MATPLOTLIB, class_="notice", role="alert"),
         element("nav", *links, aria_label="sections"),
         element(
             "main",
@@ -142,12 +143,12 @@ def _machine(machine: Machine) -> Markup:
     return join([element("dl", *pairs), note])
 
 
-def _problems(bench: Bench, draws: bool) -> Iterator[tuple[str, str, Markup]]:
+def _problems(bench: Bench, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
     for number, name in enumerate(bench.problems, 1):
         rows = [row for row in bench.rows if row.problem == name]
         about = element("p", _about(bench, name, rows[0].target), class_="about")
         parts: list[Piece] = [about, tables.variants(rows, name, curves.gap_name(bench, name))]
-        if draws:
+        if with_plots:
             parts.append(curves.curves(bench, name))
         yield f"problem-{number}", name, join(parts)
 
@@ -165,10 +166,14 @@ def _about(bench: Bench, name: str, target: float | None) -> str:
     return "; ".join(item for item in text if item) + "."
 
 
-def _claims(bench: Bench, draws: bool) -> Iterator[tuple[str, str, Markup]]:
+def _claims(bench: Bench, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
     if bench.verdicts:
         table = tables.verdicts(bench.verdicts)
-        yield "claims", "Claims", join([table, evidence.claims(bench.verdicts) if draws else None])
+        yield (
+            "claims",
+            "Claims",
+            join([table, evidence.claims(bench.verdicts) if with_plots else None]),
+        )
 
 
 def _graphs(bench: Bench) -> tuple[str, str, Markup]:
@@ -182,8 +187,8 @@ def _graphs(bench: Bench) -> tuple[str, str, Markup]:
     return "graphs", "Graphs", join([element("p", about, class_="about"), drawn])
 
 
-def _staleness(bench: Bench, draws: bool) -> Iterator[tuple[str, str, Markup]]:
-    if bench.replays and draws:
+def _staleness(bench: Bench, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
+    if bench.replays and with_plots:
         about = (
             "The age of the models at which gradients were computed, over all pushes; dotted lines "
             "mark the mean. Staleness counts the rounds of the slowest worker that a pull misses. "
@@ -191,16 +196,16 @@ def _staleness(bench: Bench, draws: bool) -> Iterator[tuple[str, str, Markup]]:
         )
         parts: list[Piece] = [element("p", about, class_="about")]
         for problem in dict.fromkeys(replay.problem for replay in bench.replays):
-            own = [replay for replay in bench.replays if replay.problem == problem]
-            summary = element("summary", f"{problem}: {count(len(own), 'run')}")
+            replays = [replay for replay in bench.replays if replay.problem == problem]
+            summary = element("summary", f"{problem}: {count(len(replays), 'run')}")
             first = len(parts) == 1  # the other problems start collapsed
-            parts.append(element("details", summary, evidence.staleness(own), open=first))
+            parts.append(element("details", summary, evidence.staleness(replays), open=first))
         yield "staleness", "Staleness", join(parts)
 
 
-def _costs(bench: Bench, draws: bool) -> Iterator[tuple[str, str, Markup]]:
+def _costs(bench: Bench, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
     ranks, network = bench.machine.ranks or 1, bench.machine.run.network
-    if draws and network is not None and ranks > 1:
+    if with_plots and network is not None and ranks > 1:
         about = (
             f"All-reduce time of {ranks} ranks on {network.name} according to theory.cost, "
             "relative to the fastest algorithm. Thick lines are fastest at some message size: "

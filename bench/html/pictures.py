@@ -56,14 +56,16 @@ def embed(figure: Any, alt: str) -> Markup:
     text = buffer.getvalue()
     text = text[text.index("<svg") :]
     text = re.sub(r"<metadata>.*?</metadata>|<!--.*?-->", "", text, flags=re.DOTALL)
-    own, used = f"f{next(_serial)}-", set(re.findall(r"#([\w-]+)[\")]", text))
+    prefix, used = f"f{next(_serial)}-", set(re.findall(r"#([\w-]+)[\")]", text))
     text = re.sub(
-        r' id="([^"]*)"', lambda found: f' id="{own}{found[1]}"' if found[1] in used else "", text
+        r' id="([^"]*)"',
+        lambda match: f' id="{prefix}{match[1]}"' if match[1] in used else "",
+        text,
     )
-    text = re.sub(r'(xlink:href="|url\()#', rf"\1#{own}", text).replace("xlink:href", "href")
+    text = re.sub(r'(xlink:href="|url\()#', rf"\1#{prefix}", text).replace("xlink:href", "href")
     # Shorten coordinates, which are inside tags; tick labels keep their digits.
     text = re.sub(r"<[^>]*>", lambda tag: re.sub(r"(\.\d\d)\d+", r"\1", tag[0]), text)
-    text = re.sub(r"#0c0c(\d\d)", lambda found: f"var(--{COLOURS[int(found[1])]})", text)
+    text = re.sub(r"#0c0c(\d\d)", lambda match: f"var(--{COLOURS[int(match[1])]})", text)
     text = re.sub(r"font-family: [^;\"]*", "font-family: var(--font)", text)
     text = re.sub(r' transform="rotate\(-0 [^"]*"', "", text)
     box = re.search(r'viewBox="([^"]*)"', text)
@@ -88,7 +90,7 @@ def legend(strokes: Sequence[Stroke], *more: str) -> Markup:
 
     Unnumbered lines of the same style share one entry, and are omitted if they have no label.
     """
-    alike: dict[tuple[str, str], list[str]] = {}
+    by_style: dict[tuple[str, str], list[str]] = {}
     entries = []
     for stroke in strokes:
         if stroke.number is not None:
@@ -96,10 +98,10 @@ def legend(strokes: Sequence[Stroke], *more: str) -> Markup:
             sample = swatch(stroke.colour, stroke.dash)
             entries.append(element("li", disc, sample, element("span", stroke.label)))
         elif stroke.label:
-            alike.setdefault((stroke.colour, stroke.dash), []).append(stroke.label)
+            by_style.setdefault((stroke.colour, stroke.dash), []).append(stroke.label)
     entries += [
         element("li", swatch(*style), element("span", ", ".join(dict.fromkeys(labels))))
-        for style, labels in alike.items()
+        for style, labels in by_style.items()
     ]
     return element("ul", *entries, *(element("li", text) for text in more), class_="legend")
 
@@ -136,12 +138,12 @@ def apart(wanted: Array, least: float, low: float, high: float) -> Array:
     They are at least `least` apart, or evenly spaced if the range is too small. This is an isotonic
     regression, solved by its min-max formula.
     """
-    many = len(wanted)
-    steps = min(least, (high - low) / max(many - 1, 1)) * np.arange(many)
-    free = wanted - steps
+    size = len(wanted)
+    steps = min(least, (high - low) / max(size - 1, 1)) * np.arange(size)
+    shifted = wanted - steps
     fitted = [
-        max(min(free[a:b].mean() for b in range(at + 1, many + 1)) for a in range(at + 1))
-        for at in range(many)
+        max(min(shifted[a:b].mean() for b in range(at + 1, size + 1)) for a in range(at + 1))
+        for at in range(size)
     ]
     heights: Array = np.clip(fitted, low, high - steps[-1:]) + steps
     return heights
@@ -166,10 +168,10 @@ SETTINGS: dict[Any, Any] = {
     "font.size": 8.0,
     "path.simplify_threshold": 0.2,
 }
-SMALL, TALL = 3.55, 2.45  # inches
+PLOT_WIDTH, PLOT_HEIGHT = 3.55, 2.45  # inches
 TICKS = 5
-FEW = 4.0  # a log axis that spans a smaller ratio gets linear ticks
-BETWEEN = ((30.0, (1.0, 2.0, 5.0)), (300.0, (1.0, 3.0)))  # (largest ratio, ticks per decade)
+MIN_LOG_RATIO = 4.0  # a log axis that spans a smaller ratio gets linear ticks
+LOG_TICKS = ((30.0, (1.0, 2.0, 5.0)), (300.0, (1.0, 3.0)))  # (largest ratio, ticks per decade)
 
 
 @dataclass(frozen=True)
@@ -210,7 +212,7 @@ def can_draw() -> bool:
     return True
 
 
-def _open(axes: Axes, width: float = SMALL, height: float = TALL) -> tuple[Any, Any]:
+def _open(axes: Axes, width: float = PLOT_WIDTH, height: float = PLOT_HEIGHT) -> tuple[Any, Any]:
     """Return a figure and its axes, with only the left and bottom spines."""
     from matplotlib.figure import Figure
 
@@ -238,8 +240,8 @@ def set_ticks(axis: Any, log: bool, unit: str, whole: bool) -> None:
     from matplotlib.ticker import FuncFormatter, LogLocator, MaxNLocator, NullLocator
 
     least, most = axis.get_view_interval()
-    if log and most > FEW * least:
-        between = (subs for span, subs in BETWEEN if most < span * least)
+    if log and most > MIN_LOG_RATIO * least:
+        between = (subs for span, subs in LOG_TICKS if most < span * least)
         subs = next(between, (1.0,))
         axis.set_major_locator(LogLocator(subs=subs, numticks=TICKS))
     else:
@@ -295,14 +297,14 @@ def _floor(strokes: Sequence[Stroke], axes: Axes) -> float:
 
 
 def _draw(ax: Any, stroke: Stroke, order: int, floor: float) -> None:
-    colour, above = paint(stroke.colour), 2 + order / 100
+    colour, zorder = paint(stroke.colour), 2 + order / 100
     if stroke.low is not None and stroke.high is not None:
         low = np.maximum(stroke.low, floor)
         shown = np.greater(stroke.x, 0 if ax.get_xscale() == "log" else -np.inf)
         style: dict[str, Any] = {"color": colour, "alpha": 0.12, "linewidth": 0, "zorder": 1}
         ax.fill_between(stroke.x, low, stroke.high, where=shown, **style)
     dashes = [float(length) for length in stroke.dash.split()]
-    few = len(stroke.x) <= 12 and not stroke.thin and not dashes
+    markers = len(stroke.x) <= 12 and not stroke.thin and not dashes
     ax.plot(
         stroke.x,
         stroke.y,
@@ -310,9 +312,9 @@ def _draw(ax: Any, stroke: Stroke, order: int, floor: float) -> None:
         linewidth=0.6 if stroke.thin else 1.5,
         alpha=0.65 if stroke.thin else 1,
         linestyle=(0, dashes) if dashes else "-",
-        marker="o" if few else None,
+        marker="o" if markers else None,
         markersize=2.6,
-        zorder=above,
+        zorder=zorder,
     )
 
 
@@ -342,7 +344,7 @@ STYLE = (Path(__file__).parent / "style.css").read_text("utf-8")
 
 def sheet(panels: Iterable[tuple[str, Markup, Sequence[Stroke]]], below: str) -> str:
     """Return an SVG document of titled panels side by side, with legends and a caption `below`."""
-    parts, most, columns = [], 0, 0
+    parts, legend_rows, columns = [], 0, 0
     for title, drawn, strokes in panels:
         left, named = 10 + columns * (WIDTH + 10), [one for one in strokes if one.number]
         parts.append(_text(left, 20, title, "font-weight='bold'"))
@@ -351,8 +353,8 @@ def sheet(panels: Iterable[tuple[str, Markup, Sequence[Stroke]]], below: str) ->
         for row, one in enumerate(named, 1):
             at, label = 28 + HEIGHT + row * LINE, f"{one.number}  {one.label}"
             parts.append(_text(left, at, label, f"style='fill:var(--{one.colour})'"))
-        most, columns = max(most, len(named)), columns + 1
-    size = columns * (WIDTH + 10) + 10, 28 + HEIGHT + (most + 2) * LINE
+        legend_rows, columns = max(legend_rows, len(named)), columns + 1
+    size = columns * (WIDTH + 10) + 10, 28 + HEIGHT + (legend_rows + 2) * LINE
     themes = STYLE[: STYLE.index("* {")]  # the colours, light and dark
     last = _text(10, size[1] - 10, below, "font-size='10'")
     return (

@@ -64,10 +64,10 @@ def variants(rows: Sequence[Row], problem: str, gap: str) -> Markup:
         element(
             "tr",
             _name(row),
-            *(element("td", *cell) for cell in compress(own, shown)),
+            *(element("td", *cell) for cell in compress(row_cells, shown)),
             class_="best" if row.best else None,
         )
-        for row, own in zip(rows, cells, strict=True)
+        for row, row_cells in zip(rows, cells, strict=True)
     )
     table = element(
         "table",
@@ -159,11 +159,11 @@ def verdicts(records: Sequence[VerdictRecord]) -> Markup:
     return scrolling(table, "table of verdicts")
 
 
-def _predicted(one: VerdictRecord) -> str:
-    relation = {"=": "", "<=": "≤ "}.get(one.relation, f"{one.relation} ")
-    return DASH if one.predicted is None else relation + plain(one.predicted)
+def _predicted(verdict: VerdictRecord) -> str:
+    relation = {"=": "", "<=": "≤ "}.get(verdict.relation, f"{verdict.relation} ")
+    return DASH if verdict.predicted is None else relation + plain(verdict.predicted)
 
 
-def _interval(one: VerdictRecord) -> str:
-    exact = one.low is not None and one.low == one.high
-    return "exact" if exact else interval(one.low, one.high, plain)
+def _interval(verdict: VerdictRecord) -> str:
+    exact = verdict.low is not None and verdict.low == verdict.high
+    return "exact" if exact else interval(verdict.low, verdict.high, plain)

@@ -14,17 +14,17 @@ from bench.timelines.bars import Bar, Timeline
 
 __all__ = ["section"]
 
-WIDE, ROW, APART = 1000.0, 14, 6  # time axis in SVG units; row height and worker gap in pixels
-LINES = f"line-height:{ROW}px;row-gap:{APART}px"
-WORLDS = {"simulator": "Simulated", "mpi": "Measured under MPI"}
+AXIS_WIDTH, ROW_HEIGHT, WORKER_GAP = 1000.0, 14, 6  # in SVG units, pixels, pixels
+LABEL_STYLE = f"line-height:{ROW_HEIGHT}px;row-gap:{WORKER_GAP}px"
+BACKENDS = {"simulator": "Simulated", "mpi": "Measured under MPI"}  # by `Timeline.world`
 TICKS = 8  # at most
-BETWEEN = 1.5  # gap between adjacent bars, in SVG units
+BAR_GAP = 1.5  # gap between adjacent bars, in SVG units
 ABOUT = (
     "Two steps of two workers under every schedule, ordered by simulated time. The synthetic "
     "model has {layers} layers of equal compute time, with most of the parameters near the "
     "output. A message has the colours of the layers that it carries."
 )
-NODE = (
+MPI_NOTE = (
     "Under MPI both workers share this machine and sleep in place of computing, which leaves the "
     "cores free for communication."
 )
@@ -38,12 +38,12 @@ def section(timelines: Sequence[Timeline]) -> Iterator[tuple[str, str, Markup]]:
         order = [one.schedule for one in quickest]
         ranked = sorted(timelines, key=lambda one: order.index(one.schedule))
         worlds = (
-            element("div", element("h4", title), *_world(own))
-            for world, title in WORLDS.items()
+            element("div", element("h4", title), *_backend(own))
+            for world, title in BACKENDS.items()
             if (own := [one for one in ranked if one.world == world])
         )
         content = element("div", *worlds, class_="timelines")
-        text = element("p", about, " ", NODE, class_="about")
+        text = element("p", about, " ", MPI_NOTE, class_="about")
         yield "schedules", "Schedules", join([text, _legend(len(timelines[0].sizes)), content])
 
 
@@ -60,20 +60,26 @@ def _legend(layers: int) -> Markup:
     return element("ul", *items, class_="legend bands")
 
 
-def _world(timelines: Sequence[Timeline]) -> Iterator[Markup]:
+def _backend(timelines: Sequence[Timeline]) -> Iterator[Markup]:
     """Yield the timelines of one backend (simulator or MPI) on a shared time axis."""
-    longest = max(_end(one) for one in timelines)
+    longest = max(_end(timeline) for timeline in timelines)
     tick = _tick(longest)
-    for one in timelines:
-        summary = f"{seconds(one.step)} per step, {share(one.exposed)} of the time waiting"
-        caption = element("figcaption", element("b", one.schedule), f" {summary}")
+    for timeline in timelines:
+        summary = (
+            f"{seconds(timeline.step)} per step, {share(timeline.exposed)} of the time waiting"
+        )
+        caption = element("figcaption", element("b", timeline.schedule), f" {summary}")
         rows = (
             element("span", f"{worker} computes", element("br"), "sends")
-            for worker in range(1, len(one.workers) + 1)
+            for worker in range(1, len(timeline.workers) + 1)
         )
-        names = element("div", *rows, class_="rows", style=LINES, aria_hidden="true")
+        names = element("div", *rows, class_="rows", style=LABEL_STYLE, aria_hidden="true")
         yield element(
-            "figure", caption, names, _drawing(one, longest, tick, summary), title=one.line
+            "figure",
+            caption,
+            names,
+            _drawing(timeline, longest, tick, summary),
+            title=timeline.line,
         )
     marks = (
         element("span", seconds(mark * tick), style=f"left:{100 * mark * tick / longest:.1f}%")
@@ -82,8 +88,8 @@ def _world(timelines: Sequence[Timeline]) -> Iterator[Markup]:
     yield element("div", *marks, class_="axis", aria_hidden="true")
 
 
-def _end(one: Timeline) -> float:
-    return max(bar.end for bars in one.workers for bar in bars)
+def _end(timeline: Timeline) -> float:
+    return max(bar.end for bars in timeline.workers for bar in bars)
 
 
 def _tick(longest: float) -> float:
@@ -92,33 +98,42 @@ def _tick(longest: float) -> float:
     return next(unit * many for many in (1, 2, 5, 10) if unit * many * TICKS >= longest)
 
 
-def _drawing(one: Timeline, longest: float, tick: float, summary: str) -> Markup:
-    scale, height = WIDE / longest, len(one.workers) * (2 * ROW + APART) - APART
+def _drawing(timeline: Timeline, longest: float, tick: float, summary: str) -> Markup:
+    scale, height = (
+        AXIS_WIDTH / longest,
+        len(timeline.workers) * (2 * ROW_HEIGHT + WORKER_GAP) - WORKER_GAP,
+    )
     paths: dict[tuple[int, str], str] = {}
     idle = ""
-    for worker, bars in enumerate(one.workers):
-        top = worker * (2 * ROW + APART)
+    for worker, bars in enumerate(timeline.workers):
+        top = worker * (2 * ROW_HEIGHT + WORKER_GAP)
         for bar in bars:
-            row, css_class = top + ROW * (bar.what == "message"), "ahead" * (bar.what == "forward")
-            for layer, begin, end in _pieces(bar, one.sizes, BETWEEN / scale):
-                box = _box(begin * scale, end * scale, row, ROW - 1)
+            row, css_class = (
+                top + ROW_HEIGHT * (bar.what == "message"),
+                "ahead" * (bar.what == "forward"),
+            )
+            for layer, begin, end in _pieces(bar, timeline.sizes, BAR_GAP / scale):
+                box = _box(begin * scale, end * scale, row, ROW_HEIGHT - 1)
                 paths[layer, css_class] = paths.get((layer, css_class), "") + box
-        for begin, end in _gaps(bars, _end(one)):
-            idle += _box(begin * scale, end * scale, top + ROW / 2 - 1.5, 2)
+        for begin, end in _gaps(bars, _end(timeline)):
+            idle += _box(begin * scale, end * scale, top + ROW_HEIGHT / 2 - 1.5, 2)
     layers = (
         element(
-            "path", d=path, class_=css_class or None, style=f"fill:{_colour(layer, len(one.sizes))}"
+            "path",
+            d=path,
+            class_=css_class or None,
+            style=f"fill:{_colour(layer, len(timeline.sizes))}",
         )
         for (layer, css_class), path in sorted(paths.items())
     )
     lines = "".join(f"M{mark * tick * scale:.1f} 0v{height}" for mark in range(TICKS + 1))
     return element(
         "svg",
-        element("title", f"{one.schedule}: {summary}"),
+        element("title", f"{timeline.schedule}: {summary}"),
         element("path", d=lines, class_="grid"),
         element("path", d=idle, class_="still"),
         *layers,
-        viewBox=f"0 0 {WIDE:.0f} {height}",
+        viewBox=f"0 0 {AXIS_WIDTH:.0f} {height}",
         preserveAspectRatio="none",
         style=f"height:{height}px",
         role="img",

@@ -57,13 +57,13 @@ REDRAW = 0.1  # minimum seconds between redraws
 
 def _ancestors() -> list[tuple[int, str]]:
     """Return the pid and name of this process and of its ancestors, from /proc."""
-    found: list[tuple[int, str]] = []
+    ancestors: list[tuple[int, str]] = []
     pid = os.getpid()
     while pid > 1:
         name, _, rest = Path(f"/proc/{pid}/stat").read_text("utf-8", "replace").rpartition(")")
-        found.append((pid, name.partition("(")[2]))
+        ancestors.append((pid, name.partition("(")[2]))
         pid = int(rest.split()[1])
-    return found
+    return ancestors
 
 
 def outlet() -> str:
@@ -72,15 +72,15 @@ def outlet() -> str:
     Falls back to this process's output if there is no launcher, an intermediate shell redirected
     the output, or /proc is unavailable.
     """
-    own = "/dev/stdout"
+    own_stdout = "/dev/stdout"
     try:
         ancestors = _ancestors()
         first = next(i for i, (_, name) in enumerate(ancestors) if name in LAUNCHERS)
-        given = os.readlink(f"/proc/{ancestors[first - 1][0]}/fd/1")
-        if os.readlink("/proc/self/fd/1") != given or stat.S_ISREG(os.fstat(1).st_mode):
-            return own
+        inherited = os.readlink(f"/proc/{ancestors[first - 1][0]}/fd/1")
+        if os.readlink("/proc/self/fd/1") != inherited or stat.S_ISREG(os.fstat(1).st_mode):
+            return own_stdout
     except (OSError, ValueError, IndexError, StopIteration):
-        return own
+        return own_stdout
     launchers = takewhile(lambda member: member[1] in LAUNCHERS, ancestors[first:])
     return f"/proc/{list(launchers)[-1][0]}/fd/1"
 
@@ -90,14 +90,14 @@ def open_terminal() -> TextIO | None:
     if os.environ.get("TERM", "dumb") == "dumb" or os.environ.get("NO_COLOR"):
         return None
     try:
-        where = os.open(outlet(), os.O_WRONLY | os.O_NOCTTY)
+        descriptor = os.open(outlet(), os.O_WRONLY | os.O_NOCTTY)
     except OSError:
         return None
-    if not os.isatty(where):
-        os.close(where)
+    if not os.isatty(descriptor):
+        os.close(descriptor)
         return None
     signal.signal(signal.SIGTTOU, signal.SIG_IGN)  # allow writes from a background process
-    return os.fdopen(where, "w", errors="replace")
+    return os.fdopen(descriptor, "w", errors="replace")
 
 
 def open_console() -> Console:
@@ -267,8 +267,8 @@ def describe(library: str, thread_level: str, places: Sequence[Place]) -> dict[s
     """
     cores: defaultdict[str, set[int]] = defaultdict(set)
     ranks: defaultdict[str, int] = defaultdict(int)
-    for host, own in places:
-        cores[host].update(own)
+    for host, affinity in places:
+        cores[host].update(affinity)
         ranks[host] += 1
     return {
         "mpi": library,

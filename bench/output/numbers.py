@@ -31,7 +31,7 @@ __all__ = [
 ]
 
 DASH = "–"
-RAISED = str.maketrans("-0123456789", "⁻⁰¹²³⁴⁵⁶⁷⁸⁹")
+SUPERSCRIPTS = str.maketrans("-0123456789", "⁻⁰¹²³⁴⁵⁶⁷⁸⁹")
 SIZES = ((1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB"), (1.0, "B"))
 SYMBOLS = {
     "beta": "β",
@@ -101,7 +101,7 @@ def scientific(value: float | None) -> str:
     if not value or not isfinite(value) or 0.1 <= abs(value) < 1000:
         return significant(value, 3, DASH, integers=True)
     digits, _, exponent = exponential(value, 2).partition("e")
-    return f"{digits}·10{exponent.translate(RAISED)}"
+    return f"{digits}·10{exponent.translate(SUPERSCRIPTS)}"
 
 
 def power(value: float) -> str:
@@ -109,7 +109,7 @@ def power(value: float) -> str:
     if value == 0 or 0.01 <= abs(value) < 1e4:
         return f"{value:g}"
     exponent = floor(log10(abs(value)) + 1e-9)
-    digits, raised = f"{value / 10.0**exponent:.3g}", str(exponent).translate(RAISED)
+    digits, raised = f"{value / 10.0**exponent:.3g}", str(exponent).translate(SUPERSCRIPTS)
     return f"10{raised}" if digits == "1" else f"{digits}·10{raised}"
 
 

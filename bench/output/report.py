@@ -1,4 +1,8 @@
-"""The results of `run --full` on rank 0: tables, verdicts, exit code and files."""
+"""The results of `run --full` on rank 0: tables, verdicts, exit code and files.
+
+A table is one problem, and a row is one variant on it. The twelve cells are four synchronization
+modes on three architectures.
+"""
 
 from __future__ import annotations
 
@@ -86,7 +90,7 @@ class Report:
     @cached_property
     def rows(self) -> list[Row]:
         """The rows of all tables."""
-        return [row for _, own in self.tables.values() for row in own]
+        return [row for _, table_rows in self.tables.values() for row in table_rows]
 
     @property
     def code(self) -> int:
@@ -98,11 +102,11 @@ class Report:
 
     def show(self, console: Console) -> None:
         """Print the tables, their legend and the location of the result files."""
-        for table, own in self.tables.values():
-            console.print("\n".join(["", *self._about(table, own), ""]), markup=False)
+        for table, table_rows in self.tables.values():
+            console.print("\n".join(["", *self._about(table, table_rows), ""]), markup=False)
             unknown = table.problem().constants.f_star is None
-            table_ = variants_table(own, "f" if unknown else "f - f*", console.width)
-            console.print(table_, soft_wrap=True)
+            rendered = variants_table(table_rows, "f" if unknown else "f - f*", console.width)
+            console.print(rendered, soft_wrap=True)
         console.print("\n".join(["", *self._notes()]), markup=False)
         if self.cells is not None:
             show(console, self.cells)
@@ -114,7 +118,7 @@ class Report:
             where = f"written to {self.options.out}: JSON and report.html"
         console.print(f"\n{where}", markup=False, soft_wrap=True)
 
-    def _about(self, table: Table, own: Sequence[Row]) -> Iterator[str]:
+    def _about(self, table: Table, table_rows: Sequence[Row]) -> Iterator[str]:
         """Yield the lines above a table: problem, step sizes, target and gradient time."""
         problem, asked = table.problem(), self.options.steps
         f_star = problem.constants.f_star
@@ -127,7 +131,7 @@ class Report:
         if not all(entry.fixed for entry in table.entries):
             grid = ", ".join(f"{gam:g}" for gam in table.grid)  # gam: the step size
             yield f"step sizes tried with seed {table.terms.seed}: {grid}"
-        target = own[0].target if own else None
+        target = table_rows[0].target if table_rows else None
         if target is not None:
             yield f"target: {target.value:.3g}, {target.meaning}"
         seconds = f"{table.terms.compute:.1g} s"

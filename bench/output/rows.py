@@ -118,14 +118,14 @@ class Row:
 
     @cached_property
     def checks(self) -> dict[str, Check]:
-        """The checks of the MPI run against the recursion, the log's rules and the formulas."""
+        """The checks of the MPI run against its NumPy reference, event log and cost formulas."""
         return check_run(self.first)
 
     def as_dict(self) -> dict[str, Any]:
         """Return the row of table.json."""
         run, first = self.first.job.run, self.first
-        variant, real = run.variant, first.real or first.curve
-        took = self.reached or Reached(nan, nan)
+        variant, curve = run.variant, first.real or first.curve  # under MPI, or else simulated
+        to_target = self.reached or Reached(nan, nan)
         record = schema.Row(
             problem=run.problem.name,
             name=self.entry.name,
@@ -146,13 +146,13 @@ class Row:
             bytes_formula=None if self.formula is None else self.formula.bytes,
             total_bytes=first.sent,
             bytes_over_float32=self.over_float32,
-            messages=int(real["messages"][-1]),
-            wall_seconds=float(real["seconds"][-1]),
+            messages=int(curve["messages"][-1]),
+            wall_seconds=float(curve["seconds"][-1]),
             virtual_seconds=float(first.curve["seconds"][-1]),
             exposed=dict(zip(("simulator", "mpi"), first.exposed, strict=False)),
             target=self.target.value if self.target else None,
-            seconds_to_target=took.seconds,
-            bytes_to_target=took.bytes,
+            seconds_to_target=to_target.seconds,
+            bytes_to_target=to_target.bytes,
             repeatable=not stale(run),
             staleness=self.staleness,
             same=first.same,

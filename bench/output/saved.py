@@ -53,11 +53,12 @@ def contents(
         "gradient_seconds": {name: each[0].terms.compute for name, each in tables.items()},
     }
     yield "machine.json", {**machine, "run": run}
-    every = [(table, row) for table, rows in tables.values() for row in rows]
-    yield "curves.json", [curve for each in every for curve in _curves(*each, found)]
-    yield "table.json", [row.as_dict() for _, row in every]
+    all_rows = [(table, row) for table, rows in tables.values() for row in rows]
+    yield "curves.json", [curve for each in all_rows for curve in _curves(*each, found)]
+    yield "table.json", [row.as_dict() for _, row in all_rows]
     yield "verdicts.json", [verdict.as_dict() for verdict in verdicts]
-    for table, row in every:
+    for table, row in all_rows:
+        # The first seed ran under MPI, and its result depends on timing.
         if row.first.real is not None and stale(row.first.job.run):
             yield f"replays/{replay_name(row.entry, table.name)}", _replay(table, row, network)
 

@@ -64,6 +64,9 @@ class Row:
 
     `when` is the synchronization mode, `with_whom` the architecture, `words` the compressor and
     `clocks` the number of communication rounds.
+
+    `gap` is the final f - f*. `edge` marks a step size at the edge of the grid, `exposed` is the
+    fraction of time spent waiting, and `same` whether MPI and the simulator agree bitwise.
     """
 
     problem: str
@@ -116,9 +119,9 @@ class CurveRecord:
     name: str
     problem: str
     seed: int
-    world: str
-    chosen: bool
-    clock: Numbers
+    world: str  # "mpi" or "simulator"
+    chosen: bool  # whether it has the step size that its row reports
+    clock: Numbers  # communication rounds
     bytes: Numbers
     seconds: Numbers
     loss: Numbers
@@ -129,8 +132,8 @@ class CurveRecord:
     step: Numbers | None = None
     messages: Numbers | None = None
     grad_norm2: Numbers | None = None
-    consensus2: Numbers | None = None
-    distance2: Numbers | None = None
+    consensus2: Numbers | None = None  # the workers' mean squared distance from their average
+    distance2: Numbers | None = None  # |x - x*|^2
     accuracy: Numbers | None = None
     bytes_predicted: Numbers | None = None
 
@@ -214,7 +217,7 @@ class CellCurve:
 
 @dataclass(frozen=True)
 class CellRecord:
-    """One algorithm of one of the twelve cells."""
+    """One algorithm of a cell, which is a synchronization mode on an architecture."""
 
     synchronization: str
     architecture: str

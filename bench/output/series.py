@@ -16,10 +16,10 @@ MOST = 60  # maximum points per line
 
 def line(label: str, x: Any, y: Any, kind: str = "measured") -> Line:
     """Return a line through x, y (m,), subsampled to `MOST` points; a scalar y is broadcast."""
-    where = np.asarray(x, dtype=np.float64)
-    keep = _kept(len(where))
-    values = np.broadcast_to(np.asarray(y, dtype=np.float64), where.shape)
-    return Line(label, _plain(where[keep]), _plain(values[keep]), kind)
+    positions = np.asarray(x, dtype=np.float64)
+    keep = _subsample(len(positions))
+    values = np.broadcast_to(np.asarray(y, dtype=np.float64), positions.shape)
+    return Line(label, _floats(positions[keep]), _floats(values[keep]), kind)
 
 
 def met(title: str, told: str, label: str, points: Iterable[tuple[float, float]]) -> Series:
@@ -33,19 +33,19 @@ def measured(label: str, x: Any, samples: Sequence[Any]) -> Line:
     """Return the mean and interval of samples (S, m) over x (m,), subsampled to `MOST` points."""
     from theory.empirical.statistics import mean
 
-    where, rows = np.asarray(x, dtype=np.float64), np.asarray(samples, dtype=np.float64)
-    keep = _kept(len(where))
-    found = [mean(column) for column in rows[:, keep].T]
+    positions, rows = np.asarray(x, dtype=np.float64), np.asarray(samples, dtype=np.float64)
+    keep = _subsample(len(positions))
+    estimates = [mean(column) for column in rows[:, keep].T]
     values, lows, highs = (
-        tuple(getattr(one, part) for one in found) for part in ("value", "low", "high")
+        tuple(getattr(one, part) for one in estimates) for part in ("value", "low", "high")
     )
-    return Line(label, _plain(where[keep]), values, "measured", lows, highs)
+    return Line(label, _floats(positions[keep]), values, "measured", lows, highs)
 
 
-def _kept(count: int) -> Any:
+def _subsample(count: int) -> Any:
     """Return at most `MOST` evenly spaced indices below `count`, including the first and last."""
     return np.unique(np.linspace(0, count - 1, min(count, MOST)).round().astype(np.intp))
 
 
-def _plain(values: Any) -> tuple[float, ...]:
+def _floats(values: Any) -> tuple[float, ...]:
     return tuple(float(value) for value in values)

@@ -25,11 +25,11 @@ __all__ = ["listed", "number", "plain_table", "short", "variants_table", "verdic
 
 STYLES = {Outcome.HOLDS: "green", Outcome.FAILS: "bold red", Outcome.UNDECIDED: "yellow"}
 WIDE = 92  # terminal width from which columns are two spaces apart
-HEAD = (
+HEADERS = (
     *("\nvariant", "step\nsize ", "\n{f}", "\n95 %", "test\nacc.", "{B}\nsent ", "\n"),
     *("wait\ntime", "ms to\ntarget", "{B} to\ntarget", "rounds\nstale"),
 )
-LONGEST = 21  # characters shown of a variant's name
+NAME_WIDTH = 21  # characters shown of a variant's name
 
 
 def plain_table(*headers: str, narrow: bool = False) -> Table:
@@ -57,10 +57,10 @@ def variants_table(rows: Sequence[Row], measure: str, width: int) -> Text:
         The terminal width. With narrow spacing the table fits in 80 columns.
     """
     unit, unit_name = (1e6, "MB") if max(row.first.sent for row in rows) >= 1e6 else (1e3, "kB")
-    head = [title.format(f=measure, B=unit_name) for title in HEAD]
-    every = [_cells(row, unit) for row in rows]
-    shown = [i for i in range(len(head)) if any(line[i] for line in every)]
-    lines = [[line[i] for i in shown] for line in every]
+    head = [title.format(f=measure, B=unit_name) for title in HEADERS]
+    all_cells = [_cells(row, unit) for row in rows]
+    shown = [i for i in range(len(head)) if any(line[i] for line in all_cells)]
+    lines = [[line[i] for i in shown] for line in all_cells]
     heads = [head[i].split("\n") for i in shown]
     gap = 2 if width >= WIDE else 1
     widths = [
@@ -96,22 +96,22 @@ def _variant_string(row: Row) -> str:
 
 def _cells(row: Row, unit: float) -> list[str]:
     """Return the cells of one row; bytes in units of `unit`."""
-    gap, took = row.gap, row.reached
-    spread = (gap.high - gap.low) / 2 / gap.value if gap.value else 0.0
+    gap, to_target = row.gap, row.reached
+    half_width = (gap.high - gap.low) / 2 / gap.value if gap.value else 0.0
     staleness, name = row.staleness, row.entry.name
-    name = name if len(name) <= LONGEST else f"{name[: LONGEST - 2]}.."
+    name = name if len(name) <= NAME_WIDTH else f"{name[: NAME_WIDTH - 2]}.."
     # gam: the step size
     return [
         f"{'*' if row.best else ' '} {name}",
         ("own" if row.gam is None else f"{row.gam:g}") + ("!" if row.edge else " "),
         _gap(row),
-        f"±{spread:.0%}" if isfinite(gap.value) and len(row.outcomes) > 1 else "",
+        f"±{half_width:.0%}" if isfinite(gap.value) and len(row.outcomes) > 1 else "",
         f"{row.accuracy:.1%}" if isfinite(row.accuracy) else "",
         short(row.first.sent, unit) + ("^" if row.heavy else " "),
         "-" if row.formula is None else "=" if row.exact else "DIFFERS",
         f"{row.first.exposed[0]:.0%}",
-        short(took.seconds if took else None, 1e-3),
-        short(took.bytes if took else None, unit),
+        short(to_target.seconds if to_target else None, 1e-3),
+        short(to_target.bytes if to_target else None, unit),
         f"{staleness['mean']:.1f}/{staleness['max']}" if staleness else "",
     ]
 

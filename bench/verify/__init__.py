@@ -5,6 +5,9 @@ negative control injects a fault into the run and must fail at its designated st
 trial runs under MPI and must be bitwise identical to the simulator; the other seeds are simulated.
 All seeds run under MPI if the arrival order depends on timing, or if they fit into one run
 (stacking.py).
+
+A trial is a short run on a synthetic problem for which a theorem is claimed; a `Spec` holds its
+settings. A stage is one inequality of the theorem's proof, measured along the run.
 """
 
 from __future__ import annotations
@@ -48,10 +51,10 @@ def verify(options: Options) -> None:
     assert options.theory is not None
     code = 0
     with MPICommunicator() as comm:
-        refuse_together(comm, options.out)
+        refuse_together(comm, options.out)  # raises on all ranks if --out is unusable
         theory, error = _read(options.theory) if comm.rank == 0 else (None, None)
-        here = (_specs(options.only, options.quick), error) if comm.rank == 0 else None
-        specs, error = comm.allgather(here)[0]
+        from_rank_0 = (_specs(options.only, options.quick), error) if comm.rank == 0 else None
+        specs, error = comm.allgather(from_rank_0)[0]
         if error is not None:
             raise ConfigurationError(error)
         _validate(specs, options.only, comm.size)
@@ -108,11 +111,11 @@ def _specs(names: Sequence[str] = (), quick: bool = False) -> dict[int, tuple[Sp
     for index, trial in enumerate(TRIALS):
         if names and trial.theorem not in names:
             continue
-        real = trial.real()
-        cached = real.pace == "oldest"  # cached views, which the library never produces
+        executed = trial.real()  # with the fault of a negative control applied
+        cached = executed.pace == "oldest"  # cached views, which the library never produces
         if not cached and (trial.control is None or trial.control.fails != "conditions"):
-            values = {field.name: getattr(real, field.name) for field in fields(Spec)}
-            specs[index] = Spec(**values), min(real.seeds, SEEDS)
+            values = {field.name: getattr(executed, field.name) for field in fields(Spec)}
+            specs[index] = Spec(**values), min(executed.seeds, SEEDS)
     if not quick:
         return specs
     shortest: dict[tuple[str, bool], int] = {}
@@ -128,19 +131,20 @@ def _jobs(specs: Mapping[int, tuple[Spec, int]], first: int) -> list[Job]:
         for seed in range(seeds):
             run = build(spec, first + seed)
             timing_dependent = stale(run) and run.script is None
+            # watched: record iterates, gradients and messages
             jobs.append(Job((index, seed), run, watched=True, mpi=seed == 0 or timing_dependent))
     return jobs
 
 
 def _compared(found: Found) -> list[str]:
     """Return a summary of the MPI-simulator comparison and one line per mismatch."""
-    real = [outcome for outcome in found.values() if outcome.same is not None]
-    wrong = [outcome for outcome in real if not outcome.same]
-    right = len(real) - len(wrong)
-    lines = [f"{right} of {len(real)} MPI runs are bitwise identical to the simulator"]
+    compared = [outcome for outcome in found.values() if outcome.same is not None]
+    wrong = [outcome for outcome in compared if not outcome.same]
+    right = len(compared) - len(wrong)
+    lines = [f"{right} of {len(compared)} MPI runs are bitwise identical to the simulator"]
     if rounded := sum(outcome.rounded for outcome in found.values()):
         lines += [f"{rounded} MPI runs differ from the simulator on ranks that round differently"]
-    if simulated := len(found) - len(real) - rounded:
+    if simulated := len(found) - len(compared) - rounded:
         lines += [f"{simulated} runs with additional seeds were only simulated"]
     return lines + [f"{one.job.run.variant}: MPI differs: {one.differs}" for one in wrong]
 

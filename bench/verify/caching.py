@@ -1,4 +1,8 @@
-"""Memoization of pure functions of the library that trials call with the same arguments."""
+"""Memoization of pure functions of the library that trials call with the same arguments.
+
+Trials, the short runs that test the theorems, share their seeds. They therefore draw the same
+Gaussian noise and the same random-k masks.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from mpiddl.train import Run
 
 __all__ = ["decoding_once", "drawing_once"]
 
-_NORMALS: dict[tuple[int, int, int], Array] = {}
+_NORMALS: dict[tuple[int, int, int], Array] = {}  # by (seed, worker, step)
 _MASKS: dict[tuple[RandK, int, Key], Array] = {}
 
 
@@ -54,7 +58,7 @@ def decoding_once(run: Run) -> Run:
 
     def decode(payload: Array, out: Array, key: Key) -> None:
         message = key, payload.tobytes()
-        known, decoded = latest.get(key.speaker, (None, None))
+        known, decoded = latest.get(key.speaker, (None, None))  # speaker: the sender's rank
         if known == message:
             out[...] = decoded
         else:

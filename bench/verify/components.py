@@ -1,6 +1,10 @@
 """Optimizers, noise, compressors and channels of trials, including deliberately faulty ones.
 
-Notation mom momentum
+A trial is a short run that tests a theorem, and its `Spec` holds the settings. A negative control
+is a trial with a fault that the test must detect. A channel is a compressor plus what its sender
+and receivers keep between messages: nothing (`Direct`), the compression error (`ErrorFeedback`), or
+a reference vector whose difference from the input is sent (`Difference`, `Diana`). Its `open`
+returns that state, an instance of a class named `...Line`.
 """
 
 from __future__ import annotations
@@ -38,7 +42,7 @@ __all__ = ["SkewedNoise", "channel", "displaces", "news", "rule"]
 
 
 def rule(spec: Spec, rate: float | Rate) -> Rule:
-    """Return the trial's optimizer with step size `rate`."""
+    """Return the trial's optimizer with step size `rate`; `spec.mom` is the momentum."""
     if spec.rule == "signs":
         return SignSGD(rate)
     if spec.rule == "clipped":
@@ -51,12 +55,12 @@ class SkewedNoise(Wrapped):
 
     def batch(self, worker: int, step: int) -> Any:
         """Return noise of the same variance, (d,)."""
-        size = np.sqrt(self.inner.noise2(self.start()) / self.layout.size)
-        return skewed(self.inner.batch(worker, step), float(size))
+        std = np.sqrt(self.inner.noise2(self.start()) / self.layout.size)
+        return skewed(self.inner.batch(worker, step), float(std))
 
 
 @dataclass(frozen=True)
-class Twice(ErrorFeedback):
+class DoubledResidual(ErrorFeedback):
     """Negative control: error feedback that adds the residual twice."""
 
     def open(self, like: Array, key: Key, start: Array | None = None) -> ErrorFeedbackLine:
@@ -69,7 +73,7 @@ class Twice(ErrorFeedback):
 
 
 @dataclass(frozen=True)
-class Astray(Diana):
+class WrongStepDiana(Diana):
     """Negative control: DIANA with the wrong step size, `share`, for its reference vectors."""
 
     share: float = 1.0
@@ -82,7 +86,7 @@ class Astray(Diana):
 
 
 @dataclass(frozen=True)
-class Loud(TopK):
+class AmplifiedTopK(TopK):
     """Negative control: top-k scaled up so that it is not contractive."""
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
@@ -101,11 +105,13 @@ def channel(spec: Spec, d: int) -> Channel:
     """
     compressor = _compressor(spec, d)
     if spec.refers:  # refers: the reference vector's step size, 0 if there is none
-        fraction = compressor.quality(d).factor
-        if not isclose(fraction, spec.refers):
-            return Astray(compressor, spec.refers)
-        return Difference(compressor) if fraction == 1 else Diana(compressor)
-    channels: dict[int, Any] = {0: Direct, 1: ErrorFeedback, 2: Twice}
+        # 1 / (1 + omega) for an unbiased compressor of relative variance omega, and otherwise 1.
+        correct_step = compressor.quality(d).factor
+        if not isclose(correct_step, spec.refers):
+            return WrongStepDiana(compressor, spec.refers)
+        return Difference(compressor) if correct_step == 1 else Diana(compressor)
+    # `spec.memory` is how many times the residual is added to the next message.
+    channels: dict[int, Any] = {0: Direct, 1: ErrorFeedback, 2: DoubledResidual}
     opened: Channel = channels[spec.memory if displaces(spec) else 0](compressor)
     return opened
 
@@ -116,12 +122,16 @@ def displaces(spec: Spec) -> bool:
 
 
 def news(spec: Spec, g: Array, said: Array) -> Array:
-    """Return the gradients `g` minus the previous reference vectors; all are (S, T, n, d)."""
-    found, reference = np.empty_like(g), np.zeros_like(g[:, 0])
+    """Return what was compressed: the gradients `g` minus the previous reference vectors.
+
+    `said` holds the gradients as the receivers reconstructed them. All arrays have the shape
+    (seeds, steps, workers, parameters).
+    """
+    differences, reference = np.empty_like(g), np.zeros_like(g[:, 0])
     for t in range(spec.T):
-        found[:, t] = g[:, t] - reference
+        differences[:, t] = g[:, t] - reference
         reference += spec.refers * (said[:, t] - reference)
-    return found
+    return differences
 
 
 def _compressor(spec: Spec, d: int) -> Compressor:
@@ -129,7 +139,7 @@ def _compressor(spec: Spec, d: int) -> Compressor:
     if spec.compressor == "topk":
         return TopK(fraction)
     if spec.compressor == "loud":
-        return Loud(fraction)
+        return AmplifiedTopK(fraction)
     if spec.compressor == "randk":
         return RandK(fraction, "shared" if spec.masks == "shared" else "private")
     if spec.compressor == "qsgd":

@@ -6,7 +6,9 @@ isolated workers, a spectrum on which D2 is unstable, or one of the theory's pus
 `Turns` and `Meetings` express the recursion of adpsgd-sync as synchronous gossip on one edge per
 round. The trials take only the order of workers from them, and run the library (pairwise.py).
 
-Notation gam step size | mom momentum | `seats` the optimizers
+A trial is a short run that tests a theorem. In its `Spec`, `order` names the algorithm (atc: adapt
+then combine; share: push-sum; pairs: AD-PSGD), `gam` is the step size and `mom` the momentum.
+W is a mixing matrix, `clocks` counts rounds, and `seats` are the optimizers.
 """
 
 from __future__ import annotations
@@ -61,8 +63,8 @@ class Turns(Wrapped):
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Compute the gradient of `inner` and scale it."""
-        own, factor = batch
-        for event, layer in self.inner.gradient(x, own, out):
+        inner_batch, factor = batch
+        for event, layer in self.inner.gradient(x, inner_batch, out):
             if event is READY:  # READY: a layer's gradient is final
                 out[self.layout.span(layer)] *= factor
             yield event, layer
@@ -81,11 +83,11 @@ class Meetings(Gossip):
         (links,) = cycle(find(self.graph), n)
         pairs = np.argwhere(np.triu(links, 1) > 0)
         drawn = np.random.default_rng([self.seed, 3]).integers(len(pairs), size=self.clocks)
-        found = [np.eye(n) for _ in drawn]
-        for w, which in zip(found, drawn, strict=True):
+        matrices = [np.eye(n) for _ in drawn]
+        for w, edge in zip(matrices, drawn, strict=True):
             if not self.nobody:
-                w[np.ix_(pairs[which], pairs[which])] = 0.5
-        return tuple(found)
+                w[np.ix_(pairs[edge], pairs[edge])] = 0.5
+        return tuple(matrices)
 
     def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
         """Skip validation, since a single edge is not a connected graph."""
@@ -197,13 +199,13 @@ def architecture(spec: Spec, seed: int = 0) -> Architecture:
 
 def weights(spec: Spec, clocks: int) -> Array:
     """Return the push-sum weights at each round boundary, (clocks + 1, n); 1 for other methods."""
-    found = np.ones((clocks + 1, spec.n))
+    history = np.ones((clocks + 1, spec.n))
     method = architecture(spec)
     if isinstance(method, PushSum):
         (p,) = method.matrices(spec.n)
         for clock in range(clocks):
-            found[clock + 1] = p @ found[clock]
-    return found
+            history[clock + 1] = p @ history[clock]
+    return history
 
 
 def of_models(spec: Spec) -> bool:
@@ -216,23 +218,27 @@ def observed(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array | None, ...
 
     For CHOCO-SGD, e is the model minus its public estimate after a message. For DCD-PSGD, the
     compression error moves v and is attributed to the last gradient of the round.
+
+    y: where gradients were evaluated; g: the gradients; v: the mean model, corrected for momentum;
+    said: the gradients as received; wanted: the compressor's inputs divided by the step size.
     """
     y, g, decoded, inputs = (
         np.stack([np.stack([getattr(one, x) for one in run.traces], axis=1) for run in outcomes])
         for x in ("y", "g", "said", "spoken")
     )
-    ends = np.stack([[trace.x for trace in run.traces] for run in outcomes])
-    v = np.concatenate((y, ends[:, None]), axis=1).mean(axis=2)
+    final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
+    v = np.concatenate((y, final_models[:, None]), axis=1).mean(axis=2)
     v[:, 1:] += spec.mom / (1 - spec.mom) * np.diff(v, axis=1)
-    first, ending = int(spec.start == "apart"), slice(spec.H - 1, None, spec.H)
-    scaled_inputs, lost = np.zeros_like(g), inputs - decoded
+    # With start "apart", step 0 only scatters the workers and is left out.
+    first, round_ends = int(spec.start == "apart"), slice(spec.H - 1, None, spec.H)
+    scaled_inputs, error = np.zeros_like(g), inputs - decoded
     if spec.order == "dcd":
-        scaled_inputs[:, ending], received = -inputs / spec.gam, g.copy()
-        received[:, ending] += lost / spec.gam
+        scaled_inputs[:, round_ends], received = -inputs / spec.gam, g.copy()
+        received[:, round_ends] += error / spec.gam
         return y, g, v, None, received, scaled_inputs
     # refers: the reference vector's step size, 0 if there is none
     estimates = np.concatenate((y[:, :1], decoded[:, :-1]), axis=1) if spec.refers else 0
-    scaled_inputs[:, ending] = (inputs - estimates) / spec.gam
-    e = np.concatenate((np.zeros_like(lost[:, :1]), lost), axis=1)
+    scaled_inputs[:, round_ends] = (inputs - estimates) / spec.gam
+    e = np.concatenate((np.zeros_like(error[:, :1]), error), axis=1)
     e = e[:, np.arange(y.shape[1] + 1) // spec.H]  # constant within a round
     return y[:, first:], g[:, first:], v[:, first:], e[:, first:], None, scaled_inputs[:, first:]

@@ -2,6 +2,9 @@
 
 Under MPI a round of a trial is mostly latency, so each rank interleaves several runs in one engine,
 as it does the buckets of a model.
+
+A trial is a short run that tests a theorem. It is separable if its algorithm treats each coordinate
+separately, so that the models of several trials can be stacked into one.
 """
 
 from __future__ import annotations
@@ -27,9 +30,10 @@ if TYPE_CHECKING:
 
 __all__ = ["LoggedProgress", "Plan", "TrialRunner"]
 
-CONCURRENT, PACED = 32, 12  # runs in flight on a communicator; with emulated compute time
+# Runs in flight on a communicator, without and with emulated compute time.
+CONCURRENT, CONCURRENT_TIMED = 32, 12
 ROUND_SECONDS = 1e-3  # without emulated compute time, for load balancing
-PER_PACE = 3  # runs that fit into the emulated compute time; with more, it is stretched
+RUNS_PER_COMPUTE_TIME = 3  # With more runs than this, the emulated compute time is stretched.
 
 
 class Plan:
@@ -61,35 +65,37 @@ class TrialRunner(JobRunner):
 
     def make(self, title: str, jobs: Sequence[Job]) -> Found:
         """Run `jobs`; return their outcomes on rank 0; collective."""
-        real, scripts = self._under_mpi(f"{title}, under MPI", [job for job in jobs if job.mpi])
+        mpi_results, arrival_orders = self._under_mpi(
+            f"{title}, under MPI", [job for job in jobs if job.mpi]
+        )
         ordered = []
         for job in jobs:
-            run = replace(job.run, script=scripts.get(job.key, job.run.script), compute=0.0)
+            run = replace(job.run, script=arrival_orders.get(job.key, job.run.script), compute=0.0)
             ordered.append(replace(job, run=decoding_once(run)))
-        virtual = self._simulate(f"{title}, simulated", ordered)
+        simulations = self._simulate(f"{title}, simulated", ordered)
         return {
-            job.key: Outcome.of(job, virtual[job.key], real.get(job.key), None)
-            for job in (jobs if virtual else ())
+            job.key: Outcome.of(job, simulations[job.key], mpi_results.get(job.key), None)
+            for job in (jobs if simulations else ())
         }
 
     def _simulate(self, title: str, jobs: Sequence[Job]) -> Mapping[Hashable, Made]:
         """Simulate on just enough ranks to keep the cores busy, since each fills its own caches."""
         self._begin(title, len(jobs))
-        comm, made = self.comm, []
-        stride = max(1, int(min(comm.allgather(comm.crowding))) - 1)
+        comm, results = self.comm, []
+        stride = max(1, int(min(comm.allgather(comm.crowding))) - 1)  # crowding: ranks per core
         ranks = range(0, comm.size, stride)
-        own = dealt(jobs, len(ranks))[ranks.index(comm.rank)] if comm.rank in ranks else []
-        for index in sorted(own):
-            made.append((jobs[index].key, simulated(jobs[index])))
+        my_jobs = dealt(jobs, len(ranks))[ranks.index(comm.rank)] if comm.rank in ranks else []
+        for index in sorted(my_jobs):
+            results.append((jobs[index].key, simulated(jobs[index])))
             self.progress.advance(len(ranks))
-        return {key: one for part in self._gather(title, made) or () for key, one in part}
+        return {key: one for part in self._gather(title, results) or () for key, one in part}
 
     def _one_by_one(
         self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
     ) -> list[tuple[Job, Part]]:
         """Run `jobs` in up to `CONCURRENT` queues, each with its own tags and traffic counters."""
         paced = any(callable(job.run.compute) for job in jobs)
-        queues = [list[Job]() for _ in jobs[: PACED if paced else CONCURRENT]]
+        queues = [list[Job]() for _ in jobs[: CONCURRENT_TIMED if paced else CONCURRENT]]
         lengths = [0.0] * len(queues)
         for job in sorted(jobs, key=_seconds, reverse=True):
             shortest = lengths.index(min(lengths))
@@ -97,7 +103,9 @@ class TrialRunner(JobRunner):
             lengths[shortest] += _seconds(job)
         views = [_view(comm, index) for index in range(len(queues))]
         engine, done = Engine(comm), []
-        stretch = max(1.0, sum(callable(queue[0].run.compute) for queue in queues) / PER_PACE)
+        stretch = max(
+            1.0, sum(callable(queue[0].run.compute) for queue in queues) / RUNS_PER_COMPUTE_TIME
+        )
 
         def work(queue: list[Job], view: MPICommunicator) -> Task[None]:
             for job in queue:

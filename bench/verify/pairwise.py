@@ -4,6 +4,9 @@ The active worker of each step is sampled before the run, and a replay script en
 The library differs from the recursion of adpsgd-sync in two ways: the active worker is one of the
 pair, and its gradient is taken at the model that it last read. It must still satisfy every
 inequality of the proof. After the T steps, each worker takes one more to reveal its last read.
+
+A trial is a short run that tests a theorem. Shapes are given for S seeds, T steps, n workers and d
+parameters.
 """
 
 from __future__ import annotations
@@ -56,6 +59,7 @@ def _exchanges(spec: Spec, problem: Problem) -> list[tuple[int, int]]:
 
 def build(spec: Spec, problem: Problem) -> Run:
     """Return the run of a pairwise trial."""
+    # (bucket, rank) -> the workers whose events that rank handles, in order
     script: dict[tuple[int, int], list[int]] = {(0, worker): [] for worker in range(spec.n)}
     rounds = [0] * spec.n
     for worker, partner in _exchanges(spec, problem):
@@ -63,7 +67,8 @@ def build(spec: Spec, problem: Problem) -> Run:
         script[0, worker] += [worker, worker]  # its request, then its read
         if partner != worker:
             script[0, partner].append(worker)  # the reply
-    clocks, optimizers = max(rounds), Optimizers(SGD(spec.gam), SGD(1))
+    clocks, optimizers = max(rounds), Optimizers(SGD(spec.gam), SGD(1))  # rounds; gam: step size
+    # SHOWN: the snapshots that enter the curve, here the first and the last.
     script |= {(SHOWN, worker): [0, clocks] for worker in range(spec.n)}
     variant = Variant(ASP(), _architecture(spec), Direct(Identity()), Whole(), optimizers)
     return Run(variant, problem, clocks, every=clocks, script=script, ends=tuple(rounds))

@@ -3,6 +3,9 @@
 For each theorem, the table shows the largest lower confidence limit of measured / bound over all
 stages, which must be at most 1, and how many negative controls failed as expected. Only rank 0
 imports this module.
+
+A stage is one inequality of the proof. `Tried` holds a trial, which is a short run that tests the
+theorem, with its measured stages.
 """
 
 from __future__ import annotations
@@ -44,12 +47,12 @@ class Entry:
     @property
     def problems(self) -> list[str]:
         """Descriptions of the failed checks."""
-        found = ["missing from the theory file"] if self.theory is None else []
-        found += [f"theory: {what}" for what in (self.theory or {}).get("problems", ())]
-        found += [f"MPI: {one.problem}" for one in self.tried if not one.ok]
+        failures = ["missing from the theory file"] if self.theory is None else []
+        failures += [f"theory: {what}" for what in (self.theory or {}).get("problems", ())]
+        failures += [f"MPI: {one.problem}" for one in self.tried if not one.ok]
         if all(one.trial.control for one in self.tried):
-            found.append("MPI: no trial was run")
-        return found
+            failures.append("MPI: no trial was run")
+        return failures
 
     def split(self) -> tuple[list[Tried], list[Tried]]:
         """Return the MPI trials as (regular runs, negative controls)."""
@@ -141,15 +144,15 @@ def table(entries: Sequence[Entry]) -> Table:
     for entry in entries:
         runs, controls = entry.split()
         limit, stage = highest([[asdict(stage) for stage in one.stages] for one in runs])
-        proof, noticed, kept, slopes, broken = _theory_cells(entry.theory)
+        proof, mutants_caught, theory_ratio, slopes, controls_caught = _theory_cells(entry.theory)
         result.add_row(
             entry.name,
             proof,
-            noticed,
-            kept,
+            mutants_caught,
+            theory_ratio,
             f"{limit:.2f} {stage}",
             slopes,
-            broken,
+            controls_caught,
             caught([one.ok for one in controls]),
             Text("FAILS", "bold red") if entry.problems else Text("holds", "green"),
         )

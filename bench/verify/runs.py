@@ -4,7 +4,9 @@ Only rank 0 reads the trials, because `theory.empirical.suite` imports SymPy; th
 receive a `Spec` per trial. Negative controls inject actual faults, such as shared noise, a W that
 is not doubly stochastic, or a discarded residual.
 
-Notation gam step size | mom momentum
+A trial is a short run that tests a theorem: S seeds of T steps, with n workers and d parameters.
+In its `Spec`, `gam` is the step size, `mom` the momentum, `H` the steps per round, `after` the
+synchronous steps before local ones begin, and `late` a constant gradient delay.
 """
 
 from __future__ import annotations
@@ -66,18 +68,20 @@ def build(spec: Spec, seed: int) -> Run:
     if spec.order == "pairs":
         return pairwise.build(spec, objective)
     rate = 1.0 if apart else _rate(spec, objective)
-    rule = components.rule(spec, rate)
+    optimizer = components.rule(spec, rate)
     architecture = decentralized.architecture(spec, seed)
     channel = components.channel(spec, objective.layout.size)
-    sums = isinstance(architecture, AllReduce | Tracking) and spec.H == 1
+    averages_gradients = isinstance(architecture, AllReduce | Tracking) and spec.H == 1
     # displaces: workers send model updates, not gradients
-    sums = sums and not components.displaces(spec)
-    optimizers = Optimizers(None, rule) if sums else Optimizers(rule, SGD(1))
-    clocks = spec.after + (spec.T - spec.after) // spec.H
-    clocks += apart  # the first round moves the workers to distinct starting points
-    clocks += spec.late + 1 if spec.late else 0  # until a gradient is evaluated at v_T
+    averages_gradients = averages_gradients and not components.displaces(spec)
+    optimizers = (
+        Optimizers(None, optimizer) if averages_gradients else Optimizers(optimizer, SGD(1))
+    )
+    rounds = spec.after + (spec.T - spec.after) // spec.H
+    rounds += apart  # the first round moves the workers to distinct starting points
+    rounds += spec.late + 1 if spec.late else 0  # until a gradient is evaluated at v_T
     variant = Variant(_synchronization(spec), architecture, channel, Whole(), optimizers)
-    return Run(variant, objective, clocks, every=clocks)
+    return Run(variant, objective, rounds, every=rounds)
 
 
 def _synchronization(spec: Spec) -> Synchronization:
@@ -98,13 +102,13 @@ def _rate(spec: Spec, objective: Problem) -> float | Rate:
 class Arrays:
     """S recorded runs, with the fields of `theory.empirical.measured.Trajectory`."""
 
-    y: Array
-    g: Array
-    v: Array
-    e: Array | None = None
+    y: Array  # the points at which gradients were evaluated
+    g: Array  # the stochastic gradients
+    v: Array  # the virtual sequence; see `arrays`
+    e: Array | None = None  # the residuals of error feedback
     said: Array | None = None  # the decompressed gradients
     delays: Array | None = None
-    misplaced: Array | None = None
+    misplaced: Array | None = None  # the most steps for which an update is in only one of y, v
     wanted: Array | None = None  # the compressor inputs
 
 
@@ -116,8 +120,8 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
     delayed averaging, gradients are evaluated at the model from `late` steps earlier.
     """
     if spec.falling is not None:
-        y, g, v, wrong = observed_views(spec, outcomes)
-        return Arrays(y, g, v, misplaced=wrong)
+        y, g, v, misplaced = observed_views(spec, outcomes)
+        return Arrays(y, g, v, misplaced=misplaced)
     if spec.staleness is not None:
         y, g, decoded, e, x, delays = server.observed(outcomes)
         if components.displaces(spec):
@@ -132,8 +136,8 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
     last = -1 - spec.late if spec.late else None
     y = _stacked([[trace.y for trace in run.traces] for run in outcomes])
     g = _stacked([[trace.g for trace in run.traces] for run in outcomes])
-    ends = np.stack([[trace.x for trace in run.traces] for run in outcomes])
-    models = np.concatenate((y, ends[:, None]), axis=1)
+    final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
+    models = np.concatenate((y, final_models[:, None]), axis=1)
     v = (models * decentralized.weights(spec, y.shape[1])[:, :, None]).mean(axis=2)
     if spec.compressor != "identity":
         return _compressed(spec, outcomes, y, g, v)
@@ -145,7 +149,7 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
 def _compressed(spec: Spec, outcomes: Sequence[Outcome], y: Array, g: Array, v: Array) -> Arrays:
     """Return the trajectory of a compressed run, with or without error feedback."""
     last = slice(spec.H - 1, None, spec.H)  # steps that end with a message
-    inputs, loss = _rounds(g, spec.H), np.zeros_like(g)
+    inputs, compression_error = _round_sums(g, spec.H), np.zeros_like(g)
     if components.displaces(spec):
         e = _stacked([[trace.e for trace in run.traces] for run in outcomes])
         inputs[:, last] += spec.memory * e[:, :-1] / spec.gam
@@ -155,11 +159,11 @@ def _compressed(spec: Spec, outcomes: Sequence[Outcome], y: Array, g: Array, v: 
     if spec.H == 1:
         # news: the gradients minus the reference vectors
         return Arrays(y, g, v, said=decoded, wanted=components.news(spec, g, decoded))
-    loss[:, last] = decoded / spec.gam - inputs[:, last]
-    return Arrays(y, g, v, said=g + loss, wanted=inputs)
+    compression_error[:, last] = decoded / spec.gam - inputs[:, last]
+    return Arrays(y, g, v, said=g + compression_error, wanted=inputs)
 
 
-def _rounds(g: Array, every: int) -> Array:
+def _round_sums(g: Array, every: int) -> Array:
     """Return the sum of the gradients of each round at its last step, 0 elsewhere, (S, T, n, d)."""
     seeds, steps, *rest = g.shape
     sums = np.zeros_like(g)

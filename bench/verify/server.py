@@ -6,7 +6,8 @@ T/n clocks per worker. The server's event log gives the arrival order.
 In SSP regret trials the step size decays with a gradient's index t = clock n + worker, regardless
 of when it arrives. Workers therefore push gam_t g_t, which the server applies unscaled.
 
-Notation gam step size
+A trial is a short run that tests a theorem, here with S seeds and d parameters. A clock is a round
+of one worker, gam is the step size, and y is the model (the view) at which a gradient g was taken.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ UNIT = 5e-4  # seconds per unit of gradient computation time
 
 
 def build(spec: Spec, learnt: Problem, staleness: float, seed: int) -> Run:
-    """Return the run of a trial with a server.
+    """Return the run of a trial with a server, on the problem `learnt`.
 
     Raises
     ------
@@ -79,8 +80,8 @@ def observed(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
     These are y, g and the decompressed messages (S, T, 1, d), the combined residual (S, T + 1, 1,
     d), the server's model (S, T + 1, d), and the delays (S, T).
     """
-    seen = [_in_order(run) for run in outcomes]
-    y, g, decoded, e, x, delays = (np.stack(arrays) for arrays in zip(*seen, strict=True))
+    ordered = [_in_order(run) for run in outcomes]
+    y, g, decoded, e, x, delays = (np.stack(arrays) for arrays in zip(*ordered, strict=True))
     return y[:, :, None], g[:, :, None], decoded[:, :, None], e[:, :, None], x, delays
 
 
@@ -93,11 +94,11 @@ def _in_order(run: Outcome) -> tuple[Array, ...]:
     decoded = np.stack([trace.g if trace.said is None else trace.said for trace in workers])
     assert server.v is not None
     x = np.vstack((y[0, :1], server.v))
-    kept = [
+    residual_changes = [
         np.zeros_like(y[0]) if trace.e is None else np.diff(trace.e, axis=0) for trace in workers
     ]
-    moved = np.cumsum(np.stack(kept)[worker, clock], axis=0)
-    e = np.vstack((0 * x[:1], moved)) / len(workers)  # the server scales each push by 1/n
+    total_residual = np.cumsum(np.stack(residual_changes)[worker, clock], axis=0)
+    e = np.vstack((0 * x[:1], total_residual)) / len(workers)  # the server scales each push by 1/n
     return y[worker, clock], g[worker, clock], decoded[worker, clock], e, x, delays
 
 
@@ -114,8 +115,8 @@ class Falling(Wrapped):
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Compute the gradient of `inner` and multiply it by the step size."""
-        own, factor = batch
-        for event, layer in self.inner.gradient(x, own, out):
+        inner_batch, factor = batch
+        for event, layer in self.inner.gradient(x, inner_batch, out):
             if event is READY:  # READY: a layer's gradient is final
                 out[self.layout.span(layer)] *= factor
             yield event, layer
@@ -126,20 +127,24 @@ def _step(first: float, t: Any) -> Any:
 
 
 def observed_views(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, Array, Array, Array]:
-    """Return y, g (S, T, 1, d), v (S, T + 1, d) in the fixed order, and `misplaced` (S,)."""
+    """Return y, g (S, T, 1, d), v (S, T + 1, d) in the fixed order, and `misplaced` (S,).
+
+    v applies the updates in the order of t. `misplaced` is the largest number of steps for which
+    one update is in y or in v, but not in both.
+    """
     assert spec.falling is not None
-    steps = _step(spec.falling, np.arange(spec.T))[:, None]
-    y, moved = (
+    step_sizes = _step(spec.falling, np.arange(spec.T))[:, None]
+    y, updates = (
         np.stack(
             [np.stack([getattr(one, x) for one in run.traces[:-1]], axis=1) for run in outcomes]
         )
         for x in ("y", "g")
     )
     shape = (len(outcomes), spec.T, -1)
-    y, moved = y.reshape(shape), moved.reshape(shape)
-    v = np.concatenate((y[:, :1], y[:, :1] - np.cumsum(moved, axis=1)), axis=1)
-    wrong = np.array([misplaced(_seen(spec, run)) for run in outcomes])
-    return y[:, :, None], (moved / steps)[:, :, None], v, wrong
+    y, updates = y.reshape(shape), updates.reshape(shape)
+    v = np.concatenate((y[:, :1], y[:, :1] - np.cumsum(updates, axis=1)), axis=1)
+    misplaced_steps = np.array([misplaced(_seen(spec, run)) for run in outcomes])
+    return y[:, :, None], (updates / step_sizes)[:, :, None], v, misplaced_steps
 
 
 def _seen(spec: Spec, run: Outcome) -> Array:
