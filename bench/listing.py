@@ -1,4 +1,8 @@
-"""The command `list`: the available variants, recipes, problems, claims, networks and theorems."""
+"""The command `list`: the available variants, recipes, problems, claims, networks and theorems.
+
+A variant is a training configuration, a recipe the variant of a published algorithm, and a claim an
+experiment that tests one statement of the theory.
+"""
 
 from __future__ import annotations
 

@@ -55,7 +55,7 @@ class Result:
     `services` is the event log, with columns `mpiddl.event_log.FIELDS`. It is available on rank 0
     if the run has servers or is timing-dependent, and None otherwise.
 
-    `worked` is the training time in wall-clock or virtual seconds, and `exposed` the part of it
+    `worked` is the training time in wall-clock or simulated seconds, and `exposed` the part of it
     spent waiting for communication; see `mpiddl.train`.
     """
 
@@ -82,7 +82,7 @@ class Run:
     every : int or None
         Rounds between snapshots; None gives about fifty snapshots.
     compute : float or callable
-        Additional seconds per gradient (virtual in the simulator): a number, or a function of
+        Additional seconds per gradient (simulated, or real under MPI): a number, or a function of
         worker and step such as a `mpiddl.stragglers.Pace`.
     script : mapping or None
         Replay script: the event order of an earlier run, from `mpiddl.event_log.script_of`. If

@@ -48,7 +48,7 @@ AT_ONCE = 1 << 19  # entries of the snapshots that are averaged in one collectiv
 COLUMNS = (
     "clock",  # communication rounds so far
     "step",  # gradients per worker so far
-    "seconds",  # wall-clock or virtual: on rank 0, or of the last server or asynchronous snapshot
+    "seconds",  # real or simulated: on rank 0, or of the last server or asynchronous snapshot
     "bytes",  # sent so far, summed over all ranks
     "messages",  # sent so far, summed over all ranks
     "loss",  # f(x), where x is the global model or the mean of the workers' models

@@ -231,7 +231,7 @@ def simulate(
     trace: list[Span] | None = None,
     callback: Callable[[Progress], object] | None = None,
 ) -> list[Result]:
-    """Run in one process with virtual time; return one result per rank.
+    """Run in one process with simulated time; return one result per rank.
 
     Parameters
     ----------

@@ -4,13 +4,15 @@ Start with `symbols` (notation), `statement` and `theorem` (what a theorem is), 
 (the theorems, each with its proof and trials).
 
 axioms, samplers     the inequalities that proofs assume, and random tests of them
-proof, limits        the derivation engine, and reductions of one theorem to another
+proof, limits        the proof kernel, and reductions of one theorem to another
 testbed, dynamics    test problems, and the algorithms as NumPy recursions
 exact, empirical     exact moments, and checks of runs against the bounds
 curves               reference recursions and predicted curves on real data
 compressors, mixing  constants of compressors and of graphs
 cost, wire           communication cost and message sizes
 report               all checks of a theorem together
+summary              the table of rates and the page of theorems
+questions            the commands `ask` and `check`; `curve_file` reads training logs
 
 A recursion is an algorithm's update rule, run in NumPy without MPI. A trial is one configuration of
 it on a test problem, whose runs are compared with a theorem.

@@ -3,6 +3,7 @@
 The advisor is given the model of overlap.py, one worker per host and the measured network, with two
 compute times: one hides all communication, the other little of it. The recommendation is timed
 against the best methods of other kinds that need no extra machines. Any faster method is named.
+A kind is a synchronization mode on an architecture, with or without compression.
 """
 
 from __future__ import annotations
@@ -30,19 +31,20 @@ if TYPE_CHECKING:
 __all__ = ["advised"]
 
 SLOWER = 1.05  # limit on the step time, relative to the fastest method
-GRADIENTS = (2 * SECONDS, SECONDS / 4)
+GRADIENTS = (2 * SECONDS, SECONDS / 4)  # compute times; an all-reduce of the model takes SECONDS
 KINDS, REPETITIONS = 3, 3
 
 
 def advised(group: MPICommunicator, place: Site, machine: Machine) -> Iterator[Measure]:
     """Yield, on rank 0, the recommended method's step time relative to the fastest; collective."""
-    edge = side(group.size, machine)
+    edge = side(group.size, machine)  # the width of a square layer
     layers = [Layer(f"layer {number}", (edge, edge), 1.0) for number in range(LAYERS)]
     for seconds in GRADIENTS:
         workload = Workload("still", 1, seconds, layers)
         # told: compute on rank 0 and broadcast
         lines = told(group, lambda: _asked(workload, group.size, machine))  # noqa: B023
         model = Still(group.size, workload.layout)  # Still: a problem with a constant gradient
+        # seconds per step and seconds waited, (repetitions, methods, 2); None except on rank 0
         taken = trained(group, [job(model, line, seconds) for line in lines], REPETITIONS)
         if taken is None:
             continue
@@ -57,7 +59,7 @@ def advised(group: MPICommunicator, place: Site, machine: Machine) -> Iterator[M
 def _asked(workload: Workload, nodes: int, machine: Machine) -> list[str]:
     """Return the variant strings of the recommendation, then of the best of other kinds."""
     cluster = Cluster("links", machine.preset.network, nodes=nodes)
-    pace = parse(f"constant:{workload.seconds!r}", 0).model
+    pace = parse(f"constant:{workload.seconds!r}", 0).model  # gradient times, without stragglers
     # words: the candidate compressors
     advice = Advice(Setting(workload, cluster, tuple(words(workload.layout)), pace))
     # line: the variant string

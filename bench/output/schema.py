@@ -67,6 +67,10 @@ class Row:
 
     `gap` is the final f - f*. `edge` marks a step size at the edge of the grid, `exposed` is the
     fraction of time spent waiting, and `same` whether MPI and the simulator agree bitwise.
+    `virtual_seconds` is the simulated time, `best` marks the smallest gap, and `repeatable` a run
+    that does not depend on timing. `reference_error` is the difference from an independent NumPy
+    implementation. The rates are exponents of the number of steps; `bound_ratio` is the measured
+    value divided by the theorem's bound.
     """
 
     problem: str
@@ -191,7 +195,7 @@ class PlotRecord:
 
 @dataclass(frozen=True)
 class VerdictRecord:
-    """An entry of verdicts.json: a claim, its outcome and its plots."""
+    """An entry of verdicts.json: a claim (a tested statement), its outcome and its plots."""
 
     claim: str
     theorem: str
@@ -310,8 +314,8 @@ class Machine:
     thread_level: str | None = None
     blas_threads: int | None = None
     system: str | None = None
-    mixed_arithmetic: str = ""
-    stages: Mapping[str, float] = field(default_factory=dict)
+    mixed_arithmetic: str = ""  # a notice if the ranks' CPUs round differently
+    stages: Mapping[str, float] = field(default_factory=dict)  # seconds per phase of the bench
     peak_mb: Mapping[str, float] = field(default_factory=dict)
 
 

@@ -3,12 +3,13 @@
 A forced graph is one that mpiddl rejects or does not provide: a W that is not column-stochastic,
 isolated workers, a spectrum on which D2 is unstable, or one of the theory's push-sum matrices.
 
-`Turns` and `Meetings` express the recursion of adpsgd-sync as synchronous gossip on one edge per
-round. The trials take only the order of workers from them, and run the library (pairwise.py).
+`Turns` and `Meetings` express the update in the AD-PSGD theorem as synchronous gossip on one edge
+per round. The trials take only the order of workers from them, and run the library (pairwise.py).
 
 A trial is a short run that tests a theorem. In its `Spec`, `order` names the algorithm (atc: adapt
 then combine; share: push-sum; pairs: AD-PSGD), `gam` is the step size and `mom` the momentum.
-W is a mixing matrix, `clocks` counts rounds, and `seats` are the optimizers.
+W is a mixing matrix, `clocks` counts rounds, and `seats` are the optimizers. A trial has n workers
+and T steps, H of them per round.
 """
 
 from __future__ import annotations
@@ -80,7 +81,7 @@ class Meetings(Gossip):
 
     def matrices(self, n: int) -> tuple[Matrix, ...]:
         """Return the mixing matrix W (n, n) of every round."""
-        (links,) = cycle(find(self.graph), n)
+        (links,) = cycle(find(self.graph), n)  # a static graph has one mixing matrix
         pairs = np.argwhere(np.triu(links, 1) > 0)
         drawn = np.random.default_rng([self.seed, 3]).integers(len(pairs), size=self.clocks)
         matrices = [np.eye(n) for _ in drawn]
@@ -224,7 +225,7 @@ def observed(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array | None, ...
     """
     y, g, decoded, inputs = (
         np.stack([np.stack([getattr(one, x) for one in run.traces], axis=1) for run in outcomes])
-        for x in ("y", "g", "said", "spoken")
+        for x in ("y", "g", "said", "spoken")  # the last two: compressor output and input
     )
     final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
     v = np.concatenate((y, final_models[:, None]), axis=1).mean(axis=2)

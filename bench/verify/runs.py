@@ -6,7 +6,8 @@ is not doubly stochastic, or a discarded residual.
 
 A trial is a short run that tests a theorem: S seeds of T steps, with n workers and d parameters.
 In its `Spec`, `gam` is the step size, `mom` the momentum, `H` the steps per round, `after` the
-synchronous steps before local ones begin, and `late` a constant gradient delay.
+synchronous steps before local ones begin, and `late` a constant gradient delay. `memory` is 1 with
+error feedback, and the `order` "pairs" is AD-PSGD. W is the mixing matrix of gossip.
 """
 
 from __future__ import annotations
@@ -49,15 +50,16 @@ def build(spec: Spec, seed: int) -> Run:
     ConfigurationError
         If mpiddl lacks a component that the trial needs.
     """
+    # drawing_once: cache the noise vectors between trials
     objective = drawing_once(problem(spec.problem, spec.n, seed, **spec.options))
-    apart = spec.start == "apart"
+    apart = spec.start == "apart"  # pure averaging: distinct starting points, then no gradients
     if apart:
         objective = Scattered(objective)
     elif spec.noise == "shared":
         objective = SharedNoise(objective)
-    elif spec.noise == "frozen":
+    elif spec.noise == "frozen":  # the same noise at every step
         objective = FrozenNoise(objective)
-    elif spec.noise == "skewed":
+    elif spec.noise == "skewed":  # zero-mean noise that usually points the wrong way
         objective = components.SkewedNoise(objective)
     if spec.falling is not None:
         # Falling: gradients decay as 1 / sqrt(t + 1)
@@ -70,7 +72,7 @@ def build(spec: Spec, seed: int) -> Run:
     rate = 1.0 if apart else _rate(spec, objective)
     optimizer = components.rule(spec, rate)
     architecture = decentralized.architecture(spec, seed)
-    channel = components.channel(spec, objective.layout.size)
+    channel = components.channel(spec, objective.layout.size)  # the compressor with its state
     averages_gradients = isinstance(architecture, AllReduce | Tracking) and spec.H == 1
     # displaces: workers send model updates, not gradients
     averages_gradients = averages_gradients and not components.displaces(spec)

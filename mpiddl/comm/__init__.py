@@ -1,7 +1,7 @@
 """The transport layer: messages between ranks, over MPI or in a simulator.
 
 Algorithms use a `Communicator`, which provides non-blocking sends and receives of flat buffers, a
-timer and traffic counters. mpi.py implements it over MPI and simulated.py in virtual time. Both run
+timer and traffic counters. mpi.py implements it over MPI and simulated.py in one process. Both run
 the generator tasks of engine.py, which block only at `yield`.
 
 Reading order: engine.py; the simulator in fabric.py, simulated.py and batched.py; the MPI backend
@@ -134,10 +134,10 @@ class Communicator(Protocol):
         """Add `other` to `target` in place; the simulator charges gamma seconds per byte."""
 
     def spend(self, seconds: float, what: str = "computation") -> Request:
-        """Emulate `seconds` of computation: virtual time in the simulator, a timer under MPI."""
+        """Emulate `seconds` of computation, in simulated time or with a timer under MPI."""
 
     def now(self) -> float:
-        """Return the wall-clock or virtual seconds since the run began."""
+        """Return the wall-clock or simulated seconds since the run began."""
 
     def lane(self, index: int) -> Communicator:
         """Return the communicator of bucket `index`: separate tags, shared traffic counters."""

@@ -84,7 +84,7 @@ FREE = Network(0.0, 0.0)  # for measurements, which bypass the ports
 class Span(NamedTuple):
     """One trace entry: a transfer from `rank` to `peer`, or a computation on `rank`.
 
-    `label` gives a transfer's tag and bucket ("lane"); `start` and `end` are in virtual seconds.
+    `label` gives a transfer's tag and bucket ("lane"); `start` and `end` are in simulated seconds.
     """
 
     kind: str
@@ -114,7 +114,7 @@ Pair: TypeAlias = tuple[Turn, int, Line, Operation, Operation, Network]  # the i
 
 
 class Fabric:
-    """The pending operations of `size` ranks, and the virtual time `now` in seconds.
+    """The pending operations of `size` ranks, and the simulated time `now` in seconds.
 
     `shuffle` seeds random delays; None disables them. If `trace` is given, a `Span` is appended for
     every transfer and computation.

@@ -1,9 +1,9 @@
-"""The simulator: n ranks in one process, in virtual time, on the network of the cost model.
+"""The simulator: n ranks in one process, in simulated time, on the network of the cost model.
 
 Idea    Each rank is a communicator and an engine. The fabric processes one event, then the tasks of
         the affected ranks run until they block. There are no threads, running a task takes no
-        virtual time, and the tasks of a rank do not compete for its processor.
-Cost    See fabric.py for virtual time. Each message takes a few microseconds of real time.
+        simulated time, and the tasks of a rank do not compete for its processor.
+Cost    See fabric.py for simulated time. Each message takes a few microseconds of real time.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class SimulatedCommunicator:
     Parameters
     ----------
     fabric : Fabric
-        Delivers the messages and keeps the virtual time.
+        Delivers the messages and keeps the simulated time.
     rank, size : int
         This rank and the number of ranks.
     network : Network
@@ -127,7 +127,7 @@ class SimulatedCommunicator:
         return computation
 
     def now(self) -> float:
-        """Return the virtual seconds since the simulation began."""
+        """Return the simulated seconds since the simulation began."""
         return self._fabric.now
 
     def lane(self, index: int) -> SimulatedCommunicator:
@@ -199,7 +199,7 @@ class World:
 
     @property
     def now(self) -> float:
-        """Virtual seconds since the simulation began."""
+        """Simulated seconds since the simulation began."""
         return self._fabric.now
 
     def run(self, program: Callable[[SimulatedCommunicator, Engine], Task[T]]) -> list[T]:

@@ -48,7 +48,7 @@ class Signs(BaseCompressor):
         """Encode the signs of `v` (b,); the payload is empty if `v` is not finite."""
         if not finite(v):
             return 0
-        # turn: the message's sequence number
+        # turn: the message's sequence number; namespace: NumPy or CuPy
         bits = namespace(v).packbits(v <= 0 if key.turn % 2 else v < 0)
         payload[: bits.size] = bits
         return int(bits.size)

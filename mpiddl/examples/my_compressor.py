@@ -5,7 +5,7 @@ Copy this file to FILE.py, edit it, and benchmark it as a plugin:
     python -m mpiddl.bench --plugin FILE.py --variant "bsp / allreduce / my_random_k:8 / whole"
 
 A compressor defines `wire`, `quality`, `encode` and `decode`. The optional `reference` returns C(v)
-in plain NumPy. The bench checks the MPI run against it; without it, the row is UNDECIDED.
+in plain NumPy. The bench checks the MPI run against it; without it, the verdict is UNDECIDED.
 
 A file placed in ``mpiddl/compression/`` is found automatically by the command line and the generic
 tests. To train with this example in the simulator:
@@ -15,7 +15,7 @@ tests. To train with this example in the simulator:
 Source  Wangni, Wang, Liu & Zhang, "Gradient sparsification for communication-efficient distributed
         optimization", NeurIPS 2018.  arXiv:1710.09854 (with equal probabilities)
 Paper   C(v)_j = (b / k) v_j for k entries j drawn at random, else 0
-Notation k = `count`, at most b | w bytes per uncompressed entry |
+Notation v has b entries | k = `count`, at most b | w bytes per uncompressed entry |
         omega bounds E|C(v) - v|^2 / |v|^2
 Cost    k w bytes: the receiver draws the same indices from the key, so they are not sent
 Quality unbiased, omega = b / k - 1
@@ -70,6 +70,7 @@ class MyRandomK(BaseCompressor):
         return compressed
 
     def _chosen(self, b: int, key: Key) -> Array:
+        # private: this message's random generator, which the receivers can reproduce
         return key.private().choice(b, size=min(self.count, b), replace=False)
 
 

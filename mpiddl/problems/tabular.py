@@ -4,8 +4,10 @@
     softmax   f(x) = (1/m) sum_k (log sum_c exp(z_c) - z_y) + (lam/2) |x|^2      z = (a_k, 1) X
 
 Notation
+        a_k, y_k: the p features and the label of row k, of m rows; C: classes
+        n: workers; b: batch size; d: parameters; L: smoothness; mu: strong convexity
         A_i: the m_i rows of shard i, for softmax with a column of ones
-        n w_i: its weight
+        n w_i: its weight, with w_i = m_i / m for disjoint shards
         sigma2: gradient variance
         zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
         Lmax: per-sample smoothness

@@ -9,7 +9,7 @@
 
 A `Pace` is a seeded model: a function of worker and step to pass as `Run.compute`. Random times are
 keyed by (seed, worker, step), so all variants see the same stragglers, under MPI and in the
-simulator. The times are virtual in the simulator; under MPI the worker waits for them while
+simulator. There the times only advance the clock; under MPI the worker waits for them while
 communication progresses.
 """
 

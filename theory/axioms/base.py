@@ -1,6 +1,6 @@
 """The `Axiom` class and its registry.
 
-An axiom is a named inequality that the proof engine uses without deriving it. It is linear in
+An axiom is a named inequality that the proof kernel uses without deriving it. It is linear in
 atoms: inner products, norms and non-negative scalars (see `theory.proof.forms`). Each axiom has a
 side condition on its arguments in `theory.proof.obligations`.
 """

@@ -9,7 +9,8 @@ Totals   Messages and bytes are summed over ranks; time ends when the last rank 
          closed forms.
 Buckets  The costs of several buckets add up.
 Files    forms.py symbols and evaluation | sums.py all-reduces | double_tree.py the double-tree
-         recurrence | exchanges.py other collectives, servers, gossip and joint compressors
+         recurrence | exchanges.py other collectives, servers, gossip, and compressors whose ranks
+         select entries jointly (`JOINT`) or renew shared state periodically (`RENEWED`)
 Source   Thakur, Rabenseifner, Gropp, "Optimization of collective communication operations in
          MPICH", 2005; Chan, Heimlich, Purkayastha, van de Geijn, "Collective communication: theory,
          practice, and experience", 2007. Uneven blocks and the extra steps for n not a power of two

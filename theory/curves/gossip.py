@@ -8,7 +8,8 @@ A `Rule` is a generator that updates one block, a slice of the model, and yields
 round. `send` returns the decompressed value C(Y). `logs` holds each worker's part of the arrival
 order of an asynchronous run (`theory.curves.orders`).
 
-Notation  n: workers; S: independent runs; W: mixing matrix; G: gradients;
+Notation  n: workers; S: independent runs; W: mixing matrix; G: gradients; C: compressor;
+          up, back: the workers' compressors for outgoing messages and for replies;
           outer: the optimizer applied to the exchange's result;
           cta: combine, then adapt (mix first)
 """
@@ -36,7 +37,7 @@ def _start(workers: Workers, block: Block) -> Array:
 
 
 def _mixer(workers: Workers, block: Block, start: Array) -> Callable[[Array, int], Array]:
-    """Return mix(Y, t). Each matrix of a time-varying graph has its own channel state."""
+    """Return mix(Y, t). Each matrix of a time-varying graph has its own compression state."""
     links = [
         (w - np.eye(workers.n), workers.senders(block, k, start[0, 0]))
         for k, w in enumerate(workers.algorithm.mixing)
@@ -155,13 +156,14 @@ def pairwise(
     def worker(i: int, events: list[int], partners: list[int]) -> Rule:
         x = read = workers.start(block)
         outer, t, asking = workers.outer(x), 0, False
+        # An event j != i answers worker j. Events i alternately send a request and take its reply.
         for j in events * (workers.rounds // len(partners)):
             if j != i:
                 while (j, i) not in requests:
                     yield
                 answers[j] = back.send_one((x - requests.pop((j, i))) / 2, i)
                 x = x - answers[j]
-                workers.events += 1
+                workers.events += 1  # counts progress, to detect a deadlock
             elif not asking:
                 x, asking = x - (yield from workers.take(block, i, t)), True
                 requests[i, partners[t % len(partners)]] = up.send_one(x, i)

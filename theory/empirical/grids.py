@@ -1,6 +1,6 @@
 """Shared configurations for measuring how the error falls with the steps T and the workers n.
 
-Theorem families use them in their `RATES`, which `theory.empirical.slopes` runs. A run is
+Modules of `theory.catalogue` use them in `RATES`, which `theory.empirical.slopes` runs. A run is
 Trial(theorem, problem, n, T, ...); the theorem and the step size are filled in there.
 
 RATE_ISO, RATE_FAR        SGD on a quadratic, starting near the optimum and farther from it
@@ -51,4 +51,4 @@ RATE_LEVELS = replace(RATE_LEVELS, options={"d": 2, "radius": 0.3, "sigma2": 2.0
 RATE_KEPT = replace(RATE_BUMPS, compressor="topk", k=3, seeds=6)
 RATE_KEPT = replace(RATE_KEPT, options={"d": 4, "radius": 0.3, "sigma2": 4.0})
 RATE_LONG, RATE_WIDE = (1000, 2000, 4000, 8000), (1, 2, 4, 8, 16)
-RATE_SHORT = (250, 500, 1000, 2000)  # where the moments are not exact
+RATE_SHORT = (250, 500, 1000, 2000)  # where the expected error must be sampled over seeds

@@ -1,4 +1,4 @@
-"""The proof engine: linear forms, inference rules, lemmas and the checks of a derivation.
+"""The proof kernel: linear forms, inference rules, lemmas and the checks of a derivation.
 
 Read `forms` (how an inequality is represented), then `derivation` (how two are combined), `rules`
 (how one step becomes T steps) and `check` (how the result is compared with the theorem).

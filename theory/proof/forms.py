@@ -1,4 +1,4 @@
-"""Linear forms, the representation of inequalities in the proof engine.
+"""Linear forms, the representation of inequalities in the proof kernel.
 
 A *vector* is a formal sum of base vectors. A *stack* u = (u_1, ..., u_n) holds one vector per
 worker. It splits into its mean and its *deviation* u~ from the mean, which are orthogonal under
