@@ -234,7 +234,8 @@ def test_the_theory_page_lists_every_theorem_with_its_file():
 def test_figures_draws_rows_of_the_default_run(tmp_path, monkeypatch, capsys):
     figures = runpy.run_path(str(ROOT / "docs/figures.py"))
     pictures = figures["PICTURES"]
-    assert {*pictures, "bytes-per-rank"} == {path.stem for path in ROOT.glob("docs/images/*")}
+    others = "bytes-per-rank", "sweep-workers", "sweep-step-sizes"
+    assert {*pictures, *others} == {path.stem for path in ROOT.glob("docs/images/*")}
     assert {name for rows in pictures.values() for name in rows} <= set(LINEAR.split())
 
     series = asdict(Series("loss", "step", "gap", (line("MPI run", [0, 1], [1, 0.5]),)))

@@ -114,7 +114,6 @@ NAMED = {
     "ef21": "bsp / allreduce / diff+topk:0.1 / whole",
     # the same in the form that sends less: by shards, unless the model or the job is tiny
     "fp16-auto": "bsp / allreduce:reduce=auto / fp16 / whole",
-    "qsgd-auto": "bsp / allreduce:reduce=auto / qsgd:4 / whole",
     "ef-top-k-auto": "bsp / allreduce:reduce=auto / ef+topk:0.1 / whole",
     "ef-sign-auto": "bsp / allreduce:reduce=auto / ef+sign / whole",
     "local-4-ef-top-k-auto": "local:4 / allreduce:reduce=auto / ef+topk:0.1 / whole",
@@ -160,7 +159,7 @@ DEFAULT = ("breast_cancer", "digits_mlp")  # the default problems
 FULL_ROWS = {  # rows of --full by problem: (with --quick, without)
     "breast_cancer": (
         "bsp ef-top-k local-4 pipe-1 ps-2 asp gossip-ring stale-gossip-3 ad-psgd",
-        "bsp qsgd top-k ef-top-k sign ef-sign ef-rand-k ef-scalecom ef21 local-4 local-16 "
+        "bsp fp16 qsgd top-k ef-top-k sign ef-sign ef-rand-k ef-scalecom ef21 local-4 local-16 "
         "post-local-4 local-4-ef-top-k pipe-1 eager-3 eager-solo ps-2 ps-2-ef-sign majority-vote "
         "local-4-ps ps-2-backup easgd-4 ssp-3 asp gossip-ring gossip-exponential d2 tracking sgp "
         "stale-gossip-3 async-gossip ad-psgd choco local-4-gossip-ring",

@@ -249,22 +249,26 @@ def test_an_invalid_variant_on_one_rank_ends_the_job(run_program):
 
 
 BAD_GRAPH = """
+from dataclasses import replace
+from mpiddl.event_log import script_of
 folder = {folder!r} + f"/of-{{rank}}"
 os.mkdir(folder)
 os.chdir(folder)
 open("graph.txt", "w").write("0 1\\n1 2\\n2 3\\n" + "3 0\\n" * (rank != 2))
 started()
 with mpiddl.guard():
-    run(job({cell!r}))
+    result = run(job({cell!r}))
+    if rank == 0:
+        script = None if result.services is None else script_of(result.services)
+        print((simulate(replace(job({cell!r}), script=script))[0].x == result.x).all())
 """
 
 
 @pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("cell", ["bsp / d2:./graph.txt", "asp / pairwise:./graph.txt"])
-def test_a_graph_mismatch_is_detected_on_all_ranks(run_program, tmp_path, cell):
+def test_all_ranks_use_the_graph_of_rank_0(run_program, tmp_path, cell):
     job = run_program(BAD_GRAPH.format(folder=str(tmp_path), cell=cell))
-    assert job.code == 2, job.all
-    assert job.err.count("mpiddl: error: ranks disagree") == 1, job.all
+    assert (job.code, job.out.strip()) == (0, "True"), job.all
 
 
 # ------------------------------------------------------------------------------------ what works

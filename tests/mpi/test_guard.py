@@ -10,7 +10,7 @@ from mpiddl.errors import ConfigurationError, Diverged
 
 pytestmark = pytest.mark.mpi
 
-LAUNCHERS = ["OMPI_COMM_WORLD_SIZE", "PMI_SIZE", "SLURM_STEP_ID", "SLURM_NTASKS"]
+LAUNCHERS = ["OMPI_COMM_WORLD_SIZE", "PMI_SIZE", "MPI_LOCALNRANKS", "SLURM_STEP_ID", "SLURM_NTASKS"]
 
 
 def leave(error=None, **options):

@@ -52,7 +52,7 @@ def test_masked_characters_are_stored_as_labels():
 def test_only_the_encoder_depends_on_later_characters(name):
     task = problem(name, 1, length=8, texts=4)
     w = task._arrays(task.start())
-    a = task._parted(task._rows)[0]
+    a = task._split_labels(task._rows)[0]
     perturbed = a.copy()
     perturbed[:, 5] = (a[:, 5] + 1) % CHARACTERS
     if name == "hamlet_encoder":
@@ -108,7 +108,9 @@ def test_gradient_noise_is_the_variance_over_sequences(name):
 @pytest.mark.parametrize("name", MODELS)
 def test_short_run_beats_the_unigram_baseline(name):
     task = problem(name, 1, texts=128)
-    frequencies = np.bincount(task._parted(task._rows)[1]) / task._parted(task._rows)[1].size
+    frequencies = (
+        np.bincount(task._split_labels(task._rows)[1]) / task._split_labels(task._rows)[1].size
+    )
     unigram_entropy = -frequencies @ np.log(np.maximum(frequencies, 1e-9))
     run = Run(Variant.parse("bsp / allreduce / identity / whole / adam:0.02"), task, 40, every=40)
     before, after = simulate(run)[0].curve["loss"]

@@ -47,7 +47,7 @@ def test_spaces_do_not_matter():
 @pytest.mark.parametrize(
     ("spec", "message"),
     [
-        ("bsp / allreduce", "five parts"),
+        ("bsp / allreduce / sign / whole / sgd:1 / sgd:1", "five parts"),
         ("bps / allreduce / identity / whole / sgd:0.1", "unknown synchronization 'bps'"),
         ("bsp / allreduce:rign / identity / whole / sgd:0.1", "unknown all-reduce 'rign'"),
         ("bsp / gossip:rign / identity / whole / sgd:0.1", "unknown topology 'rign'"),
