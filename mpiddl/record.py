@@ -29,7 +29,7 @@ from mpiddl.comm.collectives import total
 from mpiddl.comm.engine import Task
 from mpiddl.event_log import FIELDS, SHOWN, EventLog, Script
 from mpiddl.problems import Problem
-from mpiddl.snapshots import Snapshots
+from mpiddl.snapshots import Snapshots, release_free_memory
 
 __all__ = [
     "COLUMNS",
@@ -268,6 +268,8 @@ class Recorder:
         metrics: list[tuple[float, ...]] = []
         group = max(1, AT_ONCE // max(problem.layout.size, 1))
         for first in range(0, len(shown), group):
+            if group == 1:
+                release_free_memory()
             rows = slice(first, first + group)
             metrics += yield from self._metrics(problem, comm, self.due_clocks[rows], shown[rows])
         if comm.rank != 0:

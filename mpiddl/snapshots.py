@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import tempfile
 import zlib
@@ -14,9 +15,15 @@ import numpy as np
 from mpiddl.arrays import Array, on_host
 from mpiddl.errors import CheckpointError, ConfigurationError
 
-__all__ = ["Snapshots"]
+__all__ = ["Snapshots", "release_free_memory"]
 
 IN_MEMORY = 4 << 20  # bytes per rank
+
+
+def release_free_memory() -> None:
+    """Return freed heap pages to the system; glibc otherwise keeps several models' worth."""
+    if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
+        trim(0)
 
 
 class _File:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import gc
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -18,6 +17,7 @@ from bench.peers.loops import Loop, Method, Workload, ddp, distributed
 from bench.speed.measure import Measure, of_repetitions
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.pytorch import TorchProblem
+from mpiddl.snapshots import release_free_memory
 from mpiddl.train import Run, run
 from mpiddl.variant import Variant
 
@@ -36,7 +36,7 @@ def _status(field: str) -> int:
 def peak(comm: MPICommunicator, work: Callable[[], object]) -> int:
     """Return the most bytes by which `work` raises the resident memory of a rank; collective."""
     gc.collect()
-    getattr(ctypes.CDLL(None), "malloc_trim", int)(0)  # glibc keeps freed pages otherwise
+    release_free_memory()
     Path("/proc/self/clear_refs").write_text("5", "utf-8")  # resets this process's peak
     before = _status("VmRSS")
     work()

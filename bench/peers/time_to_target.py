@@ -38,6 +38,7 @@ VARIANTS = (
     "bsp / allreduce:auto / ef+sign",
     f"local:{PERIOD} / allreduce:auto",
     f"local:{PERIOD} / allreduce:auto / int8",
+    f"local:{PERIOD} / allreduce:auto / ef+sign",
 )
 
 

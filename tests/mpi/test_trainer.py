@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import errno
+import gc
+import sys
 import time
 
 import numpy as np
@@ -217,3 +219,24 @@ def test_two_trainers_cannot_share_a_folder(comm, folder):
         with pytest.raises(CheckpointError, match="its own folder"):
             second.save(folder)
     assert mpiddl.load_model(folder) == {"params": 1}
+
+
+@pytest.mark.sampled(most=2)
+@pytest.mark.parametrize(
+    "cell", ["ssp:2", "asp / ps", "ssp:1 / gossip:ring", "asp / pairwise:ring"]
+)
+def test_memory_does_not_grow_with_the_steps(comm, cell):
+    def new_objects(after_step):
+        gc.collect()
+        before = sys.getallocatedblocks()
+        for _ in range(1000):
+            trainer.step(trainer.params)
+            after_step([])
+        comm.rendezvous()
+        gc.collect()
+        return sys.getallocatedblocks() - before
+
+    with mpiddl.Trainer(np.ones(6), cell) as trainer:
+        kept = []
+        assert new_objects(kept.append) > 500  # the control keeps one object per step
+        assert new_objects(len) < 500
