@@ -15,7 +15,6 @@ Cost    no message during training; n - 1 short, uncounted messages per announce
 from __future__ import annotations
 
 import json
-import os
 import signal
 import sys
 from collections.abc import Callable
@@ -31,7 +30,7 @@ from mpiddl.comm.watchdog import BACKGROUND
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError, ConfigurationError, MpiddlError, PeerFailed
 
-__all__ = ["Coordinator", "folder_name", "require_interval"]
+__all__ = ["Coordinator", "require_interval"]
 
 TAG = 1  # uncounted collectives use tag 0
 LONGEST = 1 << 15  # bytes of an announcement: an escaped path or error message
@@ -46,15 +45,6 @@ class Stop(NamedTuple):
     folder: str = ""
     signal: int = 0  # if nonzero, training ends after this save
     finite: bool = True
-
-
-def folder_name(folder: object) -> str:
-    """Return the absolute path of a checkpoint folder."""
-    if not isinstance(folder, str | os.PathLike) or not 0 < len(os.fsencode(folder)) < 4096:
-        raise ConfigurationError(
-            f"a checkpoint folder must be a path, got {folder!r:.80}: pass 'checkpoints/run1'"
-        )
-    return os.path.abspath(os.path.expanduser(folder))
 
 
 def require_interval(name: str, every: object) -> None:

@@ -13,9 +13,9 @@ from typing import Any, NoReturn, Self
 from mpiddl.agreement import digests
 from mpiddl.arrays import Array, finite, namespace
 from mpiddl.checkpoint.collective import on_all
-from mpiddl.checkpoint.folder import has_checkpoint
+from mpiddl.checkpoint.folder import folder_name, has_checkpoint
 from mpiddl.comm.engine import Task
-from mpiddl.coordinator import Coordinator, folder_name, require_interval
+from mpiddl.coordinator import Coordinator, require_interval
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.job import Run

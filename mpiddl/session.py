@@ -17,11 +17,12 @@ import numpy as np
 from mpiddl.arrays import Array, finite
 from mpiddl.checkpoint import extra as extras
 from mpiddl.checkpoint.collective import Owner
+from mpiddl.checkpoint.folder import folder_name
 from mpiddl.checkpoint.state import Encoder
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.watchdog import Watchdog
-from mpiddl.coordinator import Coordinator, folder_name, require_interval
+from mpiddl.coordinator import Coordinator, require_interval
 from mpiddl.core import Core
 from mpiddl.devices import device_of
 from mpiddl.driver import Driver

@@ -17,26 +17,38 @@ import re
 import shutil
 import zipfile
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
 from mpiddl.arrays import Array, on_host
-from mpiddl.errors import CheckpointError
+from mpiddl.errors import CheckpointError, ConfigurationError
 
-__all__ = ["MODEL", "Folder", "has_checkpoint", "load_model"]
+__all__ = ["MODEL", "Folder", "folder_name", "has_checkpoint", "load_model"]
 
 VERSION = 1
 MANIFEST, MODEL, PREFIX = "mpiddl-checkpoint.json", "model.npz", "mpiddl-state-"
 RESTORE = "restore it from a copy; mpiddl.load_model(folder) reads the model alone"
 
 
+def folder_name(folder: object) -> str:
+    """Return the absolute path of a checkpoint folder; ConfigurationError if it is no path."""
+    if isinstance(folder, str | os.PathLike):
+        with suppress(UnicodeError):
+            if 0 < len(name := os.fsencode(folder)) < 4096 and b"\0" not in name:
+                return os.path.abspath(os.path.expanduser(folder))
+    raise ConfigurationError(
+        f"a checkpoint folder must be a path, got {folder!r:.80}: pass 'checkpoints/run1'"
+    )
+
+
 class Folder:
     """A checkpoint folder. Files in it that mpiddl did not write are left alone."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
-        self.path = Path(path).expanduser()
+        self.path = Path(folder_name(path))
 
     def directory(self, serial: int) -> Path:
         """Return the state directory of save number `serial`."""

@@ -70,6 +70,8 @@ class GraphFile:
         The line of each row, if the file has lines.
     directed : frozenset of int
         The rows that are directed edges.
+    maybe_header : bool
+        Whether the first row is 0,1 or 0,1,2, which are also pandas' default column names.
     """
 
     path: Path
@@ -79,6 +81,7 @@ class GraphFile:
     digits: int = 0
     lines: Sequence[int] = ()
     directed: frozenset[int] = frozenset()
+    maybe_header: bool = False
 
     def error(self, row: int, cause: str, remedy: str) -> ConfigurationError:
         """Return the error for a row of `values`."""
@@ -259,7 +262,8 @@ def _from_text(path: Path, text: str) -> GraphFile:
     _notify_attributes(path, unused)
     graph = _from_table(table)
     if not marked:
-        return graph
+        numbered = re.fullmatch(r"\s*0([,;\t])1(\1[2])?\s*", rewritten[0].replace('"', ""))
+        return replace(graph, maybe_header=bool(numbered))
     directed = frozenset(row for row, line in enumerate(table.lines) if line in arrows)
     return replace(graph, kind="edges", directed=directed)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
@@ -41,7 +41,9 @@ def load(reader: Reader[T], path: str) -> T:
 def _read(reader: Reader[T], path: str) -> T:
     from mpiddl.inputs.tables import read_bytes  # most runs read no file
 
-    file = Path(os.path.expanduser(path))  # a shell leaves the ~ inside a variant string
+    with suppress(ValueError):  # an invalid path, which `read_bytes` reports
+        path = os.path.expanduser(path)  # a shell leaves the ~ inside a variant string
+    file = Path(path)
     return cast(T, _parse(reader, file, read_bytes(file, MAX_BYTES)))
 
 

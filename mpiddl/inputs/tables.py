@@ -91,7 +91,7 @@ def read_bytes(path: Path, max_bytes: int) -> bytes:
                 while data.tell() <= max_bytes:
                     if not data.write(file.read(io.DEFAULT_BUFFER_SIZE)):
                         return data.getvalue()
-    except (OSError, EOFError, lzma.LZMAError, zlib.error) as error:
+    except (OSError, ValueError, EOFError, lzma.LZMAError, zlib.error) as error:
         cause = f"the file cannot be read ({getattr(error, 'strerror', None) or error})"
         raise file_error(path, None, cause, "Check the path and the file") from error
     cause = f"the contents exceed the limit of {max_bytes / 1e6:g} MB"

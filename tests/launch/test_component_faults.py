@@ -177,7 +177,7 @@ ON_RANK_2 = {
 
 @pytest.mark.full
 @pytest.mark.parametrize("what", ON_RANK_2)
-def test_a_graph_file_mismatch_is_detected_on_all_ranks(run_program, tmp_path, what):
+def test_the_graph_file_of_another_rank_is_ignored(run_program, tmp_path, what):
     job = run_program(
         f"""
         folder = {str(tmp_path)!r} + f"/of-{{rank}}"
@@ -189,12 +189,11 @@ def test_a_graph_file_mismatch_is_detected_on_all_ranks(run_program, tmp_path, w
             {ON_RANK_2[what]}
         started()
         with mpiddl.guard():
-            train(f"bsp / gossip:{{path}} / identity / whole / sgd:0.1")
+            shared, ring = (train(f"bsp / gossip:{{one}} / sgd:0.1") for one in (path, "ring"))
+            np.testing.assert_allclose(shared.x, ring.x, rtol=0, atol=1e-12)
         """
     )
-    assert job.code == 2, job.all
-    assert job.err.count("mpiddl: error") == 1, job.all
-    assert "Traceback" not in job.err, job.all
+    assert job.code == 0, job.all
 
 
 @pytest.mark.full

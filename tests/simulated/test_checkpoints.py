@@ -378,3 +378,10 @@ def test_callback_sees_every_round_without_a_curve(variant):
     assert [(one.clock, one.step) for one in own] == [(1, 2), (2, 4), (3, 6)]
     assert results[0].curve is None
     assert own[-1].x.tobytes() == results[0].x.tobytes() == simulate(job)[0].x.tobytes()
+
+
+@pytest.mark.parametrize("folder", ["", "a\0b", "~a\0", "\ud800", 3])
+def test_an_impossible_folder_is_refused(folder):
+    for function in (mpiddl.has_checkpoint, mpiddl.load_model):
+        with pytest.raises(ConfigurationError, match="must be a path"):
+            function(folder)

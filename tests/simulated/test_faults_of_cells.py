@@ -518,7 +518,8 @@ FILES = {
     "a rank that is not there": ("0 1\n1 2\n2 7\n", {"": "7"}),
     "rows that do not add up": ("0.5 0.4 0 0\n" * 4, {"": "sums to"}),
     "a directed path": ("0 > 1\n1 > 2\n2 > 3\n", {"push_sum": "strongly", "": ""}),
-    "a swap": ("0. 1 0 0\n1 0 0 0\n0 0 0 1\n0 0 1 0\n", {"push_sum": "no self-weight", "": ""}),
+    "a swap": ("0. 1 0 0\n1 0 0 0\n0 0 0 1\n0 0 1 0\n", {"": "connected"}),  # adjacency
+    "no diagonal": ("0 1 1 0\n1 0 0 1\n0 0 0 0\n0 0 0 0\n", {"push_sum": "no self-weight", "": ""}),
     "a negative weight": ("1.5 -.5 0 0\n-.5 1.5 0 0\n0 0 1 0\n0 0 0 1\n", {"": "-0.5"}),
     "a NaN weight": ("nan 1 0 0\n" * 4, {"": ""}),
     "an empty file": ("", {"": ""}),

@@ -11,6 +11,7 @@ import pytest
 import scipy.io
 import scipy.sparse
 
+from mpiddl.architecture.graphs.from_file import FromFile
 from mpiddl.architecture.topology import find, matrices_of
 from mpiddl.architecture.weights import check_mixing
 from mpiddl.errors import ConfigurationError
@@ -43,6 +44,11 @@ UNWEIGHTED_FORMS = {
     "edges.json": lambda p: p.write_text(json.dumps(EDGES)),
     "pandas.csv": lambda p: nx.to_pandas_edgelist(GRAPH).to_csv(p),
     "unnamed.csv": lambda p: pd.DataFrame(EDGES).to_csv(p),
+    "unnamed_no_index.csv": lambda p: pd.DataFrame(EDGES).to_csv(p, index=False),
+    "unnamed_reversed.csv": edges("{1},{0}\n", "0,1\n"),
+    "unnamed_one_based.csv": edges("{};{}\n", "0;1\n", first=1),
+    "no_header.csv": edges("{},{}\n"),
+    "both_ways.csv": edges("{0},{1}\n{1},{0}\n"),
     "unnamed.tsv": lambda p: pd.DataFrame(EDGES).to_csv(p, sep="\t"),
     "labelled.csv": lambda p: nx.to_pandas_adjacency(GRAPH).to_csv(p),
     "no_index.csv": lambda p: nx.to_pandas_adjacency(GRAPH).to_csv(p, index=False),
@@ -65,6 +71,9 @@ WEIGHTED_FORMS = {
     "w.gml": lambda p: nx.write_gml(WEIGHTED, p),
     "w.gexf": lambda p: nx.write_gexf(WEIGHTED, p),
     "w.json": lambda p: p.write_text(json.dumps(nx.node_link_data(WEIGHTED, edges="links"))),
+    "unnamed_weights.csv": lambda p: pd.DataFrame(WEIGHTED.edges(data="weight")).to_csv(
+        p, index=False
+    ),
     "german.csv": lambda p: nx.to_pandas_edgelist(WEIGHTED).to_csv(p, sep=";", decimal=","),
     "w.csv": lambda p: np.savetxt(p, W, delimiter=","),
     "w.tsv": lambda p: pd.DataFrame(W).to_csv(p, sep="\t"),
@@ -98,6 +107,17 @@ def test_edges_are_one_based_only_if_they_name_n_and_not_zero(read):
     assert read("1 2\n2 3\n", 4)[0, 0] == 1
     with pytest.raises(ConfigurationError, match="line 3: the edge 2 3 is out of range"):
         read("0 1\n1 2\n2 3\n", 3)
+
+
+def test_an_edge_that_could_be_a_header_draws_a_notice(read, caplog):
+    assert read("0,1\n1,2\n2,3\n3,0\n", 4)[0, 1] == 1 / 3
+    assert "line 1 is read as the edge 0 1" in caplog.text
+
+
+@pytest.mark.parametrize("path", ["a\0.txt", "~a\0/g.txt", "\ud800.txt", "~\ud800/g", "a" * 5000])
+def test_an_impossible_path_is_refused(path):
+    with pytest.raises(ConfigurationError, match="the file cannot be read"):
+        FromFile(path).matrix(4)
 
 
 def test_three_rows_of_three_are_edges_or_a_matrix(read):

@@ -12,7 +12,7 @@ the file formats.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
@@ -56,7 +56,7 @@ class FromFile:
 @lru_cache(maxsize=4)  # also keeps notices from repeating
 def _matrix(graph: GraphFile, n: int) -> Matrix:
     if _is_edge_list(graph, n):
-        return _from_edges(graph, n)
+        return _from_edges(_without_header(graph, n), n)
     w = graph.values
     if w.shape != (n, n):
         cause = f"found a matrix of shape {w.shape}, but {n} ranks need ({n}, {n})"
@@ -84,6 +84,25 @@ def _is_edge_list(graph: GraphFile, n: int) -> bool:
     nodes = set(range(n)), set(range(1, n + 1))
     complete = len(pairs) == n * (n - 1) // 2 and all(len(pair) == 2 for pair in pairs)
     return complete and set(endpoints.flat) in nodes
+
+
+def _without_header(graph: GraphFile, n: int) -> GraphFile:
+    """Drop a first row of pandas' default column names, if it cannot be one more edge."""
+    if not graph.maybe_header:
+        return graph
+    rest = graph.values[1:]
+    pairs = {(i, j) for i, j in rest[:, :2].tolist()}
+    nodes = {node for pair in pairs for node in pair}
+    both_ways = all((j, i) in pairs for i, j in pairs - {(1, 0)})
+    repeated = (0, 1) in pairs or ((1, 0) in pairs and not both_ways)
+    mixing_weights = rest[:, 2:].size > 0 and rest[:, 2:].max() < 1  # the first would be 2
+    if repeated or mixing_weights or (n in nodes and 0 not in nodes):
+        notify(graph.path, f"line {graph.lines[0]} is read as column names")
+        return replace(graph, values=rest, lines=graph.lines[1:])
+    if {0, 1} <= nodes and (1, 0) not in pairs:
+        remedy = "if it names the columns, write source,target instead"
+        notify(graph.path, f"line {graph.lines[0]} is read as the edge 0 1; {remedy}")
+    return graph
 
 
 def _edge(graph: GraphFile, row: int) -> str:
