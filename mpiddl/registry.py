@@ -245,6 +245,8 @@ class Registry(Generic[T]):
             return make(*given, *unnamed, **named)
         except TypeError as error:
             takes = ", ".join(self.parameters(name))
+            if missing := re.search(r"missing \d+ required .*?: (.*)", str(error)):
+                takes += f", and needs a value for {missing[1]}"
             raise ConfigurationError(
                 f"{self.kind} {text!r} has invalid arguments: {name.strip()} takes "
                 f"{takes or 'no argument'}; write NAME:VALUE or NAME:FIELD=VALUE"

@@ -1,7 +1,12 @@
-"""Peak resident memory of training, above that of the process before the model is built."""
+"""Peak resident memory of training, above that of the process before the model is built.
+
+Resident memory includes the gaps in the heap, so its growth is also reported for DDP, and beside
+that of the bytes that are allocated between steps.
+"""
 
 from __future__ import annotations
 
+import ctypes
 import gc
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -43,6 +48,27 @@ def peak(comm: MPICommunicator, work: Callable[[], object]) -> int:
     return int(max(comm.allgather(_status("VmHWM") - before)))
 
 
+class _MallInfo(ctypes.Structure):
+    _fields_ = (("fields", ctypes.c_size_t * 10),)
+
+
+def _allocated() -> int:
+    """Return the bytes that this process holds from malloc; 0 without glibc 2.33 or later."""
+    if (mallinfo := getattr(ctypes.CDLL(None), "mallinfo2", None)) is None:
+        return 0
+    mallinfo.restype = _MallInfo
+    fields = mallinfo().fields
+    return int(fields[4] + fields[7])  # hblkhd and uordblks: in mappings and in the heap
+
+
+def _growth(comm: MPICommunicator, work: Callable[..., None], steps: int) -> float:
+    """Return the most bytes allocated after any step, relative to the first tenth; collective."""
+    gc.collect()
+    before, held = _allocated(), list[int]()
+    work(steps, lambda _: held.append(_allocated() - before))
+    return float(max(comm.allgather(max(held) / max(held[: steps // 10]))))
+
+
 def _module() -> Any:
     torch.manual_seed(0)
     return nn.Sequential(nn.Linear(WIDTH, WIDTH), nn.ReLU(), nn.Linear(WIDTH, WIDTH))
@@ -55,14 +81,18 @@ def memory(comm: MPICommunicator) -> Iterator[Measure]:
     loss = nn.MSELoss()
     workload = Workload(_module, torch.optim.Adam, lambda module, _: loss(module(inputs), targets))
 
-    def own_loop(method: Method, steps: int) -> None:
+    def own_loop(method: Method, steps: int, callback: Any = None) -> None:
         with Loop(workload, method) as loop:
-            loop.train(steps)
+            for step in range(steps):
+                loop.train(1)
+                if callback:
+                    callback(step)
 
-    def with_curve(rounds: int) -> None:
+    def with_curve(rounds: int, callback: Any = None) -> None:
         loader = DataLoader(TensorDataset(inputs, targets), SAMPLES)
         problem = TorchProblem(_module(), loss, loader, comm.size)
-        run(Run(Variant.parse("bsp / allreduce / identity / whole / adam:0.001"), problem, rounds))
+        variant = Variant.parse("bsp / allreduce / identity / whole / adam:0.001")
+        run(Run(variant, problem, rounds), callback=callback)
 
     def models(work: Callable[[int], None], steps: int) -> Any:
         work(1)  # imports and caches are not counted
@@ -79,3 +109,9 @@ def memory(comm: MPICommunicator) -> Iterator[Measure]:
     short, long = models(with_curve, 5), models(with_curve, 50)
     yield of_repetitions("memory, run with curve", "models", long, MODELS_IN_RUN)
     yield of_repetitions("memory, run, 10x the rounds", "x", long / short, GROWTH)
+    longer = models(partial(own_loop, ddp), 100)
+    yield of_repetitions("memory, DDP, 10x the steps", "x", longer / theirs)
+    if all(comm.allgather(_allocated())):
+        yield of_repetitions("allocated, 10x the steps", "x", [_growth(comm, work, 100)], GROWTH)
+        growth = _growth(comm, with_curve, 50)
+        yield of_repetitions("allocated, run, 10x the rounds", "x", [growth], GROWTH)

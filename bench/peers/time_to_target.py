@@ -38,12 +38,14 @@ VARIANTS = (
     "bsp / allreduce:auto / ef+sign",
     f"local:{PERIOD} / allreduce:auto",
     f"local:{PERIOD} / allreduce:auto / int8",
+    f"local:{PERIOD} / allreduce:auto / int8 / partitioned:512KB,4MB",  # encodes while it sends
+    f"local:{PERIOD} / allreduce:auto / ef+powersgd:8",
     f"local:{PERIOD} / allreduce:auto / ef+sign",
 )
 
 
 def _hooked(name: str, module: Any, optimizer: Any) -> tuple[Any, Any]:
-    # one bucket, as mpiddl has for this model
+    # one bucket, as with mpiddl's default schedule
     wrapped = torch.nn.parallel.DistributedDataParallel(module, bucket_cap_mb=100)
     state = None
     if name == "post_localSGD":

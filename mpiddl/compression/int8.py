@@ -117,4 +117,8 @@ def _quantize(xp: Any, table: Array, low: Array, high: Array) -> None:
 def _dequantize(xp: Any, steps: Array, low: Array, high: Array) -> Array:
     weight = steps.astype(low.dtype)
     weight /= STEPS
-    return low * (1 - weight) + high * weight
+    values = 1 - weight
+    values *= low
+    weight *= high
+    values += weight
+    return values

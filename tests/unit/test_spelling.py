@@ -160,3 +160,8 @@ def test_recipes_parse_back_in_any_case_and_spacing():
         variant = recipes.parse(name)
         typed = "".join(rng.choice([c.lower(), c.upper()]) for c in str(variant))
         assert parse(re.sub(" ?([/:,=+*>@;]) ?", spaced, typed)) == variant
+
+
+def test_a_missing_argument_is_named():
+    with pytest.raises(ConfigurationError, match="needs a value for 'credit'"):
+        Variant.parse("bsp / allreduce / identity / partitioned:512KB")
