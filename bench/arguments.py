@@ -152,7 +152,7 @@ def _add_run(parser: argparse.ArgumentParser) -> None:
     add("--claims", type=reader(_claims), default=argparse.SUPPRESS, metavar="all|none|NAME,..",
         help="claims to test as well; default: none, with --full all")  # fmt: skip
     add("--full", action="store_true",
-        help="compare 51 rows at tuned step sizes on replicated data, then the twelve cells and "
+        help="compare 52 rows at tuned step sizes on replicated data, then the twelve cells and "
         "all claims")  # fmt: skip
     add("--quick", action="store_true", help="fewer variants, gradients, step sizes and seeds")
     _add_out(parser, "the JSON files and report.html; default: a new one under out/")

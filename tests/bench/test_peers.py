@@ -1,4 +1,4 @@
-"""The limit on mpiddl's step time relative to PyTorch DDP."""
+"""The limits on step time relative to PyTorch DDP, and on the growth of memory."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 pytest.importorskip("torch")
 
-from bench.peers import command
+from bench.peers import command, memory
 
 
 def judged(monkeypatch, ours, ddp, name="MLP", ranks=2):
@@ -32,3 +32,17 @@ def test_a_slow_step_fails(monkeypatch, ranks):
 def test_there_is_a_limit_for_the_mlp_and_for_few_ranks_only(monkeypatch):
     assert judged(monkeypatch, 1.0, 1.7, "CNN").limit is None
     assert judged(monkeypatch, 1.0, 1.7, ranks=8).limit is None
+
+
+@pytest.mark.skipif(not memory._allocated(), reason="needs glibc's mallinfo2")
+@pytest.mark.parametrize("leak", [0, 20_000])
+def test_a_leak_exceeds_the_limit_on_allocated_memory(leak):
+    def work(steps, callback):
+        held = [bytearray(10_000_000)]
+        for step in range(steps):
+            held.append(bytearray(leak))
+            callback(step)
+
+    growth = memory._growth(SimpleNamespace(allgather=lambda own: [own]), work, 100)
+    assert growth == pytest.approx(12 / 10.2 if leak else 1, abs=0.01)
+    assert (growth > memory.GROWTH) == bool(leak)
