@@ -82,10 +82,12 @@ class Curve:
 def measure(problem: Problem, x: Array) -> tuple[float, float, float, float]:
     """Return loss, |grad f|^2, |x - x*|^2 and accuracy on held-out samples at x (d,)."""
     gradient = problem.full_gradient(x)
+    norm2 = float(gradient @ gradient)
+    del gradient
     error = nan if problem.optimum is None else x - problem.optimum
     return (
         float(problem.loss(x)),
-        float(gradient @ gradient),
+        norm2,
         float(np.dot(error, error)),
         float(getattr(problem, "test_accuracy", lambda x: nan)(x)),
     )
@@ -304,6 +306,8 @@ class Recorder:
         yield from total(comm, consensus2)
         metrics: list[tuple[float, ...]] = []
         for row, own in enumerate(shown if comm.rank == 0 else ()):
+            if models.size > AT_ONCE:
+                release_free_memory()
             with self._restored(problem, own):
                 loss, gradient, distance, accuracy = measure(problem, models[row])
             metrics.append((loss, gradient, consensus2[row], distance, accuracy))

@@ -75,6 +75,8 @@ class Snapshots:
             self._held += x.nbytes
             self._entries.append(on_host(x).copy())
             return len(self._entries) - 1
+        if x.nbytes > IN_MEMORY:  # cheap beside the write, and gaps in the heap cannot accumulate
+            release_free_memory()
         try:
             self._entries.append(self._opened().append(np.asarray(on_host(x), order="C")))
         except OSError as error:
