@@ -31,6 +31,7 @@ __all__ = ["OF_DDP", "memory", "peak"]
 WIDTH, SAMPLES, REPETITIONS = 1024, 16, 3
 MODEL_BYTES = 2 * 4 * WIDTH * (WIDTH + 1)  # 8.4 MB
 OF_DDP, MODELS_IN_RUN, GROWTH = 1.25, 16, 1.05  # limits
+LIBC = ctypes.CDLL(None)
 
 
 def _status(field: str) -> int:
@@ -54,7 +55,7 @@ class _MallInfo(ctypes.Structure):
 
 def _allocated() -> int:
     """Return the bytes that this process holds from malloc; 0 without glibc 2.33 or later."""
-    if (mallinfo := getattr(ctypes.CDLL(None), "mallinfo2", None)) is None:
+    if (mallinfo := getattr(LIBC, "mallinfo2", None)) is None:
         return 0
     mallinfo.restype = _MallInfo
     fields = mallinfo().fields
