@@ -196,8 +196,9 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             return
         self._reducer.accumulated(layer)
         self._reduced = False
-        if self._sync:
-            with self._active("backward"):
+        with self._active("backward"):
+            self._reducer.check_accumulation(layer)
+            if self._sync:
                 if not self._in_backward:
                     self._begin_reduction()
                     after_backward(self._end_reduction)
@@ -395,7 +396,11 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     def _restore(self, state: dict[str, Any]) -> None:
         state, device = to_tensors(state), self._flat.device
-        super()._restore(state)
+        MANAGED.difference_update(self._managed)  # `extra` may hold the model, or a part of it
+        try:
+            super()._restore(state)
+        finally:
+            MANAGED.update(self._managed)
         for name, parameter in self._named.items():
             parameter.data.copy_(state["parameters"].pop(name))
         for name, saved in state["buffers"].items():

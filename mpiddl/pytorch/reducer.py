@@ -9,6 +9,8 @@ Cost    one vector (d,); per pass, one uncounted all-reduce of an integer per pa
 
 from __future__ import annotations
 
+import warnings
+import weakref
 from typing import Any
 
 import numpy as np
@@ -17,6 +19,7 @@ import torch
 from mpiddl.arrays import finite
 from mpiddl.comm.collectives import collective
 from mpiddl.comm.engine import Task
+from mpiddl.compression.direct import Direct
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.flat import FlatParameters, can_alias
@@ -60,12 +63,26 @@ class Reducer:
         auto = getattr(core.variant.architecture, "collective", "") == "auto"
         self.allreduce = collective("auto" if auto else "recursive_doubling")
         self.compresses = str(core.variant.channel) != "identity"
+        self.means: dict[int, tuple[Any, int]] = {}  # by layer: the last `.grad`, and its version
         for lane in core.lanes:
             lane.checks_finite = self.compresses  # a plain sum propagates an overflow by itself
 
     def accumulated(self, layer: int) -> None:
         """Note that `layer` has a local gradient."""
         self.used[layer] = SPARSE if self.parameters[layer].grad.is_sparse else DENSE
+
+    def check_accumulation(self, layer: int) -> None:
+        """Warn or raise if autograd has added to a mean, which would pass the channel again."""
+        gradient, (mean, version) = self.parameters[layer].grad, self.means.pop(layer, (None, 0))
+        if mean is None or mean() is not gradient or gradient._version != version + 1:
+            return
+        self.means.clear()
+        channel = self.core.variant.channel
+        cause = f"backward() added to an averaged gradient, which {channel} would process again"
+        remedy = "run all but the last backward() of a step under no_sync(), and call zero_grad()"
+        if not isinstance(channel, Direct) and not getattr(channel, "on_gradients", False):
+            raise ConfigurationError(f"{cause}, corrupting its state: {remedy}")
+        warnings.warn(f"{cause}, with more traffic and error: {remedy}", stacklevel=1)
 
     def ready(self, layer: int) -> None:
         """Take the gradient of `layer`, and start the buckets that are complete."""
@@ -127,6 +144,9 @@ class Reducer:
                 parameter.grad = torch.empty_like(parameter).copy_(view)
             elif used and (parameter.grad is None or parameter.grad.is_sparse):
                 parameter.grad = view.detach()
+        for layer, parameter in enumerate(self.parameters if self.compresses else ()):
+            if parameter.grad is not None:
+                self.means[layer] = weakref.ref(parameter.grad), parameter.grad._version
         self._recover_from_overflow()
         self.used[...], self.next = 0, len(self.views) - 1
         self.done.clear()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from contextlib import nullcontext
 from copy import deepcopy
 
@@ -437,3 +438,38 @@ def test_checkpoint_of_accumulated_gradients_and_changing_buffers(comm, folder, 
         opt.load(folder)
     assert model.scale.tolist() == [1, 1, 1]
     assert torch.equal(model[0].bias.grad, gradient)
+
+
+@pytest.mark.parametrize("memory", ["", "ef+", "mc+", "lp+", "diff+", "diana+"])
+def test_compressing_a_mean_again_is_reported(comm, memory):
+    def loop(micro_batches):
+        model = built(mlp, 0)
+        with distributed(model, adamw(model), f"bsp / allreduce:auto / {memory}qsgd:127") as opt:
+            for set_to_none in (True, False, True):
+                model.zero_grad(set_to_none)
+                with opt.no_sync():
+                    loss_of(model).backward()
+                for _ in range(micro_batches):
+                    loss_of(model).backward()
+                opt.step()
+
+    with warnings.catch_warnings(action="error"):
+        loop(1)
+    if memory in ("", "ef+"):
+        expected = pytest.warns(UserWarning, match="no_sync")
+    else:
+        expected = pytest.raises(ConfigurationError, match="no_sync")
+    with expected:
+        loop(2)
+
+
+def test_the_extra_state_may_repeat_the_model(comm, folder):
+    model = built(mlp, 0)
+    with distributed(model, adamw(model), "local:2") as opt:
+        train(model, opt, 3)
+        opt.save(folder, {"model": model, "optimizer": opt})
+        train(model, opt, 3)
+        expected = model[0].weight.clone()
+        opt.load(folder, {"model": model, "optimizer": opt})
+        train(model, opt, 3)
+        assert torch.equal(model[0].weight, expected)
