@@ -245,11 +245,14 @@ class Registry(Generic[T]):
             return make(*given, *unnamed, **named)
         except TypeError as error:
             takes = ", ".join(self.parameters(name))
+            remedy = "write NAME:VALUE or NAME:FIELD=VALUE"
+            if takes and re.search(r"positional arguments? but", str(error)):
+                remedy = "name the options as in NAME:FIELD=VALUE, and write decimals with a point"
             if missing := re.search(r"missing \d+ required .*?: (.*)", str(error)):
                 takes += f", and needs a value for {missing[1]}"
             raise ConfigurationError(
                 f"{self.kind} {text!r} has invalid arguments: {name.strip()} takes "
-                f"{takes or 'no argument'}; write NAME:VALUE or NAME:FIELD=VALUE"
+                f"{takes or 'no argument'}; {remedy}"
             ) from error
 
     def _arguments(self, text: str, arguments: str) -> tuple[list[Any], dict[str, Any]]:

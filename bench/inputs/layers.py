@@ -195,6 +195,11 @@ def _json_rows(path: Path, document: Any, notices: list[str]) -> tuple[_Row, lis
         fields = fields_of(tuple(given), is_model) if isinstance(given, dict) else {}
         return _Row(path, None, where, {name: (key, given[key]) for name, key in fields.items()})
 
+    if isinstance(document, dict) and "shape" in map(field_key, document):
+        columns = document.values()
+        if all(isinstance(column, dict) for column in columns):  # DataFrame.to_json()
+            index = dict.fromkeys(k for column in columns for k in column)
+            document = [{key: column.get(k) for key, column in document.items()} for k in index]
     model = row("the model", {"layers": document} if isinstance(document, list) else document, True)
     layers = model.get("layers")
     if not isinstance(layers, list) or not layers:

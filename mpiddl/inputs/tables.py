@@ -34,7 +34,9 @@ from mpiddl.inputs.errors import file_error, listed, quoted
 from mpiddl.inputs.fields import field_key
 
 __all__ = [
+    "COMMENT",
     "OPENERS",
+    "SAMPLE",
     "Array",
     "Line",
     "Table",

@@ -12,7 +12,7 @@ import numpy as np
 
 from mpiddl.inputs import tables
 from mpiddl.inputs.arrays import is_numpy, read_array
-from mpiddl.inputs.errors import file_error, listed
+from mpiddl.inputs.errors import file_error, listed, quoted
 from mpiddl.inputs.fields import TIME_UNITS, field_key, match_fields, parse_json
 from mpiddl.inputs.loading import notify
 from mpiddl.inputs.tables import Array, Table
@@ -21,10 +21,15 @@ __all__ = ["LayerTimes", "read_times", "seconds_by_layer"]
 
 MAX_ROWS = 100_000
 REMEDY = "Give the seconds in forward order, and write a line for every layer"
-UNITS = {"": 1.0, **TIME_UNITS}
+UNITS: dict[str, float | None] = {"": None, **TIME_UNITS}
 BACKWARD = {q + u: UNITS[u] for q in ("backward", "backwardtime", "bwd") for u in UNITS}
 TIME = {q + u: UNITS[u] for q in ("", "time", "times", "duration") for u in UNITS if q + u}
 FIELDS = {"backward": BACKWARD, "seconds": TIME}
+SUBSECOND = "|".join(unit for unit, seconds in TIME_UNITS.items() if seconds < 1)
+DECLARATION = re.compile(  # matches a `field_key`
+    rf"(?:layers?|name|backward|bwd|pass|times?|durations?|units?|per|are|in)*({SUBSECOND})"
+)
+MENTION = re.compile(rf"(?<![^\W\d_])({SUBSECOND})(?![^\W_])", re.IGNORECASE)
 
 
 @dataclass(frozen=True, eq=False)
@@ -68,14 +73,16 @@ def read_times(path: Path, data: bytes) -> LayerTimes:
         if array.squeeze().ndim > 1:
             raise file_error(path, None, f"the array has shape {array.shape}", "Save a vector")
         return LayerTimes(path, array.ravel().astype(np.float64))
-    text = tables.without_comments(_uncommented_header(tables.decode(path, data)))
+    original = tables.decode(path, data)
+    text = tables.without_comments(_uncommented_header(original))
     if text.lstrip().startswith(("[", "{")):
         document = parse_json(path, text)
         names = list(document) if isinstance(document, dict) else []
         values = [document[name] for name in names] or document
         if not all(type(value) in (int, float) and abs(value) < 1e300 for value in values):
             raise file_error(path, None, "expected one number for each layer", REMEDY)
-        return LayerTimes(path, np.array(list(values), np.float64), names)
+        unit = _declared_unit(path, original)
+        return LayerTimes(path, unit * np.array(list(values), np.float64), names)
     table = tables.parse_table(
         path,
         text,
@@ -86,7 +93,7 @@ def read_times(path: Path, data: bytes) -> LayerTimes:
         numeric_header=False,
     )
     notify(path, *table.notices)
-    return _from_table(table)
+    return _from_table(table, original)
 
 
 def _uncommented_header(text: str) -> str:
@@ -123,17 +130,65 @@ def _counts(cells: list[str]) -> bool:
     return len(cells) > 1 and any(cells == [str(k + i) for i in range(len(cells))] for k in (0, 1))
 
 
-def _from_table(table: Table) -> LayerTimes:
+def _declared_unit(path: Path, text: str) -> float:
+    """Return the seconds per unit that a title or comment above the numbers declares, or 1."""
+    declared: dict[float, int] = {}
+    for number, line in enumerate(text.split("\n", tables.SAMPLE)[:-1], 1):
+        if not tables.COMMENT.match(line) and re.search(r"\d", line):
+            break
+        if match := DECLARATION.fullmatch(field_key(line[:200])):
+            declared.setdefault(TIME_UNITS[match[1]], number)
+    if len(declared) > 1:
+        raise file_error(path, max(declared.values()), "this is a second unit", "Keep one")
+    for unit, number in declared.items():
+        notify(path, f"the times are read in units of {unit:g} s, as line {number} states")
+        return unit
+    if match := MENTION.search(text):
+        number = text.count("\n", 0, match.start()) + 1
+        notify(
+            path,
+            f"line {number} mentions {quoted(match[1])}, but the times are read as seconds; if "
+            f"that is their unit, name their column {match[1]}",
+        )
+    return 1.0
+
+
+def _unit_column(table: Table, column: int) -> int | None:
+    """Return the column that gives each time's unit: one so named, or the one after the times."""
+    named = match_fields(table.path, table.header_line, table.header, {"unit": ("units",)})
+    if not named and column + 1 < table.cells.shape[1]:
+        keys = {*map(field_key, table.cells[:, column + 1])}
+        if not table.header:  # a decimal comma may have split 1,5 ms
+            keys = {key.lstrip("0123456789") for key in keys}
+        return column + 1 if keys & TIME_UNITS.keys() else None
+    return named.get("unit")
+
+
+def _row_units(table: Table, column: int, stated: float | None) -> Array:
+    """Return each row's unit in seconds (m,), which must agree with one `stated` in the header."""
+    units = []
+    for line, cell in zip(table.lines, table.texts(column), strict=True):
+        units.append(unit := TIME_UNITS.get(field_key(cell)))
+        if unit is None:
+            remedy = "Use s, ms, us or ns, and decimal points"
+            raise file_error(table.path, line, f"{quoted(cell)} is not a known unit", remedy)
+        if stated not in (None, unit):
+            cause = f"the unit {quoted(cell)} contradicts the header"
+            raise file_error(table.path, line, cause, "Name the column time")
+    return np.array(units)
+
+
+def _from_table(table: Table, text: str) -> LayerTimes:
     path, (rows, width) = table.path, table.cells.shape
     numeric = [j for j in range(width) if any(map(tables.is_numeric, table.cells[:, j]))]
     if rows == 1 and len(numeric) == width and not table.header:
-        return LayerTimes(path, np.concatenate([table.numbers(j) for j in numeric]))
+        values = np.concatenate([table.numbers(j) for j in numeric])
+        return LayerTimes(path, _declared_unit(path, text) * values)
     index = [j for j in numeric[:-1] if _counts(table.cells[:, j].tolist()) or table.is_index(j)]
-    labels = [j for j in range(width) if j not in numeric and table.cells[0, j]][:1]
     named = match_fields(path, table.header_line, table.header, FIELDS)
-    column, unit = named.get("backward", named.get("seconds")), 1.0
+    column, stated = named.get("backward", named.get("seconds")), None
     if column is not None:
-        unit = (BACKWARD | TIME)[field_key(table.header[column])]
+        stated = (BACKWARD | TIME)[field_key(table.header[column])]
     else:
         candidates = [j for j in numeric if j not in index]
         unnamed = ("", "0", "1", "x", "v1", "value")  # the defaults of pandas and R
@@ -145,7 +200,13 @@ def _from_table(table: Table) -> LayerTimes:
             line = table.header_line or table.lines[0]
             raise file_error(path, line, cause, "Name that column seconds, ms or us")
         column = candidates[0]
-    notify(path, *table.unused([column, *index, *labels]))
+    used = [column, *index]
+    if (units := _unit_column(table, column)) is None:
+        unit: Array = stated or _declared_unit(path, text)
+    else:
+        unit, used = _row_units(table, units, stated), [*used, units]
+    labels = [j for j in range(width) if j not in numeric and j != units and table.cells[0, j]][:1]
+    notify(path, *table.unused([*used, *labels]))
     names = table.cells[:, labels[0]].tolist() if labels else ()
     zero_first = width == 1 and not table.header and table.cells[0, 0] == "0"
     return LayerTimes(path, unit * table.numbers(column), names, table.lines, zero_first)

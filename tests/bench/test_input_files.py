@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import pandas as pd
 import pytest
 
 from bench.perfmodel import cluster
@@ -12,6 +13,8 @@ from bench.perfmodel.workload import Layer
 from bench.survey.results import compared
 from bench.survey.table import Row
 from mpiddl.errors import ConfigurationError
+from mpiddl.layout import Layout
+from mpiddl.schedule.merged import Merged
 
 LAYERS = "name,shape,flop\nstem,64x3x7,2360279.5\nhead,10x512,1024000\n"
 EXPECTED = Layer("stem", (64, 3, 7), 2360279.5, 2360279.5), Layer("head", (10, 512), 1024e3, 1024e3)
@@ -137,3 +140,52 @@ def test_a_saved_cluster_gives_the_clean_values(saved, encoding):
 def test_a_cluster_error_names_the_line(saved, line):
     with pytest.raises(ConfigurationError, match="line 3"):
         cluster.read(saved(f"alpha = 1\nbeta = 1\n{line}\n"))
+
+
+def test_a_data_frame_saved_as_json_gives_its_layers(saved):
+    frame = pd.DataFrame([{"name": x.name, "shape": x.shape, "flop": x.flop} for x in EXPECTED])
+    assert workload(str(saved(frame.to_json(), "m.json"))).layers == EXPECTED
+
+
+def two_times(path):
+    return list(Merged(str(path), 1, 1).seconds(Layout(("a", "b"), ((1,), (1,)))))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "# run 7\n# time_ms\n1.5\n3\n",
+        "# layer, time (ms)\nb,3\na,1.5\n",
+        "# unit: ms\n1.5 3\n",
+        "// times in \u00b5s\n1500\n3000\n",
+        "# milliseconds\n[1.5, 3]\n",
+        "Backward times in ms\nlayer,time\na,1.5\nb,3\n",
+        "   time_ms\nb      3.0\na      1.5\n",
+        "1.5 ms\n3 ms\n",
+        "b 3000 us\na 1.5 ms\n",
+        "unit,layer,time\ns,b,0.003\nms,a,1.5\n",
+        "# in ms\nlayer,seconds\na,0.0015\nb,0.003\n",
+    ],
+)
+def test_the_unit_of_layer_times_is_applied_wherever_it_is_stated(saved, text):
+    assert two_times(saved(text)) == pytest.approx([1.5e-3, 3e-3])
+
+
+@pytest.mark.parametrize("text", ["# converted from ms\n0.5\n3\n", "0.5  # 500ms\n3\n"])
+def test_a_mere_mention_of_a_unit_draws_a_notice(saved, caplog, text):
+    assert two_times(saved(text)) == [0.5, 3]
+    assert "line 1 mentions 'ms'" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("1,5 ms\n3,5 ms\n", "line 1: .* decimal points"),
+        ("time,unit\n1,ms\n3,min\n", "line 3: 'min' is not a known unit"),
+        ("seconds,unit\n1,ms\n3,ms\n", "line 2: .* contradicts the header"),
+        ("# in ms\n# in us\n1\n3\n", "line 2: this is a second unit"),
+    ],
+)
+def test_an_unclear_unit_is_refused(saved, text, message):
+    with pytest.raises(ConfigurationError, match=message):
+        two_times(saved(text))

@@ -165,3 +165,9 @@ def test_recipes_parse_back_in_any_case_and_spacing():
 def test_a_missing_argument_is_named():
     with pytest.raises(ConfigurationError, match="needs a value for 'credit'"):
         Variant.parse("bsp / allreduce / identity / partitioned:512KB")
+
+
+@pytest.mark.parametrize("text", ["asp / ps:2", "bsp / sgd:0,1"])
+def test_a_surplus_value_gets_a_remedy(text):
+    with pytest.raises(ConfigurationError, match="name the options .* decimals with a point"):
+        Variant.parse(text)
