@@ -68,7 +68,7 @@ def broken(modules: dict[str, dict[str, str | None]]) -> list[str]:
             try:
                 value = pkgutil.resolve_name(f"{module}:{name}")
             except Exception as error:
-                if "needs PyTorch" not in str(error) and getattr(error, "name", None) != "torch":
+                if getattr(error.__cause__ or error, "name", None) not in ("torch", "transformers"):
                     found.append(f"{module}:{name}: {error}")
                 continue
             if recorded is not None and not accepts(value, recorded):

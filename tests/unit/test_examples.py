@@ -11,14 +11,15 @@ import pytest
 import mpiddl.examples
 from mpiddl.errors import ConfigurationError
 
-NEEDS = {"torch_module": "torch"}  # an extra
+NEEDS = {"torch_module": ["torch"], "finetune_gpt2": ["torch", "transformers"]}
 NAMES = [module.name for module in pkgutil.iter_modules(mpiddl.examples.__path__)]
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_example_runs(name, capsys):
-    if name in NEEDS:
-        pytest.importorskip(NEEDS[name], reason=f"pip install mpiddl[{NEEDS[name]}]")
+def test_example_runs(name, capsys, monkeypatch):
+    monkeypatch.setattr(sys, "argv", [name])
+    for package in NEEDS.get(name, []):
+        pytest.importorskip(package, reason=f"pip install {package}")
     importlib.import_module(f"mpiddl.examples.{name}").main()
     assert "loss" in capsys.readouterr().out
 
