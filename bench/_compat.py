@@ -1,9 +1,6 @@
-"""Former module paths of `bench`, which remain importable.
+"""Former names of `bench`, which keep working. `mpiddl._compat` describes the tables."""
 
-`mpiddl._compat` describes the table and holds the finder.
-"""
-
-from mpiddl._compat import Table, install
+from mpiddl._compat import Renames, Table, install
 
 __all__ = ["MOVED"]
 
@@ -87,4 +84,6 @@ MOVED: Table = {
     "bench.wrappers": ("bench.harness.wrappers", {}),
 }
 
-install(MOVED)
+RENAMED: Renames = {}
+
+install(MOVED, RENAMED)

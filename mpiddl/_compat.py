@@ -1,24 +1,53 @@
-"""Former module paths of `mpiddl`, which remain importable.
+"""Former names, which keep working although the source no longer uses them.
 
-`MOVED` maps a former module to its current module and to the names that changed with the move. A
-name that went to a third module is written ``module:name``. Importing a former path returns a
-proxy, so imports, pickles and `unittest.mock.patch` reach the current objects. A former path cannot
-be reused for a new file.
+Each of `mpiddl`, `theory` and `bench` lists its former names in its `_compat.py` and passes them
+to `install`. One import hook, defined here, serves all three.
 
-`mpiddl` and `theory` do not import each other, so each has a copy of the finder.
+`MOVED` maps a former module to its current module and to the names that changed with the move::
+
+    "bench.crew": ("bench.harness.runner", {"Crew": "JobRunner"}),
+    "bench.old": ("bench.commands.new", {}),  # a package: also bench.old.x and python -m bench.old
+
+`RENAMED` maps the current path of a module, class or function to ``{former: current}``::
+
+    "bench.runner": {"Crew": "JobRunner", "seed": "bench.seeds:seed"},  # names in a module
+    "bench.runner:JobRunner": {"say": "send"},  # methods, attributes and fields
+    "bench.runner:JobRunner.send": {"word": "message"},  # keywords; also `Class.__init__`
+    "bench.runner:run": {"crew": "runner"},
+
+In both tables, a name that went to another module is written ``module:name``. A former name cannot
+be reused in the same module, class or function.
+
+Modules
+    Imports, ``import *``, pickles and `unittest.mock.patch` reach the current objects.
+Classes
+    Instances read and write either spelling, and subclasses may override either and call either on
+    `super()`. Fields of dataclasses and named tuples keep their keywords in the constructor and in
+    `replace`; a dataclass's row covers its subclasses. Old pickles load. `asdict` and `_asdict`
+    return the current names, and patching a class (not an instance) needs the current name.
+    Pass objects that may implement a protocol without inheriting from it through `adopt`.
+Keywords
+    The function is wrapped, and `inspect.signature` reports the released parameter names. This
+    costs one call, so rename a method on a hot path together with its keywords: then only its
+    former spelling is wrapped. A method's row covers its overrides, except for `__init__`.
 """
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
+from functools import partial, wraps
 from importlib import import_module
-from importlib.machinery import ModuleSpec
-from types import ModuleType
-from typing import Any
+from importlib.machinery import ModuleSpec, PathFinder
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, TypeVar
 
 __all__ = ["MOVED", "Table", "install"]
 
-Table = dict[str, tuple[str, dict[str, str]]]
+Names = dict[str, str]
+Table = dict[str, tuple[str, Names]]
+Renames = dict[str, Names]
+T = TypeVar("T")
 
 MOVED: Table = {
     "mpiddl.architecture.agreed": ("mpiddl.architecture.eager", {}),
@@ -126,87 +155,355 @@ MOVED: Table = {
     "mpiddl.warmup": ("mpiddl.variant", {}),
 }
 
+RENAMED: Renames = {}
 
-def _locate(table: Table, module: str, name: str) -> tuple[ModuleType, str]:
-    """Return the current module and name of `name` in the former module `module`."""
-    home, renamed = table[module]
-    other, _, current = renamed.get(name, name).rpartition(":")
+_tables: dict[str, Table] = {}  # by top-level package
+_rows: dict[str, Renames] = {}  # by module, then by the path inside it
+_members: dict[type, Names] = {}
+_keywords: dict[type, Renames] = {}  # by class, then by method
+_undecorated: list[type] = []  # new subclasses, whose `@dataclass` has not run yet
+
+
+def install(table: Table, renamed: Renames | None = None) -> None:
+    """Make the former modules in `table` and the former names in `renamed` work."""
+    for path in [*table, *(renamed or {})]:
+        _tables[path.partition(":")[0].partition(".")[0]] = table
+    for path, names in (renamed or {}).items():
+        module, _, inner = path.partition(":")
+        _rows.setdefault(module, {})[inner] = names
+    for module in {path.partition(":")[0] for path in renamed or {}} & set(sys.modules):
+        _apply_rows(sys.modules[module])
+
+
+def adopt(instance: T, protocol: type) -> T:
+    """Give a duck-typed `instance` the current names of the members of `protocol`."""
+    cls = type(instance)
+
+    def defines(name: str) -> bool:  # ignores __getattr__, with which wrappers delegate
+        return name in getattr(instance, "__dict__", ()) or _definer(cls, name) is not None
+
+    for former, current in _inherited(protocol).items():
+        if defines(former) and not defines(current):
+            try:
+                setattr(cls, current, _FormerMember(cls, current, former))
+            except TypeError:  # a built-in type, such as SimpleNamespace
+                setattr(instance, current, getattr(instance, former))
+    return instance
+
+
+# Modules
+
+
+def _row(module: str) -> tuple[str, Names] | None:
+    """Return the row of a former module, which may lie in a package that moved as a whole."""
+    table = _tables.get(module.partition(".")[0], {})
+    if module in table:
+        return table[module]
+    parent, _, child = module.rpartition(".")
+    row = _row(parent) if parent else None
+    return (f"{row[0]}.{child}", {}) if row else None
+
+
+def _locate(home: str, names: Names, name: str) -> tuple[ModuleType, str]:
+    """Return the current module and name of `name`."""
+    other, _, current = names.get(name, name).rpartition(":")
     return import_module(other or home), current
+
+
+def _exports(namespace: dict[str, Any], names: Names) -> list[str]:
+    """Return what ``import *`` takes from a module with this `namespace` and former `names`."""
+    public = [name for name in (*namespace, *names) if not name.startswith("_")]
+    if "__all__" not in namespace:
+        return public
+    return [*namespace["__all__"], *(name for name in names if name in public)]
 
 
 class _Proxy(ModuleType):
     """A former module. Attribute reads and writes go to the current module."""
 
-    __table__: Table
+    __row__: tuple[str, Names]
 
     def __getattr__(self, name: str) -> Any:
-        home, renamed = self.__table__[self.__name__]
+        home, names = self.__row__
         if name == "__all__":
-            module = import_module(home)
-            names = {*getattr(module, "__all__", vars(module)), *renamed}
-            return sorted(one for one in names if not one.startswith("_"))
-        if f"{self.__name__}.{name}" in self.__table__:
+            inherited = _rows.get(home, {}).get("", {})
+            return sorted(set(_exports(vars(import_module(home)), inherited | names)))
+        if f"{self.__name__}.{name}" in _tables[self.__name__.partition(".")[0]]:
             return import_module(f"{self.__name__}.{name}")
         if name.startswith("__") and name != "__file__":
             raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
-        return getattr(*_locate(self.__table__, self.__name__, name))
+        return getattr(*_locate(home, names, name))
 
     def __setattr__(self, name: str, value: Any) -> None:
-        if self._owns(name):
+        if name.startswith("__"):
             super().__setattr__(name, value)
-        else:
-            setattr(*_locate(self.__table__, self.__name__, name), value)
+        elif not isinstance(value, _Proxy):  # the import system binds submodules
+            setattr(*_locate(*self.__row__, name), value)
+        elif not hasattr(self, name):
+            super().__setattr__(name, value)
 
     def __delattr__(self, name: str) -> None:
-        if self._owns(name):
+        if name in super().__dict__:
             super().__delattr__(name)
         else:
-            delattr(*_locate(self.__table__, self.__name__, name))
+            delattr(*_locate(*self.__row__, name))
 
     @property
     def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
         """A snapshot of the attributes, from which patching tools take the value to restore."""
-        home, renamed = self.__table__[self.__name__]
-        names = [name for name in (*vars(import_module(home)), *renamed) if not self._owns(name)]
+        home, renamed = self.__row__
+        names = [name for name in (*vars(import_module(home)), *renamed) if name[:2] != "__"]
         return super().__dict__ | {name: getattr(self, name) for name in names}
 
     def __dir__(self) -> list[str]:
         return list(self.__all__)
 
-    def _owns(self, name: str) -> bool:
-        """Whether the import system sets `name`: a special attribute or a submodule."""
-        return name.startswith("__") or f"{self.__name__}.{name}" in self.__table__
-
 
 class _Finder:
-    """Finder and loader for the former modules of one table."""
+    """Loads former modules as proxies, and applies `RENAMED` to each module once it has run.
 
-    def __init__(self, table: Table) -> None:
-        self.table = table
+    Subclassing `importlib.abc.Loader` would import `importlib.resources` on every rank.
+    """
 
-    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        if name not in self.table:
+    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
+        package, dot, _ = name.partition(".")
+        if not dot or package not in _tables:
             return None
-        package = any(other.startswith(f"{name}.") for other in self.table)
-        # Subclassing importlib.abc.Loader would import importlib.resources on every rank.
-        return ModuleSpec(name, self, is_package=package)  # type: ignore[arg-type]
+        if row := _row(name):
+            if (current := _spec(row[0])) is None:
+                return None
+            nested = any(other.startswith(f"{name}.") for other in _tables[package])
+            nested |= current.submodule_search_locations is not None
+            loader: Any = self
+            return ModuleSpec(
+                name, loader, origin=current.origin, loader_state=row, is_package=nested
+            )
+        spec: Any = PathFinder.find_spec(name, path, target)
+        if spec and spec.loader:
+            spec.loader.exec_module = partial(_execute, spec.loader.exec_module)
+        return spec  # type: ignore[no-any-return]
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
         proxy = _Proxy(spec.name)
-        proxy.__table__ = self.table
+        proxy.__row__ = spec.loader_state
         return proxy
 
-    def exec_module(self, module: ModuleType) -> None:
-        module.__doc__ = import_module(self.table[module.__name__][0]).__doc__
+    def exec_module(self, module: _Proxy) -> None:
+        module.__doc__ = import_module(module.__row__[0]).__doc__
+
+    def get_code(self, name: str) -> CodeType:
+        """Return the code that ``python -m name`` runs."""
+        home = _spec(name).loader_state[0]
+        code: CodeType = _spec(home).loader.get_code(home)
+        return code
 
 
-def install(table: Table) -> None:
-    """Make the former modules in `table` importable.
+def _spec(module: str) -> Any:
+    from importlib.util import find_spec
 
-    The finder goes first: an updated checkout may still hold the folder of a former package with
-    only `__pycache__` in it, which Python would import as an empty namespace package.
-    """
-    sys.meta_path.insert(0, _Finder(table))
+    try:
+        return find_spec(module)
+    except ModuleNotFoundError as error:
+        if error.name != module:  # else its parent is not a package
+            raise
+        return None
 
 
-install(MOVED)
+def _execute(execute: Callable[[ModuleType], None], module: ModuleType) -> None:
+    execute(module)
+    _apply_rows(module)
+    for cls in [cls for cls in _undecorated if cls.__module__ == module.__name__]:
+        _undecorated.remove(cls)
+        _accept_former_fields(cls)
+
+
+def _apply_rows(module: ModuleType) -> None:
+    classes: dict[type, None] = {}
+    for path, names in _rows.get(module.__name__, {}).items():
+        name, _, method = path.partition(".")
+        if not path:
+            _add_module_names(module, names)
+        elif not isinstance(owner := getattr(module, name), type):
+            setattr(module, name, _accepting(owner, names))
+        elif method in ("__init__", "__new__"):
+            setattr(owner, method, _accepting(vars(owner)[method], names))
+        elif method:
+            classes[owner] = None
+            _keywords.setdefault(owner, {})[method] = names
+        else:
+            classes[owner] = None
+            _members[owner] = names
+    for cls in classes:
+        _add_members(cls)
+
+
+def _add_module_names(module: ModuleType, names: Names) -> None:
+    """Forward `names` with properties, so that assignments reach the current names too."""
+
+    def forward(name: str) -> property:
+        target = partial(_locate, module.__name__, names, name)
+        return property(
+            lambda _: getattr(*target()),
+            lambda _, value: setattr(*target(), value),
+            lambda _: delattr(*target()),
+        )
+
+    properties = {name: forward(name) for name in names}
+    properties["__all__"] = property(lambda self: _exports(vars(self), names))
+    module.__class__ = type("module", (ModuleType,), properties)
+
+
+# Keywords
+
+
+def _accepting(function: Any, names: Names) -> Any:
+    """Return `function`, also accepting the keywords that `names` maps to its parameters."""
+    import inspect
+
+    if isinstance(function, staticmethod | classmethod):
+        return type(function)(_accepting(function.__func__, names))
+
+    @wraps(function)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        if kwargs and not names.keys().isdisjoint(kwargs):
+            # `dataclasses.replace` passes both spellings, and the former one holds the change.
+            changes = {names[name]: kwargs.pop(name) for name in names if name in kwargs}
+            kwargs.update(changes)
+        return function(*args, **kwargs)
+
+    signature = inspect.signature(function)
+    former = {new: old for old, new in reversed(names.items()) if old not in signature.parameters}
+    parameters = [p.replace(name=former.get(p.name, p.name)) for p in signature.parameters.values()]
+    vars(wrapper)["__signature__"] = signature.replace(parameters=parameters)
+    return wrapper
+
+
+def _parameters(function: Any) -> tuple[str, ...]:
+    """Return the parameter names of a plain function or method, and none for anything else."""
+    function = getattr(function, "__func__", function)
+    if not isinstance(function, FunctionType):
+        return ()
+    code = function.__code__
+    return code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+
+
+# Classes
+
+
+class _FormerMember:
+    """The attribute `name` of `owner`, which stands for the attribute `target`."""
+
+    def __init__(self, owner: type, name: str, target: str, keywords: Names | None = None) -> None:
+        self.owner, self.name, self.target, self.keywords = owner, name, target, keywords
+
+    def __get__(self, instance: Any, cls: type) -> Any:
+        subject = cls if instance is None else instance
+        if _definer(cls, self.name) is self.owner:
+            value = getattr(subject, self.target)
+        elif self.target in vars(self.owner):  # reached through super(): skip the overrides
+            value = vars(self.owner)[self.target]
+            value = value.__get__(instance, cls) if hasattr(value, "__get__") else value
+        else:
+            value = getattr(super(self.owner, subject), self.target)
+        known = self.keywords and {*self.keywords.values()} & {*_parameters(value)}
+        return _accepting(value, self.keywords) if self.keywords and known else value
+
+    def __set__(self, instance: Any, value: Any) -> None:
+        object.__setattr__(instance, self.target, value)
+
+    def __delete__(self, instance: Any) -> None:
+        object.__delattr__(instance, self.target)
+
+
+def _definer(cls: type, *names: str) -> type | None:
+    """Return the first class in the method resolution order that defines one of `names`."""
+    return next((base for base in cls.__mro__ if not vars(base).keys().isdisjoint(names)), None)
+
+
+def _inherited(cls: type) -> Names:
+    return {old: new for base in cls.__mro__ for old, new in _members.get(base, {}).items()}
+
+
+def _add_members(root: Any) -> None:
+    """Apply the rows of the class `root` to it and to its present and future subclasses."""
+    own_hook = vars(root).get("__init_subclass__")
+
+    def init_subclass(cls: type, /, **kwargs: Any) -> None:
+        hook = own_hook.__get__(None, cls) if own_hook else super(root, cls).__init_subclass__
+        hook(**kwargs)
+        _align(cls)
+        if hasattr(cls, "__dataclass_fields__"):
+            _await_decorator(cls)
+
+    root.__init_subclass__ = classmethod(init_subclass)
+    if root in _members and not issubclass(root, tuple) and not hasattr(root, "__setstate__"):
+        root.__setstate__ = _set_state
+    classes = [root]
+    for cls in classes:
+        _align(cls)
+        _accept_former_fields(cls)
+        classes += type.__subclasses__(cls)
+
+
+def _align(cls: type) -> None:
+    """Move what `cls` defines under former names to the current ones, and forward the former."""
+    members = _inherited(cls)
+    keywords = {m: names for base in cls.__mro__ for m, names in _keywords.get(base, {}).items()}
+    for former, current in members.items():
+        definer = _definer(cls, former, current)
+        defined = vars(definer) if definer else {}
+        if former in defined and not isinstance(defined[former], _FormerMember):
+            if current in defined:
+                continue
+            setattr(cls, current, defined[former])
+        elif former in defined and former not in _members.get(cls, ()):
+            continue
+        setattr(cls, former, _FormerMember(cls, former, current, keywords.get(current)))
+    for method, names in keywords.items():
+        function = vars(cls).get(method)
+        parameters = _parameters(function)
+        if outdated := {new: old for old, new in names.items() if old in parameters}:
+            setattr(cls, method, _accepting(function, outdated))
+        elif method not in members.values() and {*names.values()} & {*parameters}:
+            setattr(cls, method, _accepting(function, names))
+
+
+def _await_decorator(cls: Any) -> None:
+    """Prepare a new subclass of a dataclass, whose `__init__` may not be generated yet."""
+    members = _inherited(cls)
+    cls.__annotations__ = {members.get(name, name): a for name, a in cls.__annotations__.items()}
+    if cls.__module__.partition(".")[0] in _tables and cls.__module__ in sys.modules:
+        _undecorated.append(cls)
+    elif cls.__new__ is object.__new__:
+
+        def new(subclass: type, /, *args: Any, **kwargs: Any) -> Any:
+            if not members.keys().isdisjoint(kwargs):
+                _accept_former_fields(_definer(subclass, "__init__"))
+            return object.__new__(subclass)
+
+        cls.__new__ = staticmethod(new)
+
+
+def _accept_former_fields(cls: Any) -> None:
+    fields = vars(cls).get("__dataclass_fields__") or vars(cls).get("_fields", ())
+    names = {old: new for old, new in _inherited(cls).items() if new in fields}
+    for method in ("__new__", "_replace") if issubclass(cls, tuple) else ("__init__",):
+        function = vars(cls).get(method)
+        if names and function and not hasattr(function, "__signature__"):
+            setattr(cls, method, _accepting(function, names))
+
+
+def _set_state(self: Any, state: Any) -> None:
+    """Restore a pickle, which may hold former attribute names."""
+    members = _inherited(type(self))
+    attributes, slots = state if isinstance(state, tuple) else (state, {})
+    for name, value in (attributes or {}).items():
+        vars(self)[members.get(name, name)] = value
+    for name, value in slots.items():
+        object.__setattr__(self, name, value)
+
+
+# First, because an updated checkout may still hold the folder of a former package with only
+# `__pycache__` in it, which Python would import as an empty namespace package.
+sys.meta_path.insert(0, _Finder())
+install(MOVED, RENAMED)

@@ -37,6 +37,7 @@ from tests.launcher import ROOT, environment
 RELEASE = Path(__file__).parent / "released" / "0.1.0"
 API = json.loads((RELEASE / "api.json").read_text("utf-8"))
 MOVED = mpiddl._compat.MOVED | theory._compat.MOVED | bench._compat.MOVED
+RENAMED = mpiddl._compat.RENAMED | theory._compat.RENAMED | bench._compat.RENAMED
 
 
 def python(*arguments: object) -> subprocess.CompletedProcess[str]:
@@ -160,6 +161,28 @@ def test_every_former_path_imports_and_hides_no_file():
         assert [name for name in [*module.__all__, *renamed] if not hasattr(module, name)] == []
 
 
+def test_every_former_name_leads_to_a_current_one_and_hides_none():
+    wrong = []
+    for path, names in RENAMED.items():
+        try:
+            owner = pkgutil.resolve_name(path if ":" in path else f"{path}:")
+        except ImportError:
+            assert "torch" in path or "peers" in path
+            continue
+        if inspect.ismodule(owner):
+            known = {old for old in names if hasattr(owner, old) and old not in vars(owner)}
+        elif inspect.isclass(owner):
+            sources = [inspect.getsource(c) for c in owner.__mro__ if c.__module__ != "builtins"]
+            used = set(re.findall(r"\w+", "".join(sources)))
+            forwarded = [old for old in names if hasattr(vars(owner).get(old), "target")]
+            known = {old for old in forwarded if names[old] in used}
+        else:
+            parameters = inspect.signature(inspect.unwrap(owner)).parameters
+            known = {old for old in names if names[old] in parameters and old not in parameters}
+        wrong += [f"{path}: {old}" for old in names if old not in known]
+    assert wrong == []
+
+
 def test_a_former_path_needs_its_row_in_the_table(monkeypatch):
     monkeypatch.delitem(sys.modules, "mpiddl.ledger", raising=False)
     monkeypatch.delitem(mpiddl._compat.MOVED, "mpiddl.ledger")
@@ -234,8 +257,3 @@ def test_a_layer_may_override_either_pair_of_methods(names: tuple[str, str]):
     assert finished(model.behind([], kept, np.ones_like(x), [])) == pytest.approx(
         2 / np.cosh(2 * x) ** 2
     )
-
-
-def test_both_copies_of_the_finder_are_the_same():
-    ours, copy = (inspect.getsource(module) for module in (mpiddl._compat, theory._compat))
-    assert ours[ours.index("\ndef ") :] == copy[copy.index("\ndef ") :]

@@ -102,6 +102,7 @@ RULES: dict[str, tuple[str, ...]] = {
 RULES["bench.peers"] = (*RULES["bench"], "torch")  # the baseline
 RULES["bench.speed"] = (*RULES["bench"], "mpi4py")  # the baseline
 RULES["theory.questions.plot"] = (*RULES["theory"], "matplotlib")
+RULES["theory._compat"] = ("mpiddl._compat",)
 RULES["theory.curve_file"] = (*RULES["theory"], "mpiddl.inputs.*", "mpiddl.errors")  # the reader
 HEAVY = {
     "cupy",
@@ -148,7 +149,7 @@ def allowed(module: str, name: str) -> bool:
     """Whether `module` may import `name`."""
     if name.partition(".")[0] in sys.stdlib_module_names:
         return True
-    if name in FORMER:  # type checkers cannot follow these paths
+    if any(f"{name}.".startswith(f"{former}.") for former in FORMER):  # mypy cannot follow these
         return False
     prefix = max((key for key in RULES if f"{module}.".startswith(f"{key}.")), key=len)
     matching = [rule for rule in RULES[prefix] if fits(rule.removeprefix("!"), name)]
@@ -276,6 +277,7 @@ def test_an_allowed_import_is_not_reported(path: str, line: str):
     ("module", "absent"),
     [
         ("mpiddl", HEAVY | {"numpy", "mpi4py"}),
+        ("theory", HEAVY | {"numpy", "mpi4py", "inspect"}),
         ("bench.__main__", HEAVY | {"mpi4py"}),
         ("mpiddl.train", HEAVY | {"mpi4py"}),
         ("bench.run", HEAVY | {"mpi4py"}),

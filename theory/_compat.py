@@ -1,24 +1,8 @@
-"""Former module paths of `theory`, which remain importable.
+"""Former names of `theory`, which keep working. `mpiddl._compat` describes the tables."""
 
-`MOVED` maps a former module to its current module and to the names that changed with the move. A
-name that went to a third module is written ``module:name``. Importing a former path returns a
-proxy, so imports, pickles and `unittest.mock.patch` reach the current objects. A former path cannot
-be reused for a new file.
-
-`mpiddl` and `theory` do not import each other, so each has a copy of the finder.
-"""
-
-from __future__ import annotations
-
-import sys
-from importlib import import_module
-from importlib.machinery import ModuleSpec
-from types import ModuleType
-from typing import Any
+from mpiddl._compat import Renames, Table, install
 
 __all__ = ["MOVED", "Table", "install"]
-
-Table = dict[str, tuple[str, dict[str, str]]]
 
 MOVED: Table = {
     "theory.algebra": ("theory.proof.algebra", {}),
@@ -269,87 +253,6 @@ MOVED: Table = {
     "theory.wrong_signs": ("theory.proof.identities", {}),
 }
 
+RENAMED: Renames = {}
 
-def _locate(table: Table, module: str, name: str) -> tuple[ModuleType, str]:
-    """Return the current module and name of `name` in the former module `module`."""
-    home, renamed = table[module]
-    other, _, current = renamed.get(name, name).rpartition(":")
-    return import_module(other or home), current
-
-
-class _Proxy(ModuleType):
-    """A former module. Attribute reads and writes go to the current module."""
-
-    __table__: Table
-
-    def __getattr__(self, name: str) -> Any:
-        home, renamed = self.__table__[self.__name__]
-        if name == "__all__":
-            module = import_module(home)
-            names = {*getattr(module, "__all__", vars(module)), *renamed}
-            return sorted(one for one in names if not one.startswith("_"))
-        if f"{self.__name__}.{name}" in self.__table__:
-            return import_module(f"{self.__name__}.{name}")
-        if name.startswith("__") and name != "__file__":
-            raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
-        return getattr(*_locate(self.__table__, self.__name__, name))
-
-    def __setattr__(self, name: str, value: Any) -> None:
-        if self._owns(name):
-            super().__setattr__(name, value)
-        else:
-            setattr(*_locate(self.__table__, self.__name__, name), value)
-
-    def __delattr__(self, name: str) -> None:
-        if self._owns(name):
-            super().__delattr__(name)
-        else:
-            delattr(*_locate(self.__table__, self.__name__, name))
-
-    @property
-    def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
-        """A snapshot of the attributes, from which patching tools take the value to restore."""
-        home, renamed = self.__table__[self.__name__]
-        names = [name for name in (*vars(import_module(home)), *renamed) if not self._owns(name)]
-        return super().__dict__ | {name: getattr(self, name) for name in names}
-
-    def __dir__(self) -> list[str]:
-        return list(self.__all__)
-
-    def _owns(self, name: str) -> bool:
-        """Whether the import system sets `name`: a special attribute or a submodule."""
-        return name.startswith("__") or f"{self.__name__}.{name}" in self.__table__
-
-
-class _Finder:
-    """Finder and loader for the former modules of one table."""
-
-    def __init__(self, table: Table) -> None:
-        self.table = table
-
-    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        if name not in self.table:
-            return None
-        package = any(other.startswith(f"{name}.") for other in self.table)
-        # Subclassing importlib.abc.Loader would import importlib.resources on every rank.
-        return ModuleSpec(name, self, is_package=package)  # type: ignore[arg-type]
-
-    def create_module(self, spec: ModuleSpec) -> ModuleType:
-        proxy = _Proxy(spec.name)
-        proxy.__table__ = self.table
-        return proxy
-
-    def exec_module(self, module: ModuleType) -> None:
-        module.__doc__ = import_module(self.table[module.__name__][0]).__doc__
-
-
-def install(table: Table) -> None:
-    """Make the former modules in `table` importable.
-
-    The finder goes first: an updated checkout may still hold the folder of a former package with
-    only `__pycache__` in it, which Python would import as an empty namespace package.
-    """
-    sys.meta_path.insert(0, _Finder(table))
-
-
-install(MOVED)
+install(MOVED, RENAMED)
