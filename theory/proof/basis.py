@@ -74,7 +74,7 @@ def basis(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> Basis:
     conditions = sum(len(side_conditions(proof)) for proof in proofs)
     sampled = labelled(Status.SAMPLED) | {
         "side conditions": f"{conditions} conditions that tie the proof's vectors and updates to "
-        "the algorithm, tested on two runs of its recursion."
+        "the algorithm, tested on three runs of its recursion."
     }
     proved = labelled(Status.PROVED)
     for name in identities:

@@ -391,11 +391,13 @@ _quantity(
     "the cost of the mean gradient's wrong signs",
     lambda w: _wrong_sign_cost(mean(w.run.exact), mean(w.run.sampled)),
 )
-_quantity(
-    "vote",
-    "the cost of the majority's wrong signs",
-    lambda w: _wrong_sign_cost(mean(w.run.exact), mean(np.sign(w.run.sampled))),
-)
+
+
+@_condition("vote", "{0} is the cost of the majority's wrong signs, however ties are broken")
+def _vote(w: Witness, wrong: Scalar) -> bool:
+    r = w.run
+    votes = mean(np.sign(r.sampled))
+    return w.equal(wrong, _wrong_sign_cost(mean(r.exact), np.where(votes, votes, r.v - later(r.v))))
 
 
 @_condition("clipping", "{1} is {0}, clipped")

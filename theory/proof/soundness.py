@@ -27,7 +27,7 @@ from theory.proof.facts import Obligation, Refused, Scope, varies
 from theory.proof.obligations import CONDITIONS, divides
 from theory.proof.runs import Array, Run, dot, later, square
 from theory.proof.setting import Setting
-from theory.proof.witness import Witness, runs
+from theory.proof.witness import Witness, fingerprint, runs
 from theory.statement import Assumption, Measure
 from theory.symbols import symbol
 from theory.theorem import Theorem
@@ -97,7 +97,7 @@ def objections(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[str]:
         found.append("the setting's recursion is not the one that the statement describes")
     if any(map(varies, (bound, *proof.domain.conditions))):
         found.append("the bound or a condition depends on the step index t or k")
-    for run in runs(setting, Assumption.EQUAL in theorem.assumes):
+    for run in runs(setting, Assumption.EQUAL in theorem.assumes, fingerprint(proof._facts)):
         found += _on_run(theorem, proof, bound, Witness(setting, proof._facts, run))
     return list(dict.fromkeys(found))
 

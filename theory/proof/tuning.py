@@ -171,7 +171,7 @@ def counterexample(theorem: Theorem, tuned: Tuned) -> str:
     """
     fixed = [c for c in theorem.requirements if not c.has(gam)] + list(tuned.assuming)
     evaluate = Evaluated(theorem.name, sp.Tuple(tuned.step, tuned.value, *fixed))
-    rng, tested = random.Random(0), 0
+    rng, tested = random.Random(str(tuned.value)), 0
     for _ in range(300):
         at = {name: rng.uniform(0.05, 1) for name in MEANING}
         at |= {name: rng.randint(2, 6) for name in ("H", "m", "Pw")}

@@ -3,7 +3,8 @@
 Side conditions are identities, such as "this vector is the step that the recursion takes". They
 are tested at every step of a run, to rounding error, with no statistics. The runs are generic, so
 that nothing holds by accident: the objectives are not quadratic and differ between workers, and
-the two runs share no parameter value. They use `simulate`, as the trials do.
+the runs share no parameter value. The values are drawn from a hash of the side conditions, so a
+proof cannot be fitted to them: changing it changes them. The runs use `simulate`, as trials do.
 
 A `Setting` selects the algorithm and says what the proof's names mean. `Facts` holds what the proof
 has defined and derived. A `Trial` configures the simulation, and the keys of `values` are the
@@ -12,11 +13,12 @@ symbols of `theory.symbols`.
 
 from __future__ import annotations
 
+import hashlib
 import math
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from functools import cache, cached_property
+from functools import cached_property, lru_cache
 from typing import Any
 
 import numpy as np
@@ -44,12 +46,20 @@ _OPERATIONS: dict[type, Callable[..., Any]] = {
     sp.exp: np.exp,
     sp.log: np.log,
 }
-# One row per run: workers, local steps, warm-up steps, delay, period of a time-varying graph,
-# staleness bound, shift of a decreasing step size, step size, and length in rounds.
-_PARAMETERS: tuple[dict[str, Any], ...] = (
-    {"n": 5, "H": 3, "Tp": 4, "tau": 2, "m": 3, "s": 1, "a": 9.3, "gam": 0.113, "rounds": 6},
-    {"n": 9, "H": 5, "Tp": 2, "tau": 6, "m": 4, "s": 2, "a": 13.7, "gam": 0.071, "rounds": 7},
-)
+_RUNS = 3
+# The values of the integer parameters; m is the period of a time-varying graph.
+_COUNTS = {
+    "n": range(5, 18),
+    "H": range(2, 9),
+    "Tp": range(2, 12),
+    "tau": range(2, 8),
+    "m": range(2, 6),
+    "s": range(1, 5),
+    "rounds": range(8, 13),
+}
+# A longer formula in these symbols could be right for all of their values above, and for no other.
+_MAX_OCCURRENCES = 2
+_INTEGERS = [LOCALS[name] for name in (*_COUNTS, "Pw", "T", "t", "k") if name in LOCALS]
 
 
 @dataclass(frozen=True)
@@ -78,7 +88,7 @@ class _GenericTrial(Trial):
 
     def oracle(self) -> Problem:
         n, d, values = self.n if self.staleness is None else 1, 6, self.options
-        rng = np.random.default_rng(self.n)
+        rng = np.random.default_rng(values["seed"])
         a, b = rng.uniform(0.3, 1, (2, 1 if values["equal"] else n, d))
         return _Generic(n, d, 1.0, values["sigma2"], 0.0, values["R2"] + 1, a, deviation(b))
 
@@ -88,16 +98,43 @@ class _GenericTrial(Trial):
         return np.asarray(1 / (self.options["mu"] * (np.arange(self.T) + self.offset)))
 
 
-@cache
-def runs(setting: Setting, equal: bool) -> tuple[Run, ...]:
-    """Run the recursion of `setting` twice; with `equal`, all workers have one objective."""
-    return tuple(_run(setting, equal, chosen) for chosen in _PARAMETERS)
+def fingerprint(facts: Facts) -> str:
+    """Return a hash of all that runs test in a derivation; it is the same in every process."""
+
+    def text(thing: object) -> str:
+        match thing:
+            case Root():
+                return f"sqrt({text(thing.form)})"
+            case Vector() | Form():
+                return str(sorted(f"{text(sp.sympify(c))} {x!r}" for x, c in thing.terms.items()))
+            case sp.Expr():
+                return str(facts.expanded(thing))
+        return repr(thing)
+
+    conditions = [(one.name, *map(text, one.arguments)) for one in facts.obligations]
+    return hashlib.sha256(repr(conditions).encode()).hexdigest()
 
 
-def _run(setting: Setting, equal: bool, chosen: dict[str, Any]) -> Run:
+@lru_cache(maxsize=16)
+def runs(setting: Setting, equal: bool, seed: str = "") -> tuple[Run, ...]:
+    """Run the recursion with parameters drawn from `seed`; with `equal`, on one objective."""
+    rng = random.Random(seed)
+    counts = {name: rng.sample(choices, _RUNS) for name, choices in _COUNTS.items()}
+    return tuple(
+        _run(setting, equal, {name: drawn[i] for name, drawn in counts.items()}, rng, i > 0)
+        for i in range(_RUNS)
+    )
+
+
+def _run(
+    setting: Setting, equal: bool, chosen: dict[str, Any], rng: random.Random, asymmetric: bool
+) -> Run:
     # A symbol that does not affect the run gets an arbitrary value, never a neutral one like H = 1.
-    rng, free = random.Random(chosen["n"]), setting.parameters
     values: dict[str, Any] = {name: rng.uniform(0.3, 0.8) for name in (*MEANING, "growth")}
+    chosen, free = (
+        chosen | {"a": rng.uniform(9, 14), "gam": rng.uniform(0.06, 0.12)},
+        setting.parameters,
+    )
     values |= {name: chosen[name] for name in ("n", "gam", *free) if name in chosen}
     if "m" in free:
         values["n"] = 2 ** values["m"]
@@ -105,7 +142,7 @@ def _run(setting: Setting, equal: bool, chosen: dict[str, Any]) -> Run:
     fields = {
         field_of_symbol[name]: values[name] for name in free if name in field_of_symbol
     } | dict(setting.fields)
-    if chosen is _PARAMETERS[1]:  # nothing may rely on a symmetric W or an orthogonal residual
+    if asymmetric:  # nothing may rely on a symmetric W or an orthogonal residual
         if fields.get("topology") == "ring" and fields.get("order") != "pairs":
             fields["topology"] = "exponential"
         if fields.get("compressor") == "topk":
@@ -113,7 +150,7 @@ def _run(setting: Setting, equal: bool, chosen: dict[str, Any]) -> Run:
             fields["compressor"] = "damped"
     n, period = values["n"], chosen["H"]
     values["T"] = fields.get("after", 0) + chosen["rounds"] * period
-    steps = values["T"] + 3 * period
+    steps = values["T"] + (3 + chosen["tau"] // period) * period
     if "omega" in free:  # DIANA: the step size of its reference vectors
         fields["refers"] = 1 / (1 + values["omega"])
     if "gc" in free:  # compressed gossip: the consensus step size
@@ -128,6 +165,7 @@ def _run(setting: Setting, equal: bool, chosen: dict[str, Any]) -> Run:
         trial = Trial("", n=n, T=steps, gam=values["gam"], seeds=1, **fields)
     else:
         options = values | {"equal": equal, "sigma2": values["sigma2"] * ("sigma2" in free)}
+        options["seed"] = rng.getrandbits(32)
         trial = _GenericTrial("", "generic", n, steps, values["gam"], options, seeds=1, **fields)
     oracle = trial.oracle()
     draws = draw(replace(trial, n=oracle.n), oracle)[0]
@@ -194,6 +232,8 @@ class Witness:
             if max(map(abs, sp.Rational(e).as_numer_denom())) > _SCALE:
                 raise Refused(f"{e} has too many digits to be tested on a run")
             return float(e)
+        if any(e.count(x) > _MAX_OCCURRENCES for x in e.free_symbols.intersection(_INTEGERS)):
+            raise Refused(f"{e} repeats an integer parameter too often to be tested on runs")
         if e.func not in _OPERATIONS:
             raise Refused(f"{e} has no value on a run")
         with np.errstate(all="ignore"):  # NaN equals nothing
