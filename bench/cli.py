@@ -10,12 +10,11 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 import mpiddl
-from bench.arguments import ADD, add_plugin
+from bench.commands.sweep.options import SweepOptions
 from bench.harness.root import communicator, from_root
-from bench.links.arguments import add_links, add_machine
 from bench.options import Options
+from bench.parsers import ADD, add_links, add_machine, add_plugin, add_sweep
 from bench.perfmodel.cluster import MEASURED
-from bench.sweep.options import SweepOptions, add_sweep
 from mpiddl.errors import ConfigurationError
 from mpiddl.launcher import ArgumentParser
 from mpiddl.problems import problems
@@ -57,79 +56,91 @@ class Command(NamedTuple):
 
 
 COMMANDS = {
-    "run": Command("bench.run:run", "check loss curves against theory (default)", ADD["run"]),
+    "run": Command(
+        "bench.commands.run.command:run", "check loss curves against theory (default)", ADD["run"]
+    ),
     "list": Command(
-        "bench.listing:listing",
+        "bench.commands.listing:listing",
         "list variants, recipes, problems, claims, networks, theorems",
         mode=Mode.SERIAL,
     ),
     "doctor": Command(
-        "bench.doctor.command:doctor",
+        "bench.commands.doctor.command:doctor",
         "check MPI, launcher, cores, shared memory and GPUs; run it alone or under the launcher",
         mode=Mode.DIAGNOSTIC,
     ),
     "verify": Command(
-        "bench.verify:verify", "run the trials of every theorem under MPI", ADD["verify"]
+        "bench.commands.verify:verify", "run the trials of every theorem under MPI", ADD["verify"]
     ),
     "report": Command(
-        "bench.report_command:report",
+        "bench.commands.report:report",
         "rebuild report.html from a result folder",
         ADD["report"],
         Mode.SERIAL,
     ),
     "replay": Command(
-        "bench.replay:replay", "replay recorded asynchronous runs", ADD["replay"], Mode.SERIAL
+        "bench.commands.replay:replay",
+        "replay recorded asynchronous runs",
+        ADD["replay"],
+        Mode.SERIAL,
     ),
     "trace": Command(
-        "bench.replay:trace", "simulate a variant and write a trace file", ADD["trace"], Mode.SERIAL
+        "bench.commands.trace:trace",
+        "simulate a variant and write a trace file",
+        ADD["trace"],
+        Mode.SERIAL,
     ),
     "cells": Command(
-        "bench.cells.command:cells",
+        "bench.commands.cells.command:cells",
         "compare synchronization modes on every architecture",
         ADD["cells"],
         Mode.SIMULATED,
     ),
     "sweep": Command(
-        "bench.sweep.command:sweep",
+        "bench.commands.sweep.command:sweep",
         "test accuracy, bytes and time of algorithms over workers and step sizes",
         add_sweep,
         Mode.SIMULATED,
         SweepOptions,
     ),
     "compressors": Command(
-        "bench.compressors.command:compressors",
+        "bench.commands.compressors.command:compressors",
         "measure each compressor's error, cost and convergence",
         ADD["compressors"],
         Mode.SIMULATED,
     ),
     "edges": Command(
-        "bench.compressors.edges:edges",
+        "bench.commands.edges:edges",
         "round-trip every compressor on edge-case inputs",
         mode=Mode.SERIAL,
     ),
     "advise": Command(
-        "bench.advise.command:advise",
+        "bench.commands.advise.command:advise",
         "recommend a method for a model and a cluster",
         ADD["advise"],
         Mode.SERIAL,
     ),
     "peers": Command(
-        "bench.peers.command:peers", "compare time and memory with PyTorch DDP", ADD["peers"]
+        "bench.commands.peers.command:peers",
+        "compare time and memory with PyTorch DDP",
+        ADD["peers"],
     ),
     "survey": Command(
-        "bench.survey.command:survey",
+        "bench.commands.survey.command:survey",
         "predicted and published speed of 7 methods on up to 32 GPUs",
         ADD["survey"],
         Mode.SERIAL,
     ),
     "speed": Command(
-        "bench.speed.command:speed", "check timing ratios against their limits", ADD["speed"]
+        "bench.commands.speed.command:speed",
+        "check timing ratios against their limits",
+        ADD["speed"],
     ),
     "machine": Command(
-        "bench.links.layers:machine", "time messages and layers on this machine", add_machine
+        "bench.commands.machine:machine", "time messages and layers on this machine", add_machine
     ),
     "links": Command(
-        "bench.links.command:links",
+        "bench.commands.links.command:links",
         "measure all-reduce, traffic and compression between hosts",
         add_links,
     ),

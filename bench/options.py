@@ -16,8 +16,8 @@ from bench.perfmodel.cluster import MEASURED, NETWORKS, is_file, preset, shipped
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import folded
 
-__all__ = ["Options", "above", "network", "number", "reader", "steps", "whole"]
-
+MAX_STEPS = 1_000_000
+MAX_SEEDS = 1_000
 T = TypeVar("T")
 
 

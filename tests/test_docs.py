@@ -18,17 +18,17 @@ import pytest
 import sympy
 
 from bench import cli
-from bench.compressors.edges import page
-from bench.compressors.output import ENTRIES
-from bench.compressors.promises import formula, heard, kind, stated
+from bench.commands.compressors.guarantees import formula, heard, kind, stated
+from bench.commands.compressors.output import ENTRIES
+from bench.commands.edges import page
+from bench.commands.speed.compressors import Bench, here, names
+from bench.commands.survey.fit import NETWORKS, PARAMETERS, Fit
+from bench.commands.survey.methods import METHODS
+from bench.commands.survey.table import borrowed, vendored
 from bench.curves.tables import LINEAR
 from bench.harness.variants import entry
+from bench.output.numbers import short
 from bench.output.series import Series, line
-from bench.output.tables import short
-from bench.speed.compressors import Bench, here, names
-from bench.survey.fit import NETWORKS, PARAMETERS, Fit
-from bench.survey.methods import METHODS
-from bench.survey.table import borrowed, vendored
 from mpiddl.compression import compressors
 from mpiddl.problems import problems
 from mpiddl.recipes import recipes

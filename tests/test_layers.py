@@ -11,7 +11,7 @@ from __future__ import annotations
 import ast
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
@@ -99,8 +99,14 @@ RULES: dict[str, tuple[str, ...]] = {
         "matplotlib",
     ),
 }
-RULES["bench.peers"] = (*RULES["bench"], "torch")  # the baseline
-RULES["bench.speed"] = (*RULES["bench"], "mpi4py")  # the baseline
+RULES["bench.commands"] = (*RULES["bench"], "!bench.cli", "!bench.parsers")
+RULES["bench.commands.peers"] = (*RULES["bench.commands"], "torch")  # the baseline
+RULES["bench.commands.speed"] = (*RULES["bench.commands"], "mpi4py")  # the baseline
+# The layers of bench, lowest first. Each imports only itself and those before it.
+SHARED = ("inputs", "perfmodel", "output", "harness", "html", "claims", "options")
+for count, layer in enumerate(SHARED, 1):
+    below = (f"bench.{name}.*" for name in SHARED[:count])
+    RULES[f"bench.{layer}"] = (*(rule for rule in RULES["bench"] if rule != "bench.*"), *below)
 RULES["theory.questions.plot"] = (*RULES["theory"], "matplotlib")
 RULES["theory._compat"] = ("mpiddl._compat",)
 RULES["theory.curve_file"] = (*RULES["theory"], "mpiddl.inputs.*", "mpiddl.errors")  # the reader
@@ -168,14 +174,14 @@ def violations(files: dict[Path, str]) -> list[str]:
     ]
 
 
-def cycle(files: dict[Path, str]) -> list[str]:
-    """Return the modules of an import cycle among `files`, or an empty list."""
+def cycle(files: dict[Path, str], unit: Callable[[str], str] = str) -> list[str]:
+    """Return an import cycle among the units (by default, modules) of `files`, if any."""
     known = {module_of(path) for path in files}
     graph = TopologicalSorter()
     for path, text in files.items():
         module = module_of(path)
         found = imports(module, text, known, path.name == "__init__.py")
-        graph.add(module, *(name for _, name in found))
+        graph.add(unit(module), *({unit(name) for _, name in found} - {unit(module)}))
     try:
         graph.prepare()
     except CycleError as error:
@@ -197,6 +203,17 @@ def test_every_import_follows_the_rules():
 def test_there_is_no_import_cycle():
     found = cycle(sources())
     assert not found, " imports ".join(found)
+
+
+def test_no_two_commands_import_each_other():
+    def command(module: str) -> str:
+        module = module.replace("bench.curves", "bench.commands.run")
+        return ".".join(module.split(".")[:3]) if module.startswith("bench.commands.") else module
+
+    assert not cycle(sources(), command)
+    back = {Path("bench/commands/speed/new.py"): "import bench.commands.links.hosts"}
+    assert not cycle(sources() | back)
+    assert "bench.commands.links" in cycle(sources() | back, command)
 
 
 @pytest.mark.parametrize(
@@ -246,6 +263,10 @@ def test_an_import_cycle_is_reported(line: str):
         ("mpiddl/reference/qsgd.py", "from mpiddl.arrays import Array"),
         ("theory/cost.py", "import mpi4py"),
         ("bench/runner.py", "from mpi4py import MPI"),
+        ("bench/harness/runner.py", "from bench.commands.cells import CELLS"),
+        ("bench/html/page.py", "def f():\n    import bench.commands.run.rows"),
+        ("bench/output/tables.py", "from bench.harness.judge import Verdict"),
+        ("bench/commands/listing.py", "from bench.cli import COMMANDS"),
     ],
 )
 def test_a_forbidden_import_is_reported(path: str, line: str):
@@ -265,6 +286,7 @@ def test_a_forbidden_import_is_reported(path: str, line: str):
         ("mpiddl/architecture/gossip.py", "from mpiddl.compression import Channel"),
         ("mpiddl/architecture/gossip.py", "from mpiddl.comm.collectives.ring import allreduce"),
         ("mpiddl/optim/sgd.py", "import numpy.typing"),
+        ("bench/harness/runner.py", "from bench.output.console import Progress"),
         ("bench/runner.py", "from mpiddl.train import run\nimport theory.cost"),
     ],
 )
@@ -280,10 +302,10 @@ def test_an_allowed_import_is_not_reported(path: str, line: str):
         ("theory", HEAVY | {"numpy", "mpi4py", "inspect"}),
         ("bench.__main__", HEAVY | {"mpi4py"}),
         ("mpiddl.train", HEAVY | {"mpi4py"}),
-        ("bench.run", HEAVY | {"mpi4py"}),
-        ("bench.verify", HEAVY | {"mpi4py.MPI"}),
+        ("bench.commands.run.command", HEAVY | {"mpi4py"}),
+        ("bench.commands.verify", HEAVY | {"mpi4py.MPI"}),
         ("bench.output.console", HEAVY),
-        ("bench.advise.ranking", HEAVY),  # advice comes within two seconds
+        ("bench.perfmodel.ranking", HEAVY),  # advice comes within two seconds
     ],
 )
 def test_importing_a_module_loads_no_unneeded_dependency(module: str, absent: set[str]):

@@ -41,7 +41,7 @@ The twelve cells are four synchronization modes on three architectures.
 | `heterogeneity`       | fixed point of gossip          | final error of D-PSGD, D2, tracking    |
 | `bytes_on_the_wire`   | theory.cost, theory.wire       | bytes of all runs vs. the cost model   |
 | `collective_cost`     | theory.cost                    | messages, bytes and time, by exchange  |
-| `advisor_is_right`    | bench.advise                   | time per step, by method               |
+| `advisor_is_right`    | bench.perfmodel             | time per step, by method               |
 | `same_in_both_worlds` | the simulator                  | bitwise equality with MPI runs         |
 """
 
@@ -57,8 +57,6 @@ from bench.perfmodel.cluster import NETWORKS
 from mpiddl.comm.simulated import Network
 from mpiddl.registry import Registry
 from mpiddl.train import Run
-
-__all__ = ["Budget", "Claim", "at_most", "claims", "verdicts"]
 
 USUAL = 8  # default number of workers
 

@@ -1,6 +1,6 @@
 """The method that `advise` recommends is the fastest.
 
-Theorem     the closed-form step times of `bench.advise`
+Theorem     the closed-form step times of `bench.perfmodel`
 Problem     digits_mlp, with a compute time above or below the all-reduce time, on the benchmark's
             network and on one with 100 times less bandwidth
 Measured    simulated step time of the recommended method, relative to the best of the top-ranked
@@ -17,22 +17,20 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.advise.methods import Method, Setting, words
-from bench.advise.ranking import ERROR, advised, best_of_kinds, ranked
 from bench.claims import USUAL, Budget, claims
 from bench.harness.jobs import Found, Job
 from bench.harness.judge import Subject, Verdict, equal
 from bench.output.series import met
 from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.collectives import summed
+from bench.perfmodel.methods import Method, Setting, words
+from bench.perfmodel.ranking import ERROR, advised, best_of_kinds, ranked
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
 from mpiddl.stragglers import Constant
 from mpiddl.train import Run
 from mpiddl.variant import Variant
-
-__all__ = ["AdvisorIsRight"]
 
 SCENARIOS = (
     (1, 5.0),
@@ -49,7 +47,7 @@ class AdvisorIsRight:
 
     believed: float = 1.0
 
-    subject: ClassVar[Subject] = Subject("the recommended method is the fastest", "bench.advise")
+    subject: ClassVar[Subject] = Subject("the recommended method is the fastest", "bench.perfmodel")
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return runs of the recommended method and the best of each family, per scenario."""

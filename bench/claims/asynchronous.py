@@ -31,8 +31,6 @@ from mpiddl.train import Run
 from mpiddl.variant import Variant
 from theory.dynamics.events import PACES, Delays, Ints
 
-__all__ = ["DelayBound", "DelayNoise"]
-
 ROUNDS, DIM, RADIUS, STEP_SIZE = 80, 40, 0.5, 0.2  # RADIUS is |x0|; the step size is the server's.
 TIME_UNIT = 5e-4  # seconds per unit of compute time
 

@@ -33,8 +33,6 @@ from mpiddl.stragglers import parse
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["BackupWorkers"]
-
 WORKERS, SPARE, SLOWDOWN = 5, 1, 10.0
 DIM, ITEMSIZE, STEP_SIZE = 400, 8, 0.2
 ROUNDS, BURN_IN = 60, 15

@@ -24,8 +24,6 @@ from mpiddl.train import Run
 if TYPE_CHECKING:
     from bench.harness.predict import Formula
 
-__all__ = ["BytesOnTheWire"]
-
 
 @dataclass(frozen=True)
 class BytesOnTheWire:

@@ -28,7 +28,6 @@ from mpiddl.variant import Variant
 if TYPE_CHECKING:
     from theory.cost import Cost, Evaluated
 
-__all__ = ["CollectiveCost"]
 
 MIN_WORKERS = 2
 ENTRIES, ITEMSIZE, DENSITY, ROUNDS = 720, 8, 0.25, 3

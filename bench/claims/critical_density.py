@@ -28,8 +28,6 @@ from bench.harness.judge import Subject, Verdict
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["CriticalDensity"]
-
 RATIOS = (1, 2, 4, 8, 20)  # compression ratios d/k
 ROUNDS, BURN_IN = 64, 32
 GRID, QUICK_GRID = Map((2, 4), (0.1, 0.5)), Map((2,), (0.1,))

@@ -35,8 +35,6 @@ from mpiddl.problems.softplus import Softplus
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["CriticalPeriod"]
-
 STEP_SIZE, CURVATURE_SPREAD = 0.1, 1 / 3
 PERIODS = (1, 2, 4, 8, 16, 32)
 STEPS, SNAPSHOT_STEPS = 64, 32  # total steps, and steps between snapshots, for every H

@@ -34,8 +34,6 @@ from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["CriticalStaleness", "step"]
-
 STALENESS = (0, 1, 2, 4, 8, 16)
 UPDATES, BURN_IN, DIM = 48, 24, 1000
 HORIZON, DELTA = 2048, 0.5  # the rounds and the f(x0) - f* for which the step size is tuned

@@ -27,8 +27,6 @@ from mpiddl.problems.heta import Quadratics, heta
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["Difference"]
-
 WORKERS, ROUNDS, STEP_SIZE, DENSITY = 4, 300, 0.1, 0.2
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
 SPECTRUM = tuple(float(a) for a in np.geomspace(0.1, 1.0, 10))

@@ -33,8 +33,6 @@ from mpiddl.problems.heta import Quadratics, bez
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["ErrorFeedback"]
-
 ROUNDS, SIGMA2 = 200, 0.1
 THEOREM = "ef-sgd-nonconvex"
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}>sgd:1"

@@ -28,8 +28,6 @@ from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["Decreasing", "Tuned"]
-
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
 MULTIPLES = 1, 2, 4, 8  # multiples of the smallest T
 T_DECREASING, DIM = (16, 32, 64, 128, 256), 1000

@@ -23,8 +23,6 @@ from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["FreeDensity"]
-
 MIN_WORKERS = 2
 ENTRIES, ITEMSIZE, HIDES = 4000, 8, 0.2
 DENSITIES = (0.01, 0.03, 0.1, 0.15, 0.25, 0.4, 1.0)

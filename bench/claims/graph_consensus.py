@@ -33,8 +33,6 @@ from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["GraphConsensus"]
-
 WORKERS, ROUNDS, STEP_SIZE, SIGMA2, ZETA2 = 8, 60, 0.02, 0.01, 1.0
 ORDERS = ("atc", "cta")
 

@@ -29,8 +29,6 @@ from mpiddl.problems.heta import Quadratics, heta
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["Heterogeneity"]
-
 WORKERS, ROUNDS, STEP_SIZE = 6, 140, 0.4
 GRAPH, SPECTRUM = "ring", tuple(float(a) for a in np.geomspace(0.25, 1.0, 6))
 ZETA2 = (0.0, 1.0, 4.0)

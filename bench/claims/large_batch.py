@@ -26,8 +26,6 @@ from mpiddl.problems import problem
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["LargeBatch"]
-
 WORKERS, STEPS, SNAPSHOTS = 8, 256, 8
 STEP_SIZE, WARM_UP, TOLERANCE = 0.1, 2, 0.15
 VARIANT = "bsp / allreduce / identity / whole / sgd:{}"

@@ -26,8 +26,6 @@ from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["LinearSpeedup"]
-
 VARIANT, STEP_SIZE = "bsp / allreduce / identity / whole / sgd:0.5", 0.5
 ROUNDS, BURN_IN = 24, 12
 LEAST = 8  # n goes at least this far: a slope through fewer points is unreliable

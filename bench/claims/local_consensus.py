@@ -28,8 +28,6 @@ from mpiddl.problems.nonconvex import NonConvex
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["LocalConsensus"]
-
 WORKERS, STEPS, STEP_SIZE, ZETA2 = 4, 160, 0.05, 1.0
 
 

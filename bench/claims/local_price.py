@@ -25,8 +25,6 @@ from mpiddl.problems.softplus import Softplus
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["LocalPrice"]
-
 WORKERS, STEPS, STEP_SIZE, SIGMA2, DIM = 4, 160, 0.4, 40.0, 40
 VARIANT = "local:{} / allreduce / identity / whole / sgd:{}"
 

@@ -29,8 +29,6 @@ from mpiddl.problems import Problem, problem
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["LossByBytes"]
-
 WORKERS, BATCH, STEP_SIZE = 4, 128, 1.0
 BUDGET, ROUNDS = 8, 32  # byte budget in uncompressed rounds; maximum number of rounds
 UNCOMPRESSED = "identity"

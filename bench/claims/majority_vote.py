@@ -31,8 +31,6 @@ from mpiddl.problems.huber import PseudoHuber
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["MajorityVote"]
-
 WORKERS, ROUNDS, STEP_SIZE = (7, 15, 31), 16, 1e-3
 VARIANT = f"bsp / ps:servers=1,down=diff+sign / signs / whole / signs:{STEP_SIZE}"
 DIM, TIP = 2000, 0.01  # dimension, and width of the cone's smoothed tip

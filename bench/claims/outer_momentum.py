@@ -31,8 +31,6 @@ from mpiddl.problems.quadratic import het
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["OuterMomentum"]
-
 WORKERS, PERIOD, ROUNDS = 4, 4, 320
 SPECTRUM = np.geomspace(0.003, 1.0, 10)
 INNER_STEP_SIZES, OUTER_STEP_SIZES = (

@@ -3,7 +3,7 @@
 Schedules   `whole` sends the gradient as one message; `planned` chooses buckets by predicted time
 Theorem     theory.least_step: for any l, sending the layers up to l cannot overlap with computing
             the layers from l on
-Problem     the synthetic model of `bench.timelines`, on two workers under every schedule. The
+Problem     the synthetic model of the timelines, on two workers under every schedule. The
             transfer time is 0.1 or 3 times the total latency of all layers; a gradient takes 0.3, 1
             or 3 times as long as a message. To keep vectors short, the bandwidth is `SLOWER` times
             lower than on the benchmark's network
@@ -23,12 +23,10 @@ import numpy as np
 from bench.claims import Budget, at_most, claims
 from bench.harness.jobs import Found, Job, Outcome
 from bench.harness.judge import Subject, Verdict, bound, worst
+from bench.harness.timelines.model import exchange, runs
 from bench.output.series import Series, line
-from bench.timelines.model import exchange, runs
 from mpiddl.comm.simulated import Network
 from mpiddl.schedule import schedules
-
-__all__ = ["Overlap"]
 
 # Transfer time / total latency, and gradient time / message time.
 LENGTHS, WORK = {"short": 0.1, "long": 3.0}, (0.3, 1.0, 3.0)

@@ -19,8 +19,6 @@ from bench.harness.arithmetic import CAUSE, REMEDY, TOLERANCE
 from bench.harness.jobs import Found, Job
 from bench.harness.judge import Subject, Verdict, equal, undecided
 
-__all__ = ["SameInBothWorlds"]
-
 
 @dataclass(frozen=True)
 class SameInBothWorlds:

@@ -31,8 +31,6 @@ from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["GRAPHS", "SpectralGap", "gap_of", "turn"]
-
 GRAPHS = (
     "complete",
     "exponential",

@@ -41,8 +41,6 @@ from mpiddl.train import Run
 from mpiddl.variant import Variant
 from theory.dynamics.events import Delays
 
-__all__ = ["SpeedupOfCells"]
-
 # A cell is one synchronization mode on one architecture.
 CELLS = (
     "bsp / allreduce",

@@ -29,8 +29,6 @@ from mpiddl.train import Run
 from mpiddl.variant import Variant
 from theory.dynamics.events import PACES, Durations, Ints
 
-__all__ = ["Staleness", "ZeroStaleness"]
-
 WORKERS, ROUNDS = 3, 60
 TIME_UNIT = 5e-4  # seconds per unit of compute time
 PEERS = 4  # a power of two, so that averaging identical models for a snapshot is exact

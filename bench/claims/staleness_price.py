@@ -27,8 +27,6 @@ from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["StalenessPrice"]
-
 WORKERS, DIM, STEP_SIZE = 2, 200, 0.1
 ROUNDS, BURN_IN = 120, 40
 STALENESS = (0, 1, 2, 4, 8)

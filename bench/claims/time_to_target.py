@@ -35,8 +35,6 @@ from mpiddl.stragglers import Pace, ends, parse
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["TimeToTarget"]
-
 WORKERS, STEP_SIZE, TARGET = 8, 0.2, 0.15
 ROUNDS, ASP_ROUNDS = 16, 28  # rounds per worker; under ASP, rounds of the fastest worker
 SPREAD = 0.5

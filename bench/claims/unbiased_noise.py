@@ -26,8 +26,6 @@ from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["SharedMask", "UnbiasedNoise"]
-
 WORKERS, ROUNDS, DIM, LEVELS = 4, 120, 160, 8
 INDEPENDENT, SHARED = "qsgd-nonconvex", "qsgd-nonconvex-shared"
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}"

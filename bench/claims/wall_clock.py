@@ -35,8 +35,6 @@ from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["WallClock"]
-
 N, DIM, STEP_SIZE, SIGMA2, CURVATURE_SPREAD = 4, 200, 0.2, 1.0, 1 / 3
 RADIUS, EPS = 4.0, 0.1  # |x_0|, and the target for |x|^2
 NETWORK = Network(2e-5, 5e-8)  # slow enough that bandwidth matters for 200 entries

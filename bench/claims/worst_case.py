@@ -25,8 +25,6 @@ from mpiddl.problems.huber import Huber
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["WorstCase"]
-
 WORKERS, ROUNDS, STEP_SIZE, DIM = 4, 40, 0.5, 10
 TOLERANCE = 1e-9  # relative
 

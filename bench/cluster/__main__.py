@@ -12,10 +12,8 @@ from functools import partial
 
 from bench.cluster.hosts import build, rate, shape
 from bench.cluster.launch import launched
-from bench.cluster.private import contained, obstacle
+from bench.cluster.namespaces import contained, obstacle
 from mpiddl.errors import ConfigurationError
-
-__all__ = ["main"]
 
 SKIPPED = 77  # the exit code for a skipped test in Automake and Meson
 INSIDE = "--inside"

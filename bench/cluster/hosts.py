@@ -21,8 +21,6 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-__all__ = ["AGENT", "build", "names", "rate", "shape"]
-
 AGENT = Path("/run/agent")
 SSH = """\
 #!/bin/sh

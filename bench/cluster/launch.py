@@ -13,8 +13,6 @@ from pathlib import Path
 from bench.cluster.hosts import AGENT, names
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["launched"]
-
 OPENMPI = {
     "OMPI_ALLOW_RUN_AS_ROOT": "1",  # the user namespace maps the caller to root
     "OMPI_ALLOW_RUN_AS_ROOT_CONFIRM": "1",

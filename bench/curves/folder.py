@@ -7,16 +7,16 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from bench import replays
+from bench.commands.run.saved import curve_record, replay_name
 from bench.curves.plots import plots
 from bench.curves.rows import CheckedRow
+from bench.harness import recordings
 from bench.harness.judge import Verdict
+from bench.harness.timelines.bars import Timeline
 from bench.html import NAME, write_report
 from bench.html.checks import unfinished_page
 from bench.output.files import write, write_text
-from bench.output.saved import curve_record, replay_name
 from bench.perfmodel.cluster import Preset
-from bench.timelines.bars import Timeline
 
 __all__ = ["Folder"]
 
@@ -49,7 +49,7 @@ class Folder:
             self._describe(row)
         if outcome.services is not None:  # the event log of an asynchronous run
             recorded = outcome.job.run, outcome.real, outcome.services
-            replay = replays.content(
+            replay = recordings.content(
                 *recorded, self.network, table.pace.model.mean, outcome.arithmetic
             )
             if not isinstance(table.source, str):

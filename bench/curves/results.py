@@ -14,6 +14,7 @@ from typing import Any
 from rich.console import Console
 from rich.text import Text
 
+from bench.commands.run.tables import verdicts_table
 from bench.curves.folder import Folder
 from bench.curves.planning import default_target, plan_row
 from bench.curves.rows import CheckedRow
@@ -24,12 +25,11 @@ from bench.harness.jobs import Job, Made, Outcome
 from bench.harness.judge import Verdict
 from bench.harness.runner import simulated
 from bench.harness.targets import Target
+from bench.harness.timelines.bars import Timeline
 from bench.harness.variants import Entry
 from bench.html import NAME
 from bench.options import Options
-from bench.output.tables import verdicts_table
 from bench.perfmodel.cluster import Preset
-from bench.timelines.bars import Timeline
 from mpiddl.errors import MpiddlError
 from mpiddl.event_log import script_of
 from theory.curves.guarantees import Guarantee

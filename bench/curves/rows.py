@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 
+from bench.commands.run.rows import Row
 from bench.curves.checks import Check, Status, summary, verdict
 from bench.curves.convergence import (
     check_bound,
@@ -21,7 +22,6 @@ from bench.curves.study import Plan, Study
 from bench.curves.tables import Table
 from bench.harness.jobs import Outcome
 from bench.harness.targets import Reached, Target
-from bench.output.rows import Row
 from theory.curves.guarantees import Guarantee
 from theory.empirical.statistics import Estimate, mean
 

@@ -13,8 +13,6 @@ from typing import Any
 
 import numpy as np
 
-__all__ = ["CAUSE", "GPU", "REMEDY", "TOLERANCE", "close", "fingerprint", "mixed"]
-
 TOLERANCE = 1e-6  # relative to the largest value of a curve's column
 FLOOR = 1e-20  # absolute: the consensus error of identical replicas is pure rounding error
 GPU = "gpu"  # added to the fingerprints of a run on GPUs, whose sums have no fixed order

@@ -19,8 +19,6 @@ import numpy as np
 from bench.harness.judge import Outcome, Subject, Verdict, equal
 from bench.output.series import Line, Series
 
-__all__ = ["SEEDS", "Map", "Point", "judged", "lines"]
-
 SHARE = 0.25
 SEEDS = 4  # maximum per configuration
 

@@ -12,8 +12,6 @@ from mpiddl.problems import Problem, to_device
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-__all__ = ["require_device"]
-
 
 def require_device(comm: MPICommunicator, device: str, problem: Problem | None = None) -> str:
     """Select `device` on all ranks and describe their GPUs; empty for the CPU; collective.

@@ -21,9 +21,6 @@ from mpiddl.problems import to_device
 from mpiddl.record import COLUMNS, Curve
 from mpiddl.train import Run
 
-__all__ = ["Found", "Job", "Made", "Outcome"]
-__all__ += ["check", "difference", "digest", "exposed", "late", "stale"]
-
 TIMED = ("seconds",)  # columns that necessarily differ between the simulator and MPI
 SENT = ("bytes", "messages")  # the traffic columns
 METRICS = ("loss", "grad_norm2", "consensus2", "distance2", "accuracy")  # affected by rounding

@@ -23,22 +23,6 @@ import numpy as np
 if TYPE_CHECKING:
     from bench.output.schema import Series
 
-__all__ = [
-    "Outcome",
-    "Relation",
-    "Subject",
-    "Verdict",
-    "alike",
-    "attained",
-    "bound",
-    "equal",
-    "exponent",
-    "told_apart",
-    "undecided",
-    "worst",
-    "written",
-]
-
 
 class Outcome(Enum):
     """The result of testing a claim."""

@@ -42,8 +42,6 @@ from theory.cost import (
 from theory.shards import shards_of
 from theory.wire import MESSAGE, PAYLOAD, Words
 
-__all__ = ["Formula", "dense", "mean_of", "numbers_of", "per_clock", "words_of"]
-
 Formula = Callable[[Run], Evaluated | None]
 
 

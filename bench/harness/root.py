@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from mpiddl.errors import ConfigurationError
@@ -12,7 +13,6 @@ from mpiddl.errors import ConfigurationError
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-__all__ = ["communicator", "from_root", "single_process"]
 
 T = TypeVar("T")
 _SINGLE = ContextVar("single_process", default=False)
@@ -68,3 +68,21 @@ def from_root(comm: MPICommunicator, tell: Callable[[], T]) -> T:
         raise ConfigurationError(message)
     result: T = value
     return result
+
+
+def refuse_together(comm: MPICommunicator, out: Path | None, *, file: bool = False) -> None:
+    """Raise ConfigurationError on all ranks if rank 0 cannot write to `out`; collective.
+
+    `out` is a folder unless `file` is true.
+    """
+
+    def probe() -> None:
+        from bench.output.files import ready  # imported on rank 0 only
+
+        trouble = None if out is None else ready(out.parent if file else out)
+        if file and out is not None and out.is_dir():
+            trouble = f"{out} is a folder: write the name of a file"
+        if trouble is not None:
+            raise ConfigurationError(trouble)
+
+    from_root(comm, probe)

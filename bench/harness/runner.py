@@ -41,8 +41,6 @@ from mpiddl.train import Run, program
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-__all__ = ["Crew", "JobRunner", "Part", "dealt", "joined", "named", "short", "simulated"]
-
 
 @dataclass(frozen=True)
 class Part:
@@ -327,6 +325,3 @@ class JobRunner:
         gathered = self.comm.gather(local)
         self.seconds[title] = time.perf_counter() - self._began
         return gathered
-
-
-Crew = JobRunner  # former name

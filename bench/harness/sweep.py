@@ -1,8 +1,8 @@
 """Step-size sweeps: tune each variant on one seed, then repeat its best run with every seed.
 
 `Sweep` is the procedure, with the score as an argument. `Table` uses it with the late training
-loss, `bench.cells.runs` with the time to a target, `bench.compressors.runs` with the loss within a
-byte budget, and `bench.sweep` with the final loss.
+loss; the commands `cells`, `compressors` and `sweep` with the time to a target, the loss within a
+byte budget and the final loss.
 """
 
 from __future__ import annotations
@@ -21,8 +21,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem, problem
 from mpiddl.synchronization import clocks_of
 from mpiddl.train import Run
-
-__all__ = ["Choice", "Sweep", "Table", "Terms", "gap", "learnt", "require_stragglers", "round_up"]
 
 SNAPSHOTS = 16  # approximate maximum per run
 MAX_SNAPSHOT_VALUES = 3 << 18  # per run, approximately; one process holds them all

@@ -18,8 +18,6 @@ from bench.harness.variants import NAMED, Entry
 
 Column: TypeAlias = np.ndarray[Any, np.dtype[np.float64]]
 
-__all__ = ["Reached", "Target", "agreed_target", "reached"]
-
 
 @dataclass(frozen=True)
 class Target:

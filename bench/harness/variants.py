@@ -32,20 +32,6 @@ from mpiddl.shared_files import shared_files
 from mpiddl.spelling import DEFAULT_PARTS, normalized_parts, part_position, split
 from mpiddl.variant import Variant
 
-__all__ = [
-    "DEFAULT",
-    "NAMED",
-    "SEEDS",
-    "STEPS",
-    "Entry",
-    "entries_of",
-    "entry",
-    "freed",
-    "grid_of",
-    "shared_entry_files",
-    "with_all",
-]
-
 FREE = "topk:free"
 DIGITS = Context(prec=3, rounding=ROUND_DOWN)  # round down so that communication stays hidden
 

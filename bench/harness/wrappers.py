@@ -24,18 +24,6 @@ from mpiddl.problems import NEED, READY, Constants, Event, Problem
 from mpiddl.problems.quadratic import Quadratic
 from mpiddl.train import Run
 
-__all__ = [
-    "AtMinimum",
-    "Bent",
-    "FrozenNoise",
-    "Log",
-    "Scattered",
-    "SharedNoise",
-    "Trace",
-    "Wrapped",
-    "watched",
-]
-
 
 @dataclass(frozen=True)
 class Trace:

@@ -10,13 +10,12 @@ from math import inf
 
 import numpy as np
 
-from bench.cells import WHEN, WHOM
 from bench.html.curves import WHEN as COLOURS
 from bench.html.markup import Markup, element, join
 from bench.html.pictures import Axes, Stroke, legend, panel
 from bench.html.tables import scrolling
 from bench.output.numbers import seconds, size
-from bench.output.schema import CellRecord
+from bench.output.schema import WHEN, WHOM, CellRecord
 
 __all__ = ["panels", "section"]
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
+from bench.harness.timelines.bars import Timeline
 from bench.output.schema import (
     CellRecord,
     CurveRecord,
@@ -21,7 +22,6 @@ from bench.output.schema import (
     VerdictRecord,
     build,
 )
-from bench.timelines.bars import Timeline
 from mpiddl.errors import ConfigurationError
 
 __all__ = ["Bench", "read"]

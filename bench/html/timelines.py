@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
+from bench.harness.timelines.bars import Bar, Timeline
 from bench.html.markup import Markup, element, join
 from bench.output.numbers import seconds, share
-from bench.timelines.bars import Bar, Timeline
 
 __all__ = ["section"]
 

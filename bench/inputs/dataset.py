@@ -16,8 +16,6 @@ from mpiddl.problems.datasets import signed_rows, standardised
 from mpiddl.problems.logistic import LogisticRegression
 from mpiddl.problems.tabular import RidgeRegression, SoftmaxRegression
 
-__all__ = ["LOSSES", "Dataset"]
-
 LOSSES = ("logistic", "least_squares", "softmax")
 
 

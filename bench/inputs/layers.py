@@ -19,8 +19,6 @@ from mpiddl.inputs.fields import TIME_UNITS, field_key, match_fields, parse_json
 from mpiddl.inputs.loading import notify
 from mpiddl.limits import MAX_LAYERS
 
-__all__ = ["LayerList", "read"]
-
 MAX_BYTES = 50_000_000
 MAX_PARAMETERS = 10**15  # counts stay exact in float64
 HELP = 'Use the columns name,shape,flop, or {"layers": [{"name": "a", "shape": [64, 10]}]}'

@@ -19,8 +19,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import file_error
 from mpiddl.problems import problems
 
-__all__ = ["load", "read_source"]
-
 MAX_BYTES = 10_000_000
 REGISTRIES = (compressors, problems)
 

@@ -17,8 +17,6 @@ from mpiddl import launcher
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import unknown
 
-__all__ = ["main"]
-
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m bench.mutants", description=__doc__)

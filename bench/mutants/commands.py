@@ -5,8 +5,6 @@ from __future__ import annotations
 import shlex
 from dataclasses import dataclass
 
-__all__ = ["Command", "default_row", "full_row", "trials", "variant"]
-
 RANKS = 4
 
 

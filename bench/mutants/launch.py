@@ -19,8 +19,6 @@ from bench.mutants.results import Observation, Result, read
 from mpiddl.bench import THREADS
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["run"]
-
 Task = tuple[int, Command, Mutant | None]  # without a mutant, the control run
 
 

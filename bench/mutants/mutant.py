@@ -9,8 +9,6 @@ from pathlib import Path
 from bench.mutants.commands import Command
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["ROOT", "Mutant"]
-
 ROOT = Path(__file__).resolve().parents[2]
 
 

@@ -11,8 +11,6 @@ from typing import Any
 
 from bench.mutants.mutant import Mutant
 
-__all__ = ["REQUIRED", "Observation", "Result", "passed", "read", "summary"]
-
 REQUIRED = 95  # percent of the mutants
 
 

@@ -23,8 +23,6 @@ from unittest.mock import patch
 
 from bench.mutants.mutant import Mutant
 
-__all__ = ["main"]
-
 PACKAGES = ("mpiddl", "bench")
 
 
@@ -69,7 +67,7 @@ class _Finder:
 def _execute(arguments: Sequence[str], rank: int) -> object:
     """Run a bench command and return its exit code."""
     with ExitStack() as stack:
-        stack.enter_context(patch("bench.run.timelines", lambda *_: []))
+        stack.enter_context(patch("bench.commands.run.command.timelines", lambda *_: []))
         for module in ("bench.curves.folder", "bench.html") if rank == 0 else ():
             stack.enter_context(patch(f"{module}.write_report"))
         try:

@@ -1,49 +1,28 @@
-"""Rank 0's console, the progress bar, and the header that describes the machine.
+"""Rank 0's console and the progress bar.
 
 A rank cannot detect a terminal from its own output: MPICH always gives it a pipe, and Open MPI a
 pseudo-terminal. Rank 0 therefore inspects the launcher's output. A terminal gets a live bar;
 otherwise, or with TERM=dumb or NO_COLOR, progress is logged as plain lines. The bar never hides the
 cursor, so nothing needs restoring after Ctrl-C. Only rank 0 calls `open_console`, which imports
 rich; the other ranks use `Progress(None)`.
-
-The header is printed and stored in machine.json. It warns if ranks share cores, which distorts
-wall-clock times but not counts, bytes or curves.
 """
 
 from __future__ import annotations
 
 import os
-import platform
 import shutil
 import signal
 import stat
 import sys
 import time
-from collections import defaultdict
-from collections.abc import Sequence
 from itertools import takewhile
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TextIO, TypeAlias
-
-import numpy as np
-
-import mpiddl
-from bench.harness.arithmetic import REMEDY, TOLERANCE
+from typing import TYPE_CHECKING, TextIO
 
 if TYPE_CHECKING:
     from rich.console import Console
 
-__all__ = [
-    "Place",
-    "Progress",
-    "blas_threads",
-    "describe",
-    "lines",
-    "open_console",
-    "peak",
-    "place",
-]
 
 # Process names as in /proc, truncated to 15 characters.
 LAUNCHERS = {
@@ -198,113 +177,3 @@ class Progress:
         trace: TracebackType | None,
     ) -> None:
         self.clear()
-
-
-Place: TypeAlias = tuple[str, tuple[int, ...]]  # host name, the cores on which a rank may run
-
-
-def place() -> Place:
-    """Return this rank's host name and CPU affinity."""
-    try:
-        cores = tuple(sorted(os.sched_getaffinity(0)))
-    except AttributeError:  # not Linux
-        cores = tuple(range(os.cpu_count() or 1))
-    return platform.node(), cores
-
-
-def peak() -> float:
-    """Return this rank's peak resident memory in MB."""
-    import resource
-
-    most = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-    return most / (1e6 if sys.platform == "darwin" else 1e3)
-
-
-def _processor() -> str:
-    try:
-        text = Path("/proc/cpuinfo").read_text("utf-8")
-    except OSError:
-        return platform.processor() or platform.machine()
-    names = (row.partition(":")[2].strip() for row in text.splitlines() if "model name" in row)
-    return next(names, platform.machine())
-
-
-def blas_threads() -> int | None:
-    """Return the number of BLAS threads that the environment sets, or None."""
-    for name in ("OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "OMP_NUM_THREADS"):
-        if os.environ.get(name, "").isdecimal():
-            return int(os.environ[name])
-    return None
-
-
-def _version(package: str) -> str:
-    from importlib import metadata  # deferred: slow to import, and only rank 0 needs it
-
-    try:
-        return metadata.version(package)
-    except metadata.PackageNotFoundError:
-        return "missing"
-
-
-def describe(library: str, thread_level: str, places: Sequence[Place]) -> dict[str, Any]:
-    """Return the header of a run, ready for JSON.
-
-    Parameters
-    ----------
-    library : str
-        Name and version of the MPI library, one line.
-    thread_level : str
-        The thread support level that MPI provides.
-    places : sequence of Place
-        The result of `place` on each rank, in rank order.
-
-    Returns
-    -------
-    dict
-        "hosts" has the ranks and cores of each host. Cores are the union of the ranks' affinities,
-        because a launcher may bind each rank to one core. "oversubscribed" is true if any host has
-        more ranks than cores. "blas_threads" is None if the environment does not set it.
-    """
-    cores: defaultdict[str, set[int]] = defaultdict(set)
-    ranks: defaultdict[str, int] = defaultdict(int)
-    for host, affinity in places:
-        cores[host].update(affinity)
-        ranks[host] += 1
-    return {
-        "mpi": library,
-        "thread_level": thread_level,
-        "ranks": len(places),
-        "hosts": {host: {"ranks": ranks[host], "cores": len(cores[host])} for host in ranks},
-        "oversubscribed": any(ranks[host] > len(cores[host]) for host in ranks),
-        "blas_threads": blas_threads(),
-        "mpiddl": mpiddl.__version__,
-        "python": platform.python_version(),
-        "numpy": np.__version__,
-        "mpi4py": _version("mpi4py"),
-        "processor": _processor(),
-        "system": platform.platform(),
-    }
-
-
-def lines(header: dict[str, Any]) -> list[str]:
-    """Format the header as two lines, plus warnings if ranks share cores or round differently."""
-    hosts = header["hosts"]
-    cores = sum(host["cores"] for host in hosts.values())
-    threads = header["blas_threads"] or "unset"
-    counts = {"rank": header["ranks"], "core": cores, "host": len(hosts)}
-    where = ", ".join(f"{count} {thing}{'s' * (count > 1)}" for thing, count in counts.items())
-    text = [
-        f"mpiddl {header['mpiddl']} | {header['mpi']} ({header['thread_level']}) | "
-        f"Python {header['python']}, NumPy {header['numpy']}, mpi4py {header['mpi4py']}",
-        f"{where} | {header['processor']} | BLAS threads/rank: {threads}",
-    ]
-    if header["oversubscribed"]:
-        text.append(
-            f"{header['ranks']} ranks on {cores} cores: seconds are not comparable; "
-            "counts, bytes and curves are"
-        )
-    if gpus := header.get("gpus"):
-        text.append(f"ranks: {gpus}; references, ensembles and claims are computed on the CPU")
-    if mixed := header.get("mixed_arithmetic"):
-        text.append(f"{mixed}: MPI and the simulator are compared to {TOLERANCE:g}; {REMEDY}")
-    return text

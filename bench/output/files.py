@@ -11,8 +11,6 @@ from math import isfinite
 from pathlib import Path
 from typing import Any
 
-__all__ = ["new_folder", "ready", "write", "write_text"]
-
 
 def plain(value: Any) -> Any:
     """Convert `value` for JSON: NaN and infinity become None, and tuples become lists."""

@@ -10,26 +10,6 @@ from collections.abc import Callable
 from math import floor, isfinite, isnan, log10
 from re import sub
 
-__all__ = [
-    "FORMATS",
-    "DASH",
-    "compact",
-    "compact_size",
-    "count",
-    "exponential",
-    "interval",
-    "number",
-    "plain",
-    "power",
-    "scientific",
-    "seconds",
-    "share",
-    "short",
-    "significant",
-    "size",
-    "symbols",
-]
-
 DASH = "–"
 SUPERSCRIPTS = str.maketrans("-0123456789", "⁻⁰¹²³⁴⁵⁶⁷⁸⁹")
 SIZES = ((1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB"), (1.0, "B"))

@@ -17,34 +17,12 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 
-__all__ = [
-    "CellCurve",
-    "CellRecord",
-    "CheckRecord",
-    "CurveRecord",
-    "Facts",
-    "Host",
-    "IntervalFirstLine",
-    "Line",
-    "Machine",
-    "Network",
-    "Numbers",
-    "PlotRecord",
-    "Replay",
-    "Row",
-    "RunFacts",
-    "Series",
-    "StoredRun",
-    "SweepCurve",
-    "SweepRecord",
-    "SweepRow",
-    "SweepTrial",
-    "VerdictRecord",
-    "build",
-]
-
 T = TypeVar("T")
 Numbers: TypeAlias = Sequence[float | None]
+
+# The labels in cells.json.
+WHEN = {"bsp": "BSP", "local": "Local SGD", "ssp": "SSP", "asp": "ASP"}
+WHOM = {"allreduce": "all-reduce", "ps": "parameter server", "gossip": "gossip"}
 
 
 @dataclass(frozen=True)
@@ -60,7 +38,7 @@ class CheckRecord:
 
 @dataclass(frozen=True)
 class Row:
-    """An entry of table.json: one variant on one problem, written by `bench.output.rows`.
+    """An entry of table.json: one variant on one problem, written by `bench.commands.run.rows`.
 
     `when` is the synchronization mode, `with_whom` the architecture, `words` the compressor and
     `clocks` the number of communication rounds.

@@ -1,13 +1,8 @@
-"""Terminal tables of variants (`run --full`), verdicts and names. Imported on rank 0 only.
-
-The best row is bold and starred, and outcomes are coloured. Colour is always accompanied by text,
-so piped output loses nothing. Each row is followed by its variant string, for use with --variant.
-"""
+"""Plain terminal tables. Imported on rank 0 only."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from math import isfinite, isnan
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from rich import box
@@ -15,21 +10,8 @@ from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
-from bench.harness.judge import Outcome, Verdict, written
-from bench.output.numbers import number, short
-
 if TYPE_CHECKING:
-    from bench.output.rows import Row  # imports the cost formulas, which is slow
-
-__all__ = ["listed", "number", "plain_table", "short", "variants_table", "verdicts_table"]
-
-STYLES = {Outcome.HOLDS: "green", Outcome.FAILS: "bold red", Outcome.UNDECIDED: "yellow"}
-WIDE = 92  # terminal width from which columns are two spaces apart
-HEADERS = (
-    *("\nvariant", "step\nsize ", "\n{f}", "\n95 %", "test\nacc.", "{B}\nsent ", "\n"),
-    *("wait\ntime", "ms to\ntarget", "{B} to\ntarget", "rounds\nstale"),
-)
-NAME_WIDTH = 21  # characters shown of a variant's name
+    pass  # imports the cost formulas, which is slow
 
 
 def plain_table(*headers: str, narrow: bool = False) -> Table:
@@ -41,104 +23,6 @@ def plain_table(*headers: str, narrow: bool = False) -> Table:
             table.add_column(header, overflow="fold")  # never truncate names that users type
         else:
             table.add_column(header, justify="right", no_wrap=True)
-    return table
-
-
-def variants_table(rows: Sequence[Row], measure: str, width: int) -> Text:
-    """Return the table of variants, two lines each.
-
-    Parameters
-    ----------
-    rows : sequence of Row
-        The variants of one problem.
-    measure : str
-        The name of the metric: ``f - f*`` or ``f``.
-    width : int
-        The terminal width. With narrow spacing the table fits in 80 columns.
-    """
-    unit, unit_name = (1e6, "MB") if max(row.first.sent for row in rows) >= 1e6 else (1e3, "kB")
-    head = [title.format(f=measure, B=unit_name) for title in HEADERS]
-    all_cells = [_cells(row, unit) for row in rows]
-    shown = [i for i in range(len(head)) if any(line[i] for line in all_cells)]
-    lines = [[line[i] for i in shown] for line in all_cells]
-    heads = [head[i].split("\n") for i in shown]
-    gap = 2 if width >= WIDE else 1
-    widths = [
-        max(*map(len, title), *(len(line[column]) for line in lines))
-        for column, title in enumerate(heads)
-    ]
-    text = Text()
-    for level in (0, 1):
-        text.append(f"{_joined([title[level] for title in heads], widths, gap)}\n", "bold")
-    text.append("─" * (sum(widths) + gap * (len(widths) - 1)) + "\n")
-    for row, line in zip(rows, lines, strict=True):
-        text.append(f"{_joined(line, widths, gap)}\n", "bold" if row.best else "")
-        text.append(f"    {_variant_string(row)}\n", "dim")
-        if not row.exact:
-            text.append("    the bytes differ from their formula\n", "bold red")
-        if row.first.differs:
-            text.append(f"    MPI and simulator differ in {row.first.differs}\n", "bold red")
-    text.rstrip()
-    return text
-
-
-def _joined(cells: Sequence[str], widths: Sequence[int], gap: int) -> str:
-    first, *others = zip(cells, widths, strict=True)
-    parts = [first[0].ljust(first[1]), *(cell.rjust(width) for cell, width in others)]
-    return (" " * gap).join(parts).rstrip()
-
-
-def _variant_string(row: Row) -> str:
-    run = row.first.job.run
-    servers = run.variant.architecture.servers
-    return f"{run.variant}" + (f"   (n = {run.problem.workers})" if servers else "")
-
-
-def _cells(row: Row, unit: float) -> list[str]:
-    """Return the cells of one row; bytes in units of `unit`."""
-    gap, to_target = row.gap, row.reached
-    half_width = (gap.high - gap.low) / 2 / gap.value if gap.value else 0.0
-    staleness, name = row.staleness, row.entry.name
-    name = name if len(name) <= NAME_WIDTH else f"{name[: NAME_WIDTH - 2]}.."
-    # gam: the step size
-    return [
-        f"{'*' if row.best else ' '} {name}",
-        ("own" if row.gam is None else f"{row.gam:g}") + ("!" if row.edge else " "),
-        _gap(row),
-        f"±{half_width:.0%}" if isfinite(gap.value) and len(row.outcomes) > 1 else "",
-        f"{row.accuracy:.1%}" if isfinite(row.accuracy) else "",
-        short(row.first.sent, unit) + ("^" if row.heavy else " "),
-        "-" if row.formula is None else "=" if row.exact else "DIFFERS",
-        f"{row.first.exposed[0]:.0%}",
-        short(to_target.seconds if to_target else None, 1e-3),
-        short(to_target.bytes if to_target else None, unit),
-        f"{staleness['mean']:.1f}/{staleness['max']}" if staleness else "",
-    ]
-
-
-def _gap(row: Row) -> str:
-    value = row.gap.value
-    if not isfinite(value):
-        return "diverged"
-    known = row.first.job.run.problem.constants.f_star is not None
-    return f"{value:.2e}" if known else f"{value:.4f}"
-
-
-def verdicts_table(verdicts: Sequence[Verdict]) -> Table:
-    """Return a table of claims: outcome, statement, predicted and measured value, and method."""
-    table = Table.grid(padding=(0, 2, 0, 0))
-    table.add_column(no_wrap=True)
-    table.add_column()
-    for verdict in verdicts:
-        interval = f" [{number(verdict.low)}, {number(verdict.high)}]"
-        if isnan(verdict.low) or verdict.low == verdict.high:
-            interval = ""
-        numbers = (
-            f"predicted {written(verdict, number)}, measured {number(verdict.measured)}{interval}"
-        )
-        below = Text(f"{verdict.theorem}: {verdict.reason}", "dim")
-        outcome = Text(verdict.outcome.value, STYLES[verdict.outcome])
-        table.add_row(outcome, Group(Text(verdict.claim, "bold"), Text(numbers), below))
     return table
 
 

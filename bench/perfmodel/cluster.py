@@ -49,27 +49,6 @@ from mpiddl.inputs.errors import escaped
 from mpiddl.limits import MAX_WORKERS, require_at_most
 from mpiddl.registry import folded, unknown
 
-__all__ = [
-    "BUSES",
-    "FABRICS",
-    "GAMMA",
-    "MEASURED",
-    "NETWORKS",
-    "PROTOCOLS",
-    "BCube",
-    "Cluster",
-    "Fabric",
-    "FatTree",
-    "Preset",
-    "Torus",
-    "is_file",
-    "preset",
-    "read",
-    "read_network",
-    "shipped",
-    "wire",
-]
-
 
 class Fabric(Protocol):
     """An inter-node topology, described by the congestion factor of its busiest link."""

@@ -25,8 +25,6 @@ from bench.perfmodel.cluster import Cluster
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
 
-__all__ = ["Line", "Seconds", "gathered", "neighbours", "ring", "served", "summed", "within"]
-
 Seconds = Callable[[Array], Array]  # maps vector sizes in bytes to times
 PIECE = 2**18  # maximum chunk size of the double tree, in bytes
 

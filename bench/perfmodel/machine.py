@@ -32,8 +32,6 @@ from mpiddl.problems import NEED, Problem
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-__all__ = ["Layers", "Machine", "Reading", "additions", "fitted", "gradient_seconds", "layers"]
-__all__ += ["message_seconds", "reading", "together"]
 
 SIZES = (8, 2**18, 2**20)  # bytes
 LONG = 0.05  # minimum seconds of ping-pong per size and repetition

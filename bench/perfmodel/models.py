@@ -21,20 +21,6 @@ from bench.perfmodel.workload import WIDTH, Layer, Workload
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import folded, unknown
 
-__all__ = [
-    "MODELS",
-    "bert",
-    "gpt2",
-    "inception",
-    "is_file",
-    "moved",
-    "resnet",
-    "small",
-    "vgg16",
-    "weights",
-    "workload",
-]
-
 BALANCE = 17.0  # FLOPs per byte of memory traffic on a V100: 15.7e12 / 0.9e12
 
 

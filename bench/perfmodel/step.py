@@ -23,8 +23,6 @@ from bench.perfmodel.workload import WIDTH, Workload
 from mpiddl.arrays import Array
 from mpiddl.layout import Plan
 
-__all__ = ["Costs", "Operation", "Served", "Span", "Step", "Way", "finished", "step"]
-
 Operation = Callable[[Array], Array]  # maps bucket sizes in bytes to times in seconds
 Span = tuple[float, float]
 

@@ -25,8 +25,6 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 
-__all__ = ["WIDTH", "Layer", "Workload", "read"]
-
 WIDTH = 4  # bytes per parameter
 FORWARD = 1 / 3  # fraction of an iteration: the backward pass costs twice the forward pass
 

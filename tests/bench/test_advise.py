@@ -11,19 +11,19 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from bench.advise import methods
-from bench.advise.accuracy import describe, error_ranges, public_errors
-from bench.advise.advice import Advice
-from bench.advise.changes import upgrades
-from bench.advise.methods import Setting, words
-from bench.advise.ranking import ERROR, Goal, ranked
-from bench.advise.table import show
-from bench.advise.waiting import alone, beside, stale, together
+from bench.commands.advise.accuracy import describe, error_ranges, public_errors
+from bench.commands.advise.advice import Advice
+from bench.commands.advise.changes import upgrades
+from bench.commands.advise.table import show
+from bench.commands.survey.results import Figure
 from bench.harness.variants import entry
+from bench.perfmodel import methods
 from bench.perfmodel.cluster import Cluster, FatTree, read, shipped
 from bench.perfmodel.collectives import Line
+from bench.perfmodel.methods import Setting, words
 from bench.perfmodel.models import workload
-from bench.survey.results import Figure
+from bench.perfmodel.ranking import ERROR, Goal, ranked
+from bench.perfmodel.waiting import alone, beside, stale, together
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem

@@ -11,11 +11,11 @@ import pytest
 
 import mpiddl
 from bench.claims.same_in_both_worlds import SameInBothWorlds
+from bench.commands.replay import differences
 from bench.harness.arithmetic import fingerprint, mixed
 from bench.harness.jobs import Job, Outcome
+from bench.harness.recordings import Recorded
 from bench.harness.runner import simulated
-from bench.replay import differences
-from bench.replays import Recorded
 from mpiddl.record import COLUMNS, Curve
 from tests.launcher import launch
 

@@ -9,15 +9,15 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench.cells import CELLS, WHEN, WHOM
-from bench.cells.files import picture, save
-from bench.cells.results import Result, Results
-from bench.cells.runs import Cells, Setting
+from bench.commands.cells import CELLS
+from bench.commands.cells.files import picture, save
+from bench.commands.cells.results import Result, Results
+from bench.commands.cells.runs import Cells, Setting
 from bench.harness.jobs import Outcome
 from bench.harness.runner import simulated
 from bench.harness.targets import Target
 from bench.html.cells import section
-from bench.output.schema import CellRecord, build
+from bench.output.schema import WHEN, WHOM, CellRecord, build
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 

@@ -16,13 +16,13 @@ from bench.claims.asynchronous import DelayBound, DelayNoise
 from bench.claims.backup_workers import BackupWorkers
 from bench.claims.bytes_on_the_wire import BytesOnTheWire
 from bench.claims.collective_cost import CollectiveCost, exchanges
+from bench.claims.compressed_gossip import FewWords
 from bench.claims.critical_density import CriticalDensity
 from bench.claims.critical_period import CriticalPeriod
 from bench.claims.critical_staleness import CriticalStaleness
 from bench.claims.difference import Difference
 from bench.claims.error_feedback import SIGNS, ErrorFeedback
 from bench.claims.exponent_in_T import Decreasing, Tuned
-from bench.claims.few_words import FewWords
 from bench.claims.free_density import FreeDensity
 from bench.claims.graph_consensus import GraphConsensus
 from bench.claims.heterogeneity import Heterogeneity

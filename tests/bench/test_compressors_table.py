@@ -10,15 +10,23 @@ from xml.etree import ElementTree
 import numpy as np
 import pytest
 
-from bench.compressors import output as rows_of
-from bench.compressors.output import advice, save
-from bench.compressors.prices import RANKS, Price, travelled
-from bench.compressors.promises import ENTRIES, entropy, formula, heard, kind, measured, stated
-from bench.compressors.runs import Runs
+from bench.commands.compressors import output as rows_of
+from bench.commands.compressors.costs import RANKS, Price, travelled
+from bench.commands.compressors.guarantees import (
+    ENTRIES,
+    entropy,
+    formula,
+    heard,
+    kind,
+    measured,
+    stated,
+)
+from bench.commands.compressors.output import advice, save
+from bench.commands.compressors.runs import Runs
+from bench.commands.speed.compressors import here
 from bench.harness.jobs import Outcome
 from bench.harness.runner import simulated
 from bench.harness.variants import DEFAULT
-from bench.speed.compressors import here
 from mpiddl.compression import compressors
 from mpiddl.compression.qsgd import QSGD
 from theory import cost as costs

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
+from bench.commands.run.rows import Row, excess_warning
 from bench.curves.checks import Check, Status, verdict
 from bench.curves.convergence import (
     check_bound,
@@ -26,7 +27,6 @@ from bench.harness.runner import simulated
 from bench.harness.variants import entries_of, entry
 from bench.html.pictures import Axes, Stroke, panel
 from bench.inputs.dataset import Dataset
-from bench.output.rows import Row, excess_warning
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
 from theory.curves.algorithm import Algorithm, Channel, Optimizer

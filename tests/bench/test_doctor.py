@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.doctor.checks import findings
-from bench.doctor.probe import Rank
+from bench.commands.doctor.checks import findings
+from bench.commands.doctor.probe import Rank
 from tests.launcher import HANG, environment, launch, mpirun
 
 DOCTOR = ["-m", "mpiddl.bench", "doctor"]

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bench.compressors.edges import COLUMNS, B, said
+from bench.commands.edges import COLUMNS, B, said
 from mpiddl.compression import compressors
 from mpiddl.compression.qsgd import QSGD
 

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from bench.output.console import describe, lines, place
+from bench.harness.header import describe, lines, place
 
 
 def test_the_cores_of_a_host_are_those_that_any_of_its_ranks_may_use():

@@ -7,6 +7,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from bench.commands.survey.table import CALIBRATION
+from bench.commands.survey.table import read as calibration
 from bench.perfmodel.cluster import (
     BUSES,
     HOP,
@@ -21,8 +23,6 @@ from bench.perfmodel.cluster import (
 from bench.perfmodel.collectives import gathered, served, summed
 from bench.perfmodel.models import workload
 from bench.perfmodel.step import Costs, step
-from bench.survey.table import CALIBRATION
-from bench.survey.table import read as calibration
 from mpiddl.comm.collectives import allgathers, collective
 from mpiddl.comm.simulated import Network, World
 from mpiddl.errors import ConfigurationError

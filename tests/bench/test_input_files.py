@@ -7,11 +7,11 @@ import json
 import pandas as pd
 import pytest
 
+from bench.commands.survey.results import compared
+from bench.commands.survey.table import Row
 from bench.perfmodel import cluster
 from bench.perfmodel.models import workload
 from bench.perfmodel.workload import Layer
-from bench.survey.results import compared
-from bench.survey.table import Row
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.schedule.merged import Merged

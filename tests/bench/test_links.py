@@ -7,13 +7,13 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from bench.links import allreduce, overlap
-from bench.links import hosts as site
-from bench.links.advised import _asked
-from bench.links.allreduce import CASES, crews, least
-from bench.links.counters import sent
-from bench.links.hosts import Site
-from bench.links.overlap import LAYERS, SECONDS, schedules, side
+from bench.commands.links import allreduce, overlap
+from bench.commands.links import hosts as site
+from bench.commands.links.advised import _asked
+from bench.commands.links.allreduce import CASES, crews, least
+from bench.commands.links.counters import sent
+from bench.commands.links.hosts import Site
+from bench.commands.links.overlap import LAYERS, SECONDS, schedules, side
 from bench.perfmodel.machine import Machine, reading
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.errors import ConfigurationError

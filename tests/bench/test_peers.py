@@ -8,7 +8,7 @@ import pytest
 
 pytest.importorskip("torch")
 
-from bench.peers import command, memory
+from bench.commands.peers import command, memory
 
 
 def judged(monkeypatch, ours, ddp, name="MLP", ranks=2):

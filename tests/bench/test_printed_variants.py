@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from bench.advise.command import setting_of
-from bench.advise.methods import methods
 from bench.cli import parse
+from bench.commands.advise.command import setting_of
 from bench.harness.variants import NAMED, Entry, entry
 from bench.options import Options
 from bench.perfmodel.cluster import read, shipped
+from bench.perfmodel.methods import methods
 from mpiddl.recipes import recipes
 
 

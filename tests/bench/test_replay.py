@@ -7,10 +7,10 @@ import json
 import numpy as np
 import pytest
 
+from bench.commands.replay import differences, made_again, trace_path
+from bench.harness.recordings import content, load, load_all
 from bench.output.files import write
 from bench.perfmodel.cluster import NETWORKS
-from bench.replay import differences, made_again, trace_path
-from bench.replays import content, load, load_all
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.event_log import FIELDS
 from mpiddl.problems import problem

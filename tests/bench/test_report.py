@@ -8,13 +8,13 @@ from rich.console import Console
 
 from bench.claims import Budget, claims
 from bench.cli import parse
+from bench.commands.run.report import Made, Report
 from bench.harness.jobs import Outcome as Run
 from bench.harness.jobs import stale
 from bench.harness.judge import Outcome
 from bench.harness.sweep import Table, Terms
 from bench.harness.variants import entry
 from bench.output import rows as bench_rows
-from bench.output.report import Made, Report
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.record import COLUMNS
 

@@ -9,9 +9,9 @@ import tracemalloc
 import pytest
 
 from bench.cli import parse
+from bench.commands.survey import table
 from bench.inputs import datasets
 from bench.perfmodel import workload
-from bench.survey import table
 from mpiddl.inputs.graphs import read_graph
 from mpiddl.inputs.times import read_times
 from mpiddl.schedule.merged import Merged

@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from bench.speed import compressors
-from bench.speed.measure import Measure, best, of_repetitions
-from bench.speed.simulator import LEAST, messages
+from bench.commands.speed import compressors
+from bench.commands.speed.measure import Measure, best, of_repetitions
+from bench.commands.speed.simulator import LEAST, messages
 from tests.cost import FakeTime
 
 

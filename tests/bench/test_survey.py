@@ -9,12 +9,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bench.perfmodel.models import workload
-from bench.perfmodel.step import Served, step
-from bench.perfmodel.workload import WIDTH, Layer, Workload
-from bench.survey import results
-from bench.survey.fit import MODELS, NETWORKS, PARAMETERS, Fit, fit, least
-from bench.survey.methods import (
+from bench.commands.survey import results
+from bench.commands.survey.fit import MODELS, NETWORKS, PARAMETERS, Fit, fit, least
+from bench.commands.survey.methods import (
     ETHERNET,
     INTERFACE,
     METHODS,
@@ -24,8 +21,11 @@ from bench.survey.methods import (
     seconds,
     simulate,
 )
-from bench.survey.results import figures, findings, linear, score, unseen
-from bench.survey.table import borrowed, read, vendored
+from bench.commands.survey.results import figures, findings, linear, score, unseen
+from bench.commands.survey.table import borrowed, read, vendored
+from bench.perfmodel.models import workload
+from bench.perfmodel.step import Served, step
+from bench.perfmodel.workload import WIDTH, Layer, Workload
 from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
 

@@ -11,10 +11,10 @@ import pytest
 
 import mpiddl
 from bench.cli import parse
+from bench.commands.sweep import command, plots
+from bench.commands.sweep.results import cost_to_target
 from bench.harness.root import single_process
 from bench.output.schema import SweepCurve, SweepRecord, build
-from bench.sweep import command, plots
-from bench.sweep.results import cost_to_target
 from mpiddl.errors import ConfigurationError
 from tests.launcher import launch
 

@@ -5,8 +5,9 @@ from math import inf, nan
 import pytest
 from rich.console import Console
 
+from bench.commands.run.tables import verdicts_table
 from bench.harness.judge import Outcome, Verdict
-from bench.output.tables import number, short, verdicts_table
+from bench.output.numbers import number, short
 
 
 def test_numbers_are_short_and_nan_is_a_dash():

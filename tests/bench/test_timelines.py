@@ -8,12 +8,12 @@ from itertools import pairwise
 
 import pytest
 
+from bench.harness.timelines import simulated
+from bench.harness.timelines.bars import STEPS, Timeline
+from bench.harness.timelines.model import runs
 from bench.html.timelines import section
 from bench.output.schema import build
 from bench.perfmodel.cluster import NETWORKS
-from bench.timelines import simulated
-from bench.timelines.bars import STEPS, Timeline
-from bench.timelines.model import runs
 from mpiddl.schedule import schedules
 
 NETWORK = NETWORKS["10gbe"].network

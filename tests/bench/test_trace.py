@@ -8,7 +8,8 @@ from itertools import pairwise
 
 import pytest
 
-from bench.replay import events, outcome, write_trace
+from bench.commands.trace import outcome
+from bench.output.traces import events, write_trace
 from mpiddl.comm.simulated import Network, Span
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem

@@ -9,13 +9,13 @@ import numpy as np
 import pytest
 from rich.console import Console
 
+from bench.commands.verify import _compared, _jobs, _judge, _read, _specs, execution
+from bench.commands.verify.caching import decoding_once
+from bench.commands.verify.report import Entry, report, table
+from bench.commands.verify.runs import arrays, build
+from bench.commands.verify.spec import Spec
+from bench.commands.verify.stacking import separable
 from bench.harness.jobs import Job, stale
-from bench.verify import _compared, _jobs, _judge, _read, _specs, execution
-from bench.verify.caching import decoding_once
-from bench.verify.report import Entry, report, table
-from bench.verify.runs import arrays, build
-from bench.verify.spec import Spec
-from bench.verify.stacking import separable
 from mpiddl.compression.direct import DirectLine
 from mpiddl.compression.error_feedback import ErrorFeedback
 from mpiddl.compression.topk import TopK

@@ -8,9 +8,9 @@ from math import inf
 import numpy as np
 import pytest
 
+from bench.commands.verify import _judge, _specs
+from bench.commands.verify.runs import arrays, build
 from bench.harness.jobs import Job
-from bench.verify import _judge, _specs
-from bench.verify.runs import arrays, build
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import FIELDS
 from tests.bench.test_verify import covering_trials

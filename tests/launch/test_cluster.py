@@ -14,7 +14,7 @@ import pytest
 from bench.cluster import hosts, private
 from bench.cluster.__main__ import SKIPPED, main
 from bench.cluster.launch import launched
-from bench.cluster.private import obstacle
+from bench.cluster.namespaces import obstacle
 from tests.launcher import HANG, ROOT, environment, mpirun
 
 AWKWARD = ["two parts", "$HOME `id`", "it's", '"', "*", "", "a;b&c|d>e", "-x"]
@@ -92,7 +92,9 @@ def processes_with(mark: str) -> list[str]:
 def test_no_process_outlives_the_command(how, tmp_path):
     mark = str(tmp_path)
     inside = f"(setsid sleep 600 {mark} || sleep 600) & echo begun; wait"
-    program = f"from bench.cluster.private import *; contained(['sh', '-c', {inside!r}, {mark!r}])"
+    program = (
+        f"from bench.cluster.namespaces import *; contained(['sh', '-c', {inside!r}, {mark!r}])"
+    )
     command = [sys.executable, "-c", program]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as job:
         assert job.stdout.readline() == "begun\n"
@@ -109,7 +111,7 @@ CROSSING = """
 import platform
 from pathlib import Path
 from mpi4py import MPI
-from bench.links.counters import sent
+from bench.commands.links.counters import sent
 comm, data = MPI.COMM_WORLD, bytearray(1 << 20)
 comm.Send(data, 1) if comm.rank == 0 else comm.Recv(data, 0)
 comm.Barrier()

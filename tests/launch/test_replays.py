@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from bench.speed.collectives import CASES, OURS, UNITS
+from bench.commands.speed.collectives import CASES, OURS, UNITS
 from tests.launcher import ROOT, environment, launch, mpirun
 
 pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Python nor on PATH")
@@ -20,7 +20,7 @@ from pathlib import Path
 import mpiddl
 from bench.output.files import write
 from bench.perfmodel.cluster import NETWORKS
-from bench.replays import content
+from bench.harness.recordings import content
 from mpiddl.comm.mpi import MPICommunicator
 
 VARIANTS = {
@@ -163,7 +163,7 @@ def test_any_variant_can_be_traced(tmp_path):
 SPEED = """
 import sys
 from dataclasses import replace
-from bench.speed import auto, collectives, exchanges, rounds, simulator
+from bench.commands.speed import auto, collectives, exchanges, rounds, simulator
 auto.MEMORY, rounds.ROUNDS, rounds.REPETITIONS = 8 << 10, 3, 1
 from mpiddl.bench import main
 

@@ -8,16 +8,16 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from bench.commands.links.hosts import site
+from bench.commands.verify.decentralized import ForcedGossip
 from bench.harness.jobs import Job, check
-from bench.harness.root import from_root
+from bench.harness.network import network_of
+from bench.harness.root import from_root, refuse_together
 from bench.harness.runner import JobRunner
 from bench.harness.wrappers import Scattered
-from bench.links.hosts import site
 from bench.output.console import Progress
 from bench.perfmodel.cluster import preset
 from bench.perfmodel.machine import SIZES, TURNS, message_seconds
-from bench.run import network_of, refuse_together
-from bench.verify.decentralized import ForcedGossip
 from mpiddl.architecture.gossip import Gossip
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
@@ -133,8 +133,8 @@ def test_all_ranks_use_the_network_measured_by_rank_0(comm, monkeypatch):
     assert all(len(turns) == TURNS and min(turns) > 0 for turns in seconds.values())
     assert not comm.traffic.sent.messages
     timings = {size: [1e-5 + 1e-9 * size * (1 + comm.rank)] for size in SIZES}
-    monkeypatch.setattr("bench.run.message_seconds", lambda _: timings)
-    monkeypatch.setattr("bench.run.additions", lambda: [2e-10])
+    monkeypatch.setattr("bench.harness.network.message_seconds", lambda _: timings)
+    monkeypatch.setattr("bench.harness.network.additions", lambda: [2e-10])
     assert network_of(comm, "measured").network == preset("1e-5,1e-9,2e-10").network
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from bench.links import PARTS, advised, allreduce, compression, counters, overlap
-from bench.links.command import MEASURE
-from bench.links.hosts import Site
-from bench.links.timing_model import Still, job, trained
+from bench.commands.links import PARTS, advised, allreduce, compression, counters, overlap
+from bench.commands.links.command import MEASURE
+from bench.commands.links.hosts import Site
+from bench.commands.speed.collectives import Case
+from bench.harness.timing_model import Still, job, trained
 from bench.perfmodel.machine import Machine, reading
-from bench.speed.collectives import Case
 from mpiddl.layout import Layout
 
 pytestmark = pytest.mark.mpi

@@ -54,9 +54,9 @@ def test_different_initial_parameters_are_rejected(comm):
 def test_training_matches_distributed_data_parallel(comm):
     if comm.size != 2:
         pytest.skip("two ranks cover this test")
-    from bench.peers.models import MODELS
-    from bench.peers.ours import value
-    from bench.peers.theirs import Theirs, gloo
+    from bench.commands.peers.models import MODELS
+    from bench.commands.peers.ours import value
+    from bench.commands.peers.theirs import Theirs, gloo
 
     with gloo(comm):
         for model in MODELS:

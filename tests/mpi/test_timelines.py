@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.timelines.bars import Noted
+from bench.harness.timelines.bars import Noted
 from mpiddl.comm.engine import Engine
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run, program

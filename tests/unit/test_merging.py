@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from bench.survey.methods import published
+from bench.commands.survey.methods import published
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.schedule import schedules

@@ -1,0 +1,127 @@
+"""Compressed gossip reaches consensus if it compresses differences (CHOCO), not models.
+
+Theorem     choco: |X_t - J X_0| <= r^t V, V^2 = |X_0 - J X_0|^2 + sqrt(1 - delta) |X_0 - H_0|^2,
+            where H_0 is the initial reference; r < 1 at any compression ratio if the consensus step
+            size gamma is small enough
+Problem     workers start from different models and only average, with a gamma that roughly
+            minimizes r. Both variants send a tenth of the model's bytes per round
+Measured    final consensus distance relative to the bound, with and without reference vectors.
+            Without them the compression error is proportional to the model and does not vanish.
+            The bound is loose, so the contraction per round must also be within `TOLERANCE` of
+            that of uncompressed gossip: the references converge faster than the models
+Broken if   the reference vectors are lost, gamma is wrong, or there are fewer levels than claimed
+Notation    X: the workers' models, one per row | J X: their mean | delta = 1 / (1 + omega) |
+            omega: relative variance of an unbiased compressor | C0: initial consensus distance |
+            B0: initial error of the public estimates
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import ClassVar
+
+import numpy as np
+
+from bench.claims import Budget, claims
+from bench.harness.jobs import Found, Job
+from bench.harness.judge import Outcome, Subject, Verdict, alike, bound, told_apart, worst
+from bench.harness.wrappers import Scattered
+from bench.output.series import Series, line, measured
+from mpiddl.arrays import Array
+from mpiddl.problems.quadratic import iso
+from mpiddl.train import Run
+from mpiddl.variant import Variant
+
+WORKERS, GRAPH, GAMMA, LEVELS, ENTRIES, ROUNDS = 4, "ring", 0.28, 16, 100, 60
+TOLERANCE = 0.01  # relative, of the contraction per round
+LINE = f"bsp / gossip:{GRAPH},gamma={GAMMA} / {{}} / whole / sgd:1"
+
+
+def _problem(seed: int) -> Scattered:
+    """Return a pure averaging problem, whose first step scatters the workers."""
+    # iso: the quadratic |x|^2 / 2
+    return Scattered(iso(WORKERS, seed, d=ENTRIES))
+
+
+@dataclass(frozen=True)
+class FewWords:
+    """The claim; `referring` compresses differences, `forgetting` the models themselves."""
+
+    referring: str = f"diff+qsgd:{LEVELS}"
+    forgetting: str = f"qsgd:{LEVELS}"
+
+    subject: ClassVar[Subject] = Subject(
+        "gossip of compressed differences reaches consensus", "choco"
+    )
+
+    def jobs(self, budget: Budget) -> Sequence[Job]:
+        """Return two runs per seed."""
+        return [
+            budget.job(
+                ("few_words", channel, seed),
+                Run(Variant.parse(LINE.format(channel)), _problem(seed), ROUNDS, every=1),
+            )
+            for channel in dict.fromkeys((self.referring, self.forgetting))
+            for seed in budget.all_seeds
+        ]
+
+    def judge(self, found: Found, budget: Budget) -> Verdict:
+        """Check that CHOCO meets the bound and plain compressed gossip violates it."""
+        from theory.mixing import lam
+
+        names = self.referring, self.forgetting
+        # found: the outcomes of all jobs, by key
+        # consensus2: the workers' mean squared distance from their average
+        distances = [
+            [
+                np.sqrt(found["few_words", channel, seed].curve["consensus2"])
+                for seed in budget.all_seeds
+            ]
+            for channel in names
+        ]
+        limits = np.array([limit(seed) for seed in budget.all_seeds])
+        main, control = (
+            bound(self.subject, [run[-1] for run in runs], limits[:, -1], "") for runs in distances
+        )
+        half, exact = ROUNDS // 2, lam(f"{GRAPH},gamma={GAMMA}", WORKERS)
+        rates = [(run[-1] / run[-1 - half]) ** (1 / half) for run in distances[0]]
+        # alike: tests that the ratio of two means is within a tolerance of 1
+        verdict = alike(self.subject, rates, [exact] * len(rates), "", TOLERANCE)
+        # told_apart: the second verdict is a negative control and must fail
+        if (bounded := told_apart(main, control)).outcome is not Outcome.HOLDS:
+            verdict = worst([verdict, bounded])
+        # told: the number of seeds and where they ran, as text
+        reason = (
+            f"contraction per round {np.mean(rates):.4f} / {exact:.4f} without compression, "
+            f"tolerance {TOLERANCE:.0%}; consensus distance / bound {main.measured:.2g}, and "
+            f"{control.measured:.2g} when compressing models; n = {WORKERS}, {budget.told(WORKERS)}"
+        )
+        rounds = np.arange(1, ROUNDS + 1)
+        lines = [
+            measured(name, rounds, [run[1:] for run in runs])
+            for name, runs in zip(names, distances, strict=True)
+        ]
+        lines.append(line("bound", rounds, limits.mean(axis=0), "bound"))
+        # drawn: with plots attached
+        return replace(verdict, reason=reason).drawn(
+            Series("Compressed gossip", "round", "|X - J X|", tuple(lines), log_y=True)
+        )
+
+
+def limit(seed: int) -> Array:
+    """Return the bound after 1, 2, .. rounds; the initial reference is x0."""
+    from theory.catalogue import THEOREMS
+    from theory.dynamics.compressor_constants import qualities
+    from theory.dynamics.graph_constants import compressed_gossip_constants
+
+    problem = _problem(seed)
+    offsets = np.stack([problem.batch(worker, 0) for worker in range(WORKERS)])
+    symbols = compressed_gossip_constants(f"{GRAPH},gamma={GAMMA}", WORKERS)
+    symbols["delta"] = 1 / (1 + qualities("qsgd", LEVELS, ENTRIES)["omega"])
+    symbols["C0"] = float(np.sqrt(((offsets - offsets.mean(axis=0)) ** 2).sum() / WORKERS))
+    symbols["B0"] = float(np.sqrt((offsets**2).sum() / WORKERS))
+    return np.array([THEOREMS["choco"].at(T=T, **symbols) for T in range(1, ROUNDS + 1)])
+
+
+claims.register("few_words")(FewWords())

@@ -1,0 +1,52 @@
+"""Run a command in private namespaces that disappear when it or its caller exits.
+
+When the first process of a PID namespace exits, the kernel kills all the others, which releases the
+network and mount namespaces. That process is killed when `unshare` dies, and `unshare` when its
+parent dies, even by SIGKILL.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+from collections.abc import Sequence
+from typing import Any
+
+PACKAGES = {"setpriv": "util-linux", "unshare": "util-linux", "ip": "iproute2", "tc": "iproute2"}
+ALONE = (
+    *("setpriv", "--pdeathsig", "KILL"),
+    *("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"),
+)
+
+
+def alone(command: Sequence[str]) -> list[str]:
+    """Return `command` wrapped to run as root in new namespaces."""
+    return [*ALONE, *(["--map-root-user"] if os.geteuid() else []), *command]
+
+
+def obstacle() -> str | None:
+    """Return the reason why this user cannot create the namespaces, or None."""
+    for tool, package in PACKAGES.items():
+        if shutil.which(tool) is None:
+            return f"{tool} not found: install the Linux package {package}"
+    tried = subprocess.run(alone(["true"]), capture_output=True, text=True, check=False)
+    if tried.returncode == 0:
+        return None
+    return f"namespaces are not permitted here ({tried.stderr.strip()}): try it as root"
+
+
+def contained(command: Sequence[str]) -> int:
+    """Run `command` in private namespaces; return its exit code (130 or 143 if interrupted)."""
+
+    def leave(number: int, _: Any) -> None:
+        raise SystemExit(128 + number)
+
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, leave)
+    with subprocess.Popen(alone(command)) as process:
+        try:
+            return process.wait()
+        finally:
+            process.kill()

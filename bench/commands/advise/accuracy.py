@@ -1,0 +1,33 @@
+"""The error of the step model on published measurements that it was not fitted to."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from bench.commands.survey.fit import fit
+from bench.commands.survey.results import Figure, figures
+from bench.commands.survey.table import vendored
+
+
+def error_ranges(found: Iterable[Figure]) -> dict[str, tuple[float, float]]:
+    """Return the lowest and highest value of predicted / published - 1, by system."""
+    errors: dict[str, list[float]] = {}
+    for figure in found:
+        system = figure.what.partition(",")[0]
+        errors.setdefault(system, []).append(figure.predicted / figure.published - 1)
+    return {system: (min(values), max(values)) for system, values in errors.items()}
+
+
+def public_errors() -> dict[str, tuple[float, float]]:
+    """Fit the model to the calibration table and return its errors on the public figures."""
+    return error_ranges(figures(fit(vendored())))
+
+
+def describe(errors: Mapping[str, tuple[float, float]]) -> str:
+    """Return the statement of accuracy that ends the advice."""
+    ranges = (f"{low:+.0%} to {high:+.0%} for {system}" for system, (low, high) in errors.items())
+    return (
+        f"model error on published figures: {', '.join(ranges)}\n"
+        "(the same step model with the network costs that `survey` fits; it lists each figure).\n"
+        "All times above are predictions: measure methods that differ by less than this error."
+    )

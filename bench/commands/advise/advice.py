@@ -1,0 +1,178 @@
+"""The recommendation for a model on a cluster, with its supporting analysis."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any
+
+import numpy as np
+
+from bench.commands.advise.changes import Change, breakeven, changes, sensitivity, upgrades
+from bench.perfmodel.collectives import summed
+from bench.perfmodel.methods import PLAIN, Pick, Setting
+from bench.perfmodel.ranking import ERROR, Goal, Ranked, advised, best_of_kinds, ranked
+from bench.perfmodel.waiting import together
+
+FINALISTS = 4  # kinds of methods re-evaluated in the what-if analysis
+
+
+@dataclass(frozen=True)
+class Advice:
+    """The recommended method and the reasons for it.
+
+    Parameters
+    ----------
+    setting : Setting
+        The model, the cluster and the workers.
+    goal : Goal or None
+        The target epsilon; with None, methods are ranked by step time.
+    """
+
+    setting: Setting
+    goal: Goal | None = None
+
+    @cached_property
+    def rows(self) -> list[Ranked]:
+        """All methods, fastest first."""
+        return ranked(self.setting, self.goal)
+
+    @cached_property
+    def shown(self) -> list[Ranked]:
+        """The recommendation and the best of each kind; compressed methods only if faster."""
+        others = best_of_kinds(self.rows)
+        return [self.best, *(one for one in others if one.method.named != self.best.method.named)]
+
+    @cached_property
+    def best(self) -> Ranked:
+        """The recommended method."""
+        return advised(self.rows)
+
+    @cached_property
+    def plain(self) -> Ranked:
+        """The best method that is equivalent to plain SGD and needs no extra machines."""
+        return advised([one for one in self.rows if one.method.exact and not one.method.servers])
+
+    @cached_property
+    def brief(self) -> Ranked:
+        """The best method that only adds compression to plain SGD, or `plain` if there is none."""
+        for row in self.rows:
+            method = row.method
+            same_architecture = method.kind in ("allreduce", "ps") and not method.servers
+            # word: the compressor; PLAIN is the identity
+            if same_architecture and method.sync == "bsp" and method.word != PLAIN:
+                return row
+        return self.plain
+
+    @property
+    def ties(self) -> list[Ranked]:
+        """The shown methods that are within the model's error of the fastest."""
+        return [one for one in self.shown if one.seconds <= (1 + ERROR) * self.rows[0].seconds]
+
+    @property
+    def picks(self) -> set[Pick]:
+        """The architecture and compressor pairs re-evaluated in the what-if analysis."""
+        # brief: the best method that only adds compression
+        finalists = (*best_of_kinds(self.rows)[:FINALISTS], self.best, self.plain, self.brief)
+        return {(row.method.kind, row.method.word.text) for row in finalists}
+
+    @cached_property
+    def changes(self) -> list[Change]:
+        """Changes to the setting that alter the recommendation."""
+        return list(changes(self.setting, self.goal, self.best, self.picks))
+
+    @cached_property
+    def upgrades(self) -> list[tuple[str, Ranked, Ranked]]:
+        """Hardware upgrades, each with the resulting best plain method and recommendation."""
+        found = []
+        for text, setting in upgrades(self.setting):
+            rows = ranked(setting, self.goal, self.picks)
+            plain = next(one for one in rows if one.method.exact and not one.method.servers)
+            found.append((text, plain, advised(rows)))
+        return found
+
+    @cached_property
+    def breakeven(self) -> float | None:
+        """The link Gbit/s below which compression saves time; inf if always, None if never."""
+        return breakeven(self.setting, self.goal, self.brief)
+
+    @cached_property
+    def sensitivity(self) -> tuple[str, float]:
+        """The parameter to which the time is most sensitive, and its scaling exponent."""
+        return sensitivity(self.setting, self.goal, self.best)
+
+    @property
+    def slowest(self) -> float:
+        """The expected iteration time of the slowest worker."""
+        # together: the mean step time with a barrier
+        return together(self.setting.model, self.setting.cluster.workers)
+
+    @property
+    def intensity(self) -> tuple[float, float]:
+        """Operations per gradient byte, and the threshold above which a ring all-reduce is hidden.
+
+        The backward pass hides it iff W / M >= 3 R / B, for W operations per iteration, M gradient
+        bytes, R operations per second and a bottleneck bandwidth of B bytes per second.
+        """
+        workload = self.setting.workload
+        work = 3 * workload.flop * workload.batch
+        sizes = np.array([0.0, float(workload.bytes)])
+        # The fastest all-reduce algorithm, without its latency (the time for 0 bytes).
+        transfer_seconds = min(
+            float(times[1] - times[0])
+            for times in (seconds(sizes) for seconds in summed(self.setting.cluster).values())
+        )
+        rate, bandwidth = (
+            work / workload.seconds,
+            2 * workload.bytes / transfer_seconds if transfer_seconds else np.inf,
+        )
+        return work / workload.bytes, float(3 * rate / bandwidth)
+
+    def as_dict(self) -> dict[str, Any]:
+        """Return the contents of advice.json."""
+        workload, cluster = self.setting.workload, self.setting.cluster
+        return {
+            "model": workload.name,
+            "cluster": cluster.name,
+            "nodes": cluster.nodes,
+            "workers": cluster.workers,
+            "stragglers": str(self.setting.model),
+            "epsilon": self.goal and self.goal.epsilon,
+            "noise": self.goal and self.goal.noise,
+            "advised": self.best.method.line,  # line: the variant string
+            "plain": self.plain.method.line,
+            "ties": [one.method.line for one in self.ties],
+            "intensity": self.intensity[0],
+            "threshold": self.intensity[1],
+            "breakeven_gbps": self.breakeven,
+            "most_sensitive": self.sensitivity[0],
+            "exponent": self.sensitivity[1],
+            "changes": {one.text: one.best.method.line for one in self.changes},
+            "upgrades": {
+                text: {
+                    "plain_seconds": plain.seconds,
+                    "advised": best.method.line,
+                    "seconds": best.seconds,
+                }
+                for text, plain, best in self.upgrades
+            },
+            "methods": [self._row(one) for one in self.rows],
+        }
+
+    def _row(self, row: Ranked) -> dict[str, Any]:
+        workload, cluster, method = self.setting.workload, self.setting.cluster, row.method
+        return {
+            "method": method.line,
+            "step_seconds": method.seconds,
+            "samples_per_second": cluster.workers * workload.batch / method.seconds,
+            "efficiency": workload.seconds / method.seconds,
+            "computing": workload.seconds,
+            "encoding": method.encoding,
+            "sending": method.sending,
+            "decoding": method.decoding,
+            "waiting": method.waiting,
+            "machines": cluster.nodes + method.servers,
+            "theorem": row.theorem,
+            "steps": row.steps,
+            "seconds": row.seconds,
+        }

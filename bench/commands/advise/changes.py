@@ -1,0 +1,195 @@
+"""What-if analysis: sensitivity, break-even bandwidth and hardware upgrades.
+
+A link costs alpha seconds per message, beta per byte sent and gamma per byte added. `now` is the
+current recommendation, `picks` the (architecture, compressor) pairs to re-evaluate, and `ERROR` the
+relative difference in time below which methods tie.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass, replace
+from itertools import pairwise
+from math import log
+
+from bench.perfmodel.cluster import BUSES, FatTree, wire
+from bench.perfmodel.methods import Pick, Setting
+from bench.perfmodel.ranking import ERROR, Goal, Ranked, advised, ranked
+from bench.perfmodel.workload import Layer
+
+FACTORS = (4, 16, 64)  # factors by which each parameter is scaled up and down
+COARSE_LAYERS = 80  # layers of the coarsened model: enough to estimate overlap
+BISECTIONS = 14  # bisection steps for the break-even bandwidth
+SENSITIVITY_FACTOR = 1.1
+
+
+def _scale_bandwidth(setting: Setting, factor: float) -> Setting:
+    link = setting.cluster.link
+    return replace(
+        setting, cluster=replace(setting.cluster, link=replace(link, beta=link.beta / factor))
+    )
+
+
+def _scale_latency(setting: Setting, factor: float) -> Setting:
+    link = setting.cluster.link
+    return replace(
+        setting, cluster=replace(setting.cluster, link=replace(link, alpha=link.alpha * factor))
+    )
+
+
+def _scale_worker_speed(setting: Setting, factor: float) -> Setting:
+    link, mean = setting.cluster.link, setting.model.mean / factor
+    # taking: a copy with this iteration time
+    return replace(
+        setting,
+        workload=setting.workload.taking(setting.workload.seconds / factor),
+        cluster=replace(setting.cluster, link=replace(link, gamma=link.gamma / factor)),
+        model=replace(setting.model, mean=mean),  # type: ignore[type-var]
+    )
+
+
+def _scale_nodes(setting: Setting, factor: float) -> Setting:
+    nodes = max(1, round(setting.cluster.nodes * factor))
+    return replace(setting, cluster=replace(setting.cluster, nodes=nodes))
+
+
+Scaling = Callable[[Setting, float], Setting]
+# parameter -> (its scaling function, the text for an increase, the text for a decrease)
+KNOBS: dict[str, tuple[Scaling, str, str]] = {
+    "the speed of links": (_scale_bandwidth, "links {} times as fast", "links {} times slower"),
+    "latency": (_scale_latency, "latencies {} times as long", "latencies {} times shorter"),
+    "the speed of workers": (
+        _scale_worker_speed,
+        "workers {} times as fast",
+        "workers {} times slower",
+    ),
+    "the number of nodes": (_scale_nodes, "{} times as many nodes", "1/{} of the nodes"),
+}
+
+
+def coarse(setting: Setting) -> Setting:
+    """Merge adjacent layers so that the setting is cheaper to evaluate repeatedly."""
+    workload = setting.workload
+    count = len(workload.layers)
+    ends = (
+        [count * part // COARSE_LAYERS for part in range(COARSE_LAYERS + 1)]
+        if count > COARSE_LAYERS
+        else []
+    )
+    if not ends:
+        return setting
+    layers = [
+        Layer(
+            workload.layers[first].name,
+            (int(workload.entries[first:end].sum()),),
+            sum(one.work for one in workload.layers[first:end]),
+        )
+        for first, end in pairwise(ends)
+    ]
+    return replace(setting, workload=replace(workload, layers=tuple(layers)))
+
+
+@dataclass(frozen=True)
+class Change:
+    """A description of a change to the cluster, and the resulting recommendation."""
+
+    text: str
+    best: Ranked
+
+
+def changes(
+    setting: Setting, goal: Goal | None, now: Ranked, picks: Collection[Pick]
+) -> Iterator[Change]:
+    """Yield, per parameter and direction, the smallest of `FACTORS` that changes the advice."""
+    setting = coarse(setting)
+
+    def changed_advice(scale: Scaling, factor: float) -> Ranked | None:
+        rows = ranked(scale(setting, factor), goal, picks)
+        return None if _still_good(rows, now) else advised(rows)
+
+    for scale, more, less in KNOBS.values():
+        for text, sign in ((more, 1), (less, -1)):
+            at_largest_factor = changed_advice(scale, FACTORS[-1] ** sign)
+            if at_largest_factor is not None:  # otherwise smaller factors have no effect either
+                tried = ((step, changed_advice(scale, step**sign)) for step in FACTORS[:-1])
+                step, best = next(
+                    ((s, one) for s, one in tried if one), (FACTORS[-1], at_largest_factor)
+                )
+                yield Change(text.format(step), best)
+
+
+def _kind(one: Ranked) -> tuple[str, str, str]:
+    return one.method.sync, one.method.kind, one.method.word.text  # word: the compressor
+
+
+def _differ(one: Ranked, other: Ranked) -> bool:
+    return _kind(one) != _kind(other)
+
+
+def _still_good(rows: list[Ranked], now: Ranked) -> bool:
+    """Return whether the current recommendation `now` still ties with the fastest method."""
+    return any(
+        not _differ(one, now) for one in rows if one.seconds <= (1 + ERROR) * rows[0].seconds
+    )
+
+
+def sensitivity(setting: Setting, goal: Goal | None, now: Ranked) -> tuple[str, float]:
+    """Return the parameter with the largest |d log(time) / d log(parameter)|, and that slope."""
+    setting, only = coarse(setting), {(now.method.kind, now.method.word.text)}
+
+    def seconds(altered: Setting) -> float:
+        rows = ranked(altered, goal, only)
+        return min(one.seconds for one in rows if not _differ(one, now))
+
+    before = seconds(setting)
+    slopes = {
+        name: log(seconds(scale(setting, SENSITIVITY_FACTOR)) / before) / log(SENSITIVITY_FACTOR)
+        for name, (scale, _, _) in KNOBS.items()
+    }
+    return max(slopes.items(), key=lambda item: abs(item[1]))
+
+
+def breakeven(setting: Setting, goal: Goal | None, few: Ranked) -> float | None:
+    """Return the link Gbit/s below which the compressed method `few` beats plain SGD.
+
+    The gain must exceed the model's error. Return inf if it always does and None if it never does.
+    """
+    setting, kind = coarse(setting), (few.method.kind, few.method.word.text)
+
+    def saves_time(factor: float) -> bool:
+        rows = ranked(_scale_bandwidth(setting, factor), goal, {kind, ("allreduce", "identity")})
+        plain = next(one.seconds for one in rows if one.method.exact)
+        return (1 + ERROR) * next(one.seconds for one in rows if _kind(one) == _kind(few)) < plain
+
+    if setting.cluster.workers == 1:
+        return None
+    low, high = 2.0**-12, 2.0**12
+    if saves_time(high):
+        return float("inf")
+    if not saves_time(low):
+        return None
+    for _ in range(BISECTIONS):
+        middle = (low * high) ** 0.5
+        low, high = (middle, high) if saves_time(middle) else (low, middle)
+    return 8e-9 * low / setting.cluster.link.beta
+
+
+def upgrades(setting: Setting) -> Iterator[tuple[str, Setting]]:
+    """Yield a description and the resulting setting for each applicable hardware upgrade."""
+    old = setting.cluster
+    link = replace(old.link, beta=old.link.beta / 4)
+    if old.protocol:
+        link = wire(old.protocol, 4 * old.gbit, old.link.gamma)
+    better = {"links 4 times as fast": replace(old, link=link, gbit=4 * old.gbit)}
+    if old.protocol == "tcp":
+        rdma = wire("roce", old.gbit, old.link.gamma)
+        better["RDMA in place of TCP"] = replace(old, link=rdma, protocol="roce")
+    if old.bus and not old.gpudirect:
+        better["GPUDirect"] = replace(old, gpudirect=True)
+    better["a second NIC" if old.nics == 1 else "twice the NICs"] = replace(old, nics=2 * old.nics)
+    if old.gpus > 1 and not BUSES[old.bus].nvlink:
+        better["NVLink between GPUs"] = replace(old, bus="nvlink2")
+    if isinstance(old.fabric, FatTree) and old.fabric.oversubscription > 1:
+        better["no oversubscription"] = replace(old, fabric=FatTree())
+    for text, cluster in better.items():
+        yield text, replace(setting, cluster=cluster)

@@ -1,0 +1,77 @@
+"""The `advise` command: load the cluster and the model, and report on rank 0."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from bench.commands.advise.advice import Advice
+from bench.harness.header import opening
+from bench.harness.network import network_of
+from bench.harness.root import communicator, from_root, refuse_together
+from bench.options import Options
+from bench.perfmodel.cluster import GAMMA, GPU, MEASURED, Cluster, read, shipped
+from bench.perfmodel.cluster import is_file as is_network
+from bench.perfmodel.methods import Setting, words
+from bench.perfmodel.models import is_file, workload
+from bench.perfmodel.ranking import Goal
+from mpiddl.stragglers import parse
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+def advise(options: Options) -> None:
+    """Print the recommendation on rank 0; other ranks only help to measure the network.
+
+    Raises
+    ------
+    ConfigurationError
+        On all ranks, if the model, the cluster or the straggler model is invalid.
+    """
+    with communicator() as comm:
+        refuse_together(comm, options.out)  # raises on all ranks if --out is unusable
+        cluster = _cluster(comm, options.network)
+        # told: compute on rank 0 and broadcast
+        setting = from_root(comm, lambda: setting_of(options, cluster))
+        console, _ = opening(comm)  # prints the header; console is None except on rank 0
+    if console is None:
+        return
+    from bench.commands.advise.accuracy import describe, public_errors
+    from bench.commands.advise.table import show  # rank 0 only
+
+    goal = None if options.epsilon is None else Goal(options.epsilon, options.noise)
+    advice = Advice(setting, goal)
+    show(console, advice)
+    errors = public_errors()
+    console.print(f"\n{describe(errors)}", markup=False)
+    if options.out is not None:
+        from bench.output.files import write
+
+        write(options.out / "advice.json", advice.as_dict() | {"model_error": errors})
+        console.print(f"\nwritten to {options.out}: advice.json", markup=False)
+
+
+def _cluster(comm: MPICommunicator, text: str) -> Cluster:
+    """Return the cluster named by `text`; a plain network gets one worker per node."""
+    path = Path(text) if is_network(text) else shipped().get(text)
+    if path is not None:
+        return from_root(comm, lambda: read(path))
+    network = network_of(comm, text)
+    nodes = comm.size if text == MEASURED else Cluster.nodes
+    return Cluster(network.name, network.network, nodes=nodes)
+
+
+def setting_of(options: Options, cluster: Cluster) -> Setting:
+    """Build the setting; built-in models run on GPUs and default to their reduction speed."""
+    model, link = workload(options.model), cluster.link
+    # gamma: seconds per byte added; GAMMA and GPU are its defaults for a CPU core and for a GPU
+    if link.gamma == GAMMA and not is_file(options.model):
+        link = replace(link, gamma=GPU)
+    cluster = replace(cluster, link=link, nodes=options.nodes or cluster.nodes)
+    compute_times = parse(options.stragglers or f"constant:{model.seconds!r}", 0).model
+    # words: the candidate compressors; taking: a copy with this iteration time
+    return Setting(
+        model.taking(compute_times.mean), cluster, tuple(words(model.layout)), compute_times
+    )

@@ -1,0 +1,177 @@
+"""Console output of `advise`; imported on rank 0 only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import isinf
+from textwrap import wrap
+
+from rich import box
+from rich.console import Console
+from rich.table import Table
+from rich.text import Text
+
+from bench.commands.advise.advice import Advice
+from bench.output.numbers import seconds as duration
+from bench.output.numbers import short
+from bench.output.tables import plain_table
+from bench.perfmodel.ranking import ERROR
+
+ABOUT = f"""\
+* recommended: the simplest of the methods (=) within {ERROR:.0%} of the fastest
+{{}}: step time; enc, send, dec: encoding, sending and decoding time, overlapped or not;
+idle: waiting time. Compressed methods are shown only if they are faster.
+Each method is a valid --variant; its time is for its best collective and schedule (see --out)"""
+LABEL = 13  # columns of the labels of the reasons
+UNITS = (("ms", 1e-3), ("us", 1e-6))
+SHORT = 5e-3  # iterations shorter than this many seconds are shown in microseconds
+
+
+def show(console: Console, advice: Advice) -> None:
+    """Print the setting, the best method of each kind, and the reasons for the recommendation."""
+    setting = advice.setting
+    workload, cluster = setting.workload, setting.cluster
+    console.print(
+        f"\n{workload.name}: {workload.bytes / 1e6:,.1f} MB of gradients, {workload.batch} samples "
+        f"in {duration(workload.seconds)} on each of {cluster.workers:,} workers\n"
+        f"{cluster.name}: {cluster.nodes:,} nodes of {cluster.gpus}; inter-node "
+        f"{1e-9 / cluster.between.beta if cluster.between.beta else float('inf'):.3g} GB/s, "
+        f"{cluster.between.alpha * 1e6:.3g} us latency\n",
+        markup=False,
+    )
+    _with_variants(console, _methods(advice), "method", _marked(advice))
+    console.print(ABOUT.format(_unit(advice)[0]), markup=False)
+    console.print()
+    for label, line in reasons(advice):
+        prose, variant = (line, "") if " / " not in line else line.rpartition(": ")[::2]
+        *first, last = wrap(prose, max(20, console.width - LABEL)) or [""]
+        for part in first:
+            console.print(Text.assemble((label.ljust(LABEL), "bold"), part))
+            label = ""
+        start = Text.assemble((label.ljust(LABEL), "bold"), last, ": " if last and variant else "")
+        _with_variant(console, start, Text(variant))
+    console.print()
+    names = [Text(best.method.named) for _, _, best in advice.upgrades]
+    _with_variants(console, _upgrades(advice), "recommended", names)
+
+
+def _with_variant(console: Console, start: Text, variant: Text) -> None:
+    """Print `variant` after `start`, or below it, but unbroken so that it can be copied."""
+    if variant and len(start) + len(variant) > console.width:
+        start.rstrip()
+        indent = console.width - len(variant)
+        start += " " * (indent - len(start)) if indent > len(start) else "\n" + " " * indent
+    console.print(start + variant, soft_wrap=True)
+
+
+def _with_variants(console: Console, table: Table, title: str, variants: list[Text]) -> None:
+    """Print a table with a last column of variant strings."""
+    rendered = console.render_lines(table, console.options.update_width(1000), pad=False)
+    header, rule, *rows = ("".join(segment.text for segment in line) for line in rendered)
+    header += f"  {title}"
+    console.print(Text.assemble((header, "bold"), "\n", rule[0] * len(header)), soft_wrap=True)
+    for row, variant in zip(rows, variants, strict=True):
+        _with_variant(console, Text(f"{row}  "), variant)
+
+
+def _marked(advice: Advice) -> list[Text]:
+    """Return the names of the shown methods, marked as recommended or tied."""
+    best, *others = advice.shown
+    names = (f"{'=' if one in advice.ties else ' '} {one.method.named}" for one in others)
+    return [Text(f"* {best.method.named}", "bold"), *map(Text, names)]
+
+
+def _unit(advice: Advice) -> tuple[str, float]:
+    """Return the name of the display unit for step times, and its length in seconds."""
+    return UNITS[advice.setting.workload.seconds < SHORT]
+
+
+def _methods(advice: Advice) -> Table:
+    setting, goal, (name, unit) = advice.setting, advice.goal, _unit(advice)
+    titles = [name, "samples/s", "linear", "enc", "send", "dec", "idle", "hosts"]
+    if goal:
+        titles[1:2] = ["steps", "hours"]
+    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, header_style="bold")
+    table.padding = (0, 0, 0, 0)
+    for title in titles:
+        table.add_column(title, justify="right", no_wrap=True)
+    for one in advice.shown:
+        method = one.method
+        parts = (method.encoding, method.sending, method.decoding, method.waiting)
+        rate = f"{setting.cluster.workers * setting.workload.batch / method.seconds:,.0f}"
+        table.add_row(
+            _tenths(method.seconds / unit),
+            *((short(one.steps), short(one.seconds, 3600)) if goal else (rate,)),
+            f"{setting.workload.seconds / method.seconds:.0%}",
+            *(_tenths(part / unit) for part in parts),
+            f"{setting.cluster.nodes + method.servers:,}",
+        )
+    return table
+
+
+def _tenths(value: float) -> str:
+    """Format `value` with one decimal, or as "" if it rounds to zero."""
+    return f"{value:,.1f}" if value >= 0.05 else ""
+
+
+def reasons(advice: Advice) -> Iterator[tuple[str, str]]:
+    """Yield labelled lines with the recommendation, its reasons and the alternatives."""
+    best, plain = advice.best, advice.plain
+    yield "do", best.method.line  # line: the variant string
+    if not best.method.exact:
+        gain = short(plain.seconds / best.seconds)
+        worth = "" if advice.goal else f"; a net gain if it needs under {gain} times the steps"
+        yield "but", f"its iterates differ from plain SGD's: {gain} times as fast{worth}"
+        yield "plain", plain.method.line
+    workload, cluster = advice.setting.workload, advice.setting.cluster
+    if advice.slowest > (1 + ERROR) * workload.seconds:
+        slowest = f"the slowest of {cluster.workers:,} takes {duration(advice.slowest)}"
+        yield "workers", f"{slowest} on average, a single worker {duration(workload.seconds)}"
+    if plain.method.sending:
+        yield from _overlap_reasons(advice)
+        yield from _compression_reasons(advice)
+    name, exponent = advice.sensitivity
+    yield "depends on", f"{name} most: a 1% increase changes the time by {exponent:+.2f}%"
+    for change in advice.changes:
+        yield "otherwise", f"with {change.text}: {change.best.method.named}"
+
+
+def _overlap_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
+    method, backward = advice.plain.method, float(advice.setting.workload.backward.sum())
+    exposed = max(0.0, method.waiting - (advice.slowest - advice.setting.workload.seconds))
+    sending = f"{duration(method.sending)} to send uncompressed gradients"
+    yield "messages", f"{sending}, {duration(exposed)} exposed; backward pass {duration(backward)}"
+    intensity, threshold = advice.intensity
+    if intensity:
+        hides = f"{threshold:,.0f} needed to hide a ring all-reduce"
+        yield "intensity", f"{intensity:,.0f} operations per gradient byte; {hides}"
+
+
+def _compression_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
+    # brief: the best method that only adds compression
+    compressed, plain, breakeven_gbps = advice.brief, advice.plain, advice.breakeven
+    gain = plain.seconds / compressed.seconds
+    benefit = f"{short(gain)} times as fast" if gain > 1 + ERROR else "no gain here"
+    with_, without = (
+        f"{short(one.seconds, 3600)} h" if advice.goal else duration(one.seconds)
+        for one in (compressed, plain)
+    )
+    yield "compression", f"{benefit}: {with_} with {compressed.method.channel}, {without} without"
+    if breakeven_gbps is None:
+        yield "", "no gain at any link speed"
+    elif isinf(breakeven_gbps):
+        yield "", "faster at any link speed: the bus is too slow for uncompressed gradients"
+    else:
+        yield "", f"faster on links below {breakeven_gbps:.3g} Gbit/s"
+
+
+def _upgrades(advice: Advice) -> Table:
+    table = plain_table("hardware upgrade", "plain step", "gain")
+    before = advice.plain.seconds
+    for text, plain, _ in advice.upgrades:
+        table.add_row(
+            text,
+            duration(plain.method.seconds),
+            f"{before / plain.seconds:.2f}x",
+        )
+    return table

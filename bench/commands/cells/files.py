@@ -1,0 +1,32 @@
+"""The files of `cells --out DIR`: cells.json, cells.svg, and report.html if it already exists."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from bench.html import NAME, write_report
+from bench.html.cells import panels
+from bench.html.pictures import can_draw, sheet
+from bench.output.files import write, write_text
+from bench.output.schema import CellRecord, build
+
+
+def save(folder: Path, objects: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Write the records to cells.json and plot them; return the file names."""
+    write(folder / "cells.json", list(objects))
+    names = ["cells.json"]
+    if can_draw():
+        records = [build(CellRecord, one, "cells.json") for one in objects]
+        write_text(folder / "cells.svg", picture(records))
+        names.append("cells.svg")
+    if (folder / NAME).exists():
+        write_report(folder)
+        names.append(NAME)
+    return names
+
+
+def picture(cells: Sequence[CellRecord]) -> str:
+    """Return an SVG document with one panel and legend per architecture."""
+    return sheet(panels(cells), cells[0].setting.replace("\n", "; "))

@@ -1,0 +1,146 @@
+"""The result of each algorithm, and the best algorithm of each cell; used on rank 0 only.
+
+A cell is one synchronization mode (labelled in `WHEN`) on one architecture (in `WHOM`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from math import inf, isfinite
+from typing import Any
+
+import numpy as np
+
+from bench.commands.cells import Cell
+from bench.commands.cells.runs import Algorithm, Cells, Choice
+from bench.harness.jobs import Found, Outcome
+from bench.harness.targets import Reached, Target, reached
+from bench.output.schema import WHEN, WHOM, CellCurve, CellRecord
+
+
+@dataclass(frozen=True)
+class Result:
+    """One algorithm with its best step size.
+
+    Parameters
+    ----------
+    algorithm : Algorithm
+        The algorithm and its cell.
+    gam : float
+        The step size.
+    runs : sequence of Outcome
+        One per seed.
+    took : Reached or None
+        Simulated seconds and bytes until the mean curve reaches the target; None if it does not.
+    """
+
+    algorithm: Algorithm
+    gam: float  # the step size
+    runs: Sequence[Outcome]
+    took: Reached | None
+
+    @property
+    def outcome(self) -> str:
+        """The status: "reached", "not reached" or "diverged"."""
+        if any(run.diverged for run in self.runs):
+            return "diverged"
+        return "reached" if self.took else "not reached"
+
+    @property
+    def loss(self) -> float:
+        """The final loss, averaged over seeds; not finite if a run diverged."""
+        return float(np.mean([run.curve["loss"][-1] for run in self.runs]))
+
+    @property
+    def gap(self) -> float:
+        """The final suboptimality f - f*."""
+        return self.loss - (self.f_star or 0.0)
+
+    @property
+    def f_star(self) -> float | None:
+        """The minimum of the objective, or None if unknown."""
+        minimum: float | None = self.runs[0].job.run.problem.constants.f_star
+        return minimum
+
+    @property
+    def rank(self) -> tuple[float, float]:
+        """The sort key: time to target, then final loss."""
+        return self.took.seconds if self.took else inf, self.loss if isfinite(self.loss) else inf
+
+    def as_dict(self, best: bool, setting: str) -> dict[str, Any]:
+        """Return the record for cells.json.
+
+        `best` marks the best algorithm of its cell; `setting` describes the common configuration.
+        """
+        (sync, architecture), diverged = self.algorithm.cell, self.outcome == "diverged"
+        record = CellRecord(
+            synchronization=WHEN[sync],
+            architecture=WHOM[architecture],
+            algorithm=self.algorithm.name,
+            variant=str(self.algorithm.entry.variant(self.gam)),
+            seconds_to_target=self.took.seconds if self.took else None,
+            bytes_to_target=self.took.bytes if self.took else None,
+            final_loss=None if diverged else self.loss,
+            outcome=self.outcome,
+            best_of_cell=best,
+            setting=setting,
+            f_star=self.f_star,
+            curve=CellCurve(*map(self._mean, ("seconds", "bytes", "loss"))),
+        )
+        return asdict(record)
+
+    def _mean(self, column: str) -> list[float | None]:
+        with np.errstate(invalid="ignore", over="ignore"):  # a run may have diverged
+            mean = np.mean([run.curve[column] for run in self.runs], axis=0)
+        return [float(value) if isfinite(value) else None for value in mean]
+
+
+class Results:
+    """The results of all cells.
+
+    Parameters
+    ----------
+    cells : Cells
+        The runs.
+    choice : Choice
+        Target and step sizes.
+    found : Found
+        Outcomes of the runs.
+    network : str
+        The name of the network.
+    """
+
+    def __init__(self, cells: Cells, choice: Choice, found: Found, network: str) -> None:
+        self.cells, self.choice, self.network = cells, choice, network
+        self.all = [
+            Result(one, choice.steps[one], runs, _cost_to_target(runs, choice.target))
+            for one, runs in cells.outcomes(choice, found).items()
+        ]
+
+    @property
+    def best(self) -> Mapping[Cell, Result]:
+        """The fastest result of each cell, or its lowest loss if none reaches the target."""
+        best: dict[Cell, Result] = {}
+        for result in sorted(self.all, key=lambda result: result.rank):
+            best.setdefault(result.algorithm.cell, result)
+        return best
+
+    @property
+    def setting(self) -> str:
+        """A description of the common configuration."""
+        setting, target = self.cells.setting, self.choice.target
+        return (
+            f"{setting.problem}: {setting.workers} workers, {setting.steps} gradients each; "
+            f"seconds per gradient: {setting.stragglers}; network {self.network}; "
+            f"{setting.seeds} seeds; target: f - f* = {target.value:.3g}, {target.meaning}"
+        )
+
+    def contents(self) -> list[dict[str, Any]]:
+        """Return the records for cells.json."""
+        best = {id(result) for result in self.best.values()}
+        return [result.as_dict(id(result) in best, self.setting) for result in self.all]
+
+
+def _cost_to_target(runs: Sequence[Outcome], target: Target) -> Reached | None:
+    return None if any(run.diverged for run in runs) else reached(runs, target)

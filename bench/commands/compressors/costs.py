@@ -1,0 +1,167 @@
+"""The communication cost of a compressor, and its break-even bandwidth.
+
+Uncompressed vectors are averaged by an all-reduce. Linear compressors use an all-reduce too, or
+their own sequence of collectives, which `travelled` measures. Other messages are all-gathered, so
+each rank decodes n payloads, or averaged by shards if that sends less. Compression saves time when
+sending the saved bytes would take longer than encoding and decoding.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Callable, Generator, Mapping
+from dataclasses import dataclass, field
+from itertools import count
+from math import ceil, log2
+from typing import Any
+
+from mpiddl.architecture.means import Answers
+from mpiddl.comm.collectives import allgathers, allreduces
+from mpiddl.comm.engine import Engine, Task
+from mpiddl.comm.simulated import SimulatedCommunicator, World
+from mpiddl.compression import Compressor, Key
+from mpiddl.compression.base import AllToAll, Broadcast, Gather, Merge
+from mpiddl.compression.direct import opened
+from mpiddl.compression.oktopk import PERIOD
+
+RANKS = (2, 8, 32, 1024)
+WAYS: dict[str, Callable[[int], float]] = {
+    "summed": lambda n: 2 * (n - 1) / n,
+    "gathered": lambda n: n - 1,
+    "shared": lambda n: (n - 1) / n,  # all-to-all, or all-gather of one of n parts per rank
+    "told": lambda n: ceil(log2(n)),  # tree broadcast from one rank
+    "merged": lambda n: 2 * ceil(log2(n)),  # tree reduction and broadcast
+}
+"""By communication pattern, how often a payload is sent sequentially when n ranks average."""
+
+
+@dataclass(frozen=True)
+class Price:
+    """The cost of averaging one vector.
+
+    Parameters
+    ----------
+    plain : int
+        Bytes of the uncompressed vector.
+    said : mapping
+        Compressed bytes, by communication pattern (the keys of `WAYS`).
+    encode, decode : float
+        Seconds for a rank to encode its message, and to decode each received payload.
+    sharded : mapping
+        By number of ranks, the total bytes of the shards' payloads, where `reduce=auto` shards.
+    """
+
+    plain: int
+    said: Mapping[str, float]
+    encode: float
+    decode: float
+    sharded: Mapping[int, float] = field(default_factory=dict)
+
+    @property
+    def sums(self) -> bool:
+        """Whether messages are reduced, so that each rank receives one vector instead of n."""
+        return "gathered" not in self.said
+
+    def sent(self, n: int) -> float:
+        """Return the bytes on the critical path."""
+        if n in self.sharded:
+            return WAYS["summed"](n) * self.sharded[n]
+        return sum(WAYS[pattern](n) * nbytes for pattern, nbytes in self.said.items())
+
+    def ratio(self, n: int) -> float:
+        """Return `sent` as a fraction of that of an uncompressed all-reduce."""
+        return self.sent(n) / (WAYS["summed"](n) * self.plain)
+
+    def saved(self, n: int) -> float:
+        """Return the bytes saved on the critical path, relative to an uncompressed all-reduce."""
+        return WAYS["summed"](n) * self.plain - self.sent(n)
+
+    def seconds(self, n: int) -> float:
+        """Return each rank's seconds of encoding and decoding, taken as linear in the length."""
+        if n in self.sharded:
+            return (1 + 1 / n) * self.encode + 2 * self.decode
+        return self.encode + n * self.decode
+
+    def breakeven(self, n: int) -> float | None:
+        """Return the Gbit/s below which compression saves time on `n` ranks; None if never."""
+        saved = self.saved(n)
+        return 8e-9 * saved / self.seconds(n) if saved > 0 else None
+
+
+SPEAKERS, MESSAGES = 4, 4  # simulated ranks, and averages that they compute
+# The pattern of each collective that a compressor can request; any other is an all-reduce.
+KINDS = {Merge: "merged", Gather: "shared", Broadcast: "told", AllToAll: "shared"}
+
+
+@dataclass(frozen=True)
+class Travelled:
+    """The measured cost of one average.
+
+    `bytes` is the equivalent all-reduce size (see `alike`), and `ways` the bytes by communication
+    pattern. `seconds` sums the slowest rank's compute time over all phases, excluding reductions
+    inside collectives.
+    """
+
+    bytes: float
+    ways: dict[str, float]
+    seconds: float
+
+
+def alike(total: float) -> float:
+    """Return the bytes of the vector whose all-reduce sends `total` bytes over all ranks."""
+    return total / (2 * (SPEAKERS - 1))
+
+
+def lasting(word: Any, first: float, later: float) -> float:
+    """Return the amortized cost, if periodic refreshes cost `first` and other messages `later`."""
+    return later + (first - later) / getattr(word, "every", PERIOD)
+
+
+def travelled(word: Compressor, like: Any) -> Travelled:
+    """Simulate averaging `like` (b,) with the linear compressor `word`, and measure the cost.
+
+    A periodic refresh (a dense message or a new selection) falls on the first message. Later
+    messages have equal cost, and the fastest of their times is used.
+    """
+    sent = [0] * MESSAGES
+    pattern_bytes = [defaultdict[str, float](float) for _ in sent]
+    slowest = [defaultdict[int, float](float) for _ in sent]  # by phase
+
+    def program(comm: SimulatedCommunicator, _: Engine) -> Task[None]:
+        execute = Answers(comm, allreduces["halving_doubling"], allgathers["bruck"])
+        # speakers: the number of senders; opened: the state of a direct channel
+        state = opened(word, like, Key(0, comm.rank, 0, speakers=SPEAKERS))
+        for message in range(MESSAGES):
+            # `rounds` yields the collectives of one average, and is sent their results.
+            before, rounds, reply = comm.traffic.sent.bytes, state.rounds(like), None
+            for phase in count():
+                began = time.thread_time()
+                request = _next(rounds, reply)
+                took = time.thread_time() - began
+                slowest[message][phase] = max(slowest[message][phase], took)
+                if request is None:
+                    break
+                parts = 1 if isinstance(request, Gather) else SPEAKERS  # gathered parts add up
+                pattern_bytes[message][KINDS.get(type(request), "summed")] += request.nbytes / parts
+                reply = yield from execute(request, 0)
+            sent[message] += comm.traffic.sent.bytes - before
+
+    World(SPEAKERS).run(program)
+    seconds = [sum(rounds.values()) for rounds in slowest]
+    return Travelled(
+        alike(lasting(word, *sent[:2])),
+        {
+            pattern: lasting(word, pattern_bytes[0][pattern], pattern_bytes[1][pattern])
+            for pattern in pattern_bytes[0]
+        },
+        lasting(word, seconds[0], min(seconds[1:])),
+    )
+
+
+def _next(rounds: Generator[Any, Any, Any], reply: Any) -> Any:
+    """Return the next requested collective, or None at the end."""
+    try:
+        return rounds.send(reply)
+    except StopIteration:
+        return None

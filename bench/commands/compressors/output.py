@@ -1,0 +1,248 @@
+"""Results of the `compressors` command, one row per compressor; imported on rank 0 only.
+
+`results` measures the rows, `show` prints two tables and a recommendation, and `save` writes
+compressors.json and a plot of loss against bytes.
+
+The legend `ABOUT` defines the measured quantities. `PLAIN` is the identity compressor, and
+`DEFAULT` names the training problems.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from rich.console import Console
+from rich.text import Text
+
+from bench.commands.compressors.costs import RANKS, Price, travelled
+from bench.commands.compressors.guarantees import entropy, formula, heard, kind, measured, stated
+from bench.commands.compressors.runs import PLAIN, WORKERS, Learnt
+from bench.commands.speed.compressors import Bench
+from bench.harness.variants import DEFAULT
+from bench.html.markup import Markup
+from bench.html.pictures import Axes, Stroke, can_draw, panel, sheet
+from bench.output.files import write, write_text
+from bench.output.numbers import short
+from bench.output.tables import plain_table
+from mpiddl.architecture.scatter import scatters
+from mpiddl.arrays import Array
+from mpiddl.compression import Compressor, compressors
+
+ENTRIES, VECTORS = 2**20, 12
+REPETITIONS = 9, 5  # by default and in quick mode
+
+
+@dataclass(frozen=True)
+class Result:
+    """The measurements of one compressor.
+
+    Bits are per entry, times are multiples of the time to copy the vector, and `learnt` holds the
+    training curve for each problem.
+    """
+
+    text: str
+    kind: str
+    constant_stated: float | None
+    constant_measured: float
+    bits_stated: float | None
+    bits_measured: float
+    entropy_bits: float | None
+    encode_copies: float
+    decode_copies: float
+    price: Price
+    learnt: Mapping[str, Learnt | None]
+
+    def as_dict(self) -> dict[str, Any]:
+        """Return the record for compressors.json."""
+        own = {name: value for name, value in vars(self).items() if name not in ("price", "learnt")}
+        return own | {
+            "name": compressors.parse(self.text).name,
+            "sums": self.price.sums,
+            "scatters": {str(n): n in self.price.sharded for n in RANKS},
+            "bytes_over_float32": {str(n): self.price.ratio(n) for n in RANKS},
+            "breakeven_gbps": {str(n): self.price.breakeven(n) for n in RANKS},
+            "loss_at_equal_bytes": {
+                name: one and one.loss[-1] for name, one in self.learnt.items()
+            },
+            "learnt": {name: one and vars(one) for name, one in self.learnt.items()},
+        }
+
+
+def results(
+    texts: Sequence[str], learnt: Mapping[tuple[str, str], Learnt], quick: bool
+) -> Iterator[Result]:
+    """Measure each compressor in turn, on this rank only."""
+    bench = Bench(ENTRIES, VECTORS)
+    copy_seconds = bench.seconds(5 * VECTORS)
+    vector = bench.vectors[0]
+    for text in texts:
+        compressor = compressors.parse(text)
+        # heard: encode and decode; returns (vector, payload)
+        decoded, payload = heard(compressor, vector)
+        predicted, payload_bytes = formula(compressor, decoded, payload), payload.size
+        # word: time a compressor
+        encode, decode = np.median(bench.word(text, REPETITIONS[quick]), axis=0).tolist()
+        sent: float = payload_bytes
+        price = Price(
+            vector.nbytes,
+            {"gathered": payload_bytes},
+            encode * copy_seconds,
+            decode * copy_seconds,
+            _sharded(compressor, vector),
+        )
+        if compressor.linear:
+            averaging = travelled(compressor, vector)  # the simulated cost of one averaging
+            sent, price = (
+                averaging.bytes,
+                Price(vector.nbytes, averaging.ways, averaging.seconds, 0),
+            )
+        yield Result(
+            text,
+            kind(compressor),
+            stated(compressor),
+            measured(compressor),
+            None if predicted is None else 8 * predicted / vector.size,
+            8 * sent / vector.size,
+            entropy(decoded, sent),
+            encode,
+            decode,
+            price,
+            {problem: learnt.get((problem, text)) for problem in DEFAULT},
+        )
+
+
+def _sharded(compressor: Compressor, vector: Array) -> dict[int, float]:
+    """Return the payload bytes of all shards, from the first, for each n at which `auto` shards."""
+    return {
+        n: n * heard(compressor, vector[: vector.size // n])[1].size
+        for n in RANKS
+        if scatters("auto", compressor, (), vector.size, vector.dtype, n)
+    }
+
+
+COLOURS = ("blue", "green", "orange", "purple", "red")
+BEST = len(COLOURS)  # labelled curves, besides the uncompressed one
+
+
+def save(folder: Path, rows: Sequence[Result]) -> list[str]:
+    """Write and plot the results; return the file names."""
+    write(folder / "compressors.json", [row.as_dict() for row in rows])
+    names = ["compressors.json"]
+    if can_draw():
+        write_text(folder / "compressors.svg", picture(rows))
+        names.append("compressors.svg")
+    return names
+
+
+def picture(rows: Sequence[Result]) -> str:
+    """Return an SVG document with one panel per problem."""
+    caption = f"{WORKERS} workers; numbered: uncompressed and the best compressors"
+    return sheet(_panels(rows), caption)
+
+
+def _panels(rows: Sequence[Result]) -> Iterator[tuple[str, Markup, list[Stroke]]]:
+    for problem in DEFAULT:
+        curves = {row.text: one for row in rows if (one := row.learnt[problem])}
+        ranked = sorted(
+            (name for name in curves if name != PLAIN), key=lambda x: curves[x].loss[-1]
+        )
+        named = {PLAIN: "ink", **dict(zip(ranked[:BEST], COLOURS, strict=False))}
+        strokes = [
+            Stroke("", curves[name].bytes, curves[name].loss, "muted", thin=True)
+            for name in ranked[BEST:]
+        ]
+        strokes += [
+            Stroke(name, curves[name].bytes, curves[name].loss, colour, number=number)
+            for number, (name, colour) in enumerate(named.items(), 1)
+        ]
+        y_label = "f - f*" if problem == DEFAULT[0] else "loss"
+        axes = Axes("bytes sent, all ranks", y_label, False, True, "bytes")
+        alt = f"{problem}: loss against bytes; lowest loss: {ranked[0]}"
+        yield problem, panel(strokes, axes, alt), strokes
+
+
+NETWORK = 10.0  # bandwidth in Gbit/s that the recommendation assumes
+NEVER = "never"
+ABOUT = (
+    """
+constant: omega (unbiased) or delta (contraction) of one rank's message, for 100 entries
+measured: the worst value over adversarial vectors
+bits, counted, at least: bits per entry of 2^20 Gaussian float32 values, by formula (given the
+selected entries), as counted, and by entropy; for summed messages, the size of a vector whose
+all-reduce causes the same traffic
+encode, decode: time for one rank's message, in multiples of the time to copy the vector
+""",
+    """
+messages, bytes: on 32 ranks, the form that allreduce:auto takes and its bytes / dense float32
+n=..: break-even bandwidth in Gbit/s on n ranks; compression saves time only below it
+breast_cancer: f - f*, digits_mlp: f, both at equal bytes on 4 workers; * marks the lowest
+""",
+)
+
+
+def show(console: Console, rows: Sequence[Result]) -> None:
+    """Print constants, sizes and coding times, then break-even bandwidths and losses."""
+    table = plain_table(
+        *("compressor", "kind", "constant", "measured", "bits", "counted", "at least"),
+        *("encode", "decode"),
+    )
+    for row in rows:
+        table.add_row(
+            Text(row.text),
+            row.kind,
+            *(short(value) for value in (row.constant_stated, row.constant_measured)),
+            *(short(value) for value in (row.bits_stated, row.bits_measured, row.entropy_bits)),
+            *(short(value) for value in (row.encode_copies, row.decode_copies)),
+        )
+    console.print()
+    console.print(table)
+    console.print(ABOUT[0])
+    second = plain_table(
+        *("compressor", "messages", "bytes", *(f"n={n:,}" for n in RANKS)), *map(str, DEFAULT)
+    )
+    best = {name: min(_loss(row, name) for row in rows) for name in DEFAULT}
+    for row in rows:
+        losses = (_loss(row, name) for name in DEFAULT)
+        second.add_row(
+            Text(row.text),
+            "summed" if row.price.sums else "sharded" if 32 in row.price.sharded else "gathered",
+            short(row.price.ratio(32)),
+            *(_breakeven(row, n) for n in RANKS),
+            *(
+                "-" if loss == float("inf") else f"{'* ' if loss == best[name] else ''}{loss:.2e}"
+                for name, loss in zip(DEFAULT, losses, strict=True)
+            ),
+        )
+    console.print(second)
+    console.print(ABOUT[1])
+    for line in advice(rows):
+        console.print(line, markup=False)
+
+
+def _breakeven(row: Result, n: int) -> str:
+    gbps = row.price.breakeven(n)
+    return NEVER if gbps is None else short(gbps)
+
+
+def _loss(row: Result, problem: str) -> float:
+    curve = row.learnt[problem]
+    return curve.loss[-1] if curve else float("inf")
+
+
+def advice(rows: Sequence[Result]) -> Iterator[str]:
+    """Yield, for each number of ranks, which compressors save time and which never do."""
+    for n in RANKS:
+        breakeven = {row.text: row.price.breakeven(n) or 0.0 for row in rows if row.text != PLAIN}
+        ranked = sorted(breakeven, key=lambda name: -breakeven[name])
+        faster = [name for name in ranked if breakeven[name] > NETWORK]
+        never = [name for name in breakeven if not breakeven[name]]
+        yield (
+            f"{n:,} ranks, {NETWORK:g} Gbit/s: compress with {', '.join(faster) or 'nothing'}; "
+            "all others are slower than no compression"
+        )
+        if never:
+            yield f"{n:,} ranks, any network: no time is saved by {', '.join(never)}"

@@ -1,0 +1,90 @@
+"""The sequence of `doctor`. Every process of a job runs it, and the first prints."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+
+from bench.commands.doctor.checks import Finding, findings
+from bench.commands.doctor.probe import Rank, all_ranks, in_child, this_process
+from bench.options import Options
+from bench.output.numbers import count
+from mpiddl import launcher
+from mpiddl.errors import ConfigurationError
+
+INSTALL = (
+    "pip install mpi4py mpich; or load your site's MPI and, if mpi4py does not find it, set "
+    "MPI4PY_LIBMPI to its libmpi.so"
+)
+GRACE = 5.0  # seconds for rank 0 to print before another rank's failure ends the job
+STYLES = {"ok": "green", "note": "dim", "warning": "yellow", "error": "bold red"}
+
+
+def doctor(options: Options) -> None:
+    """Print the findings; raise SystemExit with code 1 if MPI is missing or does not start."""
+    try:
+        library = launcher.library_name(launcher.library_version())
+    except ConfigurationError as error:
+        found, ranks = [Finding("MPI library", "error", str(error), INSTALL)], [this_process()]
+    else:
+        started, ranks = _job(library) if launcher.in_job() else _trial(library)
+        found = [Finding("MPI library", "ok", library), started]
+    if launcher.rank() == 0:
+        found += findings(ranks)
+        _show(found)
+        if any(finding.status == "error" for finding in found):
+            raise SystemExit(1)
+    elif found[0].status == "error":  # the other ranks may be waiting for this one in MPI_Init
+        time.sleep(GRACE)
+        raise SystemExit(f"rank {launcher.rank()} on {ranks[0].host}: {found[0].text}: {INSTALL}")
+
+
+def _failure(name: str, message: str) -> tuple[Finding, list[Rank]]:
+    cause, _, remedy = message.rpartition(": ")
+    text, remedy = (cause, remedy) if cause else (message, "")
+    return Finding("launcher", "error", f"{name}: {text}", remedy), [this_process()]
+
+
+def _job(library: str) -> tuple[Finding, list[Rank]]:
+    """Check the job that this process belongs to."""
+    name = "srun" if launcher.under_srun() else "mpirun"
+    ranks = all_ranks() if "mpi4py.MPI" in sys.modules else in_child(library)
+    if isinstance(ranks, str):
+        return _failure(name, ranks)
+    return Finding("launcher", "ok", f"{name} started a job of {count(len(ranks), 'rank')}"), ranks
+
+
+def _trial(library: str) -> tuple[Finding, list[Rank]]:
+    """Check this machine, and the mpirun on the PATH with a job of two ranks."""
+    mpirun = shutil.which("mpirun") or shutil.which("mpiexec")
+    if mpirun:
+        ranks = in_child(library, mpirun, "-n", "2")
+        started = Finding("launcher", "ok", f"{mpirun} started a trial job of 2 ranks")
+        if not isinstance(ranks, str) and len(ranks) != 2:
+            ranks = f"2 processes did not form one job: {launcher.remedy(library)}"
+    else:
+        ranks, remedy = in_child(library), f"{launcher.remedy(library)}; or run doctor under srun"
+        started = Finding("launcher", "warning", "the library's mpirun is not on the PATH", remedy)
+    if isinstance(ranks, str):
+        return _failure(mpirun or "none", ranks)
+    first = ranks[0]
+    return started, [
+        replace(this_process(), shm_error=first.shm_error, cuda_aware=first.cuda_aware)
+    ]
+
+
+def _show(found: Sequence[Finding]) -> None:
+    from rich.table import Column, Table
+    from rich.text import Text
+
+    from bench.output.console import open_console
+
+    columns = Column(no_wrap=True), Column(no_wrap=True), Column(overflow="fold")
+    table = Table.grid(*columns, padding=(0, 2))
+    for topic, status, text, remedy in found:
+        details = Text(f"{text}\nremedy: {remedy}" if remedy else text)
+        table.add_row(Text(status, STYLES[status]), topic, details)
+    open_console().print(table)

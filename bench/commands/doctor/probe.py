@@ -1,0 +1,130 @@
+"""Facts about the ranks of a job.
+
+MPI_Init may abort or hang under the wrong launcher, so it is called in a child process, which
+inherits the connection to the launcher.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import cast
+
+from bench.harness.arithmetic import fingerprint
+from bench.harness.header import blas_threads, place
+from mpiddl import devices, launcher
+from mpiddl.errors import ConfigurationError
+
+TIMEOUT = 120  # seconds for all ranks to start
+MARK = "mpiddl doctor: "  # starts the child's line of JSON
+HOME = str(Path(__file__).resolve().parents[3])
+CHILD = f"import sys; sys.path.insert(0, {HOME!r}); import {__name__} as probe; probe.main()"
+OVERSUBSCRIBE = {  # Open MPI 4 and 5, for a trial on a machine with one core
+    "OMPI_MCA_rmaps_base_oversubscribe": "1",
+    "PRTE_MCA_rmaps_default_mapping_policy": ":oversubscribe",
+}
+
+
+@dataclass(frozen=True)
+class Rank:
+    """What one process sees. The fields from `node` on come from MPI."""
+
+    host: str
+    cores: Sequence[int]
+    blas_threads: int | None
+    arithmetic: str
+    shm_free: int | None  # bytes
+    gpu: str = ""  # its number or UUID on the node, and its model
+    gpu_error: str = ""
+    launcher_local_rank: int = 0
+    node: int = 0  # the first rank of its node
+    local_rank: int | None = None
+    shm_error: str = ""
+    cuda_aware: bool | None = None
+
+
+def this_process() -> Rank:
+    """Return the facts that need no MPI."""
+    free = shutil.disk_usage("/dev/shm").free if os.path.isdir("/dev/shm") else None
+    facts = Rank(*place(), blas_threads(), fingerprint(), free)
+    try:
+        gpu = cast(devices.Cuda, devices.select("cuda"))
+        visible = dict(enumerate(os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")))
+        name = f"GPU {visible.get(gpu.index) or gpu.index} ({gpu.name})"
+        return replace(facts, gpu=name, launcher_local_rank=devices.local_rank())
+    except ConfigurationError as error:
+        return replace(facts, gpu_error=str(error).removeprefix("a GPU was requested, but "))
+
+
+def all_ranks() -> list[Rank]:
+    """Initialize MPI and return the facts of all ranks; collective."""
+    from mpiddl.comm.cuda import cuda_aware
+    from mpiddl.comm.mpi import MPICommunicator
+
+    with MPICommunicator() as comm:
+        node = comm.node()
+        facts = replace(
+            this_process(),
+            node=node.ranks[0],
+            local_rank=node.index,
+            shm_error=node.obstacle,
+            cuda_aware=cuda_aware(),
+        )
+        return comm.allgather(facts)
+
+
+def main() -> None:
+    """Print the facts of all ranks, or an error message, on the first; runs in the child."""
+    answer: object
+    try:
+        answer = [asdict(rank) for rank in all_ranks()]
+    except ConfigurationError as error:
+        answer = str(error)
+    if launcher.rank() == 0:
+        print(f"\n{MARK}{json.dumps(answer)}", flush=True)
+
+
+def in_child(library: str, *mpirun: str) -> list[Rank] | str:
+    """Return `all_ranks` of a child process, or why it failed and the remedy; valid on rank 0.
+
+    The child is started by the command `mpirun`, or else takes this process's place in its job.
+    """
+    command, environment = [*mpirun, sys.executable, "-P", "-c", CHILD], OVERSUBSCRIBE | os.environ
+    with TemporaryFile("w+", errors="replace") as log:
+        try:
+            child = subprocess.Popen(
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=environment,
+                close_fds=False,
+            )
+            child.wait(TIMEOUT)
+        except OSError as error:
+            return f"{command[0]} does not start ({error.strerror}): {launcher.remedy(library)}"
+        except subprocess.TimeoutExpired:
+            child.terminate()
+            return (
+                f"MPI did not start within {TIMEOUT} s: check that the nodes can reach each other "
+                f"and have the same environment, and {launcher.remedy(library)}"
+            )
+        log.seek(0)
+        lines = [line.strip() for line in log if line.strip("- \n")]
+    for line in lines:
+        if line.startswith(MARK):
+            answer, _ = json.JSONDecoder().raw_decode(line, len(MARK))
+            return answer if isinstance(answer, str) else [Rank(**rank) for rank in answer]
+    if any("--allow-run-as-root" in line for line in lines):
+        return "Open MPI refuses to run as root: use another user, or mpirun --allow-run-as-root"
+    reason = f"exit code {child.returncode}"
+    if lines:
+        reason = lines[-1 if lines[0].startswith("Traceback") else 0][:120]
+    return f"MPI does not start ({reason}): {launcher.remedy(library)}"

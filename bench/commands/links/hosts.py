@@ -1,0 +1,40 @@
+"""The placement of ranks on hosts."""
+
+from __future__ import annotations
+
+import platform
+from typing import TYPE_CHECKING, NamedTuple
+
+from mpiddl.errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+class Site(NamedTuple):
+    """The number of hosts and of consecutive ranks per host."""
+
+    hosts: int
+    ranks: int
+
+    def __str__(self) -> str:
+        return f"{self.hosts} x {self.ranks}"
+
+
+def site(comm: MPICommunicator) -> Site:
+    """Return the placement of the ranks of `comm`; collective.
+
+    Raises
+    ------
+    ConfigurationError
+        On all ranks, if there is only one host or ranks are not placed in equal blocks.
+    """
+    names = comm.allgather(platform.node())
+    hosts = list(dict.fromkeys(names))
+    ranks = len(names) // len(hosts)
+    if len(hosts) == 1 or names != [host for host in hosts for _ in range(ranks)]:
+        raise ConfigurationError(
+            "links needs two hosts or more, each with the same number of consecutive ranks; got "
+            f"{', '.join(names)}: run make cluster, or pass a host list to mpirun"
+        )
+    return Site(len(hosts), ranks)

@@ -1,0 +1,67 @@
+"""The command `list`: the available variants, recipes, problems, claims, networks and theorems.
+
+A variant is a training configuration, a recipe the variant of a published algorithm, and a claim an
+experiment that tests one statement of the theory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import asdict
+from pathlib import Path
+
+from bench.harness.root import communicator
+from bench.options import Options
+from mpiddl.errors import ConfigurationError
+
+WORKERS = 8  # number of workers for which problem constants are shown
+
+
+def listing(options: Options) -> None:
+    """Print every name that the command line accepts, with a description, on rank 0."""
+    with communicator() as comm:
+        if comm.rank == 0:
+            _print()
+
+
+def _print() -> None:
+    from bench.claims import claims
+    from bench.harness.variants import NAMED
+    from bench.output.console import open_console
+    from bench.output.tables import listed
+    from bench.perfmodel.cluster import MEASURED, NETWORKS, shipped
+    from mpiddl.problems import problems
+    from mpiddl.recipes import meaning, recipes
+    from theory.catalogue import THEOREMS
+
+    sections: dict[str, Iterable[tuple[str, str]]] = {
+        "variants": NAMED.items(),
+        "recipes": [(name, meaning(name)) for name in recipes],
+        "problems": [(name, _described(name)) for name in problems],
+        "claims": [(name, claims[name].subject.claim) for name in claims],
+        "networks": [
+            *((name, preset.meaning) for name, preset in NETWORKS.items()),
+            *((name, _first_line(path)) for name, path in shipped().items()),
+            (MEASURED, "measured between the first and last rank before the run"),
+        ],
+        "theorems": [(name, theorem.measure.value) for name, theorem in THEOREMS.items()],
+    }
+    open_console().print(listed(sections))
+
+
+def _first_line(path: Path) -> str:
+    return path.read_text("utf-8").partition("\n")[0].lstrip("# ")
+
+
+def _described(name: str) -> str:
+    """Return a problem's summary, dimension and known constants."""
+    from mpiddl.problems import problem, problems
+
+    meaning = (problems[name].__doc__ or "").partition("\n")[0]
+    try:
+        instance = problem(name, WORKERS)
+    except ConfigurationError:  # the problem requires a different number of workers
+        return meaning
+    known = {"d": instance.layout.size} | asdict(instance.constants)
+    numbers = (f"{key} = {value:.4g}" for key, value in known.items() if value is not None)
+    return f"{meaning} {', '.join(numbers)}"

@@ -1,0 +1,116 @@
+"""Peak resident memory of training, above that of the process before the model is built.
+
+Resident memory includes the gaps in the heap, so its growth is also reported for DDP, and beside
+that of the bytes that are allocated between steps.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import gc
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+from torch import nn
+from torch.utils.data import DataLoader, TensorDataset
+
+from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed
+from bench.commands.speed.measure import Measure, of_repetitions
+from mpiddl.comm.mpi import MPICommunicator
+from mpiddl.pytorch import TorchProblem
+from mpiddl.snapshots import release_free_memory
+from mpiddl.train import Run, run
+from mpiddl.variant import Variant
+
+WIDTH, SAMPLES, REPETITIONS = 1024, 16, 3
+MODEL_BYTES = 2 * 4 * WIDTH * (WIDTH + 1)  # 8.4 MB
+OF_DDP, MODELS_IN_RUN, GROWTH = 1.25, 16, 1.05  # limits
+LIBC = ctypes.CDLL(None)
+
+
+def _status(field: str) -> int:
+    lines = Path("/proc/self/status").read_text("utf-8").splitlines()
+    return next(int(line.split()[1]) * 1024 for line in lines if line.startswith(field))
+
+
+def peak(comm: MPICommunicator, work: Callable[[], object]) -> int:
+    """Return the most bytes by which `work` raises the resident memory of a rank; collective."""
+    gc.collect()
+    release_free_memory()
+    Path("/proc/self/clear_refs").write_text("5", "utf-8")  # resets this process's peak
+    before = _status("VmRSS")
+    work()
+    return int(max(comm.allgather(_status("VmHWM") - before)))
+
+
+class _MallInfo(ctypes.Structure):
+    _fields_ = (("fields", ctypes.c_size_t * 10),)
+
+
+def _allocated() -> int:
+    """Return the bytes that this process holds from malloc; 0 without glibc 2.33 or later."""
+    if (mallinfo := getattr(LIBC, "mallinfo2", None)) is None:
+        return 0
+    mallinfo.restype = _MallInfo
+    fields = mallinfo().fields
+    return int(fields[4] + fields[7])  # hblkhd and uordblks: in mappings and in the heap
+
+
+def _growth(comm: MPICommunicator, work: Callable[..., None], steps: int) -> float:
+    """Return the most bytes allocated after any step, relative to the first tenth; collective."""
+    gc.collect()
+    before, held = _allocated(), list[int]()
+    work(steps, lambda _: held.append(_allocated() - before))
+    return float(max(comm.allgather(max(held) / max(held[: steps // 10]))))
+
+
+def _module() -> Any:
+    torch.manual_seed(0)
+    return nn.Sequential(nn.Linear(WIDTH, WIDTH), nn.ReLU(), nn.Linear(WIDTH, WIDTH))
+
+
+def memory(comm: MPICommunicator) -> Iterator[Measure]:
+    """Yield the peaks for an 8.4 MB model with Adam; collective."""
+    torch.manual_seed(0)
+    inputs, targets = torch.randn(2, SAMPLES, WIDTH)
+    loss = nn.MSELoss()
+    workload = Workload(_module, torch.optim.Adam, lambda module, _: loss(module(inputs), targets))
+
+    def own_loop(method: Method, steps: int, callback: Any = None) -> None:
+        with Loop(workload, method) as loop:
+            for step in range(steps):
+                loop.train(1)
+                if callback:
+                    callback(step)
+
+    def with_curve(rounds: int, callback: Any = None) -> None:
+        loader = DataLoader(TensorDataset(inputs, targets), SAMPLES)
+        problem = TorchProblem(_module(), loss, loader, comm.size)
+        variant = Variant.parse("bsp / allreduce / identity / whole / adam:0.001")
+        run(Run(variant, problem, rounds), callback=callback)
+
+    def models(work: Callable[[int], None], steps: int) -> Any:
+        work(1)  # imports and caches are not counted
+        peaks = [peak(comm, partial(work, steps)) for _ in range(REPETITIONS)]
+        return np.array(peaks) / MODEL_BYTES
+
+    theirs = models(partial(own_loop, ddp), 10)
+    yield of_repetitions("memory, DDP", "models", theirs)
+    for architecture in ("allreduce", "allreduce:auto"):
+        work = partial(own_loop, distributed(f"bsp / {architecture}"))
+        ours = models(work, 10)
+        yield of_repetitions(f"memory, {architecture}", "x DDP", ours / theirs, OF_DDP)
+    yield of_repetitions("memory, 10x the steps", "x", models(work, 100) / ours, GROWTH)
+    short, long = models(with_curve, 5), models(with_curve, 50)
+    yield of_repetitions("memory, run with curve", "models", long, MODELS_IN_RUN)
+    yield of_repetitions("memory, run, 10x the rounds", "x", long / short, GROWTH)
+    longer = models(partial(own_loop, ddp), 100)
+    yield of_repetitions("memory, DDP, 10x the steps", "x", longer / theirs)
+    if all(comm.allgather(_allocated())):
+        yield of_repetitions("allocated, 10x the steps", "x", [_growth(comm, work, 100)], GROWTH)
+        growth = _growth(comm, with_curve, 50)
+        yield of_repetitions("allocated, run, 10x the rounds", "x", [growth], GROWTH)

@@ -1,0 +1,72 @@
+"""The mpiddl side of the comparison: `mpiddl.run` with all gradients in one bucket."""
+
+from __future__ import annotations
+
+from math import nan
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+from torch.nn import CrossEntropyLoss
+from torch.utils.data import DataLoader, TensorDataset
+
+from bench.commands.peers.models import BATCH, Model
+from bench.commands.peers.theirs import RATE, started, tensors
+from mpiddl.arrays import Array
+from mpiddl.problems import Problem
+from mpiddl.problems.network import Network
+from mpiddl.pytorch import TorchProblem
+from mpiddl.train import Run, run
+from mpiddl.variant import Variant
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+MEMORY, MESSAGES = (
+    Variant.parse(f"bsp / {architecture} / identity / whole / sgd:{RATE}")
+    for architecture in ("shared", "allreduce")
+)
+
+
+class Images(TensorDataset):  # type: ignore[misc]
+    """A dataset that fetches a whole batch at once."""
+
+    def __getitems__(self, rows: list[int]) -> Any:
+        return self[rows]
+
+
+def adapted(model: Model, problem: Network) -> TorchProblem:
+    """Wrap the PyTorch module of `model` as an mpiddl problem."""
+    loader = DataLoader(Images(*tensors()), BATCH, collate_fn=lambda batch: batch)
+    return TorchProblem(started(model, problem), CrossEntropyLoss(), loader, problem.workers)
+
+
+class Unmeasured:
+    """A problem wrapper that skips evaluation, so that only training is timed."""
+
+    def __init__(self, problem: Problem) -> None:
+        self._problem = problem
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._problem, name)
+
+    def loss(self, x: Array) -> float:
+        """Return NaN."""
+        return nan
+
+    def full_gradient(self, x: Array, worker: int | None = None) -> Array:
+        """Return a placeholder."""
+        return np.zeros(1)
+
+
+def value(comm: MPICommunicator, problem: Problem, many: int) -> float:
+    """Return the loss after `many` steps on rank 0, and NaN elsewhere; collective."""
+    curve = run(Run(MEMORY, problem, many, every=many), comm).curve
+    return nan if curve is None else float(curve["loss"][-1])
+
+
+def seconds(comm: MPICommunicator, problem: Any, many: int, variant: Variant = MEMORY) -> float:
+    """Return, on rank 0, the mean time of `many` steps after an equal warm-up; collective."""
+    job = Run(variant, Unmeasured(problem), 2 * many, every=many)
+    curve = run(job, comm).curve
+    return nan if curve is None else float(curve["seconds"][2] - curve["seconds"][1]) / many

@@ -1,0 +1,113 @@
+"""The PyTorch side of the comparison: DistributedDataParallel over Gloo on the MPI ranks."""
+
+from __future__ import annotations
+
+import os
+import socket
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import torch
+from torch import distributed
+from torch.nn.parallel import DistributedDataParallel
+
+from bench.commands.peers.models import Model, arranged, images
+from mpiddl.errors import ConfigurationError
+from mpiddl.problems.network import Network
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+RATE = 0.1  # step size
+DEFAULTS: dict[str, Any] = {}
+FASTEST = {"gradient_as_bucket_view": True, "static_graph": True}
+
+
+@contextmanager
+def gloo(comm: MPICommunicator) -> Iterator[None]:
+    """Open a Gloo process group on the ranks of `comm`, which must share TMPDIR; collective."""
+    interfaces = [name for _, name in socket.if_nameindex()]
+    if len(set(comm.allgather(socket.gethostname()))) == 1:
+        os.environ.setdefault("GLOO_SOCKET_IFNAME", "lo")
+    elif "eth0" in interfaces:  # as on emulated hosts
+        os.environ.setdefault("GLOO_SOCKET_IFNAME", "eth0")
+    torch.set_num_threads(1)
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(comm.allgather(folder)[0]) / "store"
+        if not all(comm.allgather(path.parent.is_dir())):
+            raise ConfigurationError("Gloo needs a folder that all hosts share: set TMPDIR to one")
+        store = distributed.FileStore(str(path), comm.size)
+        distributed.init_process_group("gloo", store=store, rank=comm.rank, world_size=comm.size)
+        try:
+            yield
+        finally:
+            distributed.destroy_process_group()
+            comm.rendezvous()  # rank 0 must keep its folder until all ranks are done
+
+
+def started(model: Model, problem: Network) -> Any:
+    """Return the PyTorch module of `model` with the initial parameters of `problem`."""
+    module = model.module()
+    layers = arranged(problem, problem.start(), model.sides)
+    with torch.no_grad():
+        for one, layer in zip(module.parameters(), layers, strict=True):
+            one.copy_(torch.from_numpy(layer).view_as(one))
+    return module
+
+
+def tensors() -> tuple[Any, Any]:
+    """Return the synthetic images and their labels."""
+    rows = torch.from_numpy(images())
+    return rows[:, :-1].float(), rows[:, -1].long()
+
+
+class Theirs:
+    """One rank of DistributedDataParallel training.
+
+    Parameters
+    ----------
+    model : Model
+        The model to train.
+    problem : Network
+        The equivalent mpiddl problem, which supplies initial parameters and batch indices.
+    worker : int
+        This rank.
+    fastest : bool
+        Whether to use the fastest options instead of the defaults.
+    """
+
+    def __init__(
+        self, model: Model, problem: Network, worker: int, *, fastest: bool = False
+    ) -> None:
+        module, self.problem, self.worker = started(model, problem), problem, worker
+        self.inputs, self.targets = tensors()
+        self.module = DistributedDataParallel(module, **(FASTEST if fastest else DEFAULTS))
+        self.optimizer = torch.optim.SGD(module.parameters(), lr=RATE, fused=fastest)
+        self.loss = torch.nn.CrossEntropyLoss()
+        self.step = 0
+
+    def steps(self, many: int) -> None:
+        """Run `many` training steps."""
+        for step in range(self.step, self.step + many):
+            rows = self.problem.batch(self.worker, step).rows
+            self.optimizer.zero_grad()
+            self.loss(self.module(self.inputs[rows]), self.targets[rows]).backward()
+            self.optimizer.step()
+        self.step += many
+
+    def seconds(self, many: int) -> float:
+        """Return the mean time of `many` steps after an equal warm-up."""
+        self.steps(many)
+        began = time.perf_counter()
+        self.steps(many)
+        return (time.perf_counter() - began) / many
+
+    def value(self) -> float:
+        """Return the loss on all images."""
+        with torch.no_grad():
+            return float(self.loss(self.module(self.inputs), self.targets))

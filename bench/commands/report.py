@@ -1,0 +1,23 @@
+"""The command `report DIR`: rebuild report.html from a result folder."""
+
+from __future__ import annotations
+
+from bench.harness.root import communicator
+from bench.options import Options
+
+
+def report(options: Options) -> None:
+    """Write the report on rank 0 and print its path.
+
+    Raises
+    ------
+    ConfigurationError
+        If a result file is missing or invalid.
+    """
+    with communicator() as comm:
+        first = comm.rank == 0
+    if first and options.out is not None:
+        from bench.html import write_report
+        from bench.output.console import open_console
+
+        open_console().print(f"written: {write_report(options.out)}", markup=False, soft_wrap=True)

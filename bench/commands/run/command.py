@@ -1,0 +1,216 @@
+"""The command `run`: curves checked against theory, or with --full the tables and all claims.
+
+A table is one problem, with a row per variant. A claim is a prediction with the runs that test it
+(`bench.claims`). The twelve cells are four synchronization modes on three architectures.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+from pathlib import Path
+from time import perf_counter
+from typing import TYPE_CHECKING, Any
+
+from bench.claims import Budget, claims, verdicts
+from bench.curves.command import select_rows, train_rows
+from bench.harness.device import require_device
+from bench.harness.header import opening, peak
+from bench.harness.jobs import Found, Job, check
+from bench.harness.network import network_of
+from bench.harness.root import communicator, from_root, refuse_together
+from bench.harness.runner import JobRunner
+from bench.harness.sweep import Choice, Table, Terms, learnt, round_up
+from bench.harness.timelines import timelines
+from bench.harness.timelines.bars import Timeline
+from bench.harness.variants import (
+    DEFAULT,
+    SEEDS,
+    STEPS,
+    Entry,
+    entries_of,
+    freed,
+    grid_of,
+    shared_entry_files,
+)
+from bench.options import Options
+from bench.output.console import Progress
+from bench.perfmodel.cluster import Preset
+from bench.perfmodel.machine import (
+    gradient_seconds,
+)
+from mpiddl.errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from bench.commands.cells.runs import Cells
+    from bench.commands.cells.runs import Choice as Chosen
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+def _tables(
+    comm: MPICommunicator, options: Options, network: Preset
+) -> tuple[list[Table], list[tuple[Entry, str]]]:
+    """Return the tables, and the default variants that cannot be run here; collective."""
+    tables, left_out = list[Table](), dict[Entry, str]()
+    for name in options.problems or DEFAULT:
+        instance = learnt(name, comm.size, options.seed)  # learnt: the named problem, cached
+        require_device(comm, options.device, instance)
+        compute = options.compute
+        if compute is None:
+            compute = from_root(comm, partial(gradient_seconds, instance))
+        terms = Terms(comm.size, options.seed, SEEDS[options.quick], network.network, compute)
+        grid = options.grid or grid_of(instance, options.quick)
+        # freed: resolve the density of `topk:free`
+        requested = from_root(
+            comm, partial(freed, options.entries, instance, compute, network.network)
+        )
+        candidates = requested or entries_of(name, options.quick)
+        reasons = dict(Table(name, candidates, 1, grid, terms).impossible())
+        for entry, reason in reasons.items():
+            if entry in requested:
+                raise ConfigurationError(reason)
+        left_out |= reasons
+        entries = [entry for entry in candidates if entry not in reasons]
+        steps = round_up(options.steps or STEPS[options.quick], entries)
+        tables.append(Table(name, entries, steps, grid, terms))
+    return tables, list(left_out.items())
+
+
+def _memory(comm: MPICommunicator) -> dict[str, Any]:
+    """Return on rank 0 its peak memory and the largest of the other ranks; collective."""
+    peaks = comm.gather(peak())
+    if peaks is None:
+        return {}
+    return {"peak_mb": {"rank 0": peaks[0], "others": max(peaks[1:], default=0.0)}}
+
+
+def _cells(options: Options, network: Preset) -> Cells | None:
+    """Return the twelve cells; None with --quick, --variant or --problem."""
+    if options.quick or options.entries or options.problems:
+        return None
+    from bench.commands.cells.runs import Cells, Setting  # deferred: only --full needs them
+
+    return Cells(Setting(network.network, seed=options.seed))
+
+
+def _timelines(
+    comm: MPICommunicator, options: Options, network: Preset, progress: Progress
+) -> list[Timeline]:
+    """Return the timelines on rank 0, if a report will be written; collective."""
+    progress.stage("report", 1)
+    return timelines(comm, network.network) if options.out else []
+
+
+def _tuned_step_sizes(
+    comm: MPICommunicator, outcomes: Found, tables: Sequence[Table], cell_runs: Cells | None
+) -> tuple[list[Choice], tuple[Cells, Chosen] | None]:
+    """Return the step sizes of the tables, and of the cells, if there are any; collective."""
+    choices = from_root(comm, lambda: [table.choose(outcomes) for table in tables])
+    if cell_runs is None:
+        return choices, None
+    return choices, (cell_runs, from_root(comm, lambda: cell_runs.choose(outcomes, None)))
+
+
+def _with_folder(comm: MPICommunicator, options: Options, console: Any) -> Options:
+    """Return the options with a new folder under out/, unless they name one; collective."""
+
+    def create() -> Path | None:
+        from bench.output.files import new_folder
+
+        try:
+            return new_folder(Path("out"))
+        except OSError as error:
+            reason = f"out/ cannot be written ({error.strerror})"
+            console.print(
+                f"notice: {reason}; results are not saved without --out DIR", markup=False
+            )
+            return None
+
+    if options.out is not None or not options.save:
+        return options
+    return replace(options, out=from_root(comm, create))
+
+
+def _curves(
+    comm: MPICommunicator, options: Options, network: Preset, budget: Budget, claim_jobs: list[Job]
+) -> int:
+    """Check every row's curve against theory; return the exit code on rank 0."""
+    rows, notices = select_rows(comm, options, network)
+    console, machine = opening(comm, options.device)
+    options, results, began = _with_folder(comm, options, console), None, perf_counter()
+    if console is not None:
+        from bench.curves.results import Results
+
+        results = Results(options, console, machine, network)
+        if options.out is not None:
+            notices.append(f"rows are saved in {options.out} as they finish")
+        for notice in notices:
+            results.printer.text(notice)
+    with Progress(console) as progress:
+        runner = JobRunner(comm, progress)
+        train_rows(runner, rows, results)
+        runner.seconds["rows"] = perf_counter() - began
+        runner.make("claims", claim_jobs)
+    schedules, memory = timelines(comm, network.network) if options.out else [], _memory(comm)
+    if results is None:
+        return 0
+    claim_verdicts = [*verdicts(options.claimed, runner.found, budget)]
+    return results.finish(claim_verdicts, schedules, stages=runner.seconds, **memory)
+
+
+def _full(
+    comm: MPICommunicator, options: Options, network: Preset, budget: Budget, claim_jobs: list[Job]
+) -> int:
+    """Compare variants at tuned step sizes, and the twelve cells; return rank 0's exit code."""
+    tables, left_out = _tables(comm, options, network)
+    cell_runs = _cells(options, network)
+    trials = [
+        *chain(*(table.trials() for table in tables)),
+        *(cell_runs.trials() if cell_runs else ()),
+    ]
+    check(trials)
+    on_device = partial(replace, device=options.device)
+    console, machine = opening(comm, options.device)
+    options = _with_folder(comm, options, console)
+    with Progress(console) as progress:
+        runner = JobRunner(comm, progress)
+        outcomes = runner.make("claims and step sizes", [*claim_jobs, *map(on_device, trials)])
+        choices, cells = _tuned_step_sizes(comm, outcomes, tables, cell_runs)
+        finals = [one.finals(steps) for one, steps in zip(tables, choices, strict=True)]
+        jobs = chain(*finals, cells[0].finals(cells[1]) if cells else ())
+        runner.make("variants", [*map(on_device, jobs)])
+        schedules = _timelines(comm, options, network, progress)
+        machine |= _memory(comm)
+        if console is None:
+            return 0
+        from bench.commands.run.report import Made, Report
+
+        made = Made(tables, choices, left_out, budget, runner.found, runner.seconds, cells)
+        report = Report(options, made, network)
+        report.save(machine, schedules)
+    report.show(console)
+    return report.code
+
+
+def run(options: Options) -> None:
+    """Run the variants and the claims; collective.
+
+    Raises
+    ------
+    ConfigurationError
+        On all ranks, before training, if a file or folder is unusable or a variant cannot run.
+    SystemExit
+        With code 1, on rank 0, if a row or a claim fails.
+    """
+    with communicator() as comm, shared_entry_files(comm, options.entries):
+        require_device(comm, options.device)
+        refuse_together(comm, options.out)
+        network = network_of(comm, options.network)
+        budget = Budget(comm.size, options.seeds, options.seed, network.network, options.quick)
+        claim_jobs = [job for name in options.claimed for job in claims[name].jobs(budget)]
+        check(claim_jobs)
+        code = (_full if options.full else _curves)(comm, options, network, budget, claim_jobs)
+    if code:
+        raise SystemExit(code)

@@ -1,0 +1,200 @@
+"""The results of `run --full` on rank 0: tables, verdicts, exit code and files.
+
+A table is one problem, and a row is one variant on it. The twelve cells are four synchronization
+modes on three architectures.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from functools import cached_property
+from statistics import mean
+from typing import Any
+
+from rich.console import Console
+
+from bench.claims import Budget, verdicts
+from bench.commands.cells.results import Results
+from bench.commands.cells.runs import Cells
+from bench.commands.cells.runs import Choice as Chosen
+from bench.commands.cells.table import show
+from bench.commands.run.rows import Row, rows
+from bench.commands.run.saved import contents
+from bench.commands.run.tables import variants_table, verdicts_table
+from bench.curves import checks
+from bench.harness.jobs import Found
+from bench.harness.judge import Outcome, Verdict
+from bench.harness.sweep import Choice, Table
+from bench.harness.timelines.bars import Timeline
+from bench.harness.variants import SEEDS, Entry
+from bench.options import Options
+from bench.perfmodel.cluster import Preset
+
+
+@dataclass(frozen=True)
+class Made:
+    """The settings and outcomes of all jobs of a `--full` run.
+
+    Parameters
+    ----------
+    tables : sequence of Table
+        The step-size sweep of each problem.
+    choices : sequence of Choice
+        The chosen step sizes of each table.
+    left_out : sequence of (Entry, str)
+        Skipped variants, each with the reason.
+    budget : Budget
+        The ranks, seeds and network available to the claims.
+    found : Found
+        Outcomes of all runs, claims included.
+    seconds : mapping
+        Wall-clock seconds per stage.
+    cells : (Cells, Choice) or None
+        The twelve cells and their tuned settings; None if they were not run.
+    """
+
+    tables: Sequence[Table]
+    choices: Sequence[Choice]
+    left_out: Sequence[tuple[Entry, str]]
+    budget: Budget
+    found: Found
+    seconds: Mapping[str, float]
+    cells: tuple[Cells, Chosen] | None = None
+
+
+class Report:
+    """Evaluates, prints and saves the results of a `--full` run.
+
+    Parameters
+    ----------
+    options : Options
+        The command line.
+    made : Made
+        The outcomes to report.
+    network : Preset
+        The simulated network.
+    """
+
+    def __init__(self, options: Options, made: Made, network: Preset) -> None:
+        self.options, self.made, self.network = options, made, network
+        self.tables: dict[str, tuple[Table, list[Row]]] = {
+            table.name: (table, rows(table, choice, made.found, options.target))
+            for table, choice in zip(made.tables, made.choices, strict=True)
+        }
+        self.cells = made.cells and Results(*made.cells, made.found, network.name)
+        self.verdicts: list[Verdict] = list(verdicts(options.claimed, made.found, made.budget))
+
+    @cached_property
+    def rows(self) -> list[Row]:
+        """The rows of all tables."""
+        return [row for _, table_rows in self.tables.values() for row in table_rows]
+
+    @property
+    def code(self) -> int:
+        """The exit code: 1 if a claim or check fails or MPI and the simulator differ, else 0."""
+        failed = any(verdict.outcome is Outcome.FAILS for verdict in self.verdicts)
+        failed |= any(checks.verdict(row.checks.values()) is Outcome.FAILS for row in self.rows)
+        differ = any(outcome.same is False for outcome in self.made.found.values())
+        return int(failed or differ or not all(row.exact for row in self.rows))
+
+    def show(self, console: Console) -> None:
+        """Print the tables, their legend and the location of the result files."""
+        for table, table_rows in self.tables.values():
+            console.print("\n".join(["", *self._about(table, table_rows), ""]), markup=False)
+            unknown = table.problem().constants.f_star is None
+            rendered = variants_table(table_rows, "f" if unknown else "f - f*", console.width)
+            console.print(rendered, soft_wrap=True)
+        console.print("\n".join(["", *self._notes()]), markup=False)
+        if self.cells is not None:
+            show(console, self.cells)
+        if self.verdicts:
+            console.print()
+            console.print(verdicts_table(self.verdicts))
+        where = "nothing was written; --out DIR writes JSON and report.html"
+        if self.options.out is not None:
+            where = f"written to {self.options.out}: JSON and report.html"
+        console.print(f"\n{where}", markup=False, soft_wrap=True)
+
+    def _about(self, table: Table, table_rows: Sequence[Row]) -> Iterator[str]:
+        """Yield the lines above a table: problem, step sizes, target and gradient time."""
+        problem, asked = table.problem(), self.options.steps
+        f_star = problem.constants.f_star
+        known = "" if f_star is None else f", f* = {f_star:.6g}"
+        rounded = f" (asked for {asked})" if asked not in (None, table.steps) else ""
+        yield (
+            f"{table.name}: d = {problem.layout.size}, n = {problem.workers}{known}, "
+            f"{table.steps} gradients per worker{rounded}"
+        )
+        if not all(entry.fixed for entry in table.entries):
+            grid = ", ".join(f"{gam:g}" for gam in table.grid)  # gam: the step size
+            yield f"step sizes tried with seed {table.terms.seed}: {grid}"
+        target = table_rows[0].target if table_rows else None
+        if target is not None:
+            yield f"target: {target.value:.3g}, {target.meaning}"
+        seconds = f"{table.terms.compute:.1g} s"
+        yield f"a gradient takes {seconds}{' (measured)' if self.options.compute is None else ''}"
+
+    def _notes(self) -> Iterator[str]:
+        """Yield the legend, the results of the checks and the skipped variants."""
+        cost, first = self.network.network, self.options.seed
+        last = first + SEEDS[self.options.quick] - 1
+        yield "* lowest mean loss over seeds, evaluated at the averaged or server model"
+        yield f"95 %: interval over seeds {first} to {last}; seed {first} ran under MPI too"
+        yield "= the bytes at every snapshot match theory.cost and theory.wire"
+        if any(row.formula is None for row in self.rows):
+            yield "- no formula: the traffic depends on timing or on the values sent"
+        if any(row.gam is None for row in self.rows):
+            yield "own: the step size given in the variant string"
+        if any(row.heavy for row in self.rows):
+            yield (
+                "^ more than an uncompressed all-reduce: the messages need an all-gather; "
+                "use allreduce:auto"
+            )
+        if any(row.edge for row in self.rows):
+            yield "! the best step size is at the edge of the grid: a better one may lie outside"
+        if any(row.staleness for row in self.rows):
+            yield "stale: rounds of the slowest worker that a pull missed under MPI, mean/max"
+            yield "       these runs are timing-dependent; replay DIR reproduces them"
+        yield "wait time: fraction of simulated time that workers wait for communication"
+        exposed = [row.first.exposed[1] for row in self.rows if row.first.real]
+        if exposed:
+            yield f"           ({mean(exposed):.0%} under MPI, where ranks may wait for a core too)"
+        yield (
+            f"ms: simulated on {self.network.name}: {cost.alpha:.3g} s per message, "
+            f"{cost.beta:.3g} s per byte"
+        )
+        held = sum(not checks.reasons(row.checks) for row in self.rows)
+        yield f"{held} of {len(self.rows)} rows hold against their reference recursion and formulas"
+        yield "predictions, rates and bounds of rows are checked only without --full"
+        for row in self.rows:
+            if why := checks.reasons(row.checks):
+                where = f"{row.entry.name} on {row.first.job.run.problem.name}"
+                yield f"{checks.verdict(row.checks.values()).value}  {where}: {why}"
+        for reason in dict.fromkeys(reason for _, reason in self.made.left_out):
+            names = ", ".join(entry.name for entry, why in self.made.left_out if why == reason)
+            yield f"left out: {names}: {reason}"
+
+    def save(self, machine: Mapping[str, Any], timelines: Sequence[Timeline] = ()) -> None:
+        """Write all files, if the command line names a folder."""
+        if self.options.out is None:
+            return
+        from bench.commands.cells.files import save as save_cells
+        from bench.html import write_report
+        from bench.output.files import write
+
+        made, out = self.made, self.options.out
+        (out / "replays").mkdir(exist_ok=True)
+        for old in (out / "replays").glob("*.json"):
+            old.unlink()
+        header = {**machine, "stages": dict(made.seconds)}
+        for name, content in contents(
+            self.options, header, self.network, self.tables, self.verdicts, made.found
+        ):
+            write(out / name, content)
+        write(out / "timelines.json", [asdict(one) for one in timelines])
+        (out / "plots.json").unlink(missing_ok=True)
+        (out / "cells.json").unlink(missing_ok=True)
+        if self.cells is not None:
+            save_cells(out, self.cells.contents())
+        write_report(out)

@@ -1,0 +1,192 @@
+"""A table row: the results of one variant at its chosen step size. Imported on rank 0 only."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from functools import cached_property
+from math import inf, isfinite, nan
+from typing import Any
+
+import numpy as np
+
+from bench.claims.bytes_on_the_wire import agrees
+from bench.curves.checks import Check, summary
+from bench.curves.reference import check_run
+from bench.harness.jobs import Found, Outcome, stale
+from bench.harness.predict import dense, per_clock
+from bench.harness.sweep import Choice, Table, gap
+from bench.harness.targets import Reached, Target, agreed_target, reached
+from bench.harness.variants import Entry
+from bench.output import schema
+from mpiddl.architecture.allreduce import AllReduce
+from mpiddl.architecture.scatter import scatters
+from mpiddl.event_log import FIELDS
+from theory.cost import Evaluated
+from theory.empirical.statistics import Estimate, mean
+
+COVERAGE = 0.95
+
+
+@dataclass(frozen=True)
+class Row:
+    """One variant at its chosen step size.
+
+    Parameters
+    ----------
+    entry : Entry
+        The variant.
+    gam : float or None
+        The chosen step size; None if the variant string specifies one.
+    edge : bool
+        Whether `gam` is the first or last of the grid.
+    outcomes : sequence of Outcome
+        One per seed; the first was run under MPI too.
+    target : Target or None
+        The loss to reach.
+    best : bool
+        Whether no other row of the table has a lower mean f - f*.
+    """
+
+    entry: Entry
+    gam: float | None  # the step size
+    edge: bool
+    outcomes: Sequence[Outcome]
+    target: Target | None
+    best: bool = False
+
+    @property
+    def first(self) -> Outcome:
+        """The outcome of the first seed, which also ran under MPI."""
+        return self.outcomes[0]
+
+    @cached_property
+    def gap(self) -> Estimate:
+        """The final f(xbar) - f*, with its confidence interval over seeds; inf on divergence."""
+        gaps = [gap(outcome) for outcome in self.outcomes]
+        return mean(gaps, COVERAGE) if all(map(isfinite, gaps)) else Estimate(inf, inf, inf)
+
+    @property
+    def accuracy(self) -> float:
+        """The final accuracy on held-out samples; NaN if there are none."""
+        return float(np.mean([outcome.curve["accuracy"][-1] for outcome in self.outcomes]))
+
+    @cached_property
+    def formula(self) -> Evaluated | None:
+        """The predicted messages and bytes per round, or None if there is no formula."""
+        return per_clock(self.first.job.run)
+
+    @property
+    def exact(self) -> bool:
+        """Whether the traffic of every run matches the formula; True if there is no formula."""
+        cost = self.formula
+        return cost is None or all(agrees(one, cost.messages, cost.bytes) for one in self.outcomes)
+
+    @property
+    def heavy(self) -> bool:
+        """Whether the variant compresses but sends more than an uncompressed all-reduce."""
+        run = self.first.job.run
+        # clocks: communication rounds
+        per_worker = self.first.sent / (run.problem.workers * run.clocks)
+        return self.entry.compressed and per_worker > dense(run)
+
+    @property
+    def over_float32(self) -> float | None:
+        """Bytes sent / those of a float32 all-reduce at every step; None for one worker."""
+        run = self.first.job.run
+        per_step = 2 * (run.problem.workers - 1) * 4 * run.problem.layout.size
+        return (
+            self.first.sent / (per_step * run.variant.sync.start(run.clocks)) if per_step else None
+        )
+
+    @cached_property
+    def reached(self) -> Reached | None:
+        """The time and bytes needed to reach the target, or None."""
+        return reached(self.outcomes, self.target)
+
+    @property
+    def staleness(self) -> Mapping[str, float] | None:
+        """The mean and maximum staleness of reads under MPI, in rounds; None if synchronous."""
+        services = self.first.services  # the event log
+        if services is None or not stale(self.first.job.run):
+            return None
+        missing = services[:, FIELDS.index("staleness")]
+        missing = missing[missing >= 0]  # -1 marks events without a read
+        return {"mean": float(missing.mean()), "max": int(missing.max())} if missing.size else None
+
+    @cached_property
+    def checks(self) -> dict[str, Check]:
+        """The checks of the MPI run against its NumPy reference, event log and cost formulas."""
+        return check_run(self.first)
+
+    def as_dict(self) -> dict[str, Any]:
+        """Return the row of table.json."""
+        run, first = self.first.job.run, self.first
+        variant, curve = run.variant, first.real or first.curve  # under MPI, or else simulated
+        to_target = self.reached or Reached(nan, nan)
+        record = schema.Row(
+            problem=run.problem.name,
+            name=self.entry.name,
+            variant=str(variant),
+            when=str(variant.sync),
+            with_whom=str(variant.architecture),
+            words=str(variant.channel),
+            step_size=self.gam,
+            edge=self.edge,
+            n=run.problem.workers,
+            servers=variant.architecture.servers,
+            clocks=run.clocks,
+            gap=self.gap.value,
+            gap_low=self.gap.low,
+            gap_high=self.gap.high,
+            accuracy=self.accuracy,
+            bytes_per_clock=first.sent / run.clocks,
+            bytes_formula=None if self.formula is None else self.formula.bytes,
+            total_bytes=first.sent,
+            bytes_over_float32=self.over_float32,
+            messages=int(curve["messages"][-1]),
+            wall_seconds=float(curve["seconds"][-1]),
+            virtual_seconds=float(first.curve["seconds"][-1]),
+            exposed=dict(zip(("simulator", "mpi"), first.exposed, strict=False)),
+            target=self.target.value if self.target else None,
+            seconds_to_target=to_target.seconds,
+            bytes_to_target=to_target.bytes,
+            repeatable=not stale(run),
+            staleness=self.staleness,
+            same=first.same,
+            best=self.best,
+        )
+        return asdict(record) | summary(self.checks)
+
+
+def excess_warning(row: Row) -> str:
+    """Return the warning for an all-gather that sends more than no compression, or ""."""
+    run, architecture = row.first.job.run, row.first.job.run.variant.architecture
+    compressor, problem = run.variant.channel.compressor, run.problem
+    by_default = isinstance(architecture, AllReduce) and not architecture.reduce
+    if not (by_default and row.heavy) or compressor.linear:
+        return ""
+    remedy = "compress more, or use identity"
+    shards = scatters("auto", compressor, (), problem.layout.size, problem.dtype, problem.workers)
+    if shards and getattr(architecture, "collective", "") != "auto":
+        remedy = "use allreduce:auto or allreduce:reduce=scatter"
+    return f"sends more than a dense all-reduce: {remedy}"
+
+
+def rows(table: Table, choice: Choice, found: Found, given: float | None) -> list[Row]:
+    """Return the rows of `table`; `given` is the value of --target, or None."""
+    runs = {
+        entry: [found[table.key(entry, choice[entry], seed)] for seed in table.seeds]
+        for entry in table.entries
+    }
+    target = agreed_target(given, runs)
+    unranked = []
+    for entry, outcomes in runs.items():
+        tried, gam = entry.steps(table.grid), choice[entry]
+        edge = len(tried) > 1 and gam in (tried[0], tried[-1])
+        unranked.append(Row(entry, gam, edge, outcomes, target))
+    best = min((row.gap.value for row in unranked), default=inf)
+    return [
+        Row(row.entry, row.gam, row.edge, row.outcomes, target, row.gap.value == best < inf)
+        for row in unranked
+    ]

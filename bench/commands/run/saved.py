@@ -1,0 +1,123 @@
+"""The contents of the files in a result folder. Imported on rank 0 only.
+
+`bench.output.schema` declares their fields.
+
+machine.json     hardware and software, and the settings under "run"
+curves.json      every run of the tables, simulated and under MPI: one list per column
+table.json       the rows of all tables
+plots.json       default run only: plot data for the loss curve and rate of every row
+verdicts.json    the claims, with their outcomes and plot data
+timelines.json   computation and message intervals under every schedule
+replays/*.json   recordings of asynchronous MPI runs, with their event logs
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict
+from typing import Any
+
+from bench.commands.run.rows import Row
+from bench.harness import recordings
+from bench.harness.jobs import Found, Outcome, stale
+from bench.harness.judge import Verdict
+from bench.harness.predict import per_clock
+from bench.harness.sweep import Table
+from bench.harness.variants import Entry
+from bench.options import Options
+from bench.output.schema import CurveRecord, Facts
+from bench.perfmodel.cluster import Preset
+from mpiddl.record import Curve
+
+
+def contents(
+    options: Options,
+    machine: Mapping[str, Any],
+    network: Preset,
+    tables: Mapping[str, tuple[Table, Sequence[Row]]],
+    verdicts: Sequence[Verdict],
+    found: Found,
+) -> Iterator[tuple[str, Any]]:
+    """Yield the relative path and content of the result files of a `--full` run.
+
+    `machine` is the header, `tables` is keyed by problem, and `network` is the simulated network.
+    """
+    run = {
+        "problems": {name: _problem(*each) for name, each in tables.items()},
+        "seed": options.seed,
+        "seeds": options.seeds,
+        "network": {"name": network.name, **asdict(network.network)},
+        "gradient_seconds": {name: each[0].terms.compute for name, each in tables.items()},
+    }
+    yield "machine.json", {**machine, "run": run}
+    all_rows = [(table, row) for table, rows in tables.values() for row in rows]
+    yield "curves.json", [curve for each in all_rows for curve in _curves(*each, found)]
+    yield "table.json", [row.as_dict() for _, row in all_rows]
+    yield "verdicts.json", [verdict.as_dict() for verdict in verdicts]
+    for table, row in all_rows:
+        # The first seed ran under MPI, and its result depends on timing.
+        if row.first.real is not None and stale(row.first.job.run):
+            yield f"replays/{replay_name(row.entry, table.name)}", _replay(table, row, network)
+
+
+def replay_name(entry: Entry, problem: str) -> str:
+    """Return the name of the file that holds the asynchronous run of `entry`."""
+    return re.sub(r"[^\w.,=+-]+", "-", f"{entry.name}--{problem}.json")
+
+
+def _problem(table: Table, rows: Sequence[Row]) -> dict[str, Any]:
+    problem, target = table.problem(), rows[0].target if rows else None
+    facts = Facts(
+        d=problem.layout.size,
+        n=problem.workers,
+        f_star=problem.constants.f_star,
+        steps=table.steps,
+        grid=table.grid,
+        target=target.value if target else None,
+        target_meaning=target.meaning if target else "",
+    )
+    return asdict(facts)
+
+
+def _curves(table: Table, row: Row, found: Found) -> Iterator[dict[str, Any]]:
+    """Yield all runs of one variant: every step size, further seeds, and the one under MPI."""
+    # gam: the step size
+    trials = [
+        found[table.key(row.entry, gam, table.terms.seed)] for gam in row.entry.steps(table.grid)
+    ]
+    trials.extend(row.outcomes[1:])
+    for outcome in trials:
+        yield curve_record(row, outcome, outcome.curve, "simulator")
+        if outcome.real is not None:
+            yield curve_record(row, outcome, outcome.real, "mpi")
+
+
+def curve_record(row: Row, outcome: Outcome, curve: Curve, world: str) -> dict[str, Any]:
+    """Return one entry of curves.json; `world` is "simulator" or "mpi"."""
+    run, cost = outcome.job.run, per_clock(outcome.job.run)
+    columns: dict[str, Any] = curve.as_dict()
+    record = CurveRecord(
+        variant=str(run.variant),
+        name=row.entry.name,
+        problem=run.problem.name,
+        n=run.problem.workers,
+        servers=run.variant.architecture.servers,
+        seed=run.problem.seed,
+        world=world,
+        step_size=None if row.gam is None else outcome.job.key[3],  # type: ignore[index]
+        chosen=str(run.variant) == str(row.first.job.run.variant),
+        diverged=outcome.diverged,
+        **columns,
+        bytes_predicted=(cost.bytes * curve["clock"]).tolist() if cost else None,
+    )
+    return dict(vars(record))  # asdict would copy every number
+
+
+def _replay(table: Table, row: Row, network: Preset) -> dict[str, Any]:
+    services, curve = row.first.services, row.first.real  # services: the event log
+    assert services is not None
+    assert curve is not None
+    return recordings.content(
+        row.first.job.run, curve, services, network, table.terms.compute, row.first.arithmetic
+    )

@@ -1,0 +1,72 @@
+"""Compare `mpiddl.allreduce(x, comm, out=y, collective="auto")` with MPI and fixed algorithms.
+
+The calls take a plain mpi4py communicator and compute the mean, with all argument checks. The
+baseline is MPI_Allreduce(x, y), which only sums. Zero-copy has a different contract: the input
+lives in shared memory and the result is read-only (`SharedGradient`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from bench.commands.speed.collectives import BLOCKING, Case
+from bench.commands.speed.measure import Measure, alternate, of_repetitions
+from mpiddl.comm.collectives import allreduces
+from mpiddl.errors import ProtocolError
+from mpiddl.reduction import SharedGradient, allreduce
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+RANKS = (4, 8)  # numbers of ranks at which the limits apply, with any MPI
+CASES = {  # the least speed-up over MPI_Allreduce
+    Case(4 << 10, np.float32, 20, 11): 0.2,
+    Case(64 << 10, np.float32, 10, 11): None,
+    Case(1 << 20, np.float32, 5, 11): 1.0,
+    Case(16 << 20, np.float32, 1, 9): 1.2,
+    Case(64 << 20, np.float32, 1, 5): 1.5,
+}
+LONG, ZERO_COPY = 16 << 20, 4.0  # from this size, the least speed-up of the zero-copy form
+FIXED = 1.15  # limit on the time relative to the fastest fixed algorithm
+MEMORY = 512 << 20  # sizes are skipped if all ranks' vectors together are larger
+UNIT = "x as fast as MPI"
+
+
+def automatic(comm: MPICommunicator) -> list[Measure]:
+    """Return the results on rank 0, and [] elsewhere; collective over COMM_WORLD."""
+    cases = [case for case in CASES if case.nbytes * comm.size <= MEMORY]
+    return [measure for case in cases for measure in _measured(comm, case)]
+
+
+def _measured(comm: MPICommunicator, case: Case) -> Iterator[Measure]:
+    from mpi4py.MPI import COMM_WORLD
+
+    x = np.full(case.nbytes // np.dtype(case.dtype).itemsize, comm.rank, case.dtype)
+    y, shared = np.empty_like(x), SharedGradient(x.shape, x.dtype)
+    shared.array = x
+    names = [*allreduces] if comm.size <= max(RANKS) else ["auto"]  # the others would take minutes
+    ways: dict[str, Callable[[], object]] = {
+        name: partial(allreduce, x, COMM_WORLD, out=y, collective=name) for name in names
+    }
+    ways |= {BLOCKING: partial(COMM_WORLD.Allreduce, x, y), "zero-copy": shared.allreduce}
+    for name in ("auto", "zero-copy"):
+        if not np.all(ways[name]() == (comm.size - 1) / 2):
+            raise ProtocolError(f"{name} computed a wrong mean of {case}")
+    taken = alternate(comm, ways, case.repetitions, case.calls)
+    if taken is None:
+        return
+    held = comm.size in RANKS
+    limits = {"auto": CASES[case], "zero-copy": ZERO_COPY if case.nbytes >= LONG else None}
+    for name, limit in limits.items():
+        ratios, what = taken[BLOCKING] / taken[name], f"{name}, {case}"
+        what += " (no shared memory)" * (name == "zero-copy" and not shared.zero_copy)
+        yield of_repetitions(what, UNIT, ratios, limit if held else None, at_least=True)
+    if fixed := {*names} - {"auto"}:
+        best = min(fixed, key=lambda name: np.median(taken[name]))
+        ratios = taken["auto"] / taken[best]
+        yield of_repetitions(f"auto / best, {case}", f"x {best}", ratios, FIXED if held else None)

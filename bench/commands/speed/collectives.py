@@ -1,0 +1,88 @@
+"""Compare mpiddl's all-reduces with MPI_Allreduce, all in place.
+
+The limit applies to the ring on four ranks with MPICH, which is installed with mpiddl. Other cases
+are reported without a limit. The second baseline is MPI_Iallreduce, driven by the same progress
+engine as mpiddl's collectives.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from bench.commands.speed.measure import Measure, alternate, judged, of_repetitions
+from mpiddl.comm.collectives import Allreduce, collective
+from mpiddl.comm.engine import Engine
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+RANKS = 4  # number of ranks at which the limits apply
+LIMIT = 1.1  # relative to MPI_Allreduce, for vectors of 4 MB
+OURS = ("ring", "halving_doubling")
+JUDGED = "ring"
+UNITS = ("x MPI_Allreduce", "x MPI_Iallreduce")
+BLOCKING = "blocking"
+
+
+@dataclass(frozen=True)
+class Case:
+    """A vector size and type; each repetition calls each collective `calls` times."""
+
+    nbytes: int
+    dtype: Any
+    calls: int
+    repetitions: int
+    judged: bool = False
+
+    def __str__(self) -> str:
+        kilo = self.nbytes >> 10
+        size = f"{kilo >> 10} MB" if kilo >= 1024 else f"{kilo} KB"
+        return f"{size} {np.dtype(self.dtype)}"
+
+
+CASES = (
+    Case(4 << 20, np.float32, 3, 11, judged=True),
+    Case(4 << 20, np.float64, 3, 11, judged=True),
+    Case(64 << 10, np.float32, 10, 11),
+    Case(4 << 10, np.float32, 10, 11),
+)
+
+
+def allreduces(comm: MPICommunicator) -> list[Measure]:
+    """Return all-reduce times relative to MPI's on rank 0, and [] elsewhere; collective."""
+    return [measure for case in CASES for measure in _measured(comm, case)]
+
+
+def _measured(comm: MPICommunicator, case: Case) -> Iterator[Measure]:
+    taken = seconds(comm, case, (*OURS, "native"))
+    if taken is None:
+        return
+    for name in OURS:
+        what = f"{name}, {case}"
+        held = case.judged and name == JUDGED and judged(comm, RANKS)
+        limit = LIMIT if held else None
+        for unit, other, most in zip(UNITS, (BLOCKING, "native"), (limit, None), strict=True):
+            yield of_repetitions(what, unit, taken[name] / taken[other], most)
+
+
+def seconds(comm: MPICommunicator, case: Case, names: Sequence[str]) -> dict[str, Any] | None:
+    """Return the slowest rank's time in each repetition, by algorithm; collective.
+
+    The algorithms alternate, and `BLOCKING` is MPI_Allreduce. Ranks other than 0 return None.
+    """
+    x = np.ones(case.nbytes // np.dtype(case.dtype).itemsize, case.dtype)
+    engine = Engine(comm)
+
+    def run(algorithm: Allreduce) -> None:
+        engine.run(algorithm(comm, x))
+
+    ways = {name: partial(run, collective(name, comm.size)) for name in names}
+    ways[BLOCKING] = partial(comm.native_sum, x)
+    reset = partial(x.fill, 1)  # repeated sums would overflow
+    return alternate(comm, ways, case.repetitions, case.calls, reset)

@@ -1,0 +1,167 @@
+"""Compare a round of gossip and of a parameter server with plain mpi4py loops.
+
+The baseline sends the same messages and makes the same NumPy calls on arrays of the same sizes: it
+copies payloads, checks that values are finite, sums them and updates the model. It omits the
+library's channels, buckets, tasks and cooperative waiting. Both use a constant update in place of
+a gradient.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from bench.commands.speed.bucket import Exchange
+from bench.commands.speed.measure import Measure, judged, of_repetitions
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+WORKERS = 8  # number of ranks at which the limit applies, with MPICH
+LIMIT = 1.3  # relative to the plain mpi4py loop
+SIZES = (64 << 10, 256 << 10)  # entries of a model, float32
+CLOCKS, REPETITIONS = 4, 15
+LINES = {"gossip:ring": "gossip round", "ps": "parameter server round"}
+
+
+def exchanges(comm: MPICommunicator) -> list[Measure]:
+    """Return round times relative to plain mpi4py on rank 0, and [] elsewhere; collective."""
+    return [
+        measure
+        for architecture in LINES
+        for entries in SIZES
+        for measure in _measured(comm, architecture, entries)
+    ]
+
+
+def _measured(comm: MPICommunicator, architecture: str, entries: int) -> Iterator[Measure]:
+    total = CLOCKS * (REPETITIONS + 1)
+    ours = Exchange(comm, f"{architecture} / identity", np.full(entries, STEP), total)
+    bare = BARE[architecture](comm, entries)
+    taken = np.empty((REPETITIONS + 1, 2))
+    for row in taken:
+        for column, clocks in enumerate((ours.clocks, bare.clocks)):
+            comm.rendezvous()
+            began = time.perf_counter()
+            clocks(CLOCKS)
+            row[column] = time.perf_counter() - began
+    ours.close()
+    per_rank = comm.gather(taken[1:])  # drop the warm-up
+    if per_rank is not None:
+        slowest = np.max(per_rank, axis=0)
+        what = f"{LINES[architecture]}, {entries * 4 >> 10} KB"
+        limit = LIMIT if judged(comm, WORKERS) else None
+        yield of_repetitions(what, "x bare loop", slowest[:, 0] / slowest[:, 1], limit)
+
+
+STEP = np.float32(1e-3)
+
+
+class BareGossip:
+    """D-PSGD on a ring in plain mpi4py."""
+
+    def __init__(self, comm: MPICommunicator, entries: int) -> None:
+        from mpi4py import MPI  # the baseline bypasses the library's transport
+
+        self.wait, self.raw = MPI.Request.Waitall, MPI.COMM_WORLD
+        n, me = comm.size, comm.rank
+        self.near = sorted({(me + 1) % n, (me - 1) % n} - {me})
+        self.x, self.anchor, self.delta, self.payload, self.mixed, self.part, self.decoded = (
+            np.zeros(entries, np.float32) for _ in range(7)
+        )
+        self.buffers = {source: np.empty(entries, np.float32) for source in self.near}
+        self.weight = np.float32(1 / (len(self.near) + 1))
+        self.me = me
+
+    def clocks(self, many: int) -> None:
+        """Run `many` communication rounds."""
+        for _ in range(many):
+            self._clock()
+
+    def _clock(self) -> None:
+        x, anchor, mixed, part, decoded = self.x, self.anchor, self.mixed, self.part, self.decoded
+        x -= STEP
+        np.subtract(anchor, x, out=self.delta)
+        np.isfinite(self.delta.sum())
+        self.payload[...] = x
+        requests = [self.raw.Irecv(buffer, source, 1) for source, buffer in self.buffers.items()]
+        requests += [self.raw.Isend(self.payload, dest, 1) for dest in self.near]
+        self.wait(requests)
+        mixed[...] = 0
+        for source in sorted([self.me, *self.near]):
+            decoded[...] = self.payload if source == self.me else self.buffers[source]
+            np.multiply(decoded, self.weight, out=part)
+            mixed += part
+        decoded[...] = self.payload
+        np.multiply(decoded, -1.0, out=part)
+        part += x
+        mixed *= 1.0
+        mixed += part
+        np.subtract(anchor, mixed, out=part)
+        anchor -= part
+        x[...] = anchor
+
+
+class BareServers:
+    """A sharded parameter server in plain mpi4py, with one shard per rank."""
+
+    def __init__(self, comm: MPICommunicator, entries: int) -> None:
+        from mpi4py import MPI  # the baseline bypasses the library's transport
+
+        self.wait, self.raw = MPI.Request.Waitall, MPI.COMM_WORLD
+        n, self.me = comm.size, comm.rank
+        self.others = [(self.me + k) % n for k in range(1, n)]
+        bounds = [entries * rank // n for rank in range(n + 1)]
+        self.shards = [slice(*bounds[rank : rank + 2]) for rank in range(n)]
+        self.x, self.anchor, self.delta, self.payload = (
+            np.zeros(entries, np.float32) for _ in range(4)
+        )
+        own = self.shards[self.me]
+        self.served, self.mean, self.reply, self.decoded = (
+            np.zeros(own.stop - own.start, np.float32) for _ in range(4)
+        )
+        self.pushed = {source: np.empty_like(self.served) for source in self.others}
+        self.answers = np.empty(entries, np.float32)
+
+    def clocks(self, many: int) -> None:
+        """Run `many` communication rounds."""
+        for _ in range(many):
+            self._clock()
+
+    def _clock(self) -> None:
+        raw, mean, shards = self.raw, self.mean, self.shards
+        self.x -= STEP
+        np.subtract(self.anchor, self.x, out=self.delta)
+        np.isfinite(self.delta.sum())
+        self.payload[...] = self.delta
+        pushes = [raw.Irecv(buffer, source, 1) for source, buffer in self.pushed.items()]
+        pulls = [raw.Irecv(self.answers[shards[other]], other, 2) for other in self.others]
+        sends = [raw.Isend(self.payload[shards[other]], other, 1) for other in self.others]
+        self.wait(pushes)
+        mean[...] = 0
+        for source in range(len(shards)):
+            own = source == self.me
+            self.decoded[...] = self.payload[shards[self.me]] if own else self.pushed[source]
+            mean += self.decoded
+        mean /= len(shards)
+        self.served -= mean
+        np.isfinite(self.served.sum())
+        self.reply[...] = self.served
+        sends += [raw.Isend(self.reply, other, 2) for other in self.others]
+        self.wait([*pulls, *sends])
+        self.answers[shards[self.me]] = self.reply
+        self.decoded[...] = self.reply
+        for shard in shards:
+            self.payload[shard] = self.answers[shard]  # stands in for decoding
+            self.anchor[shard] = self.payload[shard]
+        self.x[...] = self.anchor
+
+
+BARE: dict[str, Callable[[Any, int], Any]] = {
+    "gossip:ring": BareGossip,
+    "ps": BareServers,
+}

@@ -1,0 +1,61 @@
+"""Compare a round of BSP with `allreduce:auto` on small models with a bare mpi4py loop.
+
+The bare loop computes the same gradients, calls MPI_Allreduce and updates the model. Both times
+exclude set-up and the evaluation of the loss, and both runs must end at the same model.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+import mpiddl
+from bench.commands.speed.measure import Measure, of_repetitions
+from bench.perfmodel.machine import together
+from mpiddl.arrays import Array
+from mpiddl.errors import ProtocolError
+from mpiddl.problems import Problem
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+RANKS, LIMIT = 32, 1.5  # the limit applies on this many ranks, with any MPI
+PROBLEMS = ("breast_cancer", "digits_mlp")
+ROUNDS, REPETITIONS, RATE = 100, 7, 0.05
+
+
+def rounds(comm: MPICommunicator) -> Iterator[Measure]:
+    """Yield the results on rank 0; collective over COMM_WORLD."""
+    variant = mpiddl.Variant.parse(f"bsp / allreduce:auto / identity / whole / sgd:{RATE}")
+    for name in PROBLEMS:
+        problem = mpiddl.problem(name, workers=comm.size, seed=0)
+        job, taken = mpiddl.Run(variant, problem, ROUNDS, every=ROUNDS), []
+        for _ in range(REPETITIONS + 1):
+            result = mpiddl.run(job, comm)
+            together(comm)
+            x, seconds = _bare(problem)
+            taken.append((result.worked, seconds))
+        if not np.allclose(result.x, x, atol=1e-5):
+            raise ProtocolError(f"the bare loop and {variant} trained different models of {name}")
+        if per_rank := comm.gather(taken[1:]):  # drop the warm-up
+            ours, bare = np.max(per_rank, axis=0).T
+            limit = LIMIT if comm.size == RANKS else None
+            yield of_repetitions(f"BSP round, {name}", "x bare loop", ours / bare, limit)
+
+
+def _bare(problem: Problem) -> tuple[Array, float]:
+    from mpi4py import MPI
+
+    world, x = MPI.COMM_WORLD, problem.start().copy()
+    g, rank, scale = np.zeros_like(x), world.rank, RATE / world.size
+    began = time.perf_counter()
+    for step in range(ROUNDS):
+        for _ in problem.gradient(x, problem.batch(rank, step), g):
+            pass
+        world.Allreduce(MPI.IN_PLACE, g)
+        x -= scale * g
+    return x, time.perf_counter() - began

@@ -1,0 +1,32 @@
+"""Measure the simulator's throughput in messages per second on one core."""
+
+from __future__ import annotations
+
+import time
+
+import numpy as np
+
+from bench.commands.speed.measure import Measure, of_repetitions
+from mpiddl.comm.collectives import ring
+from mpiddl.comm.engine import Engine, Task
+from mpiddl.comm.simulated import SimulatedCommunicator, World
+
+RANKS, ENTRIES, REPETITIONS = 64, 1024, 5
+LEAST = 20_000  # minimum messages per second
+
+
+def messages() -> Measure:
+    """Return the messages per CPU second in a simulated ring all-reduce."""
+    rates = []
+    for _ in range(REPETITIONS):
+        world = World(RANKS)
+        began = time.process_time()
+        world.run(_reduce)
+        took = time.process_time() - began
+        rates.append(sum(comm.traffic.sent.messages for comm in world.communicators) / took)
+    what = f"simulated ring, n = {RANKS}"
+    return of_repetitions(what, "messages/s", rates, LEAST, at_least=True)
+
+
+def _reduce(comm: SimulatedCommunicator, engine: Engine) -> Task[None]:
+    return ring.allreduce(comm, np.ones(ENTRIES))

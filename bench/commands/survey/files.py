@@ -1,0 +1,58 @@
+"""Output of `survey --out DIR`: predictions.csv and a scaling plot for each model."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import product
+from pathlib import Path
+
+from bench.commands.survey.fit import MODELS, NETWORKS
+from bench.commands.survey.methods import METHODS
+from bench.commands.survey.results import GPUS, Results
+from bench.commands.survey.table import Key
+from bench.html.markup import Markup
+from bench.html.pictures import DASHES, Axes, Stroke, can_draw, panel, sheet
+from bench.output.files import write_text
+
+
+def save(folder: Path, results: Results) -> list[str]:
+    """Write the predictions and plots to `folder` and return the file names."""
+    files = {"predictions.csv": "".join(f"{line}\n" for line in results.lines())}
+    if can_draw():
+        files |= dict(pictures(results))
+    for name, text in files.items():
+        write_text(folder / name, text)
+    return list(files)
+
+
+COLOURS = ("blue", "green", "orange", "red", "purple", "muted", "ink")
+BELOW = "solid: predicted, dotted: measured"  # the caption
+
+
+def pictures(results: Results) -> Iterator[tuple[str, str]]:
+    """Yield the name and content of one SVG file per model, with one panel per network."""
+    for model in MODELS:
+        keys = product([model], NETWORKS, METHODS, GPUS)
+        y_max = 1.05 * max(_percent(results, key, results.fit.rate(key)) for key in keys)
+        axes = Axes("GPUs", "percent of linear speedup", log_x=True, y_range=(0.0, y_max))
+        panels = [(network, *_panel(results, model, network, axes)) for network in NETWORKS]
+        yield f"survey-{model.lower()}.svg", sheet(panels, f"{model}; {BELOW}")
+
+
+def _percent(results: Results, key: Key, rate: float) -> float:
+    """Return the throughput `rate` as a percentage of linear speedup."""
+    model, network, method, gpus = key
+    return 100 * rate / gpus / results.fitted[model, network, method, 1].rate
+
+
+def _panel(results: Results, model: str, network: str, axes: Axes) -> tuple[Markup, list[Stroke]]:
+    strokes = []
+    for number, (method, colour) in enumerate(zip(METHODS, COLOURS, strict=True), 1):
+        keys = [(model, network, method, gpus) for gpus in GPUS]
+        known = [key for key in keys if key in results.measured]
+        measured = [_percent(results, key, results.measured[key].rate) for key in known]
+        predicted = [_percent(results, key, results.fit.rate(key)) for key in keys]
+        strokes.append(Stroke("", [key[3] for key in known], measured, colour, dash=DASHES[2]))
+        strokes.append(Stroke(method, GPUS, predicted, colour, number=number))
+    alt = f"{model} on {network}: percent of linear speedup of seven methods against GPUs"
+    return panel(strokes, axes, alt), strokes

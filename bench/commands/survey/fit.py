@@ -1,0 +1,173 @@
+"""Fit twelve host and network parameters to the survey's calibration table.
+
+No parameter is specific to a model, or to a method on one network. The residuals are the logarithms
+of predicted over measured step time. Priors constrain the parameters that 4 and 8 GPUs determine
+poorly. A ring hop is assumed to take 2 us within a host (PCIe), and between hosts 6 us with RDMA
+or 25 us with TCP. Every fourth hop leaves the host, for a mean of 3 us with RDMA and 8 us with TCP.
+
+SciPy's `least_squares` minimizes the soft L1 loss  sum 2 (sqrt(1 + r_i^2) - 1),  which is quadratic
+for residuals below 1 and linear beyond, so that a few outliers do not dominate. Standard errors are
+the square roots of the diagonal of (J'WJ)^-1, with Jacobian J and weights 1 / sqrt(1 + r_i^2).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+from functools import cache
+from typing import NamedTuple
+
+import numpy as np
+
+from bench.commands.survey.methods import Agreement, Site, seconds
+from bench.commands.survey.table import Key, Row, borrowed
+from bench.perfmodel.models import workload
+from bench.perfmodel.workload import Workload
+from mpiddl.arrays import Array
+
+TOLERANCE = 1e-4  # relative decrease of the loss at which the fit stops
+STEP = 1e-2  # finite-difference step: spans the small jumps where messages change order
+
+
+def least(residuals: Callable[[Array], Array], x: Array) -> tuple[Array, Array]:
+    """Return the robust least-squares estimate (d,) and its standard errors (d,).
+
+    Parameters
+    ----------
+    residuals : callable
+        Maps parameters of order 1 to residuals (m,), in units of their standard deviation.
+    x : array (d,)
+        Initial guess.
+    """
+    from scipy.optimize import approx_fprime, least_squares  # rank 0 only
+
+    def jacobian(point: Array) -> Array:
+        return np.atleast_2d(approx_fprime(point, residuals, STEP))
+
+    result = least_squares(residuals, x, jacobian, loss="soft_l1", ftol=TOLERANCE)
+    slopes = jacobian(result.x)  # result.jac is rescaled by the loss
+    weights = 1 / np.hypot(1, result.fun)
+    return result.x, np.sqrt(np.diag(np.linalg.inv(slopes.T * weights @ slopes)))
+
+
+MODELS = {"ResNet-50": "resnet50", "BERT-Base": "bert_base", "BERT-Large": "bert_large"}
+NETWORKS = ("10GbE-TCP", "100GbE-TCP", "100GbIB-RDMA")
+GPUS = 4  # per host
+
+
+class Parameter(NamedTuple):
+    """A parameter's initial value and prior (`begin`), and the prior's log-scale std (`wrong`)."""
+
+    begin: float
+    wrong: float
+    unit: str
+    meaning: str
+
+
+# The initial values are the rounded result of an earlier fit, which saves time. Changing them by up
+# to a third changes the predictions for 32 GPUs by less than 2%.
+PARAMETERS = {
+    "start": Parameter(6e-5, 1.0, "us", "all-reduce startup time"),
+    "hop_rdma": Parameter(3e-6, 0.5, "us", "ring hop latency, intra-host or RDMA"),
+    "hop_tcp": Parameter(8e-6, 0.5, "us", "ring hop latency, TCP"),
+    "bus": Parameter(4.8e9, 1.0, "GB/s", "bus bandwidth in a ring"),
+    "served_bus": Parameter(5.9e9, 1.0, "GB/s", "bus bandwidth to host memory"),
+    "copying_10g": Parameter(1.15e9, 1.0, "GB/s", "kernel TCP throughput, 10GbE"),
+    "copying_100g": Parameter(2.4e9, 1.0, "GB/s", "kernel TCP throughput, 100GbE"),
+    "connection": Parameter(1.1e9, 1.0, "GB/s", "throughput of one TCP connection to a server"),
+    "framing": Parameter(0.85, 1.0, "", "server transfer time relative to wire time"),
+    "contention": Parameter(1.5, 1.0, "", "relative extra bus and startup time during backward"),
+    "agreement": Parameter(0.2, 1.0, "ms", "negotiation time per step, ByteScheduler-A2A"),
+    "per_layer": Parameter(1e-3, 1.0, "ms", "negotiation time per layer, ByteScheduler-A2A"),
+}
+GUESS = np.log([one.begin for one in PARAMETERS.values()])  # prior means of the log parameters
+WRONG = np.array([one.wrong for one in PARAMETERS.values()])  # their standard deviations
+NOISE = 0.03  # expected relative error of a prediction; larger errors are down-weighted
+
+
+@dataclass(frozen=True)
+class Fit:
+    """Host and network parameters fitted to a table of results.
+
+    Parameters
+    ----------
+    values : mapping of str to float
+        The estimate of each of `PARAMETERS`.
+    errors : mapping of str to float
+        Relative standard errors.
+    borrowed : set of (str, str)
+        Models and methods whose 100GbE rows appear to have been measured on 10GbE.
+    """
+
+    values: Mapping[str, float]
+    errors: Mapping[str, float]
+    borrowed: Collection[tuple[str, str]]
+
+    def site(self, network: str) -> Site:
+        """Return the communication costs on one of `NETWORKS`."""
+        values, tcp = self.values, network.endswith("TCP")
+        speed = "10g" if network == NETWORKS[0] else "100g"
+        return Site(
+            gpus=GPUS,
+            start=values["start"],
+            near=values["hop_rdma"],
+            hop=values["hop_tcp" if tcp else "hop_rdma"],
+            bus=1 / values["bus"],
+            served_bus=1 / values["served_bus"],
+            wire=8e-10 if speed == "10g" else 8e-11,
+            copying=1 / values[f"copying_{speed}"] if tcp else 0.0,
+            connection=1 / values["connection"] if tcp else 0.0,
+            framing=values["framing"],
+            contention=values["contention"],
+        )
+
+    def seconds(self, model: str, network: str, method: str, gpus: int) -> float:
+        """Return the predicted step time; the arguments use the table's names."""
+        ran_on_10gbe = network == NETWORKS[1] and (model, method) in self.borrowed
+        site = self.site(NETWORKS[0] if ran_on_10gbe else network)
+        negotiation = Agreement(self.values["agreement"], self.values["per_layer"])
+        return seconds(_workload(model), method, site, gpus, negotiation)
+
+    def rate(self, key: Key) -> float:
+        """Return the predicted samples per second for `key` = (model, network, method, GPUs)."""
+        return _workload(key[0]).batch * key[3] / self.seconds(*key)
+
+
+@cache
+def _workload(model: str) -> Workload:
+    return workload(MODELS[model])
+
+
+def fit(rows: Mapping[Key, Row]) -> Fit:
+    """Fit the parameters to `rows`; the result is deterministic."""
+    mislabelled = borrowed(rows, *NETWORKS[:2])
+    keys, measured, weights = _measured(rows.values())
+
+    def residuals(log_values: Array) -> Array:
+        candidate = Fit(
+            dict(zip(PARAMETERS, np.exp(log_values).tolist(), strict=True)), {}, mislabelled
+        )
+        predicted = np.log([candidate.seconds(*key) for key in keys])
+        return np.append(weights * (predicted - measured) / NOISE, (log_values - GUESS) / WRONG)
+
+    log_values, standard_errors = least(residuals, GUESS)
+    values, errors = (
+        dict(zip(PARAMETERS, one.tolist(), strict=True))
+        for one in (np.exp(log_values), standard_errors)
+    )
+    return Fit(values, errors, mislabelled)
+
+
+def _measured(rows: Iterable[Row]) -> tuple[list[Key], Array, Array]:
+    """Return the keys, log step times and weights; noisy measurements get less weight.
+
+    Single-host rows do not depend on the network and are averaged over networks.
+    """
+    groups: dict[Key, list[Row]] = {}
+    for row in rows:
+        if row.gpus > 1:
+            network = row.network if row.gpus > GPUS else NETWORKS[0]
+            groups.setdefault((row.model, network, row.method, row.gpus), []).append(row)
+    logs = [np.mean([np.log(row.seconds) for row in group]) for group in groups.values()]
+    relative_std = [np.mean([row.spread for row in group]) for group in groups.values()]
+    return list(groups), np.array(logs), NOISE / np.hypot(NOISE, relative_std)

@@ -1,0 +1,348 @@
+"""Predictions from the survey fit, their accuracy, and the conclusions they support.
+
+`score` compares predicted and measured throughput and method rankings. `findings` re-derives the
+survey's conclusions from the predictions for 32 GPUs. `figures` predicts published Horovod and
+BytePS results with the same fitted parameters, as follows.
+
+A `Key` is (model, network, method, GPUs), a `rate` is in samples per second, and a `Site` holds the
+communication costs on one network.
+
+Sources  Sergeev & Del Balso, "Horovod", 2018 (arXiv:1802.05799); the benchmarks in Horovod's
+         documentation; the performance and gradient compression pages of BytePS's documentation.
+Devices  A P100 trains Inception V3, ResNet-101 and VGG-16 at 142, 132 and 154 samples/s. NVLink
+         makes GPU-to-GPU transfers free and leaves the bandwidth to host memory unchanged.
+Assumed  Horovod's fusion buffer is 64 MB, and BytePS ran on 8 hosts. Its compression runs use
+         batches of 32 and send negligible data. The compression time is unknown, so these
+         predictions subtract the largest possible saving from the measured baseline.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import Path
+
+import numpy as np
+
+from bench.commands.survey.fit import MODELS, NETWORKS, Fit, fit
+from bench.commands.survey.methods import METHODS, Site, simulate
+from bench.commands.survey.table import TWO_HOSTS, Key, Row, read, vendored
+from bench.perfmodel.models import moved, small, weights, workload
+from bench.perfmodel.step import step
+from bench.perfmodel.workload import WIDTH, Layer, Workload
+from mpiddl.arrays import Array
+from mpiddl.errors import ConfigurationError
+from mpiddl.schedule import schedules
+
+CLOSE = 0.97  # fraction of the best throughput that still counts as best
+
+
+@dataclass(frozen=True)
+class Score:
+    """Prediction accuracy; the error of a row is |predicted / measured - 1|.
+
+    Parameters
+    ----------
+    median, mean, p90, most : float
+        Median, mean, 90th percentile and maximum of the errors.
+    right, settings : int
+        Number of settings (model, network, GPU count) in which the method predicted to be fastest
+        is within 3% of the fastest measured, and the total number of settings.
+    order : float
+        Spearman correlation of predicted and measured throughput, averaged over settings.
+    """
+
+    median: float
+    mean: float
+    p90: float
+    most: float
+    right: int
+    settings: int
+    order: float
+
+
+def score(measured: Mapping[Key, Row], predicted: Mapping[Key, float]) -> Score:
+    """Score the `predicted` throughputs against all `measured` rows."""
+    errors = np.array([abs(predicted[key] / row.rate - 1) for key, row in measured.items()])
+    settings: dict[tuple[str, str, int], list[Key]] = {}
+    for key in measured:
+        settings.setdefault((key[0], key[1], key[3]), []).append(key)
+    right, correlations = 0, []
+    for keys in settings.values():
+        rates = np.array([measured[key].rate for key in keys])
+        predictions = np.array([predicted[key] for key in keys])
+        right += bool(rates[predictions.argmax()] >= CLOSE * rates.max())
+        correlations.append(_spearman(rates, predictions))
+    return Score(
+        median=float(np.median(errors)),
+        mean=float(errors.mean()),
+        p90=float(np.percentile(errors, 90)),
+        most=float(errors.max()),
+        right=right,
+        settings=len(settings),
+        order=float(np.mean(correlations)),
+    )
+
+
+def _spearman(x: Array, y: Array) -> float:
+    """Return the Spearman rank correlation, or 0 if either input is constant."""
+    from scipy.stats import spearmanr  # rank 0 only
+
+    return float(spearmanr(x, y).statistic) if np.ptp(x) and np.ptp(y) else 0.0
+
+
+def linear(rows: Mapping[Key, Row], key: Key) -> float:
+    """Return the baseline prediction: throughput scaled linearly from 8 GPUs."""
+    return rows[*key[:3], TWO_HOSTS].rate * key[3] / TWO_HOSTS
+
+
+def unseen(rows: Mapping[Key, Row], fitted: Mapping[Key, Row]) -> dict[Key, Row]:
+    """Return the `rows` not in `fitted` or, if there are none, all multi-GPU rows."""
+    new = {key: row for key, row in rows.items() if key not in fitted}
+    return new or {key: row for key, row in rows.items() if key[3] > 1}
+
+
+GPUS = (4, 8, 16, 32)
+
+
+def compared(path: Path | None) -> Mapping[Key, Row]:
+    """Read the measurements to score against from `path`; None gives an empty table.
+
+    Raises
+    ------
+    ConfigurationError
+        If the file is unreadable or its settings are not those of the survey.
+    """
+    if path is None:
+        return {}
+    rows = read(path, {"model": MODELS, "network": NETWORKS, "method": METHODS})
+    batches = {model: workload(name).batch for model, name in MODELS.items()}
+    for row in rows.values():
+        if row.batch != (batch := batches[row.model]):
+            raise ConfigurationError(
+                f"--table {path}: {row.model} is predicted for batches of {batch} samples, not "
+                f"{row.batch}: remove these rows"
+            )
+    if rows and all(gpus == 1 for *_, gpus in rows):
+        raise ConfigurationError(f"--table {path} has results of one GPU only: add multi-GPU rows")
+    return rows
+
+
+class Results:
+    """The fit, its predictions and their scores.
+
+    Parameters
+    ----------
+    table : mapping of Key to Row
+        Measurements to score against; if empty, the calibration table.
+    """
+
+    def __init__(self, table: Mapping[Key, Row]) -> None:
+        self.fitted = vendored()
+        self.measured = {**self.fitted, **table}
+        self.scored = unseen(table or self.fitted, self.fitted)
+        self.fit: Fit = fit(self.fitted)
+
+    @property
+    def keys(self) -> Iterator[Key]:
+        """Yield the keys of all predictions in the survey's order."""
+        for model in MODELS:
+            for network in NETWORKS:
+                for method in METHODS:
+                    yield from ((model, network, method, gpus) for gpus in GPUS)
+
+    @cached_property
+    def scores(self) -> Mapping[str, Score]:
+        """Scores of the predictions and their baselines, by label."""
+        rows, rate = self.scored, self.fit.rate
+        if rows.keys() <= self.fitted.keys():  # no held-out rows: cross-validate as well
+            others = self._cross_validated()
+            return {
+                "fitted to them": score(rows, {key: rate(key) for key in rows}),
+                "fitted to the other two models": score(rows, {key: others[key] for key in rows}),
+            }
+        guesses = {
+            "predicted": {key: rate(key) for key in rows},
+            "predicted, anchored at 8 GPUs": {key: self.anchored(key) for key in rows},
+            "linear from 8 GPUs": {key: linear(self.fitted, key) for key in rows},
+        }
+        return {name: score(rows, guess) for name, guess in guesses.items()}
+
+    def _cross_validated(self) -> Mapping[Key, float]:
+        """Predict each model from a fit to the other two."""
+        predictions: dict[Key, float] = {}
+        for model in MODELS:
+            others = fit({key: row for key, row in self.fitted.items() if key[0] != model})
+            others = replace(others, borrowed=self.fit.borrowed)  # a property of the data
+            predictions |= {key: others.rate(key) for key in self.fitted if key[0] == model}
+        return predictions
+
+    def anchored(self, key: Key) -> float:
+        """Return the measured 8-GPU throughput times the predicted speedup over 8 GPUs."""
+        known = (*key[:3], TWO_HOSTS)
+        return self.fitted[known].rate * self.fit.rate(key) / self.fit.rate(known)
+
+    def lines(self) -> Iterator[str]:
+        """Yield the lines of predictions.csv."""
+        yield "model,network,method,gpus,predicted,anchored"
+        for key in self.keys:
+            rates = self.fit.rate(key), self.anchored(key)
+            yield ",".join([*map(str, key), *(f"{rate:.2f}" for rate in rates)])
+
+
+MOST_GPUS = 32
+SCALES, WASTES = 0.9, 0.8  # fractions of linear speedup that count as good and as poor scaling
+DECIDES = 1.1  # speedup from a single design choice that counts as significant
+
+
+@dataclass(frozen=True)
+class Finding:
+    """A claim, the supporting numbers, and whether they confirm it."""
+
+    sentence: str
+    numbers: str
+    holds: bool
+
+
+def intensity(fit: Fit, model: str) -> float:
+    """Return the backward time of `model` divided by its all-reduce time on InfiniBand.
+
+    Below 1, no schedule can hide the all-reduce.
+    """
+    model_workload = workload(MODELS[model])
+    ring = fit.site(NETWORKS[2]).ring(MOST_GPUS)
+    return float(model_workload.ready[0]) / (
+        ring.busy_start + ring.busy_byte * model_workload.bytes
+    )
+
+
+def findings(fit: Fit) -> Iterator[Finding]:
+    """Yield the survey's two main conclusions, checked against the predictions."""
+    efficiency = {
+        (model, network, method): fit.seconds(model, network, method, 1)
+        / fit.seconds(model, network, method, MOST_GPUS)
+        for model in MODELS
+        for network in NETWORKS
+        for method in METHODS
+    }
+    best = {
+        model: max(efficiency[model, NETWORKS[2], method] for method in METHODS) for model in MODELS
+    }
+    intensities = {model: intensity(fit, model) for model in MODELS}
+    yield Finding(
+        "low-intensity models do not scale, even with the best lossless method on InfiniBand",
+        ", ".join(f"{one} {best[one]:.0%}" for one in MODELS)
+        + "; backward time / all-reduce time: "
+        + ", ".join(f"{intensities[one]:.2g}" for one in MODELS),
+        all(best[one] > SCALES if intensities[one] > 1 else best[one] < WASTES for one in MODELS),
+    )
+    server_methods = [method for method in METHODS if method.endswith("-PS")]
+    ring_methods = [method for method in METHODS if method not in server_methods]
+    architecture_gain, schedule_gain = 1.0, 1.0
+    for setting in {(model, network) for model, network, _ in efficiency}:
+        for method in server_methods:
+            ratio = (
+                efficiency[*setting, method] / efficiency[*setting, method.replace("-PS", "-A2A")]
+            )
+            architecture_gain = max(architecture_gain, ratio, 1 / ratio)
+        for family in (server_methods, ring_methods):
+            rates = [efficiency[*setting, method] for method in family]
+            schedule_gain = max(schedule_gain, max(rates) / min(rates))
+    yield Finding(
+        "both the architecture and the schedule affect scaling",
+        f"speedup of up to {architecture_gain:.1f}x from the architecture alone, "
+        f"{schedule_gain:.1f}x from the schedule alone",
+        min(architecture_gain, schedule_gain) > DECIDES,
+    )
+
+
+P100 = {"inception3": 142.0, "resnet101": 132.0, "vgg16": 154.0}  # samples per second
+PUBLISHED = {  # percent of linear speedup, by GPU count
+    "inception3": {128: 90.0, 512: 90.0},
+    "resnet101": {128: 90.0, 512: 90.0},
+    "vgg16": {128: 79.0, 512: 68.0},
+}
+GBIT = 8e-9  # seconds per byte at 1 Gbit/s
+HOSTS = 8
+
+
+@dataclass(frozen=True)
+class Figure:
+    """A published result and its prediction, both in `unit`."""
+
+    what: str
+    unit: str
+    published: float
+    predicted: float
+
+
+def figures(fit: Fit) -> Iterator[Figure]:
+    """Yield the published Horovod and BytePS results with their predictions."""
+    rdma, tcp = fit.site(NETWORKS[2]), fit.site(NETWORKS[1])
+    yield from _horovod(replace(rdma, wire=GBIT / 25))
+    yield from _byteps_against_horovod(
+        replace(_with_nvlink(tcp), wire=GBIT / 20), "20 Gbit/s TCP", (144.0, 200.0)
+    )
+    yield from _byteps_against_horovod(replace(rdma, gpus=8), "100 Gbit/s RoCE", (107.0, 117.0))
+    yield from _compressed(replace(_with_nvlink(tcp), wire=GBIT / 25))
+
+
+def _with_nvlink(site: Site) -> Site:
+    """Return `site` with 8 NVLink-connected GPUs per host."""
+    return replace(site, gpus=8, bus=0.0)
+
+
+def _fused(model: Workload, site: Site, workers: int) -> float:
+    """Return the step time with Horovod's tensor fusion."""
+    plan = schedules.parse("fused:64MB").plan(model.layout, WIDTH)
+    return step(model, plan, site.ring(workers).costs).seconds
+
+
+def _horovod(site: Site) -> Iterator[Figure]:
+    for name, published in PUBLISHED.items():
+        # taking: a copy with this iteration time
+        model = workload(name).taking(workload(name).batch / P100[name])
+        for gpus, percent in published.items():
+            share = 100 * model.seconds / _fused(model, site, gpus)
+            yield Figure(
+                f"Horovod, 25 Gbit/s RoCE, {name}, {gpus} GPUs", "% of linear", percent, share
+            )
+
+
+def _byteps_against_horovod(
+    site: Site, network: str, published: tuple[float, float]
+) -> Iterator[Figure]:
+    workers = HOSTS * site.gpus
+    for name, percent in zip(("resnet50", "vgg16"), published, strict=True):
+        model = workload(name)
+        served = simulate(model, "WFBP-PS", site, workers).seconds
+        speed = 100 * _fused(model, site, workers) / served
+        yield Figure(f"BytePS, {network}, {name}", "% of Horovod", percent, speed)
+
+
+def _resnet18() -> Iterator[Layer]:
+    """Yield the layers of ResNet-18 for 32 x 32 images."""
+    yield weights("stem", (64, 3, 3, 3), 32 * 32)
+    channels = 64
+    for stage in range(4):
+        width, side = 64 << stage, 32 >> stage
+        for number in range(4):
+            name = f"stage{stage + 1}.{number + 1}"
+            yield moved(f"{name}.scale", channels, 5 * channels * side * side)
+            yield small(f"{name}.shift", channels)
+            yield weights(f"{name}.conv", (width, channels, 3, 3), side * side)
+            channels = width
+    yield weights("classes", (100, channels), 1)
+
+
+def _compressed(site: Site) -> Iterator[Figure]:
+    """Yield the time of 200 epochs on 32 GPUs, with and without compression."""
+    steps, layers = 200 * 50_000 / (32 * 32), tuple(_resnet18())
+    rate = 6.2e12 / sum(3 * one.work for one in layers)  # as ResNet-50
+    model = Workload("resnet18", 32, 32 / rate, layers)
+    exposed = steps * simulate(model, "WFBP-PS", site, 32).exposed
+    what, baseline = "BytePS, 25 Gbit/s, ResNet-18, 200 epochs", 703.2
+    yield Figure(what, "s", baseline, steps * model.seconds + exposed)
+    for compressor, seconds in (("one-bit", 629.4), ("random-k", 502.0), ("top-k", 507.9)):
+        yield Figure(f"{what}, {compressor}", "s", seconds, baseline - exposed)

@@ -1,0 +1,112 @@
+"""Console output of `survey`: predictions, errors and fitted parameters."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from rich.table import Table
+from rich.text import Text
+
+from bench.commands.survey.fit import MODELS, NETWORKS, PARAMETERS
+from bench.commands.survey.methods import METHODS
+from bench.commands.survey.results import GPUS, Results, Score, figures, findings
+from bench.output.tables import plain_table
+
+if TYPE_CHECKING:
+    from rich.console import Console
+
+
+UNITS = {"us": 1e6, "ms": 1e3, "GB/s": 1e-9, "": 1.0}
+
+
+def show(console: Console, results: Results) -> None:
+    """Print all tables and findings."""
+    for part in _parts(results):
+        console.print(part)
+        console.print()
+
+
+def _parts(results: Results) -> Iterator[Table | Text]:
+    yield Text.assemble(
+        ("percent of linear speedup: predicted/measured\n", "bold"),
+        f"fitted to {len(results.fitted)} results of 1, 4 and 8 GPUs; the rest is extrapolated",
+    )
+    yield _rates(results)
+    # borrowed: 100GbE rows that appear to be measured on 10GbE
+    mislabelled = ", ".join(sorted(f"{model} {method}" for model, method in results.fit.borrowed))
+    yield Text(f"these 100GbE results appear to have been measured on 10GbE:\n{mislabelled}", "dim")
+    yield _scores(results)
+    yield Text(
+        "best: settings where the method predicted to be fastest is within 3% of the fastest\n"
+        "order: Spearman correlation of the methods' throughputs, averaged over settings",
+        "dim",
+    )
+    yield _parameters(results)
+    yield _findings(results)
+    yield _figures(results)
+
+
+def _percent(fraction: float | None) -> str:
+    return "" if fraction is None else f"{100 * fraction:.{0 if fraction >= 0.0995 else 1}f}"
+
+
+def _rates(results: Results) -> Table:
+    headers = (method.replace("ByteScheduler", "ByteS.").replace("-", "\n") for method in METHODS)
+    table = plain_table("model", "\nnetwork", "\nGPUs", *headers, narrow=True)
+    for model in MODELS:
+        for network in NETWORKS:
+            for gpus in GPUS:
+                cells = []
+                for method in METHODS:
+                    key = (model, network, method, gpus)
+                    linear_rate = results.fitted[*key[:3], 1].rate * gpus
+                    row = results.measured.get(key)
+                    measured = "" if row is None else f"/{_percent(row.rate / linear_rate)}"
+                    cells.append(_percent(results.fit.rate(key) / linear_rate) + measured)
+                names = (model, network.partition("-")[0]) if gpus == GPUS[0] else ("", "")
+                table.add_row(*names, str(gpus), *cells)
+    return table
+
+
+def _scores(results: Results) -> Table:
+    gpus = " and ".join(map(str, sorted({key[3] for key in results.scored})))
+    table = plain_table(
+        f"errors in percent, {len(results.scored)} results of {gpus} GPUs",
+        *("median", "mean", "p90", "max", "best", "order"),
+    )
+    for name, one in results.scores.items():
+        table.add_row(name, *_cells(one))
+    return table
+
+
+def _cells(score: Score) -> Sequence[str]:
+    errors = (score.median, score.mean, score.p90, score.most)
+    right = f"{score.right}/{score.settings}"
+    return [*(f"{100 * error:.1f}" for error in errors), right, f"{score.order:.2f}"]
+
+
+def _parameters(results: Results) -> Table:
+    table = plain_table(f"{len(PARAMETERS)} fitted parameters", "", "error")
+    for name, one in PARAMETERS.items():
+        value = results.fit.values[name] * UNITS[one.unit]
+        error = f"{results.fit.errors[name]:.0%}"
+        table.add_row(one.meaning, f"{value:.3g} {one.unit}".strip(), error)
+    return table
+
+
+def _findings(results: Results) -> Table:
+    table = Table.grid(padding=(0, 2, 0, 0))
+    for one in findings(results.fit):
+        holds = Text("HOLDS", "green") if one.holds else Text("FAILS", "bold red")
+        table.add_row(holds, Text.assemble((one.sentence, "bold"), f"\n{one.numbers}"))
+    return table
+
+
+def _figures(results: Results) -> Table:
+    table = plain_table("other published results", "", "published", "predicted", "error")
+    for one in figures(results.fit):
+        error = one.predicted / one.published - 1
+        numbers = f"{one.published:.4g}", f"{one.predicted:.4g}", f"{error:+.0%}"
+        table.add_row(one.what, one.unit, *numbers)
+    return table

@@ -1,0 +1,166 @@
+"""Read tables of throughput by model, network, method and GPU count.
+
+calibration.csv holds the survey's results for 1, 4 and 8 GPUs; other files use the same format.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+import numpy as np
+
+from mpiddl.inputs import tables
+from mpiddl.inputs.errors import file_error, quoted
+from mpiddl.inputs.fields import field_key, match_fields
+from mpiddl.inputs.loading import notify
+from mpiddl.limits import MAX_WORKERS
+from mpiddl.registry import folded, unknown
+
+CALIBRATION = Path(__file__).parent / "calibration.csv"
+COLUMNS = ("model", "batch_size", "network", "method", "gpus", "samples_per_s")
+# column -> other accepted spellings
+FIELDS = {
+    **dict.fromkeys(COLUMNS, ()),
+    "batch_size": ("batch",),
+    "gpus": ("numgpus", "ngpus"),
+    "samples_per_s": ("samplespersec", "samplespersecond", "throughput"),
+    "std": ("sd", "stdev", "stddev", "standarddeviation"),
+}
+MAX_ROWS, MAX_BYTES = 100_000, 50_000_000
+TWO_HOSTS = 8  # GPUs
+SAME = 0.03  # relative difference below which two rows count as measured on the same network
+Key = tuple[str, str, str, int]  # model, network, method, GPUs
+
+
+@dataclass(frozen=True)
+class Row:
+    """One throughput measurement.
+
+    Parameters
+    ----------
+    model, network, method : str
+        Names used in the table.
+    gpus, batch : int
+        Number of GPUs, and batch size per GPU.
+    rate : float
+        Total samples per second.
+    spread : float
+        Standard deviation of the repetitions divided by their mean; 0 if not given.
+    """
+
+    model: str
+    network: str
+    method: str
+    gpus: int
+    batch: int
+    rate: float
+    spread: float = 0.0
+
+    @property
+    def key(self) -> Key:
+        """The model, network, method and GPU count."""
+        return self.model, self.network, self.method, self.gpus
+
+    @property
+    def seconds(self) -> float:
+        """Step time."""
+        return self.batch * self.gpus / self.rate
+
+
+def read(path: Path, known: Mapping[str, Collection[str]] | None = None) -> dict[Key, Row]:
+    """Return the rows of the CSV file `path`, in file order.
+
+    `known` restricts the columns model, network and method to given names, in any letter case.
+
+    Raises
+    ------
+    ConfigurationError
+        If the file is unreadable or not formatted like calibration.csv.
+    """
+    remedy = f"Use the columns {','.join(COLUMNS)} and optionally std"
+    text, keys = tables.read_text(path, MAX_BYTES), {*map(field_key, FIELDS)}
+    table = tables.parse_named_table(
+        path, text, keys, remedy, max_rows=MAX_ROWS, max_cells=50 * MAX_ROWS
+    )
+    columns = match_fields(path, table.header_line, table.header, FIELDS)
+    if absent := [name for name in COLUMNS if name not in columns]:
+        cause = f"this is not a table of results: it lacks {', '.join(absent)}"
+        raise file_error(path, table.header_line, cause, remedy)
+    gpus, batches = (
+        _positive(table, columns[name], MAX_WORKERS) for name in ("gpus", "batch_size")
+    )
+    rates = _positive(table, columns["samples_per_s"])
+    deviations = np.zeros(len(rates))
+    if "std" in columns:
+        deviations = np.nan_to_num(table.optional_numbers(columns["std"]))
+    models, networks, methods = (
+        _names(table, columns[kind], kind, (known or {}).get(kind))
+        for kind in ("model", "network", "method")
+    )
+    rows: dict[Key, Row] = {}
+    for k, line in enumerate(table.lines):
+        spread = abs(float(deviations[k])) / rates[k]
+        row = Row(
+            models[k], networks[k], methods[k], int(gpus[k]), int(batches[k]), rates[k], spread
+        )
+        if rows.setdefault(row.key, row) is not row:
+            raise file_error(path, line, "this setting is a duplicate", "Remove it")
+    notify(path, *table.notices, *table.unused(columns.values()))
+    return rows
+
+
+def _positive(table: tables.Table, column: int, max_count: int | None = None) -> list[float]:
+    """Return a column of positive numbers, or of integers from 1 to `max_count`."""
+    values: list[float] = table.numbers(column).tolist()
+    for row, value in enumerate(values):
+        if value <= 0 or max_count and (value % 1 or value > max_count):
+            cause = f"{table.describe(column)} holds {quoted(table.cells[row, column])}"
+            wanted = f"an integer from 1 to {max_count:,}" if max_count else "a number above 0"
+            raise file_error(table.path, table.lines[row], cause, f"Use {wanted}")
+    return values
+
+
+def _names(table: tables.Table, column: int, kind: str, known: Collection[str] | None) -> list[str]:
+    names = table.texts(column)
+    if known is None:
+        return names
+    spelling = {folded(name): name for name in known}
+    for line, name in zip(table.lines, names, strict=True):
+        if folded(name) not in spelling:
+            raise file_error(
+                table.path, line, unknown(kind, name, known), "Correct or remove the row"
+            )
+    return [spelling[folded(name)] for name in names]
+
+
+@cache
+def vendored() -> Mapping[Key, Row]:
+    """Return the bundled calibration table."""
+    return read(CALIBRATION)
+
+
+def borrowed(rows: Mapping[Key, Row], slow: str, fast: str) -> set[tuple[str, str]]:
+    """Return the (model, PS method) pairs whose `fast` rows appear to be measured on `slow`.
+
+    Communication adds more than 10% to their step time, yet that time is the same on both networks.
+    """
+    pairs = set()
+    for (model, network, method, gpus), row in rows.items():
+        on_slow, single_gpu = (
+            rows.get((model, slow, method, gpus)),
+            rows.get((model, slow, method, 1)),
+        )
+        if (
+            network == fast
+            and method.endswith("-PS")
+            and gpus == TWO_HOSTS
+            and on_slow
+            and single_gpu
+        ):
+            waits = row.seconds > 1.1 * single_gpu.seconds
+            if waits and abs(row.seconds / on_slow.seconds - 1) < SAME:
+                pairs.add((model, method))
+    return pairs

@@ -1,0 +1,134 @@
+"""The sequence of a sweep, on all ranks: tune, repeat with more seeds, report on rank 0."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Hashable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+from math import inf
+from pathlib import Path
+from random import Random
+from time import monotonic
+from typing import TYPE_CHECKING
+
+from bench.commands.sweep.options import SweepOptions
+from bench.commands.sweep.runs import Experiment
+from bench.commands.sweep.store import Store
+from bench.harness.header import opening
+from bench.harness.jobs import Job, Made, Outcome
+from bench.harness.network import network_of
+from bench.harness.root import communicator, from_root, refuse_together
+from bench.harness.runner import effort, simulated
+from bench.harness.sweep import gap
+from bench.harness.variants import shared_entry_files
+from bench.output.console import Progress
+from bench.output.numbers import count
+from mpiddl.errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+UNFINISHED = 3  # the exit code after --time-limit
+
+
+@contextmanager
+def _writing(folder: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise ConfigurationError(
+            f"{folder} cannot be written ({error.strerror or error}): make it writable and repeat "
+            "the command to resume"
+        ) from None
+
+
+class _ResumableRunner:
+    """Simulates the jobs that `store` lacks, one per rank at a time; `found` is on rank 0."""
+
+    def __init__(
+        self, comm: MPICommunicator, store: Store, progress: Progress, seconds: float
+    ) -> None:
+        self.comm, self.store, self.progress = comm, store, progress
+        self.deadline = monotonic() + seconds
+        self.found: dict[Hashable, Outcome] = {}
+        self.expired = False
+        gc.freeze()  # exclude existing objects from the collection after each job
+
+    def complete(self, title: str, jobs: Sequence[Job]) -> bool:
+        """Run `jobs` until the deadline; return whether all have finished; collective."""
+        comm = self.comm
+        missing = [jobs[index] for index in from_root(comm, partial(self._load, jobs))]
+        missing.sort(key=lambda job: effort(job.run))  # concurrent jobs take similar times
+        waves = [missing[k : k + comm.size] for k in range(0, len(missing), comm.size)]
+        Random(0).shuffle(waves)  # so that the remaining time can be extrapolated
+        saved = f"{len(jobs) - len(missing)} of {len(jobs)} runs reused"
+        self.progress.stage(f"{title}, {saved}", len(missing))
+        for wave in waves:
+            if self.expired:
+                return False
+            mine = wave[comm.rank : comm.rank + 1]
+            results = comm.gather([replace(simulated(job), services=None) for job in mine])
+            self.expired = from_root(comm, partial(self._save, wave, [*chain(*results or ())]))
+            self.progress.advance(len(wave))
+            self.progress.estimate()
+        return True
+
+    def _load(self, jobs: Sequence[Job]) -> list[int]:
+        """Load the saved jobs, and return the indices of the others."""
+        self.found |= {job.key: outcome for job in jobs if (outcome := self.store.load(job))}
+        return [index for index, job in enumerate(jobs) if job.key not in self.found]
+
+    def _save(self, jobs: Sequence[Job], results: Sequence[Made]) -> bool:
+        """Save finished jobs, and return whether the deadline has passed."""
+        with _writing(self.store.folder):
+            for job, made in zip(jobs, results, strict=True):
+                self.store.save(job, made)
+                self.found[job.key] = Outcome.of(job, made, None, None)
+        return monotonic() > self.deadline
+
+
+def sweep(options: SweepOptions) -> None:
+    """Run or resume the sweep, then print and write its results on rank 0; collective.
+
+    Raises
+    ------
+    ConfigurationError
+        On all ranks, if an option is invalid or the folder cannot be written.
+    SystemExit
+        With code 3 if the time limit left runs unfinished.
+    """
+    out = options.out
+    assert out is not None
+    with communicator() as comm, shared_entry_files(comm, options.entries):
+        experiment = Experiment(options, network_of(comm, options.network).network)
+        search = experiment.sweep
+        refuse_together(comm, out / "runs")
+        store = from_root(comm, lambda: Store(out / "runs", options.plugin or ()))
+        console, machine = opening(comm)
+        with Progress(console) as progress:
+            runner = _ResumableRunner(comm, store, progress, options.time_limit or inf)
+            if finished := runner.complete("step sizes", search.trials()):
+                choose = partial(search.choose, runner.found, lambda _, outcome: gap(outcome))
+                choice = from_root(comm, choose)
+                finished = runner.complete("seeds", search.finals(choice))
+    if console is None:
+        return
+    if not finished:
+        saved = f"{count(len(runner.found), 'run')} saved in {out}"
+        console.print(f"time limit: {saved}; repeat the command to resume", markup=False)
+        raise SystemExit(UNFINISHED)
+    from bench.commands.sweep import plots, results, tables  # rank 0 only
+
+    summary = results.summarize(experiment, choice, runner.found, machine)
+    tables.show(console, summary)
+    with _writing(out):
+        names, pictures = tables.save(out, summary), plots.save(out, summary)
+    console.print(
+        f"\nwritten to {out}: {', '.join(names + pictures)}", markup=False, soft_wrap=True
+    )
+    if not pictures:
+        console.print("for plots, install matplotlib and repeat the command")

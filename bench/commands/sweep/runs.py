@@ -1,0 +1,150 @@
+"""The simulations of a sweep.
+
+The batch size per worker and the number of epochs are fixed, so twice the workers take half the
+steps. Step sizes are selected by the final training loss; the test set takes no part in that.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cache
+from itertools import product
+from math import ceil, isfinite
+from typing import Any, cast
+
+import numpy as np
+
+from bench.commands.sweep.options import PROBLEMS, VARIANTS, SweepOptions
+from bench.harness.sweep import Sweep, require_stragglers, round_up
+from bench.harness.variants import Entry, entry, freed, grid_of, with_all
+from bench.options import MAX_STEPS
+from mpiddl import stragglers
+from mpiddl.arrays import Array
+from mpiddl.comm.simulated import Network
+from mpiddl.errors import ConfigurationError
+from mpiddl.problems import Problem, problem
+from mpiddl.synchronization import clocks_of
+from mpiddl.train import Run
+from mpiddl.variant import split
+
+SNAPSHOTS = 8  # per run, after the initial model
+OPTIONS: dict[str, dict[str, Any]] = {"hamlet_lstm": {"texts": 1536, "length": 8}}
+GRIDS = {"digits_cnn": (0.6, 2.0, 6.0), "hamlet_lstm": (2.5, 8.0, 25.0)}
+
+
+@dataclass(frozen=True)
+class Case:
+    """One algorithm in one setting; each worker computes `steps` gradients."""
+
+    problem: str
+    sharding: str
+    workers: int
+    name: str
+    entry: Entry
+    steps: int
+
+
+class _WithoutGradientNorm:
+    """A problem whose curve has NaN for |grad f|^2, the most expensive metric, which is unused."""
+
+    def __init__(self, inner: Problem) -> None:
+        self._inner = inner
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._inner, name)
+
+    def full_gradient(self, x: Array, worker: int | None = None) -> Array:
+        return np.full_like(x, np.nan)
+
+
+@cache
+def _problem(name: str, sharding: str, workers: int, batch: int | None, seed: int) -> Problem:
+    shards: dict[str, Any] = {"sharding": "disjoint", "sort": sharding == "sorted", "batch": batch}
+    instance = problem(name, workers, seed, dtype="float32", **shards, **OPTIONS.get(name, {}))
+    return cast(Problem, _WithoutGradientNorm(instance))
+
+
+def _samples(name: str) -> int:
+    """Return the size of the training set; raise ConfigurationError if there is no test set."""
+    plain = problem(name, 1)
+    if not hasattr(plain, "test_accuracy") or not isfinite(plain.test_accuracy(plain.start())):
+        raise ConfigurationError(
+            f"sweep compares test accuracies, and {name} has none: use a classifier with a test "
+            f"set, such as {' or '.join(PROBLEMS)}"
+        )
+    return len(_problem(name, "iid", 1, None, 0).batch(0, 0).rows)
+
+
+class Experiment:
+    """The cases that `options` ask for.
+
+    Attributes
+    ----------
+    sweep : Sweep
+        Their step-size search.
+    left_out : list of str
+        The cases that cannot run with their number of workers, each with the reason.
+
+    Raises
+    ------
+    ConfigurationError
+        If a problem or the straggler model is unsuitable, or a requested variant can never run.
+    """
+
+    def __init__(self, options: SweepOptions, network: Network) -> None:
+        self.options, self.network, quick = options, network, options.quick
+        self.epochs = options.epochs or (1 if quick else 5)
+        self.samples = {name: _samples(name) for name in options.problems or PROBLEMS}
+        self.grids = {
+            name: options.grid or GRIDS.get(name) or grid_of(problem(name, 1))
+            for name in self.samples
+        }
+        defaults = {entry(text): name for name, text in VARIANTS.items()}
+        self.names = {one: one.name for one in options.entries} or defaults
+        counts = options.worker_counts or ((4, 8) if quick else (4, 8, 16, 32))
+        require_stragglers(options.stragglers, min(counts))
+        cases, reasons = list[Case](), dict[tuple[str, int], str]()
+        settings = product(self.samples, options.shardings, self.names, counts)
+        for name, sharding, one, workers in settings:
+            try:
+                cases.append(self._case(name, sharding, workers, one))
+            except ConfigurationError as error:
+                reasons[self.names[one], workers] = str(error)
+        for (name, _), reason in reasons.items():
+            if not cases or (options.entries and all(case.name != name for case in cases)):
+                raise ConfigurationError(reason)
+        self.left_out = [f"{name} with {n} workers: {why}" for (name, n), why in reasons.items()]
+        seeds = range(options.seed, options.seed + (options.repetitions or (1 if quick else 2)))
+        self.sweep = Sweep(cases, self._step_sizes, seeds, lambda *key: key, self._run, network)
+
+    def _step_sizes(self, case: Case) -> tuple[float | None, ...]:
+        return case.entry.steps(self.grids[case.problem])
+
+    def _case(self, name: str, sharding: str, workers: int, given: Entry) -> Case:
+        """Return a validated case."""
+        options, samples = self.options, self.samples[name]
+        if max(workers, options.batch) > samples:
+            raise ConfigurationError(
+                f"{name} has only {samples} samples: --workers and --batch must not exceed that"
+            )
+        gradients = self.epochs * samples / (workers * options.batch)
+        if gradients > MAX_STEPS:
+            raise ConfigurationError(
+                f"{self.epochs:g} epochs exceed {MAX_STEPS:,} gradients per worker: lower --epochs"
+            )
+        instance = _problem(name, sharding, workers, options.batch, options.seed)
+        seconds = stragglers.parse(options.stragglers, options.seed).model.mean
+        (resolved,) = freed([given], instance, seconds, self.network)
+        periodic = [Entry(with_all(split(one.line))) for one in self.names]
+        steps = round_up(ceil(gradients), periodic)
+        case = Case(name, sharding, workers, self.names[given], resolved, steps)
+        run = self._run(case, self._step_sizes(case)[0], options.seed)
+        run.check(run.ranks)
+        return case
+
+    def _run(self, case: Case, step_size: float | None, seed: int) -> Run:
+        variant = case.entry.variant(step_size)
+        instance = _problem(case.problem, case.sharding, case.workers, self.options.batch, seed)
+        rounds = clocks_of(variant.sync, case.steps)
+        pace = stragglers.parse(self.options.stragglers, seed)
+        return Run(variant, instance, rounds, ceil(rounds / SNAPSHOTS), pace)

@@ -1,0 +1,71 @@
+"""Finished simulations on disk, one file each; used on rank 0 only.
+
+A file is named by a hash of the run's settings, so a changed command reuses exactly the runs that
+it has in common with earlier ones.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict
+from hashlib import sha256
+from pathlib import Path
+
+import numpy as np
+
+import mpiddl
+from bench.harness.jobs import Job, Made, Outcome
+from bench.output.files import write
+from bench.output.schema import StoredRun, build
+from mpiddl.errors import ConfigurationError
+from mpiddl.record import COLUMNS, Curve
+
+
+class Store:
+    """The runs in `folder`. Runs made with other `plugins` or another version are not reused."""
+
+    def __init__(self, folder: Path, plugins: Sequence[Path] = ()) -> None:
+        self.folder = folder
+        self._code = [mpiddl.__version__, *(sha256(p.read_bytes()).hexdigest() for p in plugins)]
+
+    def _settings(self, job: Job) -> dict[str, str]:
+        run, problem = job.run, job.run.problem
+        settings = {
+            "code": self._code,
+            "variant": run.variant,
+            "graph": run.variant.architecture.agreed(run.ranks),
+            "buckets": [bucket.span.stop for bucket in run.plan.buckets],
+            "problem": problem.name,
+            "options": sorted(problem.options.items()),
+            "workers": problem.workers,
+            "seed": problem.seed,
+            "rounds": run.clocks,
+            "every": run.every,
+            "stragglers": run.compute,
+            "network": job.network,
+        }
+        return {name: str(value) for name, value in settings.items()}
+
+    def _path(self, job: Job) -> Path:
+        digest = sha256(json.dumps(self._settings(job)).encode()).hexdigest()
+        return self.folder / f"{digest[:20]}.json"
+
+    def load(self, job: Job) -> Outcome | None:
+        """Return the saved outcome of `job`, or None if its file is missing or damaged."""
+        path = self._path(job)
+        try:
+            saved = build(StoredRun, json.loads(path.read_text("utf-8")), str(path))
+            rows = np.array([saved.curve[name] for name in COLUMNS], dtype=np.float64).T
+        except (OSError, ValueError, KeyError, ConfigurationError):
+            return None
+        curve = Curve(tuple(map(tuple, rows.tolist())))
+        if saved.settings != self._settings(job) or job.run.clocks not in curve["clock"]:
+            return None
+        return Outcome(job, curve, saved.diverged, saved.sent, saved.received)
+
+    def save(self, job: Job, made: Made) -> None:
+        """Write the result of `job` atomically; raise OSError if that fails."""
+        curve = made.curve.as_dict()
+        record = StoredRun(self._settings(job), curve, made.diverged, made.sent, made.received)
+        write(self._path(job), asdict(record), indent=None)

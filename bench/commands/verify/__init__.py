@@ -1,0 +1,171 @@
+"""The `verify` command: run every theorem's trials with the library and check the results.
+
+The checks that `theory` applies to its NumPy recursions are applied here to mpiddl runs. Each
+negative control injects a fault into the run and must fail at its designated stage. One seed per
+trial runs under MPI and must be bitwise identical to the simulator; the other seeds are simulated.
+All seeds run under MPI if the arrival order depends on timing, or if they fit into one run
+(stacking.py).
+
+A trial is a short run on a synthetic problem for which a theorem is claimed; a `Spec` holds its
+settings. A stage is one inequality of the theorem's proof, measured along the run.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import fields
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from bench.commands.verify.execution import LoggedProgress, Plan, TrialRunner
+from bench.commands.verify.runs import arrays, build
+from bench.commands.verify.spec import Spec
+from bench.harness.jobs import Found, Job, check, stale
+from bench.options import Options
+from mpiddl.errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from theory.report import Tried
+
+__all__ = ["verify"]
+
+SEEDS = 4  # maximum per trial: library runs are slower than the recursions
+
+
+def verify(options: Options) -> None:
+    """Run all trials and report; collective.
+
+    Raises
+    ------
+    ConfigurationError
+        On all ranks, before the first run, if the theory's file cannot be read, the folder cannot
+        be written, or there are fewer ranks than a trial needs.
+    SystemExit
+        With status 1 on rank 0, if a check fails.
+    """
+    # These imports initialize MPI, which importing a submodule of this package must not do.
+    from bench.harness.header import opening
+    from bench.harness.root import refuse_together
+    from mpiddl.comm.mpi import MPICommunicator
+
+    assert options.theory is not None
+    code = 0
+    with MPICommunicator() as comm:
+        refuse_together(comm, options.out)  # raises on all ranks if --out is unusable
+        theory, error = _read(options.theory) if comm.rank == 0 else (None, None)
+        from_rank_0 = (_specs(options.only, options.quick), error) if comm.rank == 0 else None
+        specs, error = comm.allgather(from_rank_0)[0]
+        if error is not None:
+            raise ConfigurationError(error)
+        _validate(specs, options.only, comm.size)
+        plan = Plan(specs, _jobs(specs, options.seed))
+        check(plan.jobs)
+        console, machine = opening(comm)  # prints the header; console is None except on rank 0
+        with LoggedProgress(console) as progress:
+            runner = TrialRunner(comm, progress)
+            found = runner.make("trials", plan.jobs)
+        if console is not None:
+            from bench.commands.verify.report import report
+
+            assert theory is not None
+            console.print(f"evaluating {len(specs)} trials and negative controls")
+            found = plan.outcomes(found)
+            tried, machine = _judge(specs, found), machine | {"stages": runner.seconds}
+            skipped = len(_specs(options.only)) - len(specs)
+            code = report(console, options.out, machine, theory, tried, options.only, skipped)
+            console.print("\n".join(_compared(found)), markup=False)
+            code = code or int(any(outcome.same is False for outcome in found.values()))
+    if code:
+        raise SystemExit(code)
+
+
+def _validate(specs: dict[int, tuple[Spec, int]], only: Sequence[str], size: int) -> None:
+    """Raise ConfigurationError if there is nothing to run, or there are too few ranks for it."""
+    if not specs:
+        unknown = ", ".join(only)
+        raise ConfigurationError(f"unknown theorem {unknown}: see python -m theory list")
+    most = max(spec.ranks for spec, _ in specs.values())
+    if size < most:
+        raise ConfigurationError(f"verify needs {most} ranks, got {size}")
+
+
+def _read(path: Path) -> tuple[list[dict[str, Any]] | None, str | None]:
+    """Read the output of `python -m theory verify --json`; return (entries, error message)."""
+    try:
+        theory = json.loads(path.read_text("utf-8"))
+        return [dict(entry) for entry in theory if entry["name"]], None
+    except (OSError, ValueError, TypeError, KeyError) as error:
+        hint = f"write it with: python -m theory verify --json {path}"
+        return None, f"--theory {path} cannot be read ({error}): {hint}"
+
+
+def _specs(names: Sequence[str] = (), quick: bool = False) -> dict[int, tuple[Spec, int]]:
+    """Return the spec and number of seeds of each trial, by trial index. Call on rank 0.
+
+    If given, `names` selects the theorems. `quick` keeps only the shortest trial and
+    the shortest negative control of each theorem.
+    """
+    from theory.empirical.suite import TRIALS
+
+    specs = {}
+    for index, trial in enumerate(TRIALS):
+        if names and trial.theorem not in names:
+            continue
+        executed = trial.real()  # with the fault of a negative control applied
+        cached = executed.pace == "oldest"  # cached views, which the library never produces
+        if not cached and (trial.control is None or trial.control.fails != "conditions"):
+            values = {field.name: getattr(executed, field.name) for field in fields(Spec)}
+            specs[index] = Spec(**values), min(executed.seeds, SEEDS)
+    if not quick:
+        return specs
+    shortest: dict[tuple[str, bool], int] = {}
+    for index in sorted(specs, key=lambda index: specs[index][0].n * specs[index][0].T):
+        shortest.setdefault((TRIALS[index].theorem, TRIALS[index].control is None), index)
+    return {index: specs[index] for index in sorted(shortest.values())}
+
+
+def _jobs(specs: Mapping[int, tuple[Spec, int]], first: int) -> list[Job]:
+    """Return one job per trial and seed, with seeds starting at `first`."""
+    jobs = []
+    for index, (spec, seeds) in specs.items():
+        for seed in range(seeds):
+            run = build(spec, first + seed)
+            timing_dependent = stale(run) and run.script is None
+            # watched: record iterates, gradients and messages
+            jobs.append(Job((index, seed), run, watched=True, mpi=seed == 0 or timing_dependent))
+    return jobs
+
+
+def _compared(found: Found) -> list[str]:
+    """Return a summary of the MPI-simulator comparison and one line per mismatch."""
+    compared = [outcome for outcome in found.values() if outcome.same is not None]
+    wrong = [outcome for outcome in compared if not outcome.same]
+    right = len(compared) - len(wrong)
+    lines = [f"{right} of {len(compared)} MPI runs are bitwise identical to the simulator"]
+    if rounded := sum(outcome.rounded for outcome in found.values()):
+        lines += [f"{rounded} MPI runs differ from the simulator on ranks that round differently"]
+    if simulated := len(found) - len(compared) - rounded:
+        lines += [f"{simulated} runs with additional seeds were only simulated"]
+    return lines + [f"{one.job.run.variant}: MPI differs: {one.differs}" for one in wrong]
+
+
+def _judge(specs: dict[int, tuple[Spec, int]], found: Found) -> list[Tried]:
+    """Evaluate the stages of each theorem on the recorded runs. Call on rank 0."""
+    from theory.empirical.measured import Stage, Trajectory
+    from theory.empirical.stages import evaluate
+    from theory.empirical.suite import TRIALS
+    from theory.report import Tried
+
+    tried = []
+    for index, (spec, seeds) in specs.items():
+        trial = TRIALS[index]
+        outcomes = [found[index, seed] for seed in range(seeds)]
+        if diverged := sum(outcome.diverged for outcome in outcomes):
+            stage = Stage("divergence", diverged, diverged, diverged, limit=0.0)
+            tried.append(Tried(trial, (stage,), exact=None))
+            continue
+        run = Trajectory(**vars(arrays(spec, outcomes)))
+        stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed(run))
+        tried.append(Tried(trial, stages, exact=None))
+    return tried

@@ -1,0 +1,150 @@
+"""Optimizers, noise, compressors and channels of trials, including deliberately faulty ones.
+
+A trial is a short run that tests a theorem, and its `Spec` holds the settings. A negative control
+is a trial with a fault that the test must detect. A channel is a compressor plus what its sender
+and receivers keep between messages: nothing (`Direct`), the compression error (`ErrorFeedback`), or
+a reference vector whose difference from the input is sent (`Difference`, `Diana`). Its `open`
+returns that state, an instance of a class named `...Line`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import isclose
+from typing import Any
+
+import numpy as np
+
+from bench.commands.verify.spec import Spec
+from bench.harness.wrappers import Wrapped
+from mpiddl.arrays import Array
+from mpiddl.compression import Channel, Compressor, Key
+from mpiddl.compression.diana import Diana, DianaLine
+from mpiddl.compression.difference import Difference
+from mpiddl.compression.direct import Direct
+from mpiddl.compression.error_feedback import ErrorFeedback, ErrorFeedbackLine
+from mpiddl.compression.identity import Identity
+from mpiddl.compression.qsgd import QSGD
+from mpiddl.compression.randk import RandK
+from mpiddl.compression.sign import ScaledSign
+from mpiddl.compression.signs import Signs
+from mpiddl.compression.topk import TopK
+from mpiddl.errors import ConfigurationError
+from mpiddl.optim import Rule
+from mpiddl.optim.clipped import Clipped
+from mpiddl.optim.momentum import Momentum
+from mpiddl.optim.rates import Rate
+from mpiddl.optim.sgd import SGD
+from mpiddl.optim.signs import Signs as SignSGD
+from theory.dynamics.compressed import LOUD, skewed
+
+__all__ = ["SkewedNoise", "channel", "displaces", "news", "rule"]
+
+
+def rule(spec: Spec, rate: float | Rate) -> Rule:
+    """Return the trial's optimizer with step size `rate`; `spec.mom` is the momentum."""
+    if spec.rule == "signs":
+        return SignSGD(rate)
+    if spec.rule == "clipped":
+        return Clipped(rate, spec.clip)
+    return Momentum(rate, beta=spec.mom) if spec.mom else SGD(rate)
+
+
+class SkewedNoise(Wrapped):
+    """Zero-mean noise that usually points the wrong way, for homogeneous workers."""
+
+    def batch(self, worker: int, step: int) -> Any:
+        """Return noise of the same variance, (d,)."""
+        std = np.sqrt(self.inner.noise2(self.start()) / self.layout.size)
+        return skewed(self.inner.batch(worker, step), float(std))
+
+
+@dataclass(frozen=True)
+class DoubledResidual(ErrorFeedback):
+    """Negative control: error feedback that adds the residual twice."""
+
+    def open(self, like: Array, key: Key, start: Array | None = None) -> ErrorFeedbackLine:
+        """Return a channel state that adds its residual to every input an extra time."""
+        state: Any = super().open(like, key, start)
+        send = state.send
+        state.send = lambda v: send(v + state.memory)
+        opened: ErrorFeedbackLine = state
+        return opened
+
+
+@dataclass(frozen=True)
+class WrongStepDiana(Diana):
+    """Negative control: DIANA with the wrong step size, `share`, for its reference vectors."""
+
+    share: float = 1.0
+
+    def open(self, like: Array, key: Key, start: Array | None = None) -> DianaLine:
+        """Return a channel state that updates its reference vectors with step size `share`."""
+        state = super().open(like, key, start)
+        state.share = self.share
+        return state
+
+
+@dataclass(frozen=True)
+class AmplifiedTopK(TopK):
+    """Negative control: top-k scaled up so that it is not contractive."""
+
+    def decode(self, payload: Array, out: Array, key: Key) -> None:
+        """Decode into `out` (b,) and multiply by `LOUD`."""
+        super().decode(payload, out, key)
+        out *= LOUD
+
+
+def channel(spec: Spec, d: int) -> Channel:
+    """Return the channel of a trial whose vectors have `d` entries.
+
+    Raises
+    ------
+    ConfigurationError
+        If mpiddl has no such compressor.
+    """
+    compressor = _compressor(spec, d)
+    if spec.refers:  # refers: the reference vector's step size, 0 if there is none
+        # 1 / (1 + omega) for an unbiased compressor of relative variance omega, and otherwise 1.
+        correct_step = compressor.quality(d).factor
+        if not isclose(correct_step, spec.refers):
+            return WrongStepDiana(compressor, spec.refers)
+        return Difference(compressor) if correct_step == 1 else Diana(compressor)
+    # `spec.memory` is how many times the residual is added to the next message.
+    channels: dict[int, Any] = {0: Direct, 1: ErrorFeedback, 2: DoubledResidual}
+    opened: Channel = channels[spec.memory if displaces(spec) else 0](compressor)
+    return opened
+
+
+def displaces(spec: Spec) -> bool:
+    """Whether workers send model updates instead of gradients, as error feedback requires."""
+    return spec.compressor != "identity" and spec.memory > 0 and not spec.refers
+
+
+def news(spec: Spec, g: Array, said: Array) -> Array:
+    """Return what was compressed: the gradients `g` minus the previous reference vectors.
+
+    `said` holds the gradients as the receivers reconstructed them. All arrays have the shape
+    (seeds, steps, workers, parameters).
+    """
+    differences, reference = np.empty_like(g), np.zeros_like(g[:, 0])
+    for t in range(spec.T):
+        differences[:, t] = g[:, t] - reference
+        reference += spec.refers * (said[:, t] - reference)
+    return differences
+
+
+def _compressor(spec: Spec, d: int) -> Compressor:
+    fraction = (spec.k - 0.5) / d  # rounded up: exactly k entries
+    if spec.compressor == "topk":
+        return TopK(fraction)
+    if spec.compressor == "loud":
+        return AmplifiedTopK(fraction)
+    if spec.compressor == "randk":
+        return RandK(fraction, "shared" if spec.masks == "shared" else "private")
+    if spec.compressor == "qsgd":
+        return QSGD(spec.k)
+    plain: dict[str, Compressor] = {"identity": Identity(), "sign": ScaledSign(), "signs": Signs()}
+    if spec.compressor not in plain:
+        raise ConfigurationError(f"trials do not support the compressor {spec.compressor!r}")
+    return plain[spec.compressor]

@@ -1,0 +1,245 @@
+"""Decentralized trials: their mpiddl architectures and recorded trajectories.
+
+A forced graph is one that mpiddl rejects or does not provide: a W that is not column-stochastic,
+isolated workers, a spectrum on which D2 is unstable, or one of the theory's push-sum matrices.
+
+`Turns` and `Meetings` express the update in the AD-PSGD theorem as synchronous gossip on one edge
+per round. The trials take only the order of workers from them, and run the library (pairwise.py).
+
+A trial is a short run that tests a theorem. In its `Spec`, `order` names the algorithm (atc: adapt
+then combine; share: push-sum; pairs: AD-PSGD), `gam` is the step size and `mom` the momentum.
+W is a mixing matrix, `clocks` counts rounds, and `seats` are the optimizers. A trial has n workers
+and T steps, H of them per round.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+
+from bench.commands.verify.spec import Spec
+from bench.harness.jobs import Outcome
+from bench.harness.wrappers import Wrapped
+from mpiddl.architecture import Architecture
+from mpiddl.architecture.allreduce import AllReduce
+from mpiddl.architecture.d2 import D2
+from mpiddl.architecture.dcd import DCD
+from mpiddl.architecture.gossip import Gossip
+from mpiddl.architecture.push_sum import PushSum
+from mpiddl.architecture.topology import Matrix, cycle, find, matrices_of
+from mpiddl.architecture.tracking import Tracking
+from mpiddl.architecture.weights import shares
+from mpiddl.arrays import Array
+from mpiddl.compression import Channel
+from mpiddl.optim import Optimizers
+from mpiddl.problems import READY, Event, Problem
+from mpiddl.synchronization import Synchronization
+from theory.dynamics.events import chances
+
+__all__ = [
+    "Meetings",
+    "Turns",
+    "architecture",
+    "meetings",
+    "observed",
+    "of_models",
+    "turns",
+    "weights",
+]
+
+
+class Turns(Wrapped):
+    """A problem whose gradient is multiplied by n on worker `turns[step]` and by 0 elsewhere."""
+
+    def __init__(self, inner: Problem, turns: Array) -> None:
+        super().__init__(inner)
+        self.turns = turns
+
+    def batch(self, worker: int, step: int) -> Any:
+        """Return the inner batch and the gradient's scale factor."""
+        return self.inner.batch(worker, step), self.workers * (self.turns[step] == worker)
+
+    def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
+        """Compute the gradient of `inner` and scale it."""
+        inner_batch, factor = batch
+        for event, layer in self.inner.gradient(x, inner_batch, out):
+            if event is READY:  # READY: a layer's gradient is final
+                out[self.layout.span(layer)] *= factor
+            yield event, layer
+
+
+@dataclass(frozen=True)
+class Meetings(Gossip):
+    """Gossip on one uniformly sampled edge of `graph` per round; `nobody` disables averaging."""
+
+    clocks: int = 1
+    seed: int = 0
+    nobody: bool = False
+
+    def matrices(self, n: int) -> tuple[Matrix, ...]:
+        """Return the mixing matrix W (n, n) of every round."""
+        (links,) = cycle(find(self.graph), n)  # a static graph has one mixing matrix
+        pairs = np.argwhere(np.triu(links, 1) > 0)
+        drawn = np.random.default_rng([self.seed, 3]).integers(len(pairs), size=self.clocks)
+        matrices = [np.eye(n) for _ in drawn]
+        for w, edge in zip(matrices, drawn, strict=True):
+            if not self.nobody:
+                w[np.ix_(pairs[edge], pairs[edge])] = 0.5
+        return tuple(matrices)
+
+    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+        """Skip validation, since a single edge is not a connected graph."""
+
+
+def turns(spec: Spec, learnt: Problem, seed: int) -> Turns:
+    """Wrap the problem `learnt` so that one random worker is active per step."""
+    stream = np.random.default_rng([seed, 4])
+    # pace: the workers' speed profile
+    return Turns(learnt, stream.choice(spec.n, spec.T, p=chances(spec.n, spec.pace)))
+
+
+def meetings(spec: Spec, seed: int) -> Meetings:
+    """Return the trial's pairwise gossip. The topology "alone" never averages."""
+    nobody = spec.topology == "alone"
+    graph = "ring" if nobody else spec.topology
+    return Meetings(graph, clocks=spec.T, seed=seed, nobody=nobody)
+
+
+def _lopsided(n: int) -> Matrix:
+    """Return a ring with worker 0's self-weight doubled, which is not column-stochastic."""
+    (w,) = matrices_of("ring", "graph", n)
+    w[0, 0] += 1.0
+    w[0] /= w[0].sum()
+    return w
+
+
+def _one_way(n: int) -> Matrix:
+    """Return push-sum weights for a directed ring in which worker 0 also sends to all."""
+    adjacency = np.roll(np.eye(n, dtype=bool), 1, axis=0)
+    adjacency[1:, 0] = True
+    return shares(adjacency)
+
+
+def _star(n: int) -> Matrix:
+    """Return push-sum weights for a star centred on worker 0."""
+    adjacency = np.zeros((n, n), dtype=bool)
+    adjacency[1:, 0] = adjacency[0, 1:] = True
+    return shares(adjacency)
+
+
+FORCED: dict[str, Callable[[int], Matrix]] = {
+    "lopsided": _lopsided,
+    "alone": np.eye,
+    "hypercube": lambda n: matrices_of("hypercube", "graph", n)[0],
+    "one_way": _one_way,
+    "rows": lambda n: _one_way(n).T.copy(),
+    "leaves": _star,
+}
+
+
+@dataclass(frozen=True)
+class Forced:
+    """Mixin that replaces `graph` with an unvalidated matrix from `FORCED`."""
+
+    forced: str = field(default="", kw_only=True)
+
+    def matrices(self, n: int) -> tuple[Matrix, ...]:
+        """Return a tuple of one matrix W (n, n)."""
+        return (FORCED[self.forced](n),)
+
+    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+        """Skip validation, since the matrix may be invalid on purpose."""
+
+
+@dataclass(frozen=True)
+class ForcedGossip(Forced, Gossip):
+    """Gossip on a forced graph."""
+
+
+@dataclass(frozen=True)
+class ForcedD2(Forced, D2):
+    """D2 on a forced graph."""
+
+
+@dataclass(frozen=True)
+class ForcedTracking(Forced, Tracking):
+    """Gradient tracking on a forced graph."""
+
+
+@dataclass(frozen=True)
+class ForcedPushSum(Forced, PushSum):
+    """Push-sum on a forced graph."""
+
+
+def architecture(spec: Spec, seed: int = 0) -> Architecture:
+    """Return the architecture of a trial without a server. `seed` determines random pairs."""
+    if spec.order == "pairs":
+        return meetings(spec, seed)
+    if spec.topology == "complete" and spec.order == "atc":
+        return AllReduce()
+    graph, _, gamma_text = spec.topology.partition(",gamma=")
+    gamma = float(gamma_text or 1)
+    forced = graph in FORCED and (graph != "hypercube" or (spec.order, gamma) == ("d2", 1.0))
+    options = {"forced": graph} if forced else {}
+    graph = "ring" if forced else graph
+    if spec.order == "dcd":
+        return DCD(graph, gamma)
+    if spec.order == "choco":
+        return Gossip(graph, gamma)
+    if spec.order == "d2":
+        return (ForcedD2 if forced else D2)(graph, gamma, **options)
+    if spec.order == "tracking":
+        return (ForcedTracking if forced else Tracking)(graph, gamma, **options)
+    if spec.order == "share":
+        return (ForcedPushSum if forced else PushSum)(graph, gamma, **options)
+    return (ForcedGossip if forced else Gossip)(graph, gamma, order=spec.order, **options)
+
+
+def weights(spec: Spec, clocks: int) -> Array:
+    """Return the push-sum weights at each round boundary, (clocks + 1, n); 1 for other methods."""
+    history = np.ones((clocks + 1, spec.n))
+    method = architecture(spec)
+    if isinstance(method, PushSum):
+        (p,) = method.matrices(spec.n)
+        for clock in range(clocks):
+            history[clock + 1] = p @ history[clock]
+    return history
+
+
+def of_models(spec: Spec) -> bool:
+    """Whether the trial compresses model differences (CHOCO-SGD or DCD-PSGD)."""
+    return spec.order in ("choco", "dcd")
+
+
+def observed(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array | None, ...]:
+    """Return y, g, v, e, said and wanted of `theory.empirical.measured.Trajectory`.
+
+    For CHOCO-SGD, e is the model minus its public estimate after a message. For DCD-PSGD, the
+    compression error moves v and is attributed to the last gradient of the round.
+
+    y: where gradients were evaluated; g: the gradients; v: the mean model, corrected for momentum;
+    said: the gradients as received; wanted: the compressor's inputs divided by the step size.
+    """
+    y, g, decoded, inputs = (
+        np.stack([np.stack([getattr(one, x) for one in run.traces], axis=1) for run in outcomes])
+        for x in ("y", "g", "said", "spoken")  # the last two: compressor output and input
+    )
+    final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
+    v = np.concatenate((y, final_models[:, None]), axis=1).mean(axis=2)
+    v[:, 1:] += spec.mom / (1 - spec.mom) * np.diff(v, axis=1)
+    # With start "apart", step 0 only scatters the workers and is left out.
+    first, round_ends = int(spec.start == "apart"), slice(spec.H - 1, None, spec.H)
+    scaled_inputs, error = np.zeros_like(g), inputs - decoded
+    if spec.order == "dcd":
+        scaled_inputs[:, round_ends], received = -inputs / spec.gam, g.copy()
+        received[:, round_ends] += error / spec.gam
+        return y, g, v, None, received, scaled_inputs
+    # refers: the reference vector's step size, 0 if there is none
+    estimates = np.concatenate((y[:, :1], decoded[:, :-1]), axis=1) if spec.refers else 0
+    scaled_inputs[:, round_ends] = (inputs - estimates) / spec.gam
+    e = np.concatenate((np.zeros_like(error[:, :1]), error), axis=1)
+    e = e[:, np.arange(y.shape[1] + 1) // spec.H]  # constant within a round
+    return y[:, first:], g[:, first:], v[:, first:], e[:, first:], None, scaled_inputs[:, first:]

@@ -1,0 +1,167 @@
+"""Execution of the trials: equal runs are made once, and separable ones together.
+
+Under MPI a round of a trial is mostly latency, so each rank interleaves several runs in one engine,
+as it does the buckets of a model.
+
+A trial is a short run that tests a theorem. It is separable if its algorithm treats each coordinate
+separately, so that the models of several trials can be stacked into one.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, cast
+
+from bench.commands.verify.caching import decoding_once
+from bench.commands.verify.spec import Spec
+from bench.commands.verify.stacking import separable, stacked, unstacked
+from bench.harness.jobs import Found, Job, Made, Outcome, digest, stale
+from bench.harness.runner import JobRunner, Part, _quiet, dealt, simulated
+from bench.harness.wrappers import watched
+from bench.output.console import Progress
+from mpiddl.comm import Traffic
+from mpiddl.comm.engine import Engine, Task
+from mpiddl.train import program
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+__all__ = ["LoggedProgress", "Plan", "TrialRunner"]
+
+# Runs in flight on a communicator, without and with emulated compute time.
+CONCURRENT, CONCURRENT_TIMED = 32, 12
+ROUND_SECONDS = 1e-3  # without emulated compute time, for load balancing
+RUNS_PER_COMPUTE_TIME = 3  # With more runs than this, the emulated compute time is stretched.
+
+
+class Plan:
+    """The fewest jobs that give the outcomes of `jobs`, whose keys are (trial index, seed)."""
+
+    def __init__(self, specs: Mapping[int, tuple[Spec, int]], jobs: Sequence[Job]) -> None:
+        stacks: dict[Hashable, dict[Hashable, list[Job]]] = defaultdict(lambda: defaultdict(list))
+        for job in jobs:
+            index, seed = cast(tuple[int, int], job.key)
+            spec, run = specs[index][0], job.run
+            identity = repr(spec), seed
+            stack = (run.variant, run.ranks, run.clocks) if separable(spec) else identity
+            stacks[stack][identity].append(job)
+        self._stacks = [[*stack.values()] for stack in stacks.values()]
+        self.jobs = [stacked([equal[0] for equal in stack]) for stack in self._stacks]
+
+    def outcomes(self, found: Found) -> Found:
+        """Return the outcomes of the original jobs, given those of `self.jobs`."""
+        return {
+            job.key: replace(outcome, job=job)
+            for executed, stack in zip(self.jobs, self._stacks, strict=True)
+            for equal, outcome in zip(stack, unstacked(found[executed.key]), strict=True)
+            for job in equal
+        }
+
+
+class TrialRunner(JobRunner):
+    """A runner that simulates a timing-dependent job only in the arrival order of its MPI run."""
+
+    def make(self, title: str, jobs: Sequence[Job]) -> Found:
+        """Run `jobs`; return their outcomes on rank 0; collective."""
+        mpi_results, arrival_orders = self._under_mpi(
+            f"{title}, under MPI", [job for job in jobs if job.mpi]
+        )
+        ordered = []
+        for job in jobs:
+            run = replace(job.run, script=arrival_orders.get(job.key, job.run.script), compute=0.0)
+            ordered.append(replace(job, run=decoding_once(run)))
+        simulations = self._simulate(f"{title}, simulated", ordered)
+        return {
+            job.key: Outcome.of(job, simulations[job.key], mpi_results.get(job.key), None)
+            for job in (jobs if simulations else ())
+        }
+
+    def _simulate(self, title: str, jobs: Sequence[Job]) -> Mapping[Hashable, Made]:
+        """Simulate on just enough ranks to keep the cores busy, since each fills its own caches."""
+        self._begin(title, len(jobs))
+        comm, results = self.comm, []
+        stride = max(1, int(min(comm.allgather(comm.crowding))) - 1)  # crowding: ranks per core
+        ranks = range(0, comm.size, stride)
+        my_jobs = dealt(jobs, len(ranks))[ranks.index(comm.rank)] if comm.rank in ranks else []
+        for index in sorted(my_jobs):
+            results.append((jobs[index].key, simulated(jobs[index])))
+            self.progress.advance(len(ranks))
+        return {key: one for part in self._gather(title, results) or () for key, one in part}
+
+    def _one_by_one(
+        self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
+    ) -> list[tuple[Job, Part]]:
+        """Run `jobs` in up to `CONCURRENT` queues, each with its own tags and traffic counters."""
+        paced = any(callable(job.run.compute) for job in jobs)
+        queues = [list[Job]() for _ in jobs[: CONCURRENT_TIMED if paced else CONCURRENT]]
+        lengths = [0.0] * len(queues)
+        for job in sorted(jobs, key=_seconds, reverse=True):
+            shortest = lengths.index(min(lengths))
+            queues[shortest].append(job)
+            lengths[shortest] += _seconds(job)
+        views = [_view(comm, index) for index in range(len(queues))]
+        engine, done = Engine(comm), []
+        stretch = max(
+            1.0, sum(callable(queue[0].run.compute) for queue in queues) / RUNS_PER_COMPUTE_TIME
+        )
+
+        def work(queue: list[Job], view: MPICommunicator) -> Task[None]:
+            for job in queue:
+                done.append((job, (yield from _part(job, view, engine, stretch))))
+                self.progress.advance(groups)
+
+        def work_all() -> Task[None]:
+            yield [engine.start(task, "trials") for task in map(work, queues, views)]
+
+        with _quiet():
+            engine.run(work_all())
+        for view in views:
+            view.reconcile()
+        return done
+
+
+def _seconds(job: Job) -> float:
+    """Estimate the duration of `job`; the last worker is the slowest."""
+    run = job.run
+    forward, backward = run.passes(run.problem.workers - 1, 0)
+    return run.clocks * (ROUND_SECONDS + sum(forward + backward))
+
+
+def _view(comm: MPICommunicator, index: int) -> MPICommunicator:
+    """Return a communicator for runs with a single bucket, on the tags of bucket `index`."""
+    view = comm.lane(index)
+    view.traffic = Traffic()
+    view.lane = lambda index: view  # type: ignore[method-assign]
+    return view
+
+
+def _part(job: Job, comm: MPICommunicator, engine: Engine, stretch: float) -> Task[Part]:
+    """Run `job` on this rank, with its compute times multiplied by `stretch`."""
+    (run, log), pace, traffic = watched(job.run), job.run.compute, comm.traffic
+    if callable(pace):
+        run = replace(run, compute=lambda worker, step: stretch * pace(worker, step))
+    sent, received = traffic.sent.bytes, traffic.received.bytes
+    result = yield from program(run, comm, engine)
+    trace = None if result.diverged else log.trace(comm.rank, result.x)
+    return Part(
+        result.curve,
+        result.diverged is not None,
+        traffic.sent.bytes - sent,
+        traffic.received.bytes - received,
+        digest(result.x, trace),
+        trace,
+        result.services if stale(run) else None,
+        (result.exposed, result.worked),
+    )
+
+
+class LoggedProgress(Progress):
+    """A progress display that also writes to a log while a stage runs."""
+
+    def advance(self, parts: int = 1) -> None:
+        """Record that `parts` more jobs are done, and estimate the remaining time."""
+        super().advance(parts)
+        if parts:
+            self.estimate()

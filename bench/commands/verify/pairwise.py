@@ -1,0 +1,98 @@
+"""AD-PSGD trials: the library's `pairwise` architecture, one exchange at a time.
+
+The active worker of each step is sampled before the run, and a replay script enforces this order.
+The library differs from the recursion of adpsgd-sync in two ways: the active worker is one of the
+pair, and its gradient is taken at the model that it last read. It must still satisfy every
+inequality of the proof. After the T steps, each worker takes one more to reveal its last read.
+
+A trial is a short run that tests a theorem. Shapes are given for S seeds, T steps, n workers and d
+parameters.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+
+from bench.commands.verify.decentralized import Forced, turns
+from bench.commands.verify.spec import Spec
+from bench.harness.jobs import Outcome
+from mpiddl.architecture.pairwise import Pairwise, partners
+from mpiddl.arrays import Array
+from mpiddl.compression.direct import Direct
+from mpiddl.compression.identity import Identity
+from mpiddl.event_log import SHOWN
+from mpiddl.optim import Optimizers
+from mpiddl.optim.sgd import SGD
+from mpiddl.problems import Problem
+from mpiddl.schedule.whole import Whole
+from mpiddl.synchronization.asp import ASP
+from mpiddl.train import Run
+from mpiddl.variant import Variant
+
+__all__ = ["build", "observed"]
+
+
+@dataclass(frozen=True)
+class Isolated(Forced, Pairwise):  # type: ignore[misc]
+    """Negative control: no worker has a neighbour."""
+
+    def links(self, n: int) -> Any:
+        """Return an empty adjacency matrix."""
+        return np.zeros((n, n), bool)
+
+
+def _architecture(spec: Spec) -> Pairwise:
+    return Isolated("ring", forced="alone") if spec.topology == "alone" else Pairwise(spec.topology)
+
+
+def _exchanges(spec: Spec, problem: Problem) -> list[tuple[int, int]]:
+    """Return the active worker and its partner in every step; an isolated worker is its own."""
+    active = [*turns(spec, problem, problem.seed).turns.tolist(), *range(spec.n)]
+    drawn = partners(_architecture(spec).links(spec.n), problem.seed, np.bincount(active).tolist())
+    remaining = [iter(own.tolist()) for own in drawn]
+    return [(worker, next(remaining[worker], worker)) for worker in active]
+
+
+def build(spec: Spec, problem: Problem) -> Run:
+    """Return the run of a pairwise trial."""
+    # (bucket, rank) -> the workers whose events that rank handles, in order
+    script: dict[tuple[int, int], list[int]] = {(0, worker): [] for worker in range(spec.n)}
+    rounds = [0] * spec.n
+    for worker, partner in _exchanges(spec, problem):
+        rounds[worker] += 1
+        script[0, worker] += [worker, worker]  # its request, then its read
+        if partner != worker:
+            script[0, partner].append(worker)  # the reply
+    clocks, optimizers = max(rounds), Optimizers(SGD(spec.gam), SGD(1))  # rounds; gam: step size
+    # SHOWN: the snapshots that enter the curve, here the first and the last.
+    script |= {(SHOWN, worker): [0, clocks] for worker in range(spec.n)}
+    variant = Variant(ASP(), _architecture(spec), Direct(Identity()), Whole(), optimizers)
+    return Run(variant, problem, clocks, every=clocks, script=script, ends=tuple(rounds))
+
+
+def observed(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
+    """Return y, g (S, T, n, d) and the mean model v (S, T + 1, d).
+
+    y is each worker's last read, and g is n times the gradient on the active worker and else 0.
+    After an exchange both partners must hold what the active one reads. If they do not, v violates
+    the stage "identity" when the partner is next involved.
+    """
+    runs = [_trajectory(spec, outcome) for outcome in outcomes]
+    return tuple(np.stack(arrays) for arrays in zip(*runs, strict=True))
+
+
+def _trajectory(spec: Spec, outcome: Outcome) -> tuple[Array, Array, Array]:
+    read, rounds = np.stack([trace.y[0] for trace in outcome.traces]), [0] * spec.n
+    y, g = np.zeros((2, spec.T, *read.shape))
+    models, v = read.copy(), [read.mean(axis=0)]
+    for t, (worker, partner) in enumerate(_exchanges(spec, outcome.job.run.problem)[: spec.T]):
+        trace = outcome.traces[worker]
+        y[t], g[t, worker] = read, spec.n * trace.g[rounds[worker]]
+        rounds[worker] += 1
+        read[worker] = models[worker] = models[partner] = trace.y[rounds[worker]]
+        v.append(models.mean(axis=0))
+    return y, g, np.stack(v)

@@ -1,0 +1,178 @@
+"""Conversion of trials to mpiddl runs, and of the recorded runs to trajectories.
+
+Only rank 0 reads the trials, because `theory.empirical.suite` imports SymPy; the other ranks
+receive a `Spec` per trial. Negative controls inject actual faults, such as shared noise, a W that
+is not doubly stochastic, or a discarded residual.
+
+A trial is a short run that tests a theorem: S seeds of T steps, with n workers and d parameters.
+In its `Spec`, `gam` is the step size, `mom` the momentum, `H` the steps per round, `after` the
+synchronous steps before local ones begin, and `late` a constant gradient delay. `memory` is 1 with
+error feedback, and the `order` "pairs" is AD-PSGD. W is the mixing matrix of gossip.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from bench.commands.verify import components, decentralized, pairwise, server
+from bench.commands.verify.caching import drawing_once
+from bench.commands.verify.server import observed_views
+from bench.commands.verify.spec import Spec
+from bench.harness.jobs import Outcome
+from bench.harness.wrappers import FrozenNoise, Scattered, SharedNoise
+from mpiddl.architecture.allreduce import AllReduce
+from mpiddl.architecture.tracking import Tracking
+from mpiddl.arrays import Array
+from mpiddl.optim import Optimizers
+from mpiddl.optim.rates import Rate, decreasing
+from mpiddl.optim.sgd import SGD
+from mpiddl.problems import Problem, problem
+from mpiddl.schedule.whole import Whole
+from mpiddl.synchronization import Synchronization
+from mpiddl.synchronization.bsp import BSP
+from mpiddl.synchronization.local import Local
+from mpiddl.synchronization.post_local import PostLocal
+from mpiddl.synchronization.ssp import SSP
+from mpiddl.train import Run
+from mpiddl.variant import Variant
+
+__all__ = ["Arrays", "arrays", "build"]
+
+
+def build(spec: Spec, seed: int) -> Run:
+    """Return the run for a trial and seed. The result is identical on all ranks.
+
+    Raises
+    ------
+    ConfigurationError
+        If mpiddl lacks a component that the trial needs.
+    """
+    # drawing_once: cache the noise vectors between trials
+    objective = drawing_once(problem(spec.problem, spec.n, seed, **spec.options))
+    apart = spec.start == "apart"  # pure averaging: distinct starting points, then no gradients
+    if apart:
+        objective = Scattered(objective)
+    elif spec.noise == "shared":
+        objective = SharedNoise(objective)
+    elif spec.noise == "frozen":  # the same noise at every step
+        objective = FrozenNoise(objective)
+    elif spec.noise == "skewed":  # zero-mean noise that usually points the wrong way
+        objective = components.SkewedNoise(objective)
+    if spec.falling is not None:
+        # Falling: gradients decay as 1 / sqrt(t + 1)
+        objective = server.Falling(objective, spec.falling, spec.n)
+        spec = replace(spec, gam=1.0)
+    if spec.staleness is not None:
+        return server.build(spec, objective, spec.staleness, seed)
+    if spec.order == "pairs":
+        return pairwise.build(spec, objective)
+    rate = 1.0 if apart else _rate(spec, objective)
+    optimizer = components.rule(spec, rate)
+    architecture = decentralized.architecture(spec, seed)
+    channel = components.channel(spec, objective.layout.size)  # the compressor with its state
+    averages_gradients = isinstance(architecture, AllReduce | Tracking) and spec.H == 1
+    # displaces: workers send model updates, not gradients
+    averages_gradients = averages_gradients and not components.displaces(spec)
+    optimizers = (
+        Optimizers(None, optimizer) if averages_gradients else Optimizers(optimizer, SGD(1))
+    )
+    rounds = spec.after + (spec.T - spec.after) // spec.H
+    rounds += apart  # the first round moves the workers to distinct starting points
+    rounds += spec.late + 1 if spec.late else 0  # until a gradient is evaluated at v_T
+    variant = Variant(_synchronization(spec), architecture, channel, Whole(), optimizers)
+    return Run(variant, objective, rounds, every=rounds)
+
+
+def _synchronization(spec: Spec) -> Synchronization:
+    if spec.late:
+        return SSP(spec.late)
+    if spec.after:
+        return PostLocal(spec.H, after=spec.after)
+    return BSP() if spec.H == 1 else Local(spec.H)
+
+
+def _rate(spec: Spec, objective: Problem) -> float | Rate:
+    if spec.offset is None:
+        return spec.gam
+    return decreasing(objective.constants.mu or 0.0, spec.offset)
+
+
+@dataclass(frozen=True)
+class Arrays:
+    """S recorded runs, with the fields of `theory.empirical.measured.Trajectory`."""
+
+    y: Array  # the points at which gradients were evaluated
+    g: Array  # the stochastic gradients
+    v: Array  # the virtual sequence; see `arrays`
+    e: Array | None = None  # the residuals of error feedback
+    said: Array | None = None  # the decompressed gradients
+    delays: Array | None = None
+    misplaced: Array | None = None  # the most steps for which an update is in only one of y, v
+    wanted: Array | None = None  # the compressor inputs
+
+
+def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
+    """Return iterates, gradients, virtual sequence and residuals of runs with different seeds.
+
+    The virtual sequence is the mean model (weighted, in push-sum) minus the mean residual, plus the
+    pending momentum updates. A first round that only sets distinct starting points is omitted. With
+    delayed averaging, gradients are evaluated at the model from `late` steps earlier.
+    """
+    if spec.falling is not None:
+        y, g, v, misplaced = observed_views(spec, outcomes)
+        return Arrays(y, g, v, misplaced=misplaced)
+    if spec.staleness is not None:
+        y, g, decoded, e, x, delays = server.observed(outcomes)
+        if components.displaces(spec):
+            return Arrays(y, g, x - e[:, :, 0], e, delays=delays)
+        return Arrays(y, g, x, said=decoded, delays=delays)
+    if spec.order == "pairs":
+        return Arrays(*pairwise.observed(spec, outcomes))
+    if decentralized.of_models(spec):
+        y, g, v, e, received, inputs = decentralized.observed(spec, outcomes)
+        return Arrays(y, g, v, e, received, wanted=inputs)
+    first = 1 if spec.start == "apart" else 0
+    last = -1 - spec.late if spec.late else None
+    y = _stacked([[trace.y for trace in run.traces] for run in outcomes])
+    g = _stacked([[trace.g for trace in run.traces] for run in outcomes])
+    final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
+    models = np.concatenate((y, final_models[:, None]), axis=1)
+    v = (models * decentralized.weights(spec, y.shape[1])[:, :, None]).mean(axis=2)
+    if spec.compressor != "identity":
+        return _compressed(spec, outcomes, y, g, v)
+    if spec.mom:
+        v[:, 1:] += spec.mom / (1 - spec.mom) * np.diff(v, axis=1)
+    return Arrays(y[:, first:last], g[:, first:last], v[:, first + spec.late :][:, : spec.T + 1])
+
+
+def _compressed(spec: Spec, outcomes: Sequence[Outcome], y: Array, g: Array, v: Array) -> Arrays:
+    """Return the trajectory of a compressed run, with or without error feedback."""
+    last = slice(spec.H - 1, None, spec.H)  # steps that end with a message
+    inputs, compression_error = _round_sums(g, spec.H), np.zeros_like(g)
+    if components.displaces(spec):
+        e = _stacked([[trace.e for trace in run.traces] for run in outcomes])
+        inputs[:, last] += spec.memory * e[:, :-1] / spec.gam
+        e = e[:, np.arange(spec.T + 1) // spec.H]  # the residual is constant within a round
+        return Arrays(y, g, v - e.mean(axis=2), e, wanted=inputs)
+    decoded = _stacked([[trace.said for trace in run.traces] for run in outcomes])
+    if spec.H == 1:
+        # news: the gradients minus the reference vectors
+        return Arrays(y, g, v, said=decoded, wanted=components.news(spec, g, decoded))
+    compression_error[:, last] = decoded / spec.gam - inputs[:, last]
+    return Arrays(y, g, v, said=g + compression_error, wanted=inputs)
+
+
+def _round_sums(g: Array, every: int) -> Array:
+    """Return the sum of the gradients of each round at its last step, 0 elsewhere, (S, T, n, d)."""
+    seeds, steps, *rest = g.shape
+    sums = np.zeros_like(g)
+    sums[:, every - 1 :: every] = g.reshape(seeds, steps // every, every, *rest).sum(axis=2)
+    return sums
+
+
+def _stacked(runs: list[list[Array | None]]) -> Array:
+    """Stack the traces of all runs and workers into an array (S, T, n, d)."""
+    return np.stack([np.stack([np.asarray(one) for one in run], axis=1) for run in runs])

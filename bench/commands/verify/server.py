@@ -1,0 +1,158 @@
+"""Parameter-server trials: n workers and one server that applies one gradient per step.
+
+The server scales each push by 1/n, so runs use n times the trial's step size. T steps correspond to
+T/n clocks per worker. The server's event log gives the arrival order.
+
+In SSP regret trials the step size decays with a gradient's index t = clock n + worker, regardless
+of when it arrives. Workers therefore push gam_t g_t, which the server applies unscaled.
+
+A trial is a short run that tests a theorem, here with S seeds and d parameters. A clock is a round
+of one worker, gam is the step size, and y is the model (the view) at which a gradient g was taken.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from math import isfinite
+from typing import Any
+
+import numpy as np
+
+from bench.commands.verify import components
+from bench.commands.verify.spec import Spec
+from bench.harness.jobs import Outcome
+from bench.harness.wrappers import Wrapped
+from mpiddl.architecture.parameter_server import ParameterServer
+from mpiddl.arrays import Array
+from mpiddl.errors import ConfigurationError
+from mpiddl.event_log import FIELDS
+from mpiddl.optim import Optimizers
+from mpiddl.optim.sgd import SGD
+from mpiddl.problems import READY, Event, Problem
+from mpiddl.schedule.whole import Whole
+from mpiddl.synchronization.asp import ASP
+from mpiddl.synchronization.ssp import SSP
+from mpiddl.train import Run
+from mpiddl.variant import Variant
+from theory.dynamics.events import PACES
+from theory.dynamics.views import misplaced
+
+__all__ = ["UNIT", "Falling", "build", "observed", "observed_views"]
+
+UNIT = 5e-4  # seconds per unit of gradient computation time
+
+
+def build(spec: Spec, learnt: Problem, staleness: float, seed: int) -> Run:
+    """Return the run of a trial with a server, on the problem `learnt`.
+
+    Raises
+    ------
+    ConfigurationError
+        If T is not a multiple of the number of workers, or the staleness is 0.
+    """
+    if not staleness:
+        raise ConfigurationError(
+            "ssp:0 averages a whole round, but a server trial applies one gradient per step: give "
+            "the trial a staleness of at least 1"
+        )
+    if spec.T % spec.n:
+        raise ConfigurationError(f"{spec.T} steps cannot be divided evenly among {spec.n} workers")
+    sync = SSP(int(staleness)) if isfinite(staleness) else ASP()
+    # pace: the workers' speed profile
+    pace, clocks = PACES[spec.pace](spec.n, seed), spec.T // spec.n
+    rule = SGD(spec.n * spec.gam)
+    # displaces: workers send model updates, not gradients
+    optimizers = Optimizers(rule, SGD(1)) if components.displaces(spec) else Optimizers(None, rule)
+    channel = components.channel(spec, learnt.layout.size)
+    variant = Variant(sync, ParameterServer(servers=1), channel, Whole(), optimizers)
+    return Run(
+        variant,
+        learnt,
+        clocks,
+        every=clocks,
+        compute=lambda worker, step: UNIT * pace(worker, step),
+    )
+
+
+def observed(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
+    """Return the recorded arrays in the server's arrival order.
+
+    These are y, g and the decompressed messages (S, T, 1, d), the combined residual (S, T + 1, 1,
+    d), the server's model (S, T + 1, d), and the delays (S, T).
+    """
+    ordered = [_in_order(run) for run in outcomes]
+    y, g, decoded, e, x, delays = (np.stack(arrays) for arrays in zip(*ordered, strict=True))
+    return y[:, :, None], g[:, :, None], decoded[:, :, None], e[:, :, None], x, delays
+
+
+def _in_order(run: Outcome) -> tuple[Array, ...]:
+    assert run.services is not None  # services: the event log
+    *workers, server = run.traces
+    worker, clock, delays = (run.services[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
+    y, g = (np.stack([getattr(trace, name) for trace in workers]) for name in ("y", "g"))
+    # said: the decompressed gradients
+    decoded = np.stack([trace.g if trace.said is None else trace.said for trace in workers])
+    assert server.v is not None
+    x = np.vstack((y[0, :1], server.v))
+    residual_changes = [
+        np.zeros_like(y[0]) if trace.e is None else np.diff(trace.e, axis=0) for trace in workers
+    ]
+    total_residual = np.cumsum(np.stack(residual_changes)[worker, clock], axis=0)
+    e = np.vstack((0 * x[:1], total_residual)) / len(workers)  # the server scales each push by 1/n
+    return y[worker, clock], g[worker, clock], decoded[worker, clock], e, x, delays
+
+
+class Falling(Wrapped):
+    """A problem whose gradients are multiplied by first / sqrt(t + 1)."""
+
+    def __init__(self, inner: Problem, first: float, workers: int) -> None:
+        super().__init__(inner)
+        self.first, self.taking = first, workers
+
+    def batch(self, worker: int, step: int) -> Any:
+        """Return the inner batch and the step size of this gradient."""
+        return self.inner.batch(worker, step), _step(self.first, step * self.taking + worker)
+
+    def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
+        """Compute the gradient of `inner` and multiply it by the step size."""
+        inner_batch, factor = batch
+        for event, layer in self.inner.gradient(x, inner_batch, out):
+            if event is READY:  # READY: a layer's gradient is final
+                out[self.layout.span(layer)] *= factor
+            yield event, layer
+
+
+def _step(first: float, t: Any) -> Any:
+    return first / np.sqrt(t + 1)
+
+
+def observed_views(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, Array, Array, Array]:
+    """Return y, g (S, T, 1, d), v (S, T + 1, d) in the fixed order, and `misplaced` (S,).
+
+    v applies the updates in the order of t. `misplaced` is the largest number of steps for which
+    one update is in y or in v, but not in both.
+    """
+    assert spec.falling is not None
+    step_sizes = _step(spec.falling, np.arange(spec.T))[:, None]
+    y, updates = (
+        np.stack(
+            [np.stack([getattr(one, x) for one in run.traces[:-1]], axis=1) for run in outcomes]
+        )
+        for x in ("y", "g")
+    )
+    shape = (len(outcomes), spec.T, -1)
+    y, updates = y.reshape(shape), updates.reshape(shape)
+    v = np.concatenate((y[:, :1], y[:, :1] - np.cumsum(updates, axis=1)), axis=1)
+    misplaced_steps = np.array([misplaced(_seen(spec, run)) for run in outcomes])
+    return y[:, :, None], (updates / step_sizes)[:, :, None], v, misplaced_steps
+
+
+def _seen(spec: Spec, run: Outcome) -> Array:
+    """Return how many updates of each worker every view includes, (T, n)."""
+    assert run.services is not None
+    worker, clock, delay = (run.services[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
+    pushed = np.cumsum(np.eye(spec.n, dtype=np.int64)[worker], axis=0)
+    before = np.vstack((np.zeros((1, spec.n), dtype=np.int64), pushed))
+    seen = np.empty_like(pushed)
+    seen[clock * spec.n + worker] = before[np.arange(worker.size) - delay]
+    return seen

@@ -1,0 +1,87 @@
+"""Several trials (test runs of theorems) in one run, for coordinate-wise algorithms.
+
+A trial's model has about ten entries, so a round costs the same if the models of many trials and
+seeds are concatenated. Each slice then has bitwise the trajectory that it would have alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from itertools import accumulate, pairwise
+from typing import Any
+
+import numpy as np
+
+from bench.commands.verify.spec import Spec
+from bench.harness.jobs import Job, Outcome
+from bench.harness.wrappers import Trace, Wrapped
+from mpiddl.arrays import Array
+from mpiddl.layout import Layout
+from mpiddl.problems import NEED, READY, Event, Problem
+
+__all__ = ["separable", "stacked", "unstacked"]
+
+
+def separable(spec: Spec) -> bool:
+    """Whether no norm or selection couples the coordinates, and all seeds have the same order."""
+    elementwise = spec.compressor in ("identity", "signs") and spec.rule in ("sgd", "signs")
+    return elementwise and spec.staleness is None and spec.order != "pairs"
+
+
+class Stacked(Wrapped):
+    """The problem f(x_1, .., x_m) = f_1(x_1) + .. + f_m(x_m), as a single layer."""
+
+    def __init__(self, parts: Sequence[Problem]) -> None:
+        super().__init__(parts[0])
+        ends = [*accumulate((part.layout.size for part in parts), initial=0)]
+        self.parts = [*zip(parts, (slice(*pair) for pair in pairwise(ends)), strict=True)]
+        self.layout, self.optimum = Layout(("stack",), ((ends[-1],),)), None
+
+    def start(self) -> Array:
+        """Return the concatenated initial models."""
+        return np.concatenate([part.start() for part, _ in self.parts])
+
+    def batch(self, worker: int, step: int) -> Any:
+        """Return one batch per part."""
+        return [part.batch(worker, step) for part, _ in self.parts]
+
+    def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
+        """Let each part write its slice of `out`."""
+        yield NEED, 0  # layer 0 of x is about to be read
+        for (part, span), part_batch in zip(self.parts, batch, strict=True):
+            for _ in part.gradient(x[span], part_batch, out[span]):
+                pass
+        yield READY, 0  # its gradient is final
+
+    def loss(self, x: Array) -> float:
+        """Return the sum of the losses."""
+        return sum(part.loss(x[span]) for part, span in self.parts)
+
+    def full_gradient(self, x: Array, worker: int | None = None) -> Array:
+        """Return the concatenated gradients."""
+        return np.concatenate([part.full_gradient(x[span], worker) for part, span in self.parts])
+
+
+def stacked(jobs: Sequence[Job]) -> Job:
+    """Return one job for `jobs`, which differ only in their problems."""
+    if len(jobs) == 1:
+        return jobs[0]
+    run = replace(jobs[0].run, problem=Stacked([job.run.problem for job in jobs]))
+    return replace(jobs[0], run=run, mpi=any(job.mpi for job in jobs))
+
+
+def unstacked(outcome: Outcome) -> list[Outcome]:
+    """Return `outcome` once per part, with that part's slice of the traces."""
+    problem = outcome.job.run.problem
+    if not isinstance(problem, Stacked):
+        return [outcome]
+    return [
+        replace(outcome, traces=tuple(_sliced(trace, span) for trace in outcome.traces))
+        for _, span in problem.parts
+    ]
+
+
+def _sliced(trace: Trace, span: slice) -> Trace:
+    recorded = {name: one[..., span] for name, one in vars(trace).items() if one is not None}
+    return replace(trace, **recorded)

@@ -1,0 +1,149 @@
+"""The header that describes the machine; it is printed and stored in machine.json.
+
+It warns if ranks share cores, which distorts wall-clock times but not counts, bytes or curves.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import sys
+from collections import defaultdict
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+import numpy as np
+
+import mpiddl
+from bench.harness.arithmetic import REMEDY, TOLERANCE, fingerprint, mixed
+from bench.harness.device import require_device
+from bench.output.console import open_console
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+Place: TypeAlias = tuple[str, tuple[int, ...]]  # host name, the cores on which a rank may run
+
+
+def place() -> Place:
+    """Return this rank's host name and CPU affinity."""
+    try:
+        cores = tuple(sorted(os.sched_getaffinity(0)))
+    except AttributeError:  # not Linux
+        cores = tuple(range(os.cpu_count() or 1))
+    return platform.node(), cores
+
+
+def peak() -> float:
+    """Return this rank's peak resident memory in MB."""
+    import resource
+
+    most = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    return most / (1e6 if sys.platform == "darwin" else 1e3)
+
+
+def _processor() -> str:
+    try:
+        text = Path("/proc/cpuinfo").read_text("utf-8")
+    except OSError:
+        return platform.processor() or platform.machine()
+    names = (row.partition(":")[2].strip() for row in text.splitlines() if "model name" in row)
+    return next(names, platform.machine())
+
+
+def blas_threads() -> int | None:
+    """Return the number of BLAS threads that the environment sets, or None."""
+    for name in ("OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "OMP_NUM_THREADS"):
+        if os.environ.get(name, "").isdecimal():
+            return int(os.environ[name])
+    return None
+
+
+def _version(package: str) -> str:
+    from importlib import metadata  # deferred: slow to import, and only rank 0 needs it
+
+    try:
+        return metadata.version(package)
+    except metadata.PackageNotFoundError:
+        return "missing"
+
+
+def describe(library: str, thread_level: str, places: Sequence[Place]) -> dict[str, Any]:
+    """Return the header of a run, ready for JSON.
+
+    Parameters
+    ----------
+    library : str
+        Name and version of the MPI library, one line.
+    thread_level : str
+        The thread support level that MPI provides.
+    places : sequence of Place
+        The result of `place` on each rank, in rank order.
+
+    Returns
+    -------
+    dict
+        "hosts" has the ranks and cores of each host. Cores are the union of the ranks' affinities,
+        because a launcher may bind each rank to one core. "oversubscribed" is true if any host has
+        more ranks than cores. "blas_threads" is None if the environment does not set it.
+    """
+    cores: defaultdict[str, set[int]] = defaultdict(set)
+    ranks: defaultdict[str, int] = defaultdict(int)
+    for host, affinity in places:
+        cores[host].update(affinity)
+        ranks[host] += 1
+    return {
+        "mpi": library,
+        "thread_level": thread_level,
+        "ranks": len(places),
+        "hosts": {host: {"ranks": ranks[host], "cores": len(cores[host])} for host in ranks},
+        "oversubscribed": any(ranks[host] > len(cores[host]) for host in ranks),
+        "blas_threads": blas_threads(),
+        "mpiddl": mpiddl.__version__,
+        "python": platform.python_version(),
+        "numpy": np.__version__,
+        "mpi4py": _version("mpi4py"),
+        "processor": _processor(),
+        "system": platform.platform(),
+    }
+
+
+def lines(header: dict[str, Any]) -> list[str]:
+    """Format the header as two lines, plus warnings if ranks share cores or round differently."""
+    hosts = header["hosts"]
+    cores = sum(host["cores"] for host in hosts.values())
+    threads = header["blas_threads"] or "unset"
+    counts = {"rank": header["ranks"], "core": cores, "host": len(hosts)}
+    where = ", ".join(f"{count} {thing}{'s' * (count > 1)}" for thing, count in counts.items())
+    text = [
+        f"mpiddl {header['mpiddl']} | {header['mpi']} ({header['thread_level']}) | "
+        f"Python {header['python']}, NumPy {header['numpy']}, mpi4py {header['mpi4py']}",
+        f"{where} | {header['processor']} | BLAS threads/rank: {threads}",
+    ]
+    if header["oversubscribed"]:
+        text.append(
+            f"{header['ranks']} ranks on {cores} cores: seconds are not comparable; "
+            "counts, bytes and curves are"
+        )
+    if gpus := header.get("gpus"):
+        text.append(f"ranks: {gpus}; references, ensembles and claims are computed on the CPU")
+    if mixed := header.get("mixed_arithmetic"):
+        text.append(f"{mixed}: MPI and the simulator are compared to {TOLERANCE:g}; {REMEDY}")
+    return text
+
+
+def opening(comm: MPICommunicator, device: str = "cpu") -> tuple[Any, dict[str, Any]]:
+    """Print the header; return console and header on rank 0, else None and {}; collective."""
+    gpus = require_device(comm, device)
+    ranks = comm.gather((place(), fingerprint()))
+    if ranks is None:
+        return None, {}
+    places, fingerprints = zip(*ranks, strict=True)
+    console = open_console()
+    machine = describe(comm.library, comm.thread_level, places)
+    machine["mixed_arithmetic"] = mixed(fingerprints)
+    if gpus:
+        machine["gpus"] = gpus
+    console.print("\n".join(lines(machine)), markup=False)
+    return console, machine

@@ -1,0 +1,64 @@
+"""Timelines of computation and communication under every schedule, simulated and measured.
+
+model.py defines the runs, bars.py records their events and converts them to bars, and
+`bench.html.timelines` draws them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import TYPE_CHECKING
+
+from bench.harness.jobs import exposed
+from bench.harness.timelines.bars import Noted, Timeline, timeline
+from bench.harness.timelines.model import WORKERS, runs
+from mpiddl.comm.engine import Engine
+from mpiddl.comm.simulated import Network, Span, World
+from mpiddl.train import Run, program
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+# The MPI runs are sized for a link slower than shared memory, which keeps the vectors short and
+# the memory use of their two ranks low.
+NODE = Network(1e-4, 2e-8)
+
+
+def timelines(comm: MPICommunicator, network: Network) -> list[Timeline]:
+    """Return the timelines of all schedules on rank 0, none elsewhere; collective.
+
+    On a single rank they are simulated only.
+    """
+    results: list[Timeline] = []
+    if comm.rank == 0:
+        results += (simulated(name, run, network) for name, run in runs(network).items())
+    if comm.size < WORKERS:
+        return results
+    comm.rendezvous()
+    with comm.split(int(comm.rank >= WORKERS)) as group:
+        if comm.rank < WORKERS:
+            results += (one for each in runs(NODE).items() for one in _measured(*each, group))
+    comm.rendezvous()
+    return results
+
+
+def simulated(name: str, run: Run, network: Network) -> Timeline:
+    """Return the simulated timeline of `run`."""
+    spans: list[Span] = []
+    results = World(run.ranks, network, trace=spans).run(partial(program, run))
+    return timeline(
+        name, run, "simulator", spans, exposed((one.exposed, one.worked) for one in results)
+    )
+
+
+def _measured(name: str, run: Run, comm: MPICommunicator) -> Iterator[Timeline]:
+    """Run under MPI; yield the timeline on rank 0."""
+    traced = Noted(comm)
+    engine = Engine(traced)
+    result = engine.run(program(run, traced, engine))
+    gathered = comm.gather((traced.spans, (result.exposed, result.worked)))
+    if gathered is not None:
+        spans = [span for rank_spans, _ in gathered for span in rank_spans]
+        yield timeline(name, run, "mpi", spans, exposed(times for _, times in gathered))

@@ -1,0 +1,189 @@
+"""Record computations and sends, and convert two typical steps to timeline bars.
+
+`Noted` wraps an MPI communicator and records the same spans as the simulator. It notes when each
+operation starts and, as the engine's transport, checks for completion after every poll. A send
+completes when MPI releases its buffer.
+
+Each worker has a compute row and a send row. It has one link, so a send posted while another is in
+flight is drawn from the end of the earlier one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from mpiddl.arrays import Array
+from mpiddl.comm import Request
+from mpiddl.comm.simulated import Span
+from mpiddl.layout import Plan
+from mpiddl.train import Run
+
+STEPS = 2  # number of steps shown
+NEAR = 0.02  # fraction of a step; closer sends of one bucket are merged
+
+
+@dataclass(frozen=True)
+class Bar:
+    """A "forward" or "backward" pass of a layer, or a "message" of layers `first` to `last`."""
+
+    what: str
+    first: int
+    last: int
+    begin: float
+    end: float
+
+
+@dataclass(frozen=True)
+class Timeline:
+    """The activity of all workers under one schedule.
+
+    Parameters
+    ----------
+    schedule, line : str
+        The schedule's name, and its full specification with parameters.
+    world : str
+        "simulator" or "mpi".
+    step : float
+        Seconds per step.
+    exposed : float
+        Fraction of the time that workers spent waiting for communication.
+    sizes : list of int
+        Number of entries in each layer.
+    workers : list of list of Bar
+        Each worker's bars, in seconds from the start of its first step shown.
+    """
+
+    schedule: str
+    line: str
+    world: str
+    step: float
+    exposed: float
+    sizes: list[int]
+    workers: list[list[Bar]]
+
+
+def timeline(name: str, run: Run, world: str, spans: Sequence[Span], exposed: float) -> Timeline:
+    """Return the timeline of `run`, given all its `spans`."""
+    plan = run.variant.plan(run.problem)
+    ordered = sorted(spans, key=lambda span: span.start)
+    rows = [[span for span in ordered if span.rank == worker] for worker in range(run.ranks)]
+    starts = [[span.start for span in row if span.label == "forward 0"] for row in rows]
+    first = _typical(starts[0])
+    seconds = (starts[0][first + STEPS] - starts[0][first]) / STEPS
+    shown = [
+        list(
+            _within(
+                [*_computed(row), *_sent(row, plan, seconds * NEAR)], step_starts[first], seconds
+            )
+        )
+        for row, step_starts in zip(rows, starts, strict=True)
+    ]
+    sizes = [*run.problem.layout.sizes]
+    return Timeline(name, str(run.variant.schedule), world, seconds, exposed, sizes, shown)
+
+
+def _typical(starts: Sequence[float]) -> int:
+    """Return the first index of the `STEPS` consecutive steps with median total duration."""
+    lengths = [b - a for a, b in zip(starts, starts[STEPS:], strict=False)]
+    ranked = sorted(range(1, len(lengths)), key=lambda step: lengths[step])  # step 0 is warm-up
+    return ranked[(len(ranked) - 1) // 2]
+
+
+def _computed(row: Sequence[Span]) -> Iterator[Bar]:
+    for span in row:
+        what, _, layer = span.label.partition(" ")
+        if what in ("forward", "backward"):
+            yield Bar(what, int(layer), int(layer), span.start, span.end)
+
+
+def _sent(row: Sequence[Span], plan: Plan, near: float) -> Iterator[Bar]:
+    """Yield one worker's messages, merging those of a bucket less than `near` seconds apart."""
+    current, previous = None, -1
+    for span in sorted((s for s in row if s.kind == "transfer"), key=lambda span: span.end):
+        match = re.fullmatch(r"tag \d+, lane (\d+)", span.label)
+        if match is None:  # snapshot traffic
+            continue
+        begin, bucket = span.start, plan.buckets[int(match[1])]
+        if current is not None:
+            begin = max(begin, current.end)
+            if bucket.index == previous and begin - current.end < near:
+                current = replace(current, end=span.end)
+                continue
+            yield current
+        current, previous = (
+            Bar("message", bucket.layers[0], bucket.layers[-1], begin, span.end),
+            bucket.index,
+        )
+    if current is not None:
+        yield current
+
+
+def _within(bars: Sequence[Bar], start: float, seconds: float) -> Iterator[Bar]:
+    """Yield `bars` clipped to the steps shown, in seconds from `start`."""
+    for bar in bars:
+        begin, end = max(bar.begin - start, 0.0), min(bar.end - start, STEPS * seconds)
+        if begin < end:
+            yield replace(bar, begin=begin, end=end)
+
+
+class Noted:
+    """A wrapper that traces the sends and computations of the communicator `inner`.
+
+    A lane is the communicator of one bucket. Its wrapper appends `where` to its labels, and shares
+    the records of the wrapper `first`.
+
+    Attributes
+    ----------
+    spans : list of Span
+        The completed operations in order of completion, timed by `inner.now()`.
+    """
+
+    def __init__(self, inner: Any, where: str = "", first: Noted | None = None) -> None:
+        self.inner, self.where = inner, where
+        self.spans: list[Span] = first.spans if first else []
+        self._pending: list[tuple[Request, Span]] = first._pending if first else []
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.inner, name)
+
+    def isend(self, buf: Array, dest: int, tag: int = 0) -> Request:
+        """Start a send and record it."""
+        label, began = f"tag {tag}{self.where}", self.inner.now()
+        request: Request = self.inner.isend(buf, dest, tag)
+        return self._note(request, Span("transfer", self.rank, dest, buf.nbytes, label, began, 0.0))
+
+    def spend(self, seconds: float, what: str = "computation") -> Request:
+        """Start a computation of `seconds` and record it."""
+        began = self.inner.now()
+        request: Request = self.inner.spend(seconds, what)
+        return self._note(request, Span("computation", self.rank, self.rank, 0, what, began, 0.0))
+
+    def lane(self, index: int) -> Noted:
+        """Return the traced communicator of bucket `index`."""
+        return Noted(self.inner.lane(index), f", lane {index}", self)
+
+    def progress(self) -> None:
+        """Advance pending operations and record those that completed."""
+        self.inner.progress()
+        self._poll()
+
+    def idle(self) -> None:
+        """Like `progress`, but may wait briefly."""
+        self.inner.idle()
+        self._poll()
+
+    def _note(self, request: Request, span: Span) -> Request:
+        self._pending.append((request, span))
+        return request
+
+    def _poll(self) -> None:
+        now, still_pending = self.inner.now(), []
+        for request, span in self._pending:
+            if request.done:
+                self.spans.append(span._replace(end=now))
+            else:
+                still_pending.append((request, span))
+        self._pending[:] = still_pending

@@ -1,0 +1,89 @@
+"""A dummy model for timing the training loop.
+
+The gradient is a fixed Gaussian vector, released layer by layer. Its compute time is a parameter of
+the run, as if an accelerator did the work. The loss is 0, so evaluation takes no time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.job import Run
+from mpiddl.layout import Layout
+from mpiddl.problems import NEED, READY, Constants, Event
+from mpiddl.problems.base import Base
+from mpiddl.train import run
+from mpiddl.variant import Variant
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+
+STEPS = 8  # per run, but at least one communication round
+
+
+class Still(Base):
+    """A float32 problem with a constant gradient and zero loss."""
+
+    # zeta2: the heterogeneity; sigma2: the gradient variance
+    constants = Constants(L=None, mu=None, sigma2=None, zeta2=None, f_star=0.0)
+    optimum = None
+
+    def __init__(self, workers: int, layout: Layout) -> None:
+        super().__init__("still", workers, 0, layout, np.float32)
+        random = stream(0, Purpose.NOISE)
+        self._slope = random.standard_normal(layout.size, dtype=np.float32)
+
+    def start(self) -> Array:
+        """Return the zero vector (d,)."""
+        return np.zeros_like(self._slope)
+
+    def batch(self, worker: int, step: int) -> None:
+        """Return None: there is no data."""
+
+    def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
+        """Copy the gradient into `out` (d,)."""
+        layers = range(len(self.layout.names))
+        yield from ((NEED, layer) for layer in layers)  # NEED: a layer of x is about to be read
+        for layer in reversed(layers):
+            span = self._spans[layer]
+            out[span] = self._slope[span]
+            yield READY, layer  # READY: a layer's gradient is final
+
+    def loss(self, x: Array) -> float:
+        """Return 0."""
+        return 0.0
+
+    def full_gradient(self, x: Array, worker: int | None = None) -> Array:
+        """Return the zero vector (d,)."""
+        return np.zeros(x.size)
+
+    def noise2(self, x: Array) -> float:
+        """Return 0."""
+        return 0.0
+
+
+def job(model: Still, line: str, seconds: float) -> Run:
+    """Return a run of the variant `line` (without optimizer) whose gradients take `seconds`."""
+    variant = Variant.parse(f"{line} / sgd:0.001")
+    clocks = max(1, STEPS // variant.sync.period)
+    return Run(variant, model, clocks, every=clocks, compute=seconds)
+
+
+def trained(comm: MPICommunicator, jobs: Sequence[Run], repetitions: int) -> Any:
+    """Return step time and exposed communication time, (repetitions, jobs, 2); collective.
+
+    Rank 0 returns the maximum over ranks; the other ranks return None.
+    """
+    taken = np.zeros((repetitions, len(jobs), 2))
+    for row in taken:
+        for one, job in zip(row, jobs, strict=True):
+            found = run(job, comm)
+            steps = job.clocks * job.variant.sync.period  # clocks: communication rounds
+            one[:] = found.worked / steps, found.exposed / steps
+    per_rank = comm.gather(taken)
+    return None if per_rank is None else np.max(per_rank, axis=0)

@@ -1,0 +1,123 @@
+"""Trace files for ui.perfetto.dev or chrome://tracing.
+
+Each rank is a process with send, receive and compute tracks. Events on a track never overlap: a
+rank sends one message and receives one at a time, and concurrent computations (a gradient and a
+server's additions) get separate tracks.
+
+Format  Google, "Trace Event Format": complete events, "ph": "X", with "ts" and "dur" in
+        microseconds, and metadata events, "ph": "M", that name processes and threads.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from bench.output.files import write_text
+from mpiddl.architecture.server import PUSH
+from mpiddl.errors import ConfigurationError
+from mpiddl.train import Run
+
+if TYPE_CHECKING:
+    from mpiddl.comm.simulated import Span
+
+SEND, RECEIVE, COMPUTE = 0, 1, 2  # track ids; concurrent computations use 3, 4, ...
+
+
+def write_trace(path: Path, spans: Sequence[Span], run: Run) -> None:
+    """Write the simulator's `spans` of `run` to the trace file `path`.
+
+    Raises
+    ------
+    ConfigurationError
+        If the file cannot be written.
+    """
+    content = {
+        "displayTimeUnit": "ns",
+        "otherData": {"variant": str(run.variant), "problem": run.problem.name},
+        "traceEvents": list(events(spans, run)),
+    }
+    try:
+        write_text(path, json.dumps(content, separators=(",", ":")) + "\n")
+    except OSError as error:
+        message = f"the trace {path} cannot be written: {error.strerror or error}"
+        raise ConfigurationError(message) from None
+
+
+def events(spans: Sequence[Span], run: Run) -> Iterator[dict[str, Any]]:
+    """Yield the trace events of `spans`: metadata first, then the rest in time order."""
+    timed_events, tracks = [], set()
+    busy_until: dict[tuple[int, int], int] = {}  # end of the last event on each compute track
+    for span in sorted(spans, key=lambda span: (span.start, span.end)):
+        begin, end = round(span.start * 1e9), round(span.end * 1e9)
+        if span.kind == "transfer":
+            outward, inward = _messages(span, run)
+            rows = [(span.rank, SEND, outward), (span.peer, RECEIVE, inward)]
+        else:
+            tid = COMPUTE
+            while busy_until.get((span.rank, tid), 0) > begin:
+                tid += 1
+            busy_until[span.rank, tid] = end
+            rows = [(span.rank, tid, span.label)]
+        for rank, tid, name in rows:
+            tracks.add((rank, tid))
+            timed_events.append(_complete(rank, tid, name, begin, end, span))
+    for rank in sorted({rank for rank, _ in tracks}):
+        yield _metadata("process_name", rank, 0, name=_rank_name(rank, run))
+        yield _metadata("process_sort_index", rank, 0, sort_index=rank)
+    for rank, tid in sorted(tracks):
+        yield _metadata("thread_name", rank, tid, name=_track_name(tid))
+        yield _metadata("thread_sort_index", rank, tid, sort_index=tid)
+    yield from timed_events
+
+
+def _complete(rank: int, tid: int, name: str, begin: int, end: int, span: Span) -> dict[str, Any]:
+    """Return a complete event; times are whole nanoseconds so that adjacent events abut."""
+    event = {
+        "ph": "X",
+        "cat": span.kind,
+        "name": name,
+        "pid": rank,
+        "tid": tid,
+        "ts": begin / 1000,
+        "dur": (end - begin) / 1000,
+    }
+    if span.kind == "transfer":
+        event["args"] = {
+            "from": span.rank,
+            "to": span.peer,
+            "bytes": span.bytes,
+            "where": span.label,
+        }
+    return event
+
+
+def _metadata(what: str, rank: int, tid: int, **args: Any) -> dict[str, Any]:
+    return {"ph": "M", "name": what, "pid": rank, "tid": tid, "args": args}
+
+
+def _messages(span: Span, run: Run) -> tuple[str, str]:
+    """Return the labels of a transfer on the sender's and the receiver's track."""
+    source, dest = span.rank, span.peer
+    if not run.variant.architecture.served:  # served: servers hold the global model
+        return f"message to {dest}", f"message from {source}"
+    first = run.ranks - (run.variant.architecture.servers or run.ranks)  # rank of server 0
+    if span.label.partition(",")[0] == f"tag {PUSH}":
+        return f"push to server {dest - first}", f"push from worker {source}"
+    return f"reply to worker {dest}", f"pull from server {source - first}"
+
+
+def _rank_name(rank: int, run: Run) -> str:
+    workers, architecture = run.problem.workers, run.variant.architecture
+    if rank >= workers:
+        return f"server {rank - workers}"
+    both = architecture.served and not architecture.servers
+    return f"worker and server {rank}" if both else f"worker {rank}"
+
+
+def _track_name(tid: int) -> str:
+    if tid in (SEND, RECEIVE):
+        return ("send", "receive")[tid]
+    return "compute" if tid == COMPUTE else f"concurrent compute ({tid - COMPUTE + 1})"

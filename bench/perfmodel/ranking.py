@@ -1,0 +1,120 @@
+"""Rank the methods and choose one to recommend.
+
+Without a target epsilon, methods are ranked by step time, which ignores differences in convergence.
+With one, they are ranked by the time until a theorem guarantees it. Methods within the model's
+error of the fastest are tied, and the simplest is recommended. The criteria are, in order:
+equivalence to plain SGD, no extra machines, stricter synchronization, no compression, all-reduce.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from math import isfinite, log
+
+from bench.perfmodel.methods import PLAIN, Method, Pick, Setting, methods
+from bench.perfmodel.step_counts import promise
+from mpiddl.errors import ConfigurationError
+
+ERROR = 0.05  # relative model error: at least half of the survey's results are predicted this well
+ALIKE = 0.01  # relative resolution at which equally simple methods are compared by time
+WHEN = ("bsp", "local", "ssp", "asp")  # synchronization modes, strictest first
+
+
+@dataclass(frozen=True)
+class Goal:
+    """The target epsilon for the mean |grad f|^2, and the gradient variance (`noise`)."""
+
+    epsilon: float
+    noise: float = 1.0
+
+
+@dataclass(frozen=True)
+class Ranked:
+    """A method and its ranking time `seconds`: per step or, with a goal, for all `steps`.
+
+    `theorem` gives the step count. Without a goal or a theorem, it is "" and `steps` is inf.
+    """
+
+    method: Method
+    seconds: float
+    theorem: str = ""
+    steps: float = float("inf")
+
+    @property
+    def plainness(self) -> tuple[int, ...]:
+        """A sort key that puts simpler methods first."""
+        method = self.method
+        sync = WHEN.index(method.sync.partition(":")[0])
+        # word: the compressor; PLAIN is the identity
+        return (
+            not method.exact,
+            method.servers > 0,
+            sync,
+            method.word != PLAIN,
+            method.kind != "allreduce",
+        )
+
+
+def ranked(
+    setting: Setting, goal: Goal | None = None, only: Collection[Pick] | None = None
+) -> list[Ranked]:
+    """Return the methods, fastest first; with a `goal`, only those covered by a theorem.
+
+    Raises
+    ------
+    ConfigurationError
+        If no method is guaranteed to reach the goal in a practical number of steps.
+    """
+    candidates = methods(setting, only)
+    if goal is None:
+        rows = [Ranked(one, one.seconds) for one in candidates]
+    else:
+        bounded = (_time_to_goal(setting, goal, one) for one in candidates)
+        rows = [one for one in bounded if isfinite(one.seconds)]
+        if not rows:
+            raise ConfigurationError(
+                f"no theorem guarantees an epsilon of {goal.epsilon:g}: choose a larger one"
+            )
+    return sorted(rows, key=lambda one: one.seconds)
+
+
+def _time_to_goal(setting: Setting, goal: Goal, method: Method) -> Ranked:
+    cluster = setting.cluster
+    theorem, steps = promise(method, cluster.workers, cluster.nodes, goal.epsilon, goal.noise)
+    return Ranked(method, steps * method.seconds, theorem, steps)
+
+
+def advised(rows: Sequence[Ranked]) -> Ranked:
+    """Return the simplest of the methods that tie with the first row."""
+    best = rows[0].seconds
+    ties = [one for one in rows if one.seconds <= (1 + ERROR) * best]
+
+    def order(one: Ranked) -> tuple[object, ...]:
+        slower = round(log(one.seconds / best) / ALIKE)
+        return one.plainness, slower, one.method.schedule != "whole"
+
+    return min(ties, key=order)
+
+
+def best_of_kinds(rows: Sequence[Ranked]) -> list[Ranked]:
+    """Return the best method for each synchronization mode and architecture.
+
+    Dedicated servers count as a separate architecture. The best compressed method is included as
+    well if it beats the best uncompressed one by more than the model's error.
+    """
+    fastest: dict[tuple[str, str, bool, bool], Ranked] = {}
+    for row in rows:
+        method, sync = row.method, row.method.sync.partition(":")[0]
+        kind = sync, method.kind, method.servers > 0, method.word == PLAIN
+        fastest.setdefault(kind, row)
+
+    def worth_showing(kind: tuple[str, str, bool, bool]) -> bool:
+        uncompressed = fastest.get((*kind[:3], True))
+        return (
+            kind[3]
+            or uncompressed is None
+            or fastest[kind].seconds * (1 + ERROR) < uncompressed.seconds
+        )
+
+    return [row for kind, row in fastest.items() if worth_showing(kind)]

@@ -1,0 +1,96 @@
+"""Select a method's convergence theorem and compute the number of steps to reach epsilon.
+
+Epsilon bounds the mean of |grad f|^2 over the iterates, and `noise` is the variance of a worker's
+gradient. Both are in units of L (f(x0) - f*), so L = f(x0) - f* = 1 and second moments are at
+most 2 + noise. Workers sample the same distribution. Compression error is that of a Gaussian
+vector, not the worst case. Step counts are upper bounds; methods without a theorem get none.
+
+Notation L: smoothness | mom: momentum | sigma2: gradient variance | zeta2: heterogeneity |
+         Delta = f(x0) - f* | G2: bound on E|g|^2 | lam = 1 - spectral gap | H: local steps |
+         omega: relative variance of an unbiased compressor | delta: contraction of a biased one |
+         Pw: workers of the server | tau: delay | taumax: largest delay | s: staleness bound |
+         tauC: most other gradients in flight
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from math import cos, inf, pi
+
+from bench.perfmodel.methods import Method
+from theory.wall_clock import clocks
+
+Promise = tuple[str, float]  # theorem name and step count; ("", inf) if no theorem applies
+NONE = ("", inf)
+# clocks: the number of steps after which a theorem guarantees epsilon
+_steps = cache(clocks)  # many methods share a theorem and its parameters
+
+
+def promise(method: Method, workers: int, nodes: int, epsilon: float, noise: float) -> Promise:
+    """Return the theorem that covers `method`, and the steps per worker to reach `epsilon`."""
+    theorem = _theorem(method, workers, nodes)
+    if theorem is None:
+        return NONE
+    name, symbols = theorem
+    units = {"L": 1.0, "Delta": 1.0, "sigma2": noise, "zeta2": 0.0, "G2": 2.0 + noise}
+    steps = _steps(name, epsilon, **units, **symbols)
+    counts_single_updates = method.kind == "ps" and method.sync.startswith(("ssp", "asp"))
+    return name, max(1.0, steps / workers) if counts_single_updates else steps
+
+
+def _theorem(method: Method, n: int, nodes: int) -> tuple[str, dict[str, float]] | None:
+    """Return the applicable theorem's name and the values of its symbols, or None."""
+    if method.scatters:
+        return None  # the theorems compress once
+    sync, _, number = method.sync.partition(":")
+    symbols = {"n": float(n)}
+    # word: the compressor; lost: its relative squared error
+    compressor, error = method.word, method.word.lost
+    if method.kind in ("gossip", "pairwise"):
+        lam = _second_eigenvalue(method.architecture, nodes)
+        if compressor.text != "identity" or sync not in ("bsp", "local") or lam == 1:
+            return None  # lam == 1: the spectral gap of a very long ring rounds to zero
+        if sync == "bsp":
+            return "dpsgd-nonconvex-atc", symbols | {"lam": lam}
+        return "composition-G", symbols | _composed(float(number), lam=lam)
+    if method.kind == "ps" and sync in ("ssp", "asp"):
+        return _server_theorem(method, n, int(number or 0))
+    if sync == "asp":
+        return None  # participation depends on timing
+    if sync == "bsp" and compressor.text == "identity":
+        return "bsp-nonconvex", symbols
+    if sync == "bsp" and compressor.unbiased:
+        return "qsgd-nonconvex", symbols | {"omega": error}
+    if sync == "bsp":
+        return "ef-sgd-nonconvex", symbols | {"delta": 1 - error}
+    if compressor.text == "identity" and sync == "local":
+        return "local-sgd-nonconvex", symbols | {"H": float(number)}
+    if compressor.unbiased and compressor.text != "identity":
+        return None
+    period, delay = (float(number), 0.0) if sync == "local" else (1.0, float(number))
+    return "composition-G", symbols | _composed(period, 1 - error, delay)
+
+
+def _composed(H: float, delta: float = 1.0, tau: float = 0.0, lam: float = 0.0) -> dict[str, float]:
+    """Return the symbols of composition-G: local steps, compression, delay and gossip together."""
+    return {"H": H, "delta": delta, "tau": tau, "lam": lam, "mom": 0.0}
+
+
+def _server_theorem(method: Method, n: int, s: int) -> tuple[str, dict[str, float]]:
+    """Select the theorem for a server that applies stale gradients one at a time."""
+    others, error = float(n - 1), method.word.lost
+    if method.word.text != "identity" and not method.word.unbiased:
+        delay = others * (2 * s + 1) if s else others
+        return "asgd-feedback", {"Pw": float(n), "delta": 1 - error, "tau": delay}
+    if s and method.word.text == "identity":
+        return "ssp-nonconvex", {"Pw": float(n), "s": float(s)}
+    symbols = {"taumax": others * (2 * s + 1), "tauC": others, "omega": error}
+    return "asgd-quant" if error else "asgd-nonconvex", symbols
+
+
+def _second_eigenvalue(architecture: str, nodes: int) -> float:
+    """Return lam, the second eigenvalue of the ring's or the exponential graph's mixing matrix."""
+    if "exponential" in architecture:
+        neighbours = (nodes - 1).bit_length()
+        return (neighbours - 1) / (neighbours + 1)
+    return (1 + 2 * cos(2 * pi / nodes)) / 3 if nodes > 3 else 0.0

@@ -1,0 +1,77 @@
+"""Estimate the mean step time with stragglers under each synchronization mode.
+
+Compute times t_i(k) are sampled for all workers at once. Worker i finishes step k at end_i(k):
+
+    together (BSP)    end_i(k) = max_j end_j(k-1) + t_i(k)
+    stale (SSP)       end_i(k) = max(end_i(k-1), max_j end_j(k-1-s)) + t_i(k)
+    beside (gossip)   end_i(k) = max of end_j(k-1) over i and its neighbours + t_i(k)
+    alone (ASP)       no waiting: the workers' mean rates add up
+
+Under SSP and gossip, delays build up gradually, so only the second half of the steps is averaged.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+import numpy as np
+
+from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.stragglers import Constant, Model
+
+STEPS = 32  # at least two rounds of the longest period
+DRAWS = 2**14  # target number of samples, so that rare delays occur
+MOST = 2**17  # maximum number of workers sampled
+
+
+@lru_cache(2)
+def _times(model: Model, workers: int) -> Array:
+    """Sample compute times, (steps, workers); constant times need only one column."""
+    if isinstance(model, Constant):
+        return np.full((STEPS, 1), model.mean)
+    rounds = min(32, -(-DRAWS // (STEPS * workers)))
+    return model.table(stream(0, Purpose.PACE), STEPS * rounds, min(workers, MOST))
+
+
+@lru_cache
+def together(model: Model, workers: int, period: int = 1) -> float:
+    """Return the mean step time with a barrier every `period` steps."""
+    times = _times(model, workers)
+    rounds = times.reshape(len(times) // period, period, -1).sum(axis=1)
+    return float(rounds.max(axis=1).mean()) / period
+
+
+@lru_cache
+def alone(model: Model, workers: int) -> float:
+    """Return the step time without waiting: the harmonic mean of the workers' mean times."""
+    return float(1 / (1 / _times(model, workers).mean(axis=0)).mean())
+
+
+@lru_cache
+def stale(model: Model, workers: int, staleness: int) -> float:
+    """Return the mean step time if no worker may lead by more than `staleness` steps."""
+    times = _times(model, workers)
+    ends = np.zeros((len(times) + 1, times.shape[1]))
+    for step, compute_times in enumerate(times):
+        slowest = ends[step - staleness].max() if step > staleness else 0.0
+        ends[step + 1] = np.maximum(ends[step], slowest) + compute_times
+    return _steady_state(ends)
+
+
+@lru_cache
+def beside(model: Model, workers: int, distances: tuple[int, ...]) -> float:
+    """Return the mean step time if workers wait for neighbours at the ring offsets `distances`."""
+    times = _times(model, workers)
+    ends = np.zeros((len(times) + 1, times.shape[1]))
+    for step, compute_times in enumerate(times):
+        latest = ends[step].copy()
+        for distance in distances:
+            np.maximum(latest, np.roll(ends[step], distance), out=latest)
+        ends[step + 1] = latest + compute_times
+    return _steady_state(ends)
+
+
+def _steady_state(ends: Array) -> float:
+    """Return the mean step time over the second half of the steps."""
+    half = len(ends) // 2
+    return float((ends[-1] - ends[half]).mean()) / (len(ends) - 1 - half)
