@@ -19,6 +19,7 @@ import subprocess
 import sys
 import tarfile
 from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 from unittest import mock
 
@@ -157,6 +158,8 @@ def test_every_former_path_imports_and_hides_no_file():
         path = ROOT / former.replace(".", "/")
         assert not path.with_suffix(".py").exists()
         assert not (path / "__init__.py").exists()
+        if former == "bench.peers" and not find_spec("torch"):
+            continue
         module = import_module(former)
         assert [name for name in [*module.__all__, *renamed] if not hasattr(module, name)] == []
 

@@ -14,9 +14,8 @@ import sys
 import traceback
 from collections.abc import Sequence
 from contextlib import ExitStack
-from functools import cache
 from importlib import import_module
-from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from types import CodeType
 from unittest.mock import patch
@@ -24,38 +23,28 @@ from unittest.mock import patch
 from bench.mutants.mutant import Mutant
 
 PACKAGES = ("mpiddl", "bench")
+_original_code = SourceFileLoader.get_code
 
 
-@cache
-def _original(name: str, path: str) -> CodeType | None:
-    return SourceFileLoader(name, path).get_code(name)
+class _Importer:
+    """Supplies the code of the packages, with the current mutant if there is one.
 
-
-class _Loader(SourceFileLoader):
-    """Loads a module without writing mutated bytecode to the cache."""
-
-    mutant: Mutant | None = None
-
-    def get_code(self, fullname: str) -> CodeType | None:
-        if self.mutant and self.mutant.path.samefile(self.path):
-            return compile(self.mutant.source(), self.path, "exec", dont_inherit=True)
-        return _original(fullname, self.path)
-
-
-class _Finder:
-    """Imports the packages with the current mutant, if there is one."""
+    It replaces `SourceFileLoader.get_code`, so it works whichever finder locates a module, and
+    mutated bytecode never reaches the cache on disk.
+    """
 
     def __init__(self) -> None:
         self.mutant: Mutant | None = None
+        self._code: dict[str, CodeType | None] = {}
 
-    def find_spec(
-        self, name: str, path: Sequence[str] | None, target: object = None
-    ) -> ModuleSpec | None:
-        spec = PathFinder.find_spec(name, path) if name.partition(".")[0] in PACKAGES else None
-        if spec and spec.origin:
-            spec.loader = loader = _Loader(name, spec.origin)
-            loader.mutant = self.mutant
-        return spec
+    def get_code(self, loader: SourceFileLoader, name: str) -> CodeType | None:
+        if name.partition(".")[0] not in PACKAGES:
+            return _original_code(loader, name)
+        if self.mutant and self.mutant.path.samefile(loader.path):
+            return compile(self.mutant.source(), loader.path, "exec", dont_inherit=True)
+        if name not in self._code:
+            self._code[name] = _original_code(loader, name)
+        return self._code[name]
 
     def switch(self, mutant: Mutant | None) -> None:
         if mutant is not self.mutant:
@@ -81,13 +70,13 @@ def main() -> None:
     """Run the tasks in the working directory; task i leaves its results in i/ and i.exit."""
     from mpiddl.comm.mpi import MPICommunicator
 
-    finder = _Finder()
-    sys.meta_path.insert(0, finder)
+    importer = _Importer()
+    patch.object(SourceFileLoader, "get_code", lambda *args: importer.get_code(*args)).start()
     gc.set_threshold(50_000)  # imports create many objects and little garbage
     with MPICommunicator() as comm:
         for index, command, mutant in pickle.loads(Path("tasks").read_bytes()):
             try:
-                finder.switch(mutant)
+                importer.switch(mutant)
                 code = _execute([*command.arguments, "--out", str(index)], comm.rank)
             except Exception as error:
                 Path(f"{index}.error").write_text(repr(error), "utf-8")
