@@ -134,6 +134,7 @@ def load(core: Core, owner: Owner, path: str) -> Task[None]:
         file = folder.verified(manifest, f"rank-{comm.rank}.npz")
         opened["archive"] = np.load(file, allow_pickle=False)
         opened["tree"] = json.loads(opened["archive"]["tree"].tobytes())
+        decoder.check(opened["tree"]["core"], core.state())
         opened["owner"] = decoder.decode(opened["tree"]["owner"])
 
     def restore() -> None:

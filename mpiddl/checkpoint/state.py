@@ -1,9 +1,9 @@
 """Convert training state to JSON and arrays, and restore it into existing objects.
 
-Compressors, optimizers and exchanges, including a user's own, need no checkpoint code: their
-attributes are saved recursively. Arrays are restored in place, so views stay valid, and two
-attributes that refer to one array or object do so again. Loading never imports or calls anything
-that the file names.
+Compressors, optimizers and exchanges need no checkpoint code: their attributes are saved
+recursively, those of built-in classes under the keys in keys.py and a user's own under their names.
+Arrays are restored in place, so views stay valid, and two attributes that refer to one array or
+object do so again. Loading never imports or calls anything that the file names.
 
 Not saved are configuration (frozen dataclasses, functions, slices, dtypes), the transport,
 attributes named `scratch`, and those that a class lists in `transient`. Arrays and containers may
@@ -22,11 +22,12 @@ from enum import Enum
 from functools import partial
 from inspect import isroutine
 from types import ModuleType
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
+from mpiddl.checkpoint.keys import keys_of
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Engine
 from mpiddl.devices import device_of
@@ -44,7 +45,6 @@ SEQUENCES: dict[str, Any] = {
     "frozenset": frozenset,
 }
 MAPPINGS: dict[str, Any] = {"counter": Counter, "ordered": OrderedDict, "dict": dict}
-ALWAYS_TRANSIENT = frozenset({"scratch", "xp", "comm"})
 
 
 def _is_array(value: object) -> bool:
@@ -66,13 +66,39 @@ def _is_configuration(value: object) -> bool:
     )
 
 
-def _attributes(value: object) -> dict[str, Any]:
+def _attributes(value: Any) -> dict[str, Any]:
     """Return the attributes of `value` that hold state."""
     classes = [vars(one) for one in type(value).__mro__]
-    skipped = ALWAYS_TRANSIENT.union(*(one.get("transient", ()) for one in classes))
+    skipped = keys_of(value.__class__).transient
     slots = [name for one in classes for name in one.get("__slots__", ()) if name[:2] != "__"]
     names = [*getattr(value, "__dict__", ()), *(name for name in slots if hasattr(value, name))]
     return {name: getattr(value, name) for name in names if name not in skipped}
+
+
+def _is_saved(value: object) -> bool:
+    """Return whether an attribute with this value is written to a checkpoint."""
+    if isinstance(value, tuple(SEQUENCES.values())) and (items := list(cast(Any, value))):
+        return any(map(_is_saved, items))
+    return not _is_configuration(value)
+
+
+def _by_attribute(nodes: Mapping[str, Any], target: Any) -> dict[str, Any]:
+    """Return the saved `nodes` by attribute; raise CheckpointError if they do not fit `target`."""
+    keys, current = keys_of(target.__class__), _attributes(target)
+    attribute_of = {key: attribute for attribute, key in keys.by_attribute.items()}
+    wrong = [f"has the unknown key {key!r}" for key in nodes if key not in attribute_of]
+    wrong = wrong if keys.complete else []
+    for key, attribute in attribute_of.items():
+        required = attribute in current and attribute not in keys.optional
+        if required and key not in nodes and _is_saved(current[attribute]):
+            wrong.append(f"lacks the key {key!r}")
+    if wrong:
+        raise CheckpointError(
+            f"the saved state of {type(target).__module__}.{type(target).__name__} "
+            f"{' and '.join(wrong)}: load the checkpoint with the version of mpiddl that wrote it, "
+            "or read the model alone with mpiddl.load_model(folder)"
+        )
+    return {attribute_of.get(key, key): node for key, node in nodes.items()}
 
 
 class Encoder:
@@ -129,13 +155,24 @@ class Encoder:
             return "stateful", self.encode(value.state_dict(), path, False)
         opaque = isinstance(value, Enum) or hasattr(value, "__dlpack__")
         if objects and not opaque and (hasattr(value, "__dict__") or hasattr(value, "__slots__")):
-            found = _attributes(value).items()
-            nodes = {name: self.encode(one, f"{path}.{name}") for name, one in found}
-            return "object", {name: node for name, node in nodes.items() if node is not KEEP}
+            return "object", self._object(value, path)
         raise CheckpointError(
             f"cannot save {path}, of type {type(value).__name__}: use arrays, numbers, strings, "
             "lists and dicts, or an object with state_dict() and load_state_dict()"
         )
+
+    def _object(self, value: Any, path: str) -> dict[str, Any]:
+        keys, nodes = keys_of(value.__class__), {}
+        for name, attribute in _attributes(value).items():
+            if (node := self.encode(attribute, f"{path}.{name}")) is KEEP:
+                continue
+            if keys.complete and name not in keys.by_attribute:
+                raise CheckpointError(
+                    f"cannot save {path}.{name}, which {type(value).__name__} does not declare: "
+                    "set it in a subclass, or give it a key in mpiddl/checkpoint/keys.py"
+                )
+            nodes[keys.by_attribute.get(name, name)] = node
+        return nodes
 
 
 class Decoder:
@@ -153,6 +190,21 @@ class Decoder:
         self._read, self._xp = read, namespace(like)
         self._restored: dict[int, Any] = {}
         self._used: set[int] = set()  # ids of restored objects, which no other node may overwrite
+
+    def check(self, node: Any, current: Any) -> None:
+        """Raise CheckpointError if the keys in `node` do not fit `current`; change nothing."""
+        if not isinstance(node, list) or current is None:
+            return
+        kind, content = node
+        if kind == "object":
+            for name, child in _by_attribute(content[1], current).items():
+                self.check(child, getattr(current, name, None))
+        elif kind in SEQUENCES and isinstance(current, list | tuple | deque):
+            for child, item in zip(content, current, strict=False):
+                self.check(child, item)
+        elif kind in MAPPINGS and isinstance(current, dict):
+            for key, child in content:
+                self.check(child, None if isinstance(key, list) else current.get(key))
 
     def decode(self, node: Any, current: Any = None, owner: Any = None) -> Any:
         """Return the value of `node`, reusing `current`, an attribute of `owner`, if possible."""
@@ -188,7 +240,7 @@ class Decoder:
         if kind == "stateful":
             current.load_state_dict(self.decode(content))
         elif kind == "object":
-            self._object(content, current)
+            self._object(_by_attribute(content, current), current)
         return current
 
     def _object(self, nodes: Mapping[str, Any], target: Any) -> None:

@@ -11,6 +11,7 @@ import pytest
 
 import mpiddl.snapshots
 from mpiddl.architecture import pairwise
+from mpiddl.checkpoint.keys import keys_of
 from mpiddl.checkpoint.signals import Signals
 from mpiddl.comm.simulated import Network, World
 from mpiddl.compression import compressors
@@ -137,6 +138,7 @@ def test_every_recipe_compressor_and_optimizer_resumes(variant, tmp_path):
 
 def test_a_forgotten_residual_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr(ErrorFeedbackLine, "transient", ("memory",), raising=False)
+    monkeypatch.setattr("mpiddl.checkpoint.state.keys_of", keys_of.__wrapped__)
     job = job_of("bsp / allreduce / ef+topk:0.2")
     assert not np.array_equal(resumed(job, tmp_path)[0].x, simulate(job)[0].x)
 
@@ -270,10 +272,7 @@ STORED = [
 
 
 def test_checkpoints_of_format_1_still_resume(tmp_path):
-    """The archive holds `open_ended(STORED[k], [[3, "save"]] * 3, k, None)`; never regenerate it.
-
-    Attribute names are part of the format, so renaming one needs a migration.
-    """
+    """The archive holds `open_ended(STORED[k], [[3, "save"]] * 3, k, None)`; keep it as is."""
     shutil.unpack_archive(Path(__file__).parent / "checkpoints-format-1.zip", tmp_path)
     for index, variant in enumerate(STORED):
         open_ended(variant, [[3, "save"]] * 3, tmp_path / "new", None)

@@ -1,0 +1,248 @@
+"""Checkpoints do not depend on attribute names, and those of release 0.2.0 resume.
+
+`released/0.2.0/checkpoints.tar.xz` was written by that release and must not be regenerated. Its
+folder k holds the checkpoint of `train(VARIANTS[k], folder, [SAVED, "save"])`, and `k.npy` the
+models after `SAVED` and `SAVED + RESUMED` steps.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import json
+import pkgutil
+import tarfile
+import textwrap
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from mpiddl.checkpoint import keys, state
+from mpiddl.checkpoint.signals import Signals
+from mpiddl.checkpoint.state import Decoder, Encoder
+from mpiddl.comm.simulated import Network, World
+from mpiddl.compression import Key, compressors, memories
+from mpiddl.compression.direct import DirectLine
+from mpiddl.compression.identity import Identity
+from mpiddl.coordinator import Coordinator
+from mpiddl.core import Core, replica_for
+from mpiddl.errors import CheckpointError
+from mpiddl.event_log import NoRecorder
+from mpiddl.layout import Layout
+from mpiddl.optim import optimizers
+from mpiddl.variant import Variant
+
+ARCHIVE = Path(__file__).parents[1] / "released" / "0.2.0" / "checkpoints.tar.xz"
+WORKERS, SAVED, RESUMED = 3, 5, 6
+VARIANTS = [
+    "bsp / allreduce / ef+randk:0.3 / whole / sgd:0.1,weight_decay=0.01",
+    "bsp / allreduce / efg+powersgd:1 / whole / adamw:0.1",
+    "bsp / allreduce / ef+gradiveq:1,every=3 / whole / lars:0.1",
+    "bsp / allreduce / ef+gtopk:0.2 / whole / lamb:0.1",
+    "bsp / allreduce / ef+oktopk:0.2 / whole / clipped:0.1",
+    "bsp / allreduce / lp+scalecom:0.2 / whole / signs:0.1",
+    "bsp / allreduce / ef+countsketch:0.2 / whole / momentum:0.1",
+    "bsp / allreduce / clip*terngrad:shared",
+    "bsp / allreduce / mc+variance",
+    "bsp / allreduce / ef+accordion:0.1,messages=2,by=3*topk:0.1",
+    "bsp / allreduce / ef+warmup:2,steps=3,by=2*topk:0.1",
+    "bsp / allreduce / ef+after:3*sign / whole / one_bit_adam:0.01,warmup=3",
+    "bsp / allreduce / identity / partitioned:64B,credit=128B / adam:0.01",
+    "ssp:2 / allreduce / diff+randk:0.3,mask=shared",
+    "ssp:2 / allreduce:reduce=scatter / ef+qsgd:4",
+    "ssp:1 / allreduce:quorum=majority / qsgd:4 / whole / momentum:0.1",
+    "local:2 / dynamic:0.01 / ef+sign",
+    "local:2 / shared / identity / layerwise / sgd:0.05>momentum:0.5",
+    "local:3 / ps:servers=1,down=diff+topk:0.5 / diana+qsgd:4 / whole / adam:0.01>momentum:0.5",
+    "bsp / ps:backup=1 / qsgd:4",
+    "ssp:1 / ps / ef+topk:0.3",
+    "asp / staleness_aware / qsgd:4",
+    "asp / dc_asgd:0.1,decay=0.9",
+    "bsp / easgd / diff+qsgd:4",
+    "ssp:2 / easgd:servers=1",
+    "bsp / gossip:ring,gamma=0.3 / diff+topk:0.3 / whole / quasi_global:0.1",
+    "ssp:1 / gossip:ring,gamma=0.3 / diff+topk:0.3",
+    "asp / pairwise:ring",
+    "bsp / push_sum:one_peer_exponential / diff+qsgd:8",
+    "bsp / d2:ring",
+    "bsp / dcd:ring / qsgd:8",
+    "bsp / ecd:ring / qsgd:8",
+    "bsp / tracking:ring",
+    "local:2 / allreduce / identity / whole / sgd:0.1>adam:0.1",
+]
+
+
+@pytest.fixture(autouse=True)
+def in_one_process(monkeypatch):
+    """Simulated ranks share signal handlers, and leave receives posted that MPI would cancel."""
+    monkeypatch.setattr(World, "_require_end", lambda world: None)
+    monkeypatch.setattr(Signals, "install", lambda self: None)
+    monkeypatch.setattr("os.fsync", lambda descriptor: None)
+
+
+class Model:
+    """The owner of a checkpoint with nothing but x."""
+
+    settings = model = dict
+
+    def __init__(self, x):
+        self.x = x
+
+    def collect(self):
+        return {"x": self.x}
+
+    def validate(self, state):
+        pass
+
+    def restore(self, state):
+        self.x[...] = state["x"]
+
+
+def train(text: str, folder: Path, plan: list[int | str]):
+    """Take the numbers of steps and make the calls in `plan`; return the workers' models."""
+    variant, layout = Variant.parse(text), Layout(("w", "b"), ((5, 4), (3,)))
+    size = WORKERS + variant.architecture.servers
+
+    def rank(comm, engine):
+        replica = replica_for(variant, np.linspace(-1, 1, layout.size), comm)
+        buckets = variant.schedule.plan(layout, 8)
+        core = Core(variant, layout, buckets, replica, comm, engine, NoRecorder(WORKERS), 0)
+        coordinator = Coordinator(core, Model(replica.x))
+        for action in plan if core.is_worker else ():
+            if isinstance(action, str):
+                yield from getattr(coordinator, action)(str(folder))
+                continue
+            for _ in range(action):
+                noise = np.random.default_rng([comm.rank, core.step]).random(layout.size)
+                replica.g[...] = replica.x + noise
+                yield from core.take_step()
+        x = replica.x.copy()
+        yield from core.flush()
+        yield from coordinator.close(pytest.fail)
+        yield from core.close()
+        return x
+
+    return np.array(World(size, Network(2.0**-12, 2.0**-30)).run(rank)[:WORKERS])
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory) -> Path:
+    folder = tmp_path_factory.mktemp("released")
+    with tarfile.open(ARCHIVE) as archive:
+        archive.extractall(folder, filter="data")
+    return folder
+
+
+def saved_keys(folder: Path) -> list[list[str]]:
+    """Return the sorted keys of every object in a checkpoint."""
+    found: list[list[str]] = []
+    for file in sorted(folder.glob("*/rank-*.npz")):
+        with np.load(file) as archive:
+            json.loads(archive["tree"].tobytes(), object_hook=lambda o: found.append(sorted(o)))
+    return sorted(found)
+
+
+@pytest.mark.parametrize("index", range(len(VARIANTS)), ids=VARIANTS)
+def test_a_released_checkpoint_resumes_and_has_the_current_keys(index, released, tmp_path):
+    text, folder = VARIANTS[index], released / str(index)
+    saved, final = np.load(released / f"{index}.npy")
+    # Another CPU's BLAS may round differently, which the first steps then show too.
+    same_rounding = np.array_equal(train(text, tmp_path, [SAVED, "save"]), saved)
+    resumed = train(text, folder, ["load", RESUMED])
+    np.testing.assert_allclose(resumed, final, rtol=0, atol=0 if same_rounding else 1e-9)
+    assert saved_keys(tmp_path) == saved_keys(folder)
+
+
+def classes_in_checkpoints(monkeypatch, folder: Path) -> set[type]:
+    found, attributes = set(), state._attributes
+    monkeypatch.setattr(state, "_attributes", lambda one: found.add(type(one)) or attributes(one))
+    for index, text in enumerate(VARIANTS):
+        train(text, folder / str(index), [SAVED, "save"])
+    like, key = np.zeros(8), Key(0, 0, 0)
+    for name in compressors:
+        Encoder().encode(Variant.parse(f"bsp / allreduce / {name}").channel.open(like, key), "")
+    for name in memories:
+        Encoder().encode(memories[name](Identity()).open(like, key), "")
+    for name in optimizers:
+        Encoder().encode(optimizers[name](0.1).open(like, (slice(0, 8),)), "")
+    return {cls for cls in found if cls.__module__.startswith("mpiddl.")}
+
+
+def test_every_built_in_class_in_a_checkpoint_has_keys(monkeypatch, tmp_path):
+    found = classes_in_checkpoints(monkeypatch, tmp_path)
+    built_in = {cls for cls in found if not cls.__module__.startswith("mpiddl.examples")}
+    assert DirectLine in built_in
+    assert {cls for cls in built_in if not keys.keys_of(cls).complete} == set()
+
+
+def assigned(cls: type) -> set[str]:
+    """Return the attributes that the methods of `cls` and of its base classes assign."""
+    sources = [inspect.getsource(c) for c in cls.__mro__ if c.__module__.startswith("mpiddl.")]
+    nodes = [node for source in sources for node in ast.walk(ast.parse(textwrap.dedent(source)))]
+    stores = [n for n in nodes if isinstance(n, ast.Attribute) and isinstance(n.ctx, ast.Store)]
+    return {node.attr for node in stores if ast.unparse(node.value) == "self"}
+
+
+@pytest.mark.parametrize("path", keys.KEYS)
+def test_every_attribute_has_a_key_or_is_transient(path: str):
+    if path.startswith("pytorch"):
+        pytest.importorskip("torch")
+    cls = pkgutil.resolve_name(f"mpiddl.{path}")
+    known = keys.keys_of(cls)
+    assert assigned(cls) - known.transient == set(known.by_attribute)
+
+
+def channel_state(compressor=None):
+    return DirectLine(compressor or Identity(), np.zeros(4), Key(0, 0, 0))
+
+
+def encoded(value):
+    encoder = Encoder()
+    return encoder.encode(value, "state"), Decoder(encoder.arrays.__getitem__, np.empty(0))
+
+
+def test_a_new_attribute_of_a_built_in_class_is_not_silently_left_out():
+    channel = channel_state()
+    channel.velocity = np.zeros(4)
+    with pytest.raises(CheckpointError, match=r"state\.velocity.*keys\.py"):
+        encoded(channel)
+
+
+@pytest.mark.parametrize(("removed", "added"), [("turns", ""), ("", "other"), ("turns", "other")])
+def test_a_missing_or_unknown_key_is_refused_before_anything_changes(removed: str, added: str):
+    source, target = channel_state(), channel_state()
+    source.send(np.ones(4))
+    tree, decoder = encoded({"buckets": [source]})
+    nodes = tree[1][0][1][1][0][1][1]
+    nodes.pop(removed, None)
+    nodes.update({added: 1} if added else {})
+    for method in (decoder.check, decoder.decode):
+        with pytest.raises(CheckpointError, match=f"'{added or removed}'"):
+            method(tree, {"buckets": [target]})
+        assert target.used == 0
+
+
+def test_loading_checks_the_keys_before_it_restores_the_model(released, monkeypatch):
+    monkeypatch.setattr(Model, "restore", lambda self, state: pytest.fail("restored"))
+    path = "compression.error_feedback:ErrorFeedbackLine"
+    monkeypatch.setitem(keys.KEYS, path, keys.KEYS[path].replace("memory", "other"))
+    monkeypatch.setattr(state, "keys_of", keys.keys_of.__wrapped__)
+    with pytest.raises(CheckpointError, match="'memory'"):
+        train(VARIANTS[0], released / "0", ["load"])
+
+
+def test_plugins_are_saved_by_reflection():
+    class Counting(DirectLine):
+        transient = ("buffer",)
+
+        def __init__(self):
+            super().__init__(Identity(), np.zeros(4), Key(0, 0, 0))
+            self.calls, self.buffer = 0, 0
+
+    source, target = Counting(), Counting()
+    source.send(np.ones(4))
+    source.calls = source.buffer = 1
+    tree, decoder = encoded(source)
+    decoder.decode(tree, target)
+    assert (target.calls, target.buffer, target.used) == (1, 0, 32)
