@@ -29,6 +29,7 @@ MOVED: Table = {
     "bench.compressors.ways": ("bench.commands.compressors.costs", {}),
     "bench.console": ("bench.output.console", {}),
     "bench.crew": ("bench.harness.runner", {}),
+    "bench.curves": ("bench.commands.run.curves", {}),
     "bench.critical": ("bench.harness.critical", {}),
     "bench.doctor": ("bench.commands.doctor", {}),
     "bench.files": ("bench.output.files", {}),

@@ -21,11 +21,11 @@ from bench import cli
 from bench.commands.compressors.guarantees import formula, heard, kind, stated
 from bench.commands.compressors.output import ENTRIES
 from bench.commands.edges import page
+from bench.commands.run.curves.tables import LINEAR
 from bench.commands.speed.compressors import Bench, here, names
 from bench.commands.survey.fit import NETWORKS, PARAMETERS, Fit
 from bench.commands.survey.methods import METHODS
 from bench.commands.survey.table import borrowed, vendored
-from bench.curves.tables import LINEAR
 from bench.harness.variants import entry
 from bench.output.numbers import short
 from bench.output.series import Series, line

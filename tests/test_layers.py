@@ -207,7 +207,6 @@ def test_there_is_no_import_cycle():
 
 def test_no_two_commands_import_each_other():
     def command(module: str) -> str:
-        module = module.replace("bench.curves", "bench.commands.run")
         return ".".join(module.split(".")[:3]) if module.startswith("bench.commands.") else module
 
     assert not cycle(sources(), command)

@@ -3,7 +3,7 @@
 A variant string has four parts (synchronization / architecture / compressor / schedule), in which
 case the benchmark chooses the step size, or an optimizer as a fifth part, and is then run as given.
 Omitted parts have their defaults.
-The rows of the default run are selected in `bench.curves.tables`.
+The rows of the default run are selected in `bench.commands.run.curves.tables`.
 
 `topk:free` selects the largest top-k density whose all-gather takes no longer than one gradient:
 

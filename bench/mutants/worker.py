@@ -57,7 +57,7 @@ def _execute(arguments: Sequence[str], rank: int) -> object:
     """Run a bench command and return its exit code."""
     with ExitStack() as stack:
         stack.enter_context(patch("bench.commands.run.command.timelines", lambda *_: []))
-        for module in ("bench.curves.folder", "bench.html") if rank == 0 else ():
+        for module in ("bench.commands.run.curves.folder", "bench.html") if rank == 0 else ():
             stack.enter_context(patch(f"{module}.write_report"))
         try:
             import_module("bench.__main__")._execute(arguments)

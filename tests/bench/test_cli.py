@@ -3,8 +3,8 @@ from __future__ import annotations
 import pytest
 
 from bench.cli import COMMANDS, parse
-from bench.curves.command import _sources
-from bench.curves.tables import default_entries
+from bench.commands.run.curves.command import _sources
+from bench.commands.run.curves.tables import default_entries
 from bench.harness.variants import DEFAULT, NAMED, SEEDS, STEPS, entries_of, entry, grid_of
 from bench.perfmodel.cluster import NETWORKS, is_file, preset, read_network
 from mpiddl.comm.simulated import Network

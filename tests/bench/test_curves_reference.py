@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.curves.checks import Status, reasons
-from bench.curves.reference import check_run
+from bench.commands.run.curves.checks import Status, reasons
+from bench.commands.run.curves.reference import check_run
 from bench.harness.jobs import Job, Outcome
 from bench.harness.runner import simulated
 from bench.harness.variants import NAMED, Entry

@@ -8,19 +8,19 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from bench.commands.run.rows import Row, excess_warning
-from bench.curves.checks import Check, Status, verdict
-from bench.curves.convergence import (
+from bench.commands.run.curves.checks import Check, Status, verdict
+from bench.commands.run.curves.convergence import (
     check_bound,
     check_compressor,
     check_distance,
     check_prediction,
     check_rate,
 )
-from bench.curves.planning import plan_row
-from bench.curves.rows import CheckedRow
-from bench.curves.study import Sampler, study
-from bench.curves.tables import Table, default_entries, problem_options
+from bench.commands.run.curves.planning import plan_row
+from bench.commands.run.curves.rows import CheckedRow
+from bench.commands.run.curves.study import Sampler, study
+from bench.commands.run.curves.tables import Table, default_entries, problem_options
+from bench.commands.run.rows import Row, excess_warning
 from bench.harness.jobs import Outcome
 from bench.harness.predict import per_clock
 from bench.harness.runner import simulated

@@ -2,9 +2,9 @@
 
 import pytest
 
-from bench.curves.checks import Status
-from bench.curves.definition import check_definitions
-from bench.curves.reference import check_run
+from bench.commands.run.curves.checks import Status
+from bench.commands.run.curves.definition import check_definitions
+from bench.commands.run.curves.reference import check_run
 from bench.harness.jobs import Job
 from mpiddl.compression import Key, compressors
 from mpiddl.problems import problem

@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from bench.cli import parse
-from bench.curves.tables import default_entries
+from bench.commands.run.curves.tables import default_entries
 from bench.harness.variants import entries_of
 from bench.mutants import launch
 from bench.mutants.__main__ import main

@@ -15,7 +15,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
 from bench.claims import Budget, claims, verdicts
-from bench.curves.command import select_rows, train_rows
+from bench.commands.run.curves.command import select_rows, train_rows
 from bench.harness.device import require_device
 from bench.harness.header import opening, peak
 from bench.harness.jobs import Found, Job, check
@@ -141,7 +141,7 @@ def _curves(
     console, machine = opening(comm, options.device)
     options, results, began = _with_folder(comm, options, console), None, perf_counter()
     if console is not None:
-        from bench.curves.results import Results
+        from bench.commands.run.curves.results import Results
 
         results = Results(options, console, machine, network)
         if options.out is not None:

@@ -19,10 +19,10 @@ from bench.commands.cells.results import Results
 from bench.commands.cells.runs import Cells
 from bench.commands.cells.runs import Choice as Chosen
 from bench.commands.cells.table import show
+from bench.commands.run.curves import checks
 from bench.commands.run.rows import Row, rows
 from bench.commands.run.saved import contents
 from bench.commands.run.tables import variants_table, verdicts_table
-from bench.curves import checks
 from bench.harness.jobs import Found
 from bench.harness.judge import Outcome, Verdict
 from bench.harness.sweep import Choice, Table

@@ -11,8 +11,8 @@ from typing import Any
 import numpy as np
 
 from bench.claims.bytes_on_the_wire import agrees
-from bench.curves.checks import Check, summary
-from bench.curves.reference import check_run
+from bench.commands.run.curves.checks import Check, summary
+from bench.commands.run.curves.reference import check_run
 from bench.harness.jobs import Found, Outcome, stale
 from bench.harness.predict import dense, per_clock
 from bench.harness.sweep import Choice, Table, gap

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from bench.curves.adapters import RunDraws, objective_of, order_of
-from bench.curves.checks import Check, Status, passed_if
-from bench.curves.definition import check_definitions, check_lossless
-from bench.curves.ties import compressor_inputs
-from bench.curves.traffic import check_bytes
-from bench.curves.translate import algorithm_of, missing_reference
+from bench.commands.run.curves.adapters import RunDraws, objective_of, order_of
+from bench.commands.run.curves.checks import Check, Status, passed_if
+from bench.commands.run.curves.definition import check_definitions, check_lossless
+from bench.commands.run.curves.ties import compressor_inputs
+from bench.commands.run.curves.traffic import check_bytes
+from bench.commands.run.curves.translate import algorithm_of, missing_reference
 from bench.harness.jobs import Outcome
 from mpiddl.arrays import Array
 from mpiddl.compression import compressors

@@ -9,17 +9,17 @@ from typing import Any
 
 import numpy as np
 
-from bench.commands.run.rows import Row
-from bench.curves.checks import Check, Status, summary, verdict
-from bench.curves.convergence import (
+from bench.commands.run.curves.checks import Check, Status, summary, verdict
+from bench.commands.run.curves.convergence import (
     check_bound,
     check_compressor,
     check_distance,
     check_prediction,
     check_rate,
 )
-from bench.curves.study import Plan, Study
-from bench.curves.tables import Table
+from bench.commands.run.curves.study import Plan, Study
+from bench.commands.run.curves.tables import Table
+from bench.commands.run.rows import Row
 from bench.harness.jobs import Outcome
 from bench.harness.targets import Reached, Target
 from theory.curves.guarantees import Guarantee

@@ -16,8 +16,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from bench.curves.study import Plan, Study, study
-from bench.curves.tables import Table, default_entries, default_steps, problem_options
+from bench.commands.run.curves.study import Plan, Study, study
+from bench.commands.run.curves.tables import Table, default_entries, default_steps, problem_options
 from bench.harness.device import require_device
 from bench.harness.jobs import Job, Made
 from bench.harness.root import from_root
@@ -33,7 +33,7 @@ from mpiddl.problems import problems
 from mpiddl.registry import unknown
 
 if TYPE_CHECKING:
-    from bench.curves.results import Results
+    from bench.commands.run.curves.results import Results
     from mpiddl.comm.mpi import MPICommunicator
 
 __all__ = ["select_rows", "train_rows"]

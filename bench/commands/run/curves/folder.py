@@ -7,9 +7,9 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from bench.commands.run.curves.plots import plots
+from bench.commands.run.curves.rows import CheckedRow
 from bench.commands.run.saved import curve_record, replay_name
-from bench.curves.plots import plots
-from bench.curves.rows import CheckedRow
 from bench.harness import recordings
 from bench.harness.judge import Verdict
 from bench.harness.timelines.bars import Timeline

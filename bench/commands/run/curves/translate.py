@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from bench.curves.adapters import ExternalCompressor
+from bench.commands.run.curves.adapters import ExternalCompressor
 from mpiddl.architecture.scatter import reduction, scatters
 from mpiddl.arrays import Array
 from mpiddl.compression.channels import parse_channel

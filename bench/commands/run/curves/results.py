@@ -14,13 +14,13 @@ from typing import Any
 from rich.console import Console
 from rich.text import Text
 
+from bench.commands.run.curves.folder import Folder
+from bench.commands.run.curves.planning import default_target, plan_row
+from bench.commands.run.curves.rows import CheckedRow
+from bench.commands.run.curves.study import Plan, Study
+from bench.commands.run.curves.tables import Table
+from bench.commands.run.curves.terminal import Printer
 from bench.commands.run.tables import verdicts_table
-from bench.curves.folder import Folder
-from bench.curves.planning import default_target, plan_row
-from bench.curves.rows import CheckedRow
-from bench.curves.study import Plan, Study
-from bench.curves.tables import Table
-from bench.curves.terminal import Printer
 from bench.harness.jobs import Job, Made, Outcome
 from bench.harness.judge import Verdict
 from bench.harness.runner import simulated

@@ -12,10 +12,10 @@ from math import floor, isfinite, log10
 
 import numpy as np
 
-from bench.curves.adapters import order_of
-from bench.curves.study import BOUND_STEPS, Plan, Sampler
-from bench.curves.tables import Table
-from bench.curves.translate import algorithm_of, missing_reference
+from bench.commands.run.curves.adapters import order_of
+from bench.commands.run.curves.study import BOUND_STEPS, Plan, Sampler
+from bench.commands.run.curves.tables import Table
+from bench.commands.run.curves.translate import algorithm_of, missing_reference
 from bench.harness.runner import simulated
 from bench.harness.targets import Target
 from bench.harness.variants import GRIDS, NAMED, Entry, grid_of

@@ -12,8 +12,8 @@ from dataclasses import astuple
 
 import numpy as np
 
-from bench.curves.checks import Check, Status, passed_if
-from bench.curves.study import Study
+from bench.commands.run.curves.checks import Check, Status, passed_if
+from bench.commands.run.curves.study import Study
 from mpiddl.arrays import Array
 from theory.curves.algorithm import Algorithm
 from theory.curves.draws import Link

@@ -17,8 +17,8 @@ from math import ceil, sqrt
 
 import numpy as np
 
-from bench.curves.adapters import order_of
-from bench.curves.tables import Table
+from bench.commands.run.curves.adapters import order_of
+from bench.commands.run.curves.tables import Table
 from bench.harness.jobs import Made
 from bench.harness.runner import simulated
 from bench.harness.variants import Entry

@@ -14,7 +14,7 @@ from typing import Any
 
 import numpy as np
 
-from bench.curves.checks import Check, Status
+from bench.commands.run.curves.checks import Check, Status
 from mpiddl.architecture.means import Answers
 from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.comm.collectives import allgathers, collective

@@ -13,11 +13,11 @@ from string import ascii_lowercase
 from rich.console import Console
 from rich.text import Text
 
+from bench.commands.run.curves.checks import Status, reasons
+from bench.commands.run.curves.reference import FLOOR, TOLERANCE
+from bench.commands.run.curves.rows import CheckedRow
+from bench.commands.run.curves.tables import Table
 from bench.commands.run.rows import excess_warning
-from bench.curves.checks import Status, reasons
-from bench.curves.reference import FLOOR, TOLERANCE
-from bench.curves.rows import CheckedRow
-from bench.curves.tables import Table
 from bench.harness.targets import Target
 from bench.output.numbers import compact, compact_size, exponential
 from bench.perfmodel.cluster import Preset

@@ -11,8 +11,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from bench.curves.convergence import QUANTITIES, band, horizons
-from bench.curves.rows import CheckedRow
+from bench.commands.run.curves.convergence import QUANTITIES, band, horizons
+from bench.commands.run.curves.rows import CheckedRow
 from bench.output.series import Series, line
 
 __all__ = ["plots"]

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
 
-from bench.curves.adapters import linear_loss, objective_of
+from bench.commands.run.curves.adapters import linear_loss, objective_of
 from bench.harness.jobs import Job
 from bench.harness.variants import NAMED, Entry
 from bench.inputs.dataset import Dataset

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from bench.claims.bytes_on_the_wire import agrees
-from bench.curves.checks import Check, Status, passed_if
+from bench.commands.run.curves.checks import Check, Status, passed_if
 from bench.harness.jobs import Outcome
 from bench.harness.predict import per_clock
 from mpiddl.architecture.allreduce import AllReduce
