@@ -150,6 +150,16 @@ RENAMED: Renames = {
         "variants_table": "bench.commands.run.tables:variants_table",
         "verdicts_table": "bench.commands.run.tables:verdicts_table",
     },
+    "bench.commands.verify.runs:Arrays": {"said": "decompressed", "wanted": "inputs"},
+    "bench.commands.verify.spec:Spec": {
+        "falling": "sqrt_schedule",
+        "after": "warmup",
+        "late": "delay",
+        "refers": "reference_step",
+        "memory": "feedback",
+        "pace": "speeds",
+        "order": "gossip",
+    },
 }
 
 install(MOVED, RENAMED)

@@ -13,10 +13,10 @@ import mpmath
 import numpy as np
 import sympy as sp
 
-__all__ = ["Evaluated", "Precise", "slackened"]
+__all__ = []
 
 
-def slackened(condition: sp.Rel) -> sp.Rel:
+def with_tolerance(condition: sp.Rel) -> sp.Rel:
     """Allow rounding on weak inequalities: gam = 1/L must pass gam L <= 1."""
     left, right = condition.lhs, condition.rhs
     slack = sp.Float(1e-12) * (1 + sp.Abs(left) + sp.Abs(right))
@@ -28,37 +28,39 @@ def slackened(condition: sp.Rel) -> sp.Rel:
 
 
 @lru_cache(maxsize=1024)
-def _compiled(letters: tuple[str, ...], expression: sp.Basic, module: str) -> Callable[..., Any]:
-    function: Callable[..., Any] = sp.lambdify(letters, expression, module, docstring_limit=0)
+def _compiled(
+    symbol_names: tuple[str, ...], expression: sp.Basic, module: str
+) -> Callable[..., Any]:
+    function: Callable[..., Any] = sp.lambdify(symbol_names, expression, module, docstring_limit=0)
     return function
 
 
-class Evaluated:
+class CompiledExpression:
     """An expression compiled for NumPy, called with a mapping of symbol names to values."""
 
     _module = "numpy"
 
     def __init__(self, name: str, expression: sp.Basic) -> None:
         self.name = name
-        self.letters = sorted(str(x) for x in expression.free_symbols)
-        self.function = _compiled(tuple(self.letters), expression, self._module)
+        self.symbol_names = sorted(str(x) for x in expression.free_symbols)
+        self.function = _compiled(tuple(self.symbol_names), expression, self._module)
 
     def __call__(self, values: Mapping[str, float]) -> Any:
         """Return the value; raise ValueError if a symbol has no value."""
-        missing = [x for x in self.letters if x not in values]
+        missing = [x for x in self.symbol_names if x not in values]
         if missing:
             raise ValueError(f"{self.name} needs values for: {', '.join(missing)}")
-        return self.function(*(values[x] for x in self.letters))
+        return self.function(*(values[x] for x in self.symbol_names))
 
 
-class Precise(Evaluated):
+class PreciseExpression(CompiledExpression):
     """An expression evaluated with 50 digits, to avoid cancellation in terms like 1 - rho^(2T)."""
 
     _module = "mpmath"
 
     def __call__(self, values: Mapping[str, float]) -> float:
         """Return the value; raise ValueError if a symbol has no value."""
-        exact = {x: _number(values[x]) for x in self.letters if x in values}
+        exact = {x: _number(values[x]) for x in self.symbol_names if x in values}
         with mpmath.workdps(50):
             return float(super().__call__(exact))
 

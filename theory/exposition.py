@@ -32,8 +32,8 @@ Lines = Iterator[tuple[str, object]]
 
 # Names for pretty-printing: sigma2 is sigma squared, not sigma with subscript 2.
 _PRETTY_SYMBOLS = {
-    symbol(letter): sp.Symbol(shown, positive=True)
-    for letter, shown in {
+    symbol(variable): sp.Symbol(shown, positive=True)
+    for variable, shown in {
         "sigma2": "sigma^2",
         "zeta2": "zeta^2",
         "R2": "R^2",
@@ -44,9 +44,9 @@ _PRETTY_SYMBOLS = {
     }.items()
 }
 
-LONG = 25  # repeated subexpressions longer than this many characters are abbreviated
+MAX_INLINE = 25  # repeated subexpressions longer than this many characters are abbreviated
 
-STEPS = (
+CONVENTIONS = (
     "A name u stands for one vector per worker: u[i] is that of worker i, u their mean and "
     "u~ = u[i] - u. |u|^2 and <u,w> are expectations, averaged over workers, and "
     "|u| = sqrt(|u|^2). Scalars are expectations too. A prime marks the next value.",
@@ -98,17 +98,19 @@ def show(console: Console, theorem: Theorem) -> None:
     report, setting = check(theorem, mutants=False), setting_of(theorem)
     proofs = [run(theorem, case)[0] for case in theorem.cases if report.derived]
     section("", _statement(theorem))
-    drawn = sp.pretty(
+    pretty = sp.pretty(
         theorem.bound.subs(_PRETTY_SYMBOLS, simultaneous=True), num_columns=console.width
     )
-    console.out(drawn, highlight=False)
-    section("", [("where", f"{letter} = {meaning}") for letter, meaning in theorem.where.items()])
+    console.out(pretty, highlight=False)
+    section(
+        "", [("where", f"{variable} = {meaning}") for variable, meaning in theorem.where.items()]
+    )
     section("", _recommended(theorem.tuned))
     section("Symbols", _symbols(theorem, proofs))
     section("Facts used", (("axiom", f"{x}: {AXIOMS[x].text}") for x in report.basis.axioms))
     section(
         "Proof, with machine-checked algebra",
-        [*_idea(theorem.derive), *(("notation", x) for x in STEPS)],
+        [*_idea(theorem.derive), *(("notation", x) for x in CONVENTIONS)],
     )
     for case, proof in zip(theorem.cases, proofs, strict=False):
         assert setting is not None
@@ -159,8 +161,8 @@ def _symbols(theorem: Theorem, proofs: Sequence[Proof]) -> Lines:
         if re.search(pattern, text):
             yield "symbol", f"{name:<6} {meaning}"
     text += "".join(f"{x.substitution} {x.target}" for x in theorem.limits)
-    words = set(re.findall(r"\b(?:\w\w+|L|H(?=:)|s(?= \+ 1))\b", text)) - {"be"}
-    for name, meaning in legend(theorem, words.union("nTt", *map(constants, proofs))):
+    mentioned = set(re.findall(r"\b(?:\w\w+|L|H(?=:)|s(?= \+ 1))\b", text)) - {"be"}
+    for name, meaning in legend(theorem, mentioned.union("nTt", *map(constants, proofs))):
         yield "symbol", f"{name:<6} {meaning}"
 
 
@@ -198,15 +200,15 @@ def abbreviated(
     """Return abbreviations for long repeated subexpressions, and the rewritten expressions."""
     found, reduced = sp.cse(expressions, symbols=sp.numbered_symbols("c", start=1))
     names: dict[sp.Symbol, sp.Expr] = {}
-    written: dict[sp.Symbol, sp.Expr] = {}
+    inlined: dict[sp.Symbol, sp.Expr] = {}
     for name, meaning in found:
-        meaning = meaning.xreplace(written)
-        if len(str(meaning)) > LONG:
-            kept = sp.Symbol(f"c{len(names) + 1}", positive=True)
-            names[kept], written[name] = meaning, kept
+        meaning = meaning.xreplace(inlined)
+        if len(str(meaning)) > MAX_INLINE:
+            short = sp.Symbol(f"c{len(names) + 1}", positive=True)
+            names[short], inlined[name] = meaning, short
         else:
-            written[name] = meaning
-    return names, tuple(expression.xreplace(written) for expression in reduced)
+            inlined[name] = meaning
+    return names, tuple(expression.xreplace(inlined) for expression in reduced)
 
 
 def legend(theorem: Theorem, more: Iterable[str] = ()) -> list[tuple[str, str]]:
@@ -225,5 +227,5 @@ def legend(theorem: Theorem, more: Iterable[str] = ()) -> list[tuple[str, str]]:
 
 def _at(values: Mapping[sp.Symbol, sp.Expr] | None, prefix: str) -> str:
     """Return ``at H = 1, zeta2 = 0``, or nothing for no values."""
-    text = ", ".join(f"{letter} = {value}" for letter, value in (values or {}).items())
+    text = ", ".join(f"{variable} = {value}" for variable, value in (values or {}).items())
     return f"{prefix} {text}" if text else ""

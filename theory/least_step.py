@@ -16,7 +16,7 @@ layers have priority: this is single-machine scheduling with release times and t
 simple scheduling algorithms", 1974). Hence the order of P3 is optimal.
 
 >>> from theory.least_step import least_step
->>> least_step(ahead=[1, 1], behind=[2, 2], sent=[1, 6])  # 7 to send, 3 for the last layer
+>>> least_step(forward=[1, 1], backward=[2, 2], transfer=[1, 6])  # 7 to send, 3 for layer 2
 10
 """
 
@@ -29,9 +29,9 @@ __all__ = ["least_step"]
 
 
 def least_step(
-    ahead: Sequence[float],
-    behind: Sequence[float],
-    sent: Sequence[float],
+    forward: Sequence[float],
+    backward: Sequence[float],
+    transfer: Sequence[float],
     al: float = 0,
     *,
     waits: bool = False,
@@ -40,17 +40,17 @@ def least_step(
 
     Parameters
     ----------
-    ahead, behind, sent : sequence of float
+    forward, backward, transfer : sequence of float
         Forward, backward and transfer time of each layer in seconds, first layer first.
     al : float
         Message latency in seconds.
     waits : bool
         Whether a step waits for all messages of the previous step.
     """
-    computed = [f + b for f, b in zip(ahead, behind, strict=True)]
+    computed = [f + b for f, b in zip(forward, backward, strict=True)]
     later = [*accumulate(reversed(computed))][::-1]
-    before = [0, *accumulate(ahead)] if waits else [0] * len(computed)
+    before = [0, *accumulate(forward)] if waits else [0] * len(computed)
     return max(
-        al + transfer + computation + waiting
-        for transfer, computation, waiting in zip(accumulate(sent), later, before, strict=False)
+        al + sending + computation + waiting
+        for sending, computation, waiting in zip(accumulate(transfer), later, before, strict=False)
     )

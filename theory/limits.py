@@ -15,15 +15,15 @@ from __future__ import annotations
 import sympy as sp
 
 from theory.catalogue import THEOREMS
-from theory.proof.algebra import evaluated, same
+from theory.proof.algebra import evaluate_sums, same
 from theory.proof.positivity import Domain
 from theory.statement import Kind
 from theory.theorem import Limit, Theorem
 
-__all__ = ["objection", "web"]
+__all__ = []
 
 
-def objection(theorem: Theorem, limit: Limit) -> str:
+def limit_problem(theorem: Theorem, limit: Limit) -> str:
     """Return why `limit` is not proved; empty if it is."""
     target = THEOREMS[limit.to]
     if theorem.measure.quantity != target.measure.quantity:
@@ -39,7 +39,7 @@ def objection(theorem: Theorem, limit: Limit) -> str:
         if required != sp.true and not domain.implies(required):
             return f"{limit.to} needs {required}"
     left, right = (
-        domain.resolve(evaluated(side.written(side.bound).subs(values)))
+        domain.resolve(evaluate_sums(side.expand(side.bound).subs(values)))
         for side, values in ((theorem, source_values), (target, target_values))
     )
     if limit.kind is Kind.EQUALS:
@@ -47,16 +47,16 @@ def objection(theorem: Theorem, limit: Limit) -> str:
     return "" if domain.nonnegative(left - right) else f"{left} is not proved to exceed {right}"
 
 
-def web() -> str:
+def format_limits() -> str:
     """Return all reductions and their status as text, one per line."""
     lines = []
     for theorem in THEOREMS.values():
         for limit in theorem.limits:
             at = ", ".join(f"{x} = {v}" for x, v in limit.substitution.items())
-            verdict = objection(theorem, limit) or "proved"
+            verdict = limit_problem(theorem, limit) or "proved"
             lines.append(f"{theorem.name} at {at} {limit.kind.value} {limit.to}: {verdict}")
     return "\n".join(lines)
 
 
 if __name__ == "__main__":
-    print(web())
+    print(format_limits())

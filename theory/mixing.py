@@ -47,72 +47,60 @@ import numpy as np
 import sympy as sp
 from numpy.typing import NDArray
 
-from theory.symbols import symbol
+from theory.symbols import n as _n
 from theory.testbed import Floats
 
 __all__ = [
-    "CLOSED_FORMS",
-    "ENDS",
-    "TURNS",
-    "Ends",
     "cycle",
     "distance_from_identity",
     "edges",
-    "ends",
-    "fastest",
     "lam",
-    "least",
     "matrix",
     "measured_lam",
     "measured_nu",
-    "meet",
     "nu",
     "one_peer",
-    "qualities",
-    "sides",
 ]
 
-_n = symbol("n")
 
-
-class Ends(NamedTuple):
+class Extremes(NamedTuple):
     """The extreme nonzero Laplacian eigenvalues l_1 and l_top, and the maximum degree; n >= 2."""
 
-    slow: sp.Expr
-    top: sp.Expr
+    smallest: sp.Expr
+    largest: sp.Expr
     degree: sp.Expr
 
     @property
     def eigenvalues(self) -> tuple[sp.Expr, sp.Expr]:
         """The second largest and the smallest eigenvalue of W, for w = 1/(1 + maximum degree)."""
-        return 1 - self.slow / (1 + self.degree), 1 - self.top / (1 + self.degree)
+        return 1 - self.smallest / (1 + self.degree), 1 - self.largest / (1 + self.degree)
 
 
-def sides(n: int) -> tuple[int, int]:
+def torus_sides(n: int) -> tuple[int, int]:
     """Return the sides (a, b) of the most square torus of n workers, a <= b."""
     a = max(side for side in range(1, n + 1) if n % side == 0 and side * side <= n)
     return a, n // a
 
 
-def _product_spectrum(*factors: tuple[str, int]) -> Ends:
-    """Return `Ends` for a Cartesian product of (graph, size) factors, ignoring those of size 1."""
-    found = [ends(graph, n) for graph, n in factors if n > 1]
+def _product_spectrum(*factors: tuple[str, int]) -> Extremes:
+    """Return the extremes of a Cartesian product of (graph, size) factors, except of size 1."""
+    found = [extremes(graph, n) for graph, n in factors if n > 1]
     slow, top, degree = zip(*found, strict=True)
-    return Ends(sp.Min(*slow), sp.Add(*top), sp.Add(*degree))
+    return Extremes(sp.Min(*slow), sp.Add(*top), sp.Add(*degree))
 
 
-def _torus_spectrum(n: int) -> Ends:
-    return _product_spectrum(*(("ring", side) for side in sides(n)))
+def _torus_spectrum(n: int) -> Extremes:
+    return _product_spectrum(*(("ring", side) for side in torus_sides(n)))
 
 
-def _cube_spectrum(n: int) -> Ends:
+def _cube_spectrum(n: int) -> Extremes:
     if n & (n - 1):
         raise ValueError(f"a hypercube needs 2^m workers, got {n}")
     return _product_spectrum(*[("complete", 2)] * (n.bit_length() - 1))
 
 
-def _two_level_spectrum(n: int, group: int) -> Ends:
-    """Return `Ends` for cliques of `group` workers, with a ring across cliques per local index."""
+def _two_level_spectrum(n: int, group: int) -> Extremes:
+    """Return the extremes of cliques of `group` workers, joined by one ring per local index."""
     group = min(group, n)
     if group < 1 or n % group:
         raise ValueError(f"no closed form: {n} workers cannot be split into nodes of {group}")
@@ -124,19 +112,21 @@ def _ring_eigenvalue(side: sp.Expr, frequency: sp.Expr | int) -> sp.Expr:
     return 2 - 2 * sp.cos(2 * sp.pi * frequency / side)
 
 
-ENDS: dict[str, Ends | Callable[..., Ends]] = {
-    "complete": Ends(_n, _n, _n - 1),
-    "ring": Ends(_ring_eigenvalue(_n, 1), _ring_eigenvalue(_n, sp.floor(_n / 2)), sp.Integer(2)),
-    "path": Ends(_ring_eigenvalue(2 * _n, 1), _ring_eigenvalue(2 * _n, _n - 1), sp.Integer(2)),
-    "star": Ends(sp.Integer(1), _n, _n - 1),
+EXTREMES: dict[str, Extremes | Callable[..., Extremes]] = {
+    "complete": Extremes(_n, _n, _n - 1),
+    "ring": Extremes(
+        _ring_eigenvalue(_n, 1), _ring_eigenvalue(_n, sp.floor(_n / 2)), sp.Integer(2)
+    ),
+    "path": Extremes(_ring_eigenvalue(2 * _n, 1), _ring_eigenvalue(2 * _n, _n - 1), sp.Integer(2)),
+    "star": Extremes(sp.Integer(1), _n, _n - 1),
     "hypercube": _cube_spectrum,
     "torus": _torus_spectrum,
     "two_level": _two_level_spectrum,
 }
-"""`Ends` by graph name, for n > 2. Product graphs are functions of n and any group size."""
+"""`Extremes` by graph name, for n > 2. Product graphs are functions of n and any group size."""
 
 
-def ends(graph: str, n: int) -> Ends:
+def extremes(graph: str, n: int) -> Extremes:
     """Return the extreme Laplacian eigenvalues and maximum degree for n > 1 workers.
 
     Raises
@@ -145,20 +135,20 @@ def ends(graph: str, n: int) -> Ends:
         If `graph`, such as ring or two_level:4, has no closed form here for n workers.
     """
     name, *arguments = graph.split(":")
-    found = ENDS.get(name)
-    if found is None or isinstance(found, Ends) and arguments:
+    found = EXTREMES.get(name)
+    if found is None or isinstance(found, Extremes) and arguments:
         raise ValueError(f"no closed form of the spectrum of {graph!r}")
     if n == 2:  # every graph is a single edge
-        return Ends(*map(sp.Integer, (2, 2, 1)))
-    if isinstance(found, Ends):
-        return Ends(*(each.subs(_n, n) for each in found))
+        return Extremes(*map(sp.Integer, (2, 2, 1)))
+    if isinstance(found, Extremes):
+        return Extremes(*(each.subs(_n, n) for each in found))
     return found(n, *map(int, arguments))
 
 
-def fastest(graph: str, n: int) -> sp.Expr:
-    """Return the best uniform edge weight for n > 1 workers. Raises ValueError like `ends`."""
-    found = ends(graph, n)
-    return sp.Min(2 / (found.slow + found.top), 1 / found.degree)
+def fastest_weight(graph: str, n: int) -> sp.Expr:
+    """Return the best uniform edge weight for n > 1 workers. Raises ValueError like `extremes`."""
+    found = extremes(graph, n)
+    return sp.Min(2 / (found.smallest + found.largest), 1 / found.degree)
 
 
 def _exponential(n: int) -> Any:
@@ -183,7 +173,7 @@ def _parse_topology(topology: str, n: int) -> tuple[str, sp.Expr]:
             damping *= sp.Rational(value)
         elif option == "weights=fastest":
             some = max(n, 2)  # n = 1 has no edges but is valid
-            damping *= fastest(graph, some) * (1 + ends(graph, some).degree)
+            damping *= fastest_weight(graph, some) * (1 + extremes(graph, some).degree)
         else:
             raise ValueError(f"no closed form of lam for {topology!r}")
     return graph, damping
@@ -203,14 +193,14 @@ def lam(topology: str, n: int) -> float:
     if graph == "exponential":
         found = np.abs(1 + float(damping) * (_exponential(n) - 1))
         return float(found.max(initial=0.0))
-    eigenvalues = ends(graph, max(n, 2)).eigenvalues
+    eigenvalues = extremes(graph, max(n, 2)).eigenvalues
     return max(abs(float(1 + damping * (each - 1))) for each in eigenvalues) if n > 1 else 0.0
 
 
-def least(topology: str, n: int) -> float:
+def smallest_eigenvalue(topology: str, n: int) -> float:
     """Return the smallest eigenvalue of a symmetric W. Raises ValueError like `lam`."""
     graph, damping = _parse_topology(topology, n)
-    return float(1 + damping * (ends(graph, n).eigenvalues[1] - 1)) if n > 1 else 1.0
+    return float(1 + damping * (extremes(graph, n).eigenvalues[1] - 1)) if n > 1 else 1.0
 
 
 def matrix(topology: str, n: int) -> Floats:
@@ -265,7 +255,7 @@ def _product(first: Floats, second: Floats) -> Floats:
 
 
 def _torus(n: int) -> Floats:
-    a, b = sides(n)
+    a, b = torus_sides(n)
     return _product(_ring_adjacency(a), _ring_adjacency(b))
 
 
@@ -328,7 +318,7 @@ def distance_from_identity(w: Floats) -> float:
     return float(np.linalg.norm(np.eye(len(w)) - w, 2))
 
 
-CLOSED_FORMS: dict[str, sp.Expr] = {
+NU_FORMULAS: dict[str, sp.Expr] = {
     "complete": 1 - 1 / (_n - 1),
     "ring": sp.Piecewise((0, _n < 3), (1 - (1 - sp.cos(2 * sp.pi / _n)) / _n, True)),
     "path": 1 - (1 - sp.cos(sp.pi / _n)) / (_n - 1),
@@ -352,9 +342,9 @@ def nu(topology: str, n: int) -> float:
     ValueError
         If the topology has no closed form here.
     """
-    if topology not in CLOSED_FORMS:
+    if topology not in NU_FORMULAS:
         raise ValueError(f"no closed form of nu for {topology!r}")
-    return float(CLOSED_FORMS[topology].subs(_n, n)) if n > 1 else 0.0
+    return float(NU_FORMULAS[topology].subs(_n, n)) if n > 1 else 0.0
 
 
 def measured_nu(pairs: NDArray[np.int64], n: int) -> float:
@@ -367,13 +357,13 @@ def measured_nu(pairs: NDArray[np.int64], n: int) -> float:
     return float(np.linalg.norm(squares / len(pairs) - 1 / n, 2))
 
 
-def meet(x: Floats, pairs: NDArray[np.int64]) -> None:
+def average_pairs(x: Floats, pairs: NDArray[np.int64]) -> None:
     """Average one pair of workers per seed in place; `pairs` is (S, 2) and `x` is (S, n, d)."""
     seeds = np.arange(len(x))[:, None]
     x[seeds, pairs] = x[seeds, pairs].mean(axis=1, keepdims=True)
 
 
-TURNS = ("one_peer_exponential",)  # the graphs that change from round to round
+TIME_VARYING = ("one_peer_exponential",)  # the graphs that change from round to round
 
 
 def cycle(topology: str, n: int) -> tuple[Floats, ...]:
@@ -382,10 +372,10 @@ def cycle(topology: str, n: int) -> tuple[Floats, ...]:
     one_peer_exponential has m = ceil(log2 n) matrices (see `one_peer`). For n = 2^m, any m
     consecutive rounds average exactly; `theory.proof.identities` checks this.
     """
-    return one_peer(n) if topology in TURNS else (matrix(topology, n),)
+    return one_peer(n) if topology in TIME_VARYING else (matrix(topology, n),)
 
 
-def qualities(topology: str, n: int) -> dict[str, float]:
+def mixing_constants(topology: str, n: int) -> dict[str, float]:
     """Return the graph constants: m = ceil(log2 n) and, for a static graph, lam."""
     m: dict[str, float] = {"m": (n - 1).bit_length()}
-    return m if topology in TURNS else m | {"lam": lam(topology, n)}
+    return m if topology in TIME_VARYING else m | {"lam": lam(topology, n)}

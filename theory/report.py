@@ -16,8 +16,8 @@ worst case        a problem on which the bound is attained
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
-from dataclasses import asdict, dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, fields, is_dataclass
 from enum import Enum
 from typing import Any
 
@@ -25,35 +25,25 @@ from rich.box import SIMPLE_HEAD
 from rich.table import Table
 from rich.text import Text
 
+from theory._compat import stored_keys
 from theory.catalogue import THEOREMS
 from theory.dynamics.simulate import simulate
 from theory.empirical.measured import Stage
 from theory.empirical.slopes import Slope, slopes
 from theory.empirical.stages import evaluate
 from theory.empirical.suite import TRIALS
-from theory.empirical.trial import Trial
-from theory.exact.moments import linear
+from theory.empirical.trial import Control, Trial
+from theory.exact.moments import has_exact_moments
 from theory.exact.worst_cases import ROUNDING, WorstCase, exact_ratios, worst_case
 from theory.exposition import abbreviated, legend, show
 from theory.proof.basis import foundation_problems
 from theory.proof.check import SymbolicReport, check
 
-__all__ = [
-    "foundations",
-    "Report",
-    "Tried",
-    "abbreviated",
-    "as_json",
-    "legend",
-    "show",
-    "table",
-    "try_out",
-    "verify",
-]
+__all__ = ["Report", "abbreviated", "as_json", "legend", "show", "table", "verify"]
 
 
 @dataclass(frozen=True)
-class Tried:
+class TrialResult:
     """A trial and the results of its stages.
 
     Parameters
@@ -74,13 +64,14 @@ class Tried:
     def ok(self) -> bool:
         """Whether all stages passed, or the negative control failed as expected."""
         exact = self.exact is None or self.exact <= 1 + ROUNDING
-        return exact and self.trial.as_promised(self.stages)
+        return exact and self.trial.as_expected(self.stages)
 
     @property
     def problem(self) -> str:
         """Description of the failure, if `ok` is False."""
         if self.trial.control is not None:
-            return f"fault not detected at {self.trial.control.fails}: {self.trial.control.what}"
+            control = self.trial.control
+            return f"fault not detected at {control.failing_stage}: {control.description}"
         broken = ", ".join(stage.name for stage in self.stages if not stage.ok)
         return f"{self.trial.problem}: {broken or 'exact moments'} failed"
 
@@ -89,25 +80,26 @@ class Tried:
 class Report:
     """The results of all checks of one theorem; `slopes` is None if they were skipped.
 
-    `unfounded` holds the failures of the axiom samplers and identities that the proof rests on.
+    `basis_problems` holds the failures of the axiom samplers and identities that the proof rests
+    on.
     """
 
     name: str
     symbolic: SymbolicReport
-    runs: tuple[Tried, ...]
-    controls: tuple[Tried, ...]
+    runs: tuple[TrialResult, ...]
+    controls: tuple[TrialResult, ...]
     slopes: tuple[Slope, ...] | None
     worst: WorstCase | None
-    unfounded: tuple[str, ...] = ()
+    basis_problems: tuple[str, ...] = ()
 
     @property
     def problems(self) -> tuple[str, ...]:
         """Descriptions of the failed checks."""
-        found = [*self.symbolic.problems, *self.unfounded]
+        found = [*self.symbolic.problems, *self.basis_problems]
         found += ["no trial was run"] * (not self.runs) + ["no negative control"] * (
             not self.controls
         )
-        found += [tried.problem for tried in (*self.runs, *self.controls) if not tried.ok]
+        found += [result.problem for result in (*self.runs, *self.controls) if not result.ok]
         found += [f"slope in {slope}" for slope in self.slopes or () if not slope.ok]
         if self.worst is not None and not self.worst.ok:
             found.append(f"worst case reaches {self.worst.ratio:.6g} of the bound")
@@ -121,14 +113,14 @@ class Report:
         return not self.problems
 
 
-def try_out(trial: Trial) -> Tried:
+def run_trial(trial: Trial) -> TrialResult:
     """Run a trial's recursion and check its stages against its claim."""
     run = simulate(trial)
     stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed(run))
     exact = None
-    if trial.control is None and linear(trial):
+    if trial.control is None and has_exact_moments(trial):
         exact = float(exact_ratios(trial).max())
-    return Tried(trial, stages, exact)
+    return TrialResult(trial, stages, exact)
 
 
 def verify(name: str, quick: bool = False) -> Report:
@@ -139,13 +131,13 @@ def verify(name: str, quick: bool = False) -> Report:
     KeyError
         If the theorem is unknown.
     """
-    tried = [try_out(trial) for trial in TRIALS if trial.theorem == name]
+    result = [run_trial(trial) for trial in TRIALS if trial.theorem == name]
     symbolic = check(THEOREMS[name], mutants=not quick)
     return Report(
         name,
         symbolic,
-        tuple(one for one in tried if one.trial.control is None),
-        tuple(one for one in tried if one.trial.control is not None),
+        tuple(one for one in result if one.trial.control is None),
+        tuple(one for one in result if one.trial.control is not None),
         None if quick else slopes(name),
         worst_case(name),
         tuple(foundation_problems(symbolic.basis)),
@@ -166,7 +158,7 @@ def table(reports: Iterable[Report]) -> Table:
     return result
 
 
-def foundations(report: Report) -> Table:
+def basis_table(report: Report) -> Table:
     """Return what a theorem assumes, and which parts of its proof are sampled and proved."""
     basis, grid = report.symbolic.basis, Table.grid(padding=(0, 2))
     grid.add_column(min_width=9)
@@ -178,33 +170,42 @@ def foundations(report: Report) -> Table:
 
 def _cells(report: Report) -> list[str]:
     symbolic = report.symbolic
-    noticed = f"{symbolic.noticed}/{symbolic.mutants}"
-    derivation = noticed if symbolic.mutants else f"{len(symbolic.steps)} steps"
-    stages = [stage for tried in report.runs for stage in tried.stages]
+    detected = f"{symbolic.detected}/{symbolic.mutants}"
+    derivation = detected if symbolic.mutants else f"{len(symbolic.steps)} steps"
+    stages = [stage for result in report.runs for stage in result.stages]
     slopes = (f"{slope.measured.value:.2f}" for slope in report.slopes or ())
     return [
         derivation if symbolic.derived else "fails",
         f"{sum(stage.ok for stage in stages)}/{len(stages)}",
         " ".join(slopes) or "-",
         f"{report.worst.ratio:.4f}" if report.worst else "-",
-        f"{sum(tried.ok for tried in report.controls)}/{len(report.controls)}",
+        f"{sum(result.ok for result in report.controls)}/{len(report.controls)}",
     ]
 
 
 def as_json(report: Report) -> dict[str, Any]:
     """Return the report as JSON types; numbers that are not finite become text."""
-    plain: dict[str, Any] = asdict(report) | {"ok": report.ok, "problems": report.problems}
+    plain: dict[str, Any] = _plain(report) | {"ok": report.ok, "problems": list(report.problems)}
     plain["bound"] = str(THEOREMS[report.name].bound)
     for kind in ("runs", "controls"):
-        for one, tried in zip(plain[kind], getattr(report, kind), strict=True):
-            one["ok"] = tried.ok
-            for shown, stage in zip(one["stages"], tried.stages, strict=True):
+        for one, result in zip(plain[kind], getattr(report, kind), strict=True):
+            one["ok"] = result.ok
+            for shown, stage in zip(one["stages"], result.stages, strict=True):
                 shown["ok"] = stage.ok
-    cleaned: dict[str, Any] = _plain(plain)
-    return cleaned
+    return plain
+
+
+def _stored(cls: type, entries: Mapping[str, Any]) -> dict[str, Any]:
+    keys = stored_keys(cls)
+    return {keys.get(name, name): _plain(value) for name, value in entries.items()}
 
 
 def _plain(value: Any) -> Any:
+    if is_dataclass(value):
+        entries = {field.name: getattr(value, field.name) for field in fields(value)}
+        if isinstance(value, Control):
+            entries["overrides"] = _stored(Trial, value.overrides)
+        return _stored(type(value), entries)
     if isinstance(value, dict):
         return {str(key): _plain(entry) for key, entry in value.items()}
     if isinstance(value, (list, tuple)):

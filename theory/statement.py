@@ -90,7 +90,7 @@ class Assumption(Enum):
         "f is mu-strongly convex, and so is every f_i where workers hold different models"
     )
     EACH_CONVEX = "every f_i is convex and L-smooth"
-    EQUAL = "f_i = f for every worker"
+    IDENTICAL_OBJECTIVES = "f_i = f for every worker"
     UNBIASED = "the noise has zero mean given the past"
     INDEPENDENT = "the noise is independent between workers"
     VARIANCE = "the noise of a worker has variance at most sigma2"
@@ -99,46 +99,54 @@ class Assumption(Enum):
     )
     SYMMETRIC_NOISE = "the noise of every entry is unimodal and symmetric about 0"
     HETEROGENEITY = "(1/n) sum_i ||grad f_i(x) - grad f(x)||^2 <= zeta2"
-    DRAWN = "each gradient comes from a uniformly sampled loss f_j; f = (1/m) sum_j f_j"
+    UNIFORM_SAMPLES = "each gradient comes from a uniformly sampled loss f_j; f = (1/m) sum_j f_j"
     SMOOTH_LOSSES = "every f_j is convex and Lmax-smooth"
     NOISE_AT_MINIMUM = "(1/m) sum_j ||grad f_j(x*)||^2 <= ss"
     MIXING = "W is doubly stochastic and ||W - J||_2 = lam"
-    PULLING = "||I - W||_2 = bW"
-    POSITIVE = "W is symmetric and positive semidefinite"
-    SYMMETRIC = "W is symmetric and doubly stochastic, with eigenvalues in [-neg, 1) besides one 1"
-    SHARING = (
+    GOSSIP_UPDATE_NORM = "||I - W||_2 = bW"
+    PSD_MIXING = "W is symmetric and positive semidefinite"
+    SYMMETRIC_MIXING = (
+        "W is symmetric and doubly stochastic, with eigenvalues in [-neg, 1) besides one 1"
+    )
+    COLUMN_STOCHASTIC = (
         "columns of P add up to 1, P phi = phi > 0, and lam is ||P - phi 1'||_2 with the norm "
         "sum_i x_i^2 / phi_i"
     )
-    WEIGHTS = "w_0 = 1, and skew = sqrt(max / min) of w_i^2 / phi_i over the run"
-    APART_AT_MINIMUM = "(1/n) sum_i ||grad f_i(x*)||^2 <= zs"
-    ALIKE = "f_i = f + <s_i, x>: workers differ by linear terms"
+    PUSH_SUM_WEIGHTS = "w_0 = 1, and skew = sqrt(max / min) of w_i^2 / phi_i over the run"
+    HETEROGENEITY_AT_MINIMUM = "(1/n) sum_i ||grad f_i(x*)||^2 <= zs"
+    LINEAR_HETEROGENEITY = "f_i = f + <s_i, x>: workers differ by linear terms"
     DELAYS = (
         "delays are at most taumax and on average tauavg, at most tauC other gradients are in "
         "flight, and the schedule is independent of the noise"
     )
-    GATE = (
+    BOUNDED_STALENESS = (
         "a worker reads the model for clock c after its last push, once all workers have pushed"
         " their clocks < c - s; the schedule is independent of the noise"
     )
     CONTRACTION = "E||C(x) - x||^2 <= (1 - delta) ||x||^2"
-    FAITHFUL = "E C(x) = x given x, and E||C(x) - x||^2 <= omega ||x||^2"
-    OWN_ERRORS = "compression errors are independent between workers"
+    UNBIASED_COMPRESSION = "E C(x) = x given x, and E||C(x) - x||^2 <= omega ||x||^2"
+    INDEPENDENT_COMPRESSION = "compression errors are independent between workers"
     SECOND_MOMENT = "(1/n) sum_i E||g_i||^2 <= G2 at every step"
-    LATE = (
+    BOUNDED_DELAY = (
         "gradients are delayed by tau steps (at most tau if all workers share one model), "
         "independently of the noise"
     )
-    TURNS = "W is time-varying and doubly stochastic, and any m consecutive rounds average exactly"
-    REACH = "(1/2) E||x_t - x*||^2 <= Fd^2 for all t <= T"
-    VIEWS = (
+    FINITE_TIME_CONSENSUS = (
+        "W is time-varying and doubly stochastic, and any m consecutive rounds average exactly"
+    )
+    BOUNDED_DISTANCE = "(1/2) E||x_t - x*||^2 <= Fd^2 for all t <= T"
+    STALE_VIEWS = (
         "at clock c a worker sees its own updates, all updates of clocks < c - s, and some of "
         "clocks c - s .. c + s; there are T updates, and views are independent of the noise"
     )
-    BY_LOT = "the active worker is sampled uniformly, independently of the past and the noise"
-    MEETINGS = "W is random, independent of the past, doubly stochastic, and ||E W'W - J||_2 = nu"
+    UNIFORM_WORKER = (
+        "the active worker is sampled uniformly, independently of the past and the noise"
+    )
+    RANDOM_MIXING = (
+        "W is random, independent of the past, doubly stochastic, and ||E W'W - J||_2 = nu"
+    )
     QUADRATIC = "f is quadratic, with curvatures above 0 and at most L"
-    ONE_MASK = "C is linear and shared by all workers: mean_i C(x_i) = C(mean_i x_i)"
+    SHARED_MASK = "C is linear and shared by all workers: mean_i C(x_i) = C(mean_i x_i)"
     SMOOTH_ON_AVERAGE = "(1/n) sum_i ||grad f_i(x) - grad f_i(y)||^2 <= Ltil^2 ||x - y||^2"
 
 

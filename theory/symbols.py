@@ -15,139 +15,136 @@ Perron vector phi and the weights w_i.
 
 from __future__ import annotations
 
+from functools import partial
+
 import sympy as sp
 
 __all__ = ["LOCALS", "MEANING", "RANGE", "symbol"]
 
-MEANING: dict[str, str] = {
-    "n": "workers",
-    "T": "steps; averages run over t = 0..T-1",
-    "H": "local steps between two synchronizations; 1 is BSP",
-    "d": "entries of x",
-    "t": "index of a step",
-    "k": "index of a step within a round",
-    "gam": "step size",
-    "eta": "effective step size, gam / (1 - mom)",
-    "L": "smoothness of f (of every f_i where workers differ)",
-    "L1": "sum_j L_j, where L_j is the smoothness along coordinate j",
-    "Ltil": "mean-square smoothness; Ltil^2 = (1/n) sum_i L_i^2 suffices",
-    "mu": "strong convexity",
-    "Lmax": "smoothness of every sample's loss",
-    "kappa": "L / mu",
-    "Delta": "f(x_0) - inf f",
-    "R2": "||x_0 - x*||^2",
-    "Fd": "(1/2) E||x_t - x*||^2 <= Fd^2 for all t",
-    "sigma2": "bound on E||g_i - grad f_i||^2, per worker and step, summed over entries",
-    "s1": "bound on the sum over coordinates of a worker's noise standard deviations",
-    "ss": "(1/m) sum_j ||grad f_j(x*)||^2 over the m samples' losses f_j",
-    "zeta2": "bound on (1/n) sum_i ||grad f_i - grad f||^2",
-    "zs": "(1/n) sum_i ||grad f_i(x*)||^2: heterogeneity at the minimum",
-    "G2": "bound on (1/n) sum_i E||g_i||^2, noise included",
-    "G0": "(1/n) sum_i ||h_i - grad f_i(x_0)||^2, h_i the initial gradient estimate of worker i",
-    "lam": "||W - J||_2, J = 11'/n; the spectral gap is 1 - lam",
-    "nu": "||E W'W - J||_2 where W is drawn at random",
-    "bW": "||I - W||_2",
-    "gc": "consensus step size of compressed gossip",
-    "neg": "max(0, -smallest eigenvalue of W)",
-    "skew": "sqrt(max / min) of w_i^2 / phi_i; 1 if P is doubly stochastic",
-    "omega": "unbiased compressor: E||Q(x) - x||^2 <= omega ||x||^2",
-    "delta": "contraction: E||C(x) - x||^2 <= (1 - delta) ||x||^2",
-    "theta": "per-step decay rate of the EF21 error, 1 - sqrt(1 - delta)",
-    "mom": "momentum coefficient",
-    "tau": "delay: number of server updates between a worker's read and its push",
-    "taumax": "largest delay",
-    "tauC": "maximum number of gradients in flight, excluding the one being applied",
-    "tauavg": "mean delay",
-    "Pw": "number of workers of an asynchronous parameter server",
-    "s": "staleness threshold, or levels of a quantizer",
-    "a": "shift of the decreasing step gam_t = 1 / (mu (t + a))",
-    "C0": "||X_0 - J X_0||_F",
-    "B0": "||X_0 - H_0||_F, H_0 the initial public estimates of the models",
-    "rho": "contraction factor of a gradient step",
-    "r": "contraction factor of the consensus distance",
-    "R0": "distance of the query points from v at the start of a round, in units of eta sqrt(G2)",
-    "m": "rounds after which a one-peer exponential graph averages exactly, n = 2^m",
-    "Tp": "synchronous steps before local steps begin",
-    "b": "entries of a message",
-    "w": "bytes per entry",
-    "al": "seconds per message",
-    "be": "seconds per byte sent",
-    "ga": "seconds per byte reduced",
-    "gs": "seconds per gradient computation",
-    "es": "seconds per exchange of the full vector",
-    "eps": "target error",
-}
+MEANING: dict[str, str] = {}
+LOCALS: dict[str, sp.Symbol] = {}
 
-_COUNTS = {"n", "Pw", "T", "Tp", "H", "d", "t", "k", "m", "b", "w"}
-_INDICES = {"t", "k"}
 
-LOCALS: dict[str, sp.Symbol] = {
-    name: sp.Symbol(
-        name,
-        integer=True if name in _COUNTS else None,
-        nonnegative=True if name in _INDICES else None,
-        positive=None if name in _INDICES else True,
-    )
-    for name in MEANING
-}
+def _define(name: str, meaning: str, **assumptions: bool) -> sp.Symbol:
+    MEANING[name] = meaning
+    LOCALS[name] = sp.Symbol(name, **(assumptions or {"positive": True}))
+    return LOCALS[name]
+
+
+_count = partial(_define, integer=True, positive=True)
+_index = partial(_define, integer=True, nonnegative=True)
+
+n = _count("n", "workers")
+T = _count("T", "steps; averages run over t = 0..T-1")
+H = _count("H", "local steps between two synchronizations; 1 is BSP")
+d = _count("d", "entries of x")
+t = _index("t", "index of a step")
+k = _index("k", "index of a step within a round")
+gam = _define("gam", "step size")
+eta = _define("eta", "effective step size, gam / (1 - mom)")
+L = _define("L", "smoothness of f (of every f_i where workers differ)")
+L1 = _define("L1", "sum_j L_j, where L_j is the smoothness along coordinate j")
+Ltil = _define("Ltil", "mean-square smoothness; Ltil^2 = (1/n) sum_i L_i^2 suffices")
+mu = _define("mu", "strong convexity")
+Lmax = _define("Lmax", "smoothness of every sample's loss")
+kappa = _define("kappa", "L / mu")
+Delta = _define("Delta", "f(x_0) - inf f")
+R2 = _define("R2", "||x_0 - x*||^2")
+Fd = _define("Fd", "(1/2) E||x_t - x*||^2 <= Fd^2 for all t")
+sigma2 = _define(
+    "sigma2", "bound on E||g_i - grad f_i||^2, per worker and step, summed over entries"
+)
+s1 = _define("s1", "bound on the sum over coordinates of a worker's noise standard deviations")
+ss = _define("ss", "(1/m) sum_j ||grad f_j(x*)||^2 over the m samples' losses f_j")
+zeta2 = _define("zeta2", "bound on (1/n) sum_i ||grad f_i - grad f||^2")
+zs = _define("zs", "(1/n) sum_i ||grad f_i(x*)||^2: heterogeneity at the minimum")
+G2 = _define("G2", "bound on (1/n) sum_i E||g_i||^2, noise included")
+G0 = _define(
+    "G0", "(1/n) sum_i ||h_i - grad f_i(x_0)||^2, h_i the initial gradient estimate of worker i"
+)
+lam = _define("lam", "||W - J||_2, J = 11'/n; the spectral gap is 1 - lam")
+nu = _define("nu", "||E W'W - J||_2 where W is drawn at random")
+bW = _define("bW", "||I - W||_2")
+gc = _define("gc", "consensus step size of compressed gossip")
+neg = _define("neg", "max(0, -smallest eigenvalue of W)")
+skew = _define("skew", "sqrt(max / min) of w_i^2 / phi_i; 1 if P is doubly stochastic")
+omega = _define("omega", "unbiased compressor: E||Q(x) - x||^2 <= omega ||x||^2")
+delta = _define("delta", "contraction: E||C(x) - x||^2 <= (1 - delta) ||x||^2")
+theta = _define("theta", "per-step decay rate of the EF21 error, 1 - sqrt(1 - delta)")
+mom = _define("mom", "momentum coefficient")
+tau = _define("tau", "delay: number of server updates between a worker's read and its push")
+taumax = _define("taumax", "largest delay")
+tauC = _define("tauC", "maximum number of gradients in flight, excluding the one being applied")
+tauavg = _define("tauavg", "mean delay")
+Pw = _count("Pw", "number of workers of an asynchronous parameter server")
+s = _define("s", "staleness threshold, or levels of a quantizer")
+a = _define("a", "shift of the decreasing step gam_t = 1 / (mu (t + a))")
+C0 = _define("C0", "||X_0 - J X_0||_F")
+B0 = _define("B0", "||X_0 - H_0||_F, H_0 the initial public estimates of the models")
+rho = _define("rho", "contraction factor of a gradient step")
+r = _define("r", "contraction factor of the consensus distance")
+R0 = _define(
+    "R0", "distance of the query points from v at the start of a round, in units of eta sqrt(G2)"
+)
+m = _count("m", "rounds after which a one-peer exponential graph averages exactly, n = 2^m")
+Tp = _count("Tp", "synchronous steps before local steps begin")
+b = _count("b", "entries of a message")
+w = _count("w", "bytes per entry")
+al = _define("al", "seconds per message")
+be = _define("be", "seconds per byte sent")
+ga = _define("ga", "seconds per byte reduced")
+gs = _define("gs", "seconds per gradient computation")
+es = _define("es", "seconds per exchange of the full vector")
+eps = _define("eps", "target error")
 
 
 def symbol(name: str) -> sp.Symbol:
-    """Return the symbol called `name`.
-
-    Raises
-    ------
-    KeyError
-        If the symbol is unknown.
-    """
+    """Return the symbol called `name`."""
     return LOCALS[name]
 
 
 # The range of each symbol. Theorems add their own conditions.
 RANGE: dict[str, tuple[sp.Rel, ...]] = {
-    "n": (sp.Ge(symbol("n"), 1, evaluate=False),),
-    "T": (sp.Ge(symbol("T"), 1, evaluate=False),),
-    "H": (sp.Ge(symbol("H"), 1, evaluate=False),),
-    "gam": (sp.Gt(symbol("gam"), 0, evaluate=False),),
-    "L": (sp.Gt(symbol("L"), 0, evaluate=False),),
-    "mu": (
-        sp.Gt(symbol("mu"), 0, evaluate=False),
-        sp.Le(symbol("mu"), symbol("L")),
-    ),
-    "Lmax": (sp.Ge(symbol("Lmax"), symbol("L")),),
-    "Delta": (sp.Ge(symbol("Delta"), 0, evaluate=False),),
-    "R2": (sp.Ge(symbol("R2"), 0, evaluate=False),),
-    "sigma2": (sp.Ge(symbol("sigma2"), 0, evaluate=False),),
-    "s1": (sp.Ge(symbol("s1"), 0, evaluate=False),),
-    "ss": (sp.Ge(symbol("ss"), 0, evaluate=False),),
-    "zeta2": (sp.Ge(symbol("zeta2"), 0, evaluate=False),),
-    "lam": (sp.Ge(symbol("lam"), 0, evaluate=False), sp.Lt(symbol("lam"), 1)),
-    "bW": (sp.Ge(symbol("bW"), 0, evaluate=False),),
-    "gc": (sp.Gt(symbol("gc"), 0, evaluate=False), sp.Le(symbol("gc"), 1)),
-    "zs": (sp.Ge(symbol("zs"), 0, evaluate=False),),
-    "neg": (sp.Ge(symbol("neg"), 0, evaluate=False),),
-    "skew": (sp.Ge(symbol("skew"), 1, evaluate=False),),
-    "Fd": (sp.Ge(symbol("Fd"), 0, evaluate=False),),
-    "nu": (sp.Ge(symbol("nu"), 0, evaluate=False), sp.Lt(symbol("nu"), 1)),
-    "L1": (sp.Ge(symbol("L1"), 0, evaluate=False),),
-    "Ltil": (sp.Gt(symbol("Ltil"), 0, evaluate=False),),
-    "G0": (sp.Ge(symbol("G0"), 0, evaluate=False),),
-    "omega": (sp.Ge(symbol("omega"), 0, evaluate=False),),
-    "delta": (sp.Gt(symbol("delta"), 0, evaluate=False), sp.Le(symbol("delta"), 1)),
-    "m": (sp.Ge(symbol("m"), 0, evaluate=False),),
-    "G2": (sp.Ge(symbol("G2"), 0, evaluate=False),),
-    "mom": (sp.Ge(symbol("mom"), 0, evaluate=False), sp.Lt(symbol("mom"), 1)),
-    "tau": (sp.Ge(symbol("tau"), 0, evaluate=False),),
-    "Tp": (sp.Ge(symbol("Tp"), 0, evaluate=False), sp.Le(symbol("Tp"), symbol("T"))),
-    "C0": (sp.Ge(symbol("C0"), 0, evaluate=False),),
-    "B0": (sp.Ge(symbol("B0"), 0, evaluate=False),),
-    "s": (sp.Ge(symbol("s"), 0, evaluate=False),),
-    "Pw": (sp.Ge(symbol("Pw"), 1, evaluate=False),),
-    "taumax": (sp.Ge(symbol("taumax"), 0, evaluate=False),),
-    "tauC": (sp.Ge(symbol("tauC"), 0, evaluate=False),),
+    "n": (sp.Ge(n, 1, evaluate=False),),
+    "T": (sp.Ge(T, 1, evaluate=False),),
+    "H": (sp.Ge(H, 1, evaluate=False),),
+    "gam": (sp.Gt(gam, 0, evaluate=False),),
+    "L": (sp.Gt(L, 0, evaluate=False),),
+    "mu": (sp.Gt(mu, 0, evaluate=False), sp.Le(mu, L)),
+    "Lmax": (sp.Ge(Lmax, L),),
+    "Delta": (sp.Ge(Delta, 0, evaluate=False),),
+    "R2": (sp.Ge(R2, 0, evaluate=False),),
+    "sigma2": (sp.Ge(sigma2, 0, evaluate=False),),
+    "s1": (sp.Ge(s1, 0, evaluate=False),),
+    "ss": (sp.Ge(ss, 0, evaluate=False),),
+    "zeta2": (sp.Ge(zeta2, 0, evaluate=False),),
+    "lam": (sp.Ge(lam, 0, evaluate=False), sp.Lt(lam, 1)),
+    "bW": (sp.Ge(bW, 0, evaluate=False),),
+    "gc": (sp.Gt(gc, 0, evaluate=False), sp.Le(gc, 1)),
+    "zs": (sp.Ge(zs, 0, evaluate=False),),
+    "neg": (sp.Ge(neg, 0, evaluate=False),),
+    "skew": (sp.Ge(skew, 1, evaluate=False),),
+    "Fd": (sp.Ge(Fd, 0, evaluate=False),),
+    "nu": (sp.Ge(nu, 0, evaluate=False), sp.Lt(nu, 1)),
+    "L1": (sp.Ge(L1, 0, evaluate=False),),
+    "Ltil": (sp.Gt(Ltil, 0, evaluate=False),),
+    "G0": (sp.Ge(G0, 0, evaluate=False),),
+    "omega": (sp.Ge(omega, 0, evaluate=False),),
+    "delta": (sp.Gt(delta, 0, evaluate=False), sp.Le(delta, 1)),
+    "m": (sp.Ge(m, 0, evaluate=False),),
+    "G2": (sp.Ge(G2, 0, evaluate=False),),
+    "mom": (sp.Ge(mom, 0, evaluate=False), sp.Lt(mom, 1)),
+    "tau": (sp.Ge(tau, 0, evaluate=False),),
+    "Tp": (sp.Ge(Tp, 0, evaluate=False), sp.Le(Tp, T)),
+    "C0": (sp.Ge(C0, 0, evaluate=False),),
+    "B0": (sp.Ge(B0, 0, evaluate=False),),
+    "s": (sp.Ge(s, 0, evaluate=False),),
+    "Pw": (sp.Ge(Pw, 1, evaluate=False),),
+    "taumax": (sp.Ge(taumax, 0, evaluate=False),),
+    "tauC": (sp.Ge(tauC, 0, evaluate=False),),
     "tauavg": (  # the delays sum to the same total as the counts of gradients in flight
-        sp.Ge(symbol("tauavg"), 0, evaluate=False),
-        sp.Le(symbol("tauavg"), symbol("taumax")),
-        sp.Le(symbol("tauavg"), symbol("tauC")),
+        sp.Ge(tauavg, 0, evaluate=False),
+        sp.Le(tauavg, taumax),
+        sp.Le(tauavg, tauC),
     ),
 }

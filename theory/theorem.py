@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 import sympy as sp
 
-from theory.evaluation import Evaluated, Precise, slackened
+from theory.evaluation import CompiledExpression, PreciseExpression, with_tolerance
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import RANGE
 
@@ -123,7 +123,7 @@ class Theorem:
         The derivation is run once per case; together they cover the domain.
     attained : bool
         Whether some problem meets the bound with equality.
-    equivalent : Mapping
+    equivalent_mutants : Mapping
         Proof mutants that are expected to leave the result unchanged, with the reason.
     setting : Setting, optional
         The recursion, and what the names in the proof mean on its runs. The default is that of
@@ -144,7 +144,7 @@ class Theorem:
     limits: tuple[Limit, ...] = ()
     cases: tuple[Case, ...] = (Case(),)
     attained: bool = False
-    equivalent: Mapping[str, str] = field(default_factory=dict)
+    equivalent_mutants: Mapping[str, str] = field(default_factory=dict)
     setting: Setting | None = field(default=None, repr=False)
 
     @cached_property
@@ -155,7 +155,7 @@ class Theorem:
         ranges = [fact for x in sorted(symbols, key=str) for fact in RANGE.get(str(x), ())]
         return tuple(dict.fromkeys((*self.conditions, *ranges)))
 
-    def written(self, expression: sp.Expr) -> sp.Expr:
+    def expand(self, expression: sp.Expr) -> sp.Expr:
         """Return `expression` with the abbreviations of `where` written out."""
         return expression.subs(dict(self.where), simultaneous=True)
 
@@ -179,7 +179,7 @@ class Theorem:
         """
         return self._evaluate_checked(self._perturbation, values)
 
-    def holds(self, **values: float) -> list[str]:
+    def violated_conditions(self, **values: float) -> list[str]:
         """Return the violated conditions as text; empty if the bound applies.
 
         Raises
@@ -189,21 +189,21 @@ class Theorem:
         """
         return [str(c) for c, test in self._tests if not test(values)]
 
-    def _evaluate_checked(self, function: Evaluated, values: Mapping[str, float]) -> float:
-        violated = self.holds(**values)
+    def _evaluate_checked(self, function: CompiledExpression, values: Mapping[str, float]) -> float:
+        violated = self.violated_conditions(**values)
         if violated:
             raise ValueError(f"{self.name} does not apply: {'; '.join(violated)} is violated")
         return float(function(values))
 
     @cached_property
-    def _bound(self) -> Precise:
-        return Precise(self.name, self.written(self.bound))
+    def _bound(self) -> PreciseExpression:
+        return PreciseExpression(self.name, self.expand(self.bound))
 
     @cached_property
-    def _perturbation(self) -> Precise:
-        written = self.written(self.perturbation or sp.Integer(0))
-        return Precise(self.name, written)
+    def _perturbation(self) -> PreciseExpression:
+        expanded = self.expand(self.perturbation or sp.Integer(0))
+        return PreciseExpression(self.name, expanded)
 
     @cached_property
-    def _tests(self) -> list[tuple[sp.Rel, Evaluated]]:
-        return [(c, Evaluated(self.name, slackened(c))) for c in self.requirements]
+    def _tests(self) -> list[tuple[sp.Rel, CompiledExpression]]:
+        return [(c, CompiledExpression(self.name, with_tolerance(c))) for c in self.requirements]

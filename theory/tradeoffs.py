@@ -11,24 +11,25 @@ while `rest` grows with H, 1 / delta and s. The time to reach eps is minimal eit
 positive stationary point, which SymPy derives from the catalogue's bound, or at a boundary: H = 1,
 delta = 1, or s = es / gs, which hides all communication.
 
->>> from theory.tradeoffs import choice
+>>> from theory.tradeoffs import best_value
 >>> numbers = {"L": 1, "n": 8, "sigma2": 4, "gam": 0.01, "eps": 0.1, "gs": 1}
->>> [round(choice("H", es=es, **numbers)) for es in (1, 10, 100)]
+>>> [round(best_value("H", es=es, **numbers)) for es in (1, 10, 100)]
 [32, 96, 249]
 
 Ten times slower communication calls for about three times as many local steps, as long as they add
 little error.
 
-`density` finds the largest top-k message that s seconds of computation can hide, as in Pipe-SGD.
-For an all-gather (`theory.cost`) of k values and their indices (`theory.wire`) on n ranks,
+`hidden_density` finds the largest top-k message that s seconds of computation can hide, as in
+Pipe-SGD. For an all-gather (`theory.cost`) of k values and their indices (`theory.wire`) on n
+ranks,
 
     al ceil(log2 n) + be (n - 1) (k w + positions(b, k) + 4)  <=  s
 
 On a fast network k = b, and compression gains nothing. With 25 million entries, 32 ranks, 10 Gbit/s
 Ethernet and 0.1 s per gradient, one entry in thirty can be hidden:
 
->>> from theory.tradeoffs import density
->>> round(float(density(0.1, n=32, b=25_000_000, w=4, al=2e-5, be=8e-10)), 3)
+>>> from theory.tradeoffs import hidden_density
+>>> round(float(hidden_density(0.1, n=32, b=25_000_000, w=4, al=2e-5, be=8e-10)), 3)
 0.033
 
 Notation  gam: step size; sigma2: gradient variance; zeta2: heterogeneity; tauavg: mean delay;
@@ -48,17 +49,14 @@ from typing import NamedTuple
 import sympy as sp
 
 from theory.cost import ALLGATHER
-from theory.symbols import symbol
+from theory.symbols import H, T, delta, eps, es, gs, n, s, sigma2, symbol, tauavg, zeta2
 from theory.theorem import Theorem
 from theory.wire import PAYLOAD
 
-__all__ = ["LETTERS", "Trade", "choice", "density", "fastest", "seconds"]
-
-H, T, delta, s, n = (symbol(x) for x in ("H", "T", "delta", "s", "n"))
-sigma2, gs, es, eps = (symbol(x) for x in ("sigma2", "gs", "es", "eps"))
+__all__ = ["seconds"]
 
 
-class Trade(NamedTuple):
+class Tradeoff(NamedTuple):
     """A parameter's trade-off: theorem family and name, substitutions, and time per step."""
 
     family: str
@@ -68,39 +66,39 @@ class Trade(NamedTuple):
 
 
 # The trade-offs by parameter name (`letter`); a family is a module of `theory.catalogue`.
-LETTERS: Mapping[str, Trade] = {
-    "H": Trade("local_sgd_convex", "local-sgd-convex-iid", {}, gs + es / H),
-    "delta": Trade("ef_convex", "ef-sgd-convex", {symbol("zeta2"): sp.S.Zero}, gs + delta * es),
-    "s": Trade(  # treat the mean of n gradients as one gradient with variance sigma2 / n
-        "delayed", "asgd-nonconvex", {symbol("tauavg"): s, sigma2: sigma2 / n}, (gs + es) / (s + 1)
+TRADEOFFS: Mapping[str, Tradeoff] = {
+    "H": Tradeoff("local_sgd", "local-sgd-convex-iid", {}, gs + es / H),
+    "delta": Tradeoff("error_feedback", "ef-sgd-convex", {zeta2: sp.S.Zero}, gs + delta * es),
+    "s": Tradeoff(  # treat the mean of n gradients as one gradient with variance sigma2 / n
+        "delayed", "asgd-nonconvex", {tauavg: s, sigma2: sigma2 / n}, (gs + es) / (s + 1)
     ),
 }
 
 
-def seconds(letter: str) -> sp.Expr:
-    """Return the time to reach eps, up to a factor independent of the parameter `letter`."""
-    trade = LETTERS[letter]
-    family: Iterable[Theorem] = import_module(f"theory.catalogue.{trade.family}").THEOREMS
-    bound = next(one.bound for one in family if one.name == trade.theorem)
-    rest = sp.limit(bound.subs(trade.given), T, sp.oo)
-    return trade.step / (eps - rest)
+def seconds(parameter: str) -> sp.Expr:
+    """Return the time to reach eps, up to a factor independent of `parameter`."""
+    tradeoff = TRADEOFFS[parameter]
+    family: Iterable[Theorem] = import_module(f"theory.catalogue.{tradeoff.family}").THEOREMS
+    bound = next(one.bound for one in family if one.name == tradeoff.theorem)
+    rest = sp.limit(bound.subs(tradeoff.given), T, sp.oo)
+    return tradeoff.step / (eps - rest)
 
 
 @cache
-def fastest(letter: str) -> sp.Expr:
+def stationary_point(parameter: str) -> sp.Expr:
     """Return the value of "H", "delta" or "s" that minimizes the time to reach eps."""
     free = sp.Dummy("x")  # unrestricted in sign: the other root is negative
-    slope = sp.diff(seconds(letter).subs(symbol(letter), free), free)
+    slope = sp.diff(seconds(parameter).subs(symbol(parameter), free), free)
     roots = sp.solve(sp.numer(sp.together(slope)), free)
     return next(root for root in roots if _positive(root))
 
 
-def choice(letter: str, **numbers: float) -> float:
-    """Return the best value of the parameter `letter` within its range, given the other symbols."""
+def best_value(parameter: str, **numbers: float) -> float:
+    """Return the best value of `parameter` within its range, given the other symbols."""
     ranges = {"H": (1, inf), "delta": (0, 1), "s": (0, numbers["es"] / numbers["gs"])}
     known = {symbol(name): value for name, value in numbers.items()}
-    low, high = ranges[letter]
-    return min(max(float(fastest(letter).subs(known)), low), high)
+    low, high = ranges[parameter]
+    return min(max(float(stationary_point(parameter).subs(known)), low), high)
 
 
 def _positive(root: sp.Expr) -> bool:
@@ -108,7 +106,7 @@ def _positive(root: sp.Expr) -> bool:
     return bool(root.subs(eps, 100).subs(n, 2).subs({x: 1 for x in root.free_symbols}) > 0)
 
 
-def density(
+def hidden_density(
     seconds: float, *, n: int, b: int, w: int, al: float, be: float, gather: str = "bruck"
 ) -> Fraction:
     """Return the largest density k / b that can be all-gathered in `seconds`; 0 if there is none.

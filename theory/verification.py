@@ -21,9 +21,9 @@ from pathlib import Path
 from rich.console import Console
 
 from theory.catalogue import THEOREMS
-from theory.compressors.outcomes import all_objections
+from theory.compressors.outcomes import all_constant_problems
 from theory.proof.basis import foundation_problems
-from theory.report import Report, as_json, foundations, table, verify
+from theory.report import Report, as_json, basis_table, table, verify
 
 __all__ = ["run"]
 
@@ -42,7 +42,7 @@ def run(
     tasks: dict[str, Callable[[], Result]] = {}
     if not names:
         tasks = {
-            "compressor constants": all_objections,
+            "compressor constants": all_constant_problems,
             "axioms and identities": foundation_problems,
         }
     tasks |= {name: partial(verify, name, quick) for name in names or THEOREMS}
@@ -58,7 +58,7 @@ def run(
         write("\nProofs with machine-checked algebra (in full: python -m theory show NAME)")
         for report in reports:
             write(report.name, style="bold")
-            console.print(foundations(report))
+            console.print(basis_table(report))
         console.print("", table(reports))
         if quick:
             write("not checked (--quick): mutants and slopes")

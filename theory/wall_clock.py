@@ -5,10 +5,10 @@ bound here has the form
 
     2 L Delta `inverse_step`/T + 2 (2 L Delta `noise`/T)^(1/2) + 2 (2 L Delta/T)^(2/3) `drift`^(1/3)
 
-which decreases in T, so bisection finds the smallest T. `PROMISES` stores the three coefficients as
-strings in the notation of `theory.symbols`, because importing SymPy and the catalogue would
-dominate the run time of `advise`. tests/theory/test_wall_clock.py checks them against the
-catalogue.
+which decreases in T, so bisection finds the smallest T. `TUNED_BOUNDS` stores the three
+coefficients as strings in the notation of `theory.symbols`, because importing SymPy and the
+catalogue would dominate the run time of `advise`. tests/theory/test_wall_clock.py checks them
+against the catalogue.
 
 Notation  mom: momentum; sigma2: gradient variance; zeta2: heterogeneity; Delta = f(x0) - f*;
           G2: bound on E|g|^2; omega: relative variance of an unbiased compressor;
@@ -22,17 +22,17 @@ from __future__ import annotations
 import math
 from math import cbrt, ceil, inf, sqrt
 
-__all__ = ["PROMISES", "clocks"]
+__all__ = []
 
-MOST = 2.0**80  # upper limit of the search, in steps
+MAX_STEPS = 2.0**80  # upper limit of the search, in steps
 
-LATE = "(H - 1)*(2*H - 1)/6"  # the mean of k^2 over the k < H steps of a round
+MEAN_K2 = "(H - 1)*(2*H - 1)/6"  # the mean of k^2 over the k < H steps of a round
 GOSSIP = "lam/(1 - lam)"  # the consensus distance that gossip leaves, per unit of update
 RESIDUAL = "sqrt(1 - delta)/(1 - sqrt(1 - delta))"  # of error feedback, per unit of update
 # How far a worker can be from the virtual (mean) model when a round starts, in gradient steps.
-START = f"(H*({GOSSIP} + {RESIDUAL} + 2*{GOSSIP}*{RESIDUAL}) + mom/(1 - mom) + tau)"
+START_RADIUS = f"(H*({GOSSIP} + {RESIDUAL} + 2*{GOSSIP}*{RESIDUAL}) + mom/(1 - mom) + tau)"
 
-PROMISES = {  # (1 / (L * largest step size), variance term, drift term)
+TUNED_BOUNDS = {  # (1 / (L * largest step size), variance term, drift term)
     "bsp-nonconvex": ("1", "sigma2/n", "0"),
     "qsgd-nonconvex": ("1 + omega/n", "((1 + omega)*sigma2 + omega*zeta2)/n", "0"),
     "ef-sgd-nonconvex": (
@@ -41,13 +41,17 @@ PROMISES = {  # (1 / (L * largest step size), variance term, drift term)
     ),
     "local-sgd-nonconvex": (
         *("4*H", "sigma2/n"),
-        f"2*exp(1/2)*(zeta2*{LATE} + sigma2*(1 - 1/n)*(H - 1)/2)",
+        f"2*exp(1/2)*(zeta2*{MEAN_K2} + sigma2*(1 - 1/n)*(H - 1)/2)",
     ),
     "dpsgd-nonconvex-atc": (
         *("2/(1 - lam)", "sigma2/n"),
         "lam**2*(2*sqrt(zeta2)/(1 - lam) + sqrt(2*sigma2*(1 - 1/n)/(1 - lam)))**2",
     ),
-    "composition-G": ("1", "sigma2/n", f"G2*({START}**2 + {START}*(H - 1) + {LATE})"),
+    "composition-G": (
+        "1",
+        "sigma2/n",
+        f"G2*({START_RADIUS}**2 + {START_RADIUS}*(H - 1) + {MEAN_K2})",
+    ),
     "asgd-feedback": ("1", "sigma2", f"G2*(Pw*{RESIDUAL} + tau)**2"),
     "asgd-nonconvex": ("1 + 2*sqrt(taumax*tauC)", "2*sigma2", "0"),
     "asgd-quant": ("1 + omega + 2*sqrt((taumax + omega)*tauC)", "2*(1 + omega)*sigma2", "0"),
@@ -55,16 +59,16 @@ PROMISES = {  # (1 / (L * largest step size), variance term, drift term)
 }
 
 
-def clocks(theorem: str, epsilon: float, **letters: float) -> float:
+def steps_to_reach(theorem: str, epsilon: float, **values: float) -> float:
     """Return the least T with which the tuned bound of `theorem` is at most `epsilon`.
 
     Parameters
     ----------
     theorem : str
-        One of `PROMISES`.
+        One of `TUNED_BOUNDS`.
     epsilon : float
         Positive target for the theorem's error measure.
-    **letters : float
+    **values : float
         Values of all symbols in the tuned bound except T.
 
     Returns
@@ -77,17 +81,17 @@ def clocks(theorem: str, epsilon: float, **letters: float) -> float:
     NameError
         If a symbol has no value.
     """
-    inverse_step, noise, drift = (eval(part, vars(math) | letters) for part in PROMISES[theorem])
-    first = 2 * letters["L"] * letters["Delta"]
+    inverse_step, noise, drift = (eval(part, vars(math) | values) for part in TUNED_BOUNDS[theorem])
+    first = 2 * values["L"] * values["Delta"]
 
     def guaranteed(steps: float) -> bool:
         fraction = first / steps
         value = fraction * inverse_step + 2 * sqrt(fraction * noise) + 2 * cbrt(fraction**2 * drift)
         return bool(value <= epsilon)
 
-    if not guaranteed(MOST):
+    if not guaranteed(MAX_STEPS):
         return inf
-    low, high = 1.0, MOST
+    low, high = 1.0, MAX_STEPS
     if guaranteed(low):
         return low
     while high / low > 1 + 1e-9 and ceil(high) - low > 1:

@@ -29,7 +29,7 @@ from mpiddl.event_log import FIELDS
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
-from theory.dynamics.events import PACES, Delays, Ints
+from theory.dynamics.events import SPEED_MODELS, Delays, Ints
 
 ROUNDS, DIM, RADIUS, STEP_SIZE = 80, 40, 0.5, 0.2  # RADIUS is |x0|; the step size is the server's.
 TIME_UNIT = 5e-4  # seconds per unit of compute time
@@ -37,7 +37,7 @@ TIME_UNIT = 5e-4  # seconds per unit of compute time
 
 def job(budget: Budget, pace: str, n: int, seed: int, gam: float = STEP_SIZE) -> Job:
     """Return a job with n workers of the speed profile `pace`, and one asynchronous server."""
-    durations = PACES[pace](n, seed)
+    durations = SPEED_MODELS[pace](n, seed)
     # iso: the quadratic |x|^2 / 2
     run = Run(
         Variant.parse(f"asp / ps:servers=1 / identity / whole / sgd:{n * gam!r}"),
@@ -146,7 +146,7 @@ class DelayBound:
             "sigma2": 1.0,
             "Delta": RADIUS**2 / 2,
         }
-        delay_terms = {"taumax": stats.longest, "tauC": stats.under_way, "tauavg": stats.mean}
+        delay_terms = {"taumax": stats.longest, "tauC": stats.concurrency, "tauavg": stats.mean}
         limit = THEOREMS[self.subject.theorem].at(**symbols, **delay_terms)
         delay_free = THEOREMS["bsp-nonconvex"].at(n=1, **symbols)
         main, control = (

@@ -126,10 +126,10 @@ def _gradient_seconds(network: Network) -> float:
 
 def _round_seconds(network: Network) -> float:
     """Return the predicted seconds per round."""
-    from theory.cost.exchanges import VERDICT
+    from theory.cost.exchanges import REPLY_HEADER
 
     # VERDICT: the bytes of a reply's header
-    push, reply = _message_seconds(network), _message_seconds(network, VERDICT)
+    push, reply = _message_seconds(network), _message_seconds(network, REPLY_HEADER)
     return _gradient_seconds(network) + (WORKERS - SPARE) * reply + push
 
 

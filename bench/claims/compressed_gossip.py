@@ -112,13 +112,13 @@ class FewWords:
 def limit(seed: int) -> Array:
     """Return the bound after 1, 2, .. rounds; the initial reference is x0."""
     from theory.catalogue import THEOREMS
-    from theory.dynamics.compressor_constants import qualities
+    from theory.dynamics.compressor_constants import error_constants
     from theory.dynamics.graph_constants import compressed_gossip_constants
 
     problem = _problem(seed)
     offsets = np.stack([problem.batch(worker, 0) for worker in range(WORKERS)])
     symbols = compressed_gossip_constants(f"{GRAPH},gamma={GAMMA}", WORKERS)
-    symbols["delta"] = 1 / (1 + qualities("qsgd", LEVELS, ENTRIES)["omega"])
+    symbols["delta"] = 1 / (1 + error_constants("qsgd", LEVELS, ENTRIES)["omega"])
     symbols["C0"] = float(np.sqrt(((offsets - offsets.mean(axis=0)) ** 2).sum() / WORKERS))
     symbols["B0"] = float(np.sqrt((offsets**2).sum() / WORKERS))
     return np.array([THEOREMS["choco"].at(T=T, **symbols) for T in range(1, ROUNDS + 1)])

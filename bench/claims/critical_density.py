@@ -96,14 +96,16 @@ def error(run: Any) -> float:
 def predicted(n: int, sigma2: float, density: float) -> tuple[float, float]:
     """Return the bound (inf where it does not apply) and the exact error."""
     from theory.catalogue import THEOREMS
-    from theory.exact.noise import distances
+    from theory.exact.noise import random_mask_distances
 
     theorem, gam = THEOREMS["ef-sgd-nonconvex"], step(n, sigma2)
     symbols = {"n": n, "T": ROUNDS, "gam": gam, "L": 1.0, "sigma2": sigma2, "zeta2": 0.0}
     symbols |= {"Delta": 0.0, "delta": density}
     # holds() returns the violated conditions: empty if the bound applies
-    limit = inf if theorem.holds(**symbols) else theorem.at(**symbols)
-    return limit, float(distances(n, density, gam, sigma2, ROUNDS)[BURN_IN:ROUNDS].mean())
+    limit = inf if theorem.violated_conditions(**symbols) else theorem.at(**symbols)
+    return limit, float(
+        random_mask_distances(n, density, gam, sigma2, ROUNDS)[BURN_IN:ROUNDS].mean()
+    )
 
 
 claims.register("critical_density")(CriticalDensity())

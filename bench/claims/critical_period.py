@@ -135,11 +135,11 @@ def _iid_bound(n: int, sigma2: float, H: int) -> float:
 def _non_iid_prediction(n: int, sigma2: float, H: int) -> tuple[float, float]:
     """Return the bound and the exact error for heterogeneous workers."""
     from theory.catalogue import THEOREMS
-    from theory.exact.bias import Bent as Exact
+    from theory.exact.bias import HeterogeneousCurvature as Exact
 
     analysis = Exact(n, CURVATURE_SPREAD, 1.0, sigma2)
     mean, variance = analysis.moments(H, STEPS, STEP_SIZE)
-    zeta2 = analysis.disagreement(mean, variance)
+    zeta2 = analysis.heterogeneity(mean, variance)
     bound = THEOREMS["local-sgd-nonconvex"].at(
         n=n, T=STEPS, H=H, gam=STEP_SIZE, L=analysis.L, sigma2=sigma2, zeta2=zeta2, Delta=0.0
     )

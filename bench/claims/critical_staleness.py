@@ -120,7 +120,7 @@ def limit(gam: float, noise: float, s: int) -> float:
     delay_terms = dict.fromkeys(("taumax", "tauC", "tauavg"), s)
     symbols = {"T": UPDATES, "gam": gam, "L": 1.0, "sigma2": noise, "Delta": 0.0, **delay_terms}
     # holds() returns the violated conditions: empty if the bound applies
-    return inf if theorem.holds(**symbols) else theorem.at(**symbols)
+    return inf if theorem.violated_conditions(**symbols) else theorem.at(**symbols)
 
 
 @cache

@@ -61,11 +61,13 @@ class FreeDensity:
 
     def judge(self, found: Found, budget: Budget) -> Verdict:
         """Count the densities at which communication is hidden or exposed as predicted."""
-        from theory.tradeoffs import density
+        from theory.tradeoffs import hidden_density
 
         n, compute = budget.workers(MIN_WORKERS), _gradient_seconds(budget)
         al, be = budget.network.alpha, budget.network.beta  # seconds per message and per byte
-        cutoff = float(density(self.believed * compute, n=n, b=ENTRIES, w=ITEMSIZE, al=al, be=be))
+        cutoff = float(
+            hidden_density(self.believed * compute, n=n, b=ENTRIES, w=ITEMSIZE, al=al, be=be)
+        )
         # found: the outcomes of all jobs, by key
         times = [_round_seconds(found["free_density", one].curve["seconds"]) for one in DENSITIES]
         right = [

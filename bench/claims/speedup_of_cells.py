@@ -170,10 +170,10 @@ def _step_size_admissible(run: JobOutcome) -> bool:
 
     assert run.services is not None  # services: the event log
     n, delays = run.job.run.problem.workers, Delays.of(run.services[:, FIELDS.index("delay")])
-    delay_terms = {"taumax": delays.longest, "tauC": delays.under_way, "tauavg": delays.mean}
+    delay_terms = {"taumax": delays.longest, "tauC": delays.concurrency, "tauavg": delays.mean}
     symbols = {"T": STEPS * n, "gam": STEP_SIZE / n, "L": 1.0, "sigma2": 1.0, "Delta": 0.0}
     # holds() returns the violated conditions: empty if the bound applies
-    return not THEOREMS["asgd-nonconvex"].holds(**symbols, **delay_terms)
+    return not THEOREMS["asgd-nonconvex"].violated_conditions(**symbols, **delay_terms)
 
 
 def exact(n: int, delay: int = 0) -> float:

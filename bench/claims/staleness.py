@@ -27,7 +27,7 @@ from mpiddl.problems.quadratic import iso
 from mpiddl.record import COLUMNS
 from mpiddl.train import Run
 from mpiddl.variant import Variant
-from theory.dynamics.events import PACES, Durations, Ints
+from theory.dynamics.events import SPEED_MODELS, Durations, Ints
 
 WORKERS, ROUNDS = 3, 60
 TIME_UNIT = 5e-4  # seconds per unit of compute time
@@ -61,7 +61,7 @@ class Staleness:
                 Variant.parse(text),
                 iso(WORKERS, seed),
                 ROUNDS,
-                compute=partial(seconds, PACES["random"](WORKERS, seed)),
+                compute=partial(seconds, SPEED_MODELS["random"](WORKERS, seed)),
             )
             jobs.append(budget.job(("staleness", self.variant, seed), run))
         return jobs

@@ -151,8 +151,8 @@ def _exchange_seconds(parameter: str, value: int) -> float:
 def exact(parameter: str, value: int) -> Array:
     """Return E|x|^2 after every round."""
     from theory.dynamics.delayed import second_moments
-    from theory.exact.bias import Bent as Exact
-    from theory.exact.noise import distances
+    from theory.exact.bias import HeterogeneousCurvature as Exact
+    from theory.exact.noise import random_mask_distances
     from theory.testbed import Quadratic
 
     if parameter == "H":
@@ -161,7 +161,7 @@ def exact(parameter: str, value: int) -> Array:
         )
         return (mean**2 + variance)[::value]
     if parameter == "1/delta":
-        return distances(N, 1 / value, STEP_SIZE, SIGMA2, STEPS, RADIUS**2)
+        return random_mask_distances(N, 1 / value, STEP_SIZE, SIGMA2, STEPS, RADIUS**2)
     rounds = np.arange(STEPS + 1)
     objective = Quadratic(1, DIM, 1.0, SIGMA2 / N, 0.0, RADIUS, np.ones(DIM))
     read_at = np.maximum(rounds - value, 0)
@@ -172,7 +172,7 @@ def exact(parameter: str, value: int) -> Array:
 
 def _choice_from_bounds(parameter: str, believed: float) -> int:
     """Return the index of the value closest to the choice from the bounds."""
-    from theory.tradeoffs import choice
+    from theory.tradeoffs import best_value
 
     numbers = {
         "L": 1.0,
@@ -183,7 +183,9 @@ def _choice_from_bounds(parameter: str, believed: float) -> int:
     }
     numbers["es"] = believed * _exchange_seconds(parameter, 1)
     name = parameter.rpartition("/")[2]
-    wanted = choice(name, eps=EPS if name == "s" else EPS / 2, **numbers)  # |grad f|^2, or f - f*
+    wanted = best_value(
+        name, eps=EPS if name == "s" else EPS / 2, **numbers
+    )  # |grad f|^2, or f - f*
     values = np.array(VALUES[parameter], float)
     return int(np.argmin(abs(values - (1 / wanted if parameter == "1/delta" else wanted))))
 

@@ -40,7 +40,7 @@ from theory.cost import (
     served,
 )
 from theory.shards import shards_of
-from theory.wire import MESSAGE, PAYLOAD, Words
+from theory.wire import MESSAGE, PAYLOAD, PayloadSize
 
 Formula = Callable[[Run], Evaluated | None]
 
@@ -90,7 +90,7 @@ def _uniform_cost(architecture: Any) -> bool:
     )
 
 
-def words_of(compressor: Any, w: int) -> Words:
+def words_of(compressor: Any, w: int) -> PayloadSize:
     """Return the payload size in bytes as a function of the number of `w`-byte entries.
 
     Raises KeyError if there is no formula for `compressor`.
@@ -107,7 +107,7 @@ def numbers_of(compressor: Any, w: int) -> dict[str, Any]:
     return numbers
 
 
-def _fixed_size(compressor: Any, w: int, b: int, shapes: Shapes) -> Words | None:
+def _fixed_size(compressor: Any, w: int, b: int, shapes: Shapes) -> PayloadSize | None:
     """Return the payload size function, or None if the size is data-dependent or unknown.
 
     `shapes` are the layer shapes of a bucket of `b` entries; they repeat if a message holds several
@@ -158,7 +158,7 @@ def _bucket_cost(
 
 
 def _gossip_cost(
-    architecture: Neighbours | Pairwise, size_of: Words, b: int, w: int, n: int
+    architecture: Neighbours | Pairwise, size_of: PayloadSize, b: int, w: int, n: int
 ) -> Evaluated | None:
     """Return the cost of one gossip round, or None if the message count varies over a cycle."""
     if architecture.name not in MESSAGE:

@@ -66,11 +66,11 @@ def freed(
     """
     if not any(FREE in entry.line for entry in entries):
         return tuple(entries)
-    from theory.tradeoffs import density  # deferred: rarely needed
+    from theory.tradeoffs import hidden_density  # deferred: rarely needed
 
     n, b, w = learnt.workers, learnt.layout.size, np.dtype(learnt.dtype).itemsize
     # al, be: seconds per message and per byte
-    ratio = density(seconds, n=n, b=b, w=w, al=network.alpha, be=network.beta)
+    ratio = hidden_density(seconds, n=n, b=b, w=w, al=network.alpha, be=network.beta)
     if not ratio:
         raise ConfigurationError(
             f"no density satisfies {FREE}: {n} ranks cannot all-gather one entry during a gradient "

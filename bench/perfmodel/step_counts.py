@@ -18,12 +18,12 @@ from functools import cache
 from math import cos, inf, pi
 
 from bench.perfmodel.methods import Method
-from theory.wall_clock import clocks
+from theory.wall_clock import steps_to_reach
 
 Promise = tuple[str, float]  # theorem name and step count; ("", inf) if no theorem applies
 NONE = ("", inf)
 # clocks: the number of steps after which a theorem guarantees epsilon
-_steps = cache(clocks)  # many methods share a theorem and its parameters
+_steps = cache(steps_to_reach)  # many methods share a theorem and its parameters
 
 
 def promise(method: Method, workers: int, nodes: int, epsilon: float, noise: float) -> Promise:

@@ -8,7 +8,7 @@ import pytest
 from mpiddl.compression import Contractive, Key, Unbiased, compressors
 from mpiddl.compression.wrappers import CompressorWrapper
 from theory.compressors import CONSTANTS
-from theory.compressors.outcomes import SAID, adversaries
+from theory.compressors.outcomes import MOMENTS, adversaries
 
 K = 2
 CASES = {  # name in the theory: text of the compressor, {share} is K / b; its parameter
@@ -92,7 +92,7 @@ def test_mean_and_compression_error_match_the_theory(name):
     """
     compressor, parameter, constant = make_compressor(name, 6), CASES[name][1], CONSTANTS[name]
     rows = adversaries(6, 4, np.random.default_rng(0))[:9]
-    means, losses = SAID[name](rows, parameter)
+    means, losses = MOMENTS[name](rows, parameter)
     for x, mean, loss in zip(rows, means, losses, strict=True):
         draws, two = DRAWS.get(name, 1), (x**2).sum()
         decoded = np.stack([round_trip(compressor, x, turn) for turn in range(draws)])
@@ -108,5 +108,5 @@ def test_a_wrong_number_of_levels_is_detected():
     """Negative control: one level has a larger error than four levels allow."""
     x = np.ones(6)
     decoded = np.stack([round_trip(compressors.parse("qsgd:1"), x, turn) for turn in range(2000)])
-    loss = SAID["qsgd, s > 1"](x[None], 4)[1][0]
+    loss = MOMENTS["qsgd, s > 1"](x[None], 4)[1][0]
     assert ((decoded - x) ** 2).sum(axis=1).mean() > 2 * loss

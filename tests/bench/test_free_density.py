@@ -8,7 +8,7 @@ from bench.harness.variants import entry, freed
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.quadratic import iso
-from theory.tradeoffs import density
+from theory.tradeoffs import hidden_density
 
 NETWORK = NETWORKS["10gbe"].network
 LINE = "ssp:1 / allreduce / ef+topk:free / whole"
@@ -19,7 +19,7 @@ def test_the_density_is_the_largest_that_computation_hides(n, seconds):
     objective = iso(n, 0, d=4000)
     (found,) = freed([entry(LINE)], objective, seconds, NETWORK)
     compressor = found.plain.channel.compressor
-    most = density(seconds, n=n, b=4000, w=8, al=NETWORK.alpha, be=NETWORK.beta)
+    most = hidden_density(seconds, n=n, b=4000, w=8, al=NETWORK.alpha, be=NETWORK.beta)
     assert compressor.count(4000) <= 4000 * most < min(4000, 1.01 * compressor.count(4000))
     assert found.line == LINE.replace("free", f"{compressor.ratio:g}")
 

@@ -28,12 +28,12 @@ from mpiddl.train import Run
 from mpiddl.variant import Variant
 from theory.empirical.measured import Stage
 from theory.empirical.suite import TRIALS
-from theory.report import Tried
+from theory.report import TrialResult
 
 SPECS = _specs()
 SEEDS = 3
 KINDS = {
-    (trial.theorem, trial.control and trial.control.what): index
+    (trial.theorem, trial.control and trial.control.description): index
     for index, trial in enumerate(TRIALS)
     if index in SPECS
 }
@@ -107,7 +107,7 @@ def test_every_theorem_has_trials_and_every_trial_can_be_built():
         assert seeds >= 2
         run = build(spec, 0)
         run.check(spec.ranks)
-        one_by_one = run.variant.architecture.served or spec.order == "pairs"
+        one_by_one = run.variant.architecture.served or spec.gossip == "pairs"
         assert (sum(run.all_clocks) if one_by_one else run.clocks) * spec.H >= spec.T
 
 
@@ -119,7 +119,7 @@ def test_trials_run_the_components_of_the_library():
         parts = [variant.sync, architecture.open, channel, channel.compressor, variant.seats.outer]
         if TRIALS[index].control is None:
             assert all(part.__module__.startswith("mpiddl.") for part in parts), TRIALS[index]
-        assert (spec.order == "pairs") == (architecture.name == "pairwise")
+        assert (spec.gossip == "pairs") == (architecture.name == "pairwise")
 
 
 def test_a_pairwise_trial_detects_a_partner_that_does_not_average(simulated, monkeypatch):
@@ -214,7 +214,7 @@ def test_a_decaying_step_size_must_be_applied_before_error_feedback(simulated):
         if variant is inside:
             e = np.mean([trace.e for trace in outcome.traces], axis=0)
         else:
-            decoded = np.mean([trace.said for trace in outcome.traces], axis=0)
+            decoded = np.mean([trace.decompressed for trace in outcome.traces], axis=0)
             e = steps[:, None] * np.vstack((0 * x[0], np.cumsum(g - decoded, axis=0)))
         defects.append(np.abs(np.diff(x - e, axis=0) + steps[:20, None] * g).max())
     assert defects[0] < 1e-15
@@ -261,9 +261,9 @@ def theory(ok: bool = True) -> dict:
     }
 
 
-def tried(index: int, high: float) -> Tried:
+def tried(index: int, high: float) -> TrialResult:
     stages = (Stage("conditions", 0, 0, 0, 0.0), Stage("noise", high, high, high, 1.0))
-    return Tried(TRIALS[index], stages, None)
+    return TrialResult(TRIALS[index], stages, None)
 
 
 RUN = KINDS["bsp-nonconvex", None]

@@ -14,7 +14,7 @@ from bench.harness.jobs import Job
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import FIELDS
 from tests.bench.test_verify import covering_trials
-from theory.dynamics.delayed import plans
+from theory.dynamics.delayed import arrival_schedules
 from theory.empirical.suite import TRIALS
 
 SPECS = {index: spec for index, (spec, _) in _specs().items() if spec.staleness is not None}
@@ -37,7 +37,7 @@ def test_a_trial_passes_all_stages_and_a_control_fails_its_own(simulated, index)
     (tried,) = _judge({index: (spec, SEEDS)}, found)
     assert tried.ok, tried.stages
     names = [stage.name for stage in tried.stages]
-    assert names[:3] == ["conditions", "identity", "views" if spec.falling else "reads"]
+    assert names[:3] == ["conditions", "identity", "views" if spec.sqrt_schedule else "reads"]
 
 
 @pytest.mark.sampled(most=2)
@@ -45,9 +45,9 @@ def test_a_trial_passes_all_stages_and_a_control_fails_its_own(simulated, index)
 @pytest.mark.parametrize("pace", ["random", "slow"])
 def test_the_arrival_order_matches_the_theory(simulated, staleness, pace):
     """Compared until the first worker finishes, since in the theory it would continue."""
-    trial = replace(TRIALS[next(iter(SPECS))].real(), staleness=staleness, pace=pace, seeds=1)
-    spec = replace(SPECS[next(iter(SPECS))], n=trial.n, staleness=staleness, pace=pace)
-    (run,), (plan,) = make(simulated, spec, seeds=1), plans(trial)
+    trial = replace(TRIALS[next(iter(SPECS))].executed(), staleness=staleness, speeds=pace, seeds=1)
+    spec = replace(SPECS[next(iter(SPECS))], n=trial.n, staleness=staleness, speeds=pace)
+    (run,), (plan,) = make(simulated, spec, seeds=1), arrival_schedules(trial)
     worker, clock, delay = (run.services[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
     known = int(np.argmax(clock == clock.max()))
     assert known > spec.T / 10

@@ -16,7 +16,11 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
-from theory.compressors.sparsifiers import LED, kept_by_turns, led_astray
+from theory.compressors.sparsifiers import (
+    CYCLIC_LEADER,
+    cyclic_leader_fraction,
+    cyclic_leader_worst_case,
+)
 from theory.cost.exchanges import oktopk
 
 COMPRESSORS = ["countsketch", "gtopk", "oktopk", "scalecom"]
@@ -65,12 +69,12 @@ def test_joint_compressors_work_after_warmup(method):
 
 
 def test_scalecom_matches_the_worst_case_of_the_theory():
-    x, kept = led_astray(3, 10, 2), []
+    x, kept = cyclic_leader_worst_case(3, 10, 2), []
     for turns in (1, 2, 3):
         _, lines, _ = compress_jointly("scalecom:0.2", np.tile(x, (turns, 1, 1)))
         kept.append(sum((line.said() ** 2).sum() for line in lines) / (x**2).sum())
-    assert np.mean(kept) == pytest.approx(kept_by_turns(x, 2), rel=1e-12)
-    assert LED.at(n=3, b=10, k=2) < np.mean(kept) < 2 / 10
+    assert np.mean(kept) == pytest.approx(cyclic_leader_fraction(x, 2), rel=1e-12)
+    assert CYCLIC_LEADER.at(n=3, b=10, k=2) < np.mean(kept) < 2 / 10
 
 
 @pytest.mark.sampled

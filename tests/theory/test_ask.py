@@ -49,7 +49,7 @@ def test_the_answer_reaches_the_target_and_fewer_iterations_do_not(name):
     fewer = Bound(theorem, values).round_up(0.99 * answer.iterations - 4)
     for scale in (0.5, 0.9, 1, 1.1, 2):
         other = values | {"T": fewer, "gam": scale * (answer.step or 1)}
-        assert theorem.holds(**other) or theorem.at(**other) > 0.01
+        assert theorem.violated_conditions(**other) or theorem.at(**other) > 0.01
 
 
 def test_the_dominating_term_follows_the_regime():

@@ -78,7 +78,7 @@ def test_gd_certificate_extends_beyond_step_size_one_over_l():
 def gap(T: int, step: float) -> tuple[float, float]:
     """Return f(x_T) - f* on the Huber function made for T and step, and the bound."""
     trial = extremal(T, step)
-    assert not GD.holds(**trial.values())
+    assert not GD.violated_conditions(**trial.values())
     return float(trial.oracle().value(simulate(trial).v[0, -1])), GD.at(**trial.values())
 
 

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from theory.catalogue import THEOREMS
-from theory.dynamics.graph_constants import best_share, compressed_gossip_constants
+from theory.dynamics.graph_constants import best_consensus_step, compressed_gossip_constants
 from theory.dynamics.simulate import simulate
 from theory.empirical.trial import Trial
 from theory.proof.check import check
@@ -37,20 +37,20 @@ def test_contracts_if_and_only_if_the_condition_holds(lam, bW, delta):
         assert r == pytest.approx(np.abs(np.linalg.eigvals(m)).max(), rel=1e-12)
         assert (r < 1) == (gc < limit)
         values = {"lam": lam, "bW": bW, "delta": delta, "gc": gc, "T": 3, "C0": 1.0, "B0": 0.0}
-        assert (CHOCO.holds(**values) == []) == (r < 1)
+        assert (CHOCO.violated_conditions(**values) == []) == (r < 1)
         if r < 1:
             assert CHOCO.at(**values) == pytest.approx(r**3, rel=1e-9)
 
 
 @pytest.mark.parametrize(("lam", "bW", "delta"), CASES)
 def test_consensus_step_size_is_optimal(lam, bW, delta):
-    best = best_share(lam, bW, delta)
+    best = best_consensus_step(lam, bW, delta)
     least = factor(lam, bW, delta, best)
     assert 0 < best <= 1
     assert least < 1
     for step in (*np.linspace(0, 1, 200), 0.99 * best, min(1, 1.01 * best)):
         assert factor(lam, bW, delta, step) >= least - 1e-15
-    assert best_share(lam, bW, 1.0) == 1
+    assert best_consensus_step(lam, bW, 1.0) == 1
 
 
 def test_published_bound_is_looser():
@@ -59,16 +59,16 @@ def test_published_bound_is_looser():
         found = compressed_gossip_constants(topology, 8)
         for delta in (0.1, 0.5, 0.9):
             graph = found["lam"], found["bW"], delta
-            r = factor(*graph, best_share(*graph))
+            r = factor(*graph, best_consensus_step(*graph))
             assert 8 * (1 - found["lam"]) ** 2 * delta / 82 < 1 - r**2
 
 
 @pytest.mark.parametrize(("refers", "agree"), [(True, True), (False, False)])
 def test_consensus_requires_compressing_differences(refers, agree):
     trial = Trial(
-        "choco", "iso", 4, 400, 1.0, topology="ring,gamma=0.1", start="apart", order="choco"
+        "choco", "iso", 4, 400, 1.0, topology="ring,gamma=0.1", start="apart", gossip="choco"
     )
-    run = simulate(replace(trial, compressor="topk", k=3, refers=refers, seeds=3))
+    run = simulate(replace(trial, compressor="topk", k=3, reference_step=refers, seeds=3))
     consensus_error = np.linalg.norm(run.y - run.v[:, :-1, None], axis=(2, 3))
     np.testing.assert_allclose(run.v, np.broadcast_to(run.v[:, :1], run.v.shape), atol=1e-12)
     assert ((consensus_error[:, -1] < 1e-6 * consensus_error[:, 0]) == agree).all()

@@ -15,15 +15,29 @@ from theory.dynamics.simulate import draw, simulate
 from theory.empirical.measured import Stage, measure
 from theory.empirical.stages import evaluate
 from theory.empirical.trial import Trial
-from theory.exact.moments import linear
-from theory.mixing import cycle, qualities
+from theory.exact.moments import has_exact_moments
+from theory.mixing import cycle, mixing_constants
 from theory.proof.algebra import same
-from theory.proof.bounds import ETA, PHI, PSI, Mechanisms, radius, virtual, whole
+from theory.proof.bounds import (
+    ETA,
+    GOSSIP_FACTOR,
+    RESIDUAL_FACTOR,
+    Mechanisms,
+    perturbation_radius,
+    virtual_step,
+    whole_stack,
+)
 from theory.proof.derivation import Proof, Refused
 from theory.proof.forms import ONE, Claim, Form, Norm, Scalar, Vector
 from theory.proof.lemmas import sq
 from theory.proof.positivity import Domain
-from theory.proof.rules import average_line, average_square, late, once_a_round, repeat
+from theory.proof.rules import (
+    add_over_round,
+    average_after_warmup,
+    once_a_round,
+    round_average_linear,
+    round_average_square,
+)
 from theory.symbols import symbol
 from theory.testbed import problem
 
@@ -32,7 +46,7 @@ mom, lam, delta, tau, G2 = (symbol(x) for x in ("mom", "lam", "delta", "tau", "G
 
 HETEROGENEOUS = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
 ALL = Trial(
-    "composition-G", "nc", 8, 200, 0.005, HETEROGENEOUS, H=4, topology="ring", mom=0.5, late=2
+    "composition-G", "nc", 8, 200, 0.005, HETEROGENEOUS, H=4, topology="ring", mom=0.5, delay=2
 )
 ALL = replace(ALL, compressor="topk", k=1)
 LOCAL = Trial("pr-sgd", "nc", 8, 120, 0.02, HETEROGENEOUS, H=4)
@@ -61,7 +75,7 @@ def test_five_combined_mechanisms_pass_every_stage() -> None:
 @pytest.mark.parametrize(
     ("change", "stage"),
     [
-        ({"memory": 0}, "identity"),
+        ({"feedback": 0}, "identity"),
         ({"mom": 0.0}, "identity"),
         ({"mom": 0.9}, "identity"),
         ({"topology": "lopsided"}, "identity"),
@@ -100,7 +114,7 @@ def test_momentum_bound_needs_the_effective_step_size() -> None:
 
 def test_composed_recursion_reduces_to_the_plain_one() -> None:
     for plain in (LOCAL, replace(LOCAL, topology="ring"), replace(LOCAL, H=1)):
-        assert not composed.needed(plain)
+        assert not composed.needs_composed(plain)
         oracle = plain.oracle()
         found, expected = composed.run_composed(plain, oracle, draw(plain, oracle)), simulate(plain)
         for name in ("y", "g", "v"):
@@ -108,17 +122,17 @@ def test_composed_recursion_reduces_to_the_plain_one() -> None:
 
 
 def test_post_local_sgd_drifts_only_after_the_synchronous_phase() -> None:
-    trial = replace(LOCAL, theorem="post-local-sgd", after=20)
+    trial = replace(LOCAL, theorem="post-local-sgd", warmup=20)
     assert composed.exchanges(trial)[:22] == [*range(20), 23, 27]
-    spread = measure(simulate(trial), trial.steps(), trial.oracle()).spread
+    spread = measure(simulate(trial), trial.steps(), trial.oracle()).perturbation
     assert spread[:, :21].max() < 1e-30
     assert spread[:, 21:24].min() > 1e-4
     with pytest.raises(ValueError, match="does not divide"):
-        simulate(replace(trial, after=21))
+        simulate(replace(trial, warmup=21))
 
 
 def test_delayed_gradients_are_evaluated_at_stale_models() -> None:
-    trial = replace(LOCAL, H=1, late=3)
+    trial = replace(LOCAL, H=1, delay=3)
     run = simulate(trial)
     np.testing.assert_allclose(run.y[:, 3:, 0], run.v[:, :-4], rtol=1e-14)
     assert (run.y[:, :3] == trial.oracle().x0).all()
@@ -126,9 +140,14 @@ def test_delayed_gradients_are_evaluated_at_stale_models() -> None:
 
 def test_composed_mechanisms_have_no_exact_moments() -> None:
     plain = replace(LOCAL, problem="iso", options={})
-    assert linear(plain)
-    for change in ({"mom": 0.5}, {"after": 20}, {"late": 1}, {"topology": "one_peer_exponential"}):
-        assert not linear(replace(plain, **change))
+    assert has_exact_moments(plain)
+    for change in (
+        {"mom": 0.5},
+        {"warmup": 20},
+        {"delay": 1},
+        {"topology": "one_peer_exponential"},
+    ):
+        assert not has_exact_moments(replace(plain, **change))
 
 
 # --- one-peer exponential graph -------------------------------------------------------------------
@@ -137,7 +156,7 @@ def test_composed_mechanisms_have_no_exact_moments() -> None:
 @pytest.mark.parametrize("n", [2, 4, 8, 16])
 def test_any_m_consecutive_mixing_steps_average_exactly(n: int) -> None:
     one_cycle = cycle("one_peer_exponential", n)
-    assert len(one_cycle) == qualities("one_peer_exponential", n)["m"]
+    assert len(one_cycle) == mixing_constants("one_peer_exponential", n)["m"]
     for first in range(len(one_cycle)):
         matrices = one_cycle[first:] + one_cycle[:first]
         np.testing.assert_allclose(reduce(np.matmul, matrices), 1 / n, atol=1e-15)
@@ -163,9 +182,9 @@ def test_G2_is_a_tight_gradient_bound(name: str, zeta2: float) -> None:
     line = np.concatenate((np.linspace(0, 3, 3001), [1e6]))
     points = np.multiply.outer(line, np.ones(oracle.d))
     slopes = np.linalg.norm(oracle.gradient(points), axis=-1)
-    assert slopes.max() == pytest.approx(oracle.steepest, rel=1e-6)
+    assert slopes.max() == pytest.approx(oracle.gradient_bound, rel=1e-6)
     bound = oracle.values["G2"]
-    assert bound == pytest.approx((oracle.steepest + np.sqrt(zeta2)) ** 2)
+    assert bound == pytest.approx((oracle.gradient_bound + np.sqrt(zeta2)) ** 2)
     own = oracle.gradients(np.random.default_rng(0).normal(size=(2000, 4, oracle.d)))
     assert (own**2).sum(axis=-1).mean(axis=-1).max() <= bound
 
@@ -185,18 +204,21 @@ def test_quadratics_are_rejected_for_unbounded_gradients() -> None:
     [
         (Mechanisms(), 0),
         (Mechanisms(momentum=True), mom / (1 - mom)),
-        (Mechanisms(gossip=True), H * PSI),
-        (Mechanisms(feedback=True), H * PHI),
-        (Mechanisms(late=True), tau),
-        (Mechanisms(gossip=True, late=True), H * PSI + tau),
-        (Mechanisms(feedback=True, momentum=True), H * PHI + mom / (1 - mom)),
-        (Mechanisms(feedback=True, gossip=True), H * (PHI + PSI + 2 * PHI * PSI)),
+        (Mechanisms(gossip=True), H * GOSSIP_FACTOR),
+        (Mechanisms(feedback=True), H * RESIDUAL_FACTOR),
+        (Mechanisms(delay=True), tau),
+        (Mechanisms(gossip=True, delay=True), H * GOSSIP_FACTOR + tau),
+        (Mechanisms(feedback=True, momentum=True), H * RESIDUAL_FACTOR + mom / (1 - mom)),
+        (
+            Mechanisms(feedback=True, gossip=True),
+            H * (RESIDUAL_FACTOR + GOSSIP_FACTOR + 2 * RESIDUAL_FACTOR * GOSSIP_FACTOR),
+        ),
     ],
 )
 def test_perturbation_radius_of_each_mechanism(mechanisms: Mechanisms, start: sp.Expr) -> None:
     proof = Proof(Domain((gam * L <= 1 - mom if mechanisms.momentum else gam * L <= 1,)))
     step = mechanisms.step(proof)
-    _, far = radius(proof, mechanisms, step)
+    _, far = perturbation_radius(proof, mechanisms, step)
     assert same(far, step * sp.sqrt(G2) * (start + k))
 
 
@@ -208,7 +230,7 @@ def test_too_large_step_size_is_rejected() -> None:
 
 def test_virtual_iterate_uses_the_effective_step_size() -> None:
     g, proof = Vector.mean("g"), Proof(Domain())
-    moved = virtual(proof, Mechanisms(momentum=True), eta, g)
+    moved = virtual_step(proof, Mechanisms(momentum=True), eta, g)
     assert {str(base): c for base, c in moved.terms.items()} == {"g": -eta}
     assert same(ETA * (1 - mom), gam)
 
@@ -216,16 +238,16 @@ def test_virtual_iterate_uses_the_effective_step_size() -> None:
 def test_inference_rules_over_rounds() -> None:
     x, after, last = Scalar("X"), Scalar("X'"), Scalar("X_H")
     claim = Claim(Form({x: sp.Integer(1), ONE: G2, after: sp.Integer(-1)}))
-    whole_round = repeat(Proof(Domain()), claim, x, after, last).form
+    whole_round = add_over_round(Proof(Domain()), claim, x, after, last).form
     assert dict(whole_round.terms) == {x: 1, ONE: H * G2, last: -1}
     line, square = H * eta + k * gam, (H * eta + k * gam) ** 2
-    _, mean = average_line(Proof(Domain()), x, line, H * eta, gam)
-    _, mean_square = average_square(Proof(Domain()), x, line, H * eta, gam)
+    _, mean = round_average_linear(Proof(Domain()), x, line, H * eta, gam)
+    _, mean_square = round_average_square(Proof(Domain()), x, line, H * eta, gam)
     for H_value in (1, 2, 5):
         for found, term in ((mean, line), (mean_square, square)):
             total = sum(term.subs({H: H_value, k: i}) for i in range(H_value))
             assert sp.expand(found.subs(H, H_value) - total / H_value) == 0
-    _, shared = late(Proof(Domain()), x, G2, Tp)
+    _, shared = average_after_warmup(Proof(Domain()), x, G2, Tp)
     assert same(shared, (T - Tp) / T * G2)
     step = Claim(Form({x: sp.Integer(1), after: sp.Integer(-1)}))
     exchange = Claim(Form({after: sp.Integer(1), ONE: G2, last: sp.Integer(-1)}))
@@ -238,7 +260,7 @@ def test_inference_rules_over_rounds_reject_invalid_claims() -> None:
     proof = Proof(Domain())
     for terms in ({x: lam, ONE: G2}, {x: sp.Integer(1), ONE: -G2}, {ONE: G2}):
         with pytest.raises(Refused, match="not of the form"):
-            repeat(proof, Claim(Form({**terms, after: sp.Integer(-1)})), x, after, last)
+            add_over_round(proof, Claim(Form({**terms, after: sp.Integer(-1)})), x, after, last)
     last = Scalar("X_H")
     for terms in ({after: lam, ONE: G2}, {after: sp.Integer(1), ONE: -G2}, {x: sp.Integer(1)}):
         exchange = Claim(Form({**terms, last: sp.Integer(-1)}))
@@ -246,14 +268,14 @@ def test_inference_rules_over_rounds_reject_invalid_claims() -> None:
             once_a_round(proof, Claim(Form.of(x)), exchange, after, last)
     for bound in (k**2, eta * k, 1 + gam * k):
         with pytest.raises(Refused, match="is not"):
-            average_line(proof, x, bound, sp.Integer(0), gam)
+            round_average_linear(proof, x, bound, sp.Integer(0), gam)
         with pytest.raises(Refused, match="is not"):
-            average_square(proof, x, bound, sp.Integer(0), gam)
+            round_average_square(proof, x, bound, sp.Integer(0), gam)
     with pytest.raises(Refused, match="negative"):
-        late(proof, x, G2, 2 * T)
+        average_after_warmup(proof, x, G2, 2 * T)
 
 
 def test_unsplit_stack_has_a_single_norm() -> None:
-    (base,) = whole("r").terms
+    (base,) = whole_stack("r").terms
     assert str(Norm(base)) == "|r|"
-    assert str(sq(whole("r"))) == "|r|^2"
+    assert str(sq(whole_stack("r"))) == "|r|^2"

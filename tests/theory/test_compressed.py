@@ -9,16 +9,16 @@ import pytest
 import sympy as sp
 
 from theory.catalogue import THEOREMS
-from theory.dynamics.compressed import LOUD, compress, second_moments
-from theory.dynamics.compressor_constants import qualities
+from theory.dynamics.compressed import OVERSCALE, compress, second_moments
+from theory.dynamics.compressor_constants import error_constants
 from theory.dynamics.simulate import simulate
 from theory.empirical.measured import measure
 from theory.empirical.stages import evaluate
 from theory.empirical.trial import Control, Trial
-from theory.exact.moments import linear, moments
+from theory.exact.moments import has_exact_moments, moments
 from theory.proof.derivation import Proof, Refused
 from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import LOSS, NOISE, drop_noise
+from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, drop_noise
 from theory.proof.lyapunov import potential
 from theory.proof.positivity import Domain
 from theory.symbols import symbol
@@ -28,9 +28,9 @@ n, T, gam, L, mu, delta = (symbol(x) for x in ("n", "T", "gam", "L", "mu", "delt
 R2, sigma2, omega, Delta = (symbol(x) for x in ("R2", "sigma2", "omega", "Delta"))
 
 RANDK = Trial("qsgd-nonconvex", "spec", 4, 60, 0.2, {"zeta2": 1.0}, compressor="randk", k=3)
-RANDK = replace(RANDK, memory=0)
+RANDK = replace(RANDK, feedback=0)
 EF21 = Trial("ef21", "nc", 4, 100, 0.25, {"sigma2": 0.0, "zeta2": 1.0}, compressor="topk", k=5)
-EF21 = replace(EF21, refers=1.0, seeds=2)
+EF21 = replace(EF21, reference_step=1.0, seeds=2)
 
 
 def broken(trial: Trial, **values: float) -> set[str]:
@@ -49,7 +49,7 @@ def test_compressor_is_unbiased_with_the_stated_variance(name: str, k: int) -> N
     error = decoded.mean(axis=0) - p
     assert np.all(np.abs(error) <= 5 * decoded.std(axis=0) / 200 + 1e-12)
     lost = float(((decoded - p) ** 2).sum(axis=1).mean() / (p @ p))
-    stated = qualities(name, k, 10)["omega"]
+    stated = error_constants(name, k, 10)["omega"]
     assert lost <= stated * 1.03 + 1e-12
     if name == "randk" or k == 1:  # attained: by every vector, or by equal magnitudes
         assert lost == pytest.approx(stated, rel=0.03, abs=1e-12)
@@ -62,29 +62,29 @@ def test_qsgd_outputs_levels_and_randk_keeps_k_entries() -> None:
     np.testing.assert_allclose(levels, np.round(levels), atol=1e-12)
     assert np.all(np.count_nonzero(compress("randk", 3, p, u), axis=1) == 3)
     assert not compress("qsgd", 3, np.zeros((1, 8)), u[:1]).any()
-    np.testing.assert_allclose(compress("loud", 3, p), LOUD * compress("topk", 3, p))
+    np.testing.assert_allclose(compress("loud", 3, p), OVERSCALE * compress("topk", 3, p))
 
 
 @pytest.mark.parametrize("masks", ["own", "shared"])
 def test_exact_randk_moments_match_simulation(masks: str) -> None:
     trial = replace(RANDK, masks=masks, seeds=400)
-    assert linear(trial)
+    assert has_exact_moments(trial)
     squares = simulate(trial).v ** 2
     exact = second_moments(trial, trial.oracle())
     error = squares.std(axis=0) / np.sqrt(trial.seeds)
     assert np.all(np.abs(squares.mean(axis=0) - exact) <= 5 * error + 1e-12)
-    assert moments(trial).spread.max() == 0
+    assert moments(trial).perturbation.max() == 0
 
 
 def test_exact_randk_moments_require_the_plain_recursion() -> None:
     for change in (
         {"noise": "shared"},
         {"compressor": "qsgd"},
-        {"memory": 1},
+        {"feedback": 1},
         {"staleness": 1},
         {"problem": "nc"},
     ):
-        assert not linear(replace(RANDK, options={}, **change))
+        assert not has_exact_moments(replace(RANDK, options={}, **change))
 
 
 # --- stages ---------------------------------------------------------------------------------------
@@ -99,10 +99,10 @@ def test_shared_mask_fails_the_compression_stage() -> None:
 def test_biased_compression_is_detected() -> None:
     """Messages are scaled down, restricted to fixed coordinates, or shifted."""
     run, oracle, values = simulate(RANDK), RANDK.oracle(), RANDK.values()
-    assert run.said is not None
+    assert run.decompressed is not None
     same = np.where(np.arange(10) < 3, 10 / 3 * run.g, 0.0)
-    for decoded in (0.5 * run.said, same, run.said + 0.7):
-        found = evaluate(RANDK.theorem, replace(run, said=decoded), oracle, values)
+    for decoded in (0.5 * run.decompressed, same, run.decompressed + 0.7):
+        found = evaluate(RANDK.theorem, replace(run, decompressed=decoded), oracle, values)
         assert "faithful" in {stage.name for stage in found if not stage.ok}
 
 
@@ -113,7 +113,7 @@ def test_understated_omega_fails_the_compression_stage() -> None:
 def test_ef21_faults_fail_the_contraction_stage() -> None:
     assert broken(EF21) == set()
     assert broken(EF21, delta=0.9) >= {"contraction"}
-    control = Control("", "", {"refers": 0.0, "memory": 0})
+    control = Control("", "", {"reference_step": 0.0, "feedback": 0})
     assert broken(replace(EF21, control=control)) >= {"contraction", "perturbation"}
 
 
@@ -123,13 +123,13 @@ def test_understated_smoothness_is_detected() -> None:
 
 def test_decompressed_messages_must_be_recorded() -> None:
     run = simulate(RANDK)
-    unrecorded = replace(run, said=None)
+    unrecorded = replace(run, decompressed=None)
     with pytest.raises(ValueError, match="not recorded"):
         evaluate(RANDK.theorem, unrecorded, RANDK.oracle(), RANDK.values())
     with pytest.raises(ValueError, match="not recorded"):
-        _ = measure(unrecorded, RANDK.steps(), RANDK.oracle()).words
-    assert run.said is not None
-    short = replace(run, said=run.said[:, :-1])
+        _ = measure(unrecorded, RANDK.steps(), RANDK.oracle()).compression
+    assert run.decompressed is not None
+    short = replace(run, decompressed=run.decompressed[:, :-1])
     with pytest.raises(ValueError, match="disagree"):
         evaluate(RANDK.theorem, short, RANDK.oracle(), RANDK.values())
 
@@ -137,7 +137,7 @@ def test_decompressed_messages_must_be_recorded() -> None:
 def test_measured_delta_exceeds_the_worst_case() -> None:
     """The tighter bound that results still holds."""
     trial = Trial("ef-sgd-nonconvex", "nc", 4, 100, 0.1, compressor="topk", k=3)
-    run, seen = simulate(trial), replace(trial, shown=True)
+    run, seen = simulate(trial), replace(trial, empirical_delta=True)
     stated, found = (one.claimed(run) for one in (trial, seen))
     assert stated["delta"] == 0.3 < found["delta"] < 1
     bounds = [THEOREMS[trial.theorem].at(**claim) for claim in (stated, found)]
@@ -175,13 +175,13 @@ def test_more_workers_reduce_only_independent_compression_error() -> None:
     at = [[t.at(**values, n=k, omega=9.0) for k in (1, 100)] for t in (own, shared)]
     assert at[0][0] == pytest.approx(at[1][0])
     assert at[0][1] < at[1][1]
-    assert own.holds(**values | {"gam": 0.5}, n=100, omega=9.0) == []
-    assert shared.holds(**values | {"gam": 0.5}, n=100, omega=9.0) != []
+    assert own.violated_conditions(**values | {"gam": 0.5}, n=100, omega=9.0) == []
+    assert shared.violated_conditions(**values | {"gam": 0.5}, n=100, omega=9.0) != []
 
 
 def test_compression_error_is_not_orthogonal_to_gradient_noise() -> None:
     """Negative control: noise is orthogonal to the past, but compression error depends on it."""
-    product = Claim(inner(LOSS, NOISE.part("mean")))
+    product = Claim(inner(COMPRESSION_ERROR, NOISE.part("mean")))
     assert drop_noise(Proof(Domain()), product).form.terms
     assert not drop_noise(Proof(Domain()), Claim(inner(Vector.mean("h"), NOISE))).form.terms
 

@@ -7,21 +7,27 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from theory.compressors import CONSTANTS, HALF, TINY, Constant
-from theory.compressors.outcomes import SAID, adversaries, allowed, objections, shares
+from theory.compressors import CONSTANTS, FP16_ABSOLUTE_ERROR, FP16_RELATIVE_ERROR, Constant
+from theory.compressors.outcomes import (
+    MOMENTS,
+    adversaries,
+    constant_problems,
+    guaranteed_error,
+    relative_errors,
+)
 from theory.dynamics.compressed import compress
-from theory.dynamics.compressor_constants import qualities
+from theory.dynamics.compressor_constants import error_constants
 
 
 def error_bound(name: str, b: int, parameter: int) -> float:
-    return allowed(CONSTANTS[name], b, parameter)
+    return guaranteed_error(CONSTANTS[name], b, parameter)
 
 
 @pytest.mark.parametrize("name", CONSTANTS)
 def test_constant_is_proved_and_attained_where_claimed(name: str) -> None:
-    assert objections(name, CONSTANTS[name]) == []
+    assert constant_problems(name, CONSTANTS[name]) == []
     assert CONSTANTS[name].proof.__doc__
-    assert set(SAID) == set(CONSTANTS)
+    assert set(MOMENTS) == set(CONSTANTS)
 
 
 @pytest.mark.parametrize("name", [x for x in CONSTANTS if x not in ("identity", "fp16", "bf16")])
@@ -29,16 +35,16 @@ def test_a_wrong_constant_is_rejected(name: str) -> None:
     """Negative control: an error bound that is halved, too loose or unproved."""
     right = CONSTANTS[name]
     half = right.value / 2 if right.unbiased else (1 + right.value) / 2
-    assert any("violated" in why for why in objections(name, replace(right, value=half)))
+    assert any("violated" in why for why in constant_problems(name, replace(right, value=half)))
     loose = 2 * right.value if right.unbiased else right.value / 2
-    wrong = objections(name, replace(right, value=loose))
+    wrong = constant_problems(name, replace(right, value=loose))
     assert any("not attained" in why for why in wrong) is bool(right.attained)
-    assert "not proved" in objections(name, replace(right, proof=lambda: False))
+    assert "not proved" in constant_problems(name, replace(right, proof=lambda: False))
 
 
 def test_a_biased_compressor_is_rejected() -> None:
     wrong = Constant(True, CONSTANTS["topk"].value, "", lambda: True)
-    assert any("biased" in why for why in objections("topk", wrong))
+    assert any("biased" in why for why in constant_problems("topk", wrong))
 
 
 def test_random_search_stays_below_the_qsgd_bound() -> None:
@@ -48,7 +54,7 @@ def test_random_search_stays_below_the_qsgd_bound() -> None:
         x, best = rng.random((200, b)), np.zeros(200)
         for _ in range(300):
             other = np.abs(x + rng.normal(scale=0.1, size=x.shape))
-            found = shares("qsgd, s > 1", other, s)
+            found = relative_errors("qsgd, s > 1", other, s)
             x = np.where((found > best)[:, None], other, x)
             best = np.maximum(best, found)
         bound = error_bound("qsgd, s > 1", b, s)
@@ -62,7 +68,7 @@ def test_random_search_stays_below_the_qsgd_bound() -> None:
 )
 def test_trials_use_the_proved_constants(name: str, run: str, k: int) -> None:
     for b in (3, 10, 100):
-        claimed = qualities(run, k, b)["omega" if CONSTANTS[name].unbiased else "delta"]
+        claimed = error_constants(run, k, b)["omega" if CONSTANTS[name].unbiased else "delta"]
         assert claimed == pytest.approx(CONSTANTS[name].at(b=b, k=k, s=k), rel=1e-14)
 
 
@@ -74,7 +80,7 @@ def test_one_level_qsgd_bound_is_at_most_the_general_bound() -> None:
 def test_sign_error_is_determined_by_the_l1_and_l2_norms() -> None:
     x = adversaries(8, 2, np.random.default_rng(4))
     kept = np.abs(x).sum(axis=1) ** 2 / (8 * (x**2).sum(axis=1))
-    np.testing.assert_allclose(shares("sign", x, 0), 1 - kept, atol=1e-12)
+    np.testing.assert_allclose(relative_errors("sign", x, 0), 1 - kept, atol=1e-12)
     assert kept.min() == pytest.approx(1 / 8)
 
 
@@ -88,7 +94,7 @@ def test_sampled_compression_matches_the_exact_moments(
     rng = np.random.default_rng(5)
     x = rng.standard_normal(6)
     decoded = compress(drawn, parameter, np.broadcast_to(x, (40_000, 6)), rng.random((40_000, 6)))
-    mean, loss = SAID[name](x[None], parameter)
+    mean, loss = MOMENTS[name](x[None], parameter)
     np.testing.assert_allclose(decoded.mean(axis=0), mean[0], atol=0.03)
     assert ((decoded - x) ** 2).sum(axis=1).mean() == pytest.approx(loss[0], rel=0.02)
 
@@ -102,16 +108,16 @@ def test_fp16_rounding_error_at_every_midpoint() -> None:
     between = (halves[:-1] + halves[1:]) / 2
     moved = np.abs(between.astype(np.float16).astype(np.float64) - between)
     normal = between > 2.0**-14
-    worst = float(HALF / (1 + HALF))
+    worst = float(FP16_RELATIVE_ERROR / (1 + FP16_RELATIVE_ERROR))
     assert (moved[normal] / between[normal]).max() == pytest.approx(worst, rel=1e-12)
-    assert worst < float(HALF)
-    assert moved[~normal].max() == float(TINY)
+    assert worst < float(FP16_RELATIVE_ERROR)
+    assert moved[~normal].max() == float(FP16_ABSOLUTE_ERROR)
 
 
 def test_fp16_error_bound_is_nearly_attained() -> None:
     x = np.full((1, 64), 1 + 2.0**-11)
     bound = error_bound("fp16", 64, 1)
-    assert 0.99 * bound < shares("fp16", x, 0)[0] <= bound
+    assert 0.99 * bound < relative_errors("fp16", x, 0)[0] <= bound
 
 
 @pytest.mark.parametrize("size", [1e-9, 1e9])
@@ -122,4 +128,4 @@ def test_fp16_needs_a_common_scale(size: float) -> None:
         plain = x.astype(np.float16).astype(np.float64)
     lost = ((plain - x) ** 2).sum() / (x**2).sum()
     assert not lost < 1
-    assert shares("fp16", x, 0)[0] <= error_bound("fp16", 4, 1)
+    assert relative_errors("fp16", x, 0)[0] <= error_bound("fp16", 4, 1)

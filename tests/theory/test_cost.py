@@ -25,7 +25,7 @@ from theory.cost import (
     square_side,
 )
 from theory.cost.double_tree import pieces
-from theory.wire import MESSAGE, identity, kept, sign, topk
+from theory.wire import MESSAGE, entries_kept, identity, sign, topk
 
 SIZES = (0, 1, 2, 5, 7, 24, 1000)
 RANKS = (1, 2, 3, 4, 5, 6, 7, 8, 13, 16, 100)
@@ -289,7 +289,7 @@ def test_payloads() -> None:
         8 + 1,
         24 + 2,
     ]  # positions are a bitmap
-    assert int(kept(100, 0.07)) == 7  # uses the decimal ratio, not its floating-point value
+    assert int(entries_kept(100, 0.07)) == 7  # uses the decimal ratio, not its floating-point value
     assert [int(sign(b, 4)) for b in (0, 1, 8, 9)] == [4, 5, 5, 6]
 
 

@@ -9,8 +9,14 @@ import numpy as np
 import pytest
 
 from theory.catalogue import THEOREMS
-from theory.dynamics.delayed import THRESHOLD, plans
-from theory.dynamics.events import PACES, Delays, ahead, largest_delay, schedule
+from theory.dynamics.delayed import STABILITY_LIMIT, arrival_schedules
+from theory.dynamics.events import (
+    SPEED_MODELS,
+    Delays,
+    largest_delay,
+    schedule,
+    worst_case_durations,
+)
 from theory.dynamics.simulate import simulate
 from theory.empirical.measured import Trajectory, measure
 from theory.empirical.stages import evaluate
@@ -21,7 +27,7 @@ from theory.exact.worst_cases import exact_ratios
 from theory.symbols import symbol
 
 SSP = Trial("ssp-nonconvex", "iso", n=4, T=300, gam=0.1, staleness=1)
-ASP = Trial("asgd-nonconvex", "iso", n=7, T=300, gam=0.05, staleness=inf, pace="even")
+ASP = Trial("asgd-nonconvex", "iso", n=7, T=300, gam=0.05, staleness=inf, speeds="even")
 
 
 def broken(trial: Trial, run: Trajectory, **values: float) -> dict[str, float]:
@@ -40,32 +46,32 @@ def test_ssp_delay_bound_is_tight_over_all_schedules(n: int, staleness: int) -> 
         pytest.skip("too many states")
     allowed = (2 * staleness + 1) * (n - 1)
     assert largest_delay(n, staleness) == allowed
-    assert schedule(n, 200, staleness, ahead(staleness)).delays.max() == allowed
+    assert schedule(n, 200, staleness, worst_case_durations(staleness)).delays.max() == allowed
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("pace", PACES)
+@pytest.mark.parametrize("pace", SPEED_MODELS)
 @pytest.mark.parametrize(("n", "staleness"), [(2, 0), (2, 3), (4, 0), (4, 1), (4, 3), (8, 3)])
 def test_random_schedules_respect_the_delay_bound(n: int, staleness: int, pace: str) -> None:
     for seed in range(5):
-        found = Delays.of(schedule(n, 1000, staleness, PACES[pace](n, seed)).delays)
+        found = Delays.of(schedule(n, 1000, staleness, SPEED_MODELS[pace](n, seed)).delays)
         assert found.longest <= (2 * staleness + 1) * (n - 1)
-        assert found.under_way <= n - 1
-        assert found.mean <= found.under_way
+        assert found.concurrency <= n - 1
+        assert found.mean <= found.concurrency
 
 
 @pytest.mark.parametrize("n", [4, 8])
 def test_asp_straggler_exceeds_the_ssp_delay_bound(n: int) -> None:
     """Negative control; the mean delay still equals that of n equally fast workers."""
-    found = Delays.of(schedule(n, 4000, inf, PACES["slow"](n, 0)).delays)
+    found = Delays.of(schedule(n, 4000, inf, SPEED_MODELS["slow"](n, 0)).delays)
     assert found.longest > 5 * (2 * 1 + 1) * (n - 1)
-    assert found.under_way == n - 1
+    assert found.concurrency == n - 1
     assert found.mean == pytest.approx(n - 1, rel=0.02)
 
 
 def test_equal_workers_push_round_robin() -> None:
     """The delay is n - 1, not n."""
-    plan = schedule(5, 100, inf, PACES["even"](5, 0))
+    plan = schedule(5, 100, inf, SPEED_MODELS["even"](5, 0))
     np.testing.assert_array_equal(plan.worker, np.arange(100) % 5)
     assert set(plan.delays[4:]) == {4}
 
@@ -89,7 +95,7 @@ def test_delay_and_concurrency_counts_agree() -> None:
 
 @pytest.mark.parametrize("delay", [0, 1, 3, 10, 20])
 def test_the_largest_stable_step(delay: int) -> None:
-    limit = float(THRESHOLD.subs({symbol("tau"): delay, symbol("L"): 1}))
+    limit = float(STABILITY_LIMIT.subs({symbol("tau"): delay, symbol("L"): 1}))
     for fraction, converges in ((0.98, True), (1.02, False)):
         modes = np.zeros(delay + 2)  # z^(tau + 1) - z^tau + gam L
         modes[:2] = 1, -1
@@ -99,7 +105,7 @@ def test_the_largest_stable_step(delay: int) -> None:
 
 @pytest.mark.parametrize("delay", [0, 1, 3, 10])
 def test_runs_converge_only_below_the_stability_threshold(delay: int) -> None:
-    limit = float(THRESHOLD.subs({symbol("tau"): delay, symbol("L"): 1}))
+    limit = float(STABILITY_LIMIT.subs({symbol("tau"): delay, symbol("L"): 1}))
     trial = replace(ASP, n=delay + 1, T=3000, options={"sigma2": 0.0, "d": 1})
     for fraction, converges in ((0.98, True), (1.02, False)):
         dist = moments(replace(trial, gam=fraction * limit)).dist
@@ -109,11 +115,11 @@ def test_runs_converge_only_below_the_stability_threshold(delay: int) -> None:
 @pytest.mark.parametrize("trial", [SSP, replace(ASP, problem="spec")], ids=["ssp", "asp"])
 def test_exact_moments_match_simulation(trial: Trial) -> None:
     """Uses the "even" pace, whose schedule does not depend on the seed."""
-    trial = replace(trial, T=60, seeds=400, pace="even", options={"radius": 2.0})
+    trial = replace(trial, T=60, seeds=400, speeds="even", options={"radius": 2.0})
     exact, many = moments(trial), measure(simulate(trial), trial.steps(), trial.oracle())
-    np.testing.assert_allclose(many.error.mean(axis=0)[1:], exact.dist[1:], rtol=0.2)
-    np.testing.assert_allclose(many.spread.mean(axis=0)[5:], exact.spread[5:], rtol=0.3)
-    assert many.spread.mean() == pytest.approx(exact.spread.mean(), rel=0.03)
+    np.testing.assert_allclose(many.distance2.mean(axis=0)[1:], exact.dist[1:], rtol=0.2)
+    np.testing.assert_allclose(many.perturbation.mean(axis=0)[5:], exact.perturbation[5:], rtol=0.3)
+    assert many.perturbation.mean() == pytest.approx(exact.perturbation.mean(), rel=0.03)
 
 
 @pytest.mark.sampled
@@ -126,8 +132,8 @@ def test_bound_and_lemma_hold_exactly(delay: int, sigma2: float) -> None:
     ratios = exact_ratios(trial)
     assert ratios.max() <= 1
     assert ratios.max() > 0.3, "the bound is not vacuous"
-    found, (plan,) = moments(trial), plans(replace(trial, seeds=1))
-    missed, slope = found.spread[:-1].mean(), found.gradsq[plan.read].mean()
+    found, (plan,) = moments(trial), arrival_schedules(replace(trial, seeds=1))
+    missed, slope = found.perturbation[:-1].mean(), found.gradsq[plan.read].mean()
     assert missed <= 2 * gam**2 * delay * (delay * slope + sigma2)
 
 
@@ -160,7 +166,7 @@ def test_understated_delays_diverge_and_are_detected() -> None:
 
 def test_delayed_noise_violates_the_synchronous_bound() -> None:
     trial = Trial(
-        "bsp-nonconvex", "iso", 1, 2000, 0.05, {"radius": 0.0}, staleness=inf, pace="even"
+        "bsp-nonconvex", "iso", 1, 2000, 0.05, {"radius": 0.0}, staleness=inf, speeds="even"
     )
     assert not broken(trial, simulate(trial))
     found = broken(trial, simulate(replace(trial, n=21)))
@@ -192,7 +198,7 @@ def test_shape_of_delays_is_checked() -> None:
 
 def test_a_schedule_needs_a_server() -> None:
     with pytest.raises(ValueError, match="no server"):
-        plans(replace(SSP, staleness=None))
+        arrival_schedules(replace(SSP, staleness=None))
 
 
 @pytest.mark.parametrize("name", ["asgd-nonconvex", "ssp-nonconvex"])

@@ -19,7 +19,7 @@ from theory.proof.forms import ONE, Claim, Form, Inner, Scalar, Vector, inner
 from theory.proof.identities import IDENTITIES
 from theory.proof.lemmas import NOISE, sq
 from theory.proof.positivity import Domain
-from theory.proof.rules import average, geometric, telescope, unroll, unroll_weighted
+from theory.proof.rules import geometric, round_average, telescope, unroll, unroll_weighted
 from theory.samplers import SAMPLERS
 from theory.statement import Assumption, Status
 from theory.symbols import LOCALS, MEANING, RANGE, symbol
@@ -155,10 +155,10 @@ def test_derived_bound_equals_the_stated_bound(name):
 @pytest.mark.parametrize("name", sorted(NAMES))
 def test_theorem_uses_only_declared_symbols(name):
     theorem = THEOREMS[name]
-    symbols = theorem.written(theorem.bound).free_symbols - {k}
+    symbols = theorem.expand(theorem.bound).free_symbols - {k}
     assert symbols <= set(LOCALS.values())
     again = sp.sympify(str(theorem.bound), locals=LOCALS)
-    assert same(theorem.written(again), theorem.written(theorem.bound))
+    assert same(theorem.expand(again), theorem.expand(theorem.bound))
 
 
 def test_ranges_refer_to_declared_symbols():
@@ -175,7 +175,7 @@ def test_ranges_refer_to_declared_symbols():
         ({"assumes": frozenset({Assumption.SMOOTH})}, "CONVEX"),
         ({"assumes": THEOREMS["bsp-convex"].assumes | {Assumption.MIXING}}, "MIXING"),
         ({"perturbation": sp.Integer(0)}, "derived bound differs"),
-        ({"equivalent": {"no such mutant": "because"}}, None),
+        ({"equivalent_mutants": {"no such mutant": "because"}}, None),
     ],
 )
 def test_a_wrong_statement_is_rejected(change, complaint):
@@ -200,10 +200,10 @@ def test_cases_must_cover_the_domain_and_resolve_the_symbols():
 def test_evaluation_agrees_with_sympy(name):
     theorem = THEOREMS[name]
     point = {symbol(x): sp.nsimplify(v) for x, v in POINT.items()}
-    exact = theorem.written(theorem.bound).subs(point).doit()
+    exact = theorem.expand(theorem.bound).subs(point).doit()
     assert theorem.at(**POINT) == pytest.approx(float(exact), rel=1e-12)
     assert theorem.perturbation_at(**POINT) >= 0
-    assert theorem.holds(**POINT) == []
+    assert theorem.violated_conditions(**POINT) == []
 
 
 @pytest.mark.parametrize(
@@ -264,16 +264,16 @@ def test_evaluation_agrees_with_sympy(name):
 )
 def test_a_violated_condition_is_named(name, values, violated):
     theorem = THEOREMS[name]
-    assert any(violated in text for text in theorem.holds(**POINT | values))
+    assert any(violated in text for text in theorem.violated_conditions(**POINT | values))
     with pytest.raises(ValueError, match="is violated") as error:
         theorem.at(**POINT | values)
     assert violated in str(error.value)
 
 
 def test_boundary_values_satisfy_the_conditions():
-    assert THEOREMS["bsp-convex"].holds(**POINT | {"gam": 1 / 3, "L": 3.0}) == []
+    assert THEOREMS["bsp-convex"].violated_conditions(**POINT | {"gam": 1 / 3, "L": 3.0}) == []
     at_zero = POINT | {"sigma2": 0.0, "zeta2": 0.0, "lam": 0.0, "delta": 1.0}
-    assert all(theorem.holds(**at_zero) == [] for theorem in THEOREMS.values())
+    assert all(theorem.violated_conditions(**at_zero) == [] for theorem in THEOREMS.values())
 
 
 def test_missing_symbol_is_named():
@@ -362,7 +362,7 @@ def test_drift_is_linear_in_the_norms():
 def test_error_feedback_residual_lemma():
     h, e, memory = Vector.mean("h"), Vector.stack("e"), Scalar("E")
     proof = proof_under()
-    claim = lemmas.error_memory(proof, h, e, memory)
+    claim = lemmas.average_residual(proof, h, e, memory)
     factor = 2 * gam**2 * (1 - delta) / delta
     assert same(claim.form[memory], -delta / 2)
     assert same(claim.form[sq(h)], factor)
@@ -426,9 +426,9 @@ def test_weights_must_telescope():
 def test_an_average_needs_its_closed_form():
     right = (geometric(1 + gam * L, H) - H) / (gam * L * H)
     bound = geometric(1 + gam * L, k)
-    assert same(average(proof_under(), X, bound, right)[1], right)
+    assert same(round_average(proof_under(), X, bound, right)[1], right)
     with pytest.raises(Refused, match="not the average"):
-        average(proof_under(), X, bound, right + 1)
+        round_average(proof_under(), X, bound, right + 1)
 
 
 def test_a_multiplier_of_the_wrong_sign_is_rejected():

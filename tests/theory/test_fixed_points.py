@@ -8,21 +8,22 @@ import numpy as np
 import pytest
 
 from theory.dynamics.simulate import simulate
-from theory.empirical.trial import BENT, Trial
+from theory.empirical.trial import NOISELESS_SPECTRUM, Trial
 from theory.exact import bias as fixed_points
 from theory.mixing import matrix
-from theory.testbed import Floats, Heta, problem
+from theory.testbed import Floats, problem
+from theory.testbed.heterogeneous import HeterogeneousQuadratic
 
-LOCAL = Trial("local-gd-bias", "heta", n=4, T=1600, gam=0.05, options=BENT, seeds=1)
+LOCAL = Trial("local-gd-bias", "heta", n=4, T=1600, gam=0.05, options=NOISELESS_SPECTRUM, seeds=1)
 
 
-def heta(n: int = 4, **options: float) -> Heta:
-    made = problem("heta", n, **BENT | options)
-    assert isinstance(made, Heta)
+def heta(n: int = 4, **options: float) -> HeterogeneousQuadratic:
+    made = problem("heta", n, **NOISELESS_SPECTRUM | options)
+    assert isinstance(made, HeterogeneousQuadratic)
     return made
 
 
-def local(f: Heta, gam: float, H: int) -> Floats:
+def local(f: HeterogeneousQuadratic, gam: float, H: int) -> Floats:
     """Return the fixed point of local gradient descent without linear terms."""
     moved = np.eye(f.d) - np.linalg.matrix_power(np.eye(f.d) - gam * f.A, H)
     return np.linalg.solve(moved.sum(axis=0), np.einsum("ijk,ik->j", moved, f.b))
@@ -42,8 +43,14 @@ def final_models(trial: Trial) -> Floats:
 @pytest.mark.parametrize("H", [1, 4, 16, 64])
 @pytest.mark.parametrize("zeta2", [0.0, 2.0])
 def test_local_gd_converges_to_its_fixed_point(H: int, zeta2: float) -> None:
-    f, trial = heta(zeta2=zeta2), replace(LOCAL, H=H, options={**BENT, "zeta2": zeta2})
-    end, found = fixed_points.models(f, trial.gam, H, matrix("complete", 4)), final_models(trial)
+    f, trial = (
+        heta(zeta2=zeta2),
+        replace(LOCAL, H=H, options={**NOISELESS_SPECTRUM, "zeta2": zeta2}),
+    )
+    end, found = (
+        fixed_points.fixed_point(f, trial.gam, H, matrix("complete", 4)),
+        final_models(trial),
+    )
     np.testing.assert_allclose(found, end, atol=1e-14)
     if not zeta2:
         np.testing.assert_allclose(end, np.tile(local(f, trial.gam, H), (4, 1)), atol=1e-14)
@@ -63,7 +70,7 @@ def test_bias_is_linear_in_step_size_and_period() -> None:
 @pytest.mark.parametrize("topology", ["ring", "star", "ring,gamma=0.5", "exponential"])
 def test_gossip_converges_to_its_fixed_point(topology: str, H: int) -> None:
     trial, f = replace(LOCAL, topology=topology, n=5, H=H), heta(5)
-    end = fixed_points.models(f, trial.gam, H, matrix(topology, 5))
+    end = fixed_points.fixed_point(f, trial.gam, H, matrix(topology, 5))
     np.testing.assert_allclose(final_models(trial), end, atol=1e-13)
     assert np.linalg.norm(end.mean(axis=0) - f.optimum) > 1e-4
     assert np.linalg.norm(end - end.mean(axis=0)) > 1e-3
@@ -71,10 +78,10 @@ def test_gossip_converges_to_its_fixed_point(topology: str, H: int) -> None:
 
 def test_fixed_points_without_mixing_and_with_exact_averaging() -> None:
     f = heta(zeta2=1.0)
-    own = fixed_points.models(f, 0.1, 1, np.eye(4))
+    own = fixed_points.fixed_point(f, 0.1, 1, np.eye(4))
     np.testing.assert_allclose(f.gradients(own), 0, atol=1e-12)
-    together = fixed_points.models(f, 0.1, 1, np.full((4, 4), 0.25))
+    together = fixed_points.fixed_point(f, 0.1, 1, np.full((4, 4), 0.25))
     np.testing.assert_allclose(together, np.tile(f.optimum, (4, 1)), atol=1e-14)
-    distances = fixed_points.distances(f, np.tile(f.optimum, (4, 1)))
+    distances = fixed_points.fixed_point_distances(f, np.tile(f.optimum, (4, 1)))
     assert distances["end"] == 0
     assert distances["way"] == pytest.approx(np.linalg.norm(f.x0 - f.optimum))

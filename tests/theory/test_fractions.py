@@ -10,7 +10,7 @@ import sympy as sp
 
 from theory.dynamics.affine import unrolled
 from theory.proof.algebra import canonical, factored, is_zero, over_generators
-from theory.proof.forms import tidy
+from theory.proof.forms import cancel_factors
 from theory.proof.positivity import Domain
 from theory.symbols import symbol
 
@@ -35,18 +35,18 @@ def expression(rng, depth):
 def test_random_expression(seed):
     e = expression(random.Random(seed), 3)
     values = [e.xreplace(point) for point in POINTS]
-    for rewritten in (tidy(e), factored(e)):
+    for rewritten in (cancel_factors(e), factored(e)):
         assert [rewritten.xreplace(point) for point in POINTS] == values
         assert is_zero(rewritten - e)
         assert over_generators(canonical(rewritten - e + gam)).numerator()
-    assert not is_zero(tidy(e) - e + gam / 10**60)
+    assert not is_zero(cancel_factors(e) - e + gam / 10**60)
     for sign in (1, -1):
         if Domain([gam * L < 1]).nonnegative(sign * e):
             assert min(sign * value for value in values) >= 0
 
 
 def test_common_factors_cancel():
-    assert tidy((1 - lam**2) * L / (2 * L - 2 * lam * L)) == (1 + lam) / 2
+    assert cancel_factors((1 - lam**2) * L / (2 * L - 2 * lam * L)) == (1 + lam) / 2
 
 
 @pytest.mark.parametrize("steps", [0, 1, 2, 7, 12])

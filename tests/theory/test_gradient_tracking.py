@@ -10,16 +10,19 @@ import sympy as sp
 
 from theory.catalogue import THEOREMS
 from theory.dynamics import graph_constants
-from theory.dynamics.decentralized import inside, largest, modes
+from theory.dynamics.decentralized import d2_spectral_radius
 from theory.dynamics.simulate import simulate
-from theory.empirical.trial import BENT, Trial
+from theory.empirical.trial import NOISELESS_SPECTRUM, Trial
 from theory.proof.check import check
 from theory.proof.derivation import Proof, Refused
 from theory.proof.positivity import Domain
+from theory.proof.roots import jury_criterion, stability_margins
 from theory.symbols import symbol
 
 gam, L, neg = symbol("gam"), symbol("L"), symbol("neg")
-D2 = Trial("d2", "heta", 4, 3000, 0.05, BENT, topology="ring,gamma=0.5", order="d2", seeds=1)
+D2 = Trial(
+    "d2", "heta", 4, 3000, 0.05, NOISELESS_SPECTRUM, topology="ring,gamma=0.5", gossip="d2", seeds=1
+)
 
 
 def final_error(trial: Trial) -> float:
@@ -29,26 +32,26 @@ def final_error(trial: Trial) -> float:
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("order", graph_constants.TRACKING_ORDERS)
+@pytest.mark.parametrize("order", graph_constants.CORRECTED_GOSSIP)
 @pytest.mark.parametrize("topology", ["ring,gamma=0.5", "complete"])
 def test_noise_free_runs_converge_to_the_exact_minimum(order: str, topology: str) -> None:
-    assert final_error(replace(D2, order=order, topology=topology)) < 1e-11
+    assert final_error(replace(D2, gossip=order, topology=topology)) < 1e-11
 
 
 def test_plain_gossip_is_biased() -> None:
-    assert final_error(replace(D2, order="atc")) > 0.01
+    assert final_error(replace(D2, gossip="atc")) > 0.01
 
 
-@pytest.mark.parametrize("order", graph_constants.TRACKING_ORDERS)
+@pytest.mark.parametrize("order", graph_constants.CORRECTED_GOSSIP)
 def test_consensus_error_is_independent_of_heterogeneity(order: str) -> None:
-    trial = replace(D2, problem="het", T=1500, gam=0.02, order=order)
+    trial = replace(D2, problem="het", T=1500, gam=0.02, gossip=order)
 
     def spread(trial: Trial, zeta2: float) -> float:
         models = simulate(replace(trial, options={"zeta2": zeta2, "sigma2": 0.1})).y[0, -100:]
         return float(models.var(axis=1).mean())
 
     assert spread(trial, 5.0) == pytest.approx(spread(trial, 0.0), rel=1e-6)
-    plain = replace(trial, order="atc")
+    plain = replace(trial, gossip="atc")
     assert spread(plain, 5.0) > 10 * spread(plain, 0.0)
 
 
@@ -58,7 +61,7 @@ def test_consensus_error_is_independent_of_heterogeneity(order: str) -> None:
 def test_small_step_sizes_need_eigenvalues_above_minus_one_third(
     eigenvalue: float, converges: bool
 ) -> None:
-    assert (largest(eigenvalue, 0.01) < 1) is converges
+    assert (d2_spectral_radius(eigenvalue, 0.01) < 1) is converges
 
 
 def test_spectral_radius_and_stability_limit_match_the_recursion() -> None:
@@ -66,7 +69,7 @@ def test_spectral_radius_and_stability_limit_match_the_recursion() -> None:
         for step in (0.01, 0.5, 1.9):
             one = eigenvalue * np.array([[2 - step, -(1 - step)], [1 / eigenvalue, 0]])
             radius = np.abs(np.linalg.eigvals(one)).max()
-            assert largest(eigenvalue, step) == pytest.approx(radius)
+            assert d2_spectral_radius(eigenvalue, step) == pytest.approx(radius)
             assert (radius < 1) == (eigenvalue > -1 / (3 - 2 * step) or step > 1.5)
 
 
@@ -74,7 +77,7 @@ def test_spectral_radius_and_stability_limit_match_the_recursion() -> None:
 def test_d2_diverges_where_its_condition_is_violated(topology: str, n: int, grows: bool) -> None:
     trial = replace(D2, problem="het", n=n, T=150, options={"sigma2": 0.0}, topology=topology)
     theorem = THEOREMS["d2-stability"]
-    assert bool(theorem.holds(**trial.values())) is grows
+    assert bool(theorem.violated_conditions(**trial.values())) is grows
     size = np.linalg.norm(simulate(trial).y[0], axis=-1).max(axis=1)
     assert (size[-1] > 1e6 * size[0]) == grows
 
@@ -96,11 +99,11 @@ def test_other_stability_conditions_are_rejected(conditions: tuple[sp.Rel, ...])
 
 def test_proof_requires_the_stability_criterion(monkeypatch: pytest.MonkeyPatch) -> None:
     domain = Domain(THEOREMS["d2-stability"].conditions)
-    assert inside()
-    assert modes(Proof(domain))
-    monkeypatch.setattr("theory.proof.roots.inside", lambda: False)
+    assert jury_criterion()
+    assert stability_margins(Proof(domain))
+    monkeypatch.setattr("theory.proof.roots.jury_criterion", lambda: False)
     with pytest.raises(Refused, match="criterion"):
-        modes(Proof(domain))
+        stability_margins(Proof(domain))
 
 
 def test_bounds_need_the_heterogeneity_term() -> None:

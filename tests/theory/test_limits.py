@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from theory.catalogue import THEOREMS
-from theory.limits import objection, web
+from theory.limits import format_limits, limit_problem
 from theory.statement import Kind
 from theory.symbols import symbol
 from theory.theorem import Limit
@@ -44,7 +44,7 @@ def number(theorem, substitution):
 @pytest.mark.sampled(most=10)
 @pytest.mark.parametrize(("theorem", "limit"), LIMITS)
 def test_reduction_is_proved_and_holds_numerically(theorem, limit):
-    assert objection(theorem, limit) == ""
+    assert limit_problem(theorem, limit) == ""
     target = limit.substitution if limit.target is None else limit.target
     left, right = number(theorem, limit.substitution), number(THEOREMS[limit.to], target)
     if limit.kind is Kind.EQUALS:
@@ -58,9 +58,9 @@ def test_reduction_is_proved_and_holds_numerically(theorem, limit):
 def test_scaled_bound_fails_the_reduction(theorem, limit):
     wrong = replace(theorem, bound=2 * theorem.bound)
     if limit.kind is Kind.EQUALS:
-        assert objection(wrong, limit)
+        assert limit_problem(wrong, limit)
     else:
-        assert objection(replace(theorem, bound=theorem.bound / 4), limit)
+        assert limit_problem(replace(theorem, bound=theorem.bound / 4), limit)
 
 
 @pytest.mark.parametrize(
@@ -77,12 +77,12 @@ def test_scaled_bound_fails_the_reduction(theorem, limit):
     ],
 )
 def test_wrong_reduction_is_rejected(name, limit, why):
-    assert why in objection(THEOREMS[name], limit)
+    assert why in limit_problem(THEOREMS[name], limit)
 
 
 @pytest.mark.full
 def test_every_theorem_is_part_of_a_reduction():
-    text = web()
+    text = format_limits()
     assert "not proved" not in text
     named = {limit.to for theorem in THEOREMS.values() for limit in theorem.limits}
     assert all(theorem.limits or theorem.name in named for theorem in THEOREMS.values())

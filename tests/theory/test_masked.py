@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from theory.exact.noise import distances
+from theory.exact.noise import random_mask_distances
 
 
 def recursion(n: int, q: float, gam: float, sigma2: float, T: int, keep: bool) -> np.ndarray:
@@ -22,17 +22,17 @@ def recursion(n: int, q: float, gam: float, sigma2: float, T: int, keep: bool) -
 
 @pytest.mark.parametrize(("n", "q"), [(1, 0.25), (3, 0.1), (4, 1.0)])
 def test_exact_moments_match_simulation(n: int, q: float) -> None:
-    known = distances(n, q, 0.2, 2.0, 40)
+    known = random_mask_distances(n, q, 0.2, 2.0, 40)
     assert np.allclose(recursion(n, q, 0.2, 2.0, 40, True)[5:], known[5:], rtol=0.05)
 
 
 def test_moments_differ_without_error_feedback() -> None:
     """Negative control: the residual is discarded."""
-    known = distances(3, 0.1, 0.2, 2.0, 40)
+    known = random_mask_distances(3, 0.1, 0.2, 2.0, 40)
     assert not np.allclose(recursion(3, 0.1, 0.2, 2.0, 40, False)[5:], known[5:], rtol=0.5)
 
 
 def test_full_density_reduces_to_sgd() -> None:
     gam, sigma2, n = 0.3, 1.5, 4
     stationary = gam**2 * sigma2 / n / (1 - (1 - gam) ** 2)
-    assert distances(n, 1.0, gam, sigma2, 200)[-1] == pytest.approx(stationary)
+    assert random_mask_distances(n, 1.0, gam, sigma2, 200)[-1] == pytest.approx(stationary)

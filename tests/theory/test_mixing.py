@@ -9,20 +9,20 @@ import pytest
 
 from tests.sampling import sweep
 from theory.mixing import (
-    ENDS,
+    EXTREMES,
     cycle,
     distance_from_identity,
-    ends,
-    fastest,
+    extremes,
+    fastest_weight,
     lam,
-    least,
     matrix,
     measured_lam,
     one_peer,
-    sides,
+    smallest_eigenvalue,
+    torus_sides,
 )
 
-NAMED = [graph for graph in ENDS if graph != "two_level"]
+NAMED = [graph for graph in EXTREMES if graph != "two_level"]
 LEVELS = [f"two_level:{group}" for group in (1, 2, 3, 4, 8)]
 ONE_PEER = "one_peer_exponential"
 GRAPHS = [*NAMED, "exponential"]
@@ -56,7 +56,7 @@ def test_closed_forms(topology: str) -> None:
             np.testing.assert_allclose(w, w.T, atol=1e-15)
             values = np.linalg.eigvalsh(w)
             assert distance_from_identity(w) == pytest.approx(1 - values[0], abs=1e-12)
-            assert least(topology, n) == pytest.approx(values[0], abs=1e-12)
+            assert smallest_eigenvalue(topology, n) == pytest.approx(values[0], abs=1e-12)
             assert np.abs(values[:-1]).max(initial=0) == pytest.approx(lam(topology, n), abs=1e-12)
 
 
@@ -67,7 +67,7 @@ def test_extreme_laplacian_eigenvalues_match_the_spectrum(graph: str) -> None:
         linked = (matrix(graph, n) > 0) & ~np.eye(n, dtype=bool)
         degrees = linked.sum(axis=1)
         found = np.linalg.eigvalsh(np.diag(degrees) - linked.astype(float))[[1, -1]]
-        slow, top, degree = map(float, ends(graph, n))
+        slow, top, degree = map(float, extremes(graph, n))
         assert (slow, top) == pytest.approx(tuple(found), abs=1e-12)
         assert degree == degrees.max()
 
@@ -75,12 +75,12 @@ def test_extreme_laplacian_eigenvalues_match_the_spectrum(graph: str) -> None:
 @pytest.mark.parametrize("graph", [*NAMED, *LEVELS])
 def test_fastest_uniform_edge_weight_is_optimal(graph: str) -> None:
     for n in filter(lambda n: constructible(graph, n), (2, 3, 5, 8, 12, 16)):
-        slow, top, degree = map(float, ends(graph, n))
+        slow, top, degree = map(float, extremes(graph, n))
         weights = np.linspace(0, 1 / degree, 4001)
         best = np.maximum(abs(1 - weights * slow), abs(1 - weights * top)).min()
         assert lam(f"{graph},weights=fastest", n) <= best + 1e-12
         assert lam(f"{graph},weights=fastest", n) <= lam(graph, n) + 1e-12
-        assert 0 < fastest(graph, n) <= 1 / degree + 1e-15
+        assert 0 < fastest_weight(graph, n) <= 1 / degree + 1e-15
 
 
 def test_one_peer_cycle_is_exact_only_for_powers_of_two() -> None:
@@ -100,7 +100,7 @@ def test_lazy_mixing_shifts_the_spectrum_to_nonnegative_values() -> None:
     for n in (3, 4, 8, 9, 32):
         for graph in ("ring", "star", "torus", "path"):
             assert np.linalg.eigvalsh(matrix(f"{graph},gamma=0.5", n)).min() > -1e-15
-            second = float(ends(graph, n).eigenvalues[0])
+            second = float(extremes(graph, n).eigenvalues[0])
             assert lam(f"{graph},gamma=0.5", n) == pytest.approx((1 + second) / 2)
     assert lam("ring,gamma=0.5", 2) == 0.5
     assert lam("ring,gamma=1", 7) == lam("ring", 7)
@@ -131,7 +131,7 @@ def test_closed_form_fails_for_another_size_or_a_perturbed_matrix(topology: str)
 
 
 def test_a_torus_is_as_square_as_possible_and_a_ring_where_n_is_prime() -> None:
-    assert [sides(n) for n in (1, 2, 9, 12, 13, 16)] == [
+    assert [torus_sides(n) for n in (1, 2, 9, 12, 13, 16)] == [
         (1, 1), (1, 2), (3, 3), (3, 4), (1, 13), (4, 4)
     ]  # fmt: skip
     assert lam("torus", 13) == pytest.approx(lam("ring", 13), abs=1e-14)

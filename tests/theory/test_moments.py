@@ -12,12 +12,12 @@ from theory.dynamics.simulate import simulate
 from theory.empirical.statistics import mean
 from theory.empirical.suite import TRIALS
 from theory.empirical.trial import Trial
-from theory.exact.moments import linear, moments
+from theory.exact.moments import has_exact_moments, moments
 from theory.exact.worst_cases import exact_ratios
 from theory.mixing import matrix
 from theory.testbed import Quadratic
 
-LINEAR = [trial for trial in TRIALS if trial.control is None and linear(trial)]
+LINEAR = [trial for trial in TRIALS if trial.control is None and has_exact_moments(trial)]
 HET = Trial("dpsgd-nonconvex-atc", "het", 8, 60, 0.2, topology="ring", seeds=400)
 
 
@@ -55,7 +55,7 @@ def test_exact_moments_match_simulation(topology: str, noise: str, H: int) -> No
             "gradsq": (oracle.gradient(xbar) ** 2).sum(axis=-1),
             "gap": oracle.value(xbar),
             "dist": (xbar**2).sum(axis=-1),
-            "spread": spread,
+            "perturbation": spread,
         }
         for name, samples in seen.items():
             estimate = mean(samples, coverage=0.9999)
@@ -80,7 +80,7 @@ def test_exact_moments_match_the_full_covariance_recursion() -> None:
     centre = np.eye(8) - 1 / 8
     assert exact.dist[-1] == pytest.approx(second.mean(axis=(1, 2)).sum())
     consensus_error = np.trace(centre @ second @ centre, axis1=1, axis2=2).sum() / 8
-    assert exact.spread[-1] == pytest.approx(consensus_error)
+    assert exact.perturbation[-1] == pytest.approx(consensus_error)
 
 
 def test_stationary_consensus_error_of_adapt_then_combine() -> None:
@@ -88,24 +88,24 @@ def test_stationary_consensus_error_of_adapt_then_combine() -> None:
     trial = Trial("dpsgd-nonconvex-atc", "iso", 8, 2000, 0.1, topology="ring")
     modes = np.sort(np.linalg.eigvalsh(matrix("ring", 8)))[:-1]
     expected = 0.1**2 / 8 * np.sum(modes**2 / (1 - modes**2 * 0.9**2))
-    assert moments(trial).spread[-1] == pytest.approx(expected, rel=1e-12)
+    assert moments(trial).perturbation[-1] == pytest.approx(expected, rel=1e-12)
 
 
 def test_stationary_consensus_error_of_combine_then_adapt() -> None:
     """D_inf = (gam^2 sigma2 / n) sum over modes of 1 / (1 - (l - gam a)^2), all a equal."""
-    cta = Trial("dpsgd-nonconvex-cta", "iso", 8, 2000, 0.1, topology="ring", order="cta")
+    cta = Trial("dpsgd-nonconvex-cta", "iso", 8, 2000, 0.1, topology="ring", gossip="cta")
     modes = np.sort(np.linalg.eigvalsh(matrix("ring", 8)))[:-1]
     expected = 0.1**2 / 8 * np.sum(1 / (1 - (modes - 0.1) ** 2))
-    assert moments(cta).spread[-1] == pytest.approx(expected, rel=1e-12)
+    assert moments(cta).perturbation[-1] == pytest.approx(expected, rel=1e-12)
 
 
 def test_combine_then_adapt_moments_match_simulation() -> None:
-    trial = replace(HET, theorem="dpsgd-nonconvex-cta", order="cta", seeds=200)
+    trial = replace(HET, theorem="dpsgd-nonconvex-cta", gossip="cta", seeds=200)
     exact, run = moments(trial), simulate(trial)
     for t in (1, 30, 59):
         consensus_error = ((run.y[:, t] - run.v[:, t, None]) ** 2).sum(axis=-1).mean(axis=-1)
         estimate = mean(consensus_error, coverage=0.9999)
-        assert estimate.low * (1 - 1e-12) <= exact.spread[t] <= estimate.high * (1 + 1e-12)
+        assert estimate.low * (1 - 1e-12) <= exact.perturbation[t] <= estimate.high * (1 + 1e-12)
 
 
 @pytest.mark.parametrize("n", [1, 4])
@@ -130,22 +130,22 @@ def test_perturbation_lemmas_hold_and_are_not_vacuous() -> None:
     for gam, least in ((0.002, 0.8), (0.05, 0.3)):
         trial = replace(HET, T=4000, gam=gam, options={"sigma2": 0.0})
         bound = THEOREMS[trial.theorem].perturbation_at(**trial.values())
-        assert least < moments(trial).spread.max() / bound <= 1 + 1e-9
+        assert least < moments(trial).perturbation.max() / bound <= 1 + 1e-9
     for gam, least in ((0.002, 0.8), (0.05, 0.25)):
-        cta = replace(HET, theorem="dpsgd-nonconvex-cta", order="cta", T=4000, gam=gam)
+        cta = replace(HET, theorem="dpsgd-nonconvex-cta", gossip="cta", T=4000, gam=gam)
         cta = replace(cta, options={"sigma2": 0.0})
         bound = THEOREMS[cta.theorem].perturbation_at(**cta.values())
-        assert least < moments(cta).spread.max() / bound <= 1 + 1e-9
+        assert least < moments(cta).perturbation.max() / bound <= 1 + 1e-9
     local = Trial("local-sgd-nonconvex", "spec", 8, 400, 0.02, {"zeta2": 1.0}, H=4)
     bound = THEOREMS[local.theorem].perturbation_at(**local.values())
-    assert 0.5 < moments(local).spread[:-1].mean() / bound <= 1 + 1e-9
+    assert 0.5 < moments(local).perturbation[:-1].mean() / bound <= 1 + 1e-9
     flat = Trial("local-sgd-convex-iid", "spec", 8, 400, 0.02, {"spectrum": (1e-4, 1e-3)}, H=4)
     bound = THEOREMS[flat.theorem].perturbation_at(**flat.values())
-    assert 0.99 < moments(flat).spread[:-1].mean() / bound <= 1 + 1e-9
+    assert 0.99 < moments(flat).perturbation[:-1].mean() / bound <= 1 + 1e-9
 
 
 def test_nonlinear_recursions_are_rejected() -> None:
     for change in ({"problem": "nc"}, {"compressor": "sign"}, {"topology": "lopsided"}):
-        assert not linear(replace(HET, **change))
+        assert not has_exact_moments(replace(HET, **change))
         with pytest.raises(ValueError, match="no exact moments"):
             moments(replace(HET, **change))

@@ -11,8 +11,8 @@ from theory.catalogue import THEOREMS
 from theory.dynamics.simulate import simulate
 from theory.empirical.measured import measure
 from theory.empirical.trial import Trial
-from theory.evaluation import Evaluated
-from theory.exact.moments import linear, moments
+from theory.evaluation import CompiledExpression
+from theory.exact.moments import has_exact_moments, moments
 from theory.exact.worst_cases import exact_ratios
 
 NAME = "momentum-nonconvex"
@@ -33,8 +33,8 @@ def test_exact_moments_match_simulation(problem: str) -> None:
     many = measure(run, np.full(trial.T, trial.gam), trial.oracle())
     x = run.y[:, :, 0]
     np.testing.assert_allclose((x**2).sum(axis=-1).mean(axis=0), exact.dist[:-1], rtol=0.3)
-    assert many.mean_gradient.mean() == pytest.approx(exact.gradsq[:-1].mean(), rel=0.03)
-    assert many.spread.mean() == pytest.approx(exact.spread[:-1].mean(), rel=0.03)
+    assert many.mean_gradient2.mean() == pytest.approx(exact.gradsq[:-1].mean(), rel=0.03)
+    assert many.perturbation.mean() == pytest.approx(exact.perturbation[:-1].mean(), rel=0.03)
 
 
 @pytest.mark.sampled(pairs=True)
@@ -49,7 +49,7 @@ def test_bound_and_lemma_hold_exactly(mom: float, fraction: float, sigma2: float
     assert 0.25 < ratios.max() < 0.6
     eta = trial.gam / (1 - mom)
     drift, noise = found.gradsq[:-1].mean() / (1 - mom) ** 2, sigma2 / (trial.n * (1 - mom**2))
-    assert found.spread[:-1].mean() <= 2 * (eta * mom) ** 2 * (drift + noise) + 1e-15
+    assert found.perturbation[:-1].mean() <= 2 * (eta * mom) ** 2 * (drift + noise) + 1e-15
 
 
 def test_momentum_violates_the_bound_of_plain_sgd() -> None:
@@ -64,12 +64,12 @@ def test_momentum_violates_the_bound_of_plain_sgd() -> None:
 def test_workers_speed_up_the_tuned_bound() -> None:
     tuned = THEOREMS[NAME].tuned
     assert tuned is not None
-    value = Evaluated(NAME, tuned.value)
+    value = CompiledExpression(NAME, tuned.value)
     one, many = (value(HALF.values() | {"T": 1e8, "n": n}) for n in (1, 16))
     assert one / many == pytest.approx(4, rel=0.01)
 
 
 def test_exact_moments_require_synchronous_momentum() -> None:
-    assert linear(HALF)
-    for change in ({"H": 4}, {"topology": "ring"}, {"late": 2}, {"noise": "shared"}):
-        assert not linear(replace(HALF, **change))
+    assert has_exact_moments(HALF)
+    for change in ({"H": 4}, {"topology": "ring"}, {"delay": 2}, {"noise": "shared"}):
+        assert not has_exact_moments(replace(HALF, **change))

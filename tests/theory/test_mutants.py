@@ -20,7 +20,7 @@ def test_all_mutants_are_detected(name):
     theorem = THEOREMS[name]
     report = check(theorem)
     assert report.ok, report.problems
-    assert report.noticed == report.mutants > 10
+    assert report.detected == report.mutants > 10
     assert all(reason for _, reason in report.excluded)
 
 
@@ -53,10 +53,10 @@ def test_equivalent_mutants_must_be_declared_and_must_survive():
     unused = {f"square#1.square {kind}": "not used" for kind in ("dropped", "negated")}
     undeclared = check(replace(theorem, derive=with_unused_axiom))
     assert {f"mutant not detected: {name}" for name in unused} == set(undeclared.problems)
-    declared = check(replace(theorem, derive=with_unused_axiom, equivalent=unused))
+    declared = check(replace(theorem, derive=with_unused_axiom, equivalent_mutants=unused))
     assert declared.ok
-    assert declared.noticed == declared.mutants
-    stale = check(replace(theorem, equivalent={"unroll#1.start doubled": "no reason"}))
+    assert declared.detected == declared.mutants
+    stale = check(replace(theorem, equivalent_mutants={"unroll#1.start doubled": "no reason"}))
     assert any("listed as equivalent but detected" in problem for problem in stale.problems)
 
 

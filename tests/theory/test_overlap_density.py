@@ -7,7 +7,7 @@ from fractions import Fraction
 import pytest
 
 from theory.cost import ALLGATHER
-from theory.tradeoffs import density
+from theory.tradeoffs import hidden_density
 from theory.wire import PAYLOAD
 
 SIZES = {"b": 1000, "w": 4}
@@ -25,12 +25,12 @@ def seconds(k: int, n: int, al: float, be: float, gather: str) -> float:
 def test_density_is_the_largest_that_fits_the_time_budget(n: int, k: int, gather: str) -> None:
     network = {"al": 1e-5, "be": 1e-9}
     time = seconds(k, n, **network, gather=gather)
-    assert density(time, n=n, **SIZES, **network, gather=gather) == Fraction(k, 1000)
-    below = density(time * (1 - 1e-9), n=n, **SIZES, **network, gather=gather)
+    assert hidden_density(time, n=n, **SIZES, **network, gather=gather) == Fraction(k, 1000)
+    below = hidden_density(time * (1 - 1e-9), n=n, **SIZES, **network, gather=gather)
     assert below == Fraction(k - 1, 1000)
 
 
 def test_density_for_one_rank_and_latency_bound_networks() -> None:
-    assert density(0.0, n=1, **SIZES, al=1.0, be=1.0) == 1
-    assert density(0.5, n=2, **SIZES, al=1.0, be=0.0) == 0
-    assert density(1.0, n=2, **SIZES, al=1.0, be=0.0) == 1
+    assert hidden_density(0.0, n=1, **SIZES, al=1.0, be=1.0) == 1
+    assert hidden_density(0.5, n=2, **SIZES, al=1.0, be=0.0) == 0
+    assert hidden_density(1.0, n=2, **SIZES, al=1.0, be=0.0) == 1

@@ -42,7 +42,7 @@ def test_page_states_each_used_axiom_once() -> None:
 def test_legend_explains_every_symbol(name: str) -> None:
     theorem = THEOREMS[name]
     explained = dict(legend(theorem))
-    for variable in theorem.written(theorem.bound).free_symbols & set(map(symbol, MEANING)):
+    for variable in theorem.expand(theorem.bound).free_symbols & set(map(symbol, MEANING)):
         assert str(variable) in explained or any(v.has(variable) for v in theorem.where.values())
     assert all(text.startswith(MEANING[variable]) for variable, text in explained.items())
 

@@ -12,14 +12,14 @@ from theory.dynamics.simulate import simulate
 from theory.empirical.measured import measure
 from theory.empirical.stages import evaluate
 from theory.empirical.trial import Trial
-from theory.mixing import CLOSED_FORMS, edges, measured_nu, nu
+from theory.mixing import NU_FORMULAS, edges, measured_nu, nu
 
 NAME = "adpsgd-sync"
-RING = Trial(NAME, "nc", n=8, T=200, gam=0.1, topology="ring", order="pairs")
+RING = Trial(NAME, "nc", n=8, T=200, gam=0.1, topology="ring", gossip="pairs")
 HETEROGENEOUS = replace(RING, options={"d": 2, "zeta2": 25.0, "sigma2": 0.5})
 
 
-@pytest.mark.parametrize("topology", CLOSED_FORMS)
+@pytest.mark.parametrize("topology", NU_FORMULAS)
 @pytest.mark.parametrize("n", [2, 3, 4, 8, 16])
 def test_closed_forms_of_nu(topology: str, n: int) -> None:
     if topology == "hypercube" and n == 3:
@@ -35,7 +35,7 @@ def test_edge_counts_and_unsupported_topology() -> None:
     assert len(edges("complete", 4)) == 6
 
 
-@pytest.mark.parametrize("topology", CLOSED_FORMS)
+@pytest.mark.parametrize("topology", NU_FORMULAS)
 def test_consensus_lemma_is_tighter_than_the_triangle_inequality(topology: str) -> None:
     """Summing the steps like drift would give D <= gam^2 G2 nu / (n (1 - sqrt(nu))^2)."""
     for n in (4, 8, 16, 64):
@@ -50,9 +50,9 @@ def test_consensus_lemma_is_not_vacuous(topology: str) -> None:
     """With the second moment that is measured."""
     trial = replace(HETEROGENEOUS, topology=topology, T=800)
     found = measure(simulate(trial), trial.steps() / trial.n, trial.oracle())
-    measured = {"G2": found.steepness.mean() / trial.n}
+    measured = {"G2": found.second_moment.mean() / trial.n}
     allowed = THEOREMS[NAME].perturbation_at(**trial.values() | measured)
-    assert 0.04 < found.spread.mean() / allowed < 1
+    assert 0.04 < found.perturbation.mean() / allowed < 1
 
 
 def test_ring_violates_the_bound_of_the_complete_graph() -> None:

@@ -37,14 +37,14 @@ class Program:
             kind, constants["mu"] = classes.SmoothStronglyConvexFunction, values["mu"]
         elif Assumption.CONVEX in theorem.assumes:
             kind = classes.SmoothConvexFunction
-        distinct = 1 if Assumption.EQUAL in theorem.assumes else values["n"]
+        distinct = 1 if Assumption.IDENTICAL_OBJECTIVES in theorem.assumes else values["n"]
         functions = [self.problem.declare_function(kind, **constants) for _ in range(distinct)]
         self.functions = functions * (values["n"] // distinct)
         self.x0, self.star = self.problem.set_initial_point(), None
         if kind is not classes.SmoothFunction:
             self.star = (mean(functions) if distinct > 1 else functions[0]).stationary_point()
             self.problem.set_initial_condition((self.x0 - self.star) ** 2 <= values["R2"])
-            self.assume(Assumption.APART_AT_MINIMUM, self.at(self.star), "zs")
+            self.assume(Assumption.HETEROGENEITY_AT_MINIMUM, self.at(self.star), "zs")
 
     def assume(self, assumption, vectors, constant):
         if assumption in self.theorem.assumes:

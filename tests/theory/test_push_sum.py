@@ -7,18 +7,18 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from theory.dynamics.graph_constants import contraction, perron, push_sum_constants, shares
+from theory.dynamics.graph_constants import contraction, perron, push_sum_constants, push_sum_matrix
 from theory.dynamics.simulate import simulate
 from theory.empirical.trial import Trial
 
 GRAPHS = ["one_way", "leaves", "ring", "exponential", "complete"]
-ONE_WAY = Trial("push-sum", "iso", 8, 60, topology="one_way", start="apart", order="share")
+ONE_WAY = Trial("push-sum", "iso", 8, 60, topology="one_way", start="apart", gossip="share")
 
 
 @pytest.mark.parametrize("topology", GRAPHS)
 @pytest.mark.parametrize("n", [1, 2, 5, 8])
 def test_mixing_is_column_stochastic_and_contracts(topology: str, n: int) -> None:
-    p = shares(topology, n)
+    p = push_sum_matrix(topology, n)
     np.testing.assert_allclose(p.sum(axis=0), 1)
     phi = perron(p)
     np.testing.assert_allclose(p @ phi, phi, atol=1e-14)
@@ -31,8 +31,8 @@ def test_mixing_is_column_stochastic_and_contracts(topology: str, n: int) -> Non
 
 
 def test_directed_mixing_is_not_doubly_stochastic() -> None:
-    assert not np.allclose(shares("one_way", 8).sum(axis=1), 1)
-    rows = shares("rows", 8)
+    assert not np.allclose(push_sum_matrix("one_way", 8).sum(axis=1), 1)
+    rows = push_sum_matrix("rows", 8)
     np.testing.assert_allclose(rows.sum(axis=1), 1)
     assert not np.allclose(rows.sum(axis=0), 1)
     assert push_sum_constants("one_way", 8)["skew"] > 2
@@ -45,11 +45,11 @@ def test_only_debiased_models_converge_to_the_mean() -> None:
     np.testing.assert_allclose(run.v, np.broadcast_to(mean[:, None], run.v.shape), atol=1e-13)
     error = np.linalg.norm(run.y - mean[:, None, None], axis=(2, 3))
     assert (error[:, -1] < 1e-4 * error[:, 0]).all()
-    p = shares("one_way", 8)
+    p = push_sum_matrix("one_way", 8)
     rate = np.sort(np.abs(np.linalg.eigvals(p)))[-2]
     late = (error[:, -1] / error[:, 29]) ** (1 / 30)
     np.testing.assert_allclose(late, rate, rtol=0.05)
-    biased = simulate(replace(ONE_WAY, order="atc")).y[:, -1]
+    biased = simulate(replace(ONE_WAY, gossip="atc")).y[:, -1]
     np.testing.assert_allclose(biased, 8 * perron(p)[:, None] * mean[:, None], atol=0.01)
 
 

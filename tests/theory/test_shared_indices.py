@@ -7,7 +7,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from theory.compressors.sparsifiers import LED, kept_by_turns, led_astray
+from theory.compressors.sparsifiers import (
+    CYCLIC_LEADER,
+    cyclic_leader_fraction,
+    cyclic_leader_worst_case,
+)
 
 SIZES = [(1, 4, 1), (2, 3, 1), (2, 8, 3), (5, 10, 2), (3, 100, 1)]
 
@@ -17,20 +21,22 @@ def smallest_retained(ranks, size, k):
     rng = np.random.default_rng([ranks, size, k])
     scales = np.exp(3 * rng.standard_normal((300, ranks, size)) * rng.random((300, 1, 1)))
     rows = rng.standard_normal((300, ranks, size)) * scales
-    return min(kept_by_turns(x, k) for x in (*rows, led_astray(ranks, size, k)))
+    return min(
+        cyclic_leader_fraction(x, k) for x in (*rows, cyclic_leader_worst_case(ranks, size, k))
+    )
 
 
 @pytest.mark.parametrize(("ranks", "size", "k"), SIZES)
 def test_contraction_constant_holds_and_is_nearly_attained(ranks, size, k):
-    assert LED.proof()
-    delta = LED.at(n=ranks, b=size, k=k)
+    assert CYCLIC_LEADER.proof()
+    delta = CYCLIC_LEADER.at(n=ranks, b=size, k=k)
     assert delta <= smallest_retained(ranks, size, k)
     if ranks > 1:
-        worst = kept_by_turns(led_astray(ranks, size, k), k)
+        worst = cyclic_leader_fraction(cyclic_leader_worst_case(ranks, size, k), k)
         assert worst == pytest.approx(k / (ranks * (size - k)), rel=1e-6)
 
 
 def test_single_rank_constant_fails_for_shared_indices():
     """Negative control: k / b."""
-    alone = replace(LED, value=LED.value * 5)
+    alone = replace(CYCLIC_LEADER, value=CYCLIC_LEADER.value * 5)
     assert alone.at(n=5, b=10, k=2) > smallest_retained(5, 10, 2)

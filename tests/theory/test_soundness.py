@@ -20,7 +20,7 @@ from theory.proof.facts import at_most
 from theory.proof.forms import ONE, Atom, Claim, Form, Norm, Scalar, Vector
 from theory.proof.lemmas import F_NEXT, NOISE, F, sq
 from theory.proof.obligations import CONDITIONS
-from theory.proof.rules import average, telescope, transfer, unroll
+from theory.proof.rules import round_average, telescope, transfer, unroll
 from theory.proof.witness import Witness, runs
 from theory.statement import Assumption, Measure, Status
 from theory.symbols import symbol
@@ -73,7 +73,7 @@ CLAIMS = {
     "one step": (lambda p: p.one_step("step", FORGED), "not derived"),
     "edited": (lambda p: replace(p.axiom("square", g), form=FORGED.form), "not derived"),
     "reversed": (lambda p: Claim(-1 * p.axiom("square", g).form), "not derived"),
-    "averaged": (lambda p: average(p, sq(g), FAST)[0], "not derived"),
+    "averaged": (lambda p: round_average(p, sq(g), FAST)[0], "not derived"),
     "restated": (lambda p: p.restate(p.axiom("square", g), FORGED.form), "differs"),
     "known": (lambda p: p.known(sq(g), Delta / T), "side condition"),
     "transferred": (
@@ -114,8 +114,8 @@ def narrowed(proof):
 
 
 def relettered(proof):
-    proof.letters[sigma2] = ZERO
-    return proof.written(descend(proof))
+    proof.substitutions[sigma2] = ZERO
+    return proof.expand(descend(proof))
 
 
 def noise_cancelled(proof):
@@ -206,7 +206,7 @@ def test_statement_must_match_the_proof():
 
 
 @pytest.mark.parametrize(
-    ("name", "axiom"), [("delay-stability", "modes_inside"), ("d2-stability", "settles")]
+    ("name", "axiom"), [("delay-stability", "stable_roots"), ("d2-stability", "d2_stable_modes")]
 )
 def test_stability_needs_its_condition(name, axiom):
     growth = Scalar("growth")
@@ -242,18 +242,18 @@ def test_only_the_kernel_touches_its_private_state():
 def test_trials_run_the_recursion_of_their_proof():
     for trial in (one for one in TRIALS if one.control is None):
         proved = runs(THEOREMS[trial.theorem].setting, False)[0].trial
-        for field in ("order", "rule", "start", "masks"):
+        for field in ("gossip", "rule", "start", "masks"):
             assert getattr(trial, field) == getattr(proved, field), (trial, field)
         for field in (
             "H",
             "mom",
-            "after",
-            "late",
+            "warmup",
+            "delay",
             "offset",
-            "falling",
+            "sqrt_schedule",
             "topology",
             "compressor",
-            "refers",
+            "reference_step",
         ):
             default = getattr(type(trial), field)  # a mechanism that is off is a special case
             assert getattr(proved, field) != default or getattr(trial, field) == default, trial
@@ -264,7 +264,7 @@ def wrong(argument):
     if isinstance(argument, Vector):
         return argument + Vector.stack("xi") + Vector.mean("z0")
     if isinstance(argument, Norm):
-        return Norm(*bounds.whole("z0").terms)
+        return Norm(*bounds.whole_stack("z0").terms)
     if isinstance(argument, Atom):
         return F if argument != F else ONE
     return argument + sp.Rational(1, 3) if isinstance(argument, sp.Expr) else Form.of(ONE, 7)
@@ -275,7 +275,7 @@ def wrong(argument):
 def test_side_conditions_fail_for_a_wrong_last_argument(name):
     theorem = THEOREMS[name]
     facts = run(theorem, theorem.cases[0])[0]._facts
-    recorded = runs(theorem.setting, Assumption.EQUAL in theorem.assumes)[0]
+    recorded = runs(theorem.setting, Assumption.IDENTICAL_OBJECTIVES in theorem.assumes)[0]
     setting = replace(theorem.setting, names={**BSP.setting.names, **theorem.setting.names})
     witness = Witness(setting, facts, recorded)
     for line, kind, (*others, last) in facts.obligations:

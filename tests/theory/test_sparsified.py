@@ -5,14 +5,14 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from theory.compressors.outcomes import SAID
+from theory.compressors.outcomes import MOMENTS
 
 
 @pytest.mark.parametrize("k", [1, 3])
 def test_optimal_probabilities_minimize_variance(k: int) -> None:
     rng = np.random.default_rng(k)
     x = rng.standard_normal((50, 8)) ** 3
-    least = SAID["optimal"](x, k)[1]
+    least = MOMENTS["optimal"](x, k)[1]
     found = []
     for power in np.linspace(0, 2, 21):  # from uniform to proportional to x^2
         for _ in range(20):
@@ -26,4 +26,4 @@ def test_optimal_probabilities_minimize_variance(k: int) -> None:
 
 def test_uniform_probabilities_are_optimal_only_for_equal_magnitudes() -> None:
     x = np.array([[1.0, 1, 1, 1], [4.0, 1, 1, 1]])
-    assert SAID["optimal"](x, 2)[1] / SAID["randk"](x, 2)[1] == pytest.approx([1, 6 / 19])
+    assert MOMENTS["optimal"](x, 2)[1] / MOMENTS["randk"](x, 2)[1] == pytest.approx([1, 6 / 19])

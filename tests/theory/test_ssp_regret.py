@@ -10,19 +10,19 @@ import sympy as sp
 
 from theory.catalogue import THEOREMS
 from theory.catalogue.ssp_regret import M, N
-from theory.dynamics.events import PACES
+from theory.dynamics.events import SPEED_MODELS
 from theory.dynamics.simulate import simulate
-from theory.dynamics.views import Views, cached, misplaced, observed, served
+from theory.dynamics.views import Views, misplaced, server_views, stalest_views, views_of
 from theory.empirical.measured import measure
 from theory.empirical.stages import evaluate
 from theory.empirical.suite import ENTRIES
 from theory.empirical.trial import Trial
-from theory.samplers.delays import most_apart
+from theory.samplers.delays import most_misplaced
 from theory.symbols import symbol
 
 NAME, PUBLISHED = "ssp-regret", "ssp-regret-published"
 STEEP = {"d": 1, "L": 20.0, "c": 0.05, "radius": 0.75}
-SSP = Trial(NAME, "huber", n=4, T=400, options=STEEP, staleness=1, falling=0.2, seeds=4)
+SSP = Trial(NAME, "huber", n=4, T=400, options=STEEP, staleness=1, sqrt_schedule=0.2, seeds=4)
 
 
 def allowed(s: int, n: int) -> int:
@@ -33,14 +33,14 @@ def allowed(s: int, n: int) -> int:
 @pytest.mark.parametrize("s", [0, 1, 2, 3])
 def test_bound_on_misplaced_updates_is_tight(n: int, s: int) -> None:
     """The worst-case views attain the count, and random views never exceed it."""
-    assert most_apart(n, 12, s) == allowed(s, n)
+    assert most_misplaced(n, 12, s) == allowed(s, n)
     rng = np.random.default_rng(0)
-    assert all(most_apart(n, 12, s, rng) <= allowed(s, n) for _ in range(20))
+    assert all(most_misplaced(n, 12, s, rng) <= allowed(s, n) for _ in range(20))
 
 
 def all_views(n: int, clocks: int, s: int) -> list[Views]:
-    found = [served(n, clocks, s, pace, seed) for pace in PACES for seed in range(3)]
-    return [*found, cached(n, clocks, s)]
+    found = [server_views(n, clocks, s, pace, seed) for pace in SPEED_MODELS for seed in range(3)]
+    return [*found, stalest_views(n, clocks, s)]
 
 
 def brute(views: Views) -> int:
@@ -66,13 +66,13 @@ def test_views_satisfy_the_ssp_guarantee(n: int, s: int) -> None:
 
 def test_unbounded_staleness_exceeds_the_misplacement_bound() -> None:
     """Negative control."""
-    for views in (served(4, 100, np.inf, "slow", 0), cached(4, 100, 900)):
+    for views in (server_views(4, 100, np.inf, "slow", 0), stalest_views(4, 100, 900)):
         assert misplaced(views.seen) == brute(views) > 10 * allowed(1, 4)
 
 
-@pytest.mark.parametrize("pace", [*PACES, "oldest"])
+@pytest.mark.parametrize("pace", [*SPEED_MODELS, "oldest"])
 def test_updates_are_computed_before_they_are_visible(pace: str) -> None:
-    for views in observed(replace(SSP, pace=pace)):
+    for views in views_of(replace(SSP, speeds=pace)):
         when = np.empty(SSP.T, dtype=int)
         when[views.order] = np.arange(SSP.T)
         assert sorted(views.order) == list(range(SSP.T))
@@ -85,7 +85,7 @@ def test_one_worker_is_sgd_with_decreasing_step_sizes() -> None:
     trial = replace(SSP, n=1)
     run = simulate(trial)
     np.testing.assert_allclose(run.y[:, :, 0], run.v[:, :-1], atol=1e-12)
-    steps = ENTRIES[NAME].steps(trial.values())
+    steps = ENTRIES[NAME].step_sizes(trial.values())
     np.testing.assert_allclose(steps, 0.2 / np.sqrt(np.arange(400) + 1), rtol=1e-12)
 
 
@@ -120,7 +120,7 @@ def test_regret_decreases_at_the_rate_of_the_bound() -> None:
     """Noise dominates, views are maximally stale, and the minimum is sharp relative to a step."""
     found, sharp = [], {"d": 1, "L": 1000.0, "c": 0.001, "radius": 0.3}
     for steps in (200, 800, 3200):
-        trial = replace(SSP, T=steps, pace="oldest", seeds=24, options=sharp)
+        trial = replace(SSP, T=steps, speeds="oldest", seeds=24, options=sharp)
         run = measure(simulate(trial), trial.steps(), trial.oracle())
         found.append(float(run.loss_at_x.mean()))
     slopes = np.diff(np.log(found)) / np.log(4)
@@ -132,7 +132,7 @@ def test_bound_is_not_vacuous() -> None:
     first, s, n = 0.2, 1, 4
     reach = first * np.sqrt(4 * (s + 1) * n)
     options = {**STEEP, "radius": 0.95 * np.sqrt(2) * reach}
-    trial = replace(SSP, T=40, options=options, pace="oldest", seeds=12)
+    trial = replace(SSP, T=40, options=options, speeds="oldest", seeds=12)
     stages = evaluate(NAME, simulate(trial), trial.oracle(), trial.values())
     ratios = {stage.name: stage.ratio for stage in stages}
     assert all(stage.ok for stage in stages)
@@ -143,7 +143,7 @@ def test_bound_is_not_vacuous() -> None:
 @pytest.mark.parametrize(("name", "broken"), [(NAME, 2), (PUBLISHED, 1)])
 def test_staleness_of_900_violates_the_bound(name: str, broken: float) -> None:
     """Negative control: workers see no updates of others for 900 clocks."""
-    trial = replace(SSP, theorem=name, T=4800, staleness=0, pace="oldest", seeds=6)
+    trial = replace(SSP, theorem=name, T=4800, staleness=0, speeds="oldest", seeds=6)
     claim, oracle = trial.values(), trial.oracle()
     assert all(stage.ok for stage in evaluate(name, simulate(trial), oracle, claim))
     real = simulate(replace(trial, staleness=900))

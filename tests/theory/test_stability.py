@@ -10,14 +10,14 @@ import sympy as sp
 
 from theory.catalogue import THEOREMS
 from theory.catalogue.stability import stable
-from theory.dynamics.delayed import THRESHOLD
+from theory.dynamics.delayed import STABILITY_LIMIT
 from theory.dynamics.simulate import simulate
 from theory.empirical.stages import evaluate
 from theory.empirical.trial import Trial
 from theory.proof import lyapunov
 from theory.proof.check import check
 from theory.proof.derivation import Proof, Refused
-from theory.proof.lyapunov import boundary, modes, outwards
+from theory.proof.lyapunov import root_moduli, roots_move_outwards, stability_limit
 from theory.proof.positivity import Domain
 from theory.samplers.delays import growth
 from theory.symbols import symbol
@@ -28,20 +28,20 @@ NAME = "delay-stability"
 
 
 def threshold(delay: int) -> float:
-    return float(THRESHOLD.subs({tau: delay, L: 1}))
+    return float(STABILITY_LIMIT.subs({tau: delay, L: 1}))
 
 
 def test_threshold_is_derived() -> None:
-    assert sp.simplify(boundary(Proof(Domain())) - THRESHOLD) == 0
-    assert outwards()
+    assert sp.simplify(stability_limit(Proof(Domain())) - STABILITY_LIMIT) == 0
+    assert roots_move_outwards()
 
 
 @pytest.mark.parametrize(
     "conditions",
     [
-        (gam * L < 2 * THRESHOLD * L,),
-        (gam * L < THRESHOLD * L / 2,),
-        (gam * L <= THRESHOLD * L,),
+        (gam * L < 2 * STABILITY_LIMIT * L,),
+        (gam * L < STABILITY_LIMIT * L / 2,),
+        (gam * L <= STABILITY_LIMIT * L,),
         (gam * L < 2,),
     ],
 )
@@ -53,9 +53,9 @@ def test_other_stability_conditions_are_rejected(conditions: tuple[sp.Rel, ...])
 
 
 def test_root_that_may_reenter_the_unit_circle_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lyapunov, "outwards", lambda: False)
+    monkeypatch.setattr(lyapunov, "roots_move_outwards", lambda: False)
     with pytest.raises(Refused, match="re-enter the unit circle"):
-        boundary(Proof(Domain()))
+        stability_limit(Proof(Domain()))
 
 
 def test_zero_delay_gives_the_gradient_descent_threshold() -> None:
@@ -68,7 +68,7 @@ def test_zero_delay_gives_the_gradient_descent_threshold() -> None:
 @pytest.mark.parametrize("delay", [0, 1, 3, 10, 20])
 def test_roots_and_matrix_powers_confirm_the_threshold(delay: int) -> None:
     for fraction, converges in ((0.98, True), (1.02, False)):
-        largest = modes(delay, fraction * threshold(delay))[0]
+        largest = root_moduli(delay, fraction * threshold(delay))[0]
         assert bool(largest < 1) is converges
         assert growth(delay, fraction * threshold(delay)) == pytest.approx(largest, rel=1e-9)
     at = np.exp(1j * np.pi / (2 * delay + 1))
@@ -78,7 +78,7 @@ def test_roots_and_matrix_powers_confirm_the_threshold(delay: int) -> None:
 @pytest.mark.parametrize("delay", [0, 1, 3, 10])
 def test_runs_converge_below_the_threshold_and_diverge_above(delay: int) -> None:
     for fraction, converges in ((0.98, True), (1.02, False)):
-        trial = Trial(NAME, "iso", n=2, T=3000, gam=fraction * threshold(delay), late=delay)
+        trial = Trial(NAME, "iso", n=2, T=3000, gam=fraction * threshold(delay), delay=delay)
         run = simulate(replace(trial, options={"sigma2": 0.0}, seeds=1))
         size = np.linalg.norm(run.v[0], axis=-1)
         assert bool(size[-100:].max() < 0.1 * size[0]) is converges
@@ -88,15 +88,15 @@ def test_runs_converge_below_the_threshold_and_diverge_above(delay: int) -> None
 @pytest.mark.parametrize("fraction", [1.01, 1.3, 3.0])
 @pytest.mark.parametrize("delay", [1, 4])
 def test_larger_step_sizes_remain_unstable(delay: int, fraction: float) -> None:
-    assert modes(delay, fraction * threshold(delay))[0] > 1
+    assert root_moduli(delay, fraction * threshold(delay))[0] > 1
 
 
 def test_understated_delay_is_detected() -> None:
-    trial = Trial(NAME, "iso", n=2, T=400, gam=0.5, options={"sigma2": 0.0}, seeds=2, late=1)
+    trial = Trial(NAME, "iso", n=2, T=400, gam=0.5, options={"sigma2": 0.0}, seeds=2, delay=1)
     claim, oracle = trial.values(), trial.oracle()
     assert all(stage.ok for stage in evaluate(NAME, simulate(trial), oracle, claim))
-    found = evaluate(NAME, simulate(replace(trial, late=20)), oracle, claim)
+    found = evaluate(NAME, simulate(replace(trial, delay=20)), oracle, claim)
     broken = {stage.name for stage in found if not stage.ok}
     assert broken == {"perturbation", "bound"}
-    size = np.linalg.norm(simulate(replace(trial, late=20)).v[0, -1])
+    size = np.linalg.norm(simulate(replace(trial, delay=20)).v[0, -1])
     assert size > 1e8

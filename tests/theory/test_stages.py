@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from theory.catalogue import THEOREMS
-from theory.dynamics.simulate import compress, draw, scattered, simulate
+from theory.dynamics.simulate import compress, distinct_starts, draw, simulate
 from theory.empirical.measured import Stage
 from theory.empirical.stages import Trajectory, evaluate
 from theory.empirical.suite import ENTRIES
@@ -142,7 +142,7 @@ def test_noise_and_initial_models_depend_only_on_the_seed() -> None:
     np.testing.assert_array_equal(draw(few, oracle), draw(many, oracle)[:2])
     shared = draw(replace(few, noise="shared"), oracle)
     assert np.all(shared == shared[:, :, :1])
-    assert not np.array_equal(scattered(0, 4, 3), scattered(1, 4, 3))
+    assert not np.array_equal(distinct_starts(0, 4, 3), distinct_starts(1, 4, 3))
 
 
 def test_period_must_divide_the_number_of_steps() -> None:

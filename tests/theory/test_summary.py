@@ -84,7 +84,7 @@ def largest_ratio(value, terms) -> float:
 def test_an_order_bounds_its_rate_up_to_a_constant(name):
     """dcd-psgd is undefined for large omega; the table only names it."""
     theorem, gc = THEOREMS[name], (1 - symbol("lam")) * symbol("delta") / 16
-    value = rescaled(theorem.written(theorem.tuned.value).subs(symbol("gc"), gc))
+    value = rescaled(theorem.expand(theorem.tuned.value).subs(symbol("gc"), gc))
     assert 0.1 < largest_ratio(value, order(value)) < 1000
 
 

@@ -7,7 +7,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from theory.testbed import Heta, LeastSquares, problem, shifts
+from theory.testbed import LeastSquares, problem, shifts
+from theory.testbed.heterogeneous import HeterogeneousQuadratic
 
 PROBLEMS: list[tuple[str, dict[str, Any]]] = [
     ("iso", {"d": 5, "L": 2.0, "zeta2": 0.7}),
@@ -54,7 +55,7 @@ def test_heterogeneity_is_the_slow_mode_of_the_ring() -> None:
 @pytest.mark.parametrize("n", [1, 4])
 def test_constants_with_heterogeneous_curvature(n: int) -> None:
     f = problem("heta", n, spectrum=(0.2, 0.5, 1.0), zeta2=0.7)
-    assert isinstance(f, Heta)
+    assert isinstance(f, HeterogeneousQuadratic)
     values, rng = f.values, np.random.default_rng(0)
     x, e = rng.normal(size=(20, 3)), 1e-6 * np.eye(3)
     differences = (f.value(x[:, None] + e) - f.value(x[:, None] - e)) / 2e-6

@@ -7,14 +7,14 @@ import pytest
 import sympy as sp
 
 from theory.symbols import symbol
-from theory.tradeoffs import LETTERS, choice, seconds
+from theory.tradeoffs import TRADEOFFS, best_value, seconds
 
 GRID = {"H": np.linspace(1, 200, 1991), "delta": np.linspace(1e-3, 1, 1000)}
 KNOWN = {"L": 1.0, "n": 8, "sigma2": 4.0, "gam": 0.04, "eps": 0.1, "gs": 1.0}
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("letter", LETTERS)
+@pytest.mark.parametrize("letter", TRADEOFFS)
 @pytest.mark.parametrize("es", [0.5, 3.0, 40.0])
 def test_closed_form_optimum_matches_grid_search(letter, es):
     numbers = {**KNOWN, "es": es}
@@ -22,11 +22,11 @@ def test_closed_form_optimum_matches_grid_search(letter, es):
     tried = GRID.get(letter, np.linspace(0, es, 1000))
     taken = times(tried, *numbers.values())
     found = tried[np.argmin(np.where(taken > 0, taken, np.inf))]  # below 0: eps is never reached
-    assert choice(letter, **numbers) == pytest.approx(found, abs=float(tried[1] - tried[0]))
+    assert best_value(letter, **numbers) == pytest.approx(found, abs=float(tried[1] - tried[0]))
 
 
 def test_slow_network_favours_less_communication():
-    slow, quick = ({x: choice(x, es=es, **KNOWN) for x in LETTERS} for es in (100.0, 1.0))
+    slow, quick = ({x: best_value(x, es=es, **KNOWN) for x in TRADEOFFS} for es in (100.0, 1.0))
     assert slow["H"] > quick["H"] > 1
     assert slow["delta"] < quick["delta"] <= 1
     assert slow["s"] > quick["s"] == 1  # enough to overlap all communication

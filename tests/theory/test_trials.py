@@ -10,11 +10,11 @@ from tests.sampling import full_if
 from theory.catalogue import THEOREMS
 from theory.empirical.suite import TRIALS
 from theory.empirical.trial import Trial
-from theory.report import try_out
+from theory.report import run_trial
 
 
 def label(trial: Trial) -> str:
-    return f"{trial.theorem} {trial.problem} {trial.control.what if trial.control else ''}"
+    return f"{trial.theorem} {trial.problem} {trial.control.description if trial.control else ''}"
 
 
 # All controls, and one run of each theorem; `make verify-theory ARGS=--quick` has all runs.
@@ -24,7 +24,7 @@ CASES = [pytest.param(t, marks=full_if(not t.control and t is not LAST[t.theorem
 
 @pytest.mark.parametrize("trial", CASES, ids=label)
 def test_trial(trial: Trial) -> None:
-    tried = try_out(trial)
+    tried = run_trial(trial)
     assert tried.ok, tried.stages
 
 
@@ -32,7 +32,7 @@ def test_trial(trial: Trial) -> None:
 @pytest.mark.parametrize("trial", [t for t in TRIALS if t.control is None], ids=label)
 def test_bounds_hold_for_one_worker(trial: Trial) -> None:
     alone = replace(trial, n=1, topology="complete")
-    tried = try_out(alone)
+    tried = run_trial(alone)
     assert tried.ok, tried.stages
 
 
@@ -42,7 +42,7 @@ def test_every_theorem_has_a_trial_and_a_negative_control() -> None:
 
 
 def test_negative_controls_cover_the_stages() -> None:
-    broken = {t.control.fails for t in TRIALS if t.control is not None}
+    broken = {t.control.failing_stage for t in TRIALS if t.control is not None}
     assert broken == {
         "conditions",
         "identity",
@@ -65,16 +65,18 @@ def test_negative_controls_cover_the_stages() -> None:
 def test_trials_are_small_enough_for_real_processes() -> None:
     for trial in TRIALS:
         assert trial.n <= 8
-        for one in (trial, trial.real()):
-            assert (one.T - one.after) % one.H == 0
+        for one in (trial, trial.executed()):
+            assert (one.T - one.warmup) % one.H == 0
         assert trial.seeds * trial.T / trial.H <= 5000, "rounds, a millisecond each"
 
 
 @pytest.mark.sampled(most=16)
-@pytest.mark.parametrize("trial", [t for t in TRIALS if t.control and t.control.run], ids=label)
+@pytest.mark.parametrize(
+    "trial", [t for t in TRIALS if t.control and t.control.overrides], ids=label
+)
 def test_control_without_its_fault_is_reported(trial: Trial) -> None:
     """A negative control whose fault is removed must not count as detected."""
     assert trial.control is not None
-    assert try_out(trial).ok
-    repaired = replace(trial, control=replace(trial.control, run={}))
-    assert not try_out(repaired).ok
+    assert run_trial(trial).ok
+    repaired = replace(trial, control=replace(trial.control, overrides={}))
+    assert not run_trial(repaired).ok

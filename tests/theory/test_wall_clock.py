@@ -10,7 +10,7 @@ import sympy as sp
 from theory.catalogue import THEOREMS
 from theory.proof.algebra import is_zero
 from theory.symbols import LOCALS, symbol
-from theory.wall_clock import PROMISES, clocks
+from theory.wall_clock import TUNED_BOUNDS, steps_to_reach
 
 CONSTANTS = {"L": 2.0, "Delta": 3.0, "sigma2": 5.0}
 
@@ -20,25 +20,25 @@ def difference(name: str, parts: tuple[str, ...]) -> sp.Expr:
     theorem, scale = THEOREMS[name], 2 * symbol("L") * symbol("Delta") / symbol("T")
     deterministic, noise, drift = (sp.sympify(part, LOCALS) for part in parts)
     made = scale * deterministic + 2 * sp.sqrt(scale * noise) + 2 * sp.cbrt(scale**2 * drift)
-    return theorem.written(theorem.tuned.value) - made
+    return theorem.expand(theorem.tuned.value) - made
 
 
-@pytest.mark.parametrize("name", PROMISES)
+@pytest.mark.parametrize("name", TUNED_BOUNDS)
 def test_rate_formula_equals_the_tuned_bound(name):
-    deterministic, noise, drift = PROMISES[name]
+    deterministic, noise, drift = TUNED_BOUNDS[name]
     assert is_zero(difference(name, (deterministic, noise, drift)))
     assert not is_zero(difference(name, (f"2*({deterministic})", noise, drift)))
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("name", PROMISES)
+@pytest.mark.parametrize("name", TUNED_BOUNDS)
 @pytest.mark.parametrize("epsilon", [10.0, 1e-3, 1e-6])
 def test_clocks_returns_the_fewest_steps_that_reach_epsilon(name, epsilon):
     theorem = THEOREMS[name]
-    value = theorem.written(theorem.tuned.value)
+    value = theorem.expand(theorem.tuned.value)
     values = {str(x): 0.5 if str(x) in ("lam", "delta", "mom") else 4.0 for x in value.free_symbols}
     values = values | CONSTANTS
-    steps = clocks(name, epsilon, **values)
+    steps = steps_to_reach(name, epsilon, **values)
 
     def bound(T: float) -> float:
         return float(value.subs({symbol(x): y for x, y in (values | {"T": T}).items()}))
@@ -48,15 +48,16 @@ def test_clocks_returns_the_fewest_steps_that_reach_epsilon(name, epsilon):
 
 
 def test_workers_give_linear_speedup_and_local_steps_add_iterations():
-    few, many = (clocks("bsp-nonconvex", 1e-4, n=n, **CONSTANTS) for n in (4, 16))
+    few, many = (steps_to_reach("bsp-nonconvex", 1e-4, n=n, **CONSTANTS) for n in (4, 16))
     assert few / many == pytest.approx(4, rel=0.05)
     often, seldom = (
-        clocks("local-sgd-nonconvex", 1e-3, n=4, H=H, zeta2=1.0, **CONSTANTS) for H in (1, 16)
+        steps_to_reach("local-sgd-nonconvex", 1e-3, n=4, H=H, zeta2=1.0, **CONSTANTS)
+        for H in (1, 16)
     )
-    assert clocks("bsp-nonconvex", 1e-3, n=4, **CONSTANTS) <= often < seldom
+    assert steps_to_reach("bsp-nonconvex", 1e-3, n=4, **CONSTANTS) <= often < seldom
 
 
 def test_unreachable_target_and_missing_constant():
-    assert clocks("bsp-nonconvex", 0.0, n=4, **CONSTANTS) == inf
+    assert steps_to_reach("bsp-nonconvex", 0.0, n=4, **CONSTANTS) == inf
     with pytest.raises(NameError, match="sigma2"):
-        clocks("bsp-nonconvex", 1.0, n=4, L=1.0, Delta=1.0)
+        steps_to_reach("bsp-nonconvex", 1.0, n=4, L=1.0, Delta=1.0)

@@ -73,7 +73,7 @@ def test_a_clipped_step_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     base, long, wide = RATES["bsp-nonconvex"]
     quiet = replace(base, options={**base.options, "sigma2": 1e-6})
     monkeypatch.setitem(RATES, "bsp-nonconvex", (quiet, long, wide))
-    assert not any(found.free or found.ok for found in slopes("bsp-nonconvex"))
+    assert not any(found.noise_dominated or found.ok for found in slopes("bsp-nonconvex"))
 
 
 def test_a_run_that_is_too_short_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,7 +19,7 @@ from mpiddl.compression.wrappers import CompressorWrapper
 from mpiddl.errors import ConfigurationError
 from tests.sampling import sweep
 from tests.silent import SILENT
-from theory.wire import AVERAGE, COUNTED, PAYLOAD
+from theory.wire import DATA_DEPENDENT, EXPECTED_ENTRIES, PAYLOAD
 
 SIZES = (0, 1, 7, 8, 9, 1000)
 MESSAGES = sweep(quick=25, full=200)  # messages whose mean error is compared with the bound
@@ -205,7 +205,9 @@ def test_spec_round_trips(name):
     assert str(compressors.parse(str(compressors.parse(name)))) == str(compressors.parse(name))
 
 
-OF_THEORY = [name for name in CASES if compressors.parse(name).name in {**PAYLOAD, **COUNTED}]
+OF_THEORY = [
+    name for name in CASES if compressors.parse(name).name in {**PAYLOAD, **DATA_DEPENDENT}
+]
 
 
 def formula(compressor, decoded, v):
@@ -217,7 +219,7 @@ def formula(compressor, decoded, v):
         units = lengths(v, compressor.size(v.size)) / compressor.levels
         units = np.repeat(units, compressor.size(v.size))[: v.size]
         decoded = np.rint(np.divide(decoded, units, out=np.zeros_like(decoded), where=units > 0))
-    return COUNTED[compressor.name](decoded, decoded.itemsize, **numbers)
+    return DATA_DEPENDENT[compressor.name](decoded, decoded.itemsize, **numbers)
 
 
 @pytest.mark.parametrize("name", [*OF_THEORY, *(f"qsgd:{s}" for s in (2, 3, 8, 255, 256, 32767))])
@@ -235,7 +237,7 @@ def test_payload_size_matches_the_formula(name):
 @pytest.mark.parametrize("name", OF_THEORY)
 def test_size_formula_off_by_one_byte_is_detected(name, monkeypatch):
     kind = compressors.parse(name).name
-    table = PAYLOAD if kind in PAYLOAD else COUNTED
+    table = PAYLOAD if kind in PAYLOAD else DATA_DEPENDENT
     usual = table[kind]
     monkeypatch.setitem(table, kind, lambda *args, **numbers: usual(*args, **numbers) + 1)
     with pytest.raises(AssertionError):
@@ -246,7 +248,7 @@ def test_size_formula_off_by_one_byte_is_detected(name, monkeypatch):
 def test_mean_number_of_sent_entries_matches_theory(name):
     compressor, v = compressors.parse(name), np.random.default_rng(4).standard_normal(40)
     counts = [np.count_nonzero(roundtrip(compressor, v, KEY.at(turn))[0]) for turn in range(1000)]
-    expected = AVERAGE[compressor.name](40, compressor.ratio)
+    expected = EXPECTED_ENTRIES[compressor.name](40, compressor.ratio)
     tolerance = 4.5 * np.std(counts) / np.sqrt(1000)
     assert abs(np.mean(counts) - expected) < tolerance
     assert abs(np.mean(counts) - 1.1 * expected) > tolerance
@@ -258,9 +260,9 @@ def test_every_builtin_compressor_has_a_size_formula():
     ours = {name for name, one in here.items() if "examples" not in one.__module__}
     assert {name for name in ours if not issubclass(here[name], CompressorWrapper)} <= {
         *PAYLOAD,
-        *COUNTED,
+        *DATA_DEPENDENT,
     }
-    assert not {*PAYLOAD} & {*COUNTED}
+    assert not {*PAYLOAD} & {*DATA_DEPENDENT}
 
 
 @pytest.mark.parametrize("b", [2, 3, 1000])

@@ -12,7 +12,7 @@ from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from theory.cost import ALLREDUCE
-from theory.wire import factored
+from theory.wire import factor_entries
 
 SHAPES = ((20, 30), (30,), (20, 30), (20, 30), (20, 30), (8, 3, 5))
 SIZE = 4 * 600 + 30 + 120
@@ -209,7 +209,7 @@ def test_gradiveq_sends_coefficients_between_uncompressed_rounds():
     spec = "bsp / allreduce:ring / ef+gradiveq:2,every=3 / whole / sgd:1"
     task = problem("digits_mlp", 3)
     job = Run(Variant.parse(spec), task, 7, every=1)
-    first, _ = factored(task.layout.size, 2, task.layout.shapes)
+    first, _ = factor_entries(task.layout.size, 2, task.layout.shapes)
     sizes = [task.layout.size if clock % 3 == 0 else first for clock in range(7)]
     bytes_of = [ALLREDUCE["ring"].at(n=3, b=size, w=8).bytes for size in sizes]
     assert np.diff(simulate(job)[0].curve["bytes"]).tolist() == bytes_of

@@ -10,8 +10,8 @@ from theory.axioms import (
     delays,
     functions,
     geometry,
-    lengths,
     neighbours,
+    norms,  # noqa: F401 - registers its axioms
     pairwise,
     regret,
     sampling,
@@ -21,5 +21,5 @@ from theory.axioms import (
 )
 from theory.axioms.base import AXIOMS
 
-__all__ = ["AXIOMS", "compressors", "delays", "functions", "geometry", "lengths"]
+__all__ = ["AXIOMS", "compressors", "delays", "functions", "geometry"]
 __all__ += ["neighbours", "pairwise", "regret", "sampling", "signs", "stability", "workers"]

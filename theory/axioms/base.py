@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from theory._compat import RENAMED_AXIOMS, FormerKeys
 from theory.proof.forms import Claim, Form
 from theory.statement import Assumption, Status
 
@@ -56,7 +57,7 @@ class Axiom:
         return Claim(Form.total(self.terms(*arguments).values()), self.equality)
 
 
-AXIOMS: dict[str, Axiom] = {}
+AXIOMS: dict[str, Axiom] = FormerKeys(RENAMED_AXIOMS)
 
 
 def axiom(

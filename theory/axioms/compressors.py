@@ -19,38 +19,38 @@ from __future__ import annotations
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status
-from theory.symbols import symbol
-
-n, omega = symbol("n"), symbol("omega")
+from theory.symbols import n, omega
 
 
 # FAITHFUL: the compressor is unbiased.
-@axiom(Status.SAMPLED, "E C(p) = p given p", Assumption.FAITHFUL, equality=True)
-def loss_orthogonal(known: Vector, loss: Vector) -> Terms:
+@axiom(Status.SAMPLED, "E C(p) = p given p", Assumption.UNBIASED_COMPRESSION, equality=True)
+def compression_orthogonal(known: Vector, error: Vector) -> Terms:
     """The compression error is orthogonal to any u fixed beforehand: E<u, C(p) - p> = 0."""
-    return {"product": inner(known, loss)}
+    return {"product": inner(known, error)}
 
 
-@axiom(Status.SAMPLED, "assumption on omega", Assumption.FAITHFUL)
-def relative_loss(said: Vector, lost: Scalar) -> Terms:
+@axiom(Status.SAMPLED, "assumption on omega", Assumption.UNBIASED_COMPRESSION)
+def compression_variance(inputs: Vector, variance: Scalar) -> Terms:
     """The relative compression variance is bounded: E|C(p) - p|^2 <= omega |p|^2."""
-    return {"said": omega * inner(said, said), "lost": Form.of(lost, -1)}
+    return {"said": omega * inner(inputs, inputs), "lost": Form.of(variance, -1)}
 
 
 @axiom(
     Status.SAMPLED,
     "compression errors are independent across workers",
-    Assumption.OWN_ERRORS,  # compression errors are independent across workers
+    Assumption.INDEPENDENT_COMPRESSION,
     equality=True,
 )
-def own_losses(loss: Vector, lost: Scalar) -> Terms:
+def independent_compression(error: Vector, variance: Scalar) -> Terms:
     """Independent errors average out: E|mean_i q_i|^2 = (1/n) (1/n) sum_i E|q_i|^2."""
-    mean = loss.part("mean")
-    return {"mean": inner(mean, mean), "workers": Form.of(lost, -1 / n)}
+    mean = error.part("mean")
+    return {"mean": inner(mean, mean), "workers": Form.of(variance, -1 / n)}
 
 
-@axiom(Status.SAMPLED, "C is linear and shared by all workers", Assumption.ONE_MASK, equality=True)
-def one_mask(loss: Vector, lost: Scalar) -> Terms:
+@axiom(
+    Status.SAMPLED, "C is linear and shared by all workers", Assumption.SHARED_MASK, equality=True
+)
+def shared_mask(error: Vector, variance: Scalar) -> Terms:
     """A shared mask commutes with averaging: E|mean_i q_i|^2 = E|C(pbar) - pbar|^2."""
-    mean = loss.part("mean")
-    return {"mean": inner(mean, mean), "one": Form.of(lost, -1)}
+    mean = error.part("mean")
+    return {"mean": inner(mean, mean), "one": Form.of(variance, -1)}

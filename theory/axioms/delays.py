@@ -15,7 +15,7 @@ Notation:
     tauavg: mean delay
     tauC:   largest number of other gradients in flight
     Pw:     number of workers of the parameter server
-    s:      in `gate`, the staleness bound; elsewhere a step
+    s:      in `ssp_max_delay`, the staleness bound; elsewhere a step
     xi:     gradient noise
     total:  the sum of the vectors in a window
     within: the sum of their squared norms
@@ -28,31 +28,28 @@ import sympy as sp
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status
-from theory.symbols import symbol
+from theory.symbols import Pw, s, sigma2, tauavg, tauC, taumax
 
-sigma2, s, Pw = symbol("sigma2"), symbol("s"), symbol("Pw")
-taumax, tauC, tauavg = symbol("taumax"), symbol("tauC"), symbol("tauavg")
-
-SWAPPED = "exchanging the order of summation"
-WAITING = "after Ho et al. 2013: bounded staleness limits the pushes between a read and a push"
+SUMMATION_ORDER = "exchanging the order of summation"
+HO = "after Ho et al. 2013: bounded staleness limits the pushes between a read and a push"
 
 
 @axiom(Status.SAMPLED, "Cauchy-Schwarz")
-def window(total: Vector, within: Scalar, longest: sp.Expr) -> Terms:
+def cauchy_schwarz(total: Vector, squares: Scalar, max_delay: sp.Expr) -> Terms:
     """For at most m vectors, |sum_{s in W_t} u_s|^2 <= m sum_{s in W_t} |u_s|^2."""
-    return {"squares": Form.of(within, longest), "sum": -1 * inner(total, total)}
+    return {"squares": Form.of(squares, max_delay), "sum": -1 * inner(total, total)}
 
 
-@axiom(Status.SAMPLED, SWAPPED, averaged=True)
-def counted(within: Scalar, each: Vector, times: sp.Expr) -> Terms:
+@axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True)
+def exchange_window_sums(squares: Scalar, each: Vector, concurrency: sp.Expr) -> Terms:
     """If every step is in at most m windows, avg_t sum_{s in W_t} |u_s|^2 <= m avg_t |u_t|^2."""
-    return {"each": times * inner(each, each), "within": Form.of(within, -1)}
+    return {"each": concurrency * inner(each, each), "within": Form.of(squares, -1)}
 
 
-@axiom(Status.SAMPLED, SWAPPED, averaged=True)
-def delays_add_up(delay: Scalar, under_way: Scalar) -> Terms:
+@axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True)
+def delay_by_concurrency(delay: Scalar, concurrency: Scalar) -> Terms:
     """The mean delay avg_t tau_t is at most the maximum concurrency."""
-    return {"under way": Form.of(under_way), "delay": Form.of(delay, -1)}
+    return {"under way": Form.of(concurrency), "delay": Form.of(delay, -1)}
 
 
 @axiom(
@@ -61,28 +58,28 @@ def delays_add_up(delay: Scalar, under_way: Scalar) -> Terms:
     Assumption.UNBIASED,
     equality=True,
 )
-def orthogonal_sum(total: Vector, within: Scalar) -> Terms:
+def orthogonal_sum(total: Vector, squares: Scalar) -> Terms:
     """Noise of different steps is orthogonal: E|sum_{s in W_t} xi_s|^2 = sum_s E|xi_s|^2."""
-    return {"sum": inner(total, total), "squares": Form.of(within, -1)}
+    return {"sum": inner(total, total), "squares": Form.of(squares, -1)}
 
 
 # EQUAL: all workers have the same objective.
-@axiom(Status.ASSUMED, "assumption on sigma2", Assumption.VARIANCE, Assumption.EQUAL)
-def summed_variance(within: Scalar, count: Scalar) -> Terms:
+@axiom(Status.ASSUMED, "assumption on sigma2", Assumption.VARIANCE, Assumption.IDENTICAL_OBJECTIVES)
+def summed_variance(squares: Scalar, count: Scalar) -> Terms:
     """For m stochastic gradients of f from any workers, sum_s E|xi_s|^2 <= m sigma2."""
-    return {"sigma2": Form.of(count, sigma2), "noise": Form.of(within, -1)}
+    return {"sigma2": Form.of(count, sigma2), "noise": Form.of(squares, -1)}
 
 
 @axiom(Status.ASSUMED, "assumption on taumax", Assumption.DELAYS)
-def longest_delay(delay: Scalar) -> Terms:
+def max_delay(delay: Scalar) -> Terms:
     """The delay is bounded: max_t tau_t <= taumax."""
     return {"taumax": Form.of(ONE, taumax), "delay": Form.of(delay, -1)}
 
 
 @axiom(Status.ASSUMED, "assumption on tauC", Assumption.DELAYS)
-def most_under_way(under_way: Scalar) -> Terms:
+def max_concurrency(concurrency: Scalar) -> Terms:
     """The concurrency is bounded: max_s #{t : s in W_t} <= tauC."""
-    return {"tauC": Form.of(ONE, tauC), "under way": Form.of(under_way, -1)}
+    return {"tauC": Form.of(ONE, tauC), "under way": Form.of(concurrency, -1)}
 
 
 @axiom(Status.ASSUMED, "assumption on tauavg", Assumption.DELAYS, averaged=True)
@@ -91,8 +88,8 @@ def mean_delay(delay: Scalar) -> Terms:
     return {"tauavg": Form.of(ONE, tauavg), "delay": Form.of(delay, -1)}
 
 
-@axiom(Status.SAMPLED, WAITING, Assumption.GATE)  # GATE: the staleness bound of SSP is enforced
-def gate(delay: Scalar) -> Terms:
+@axiom(Status.SAMPLED, HO, Assumption.BOUNDED_STALENESS)
+def ssp_max_delay(delay: Scalar) -> Terms:
     """For SSP with staleness s and Pw workers, max_t tau_t <= (2 s + 1)(Pw - 1).
 
     When a worker reads at clock c, every other worker has completed at least c - s clocks, and none
@@ -103,7 +100,7 @@ def gate(delay: Scalar) -> Terms:
     return {"gate": Form.of(ONE, (2 * s + 1) * (Pw - 1)), "delay": Form.of(delay, -1)}
 
 
-@axiom(Status.SAMPLED, "a worker reads again only after its push", Assumption.GATE)
-def one_each(under_way: Scalar) -> Terms:
+@axiom(Status.SAMPLED, "a worker reads again only after its push", Assumption.BOUNDED_STALENESS)
+def ssp_concurrency(concurrency: Scalar) -> Terms:
     """Each of the other workers has at most one gradient in flight."""
-    return {"workers": Form.of(ONE, Pw - 1), "under way": Form.of(under_way, -1)}
+    return {"workers": Form.of(ONE, Pw - 1), "under way": Form.of(concurrency, -1)}

@@ -20,30 +20,28 @@ from __future__ import annotations
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status
-from theory.symbols import symbol
-
-L, Ltil, mu = symbol("L"), symbol("Ltil"), symbol("mu")
+from theory.symbols import L, Ltil, mu
 
 NESTEROV = "Nesterov 2004, Introductory Lectures on Convex Optimization, chapters 1.2 and 2.1"
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.SMOOTH)
-def descent(here: Scalar, there: Scalar, gradient: Vector, step: Vector) -> Terms:
+def descent(f_x: Scalar, f_y: Scalar, gradient: Vector, step: Vector) -> Terms:
     """For L-smooth f, f(y) <= f(x) + <grad f(x), y - x> + (L/2)|y - x|^2."""
     return {
-        "f(x)": Form.of(here),
-        "f(y)": Form.of(there, -1),
+        "f(x)": Form.of(f_x),
+        "f(y)": Form.of(f_y, -1),
         "slope": inner(gradient, step),
         "curvature": L / 2 * inner(step, step),
     }
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX)
-def convex_lower(here: Scalar, there: Scalar, gradient: Vector, step: Vector) -> Terms:
+def convex_lower(f_x: Scalar, f_y: Scalar, gradient: Vector, step: Vector) -> Terms:
     """For convex f, f(y) >= f(x) + <grad f(x), y - x>."""
     return {
-        "f(x)": Form.of(here, -1),
-        "f(y)": Form.of(there),
+        "f(x)": Form.of(f_x, -1),
+        "f(y)": Form.of(f_y),
         "slope": -1 * inner(gradient, step),
     }
 
@@ -76,24 +74,26 @@ def convex_smooth_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH)
 def interpolation(
-    here: Scalar, there: Scalar, gradient: Vector, gradient_there: Vector, step: Vector
+    f_x: Scalar, f_y: Scalar, gradient: Vector, gradient_y: Vector, step: Vector
 ) -> Terms:
     """For convex L-smooth f, f(y) >= f(x) + <grad f(x), y-x> + |grad f(y) - grad f(x)|^2 / (2 L).
 
     On all pairs of a finite set of points, these inequalities are also sufficient for a convex
     L-smooth interpolant to exist.
     """
-    difference = gradient_there - gradient
+    difference = gradient_y - gradient
     return {
-        "f(x)": Form.of(here, -1),
-        "f(y)": Form.of(there),
+        "f(x)": Form.of(f_x, -1),
+        "f(y)": Form.of(f_y),
         "slope": -1 * inner(gradient, step),
         "gradients": -1 / (2 * L) * inner(difference, difference),
     }
 
 
 # EQUAL: all workers have the same objective.
-@axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH, Assumption.EQUAL)
+@axiom(
+    Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH, Assumption.IDENTICAL_OBJECTIVES
+)
 def cocoercive_pairs(gradients: Vector, points: Vector) -> Terms:
     """For identical convex L-smooth f_i, the deviations from the mean obey <g~, x~> >= |g~|^2 / L.
 
@@ -107,9 +107,9 @@ def cocoercive_pairs(gradients: Vector, points: Vector) -> Terms:
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.EACH_CONVEX)
-def smooth_gap_on_average(gap: Scalar, moved: Vector) -> Terms:
+def smooth_gap_on_average(gap: Scalar, gradient_change: Vector) -> Terms:
     """For convex L-smooth f_i, (1/n) sum_i |grad f_i(x) - grad f_i(x*)|^2 <= 2 L (f(x) - f*)."""
-    return {"gap": Form.of(gap, 2 * L), "moved": -1 * inner(moved, moved)}
+    return {"gap": Form.of(gap, 2 * L), "moved": -1 * inner(gradient_change, gradient_change)}
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX, Assumption.SMOOTH)
@@ -141,6 +141,6 @@ def smooth_on_average(gradients: Vector, points: Vector) -> Terms:
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX)
-def expanding(gradients: Vector, points: Vector) -> Terms:
+def expansive_gradient(gradients: Vector, points: Vector) -> Terms:
     """For mu-strongly convex f, |grad f(x) - grad f(y)|^2 >= mu^2 |x - y|^2."""
     return {"points": -(mu**2) * inner(points, points), "gradients": inner(gradients, gradients)}

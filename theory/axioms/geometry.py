@@ -27,11 +27,11 @@ def square(u: Vector) -> Terms:
 @axiom(Status.PROVED, "mean and deviation are orthogonal", equality=True)
 def pythagoras(u: Vector, total: Scalar) -> Terms:
     """(1/n) sum_i |u_i|^2 = |ubar|^2 + (1/n) sum_i |u_i - ubar|^2."""
-    mean, rest = u.part("mean"), u.part("deviation")
+    mean, deviation = u.part("mean"), u.part("deviation")
     return {
         "total": Form.of(total),
         "mean": -1 * inner(mean, mean),
-        "deviation": -1 * inner(rest, rest),
+        "deviation": -1 * inner(deviation, deviation),
     }
 
 
@@ -46,9 +46,9 @@ def young(u: Vector, v: Vector, s: sp.Expr) -> Terms:
 
 
 @axiom(Status.PROVED, "Young's inequality at the optimal s")
-def minkowski(whole: Vector, parts: Vector) -> Terms:
+def minkowski(total: Vector, parts: Vector) -> Terms:
     """sqrt(E|sum_j c_j u_j|^2) <= sum_j |c_j| sqrt(E|u_j|^2)."""
-    (name,) = whole.terms
+    (name,) = total.terms
     roots = {str(b): Form.of(Norm(b), sp.Abs(c)) for b, c in parts.terms.items()}
     return {**roots, "whole": Form.of(Norm(name), -1)}
 

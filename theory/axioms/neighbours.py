@@ -26,80 +26,78 @@ from __future__ import annotations
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status
-from theory.symbols import symbol
-
-lam, bW, zs, skew = symbol("lam"), symbol("bW"), symbol("zs"), symbol("skew")
+from theory.symbols import bW, lam, skew, zs
 
 
 # APART_AT_MINIMUM: heterogeneity at x* is at most zs.
-@axiom(Status.ASSUMED, "assumption on zs", Assumption.APART_AT_MINIMUM)
-def pull_at_minimum(gradients: Vector) -> Terms:
+@axiom(Status.ASSUMED, "assumption on zs", Assumption.HETEROGENEITY_AT_MINIMUM)
+def heterogeneity_at_minimum(gradients: Vector) -> Terms:
     """Heterogeneity at the minimizer is bounded: (1/n) sum_i |grad f_i(x*)|^2 <= zs."""
     return {"zs": Form.of(ONE, zs), "gradients": -1 * inner(gradients, gradients)}
 
 
 @axiom(Status.SAMPLED, "Birkhoff-von Neumann theorem", Assumption.MIXING)
-def no_farther(before: Vector, after: Vector) -> Terms:
+def nonexpansive_mixing(before: Vector, after: Vector) -> Terms:
     """A doubly stochastic W is non-expansive: |W u| <= |u|."""
     return {"before": inner(before, before), "after": -1 * inner(after, after)}
 
 
-@axiom(Status.SAMPLED, "assumption on bW", Assumption.PULLING)  # PULLING: |I - W|_2 = bW
-def pulled(apart: Vector, way: Vector) -> Terms:
+@axiom(Status.SAMPLED, "assumption on bW", Assumption.GOSSIP_UPDATE_NORM)
+def gossip_update(deviation: Vector, update: Vector) -> Terms:
     """A gossip update is bounded by the consensus distance: |W u - u| <= bW |u - ubar|."""
-    return {"apart": bW**2 * inner(apart, apart), "way": -1 * inner(way, way)}
+    return {"apart": bW**2 * inner(deviation, deviation), "way": -1 * inner(update, update)}
 
 
 # POSITIVE: W is symmetric positive semidefinite.
-@axiom(Status.SAMPLED, "S is symmetric", Assumption.POSITIVE, equality=True)
-def symmetric(u: Vector, moved_u: Vector, v: Vector, moved_v: Vector) -> Terms:
+@axiom(Status.SAMPLED, "S is symmetric", Assumption.PSD_MIXING, equality=True)
+def symmetric(u: Vector, s_u: Vector, v: Vector, s_v: Vector) -> Terms:
     """<S u, v> = <u, S v>."""
-    return {"one": inner(moved_u, v), "other": -1 * inner(u, moved_v)}
+    return {"one": inner(s_u, v), "other": -1 * inner(u, s_v)}
 
 
-@axiom(Status.SAMPLED, "eigenvalues of W are in [0, 1]", Assumption.POSITIVE)
-def root_shrinks(u: Vector, moved: Vector) -> Terms:
+@axiom(Status.SAMPLED, "eigenvalues of W are in [0, 1]", Assumption.PSD_MIXING)
+def root_upper_bound(u: Vector, s_u: Vector) -> Terms:
     """S^2 = I - W <= I: |S u| <= |u|."""
-    return {"before": inner(u, u), "after": -1 * inner(moved, moved)}
+    return {"before": inner(u, u), "after": -1 * inner(s_u, s_u)}
 
 
 @axiom(
     Status.SAMPLED,
     "eigenvalues of W below 1 are at most lam",
     Assumption.MIXING,
-    Assumption.POSITIVE,
+    Assumption.PSD_MIXING,
 )
-def root_keeps(u: Vector, moved: Vector) -> Terms:
+def root_lower_bound(u: Vector, s_u: Vector) -> Terms:
     """S^2 = I - W >= 1 - lam on deviations: |S u|^2 >= (1 - lam)|u|^2."""
-    return {"before": -(1 - lam) * inner(u, u), "after": inner(moved, moved)}
+    return {"before": -(1 - lam) * inner(u, u), "after": inner(s_u, s_u)}
 
 
 @axiom(
     Status.SAMPLED,
     "decomposition into eigenmodes",
     Assumption.QUADRATIC,
-    Assumption.ALIKE,  # the f_i differ only by linear terms
-    Assumption.SYMMETRIC,
+    Assumption.LINEAR_HETEROGENEITY,
+    Assumption.SYMMETRIC_MIXING,
 )
-def settles(growth: Scalar) -> Terms:
+def d2_stable_modes(growth: Scalar) -> Terms:
     """If the modes of every eigenvalue of W are stable, the growth factor is at most 1."""
     return {"one": Form.of(ONE), "growth": Form.of(growth, -1)}
 
 
 # SHARING: P is column-stochastic, with contraction factor lam.
-@axiom(Status.SAMPLED, "assumption on lam for the push-sum matrix", Assumption.SHARING)
-def sharing(before: Vector, after: Vector) -> Terms:
+@axiom(Status.SAMPLED, "assumption on lam for the push-sum matrix", Assumption.COLUMN_STOCHASTIC)
+def push_sum_contraction(before: Vector, after: Vector) -> Terms:
     """P contracts zero-sum vectors: sum_i (P u)_i^2 / phi_i <= lam^2 sum_i u_i^2 / phi_i."""
     return {"before": lam**2 * inner(before, before), "after": -1 * inner(after, after)}
 
 
-@axiom(Status.SAMPLED, "minimum of w_i^2 / phi_i, normalized to 1", Assumption.WEIGHTS)
-def read_out(scaled: Vector, apart: Vector) -> Terms:
+@axiom(Status.SAMPLED, "minimum of w_i^2 / phi_i, normalized to 1", Assumption.PUSH_SUM_WEIGHTS)
+def min_weight(scaled: Vector, deviation: Vector) -> Terms:
     """sum_i |z_i - xbar|^2 <= sum_i w_i^2/phi_i |z_i - xbar|^2."""
-    return {"scaled": inner(scaled, scaled), "apart": -1 * inner(apart, apart)}
+    return {"scaled": inner(scaled, scaled), "apart": -1 * inner(deviation, deviation)}
 
 
-@axiom(Status.SAMPLED, "maximum of w_i^2 / phi_i", Assumption.WEIGHTS)
-def written_in(scaled: Vector, apart: Vector) -> Terms:
+@axiom(Status.SAMPLED, "maximum of w_i^2 / phi_i", Assumption.PUSH_SUM_WEIGHTS)
+def max_weight(scaled: Vector, deviation: Vector) -> Terms:
     """sum_i w_i^2/phi_i |z_i - xbar|^2 <= skew^2 sum_i |z_i - xbar|^2."""
-    return {"scaled": -1 * inner(scaled, scaled), "apart": skew**2 * inner(apart, apart)}
+    return {"scaled": -1 * inner(scaled, scaled), "apart": skew**2 * inner(deviation, deviation)}

@@ -20,32 +20,30 @@ from __future__ import annotations
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import Vector, inner
 from theory.statement import Assumption, Status
-from theory.symbols import symbol
-
-n, nu = symbol("n"), symbol("nu")
+from theory.symbols import n, nu
 
 
 # BY_LOT: the active worker is sampled uniformly.
-@axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.BY_LOT, equality=True)
-def by_lot(known: Vector, turn: Vector, gradients: Vector) -> Terms:
+@axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.UNIFORM_WORKER, equality=True)
+def active_unbiased(known: Vector, update: Vector, gradients: Vector) -> Terms:
     """E<w, u> = E<w, g> for any mean or deviation w fixed before the worker is sampled."""
-    return {"turn": inner(known, turn), "all": -1 * inner(known, gradients)}
+    return {"turn": inner(known, update), "all": -1 * inner(known, gradients)}
 
 
-@axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.BY_LOT, equality=True)
-def one_moves(turn: Vector, gradients: Vector) -> Terms:
+@axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.UNIFORM_WORKER, equality=True)
+def active_mean(update: Vector, gradients: Vector) -> Terms:
     """The mean of u is the gradient of one worker: E|ubar|^2 = (1/n) sum_i E|g_i|^2."""
-    return {"one": inner(turn, turn), "all": -1 * inner(gradients, gradients)}
+    return {"one": inner(update, update), "all": -1 * inner(gradients, gradients)}
 
 
-@axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.BY_LOT, equality=True)
-def others_stay(turn: Vector, gradients: Vector) -> Terms:
+@axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.UNIFORM_WORKER, equality=True)
+def active_deviation(update: Vector, gradients: Vector) -> Terms:
     """The deviation of u satisfies (1/n) sum_i E|u_i - ubar|^2 = (n - 1)/n sum_i E|g_i|^2."""
-    return {"apart": inner(turn, turn), "all": -(n - 1) * inner(gradients, gradients)}
+    return {"apart": inner(update, update), "all": -(n - 1) * inner(gradients, gradients)}
 
 
 # MEETINGS: W is random, with contraction factor nu.
-@axiom(Status.SAMPLED, "assumption on nu", Assumption.MEETINGS)
-def meeting(before: Vector, after: Vector) -> Terms:
+@axiom(Status.SAMPLED, "assumption on nu", Assumption.RANDOM_MIXING)
+def random_mixing(before: Vector, after: Vector) -> Terms:
     """Gossip contracts in expectation: E sum_i |(W u)_i - ubar|^2 <= nu sum_i E|u_i - ubar|^2."""
     return {"before": nu * inner(before, before), "after": -1 * inner(after, after)}

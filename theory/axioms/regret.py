@@ -2,8 +2,9 @@
 
 Update t = c Pw + p is that of worker p at clock c. The reference iterate x_t contains all updates
 before t. Gradient t is computed at the view y_t, which contains the updates visible to the worker.
-The difference w_t = y_t - x_t consists of the updates that are in only one of the two. `swapped`
-and `falling_steps` hold on average over t < T, the other axioms for every t.
+The difference w_t = y_t - x_t consists of the updates that are in only one of the two.
+`exchange_view_sums` and `mean_sqrt_schedule` hold on average over t < T, the other axioms for every
+t.
 
 Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
 ones are hypotheses of a theorem, PROVED ones are verified symbolically. Each returns labelled
@@ -25,13 +26,11 @@ from __future__ import annotations
 import sympy as sp
 
 from theory.axioms.base import Terms, axiom
-from theory.axioms.delays import SWAPPED
+from theory.axioms.delays import SUMMATION_ORDER
 from theory.axioms.functions import NESTEROV
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status
-from theory.symbols import symbol
-
-T, s, Pw, Fd, G2 = (symbol(x) for x in ("T", "s", "Pw", "Fd", "G2"))
+from theory.symbols import G2, Fd, Pw, T, s
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX)
@@ -41,20 +40,20 @@ def convex_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
 
 
 # REACH: E|x_t - x*|^2 / 2 <= Fd^2 for all t.
-@axiom(Status.ASSUMED, "assumption on Fd", Assumption.REACH)
-def within_reach(offset: Vector) -> Terms:
+@axiom(Status.ASSUMED, "assumption on Fd", Assumption.BOUNDED_DISTANCE)
+def bounded_distance(offset: Vector) -> Terms:
     """The iterates stay near x*: (1/2) E|x_t - x*|^2 <= Fd^2."""
     return {"Fd": Form.of(ONE, 2 * Fd**2), "distance": -1 * inner(offset, offset)}
 
 
 @axiom(Status.SAMPLED, "Cauchy-Schwarz for every update", Assumption.SECOND_MOMENT)
-def apart(gradient: Vector, missed: Vector, steps: Scalar) -> Terms:
+def view_error(gradient: Vector, misplaced: Vector, steps: Scalar) -> Terms:
     """If w_t consists of updates of norm gam_u |g_u|, then E<g_t, w_t> <= G2 sum_u gam_u."""
-    return {"steps": Form.of(steps, G2), "product": -1 * inner(gradient, missed)}
+    return {"steps": Form.of(steps, G2), "product": -1 * inner(gradient, misplaced)}
 
 
-@axiom(Status.SAMPLED, "only views of clocks c - s .. c + s can differ", Assumption.VIEWS)
-def views_differ(count: Scalar) -> Terms:
+@axiom(Status.SAMPLED, "only views of clocks c - s .. c + s can differ", Assumption.STALE_VIEWS)
+def misplaced_views(count: Scalar) -> Terms:
     """An update occurs in at most (2 s + 1)(Pw - 1) of the differences w_t.
 
     A view at clock c' contains all clocks < c' - s and none > c' + s. An update of clock c can
@@ -63,13 +62,13 @@ def views_differ(count: Scalar) -> Terms:
     return {"views": Form.of(ONE, (2 * s + 1) * (Pw - 1)), "count": Form.of(count, -1)}
 
 
-@axiom(Status.SAMPLED, SWAPPED, averaged=True)
-def swapped(steps: Scalar, step: Scalar, times: sp.Expr) -> Terms:
+@axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True)
+def exchange_view_sums(steps: Scalar, step: Scalar, views: sp.Expr) -> Terms:
     """If each update is in at most m of the w_t, avg_t sum_{u in w_t} gam_u <= m avg_t gam_t."""
-    return {"step": Form.of(step, times), "steps": Form.of(steps, -1)}
+    return {"step": Form.of(step, views), "steps": Form.of(steps, -1)}
 
 
 @axiom(Status.PROVED, "identity `root_sum`", averaged=True)
-def falling_steps(step: Scalar, first: sp.Expr) -> Terms:
+def mean_sqrt_schedule(step: Scalar, first: sp.Expr) -> Terms:
     """The step sizes first/sqrt(t + 1) are at most 2 first/sqrt(T) on average over t < T."""
     return {"root": Form.of(ONE, 2 * first / sp.sqrt(T)), "step": Form.of(step, -1)}

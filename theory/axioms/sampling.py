@@ -19,28 +19,28 @@ from __future__ import annotations
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status
-from theory.symbols import symbol
-
-Lmax, ss = symbol("Lmax"), symbol("ss")
+from theory.symbols import Lmax, ss
 
 GOWER = "Gower et al. 2019, SGD: general analysis and improved rates, section 3"
 
 
 # DRAWN: samples are drawn uniformly.
-@axiom(Status.SAMPLED, "mean and deviation are orthogonal", Assumption.DRAWN, equality=True)
-def drawn(gradients: Vector, mean: Vector, total: Scalar) -> Terms:
+@axiom(
+    Status.SAMPLED, "mean and deviation are orthogonal", Assumption.UNIFORM_SAMPLES, equality=True
+)
+def sampling_variance(gradients: Vector, mean: Vector, variance: Scalar) -> Terms:
     """(1/n) sum_i E|xi_i|^2 = (1/m) sum_j |grad f_j(x)|^2 - |grad f(x)|^2."""
     return {
-        "total": Form.of(total, -1),
+        "total": Form.of(variance, -1),
         "gradients": inner(gradients, gradients),
         "mean": -1 * inner(mean, mean),
     }
 
 
 @axiom(Status.SAMPLED, GOWER, Assumption.SMOOTH_LOSSES)
-def expected_smoothness(gap: Scalar, moved: Vector) -> Terms:
+def expected_smoothness(gap: Scalar, gradient_change: Vector) -> Terms:
     """(1/m) sum_j |grad f_j(x) - grad f_j(x*)|^2 <= 2 Lmax (f(x) - f*)."""
-    return {"gap": Form.of(gap, 2 * Lmax), "moved": -1 * inner(moved, moved)}
+    return {"gap": Form.of(gap, 2 * Lmax), "moved": -1 * inner(gradient_change, gradient_change)}
 
 
 @axiom(Status.ASSUMED, "definition of ss", Assumption.NOISE_AT_MINIMUM)

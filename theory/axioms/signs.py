@@ -21,27 +21,25 @@ import sympy as sp
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status
-from theory.symbols import symbol
-
-gam, L1, s1, n = symbol("gam"), symbol("L1"), symbol("s1"), symbol("n")
+from theory.symbols import L1, gam, n, s1
 
 
 @axiom(Status.SAMPLED, "coordinate-wise quadratic upper bound", Assumption.SMOOTH_BY_ENTRY)
-def descent_by_entry(here: Scalar, there: Scalar, gradient: Vector, signs: Vector) -> Terms:
+def descent_by_entry(f_x: Scalar, f_y: Scalar, gradient: Vector, signs: Vector) -> Terms:
     """For a sign vector s, f(x - gam s) <= f(x) - gam <grad f(x), s> + (L1/2) gam^2."""
     return {
-        "f(x)": Form.of(here),
-        "f(y)": Form.of(there, -1),
+        "f(x)": Form.of(f_x),
+        "f(y)": Form.of(f_y, -1),
         "slope": -gam * inner(gradient, signs),
         "curvature": Form.of(ONE, L1 * gam**2 / 2),
     }
 
 
 @axiom(Status.SAMPLED, "each sign is either correct or wrong", equality=True)
-def right_or_wrong(length: Scalar, gradient: Vector, signs: Vector, wrong: Scalar) -> Terms:
+def sign_decomposition(l1_norm: Scalar, gradient: Vector, signs: Vector, wrong: Scalar) -> Terms:
     """|g|_1 = <g, s> + 2 w, where w is the sum of the |g_j| whose signs s_j are wrong."""
     return {
-        "length": Form.of(length),
+        "length": Form.of(l1_norm),
         "along": -1 * inner(gradient, signs),
         "wrong": Form.of(wrong, -2),
     }
@@ -62,7 +60,7 @@ def sign_of_mean(wrong: Scalar) -> Terms:
 @axiom(
     Status.SAMPLED,
     "Bernstein et al. 2019, with Cantelli's inequality; theory.proof.identities",
-    Assumption.EQUAL,  # all workers have the same objective
+    Assumption.IDENTICAL_OBJECTIVES,
     Assumption.INDEPENDENT,
     Assumption.SYMMETRIC_NOISE,
     Assumption.VARIANCE_BY_ENTRY,
@@ -73,6 +71,6 @@ def vote(wrong: Scalar) -> Terms:
 
 
 @axiom(Status.SAMPLED, "a clipped gradient k is c g with 0 <= c <= 1")
-def clipping(gradient: Vector, cut: Vector) -> Terms:
+def clipping(gradient: Vector, clipped: Vector) -> Terms:
     """The clipped gradient k satisfies |k|^2 <= <g, k>."""
-    return {"along": inner(gradient, cut), "cut": -1 * inner(cut, cut)}
+    return {"along": inner(gradient, clipped), "cut": -1 * inner(clipped, clipped)}

@@ -21,12 +21,12 @@ from theory.statement import Assumption, Status
 
 
 @axiom(Status.SAMPLED, "roots depend continuously on the coefficients", equality=True)
-def modes_stay(before: Scalar, after: Scalar) -> Terms:
+def constant_root_count(before: Scalar, after: Scalar) -> Terms:
     """The number of roots inside the unit circle is constant while no root lies on it."""
     return {"before": Form.of(before), "after": Form.of(after, -1)}
 
 
 @axiom(Status.SAMPLED, "decomposition into eigenmodes", Assumption.QUADRATIC)
-def modes_inside(growth: Scalar) -> Terms:
+def stable_roots(growth: Scalar) -> Terms:
     """If all roots are inside the unit circle, then limsup |x_t|^(1/t) <= 1."""
     return {"one": Form.of(ONE), "growth": Form.of(growth, -1)}

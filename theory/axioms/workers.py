@@ -20,10 +20,7 @@ from __future__ import annotations
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, inner
 from theory.statement import Assumption, Status
-from theory.symbols import symbol
-
-n, sigma2, zeta2 = symbol("n"), symbol("sigma2"), symbol("zeta2")
-lam, delta = symbol("lam"), symbol("delta")
+from theory.symbols import delta, lam, n, sigma2, zeta2
 
 
 @axiom(Status.SAMPLED, "the noise has zero mean given the past", Assumption.UNBIASED, equality=True)
@@ -35,29 +32,29 @@ def martingale_orthogonal(known: Vector, noise: Vector) -> Terms:
 @axiom(
     Status.SAMPLED, "noise is independent between workers", Assumption.INDEPENDENT, equality=True
 )
-def independent(noise: Vector, total: Scalar) -> Terms:
+def independent(noise: Vector, variance: Scalar) -> Terms:
     """Averaging divides the variance by n: E|mean_i xi_i|^2 = (1/n) (1/n) sum_i E|xi_i|^2."""
     mean = noise.part("mean")
-    return {"mean": inner(mean, mean), "workers": Form.of(total, -1 / n)}
+    return {"mean": inner(mean, mean), "workers": Form.of(variance, -1 / n)}
 
 
 @axiom(Status.ASSUMED, "assumption on sigma2", Assumption.VARIANCE)
-def bounded_variance(total: Scalar) -> Terms:
+def bounded_variance(variance: Scalar) -> Terms:
     """The variance per worker is bounded: (1/n) sum_i E|xi_i|^2 <= sigma2."""
-    return {"sigma2": Form.of(ONE, sigma2), "noise": Form.of(total, -1)}
+    return {"sigma2": Form.of(ONE, sigma2), "noise": Form.of(variance, -1)}
 
 
 @axiom(Status.ASSUMED, "assumption on zeta2", Assumption.HETEROGENEITY)
-def heterogeneity(spread: Vector) -> Terms:
+def heterogeneity(deviation: Vector) -> Terms:
     """Heterogeneity is bounded: (1/n) sum_i |grad f_i(x) - grad f(x)|^2 <= zeta2."""
-    return {"zeta2": Form.of(ONE, zeta2), "spread": -1 * inner(spread, spread)}
+    return {"zeta2": Form.of(ONE, zeta2), "spread": -1 * inner(deviation, deviation)}
 
 
 # EQUAL: all workers have the same objective.
-@axiom(Status.ASSUMED, "identical objectives", Assumption.EQUAL, equality=True)
-def equal(spread: Vector) -> Terms:
+@axiom(Status.ASSUMED, "identical objectives", Assumption.IDENTICAL_OBJECTIVES, equality=True)
+def identical_objectives(deviation: Vector) -> Terms:
     """All workers have the same objective: grad f_i(x) - grad f(x) = 0."""
-    (base,) = spread.terms
+    (base,) = deviation.terms
     return {"spread": Form.of(Norm(base))}
 
 

@@ -34,64 +34,38 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory.empirical import faults
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
-    Sides,  # the type of a check
+    Entry,
+    StageCheck,
     Values,
-    constant,  # step size gam at every step
-    last,  # |v_T - x*|^2
-    quiet,  # checks that there is no noise
-    smoothness,  # checks the mean gradient's distance from grad f(v)
+    constant_steps,
+    final_distance2,
+    no_noise,
+    smoothness,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    BENT,  # problem options: no noise, base curvatures from 0.5 to 1
-    NOISY,  # fault: gradients are noisy
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
-from theory.proof.bounds import (
-    given,  # a norm that is known by definition
-    norm,
-    pull,  # |grad f_i(x*)| <= sqrt(zs), as a root mean square over workers
-    rounds,  # records that rho^H < 1
-    shrink,  # a gradient step contracts distances by rho
-    steep,  # |gradient difference| <= L |model difference|
-    walk,  # the triangle inequality, with given bounds on its terms
-    whole,  # one vector per worker, not split into mean and deviation
-)
+from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, with_controls
+from theory.proof import bounds
+from theory.proof.bounds import norm, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-)
+from theory.proof.forms import Vector
 from theory.proof.rules import (
-    average,  # over the H steps of a round
-    contract,  # H steps of after <= r before
-    repeat,  # H steps of after <= before + c
+    add_over_round,
+    contract_over_round,
+    round_average,
+    round_contraction,
     unroll,
 )
-from theory.proof.runs import (
-    Array,
-    Run,
-    later,  # the value one step later
-)
-from theory.proof.setting import (
-    NAMES,  # the names that most proofs use
-    Meaning,
-    Setting,
-)
+from theory.proof.runs import Array, Run, later
+from theory.proof.setting import NAMES, Meaning, Setting
 from theory.statement import Assumption, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import R2, H, L, T, gam, k, lam, mu, rho, sigma2, zs
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
 __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
-T, H, k, gam = (symbol(x) for x in ("T", "H", "k", "gam"))
-L, mu, R2, zs = (symbol(x) for x in ("L", "mu", "R2", "zs"))
-lam, rho, sigma2 = (symbol(x) for x in ("lam", "rho", "sigma2"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
@@ -112,13 +86,13 @@ def _from_minimum(run: Run) -> Array:
     return point
 
 
-def _shifted(run: Run) -> Array:
+def _gossip_fixed_point(run: Run) -> Array:
     """Return x* + c, where c = W (c - gam g*) has mean 0."""
     inverse = np.linalg.pinv(np.eye(run.trial.n) - run.matrices[0], 1e-9)
     return np.asarray(run.star - run.gam * inverse @ run.mix(run.gradients(run.star)))
 
 
-LOCAL_GD = Setting(NAMES, points=(_from_minimum,)).but(
+LOCAL_GD = Setting(NAMES, points=(_from_minimum,)).extended(
     "H",
     names={
         "y": Meaning(
@@ -148,20 +122,21 @@ LOCAL_GD = Setting(NAMES, points=(_from_minimum,)).but(
         "s'": Meaning("v - x* after the round", lambda run: run.end(later(run.v)) - run.star),
     },
 )
-GOSSIP_GD = Setting(NAMES, points=(_shifted,)).but(
+GOSSIP_GD = Setting(NAMES, points=(_gossip_fixed_point,)).extended(
     names={
         "c": Meaning(
-            "the solution of c = W (c - gam g*) with mean 0", lambda run: _shifted(run) - run.star
+            "the solution of c = W (c - gam g*) with mean 0",
+            lambda run: _gossip_fixed_point(run) - run.star,
         ),
-        "z": Meaning("x_i - x* - c_i", lambda run: run.x - _shifted(run)),
-        "z'": Meaning("z after the step", lambda run: later(run.x) - _shifted(run)),
+        "z": Meaning("x_i - x* - c_i", lambda run: run.x - _gossip_fixed_point(run)),
+        "z'": Meaning("z after the step", lambda run: later(run.x) - _gossip_fixed_point(run)),
         "g": Meaning(
             "grad f_i(x_i) - grad f_i(x* + c_i)",
-            lambda run: run.exact - run.gradients(_shifted(run)),
+            lambda run: run.exact - run.gradients(_gossip_fixed_point(run)),
         ),
         "u": Meaning(
             "grad f_i(x* + c_i) - grad f_i(x*)",
-            lambda run: run.gradients(_shifted(run)) - run.gradients(run.star),
+            lambda run: run.gradients(_gossip_fixed_point(run)) - run.gradients(run.star),
         ),
     },
     topology="ring",
@@ -181,28 +156,40 @@ def local(proof: Proof) -> sp.Expr:
     Local steps from x* satisfy y' - x* = p - gam g*. The workers' gradients g* at x* sum to 0, so
     the mean q of y - x* changes only through u = grad f_i(y_k) - g*.
     """
-    y, u, p, star = (whole(name) for name in ("y", "u", "p", "g*"))
-    step = walk(proof, whole("y'"), p - gam * star, shrink(proof, y, u, p), pull(proof, star))
-    y_bound = unroll(proof, step, norm(y), norm(whole("y'")), ZERO, steps=k)
-    mean, _ = average(proof, norm(y), y_bound, MEAN_DRIFT)
+    y, u, p, star = (whole_stack(name) for name in ("y", "u", "p", "g*"))
+    step = bounds.triangle_inequality(
+        proof,
+        whole_stack("y'"),
+        p - gam * star,
+        bounds.gradient_contraction(proof, y, u, p),
+        bounds.gradients_at_minimum(proof, star),
+    )
+    y_bound = unroll(proof, step, norm(y), norm(whole_stack("y'")), ZERO, steps=k)
+    mean, _ = round_average(proof, norm(y), y_bound, MEAN_DRIFT)
 
     q, after, ubar = Vector.mean("q"), Vector.mean("q'"), Vector.mean("u")
-    moves = walk(proof, after, q - gam * ubar, steep(proof, u, y, ubar))
+    drift = bounds.triangle_inequality(
+        proof, after, q - gam * ubar, bounds.lipschitz_gradient(proof, u, y, ubar)
+    )
     # substitute(a, b, term) eliminates the term from inequality a by using b.
-    moves = proof.substitute(moves, mean, norm(y))
+    drift = proof.substitute(drift, mean, norm(y))
     first, last = Vector.mean("q_0"), Vector.mean("q_H")
-    moves = repeat(proof, moves, norm(q), norm(after), norm(last), norm(first))
-    moves = proof.substitute(moves, given(proof, first, ZERO), norm(first))
-    moved = proof.bounded(norm(last), proof.isolate(moves, norm(last)), "a round from x*")
+    drift = add_over_round(proof, drift, norm(q), norm(after), norm(last), norm(first))
+    drift = proof.substitute(drift, bounds.known_norm(proof, first, ZERO), norm(first))
+    drift_bound = proof.bounded(norm(last), proof.isolate(drift, norm(last)), "a round from x*")
 
-    z, w, p, end = map(whole, ("z", "w", "z'", "z_H"))
+    z, w, p, end = map(whole_stack, ("z", "w", "z'", "z_H"))
     s, s_next, end_mean = map(Vector.mean, ("s", "s'", "z_H"))
-    closer = contract(proof, shrink(proof, z, w, p), norm(z), norm(p), norm(end), norm(s))
+    contracted = contract_over_round(
+        proof, bounds.gradient_contraction(proof, z, w, p), norm(z), norm(p), norm(end), norm(s)
+    )
     # shorter: a mean or a deviation is no larger than the norm over all workers.
-    closer = proof.substitute(proof.root(proof.axiom("shorter", end, end_mean)), closer, norm(end))
-    rounds(proof)
-    claim = walk(proof, s_next, end_mean + last, closer, moved)
-    return proof.written(unroll(proof, claim, norm(s), norm(s_next), sp.sqrt(R2), steps=T / H)) ** 2
+    contracted = proof.substitute(
+        proof.root(proof.axiom("projection", end, end_mean)), contracted, norm(end)
+    )
+    round_contraction(proof)
+    claim = bounds.triangle_inequality(proof, s_next, end_mean + last, contracted, drift_bound)
+    return proof.expand(unroll(proof, claim, norm(s), norm(s_next), sp.sqrt(R2), steps=T / H)) ** 2
 
 
 def gossip(proof: Proof) -> sp.Expr:
@@ -214,27 +201,35 @@ def gossip(proof: Proof) -> sp.Expr:
     c, unmixed, star = map(Vector.deviation, ("c", "a", "g*"))
     claim = proof.root(proof.axiom("mixing", unmixed, c))
     to_star = proof.substitute(
-        proof.root(proof.axiom("shorter", whole("g*"), star)),
-        pull(proof, whole("g*")),
-        norm(whole("g*")),
+        proof.root(proof.axiom("projection", whole_stack("g*"), star)),
+        bounds.gradients_at_minimum(proof, whole_stack("g*")),
+        norm(whole_stack("g*")),
     )
-    claim = proof.substitute(claim, walk(proof, unmixed, c - gam * star, to_star), norm(unmixed))
+    claim = proof.substitute(
+        claim, bounds.triangle_inequality(proof, unmixed, c - gam * star, to_star), norm(unmixed)
+    )
     c_bound = proof.isolate(claim, norm(c))
     c_claim = proof.bounded(norm(c), c_bound, "c is the fixed point")
 
-    z, g, p, u, before, after = (whole(x) for x in ("z", "g", "p", "u", "y", "z'"))
-    changed = proof.substitute(steep(proof, u, c), c_claim, norm(c))
-    step = walk(proof, before, p - gam * u, shrink(proof, z, g, p), changed)
+    z, g, p, u, before, after = (whole_stack(x) for x in ("z", "g", "p", "u", "y", "z'"))
+    changed = proof.substitute(bounds.lipschitz_gradient(proof, u, c), c_claim, norm(c))
+    step = bounds.triangle_inequality(
+        proof, before, p - gam * u, bounds.gradient_contraction(proof, z, g, p), changed
+    )
     # no_farther: gossip does not increase the norm.
     claim = proof.substitute(
-        proof.root(proof.axiom("no_farther", before, after)), step, norm(before)
+        proof.root(proof.axiom("nonexpansive_mixing", before, after)), step, norm(before)
     )
-    first, z0, mean = whole("z_start"), whole("z0"), Vector.mean("z'")
-    start = walk(proof, first, z0 - c, given(proof, z0, sp.sqrt(R2)), c_claim)
+    first, z0, mean = whole_stack("z_start"), whole_stack("z0"), Vector.mean("z'")
+    start = bounds.triangle_inequality(
+        proof, first, z0 - c, bounds.known_norm(proof, z0, sp.sqrt(R2)), c_claim
+    )
     final = unroll(proof, claim, norm(z), norm(after), proof.isolate(start, norm(first)))
     z_bound = proof.bounded(norm(after), final, "after T steps")
-    claim = proof.substitute(proof.root(proof.axiom("shorter", after, mean)), z_bound, norm(after))
-    return proof.written(proof.isolate(claim, norm(mean))) ** 2
+    claim = proof.substitute(
+        proof.root(proof.axiom("projection", after, mean)), z_bound, norm(after)
+    )
+    return proof.expand(proof.isolate(claim, norm(mean))) ** 2
 
 
 # The asymptotic bias of local GD, and the bound on |c| for gossip.
@@ -255,7 +250,7 @@ YUAN = Source(
 )
 # APART_AT_MINIMUM: heterogeneity at x* is at most zs.
 WITHOUT_NOISE = frozenset(
-    {Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, Assumption.APART_AT_MINIMUM}
+    {Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, Assumption.HETEROGENEITY_AT_MINIMUM}
 )
 
 THEOREMS = (
@@ -298,14 +293,18 @@ THEOREMS = (
 
 def _fixed_point_error(measured: Measured, values: Values) -> tuple[Floats, float]:
     decay = (1 - values["gam"] * values["mu"]) ** values["T"]
-    return np.abs(np.sqrt(last(measured)) - values["end"]), decay * values["way"]
+    return np.abs(np.sqrt(final_distance2(measured)) - values["end"]), decay * values["way"]
 
 
-_STAGES: dict[str, Sides] = {"noise": quiet, "smoothness": smoothness, "end": _fixed_point_error}
+_STAGES: dict[str, StageCheck] = {
+    "noise": no_noise,
+    "smoothness": smoothness,
+    "end": _fixed_point_error,
+}
 
 ENTRIES = {
-    "local-gd-bias": Entry(_STAGES, last, constant),
-    "gossip-gd-bias": Entry(_STAGES, last, constant),
+    "local-gd-bias": Entry(_STAGES, final_distance2, constant_steps),
+    "gossip-gd-bias": Entry(_STAGES, final_distance2, constant_steps),
 }
 
 
@@ -321,12 +320,14 @@ RING = Control("a ring instead of a torus", "end", {"topology": "ring"})
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    local = Trial("local-gd-bias", "heta", n=4, T=192, gam=0.1, options=BENT, H=4, seeds=2)
+    local = Trial(
+        "local-gd-bias", "heta", n=4, T=192, gam=0.1, options=NOISELESS_SPECTRUM, H=4, seeds=2
+    )
     ring = replace(local, theorem="gossip-gd-bias", H=1, topology="ring")
     return [
-        *broken_by(local, NO_AVERAGING, RARE_AVERAGING, DOUBLE_PERIOD, NOISY),
-        *broken_by(local, TOO_FAR, gam=1.5)[1:],
-        replace(local, options={**BENT, "zeta2": 1.0}, H=16),
-        *broken_by(ring, LOPSIDED, DISCONNECTED, NOISY),
-        *broken_by(replace(ring, topology="torus", n=8), RING),
+        *with_controls(local, NO_AVERAGING, RARE_AVERAGING, DOUBLE_PERIOD, faults.NOISY_GRADIENTS),
+        *with_controls(local, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        replace(local, options={**NOISELESS_SPECTRUM, "zeta2": 1.0}, H=16),
+        *with_controls(ring, LOPSIDED, DISCONNECTED, faults.NOISY_GRADIENTS),
+        *with_controls(replace(ring, topology="torus", n=8), RING),
     ]

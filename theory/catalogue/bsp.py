@@ -29,58 +29,33 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.empirical.grids import RATE_FAR, RATE_ISO, RATE_LONG, RATE_WIDE, Rates
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_ISO, T_GRID, Rates
 from theory.empirical.inequalities import (
     Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    gap,  # average of f(v) - f*
-    gradient,  # average of |grad f(v)|^2
-    last,  # |v_T - x*|^2
-    master,  # checks the descent lemma, summed over t
+    average_gap,
+    average_gradient2,
+    final_distance2,
+    standard_entry,
+    summed_descent,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    CONSTANT,  # fault: the step size does not decrease
-    FLAT,  # Hessian eigenvalues from 0.1 to 1
-    FROZEN,  # fault: every step draws the same noise
-    SHARED,  # fault: all workers draw the same noise
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
-from theory.empirical.trial import LONG as LONG_GRADIENTS  # fault: gradients are 3% too large
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-)
-from theory.proof.lemmas import (
-    NOISE,  # the gradient noise xi
-    F,  # the optimality gap f - f*
-    sq,  # squared norm
-)
+from theory.proof.forms import Scalar, Vector, inner
+from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.rules import telescope, unroll, unroll_weighted
 from theory.proof.setting import SGD
-from theory.proof.tuning import (
-    K,  # the factor by which |x - x*|^2 must shrink to reach the noise level
-    below,  # replaces a bound by a provably larger one
-    enlarge,  # replaces a part of a bound by a provably larger one
-    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
-    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
-)
+from theory.proof.tuning import ERROR_REDUCTION, enlarge, relax_to, tune_log_step, tune_power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import R2, Delta, L, T, a, gam, mu, n, rho, sigma2, t
 from theory.testbed import Floats
 from theory.theorem import Case, Limit, Theorem, Tuned
 
 __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
-n, T, t, gam = (symbol(x) for x in ("n", "T", "t", "gam"))
-L, mu, a, Delta = (symbol(x) for x in ("L", "mu", "a", "Delta"))
-R2, sigma2, rho = (symbol(x) for x in ("R2", "sigma2", "rho"))
 
 # --- Theorems and proofs ---
 
@@ -92,7 +67,7 @@ z, g = Vector.mean("z"), Vector.mean("g")
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Telescope the descent lemma."""
-    claim = lemmas.descent(proof, slope=g, step=-gam * (g + NOISE.part("mean")))
+    claim = lemmas.descent(proof, gradient=g, step=-gam * (g + NOISE.part("mean")))
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
     return proof.isolate(claim, sq(g))
 
@@ -147,7 +122,7 @@ NEMIROVSKI = Source(
 )
 
 SMALL_STEP = Case("gam <= 2/(mu + L)", (gam * (mu + L) <= 2,), {rho: 1 - gam * mu})
-LONG = Case("gam > 2/(mu + L)", (gam * (mu + L) > 2,), {rho: gam * L - 1})
+LARGE_STEP = Case("gam > 2/(mu + L)", (gam * (mu + L) > 2,), {rho: gam * L - 1})
 
 # Linear speed-up: n workers with variance n sigma2 match one worker with variance sigma2.
 SPEED_UP = {sigma2: n * sigma2}
@@ -169,7 +144,7 @@ THEOREMS = (
             value=2 * L * Delta / T + 2 * sp.sqrt(2 * L * Delta * sigma2 / (n * T)),
             rate_T=-HALF,
             rate_n=-HALF,
-            compute=power_step(1 / L, enlarge((1 / (2 - gam * L), sp.Integer(1)))),
+            compute=tune_power_step(1 / L, enlarge((1 / (2 - gam * L), sp.Integer(1)))),
         ),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", SPEED_UP, target={n: 1}),),
@@ -187,15 +162,15 @@ THEOREMS = (
         derive=strongly_convex,
         setting=SGD,
         tuned=Tuned(
-            step=sp.log(K) / (mu * T),
-            value=sigma2 * (1 + sp.log(K)) / (n * mu**2 * T),
+            step=sp.log(ERROR_REDUCTION) / (mu * T),
+            value=sigma2 * (1 + sp.log(ERROR_REDUCTION)) / (n * mu**2 * T),
             rate_T=sp.Integer(-1),
             rate_n=sp.Integer(-1),
-            compute=log_step(1 / L, below(TEXTBOOK)),
-            assuming=(K >= 1, sp.log(K) * L <= mu * T),
+            compute=tune_log_step(1 / L, relax_to(TEXTBOOK)),
+            assuming=(ERROR_REDUCTION >= 1, sp.log(ERROR_REDUCTION) * L <= mu * T),
         ),
         limits=(Limit("bsp-sc-const", SPEED_UP, target={n: 1}),),
-        cases=(SMALL_STEP, LONG),
+        cases=(SMALL_STEP, LARGE_STEP),
         attained=True,
     ),
     Theorem(
@@ -207,7 +182,7 @@ THEOREMS = (
         conditions=(a >= (L / mu + 1) / 2,),
         bound=((a - 1) ** 2 * R2 + T * sigma2 / (n * mu**2)) / (T + a - 1) ** 2,
         derive=decreasing,
-        setting=SGD.but("a"),
+        setting=SGD.extended("a"),
         tuned=Tuned(
             step=1 / (mu * (t + a)),
             value=((a - 1) ** 2 * R2 + T * sigma2 / (n * mu**2)) / (T + a - 1) ** 2,
@@ -236,7 +211,7 @@ THEOREMS = (
             value=L * R2 / (2 * T) + sp.sqrt(R2 * sigma2 / (n * T)),
             rate_T=-HALF,
             rate_n=-HALF,
-            compute=power_step(1 / L),
+            compute=tune_power_step(1 / L),
         ),
         limits=(Limit("bsp-convex", SPEED_UP, target={n: 1}),),
         attained=True,
@@ -257,30 +232,30 @@ def _decreasing_steps(values: Values) -> Floats:
 
 
 def _constant_descent(measured: Measured, values: Values) -> tuple[Floats, float]:
-    gam, e = values["gam"], measured.error
+    gam, e = values["gam"], measured.distance2
     rho2 = max(abs(1 - gam * values["mu"]), abs(1 - gam * values["L"])) ** 2
     return (e[:, 1:] - rho2 * e[:, :-1]).mean(axis=1) / gam**2, values["sigma2"] / values["n"]
 
 
 def _decreasing_descent(measured: Measured, values: Values) -> tuple[Floats, float]:
-    gam, e = _decreasing_steps(values), measured.error
+    gam, e = _decreasing_steps(values), measured.distance2
     left = (e[:, 1:] - (1 - gam * values["mu"]) ** 2 * e[:, :-1]) / gam**2
-    return average(left), values["sigma2"] / values["n"]
+    return time_average(left), values["sigma2"] / values["n"]
 
 
 def _convex(measured: Measured, values: Values) -> tuple[Floats, float]:
-    gam, e = values["gam"], measured.error
+    gam, e = values["gam"], measured.distance2
     left = e[:, 1:] - e[:, :-1] + 2 * gam * measured.loss[:, :-1]
-    return average(left) / gam**2, values["sigma2"] / values["n"]
+    return time_average(left) / gam**2, values["sigma2"] / values["n"]
 
 
 ENTRIES = {
-    "bsp-nonconvex": entry("bsp-nonconvex", master, gradient),
-    "bsp-sc-const": entry("bsp-sc-const", _constant_descent, last),
-    "bsp-sc-decreasing": entry(
-        "bsp-sc-decreasing", _decreasing_descent, last, steps=_decreasing_steps
+    "bsp-nonconvex": standard_entry("bsp-nonconvex", summed_descent, average_gradient2),
+    "bsp-sc-const": standard_entry("bsp-sc-const", _constant_descent, final_distance2),
+    "bsp-sc-decreasing": standard_entry(
+        "bsp-sc-decreasing", _decreasing_descent, final_distance2, step_sizes=_decreasing_steps
     ),
-    "bsp-convex": entry("bsp-convex", _convex, gap),
+    "bsp-convex": standard_entry("bsp-convex", _convex, average_gap),
 }
 
 
@@ -293,23 +268,25 @@ def trials() -> list[Trial]:
     nc = Trial("bsp-nonconvex", "nc", n=4, T=200, gam=0.2)
     exact = replace(nc, options={"sigma2": 0.0}, seeds=2)  # gradients exact up to rounding
     const = Trial("bsp-sc-const", "iso", n=8, T=200, gam=0.3)
-    spec = replace(const, problem="spec", options={"spectrum": FLAT}, gam=0.5)
+    spec = replace(const, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, gam=0.5)
     decaying = Trial("bsp-sc-decreasing", "iso", n=8, T=200, offset=1.0)  # offset: the shift a
-    decaying_spec = replace(decaying, problem="spec", options={"spectrum": FLAT}, offset=5.5)
+    decaying_spec = replace(
+        decaying, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, offset=5.5
+    )
     convex = Trial("bsp-convex", "spec", n=8, T=200, gam=0.5)
     return [
-        *broken_by(iso, SHARED),
-        *broken_by(replace(iso, options={"d": 100}), FROZEN)[1:],
-        *broken_by(iso, TOO_FAR, gam=2.5)[1:],
+        *with_controls(iso, faults.SHARED_NOISE),
+        *with_controls(replace(iso, options={"d": 100}), faults.FROZEN_NOISE)[1:],
+        *with_controls(iso, faults.STEP_TOO_LARGE, gam=2.5)[1:],
         nc,
-        *broken_by(exact, LONG_GRADIENTS),
-        *broken_by(const, SHARED),
-        *broken_by(const, TOO_FAR, gam=2.5)[1:],
+        *with_controls(exact, faults.SCALED_GRADIENTS),
+        *with_controls(const, faults.SHARED_NOISE),
+        *with_controls(const, faults.STEP_TOO_LARGE, gam=2.5)[1:],
         spec,
-        *broken_by(decaying, SHARED, CONSTANT),
+        *with_controls(decaying, faults.SHARED_NOISE, faults.CONSTANT_STEP),
         decaying_spec,
-        *broken_by(convex, SHARED),
-        *broken_by(convex, TOO_FAR, gam=1.5)[1:],
+        *with_controls(convex, faults.SHARED_NOISE),
+        *with_controls(convex, faults.STEP_TOO_LARGE, gam=1.5)[1:],
         replace(convex, problem="iso", options={}, gam=0.9),
     ]
 
@@ -318,8 +295,8 @@ def trials() -> list[Trial]:
 
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "bsp-nonconvex": (RATE_ISO, RATE_LONG, RATE_WIDE),
-    "bsp-sc-const": (RATE_FAR, RATE_LONG, RATE_WIDE),
-    "bsp-sc-decreasing": (replace(RATE_ISO, offset=1.0), RATE_LONG, RATE_WIDE),
-    "bsp-convex": (RATE_ISO, RATE_LONG, RATE_WIDE),
+    "bsp-nonconvex": (RATE_ISO, T_GRID, N_GRID),
+    "bsp-sc-const": (RATE_FAR_START, T_GRID, N_GRID),
+    "bsp-sc-decreasing": (replace(RATE_ISO, offset=1.0), T_GRID, N_GRID),
+    "bsp-convex": (RATE_ISO, T_GRID, N_GRID),
 }

@@ -24,44 +24,24 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.catalogue.local_sgd import (
-    D_NEXT,  # the consensus error after a step
-    mean_gap,  # bounds the average of f(v) - f*, given the consensus error
-    parting,  # bounds the consensus error after one local step
-    z_dev,  # x_i - mean x
-)
+from theory.catalogue.local_sgd import D_NEXT, consensus_step, mean_gap, z_dev
 from theory.catalogue.local_sgd import ENTRIES as LOCAL
-from theory.empirical.grids import RATE_ISO, RATE_LONG, RATE_WIDE, Rates
-from theory.empirical.inequalities import lemma  # checks a theorem's `perturbation` bound
-from theory.empirical.trial import (
-    ALONE,  # fault: workers never average
-    FROZEN,  # fault: every step draws the same noise
-    SHARED,  # fault: all workers draw the same noise
-    SLOW,  # fault: a ring replaces the hypercube
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_ISO, T_GRID, Rates
+from theory.empirical.inequalities import perturbation_bound
+from theory.empirical.trial import Trial, with_controls
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-)
-from theory.proof.lemmas import sq  # squared norm
-from theory.proof.rules import (
-    average_line,  # averages a bound that is linear in k over a round
-    repeat,  # H steps of after <= before + c
-    unroll,
-)
+from theory.proof.forms import Vector
+from theory.proof.lemmas import sq
+from theory.proof.rules import add_over_round, round_average_linear, unroll
 from theory.proof.setting import GOSSIP
-from theory.proof.tuning import power_step  # tunes gam in b/(gam T) + c gam + e gam^2
+from theory.proof.tuning import tune_power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import R2, H, L, T, gam, k, lam, n, sigma2
 from theory.theorem import Limit, Theorem, Tuned
 
 __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
-n, T, H, k, gam = (symbol(x) for x in ("n", "T", "H", "k", "gam"))
-L, lam, R2, sigma2 = (symbol(x) for x in ("L", "lam", "R2", "sigma2"))
 
 # --- Theorems and proofs ---
 
@@ -70,17 +50,19 @@ HALF = sp.Rational(1, 2)
 
 def convex_iid(proof: Proof) -> sp.Expr:
     """Follow local-sgd-convex-iid, starting each round at the consensus error left by gossip."""
-    step, mixed = parting(proof), Vector.deviation("s'")
+    step, mixed = consensus_step(proof), Vector.deviation("s'")
     first, last = Vector.deviation("s"), Vector.deviation("x_H")
-    whole_round = repeat(proof, step, sq(z_dev), D_NEXT, sq(last), sq(first))
+    whole_round = add_over_round(proof, step, sq(z_dev), D_NEXT, sq(last), sq(first))
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(proof.axiom("mixing", last, mixed), whole_round, sq(last))
     after_gossip = unroll(proof, claim, sq(first), sq(mixed), sp.Integer(0), forever=True)
     d_bound = unroll(proof, step, sq(z_dev), D_NEXT, after_gossip, steps=k)
     per_step = gam**2 * sigma2 * (1 - 1 / n)
     initial = per_step * lam**2 * H / (1 - lam**2)
-    spread, proof.perturbation = average_line(proof, sq(z_dev), d_bound, initial, per_step)
-    return mean_gap(proof, spread)
+    consensus, proof.perturbation = round_average_linear(
+        proof, sq(z_dev), d_bound, initial, per_step
+    )
+    return mean_gap(proof, consensus)
 
 
 # Bound on the average consensus error.
@@ -104,13 +86,18 @@ THEOREMS = (
         "model.",
         # EQUAL: all workers have the same objective.
         assumes=frozenset(
-            {Assumption.SMOOTH, Assumption.CONVEX, Assumption.EQUAL, Assumption.MIXING}
+            {
+                Assumption.SMOOTH,
+                Assumption.CONVEX,
+                Assumption.IDENTICAL_OBJECTIVES,
+                Assumption.MIXING,
+            }
         )
         | INDEPENDENT_NOISE,
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * DRIFT,
         derive=convex_iid,
-        setting=GOSSIP.but("H"),
+        setting=GOSSIP.extended("H"),
         # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=CONSENSUS_ERROR,
         tuned=Tuned(
@@ -120,7 +107,7 @@ THEOREMS = (
             + 2 * sp.cbrt(DRIFT) * sp.cbrt(R2 / (2 * T)) ** 2,
             rate_T=-HALF,
             rate_n=-HALF,
-            compute=power_step(1 / L),
+            compute=tune_power_step(1 / L),
         ),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
@@ -139,7 +126,7 @@ _LOCAL = LOCAL["local-sgd-convex-iid"]
 
 ENTRIES = {
     "cooperative-sgd": replace(
-        _LOCAL, stages={**_LOCAL.stages, "perturbation": lemma("cooperative-sgd")}
+        _LOCAL, stages={**_LOCAL.stages, "perturbation": perturbation_bound("cooperative-sgd")}
     )
 }
 
@@ -154,10 +141,10 @@ def trials() -> list[Trial]:
     cube = replace(ring, topology="hypercube")
     flat = replace(cube, options={**far, "spectrum": (0.01,) * 100})
     return [
-        *broken_by(ring, ALONE, SHARED),
-        *broken_by(flat, SLOW),
-        *broken_by(replace(cube, problem="iso", options={"d": 100}), FROZEN)[1:],
-        *broken_by(ring, TOO_FAR, gam=15.0)[1:],
+        *with_controls(ring, faults.NO_AVERAGING, faults.SHARED_NOISE),
+        *with_controls(flat, faults.RING_FOR_HYPERCUBE),
+        *with_controls(replace(cube, problem="iso", options={"d": 100}), faults.FROZEN_NOISE)[1:],
+        *with_controls(ring, faults.STEP_TOO_LARGE, gam=15.0)[1:],
         replace(cube, problem="iso", options={"radius": 0.3}, gam=0.05, H=1),
     ]
 
@@ -166,5 +153,5 @@ def trials() -> list[Trial]:
 
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "cooperative-sgd": (replace(RATE_ISO, topology="hypercube", H=2), RATE_LONG, RATE_WIDE[:4]),
+    "cooperative-sgd": (replace(RATE_ISO, topology="hypercube", H=2), T_GRID, N_GRID[:4]),
 }

@@ -39,69 +39,42 @@ import numpy as np
 import sympy as sp
 
 from theory import catalogue
-from theory.dynamics.decentralized import modes  # the two stability margins of D2
+from theory.empirical import faults
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Entry,
     Values,
-    average,  # over the steps
-    constant,  # step size gam at every step
-    grows,  # growth factor per step, from squared distances
-    quiet,  # checks that there is no noise
-    smoothness,  # checks the mean gradient's distance from grad f(v)
-    unbiased,  # checks that the noise is uncorrelated across steps
+    constant_steps,
+    growth_factor,
+    no_noise,
+    smoothness,
+    time_average,
+    uncorrelated_noise,
 )
 from theory.empirical.measured import Measured
 from theory.empirical.trial import (
-    BENT,  # problem options: no noise, base curvatures from 0.5 to 1
-    FLAT,  # Hessian eigenvalues from 0.1 to 1
-    FROZEN,  # fault: every step draws the same noise
-    LOPSIDED,  # fault: the columns of W do not sum to 1
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
+    NOISELESS_SPECTRUM,
+    SPECTRUM_KAPPA_10,
+    Control,
+    Trial,
+    with_controls,
 )
-from theory.proof import lemmas
+from theory.proof import bounds, lemmas
 from theory.proof.algebra import is_zero
-from theory.proof.bounds import (
-    component,  # bounds one term of a bounded Lyapunov function
-    is_read,  # checks that an inequality has the expected coefficients
-    whole,  # one vector per worker, not split into mean and deviation
-)
+from theory.proof.bounds import whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    ONE,
-    Atom,  # one inner product, norm or scalar
-    Claim,  # an inequality or equality in a proof
-    Inner,
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-)
-from theory.proof.lemmas import (
-    NOISE,  # the gradient noise xi
-    sq,  # squared norm
-)
+from theory.proof.forms import ONE, Atom, Claim, Inner, Scalar, Vector
+from theory.proof.lemmas import NOISE, sq
+from theory.proof.roots import stability_margins
 from theory.proof.rules import unroll
-from theory.proof.runs import (
-    Array,
-    Run,
-    later,  # the value one step later
-)
-from theory.proof.setting import (
-    NAMES,  # the names that most proofs use
-    Meaning,
-    Setting,
-)
+from theory.proof.runs import Array, Run, later
+from theory.proof.setting import NAMES, Meaning, Setting
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import R2, L, T, gam, lam, mu, n, neg, r, sigma2, tau, zs
 from theory.testbed import Floats
 from theory.theorem import Case, Limit, Theorem
 
 __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
-n, T, gam, L = (symbol(x) for x in ("n", "T", "gam", "L"))
-mu, lam, R2, zs = (symbol(x) for x in ("mu", "lam", "R2", "zs"))
-sigma2, neg, r, tau = (symbol(x) for x in ("sigma2", "neg", "r", "tau"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
@@ -124,8 +97,8 @@ def _corrected(run: Run) -> Array:
 
 
 # A topology's gamma is the consensus step size: W becomes (1 - gamma) I + gamma W.
-NOISELESS = Setting(NAMES, {"topology": "ring,gamma=0.5", "order": "d2"})
-SETTING = NOISELESS.but(
+NOISELESS = Setting(NAMES, {"topology": "ring,gamma=0.5", "gossip": "d2"})
+SETTING = NOISELESS.extended(
     "sigma2",
     names={
         "g": Meaning(
@@ -166,19 +139,19 @@ def d2(proof: Proof) -> sp.Expr:
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(after, cross, _product(z, ss_q))
     # root_shrinks: |S u| <= |u|.
-    claim = proof.substitute(claim, proof.axiom("root_shrinks", s_q, ss_q), sq(ss_q))
+    claim = proof.substitute(claim, proof.axiom("root_upper_bound", s_q, ss_q), sq(ss_q))
     claim = proof.substitute(claim, proof.axiom("symmetric", y, s_y, q, s_q), _product(y, s_q))
     claim = lemmas.stack_noise(proof, lemmas.drop_noise(proof, claim))
     # root_keeps: |S u|^2 >= (1 - lam) |u|^2 for a deviation u.
-    claim = proof.substitute(claim, proof.axiom("root_keeps", y, s_y), sq(s_y))
+    claim = proof.substitute(claim, proof.axiom("root_lower_bound", y, s_y), sq(s_y))
 
     cocoercive = proof.axiom("strongly_cocoercive", g, z)
     claim = proof.substitute(claim, cocoercive, _product(z.part("mean"), g.part("mean")))
     # expanding: |g| >= mu |z|, by strong convexity.
-    claim = proof.substitute(claim, proof.axiom("expanding", g, z), sq(g.part("mean")))
+    claim = proof.substitute(claim, proof.axiom("expansive_gradient", g, z), sq(g.part("mean")))
     expected: dict[Atom, sp.Expr] = {sq(y): lam, ONE: gam**2 * sigma2, V_NEXT: MINUS_ONE}
     expected |= {sq(z.part(part)): (1 - gam * mu) ** 2 for part in ("mean", "deviation")}
-    is_read(proof, claim, expected)
+    bounds.expect_form(proof, claim, expected)
     return _unroll_lyapunov(proof, claim, z, y)
 
 
@@ -196,30 +169,30 @@ def _unroll_lyapunov(proof: Proof, claim: Claim, z: Vector, y: Vector) -> sp.Exp
     for part in (y,) if slow else (z.part("mean"), z.part("deviation")):
         # absorb drops a term after proving that its sign allows it.
         claim = proof.absorb(claim, sq(part))
-    star, dev, y0 = whole("g*"), Vector.deviation("g*"), Vector.deviation("y0")
-    first = proof.axiom("root_keeps", y0, gam * dev)
+    star, dev, y0 = whole_stack("g*"), Vector.deviation("g*"), Vector.deviation("y0")
+    first = proof.axiom("root_lower_bound", y0, gam * dev)
     # shorter: a mean or a deviation is no larger than the norm over all workers.
-    first = proof.substitute(first, proof.axiom("shorter", star, dev), sq(dev))
+    first = proof.substitute(first, proof.axiom("projection", star, dev), sq(dev))
     # pull_at_minimum: mean_i |grad f_i(x*)|^2 <= zs.
-    first = proof.substitute(first, proof.axiom("pull_at_minimum", star), sq(star))
-    initial, z0, z_next = Scalar("V0"), whole("z0"), whole("z'")
+    first = proof.substitute(first, proof.axiom("heterogeneity_at_minimum", star), sq(star))
+    initial, z0, z_next = Scalar("V0"), whole_stack("z0"), whole_stack("z'")
     first = proof.substitute(proof.define(initial, z0, y0), first, sq(y0))
     first = proof.substitute(first, proof.known(sq(z0), R2), sq(z0))
     final = unroll(proof, claim, V, V_NEXT, proof.isolate(first, initial))
     parts = proof.define(V_NEXT, z_next, Vector.deviation("y'"))
-    return component(proof, parts, V_NEXT, final, sq(z_next))
+    return bounds.lyapunov_component(proof, parts, V_NEXT, final, sq(z_next))
 
 
 def stability(proof: Proof) -> sp.Expr:
     """Eigenvalues >= -1/3 are stable for all gam < 2/L; lower ones are unstable for small gam."""
-    needed = list(modes(proof))
+    needed = list(stability_margins(proof))
     for condition in proof.domain.conditions:
         slack = condition.gts - condition.lts
         if not any(is_zero(slack - each) for each in needed):
             proof.refuse(f"{condition} is not one of the required conditions: {needed}")
     growth = Scalar("growth")
     # settles: if every eigenmode is stable, the growth factor is at most 1.
-    return proof.isolate(proof.axiom("settles", growth), growth)
+    return proof.isolate(proof.axiom("d2_stable_modes", growth), growth)
 
 
 TANG = Source(
@@ -250,9 +223,13 @@ THEOREMS = (
         assumes=frozenset(
             {
                 # APART_AT_MINIMUM: heterogeneity at x* is at most zs.
-                *(Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, Assumption.APART_AT_MINIMUM),
+                *(
+                    Assumption.SMOOTH,
+                    Assumption.STRONGLY_CONVEX,
+                    Assumption.HETEROGENEITY_AT_MINIMUM,
+                ),
                 # POSITIVE: W is symmetric positive semidefinite.
-                *(Assumption.MIXING, Assumption.POSITIVE),
+                *(Assumption.MIXING, Assumption.PSD_MIXING),
                 *(Assumption.UNBIASED, Assumption.VARIANCE),
             }
         ),
@@ -275,7 +252,9 @@ THEOREMS = (
         statement="D2 without noise. If W has an eigenvalue below -1/3, the models diverge for "
         "small step sizes. A ring of even length with weights 1/3 is exactly at this limit.",
         # ALIKE: the f_i differ only by linear terms.
-        assumes=frozenset({Assumption.QUADRATIC, Assumption.ALIKE, Assumption.SYMMETRIC}),
+        assumes=frozenset(
+            {Assumption.QUADRATIC, Assumption.LINEAR_HETEROGENEITY, Assumption.SYMMETRIC_MIXING}
+        ),
         conditions=(3 * neg <= 1, gam * L < 2),
         bound=sp.Integer(1),
         derive=stability,
@@ -296,12 +275,12 @@ THEOREMS = (
 def _consensus(measured: Measured, values: Values) -> tuple[Floats, float]:
     d2, steps = catalogue.THEOREMS["d2"], range(1, int(values["T"]))
     allowed = [d2.at(**{**values, "T": step}) for step in steps]  # consensus at t = 0
-    return average(measured.spread), float(np.sum(allowed)) / values["T"]
+    return time_average(measured.perturbation), float(np.sum(allowed)) / values["T"]
 
 
 def _distance(measured: Measured) -> Floats:
     """Return (1/n) sum |x_i - x*|^2, (S, T); v is the mean model."""
-    return measured.spread + measured.error[:, :-1]
+    return measured.perturbation + measured.distance2[:, :-1]
 
 
 def _last(measured: Measured) -> Floats:
@@ -313,17 +292,17 @@ def _at_last_recorded_step(values: Values) -> Values:
 
 
 def _growth(measured: Measured) -> Floats:
-    return grows(_distance(measured))
+    return growth_factor(_distance(measured))
 
 
 ENTRIES = {
     "d2": Entry(
-        {"unbiased": unbiased, "smoothness": smoothness, "perturbation": _consensus},
+        {"unbiased": uncorrelated_noise, "smoothness": smoothness, "perturbation": _consensus},
         _last,
-        constant,
+        constant_steps,
         _at_last_recorded_step,
     ),
-    "d2-stability": Entry({"noise": quiet, "smoothness": smoothness}, _growth, constant),
+    "d2-stability": Entry({"noise": no_noise, "smoothness": smoothness}, _growth, constant_steps),
 }
 
 
@@ -331,7 +310,7 @@ ENTRIES = {
 
 DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
 # "atc" (adapt then combine) is plain decentralized SGD.
-NO_CORRECTION = Control("plain gossip without the correction", "bound", {"order": "atc"})
+NO_CORRECTION = Control("plain gossip without the correction", "bound", {"gossip": "atc"})
 FULL_MIXING = Control("W instead of (I + W)/2", "bound", {"topology": "hypercube"})
 UNSTABLE_EIGENVALUE = Control("an eigenvalue of W is below -1/3", "conditions")
 NEGATIVE_EIGENVALUE = Control("an eigenvalue of W is below 0", "conditions")
@@ -339,21 +318,23 @@ NEGATIVE_EIGENVALUE = Control("an eigenvalue of W is below 0", "conditions")
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    options = {"spectrum": FLAT, "zeta2": 1.0, "sigma2": 0.1}
+    options = {"spectrum": SPECTRUM_KAPPA_10, "zeta2": 1.0, "sigma2": 0.1}
     ring = Trial("d2", "het", n=4, T=200, gam=0.1, options=options)
-    ring = replace(ring, topology="ring,gamma=0.5", order="d2")
+    ring = replace(ring, topology="ring,gamma=0.5", gossip="d2")
     high_dimensional = replace(ring, problem="iso", options={"d": 100, "zeta2": 1.0})
-    heterogeneous = replace(ring, problem="heta", T=60, gam=0.5, options=BENT, n=8, seeds=2)
-    cube = Trial("d2-stability", "het", 8, 100, 0.1, {"sigma2": 0.0}, order="d2", seeds=2)
+    heterogeneous = replace(
+        ring, problem="heta", T=60, gam=0.5, options=NOISELESS_SPECTRUM, n=8, seeds=2
+    )
+    cube = Trial("d2-stability", "het", 8, 100, 0.1, {"sigma2": 0.0}, gossip="d2", seeds=2)
     cube = replace(cube, topology="hypercube,gamma=0.5")
     noisy = Control("gradients are noisy", "noise", {"options": {"sigma2": 1e-6}})
     square = replace(cube, n=4, topology="hypercube")  # its smallest eigenvalue is -1/3
     return [
-        *broken_by(ring, LOPSIDED),
-        *broken_by(high_dimensional, FROZEN)[1:],
-        *broken_by(ring, NEGATIVE_EIGENVALUE, topology="ring")[1:],
-        *broken_by(heterogeneous, DISCONNECTED, NO_CORRECTION),
-        *broken_by(cube, FULL_MIXING, noisy),
-        *broken_by(cube, UNSTABLE_EIGENVALUE, topology="hypercube")[1:],
-        *broken_by(square, TOO_FAR, gam=2.1),
+        *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC),
+        *with_controls(high_dimensional, faults.FROZEN_NOISE)[1:],
+        *with_controls(ring, NEGATIVE_EIGENVALUE, topology="ring")[1:],
+        *with_controls(heterogeneous, DISCONNECTED, NO_CORRECTION),
+        *with_controls(cube, FULL_MIXING, noisy),
+        *with_controls(cube, UNSTABLE_EIGENVALUE, topology="hypercube")[1:],
+        *with_controls(square, faults.STEP_TOO_LARGE, gam=2.1),
     ]

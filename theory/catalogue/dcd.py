@@ -30,76 +30,40 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.catalogue.fedpaq import compressed_entry  # the checks for unbiased compression
-from theory.empirical.grids import RATE_LEVELS, RATE_SHORT, RATE_WIDE, Rates
-from theory.empirical.trial import (
-    FAR,  # problem options: heterogeneity dominates the noise
-    LONGER,  # fault: 64 local steps instead of 4
-    SHARED,  # fault: all workers draw the same noise
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
-from theory.proof import lemmas
-from theory.proof.bounds import (
-    BOUNDED,  # assumptions: smoothness, E|g|^2 <= G2, independent noise
-    ROUNDS,  # condition: H divides T
-    Mechanisms,  # what is added to local SGD: momentum, gossip, error feedback, delay (`late`)
-    bounded,  # the nonconvex proof for local SGD with bounded gradients
-    displacement,  # a round's local update, and a bound on its norm
-    leading,  # 2 (f(x_0) - f*) / (step T) + step L variance / n
-    norm,
-    part,  # bounds a mean or a deviation by the norm over all workers
-    squares,  # squares(a): the average of (a + k)^2 over k < H
-    steepness,  # the gradients g, and the inequality |g| <= sqrt(G2)
-    tuned,  # the recommended step size and the bound that it gives
-    whole,  # one vector per worker, not split into mean and deviation
-)
+from theory.catalogue.fedpaq import compressed_entry
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_LOCAL_QSGD, SHORT_T_GRID, Rates
+from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, with_controls
+from theory.proof import bounds, lemmas
+from theory.proof.bounds import Mechanisms, norm, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Claim,  # an inequality or equality in a proof
-    Inner,
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-)
-from theory.proof.lemmas import (
-    LOSS,  # the mean compression error over workers
-    sq,  # squared norm
-)
-from theory.proof.lyapunov import hypotenuse  # combines norm bounds that add in quadrature
+from theory.proof.forms import Claim, Inner, Scalar, Vector
+from theory.proof.lemmas import COMPRESSION_ERROR, sq
+from theory.proof.lyapunov import add_in_quadrature
 from theory.proof.rules import unroll
-from theory.proof.setting import (
-    DISPLACEMENT,  # names for a round's local update and the gaps around its communication
-    GOSSIP,
-    UNBIASED,  # selects QSGD without error feedback
-    Meaning,
-)
+from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NAMES, QSGD, Meaning
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import G2, R0, H, L, bW, delta, gam, lam, mom, omega, sigma2, tau
 from theory.theorem import Limit, Theorem
 
 __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
-n, H, gam, L, lam = (symbol(x) for x in ("n", "H", "gam", "L", "lam"))
-bW, omega, sigma2, G2, R0 = (symbol(x) for x in ("bW", "omega", "sigma2", "G2", "R0"))
-r, delta, mom, tau = (symbol(x) for x in ("r", "delta", "mom", "tau"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
 # `start` is a value at the round's first step; `mix` is multiplication by W.
 
-SETTING = GOSSIP.but(
+SETTING = GOSSIP.extended(
     "H",
-    names=DISPLACEMENT
+    names=LOCAL_UPDATE_NAMES
     | {
         "W s": Meaning("s after plain gossip", lambda run: run.mix(run.start(run.x))),
         "(W - I) s": Meaning(
             "the change of s in plain gossip", lambda run: run.start(run.mix(run.x) - run.x)
         ),
     },
-    order="dcd",
-    **UNBIASED,
+    gossip="dcd",
+    **QSGD,
 )
 
 # --- Theorems and proofs ---
@@ -116,50 +80,58 @@ def exchange(proof: Proof, moved: Claim) -> tuple[Claim, Claim]:
     x, mixed, y, d_dev = (Vector.deviation(one) for one in ("s", "W s", "y", "d_H"))
     after, z, x_update, q = (
         Vector.deviation("s'"),
-        whole("p"),
-        whole("(W - I) s"),
+        whole_stack("p"),
+        whole_stack("(W - I) s"),
         Vector.stack("q"),
     )
     y_bound = proof.axiom("minkowski", y, mixed - d_dev)
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     y_bound = proof.substitute(y_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
-    y_bound = part(proof, y_bound, d_dev, whole("d_H"), moved)
-    z_bound = proof.axiom("minkowski", z, x_update - whole("d_H"))
+    y_bound = bounds.substitute_projection(proof, y_bound, d_dev, whole_stack("d_H"), moved)
+    z_bound = proof.axiom("minkowski", z, x_update - whole_stack("d_H"))
     # pulled: |W u - u| <= bW |u - mean u|.
     z_bound = proof.substitute(
-        z_bound, proof.root(proof.axiom("pulled", x, x_update)), norm(x_update)
+        z_bound, proof.root(proof.axiom("gossip_update", x, x_update)), norm(x_update)
     )
-    z_bound = proof.substitute(z_bound, moved, norm(whole("d_H")))
+    z_bound = proof.substitute(z_bound, moved, norm(whole_stack("d_H")))
 
     total, variance, q_dev = Scalar("D'"), Scalar("Var q"), q.part("deviation")
     claim = proof.define(total, y + q_dev)
     claim = proof.substitute(claim, proof.define(total, after), total)
     cross = Inner(*sorted((*y.terms, *q_dev.terms)))
-    claim = proof.substitute(claim, proof.axiom("loss_orthogonal", y, q_dev), cross)
+    claim = proof.substitute(claim, proof.axiom("compression_orthogonal", y, q_dev), cross)
     claim = proof.substitute(claim, proof.axiom("pythagoras", q, variance), sq(q_dev))
     # absorb drops a term after proving that its sign allows it.
     claim = proof.absorb(claim, sq(q.part("mean")))
     # relative_loss: the compression variance is at most omega |input|^2.
-    claim = proof.substitute(claim, proof.axiom("relative_loss", z, variance), variance)
-    return hypotenuse(proof, claim, norm(after), norm(x), y_bound, z_bound), z_bound
+    claim = proof.substitute(claim, proof.axiom("compression_variance", z, variance), variance)
+    return add_in_quadrature(proof, claim, norm(after), norm(x), y_bound, z_bound), z_bound
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at the mean model, where compression variance is divided by n."""
-    g, g_bound = steepness(proof)
-    d, d_bound = displacement(proof, gam * g, g_bound)
+    g, g_bound = bounds.gradient_bound(proof)
+    d, d_bound = bounds.round_update(proof, gam * g, g_bound)
     claim, z_bound = exchange(proof, proof.bounded(norm(d), d_bound, "within a round"))
     x, after = Vector.deviation("s"), Vector.deviation("s'")
     x_bound = unroll(proof, claim, norm(x), norm(after), ZERO, forever=True)
 
-    h, variance, z = Vector.mean("h_H"), Scalar("Var q"), whole("p")
+    h, variance, z = Vector.mean("h_H"), Scalar("Var q"), whole_stack("p")
     # F_ROUND and F_LAST are f(v) - f* before and after the round's communication.
-    increase = proof.axiom("descent", lemmas.F_ROUND, lemmas.F_LAST, h, LOSS)
+    increase = proof.axiom(
+        "descent", lemmas.F_BEFORE_SYNC, lemmas.F_AFTER_SYNC, h, COMPRESSION_ERROR
+    )
     # drop_loss removes cross terms with the compression error, which has zero mean.
-    increase = lemmas.drop_loss(proof, increase)
+    increase = lemmas.drop_compression_error(proof, increase)
     # own_losses: averaging independent compression errors divides their variance by n.
-    increase = proof.substitute(increase, proof.axiom("own_losses", LOSS, variance), sq(LOSS))
-    increase = proof.substitute(increase, proof.axiom("relative_loss", z, variance), variance)
+    increase = proof.substitute(
+        increase,
+        proof.axiom("independent_compression", COMPRESSION_ERROR, variance),
+        sq(COMPRESSION_ERROR),
+    )
+    increase = proof.substitute(
+        increase, proof.axiom("compression_variance", z, variance), variance
+    )
     upper = proof.substitute(
         z_bound, proof.abbreviate_bound(R0, norm(x), x_bound, STEP_NORM), norm(x)
     )
@@ -167,7 +139,9 @@ def nonconvex(proof: Proof) -> sp.Expr:
     increase = proof.substitute(increase, proof.bounded(sq(z), size, "for all t"), sq(z))
 
     # apart: the consensus distance at the start of a round.
-    return bounded(proof, Mechanisms(apart=R0 * STEP_NORM), R0, exchange=increase)
+    return bounds.descent_with_bounded_gradients(
+        proof, Mechanisms(consensus_distance=R0 * STEP_NORM), R0, exchange=increase
+    )
 
 
 TANG = Source(
@@ -194,21 +168,22 @@ THEOREMS = (
         statement="x_i <- x_i - gam g_i(x_i); every H steps X <- Y + C(W Y - Y + X - Y), where Y "
         "holds the models after the previous round. Common initial model. C is unbiased and "
         "independent across workers. The f_i may differ. v = mean x.",
-        assumes=BOUNDED
+        assumes=bounds.BOUNDED_GRADIENTS
         | {
-            *(Assumption.MIXING, Assumption.PULLING),  # PULLING: |I - W|_2 = bW
+            *(Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM),
             # FAITHFUL: the compressor is unbiased.
             # OWN_ERRORS: compression errors are independent across workers.
-            *(Assumption.FAITHFUL, Assumption.OWN_ERRORS),
+            *(Assumption.UNBIASED_COMPRESSION, Assumption.INDEPENDENT_COMPRESSION),
         },
-        conditions=(gam * L <= 1, lam**2 + omega * bW**2 < 1, ROUNDS),
-        bound=leading(gam, noise(R0)) + gam**2 * L**2 * G2 * squares(R0),
+        conditions=(gam * L <= 1, lam**2 + omega * bW**2 < 1, bounds.H_DIVIDES_T),
+        bound=bounds.leading_terms(gam, noise(R0))
+        + gam**2 * L**2 * G2 * bounds.mean_square_radius(R0),
         where={R0: START_RADIUS},
         derive=nonconvex,
         setting=SETTING,
         # Bounds the mean squared distance from v at which gradients are computed.
-        perturbation=gam**2 * G2 * squares(R0),
-        tuned=tuned(squares(START_RADIUS), noise=noise(START_RADIUS)),
+        perturbation=gam**2 * G2 * bounds.mean_square_radius(R0),
+        tuned=bounds.tuned_step(bounds.mean_square_radius(START_RADIUS), noise=noise(START_RADIUS)),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit(
@@ -221,7 +196,7 @@ THEOREMS = (
         ),
         # Mutation tests alter each term of the proof; these changes leave the bound intact.
         # "descent#1.slope" is the term "slope" in the first use of the axiom `descent`.
-        equivalent={
+        equivalent_mutants={
             f"descent#1.slope {kind}": "the compression error is orthogonal to the gradient"
             for kind in ("doubled", "dropped", "negated")
         }
@@ -248,25 +223,25 @@ FEWER_ENTRIES = Control("5 entries are sent instead of 8", "compression", {"k": 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    ring = Trial("dcd-psgd", "nc", 8, 128, 0.01, FAR, topology="ring", order="dcd")
+    ring = Trial("dcd-psgd", "nc", 8, 128, 0.01, HIGH_HETEROGENEITY, topology="ring", gossip="dcd")
     # memory=0: no error feedback.
     # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
-    ring = replace(ring, compressor="qsgd", k=16, memory=0)
+    ring = replace(ring, compressor="qsgd", k=16, feedback=0)
     randk = replace(ring, options={}, n=4, topology="complete", compressor="randk", k=8)
     return [
-        *broken_by(ring, SHARED, ONE_LEVEL),
-        *broken_by(ring, TOO_FAR, gam=1.5)[1:],
-        *broken_by(ring, TOO_FEW_LEVELS, k=1)[1:],
-        *broken_by(replace(ring, H=4), LONGER),
-        *broken_by(randk, FEWER_ENTRIES),
+        *with_controls(ring, faults.SHARED_NOISE, ONE_LEVEL),
+        *with_controls(ring, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *with_controls(ring, TOO_FEW_LEVELS, k=1)[1:],
+        *with_controls(replace(ring, H=4), faults.LONGER_ROUNDS),
+        *with_controls(randk, FEWER_ENTRIES),
         replace(ring, problem="pseudo_huber", options={"zeta2": 4.0}, topology="hypercube", H=8),
     ]
 
 
 # --- Rates ---
 
-RATE_DCD = replace(RATE_LEVELS, H=1, topology="complete", order="dcd", k=16)
+RATE_DCD = replace(RATE_LOCAL_QSGD, H=1, topology="complete", gossip="dcd", k=16)
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "dcd-psgd": (RATE_DCD, RATE_SHORT, RATE_WIDE[:4]),
+    "dcd-psgd": (RATE_DCD, SHORT_T_GRID, N_GRID[:4]),
 }

@@ -51,88 +51,66 @@ from math import inf
 import numpy as np
 import sympy as sp
 
-from theory.catalogue.second_moment import (
-    bounded_entry,  # the checks for bounded gradients
-    delays,  # checks that no delay exceeds tau
-)
+from theory.catalogue.second_moment import bounded_gradient_entry, max_delay
 from theory.catalogue.unbiased import (
-    faithful,  # checks that the compressor is unbiased
-    own,  # checks that averaging divides the compression variance by n
-    quantized_descent,  # checks the descent lemma with compression noise
+    independent_compression,
+    quantized_descent,
+    unbiased_compression,
 )
 from theory.dynamics.events import Delays
-from theory.empirical.grids import RATE_ISO, RATE_LONG, RATE_SHORT, RATE_WIDE, Rates
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_ISO, SHORT_T_GRID, T_GRID, Rates
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Entry,
     Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    gradient,  # average of |grad f(v)|^2
-    heard,  # each step's mean decompressed gradient
-    master,  # checks the descent lemma, summed over t
+    average_gradient2,
+    mean_decompressed,
+    standard_entry,
+    summed_descent,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    BIASED,  # fault: top-k, which is biased, replaces random-k
-    FEWER,  # fault: 2 entries are sent instead of 5
-    FORGETS,  # fault: the residual is discarded
-    FROZEN,  # fault: every step draws the same noise
-    LONG,  # fault: gradients are 3% too large
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    TWICE,  # fault: the residual is added twice
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
-from theory.proof import lemmas
-from theory.proof.bounds import (
-    BOUNDED,  # assumptions: smoothness, E|g|^2 <= G2, independent noise
-    DELAY,  # tau_t, the delay of this step's gradient
-    PHI,  # sqrt(1 - delta) / (1 - sqrt(1 - delta))
-    accumulated,  # bounds a sum, given a bound on each term
-    lag,  # bounds the change of v during a delay
-    leading,  # 2 (f(x_0) - f*) / (step T) + step L variance / n
-    nonconvex,  # the nonconvex proof for delayed gradients
-    norm,
-    steepness,  # the gradients g, and the inequality |g| <= sqrt(G2)
-    tuned,  # the recommended step size and the bound that it gives
-    whole,  # one vector per worker, not split into mean and deviation
-)
+from theory.empirical.trial import Control, Trial, with_controls
+from theory.proof import bounds, lemmas
+from theory.proof.bounds import norm, whole_stack
 from theory.proof.derivation import Proof, Refused
-from theory.proof.forms import (
-    Claim,  # an inequality or equality in a proof
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-)
-from theory.proof.lemmas import sq  # squared norm
+from theory.proof.forms import Claim, Scalar, Vector
+from theory.proof.lemmas import sq
 from theory.proof.positivity import Domain
-from theory.proof.rules import (
-    transfer,  # reuses a bound for the same quantity at another step
-    unroll,
-)
-from theory.proof.runs import (
-    Array,
-    Run,
-    earlier,
-    later,  # the value one step later
-    square,
-)
+from theory.proof.rules import transfer, unroll
+from theory.proof.runs import Array, Run, earlier, later, square
 from theory.proof.setting import (
-    DELAYED,  # names for the delays
-    LAG,  # names for the change of v during a delay
+    DELAY_DRIFT_NAMES,
+    DELAY_NAMES,
+    QSGD,
     SGD,
     TOP_K,
-    UNBIASED,  # selects QSGD without error feedback
     Meaning,
     partial_sums,
 )
-from theory.proof.tuning import (
-    Prepare,  # a relaxation of a bound before tuning
-    below,  # replaces a bound by a provably larger one
-    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
-)
+from theory.proof.tuning import Relaxation, relax_to, tune_power_step
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import (
+    G2,
+    Delta,
+    H,
+    L,
+    Pw,
+    T,
+    delta,
+    gam,
+    lam,
+    mom,
+    n,
+    omega,
+    s,
+    sigma2,
+    tau,
+    tauavg,
+    tauC,
+    taumax,
+    zeta2,
+)
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
@@ -147,10 +125,6 @@ __all__ = [
     "trials",
 ]
 
-T, gam, L, Delta, sigma2 = (symbol(x) for x in ("T", "gam", "L", "Delta", "sigma2"))
-zeta2, taumax, tauC, tauavg, n = (symbol(x) for x in ("zeta2", "taumax", "tauC", "tauavg", "n"))
-s, Pw, omega, H, G2 = (symbol(x) for x in ("s", "Pw", "omega", "H", "G2"))
-tau, delta, lam, mom = (symbol(x) for x in ("tau", "delta", "lam", "mom"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
@@ -163,9 +137,9 @@ def _residuals(run: Run) -> Array:
     return earlier((run.senders * (later(run.e) - run.e)).cumsum(axis=1))
 
 
-SERVER = SGD.but(
+SERVER = SGD.extended(
     "Pw",
-    names=DELAYED
+    names=DELAY_NAMES
     | {
         "concurrency": Meaning(
             "the largest number of other gradients in flight",
@@ -188,10 +162,10 @@ SERVER = SGD.but(
         ),
     },
 )
-SERVER_FEEDBACK = SGD.but(
+SERVER_FEEDBACK = SGD.extended(
     "Pw",
     names={
-        **LAG,
+        **DELAY_DRIFT_NAMES,
         **partial_sums(
             "E", "the sum of all residuals at the read", lambda run: run.read(_residuals(run))
         ),
@@ -214,44 +188,48 @@ SERVER_FEEDBACK = SGD.but(
 MAX_DELAY, CONCURRENCY = Scalar("max tau"), Scalar("concurrency")
 
 
-def _delayed(proof: Proof, *, lossy: bool) -> sp.Expr:
-    longest = proof.isolate(proof.axiom("longest_delay", MAX_DELAY), MAX_DELAY)
+def _delayed(proof: Proof, *, compressed: bool) -> sp.Expr:
+    max_delay = proof.isolate(proof.axiom("max_delay", MAX_DELAY), MAX_DELAY)
     # most_under_way: at most tauC other gradients are in flight.
-    concurrency = proof.isolate(proof.axiom("most_under_way", CONCURRENCY), CONCURRENCY)
-    return nonconvex(
-        proof, longest, concurrency, lambda: proof.axiom("mean_delay", DELAY), lossy=lossy
+    concurrency = proof.isolate(proof.axiom("max_concurrency", CONCURRENCY), CONCURRENCY)
+    return bounds.descent_with_delays(
+        proof,
+        max_delay,
+        concurrency,
+        lambda: proof.axiom("mean_delay", bounds.DELAY),
+        compressed=compressed,
     )
 
 
 def asynchronous(proof: Proof) -> sp.Expr:
     """Derive the bound from the assumed delays and concurrency."""
-    return _delayed(proof, lossy=False)
+    return _delayed(proof, compressed=False)
 
 
 def quantized(proof: Proof) -> sp.Expr:
     """Follow `asynchronous`, with a compression variance proportional to the squared gradient."""
-    return _delayed(proof, lossy=True)
+    return _delayed(proof, compressed=True)
 
 
 def stale(proof: Proof) -> sp.Expr:
     """Derive the bound from the delays that SSP permits."""
     # gate: SSP limits the delay to (2 s + 1)(Pw - 1).
-    longest = proof.isolate(proof.axiom("gate", MAX_DELAY), MAX_DELAY)
+    max_delay = proof.isolate(proof.axiom("ssp_max_delay", MAX_DELAY), MAX_DELAY)
     # one_each: each other worker has at most one gradient in flight.
-    others = proof.axiom("one_each", CONCURRENCY)
+    others = proof.axiom("ssp_concurrency", CONCURRENCY)
     concurrency = proof.isolate(others, CONCURRENCY)
 
     def mean() -> Claim:
         # substitute(a, b, term) eliminates the term from inequality a by using b.
         # delays_add_up: the mean delay is at most the concurrency.
         return proof.substitute(
-            proof.axiom("delays_add_up", DELAY, CONCURRENCY), others, CONCURRENCY
+            proof.axiom("delay_by_concurrency", bounds.DELAY, CONCURRENCY), others, CONCURRENCY
         )
 
-    return nonconvex(proof, longest, concurrency, mean)
+    return bounds.descent_with_delays(proof, max_delay, concurrency, mean)
 
 
-def in_the_noise(mean: sp.Expr, larger: sp.Expr, noise: sp.Expr) -> Prepare:
+def delay_below_noise(mean: sp.Expr, larger: sp.Expr, noise: sp.Expr) -> Relaxation:
     """Return a relaxation that bounds the mean delay by `larger` and doubles the noise term.
 
     For gam L (1 + 2 larger) <= 1, the delay term gam L noise (2 gam L larger) is below the noise
@@ -259,12 +237,12 @@ def in_the_noise(mean: sp.Expr, larger: sp.Expr, noise: sp.Expr) -> Prepare:
     """
     twice = 2 * Delta / (gam * T) + 2 * gam * L * noise
 
-    def prepare(bound: sp.Expr, domain: Domain) -> sp.Expr:
+    def relax(bound: sp.Expr, domain: Domain) -> sp.Expr:
         if not domain.nonnegative(larger**2 - mean**2) or not domain.nonnegative(mean):
             raise Refused(f"{larger} is not proved to exceed {mean}")
-        return below(twice)(bound.subs(mean, larger), domain)
+        return relax_to(twice)(bound.subs(mean, larger), domain)
 
-    return prepare
+    return relax
 
 
 LIAN = Source(
@@ -301,14 +279,14 @@ def _tuned(mean: sp.Expr, typical: sp.Expr, larger: sp.Expr = ONE) -> Tuned:
         value=2 * L * Delta * (larger + 2 * typical) / T + 4 * sp.sqrt(L * Delta * noise / T),
         rate_T=-sp.Rational(1, 2),
         rate_n=sp.Integer(0),
-        compute=power_step(limit, in_the_noise(mean, typical, noise)),
+        compute=tune_power_step(limit, delay_below_noise(mean, typical, noise)),
     )
 
 
 ONE_BY_ONE = "x_{t+1} = x_t - gam g(x_{t - tau_t}): the server applies each gradient on arrival"
 # EQUAL: all workers have the same objective.
 ASSUMPTIONS = frozenset(
-    {Assumption.SMOOTH, Assumption.UNBIASED, Assumption.VARIANCE, Assumption.EQUAL}
+    {Assumption.SMOOTH, Assumption.UNBIASED, Assumption.VARIANCE, Assumption.IDENTICAL_OBJECTIVES}
 )
 DELAY_THEOREMS = (
     Theorem(
@@ -339,11 +317,11 @@ DELAY_THEOREMS = (
         statement="x_{t+1} = x_t - gam C(g(x_{t - tau_t})): the server applies each message on "
         "arrival; C is unbiased.",
         # FAITHFUL: the compressor is unbiased.
-        assumes=ASSUMPTIONS | {Assumption.DELAYS, Assumption.FAITHFUL},
+        assumes=ASSUMPTIONS | {Assumption.DELAYS, Assumption.UNBIASED_COMPRESSION},
         conditions=(gam * L * (1 + omega) + 2 * gam**2 * L**2 * (taumax + omega) * tauC <= 1,),
         bound=INITIAL_TERM + gam * L * (1 + 2 * gam * L * tauavg) * (1 + omega) * sigma2,
         derive=quantized,
-        setting=SERVER.but(**UNBIASED),
+        setting=SERVER.extended(**QSGD),
         tuned=_tuned(tauavg, COMPRESSED_DELAY, 1 + omega),
         limits=(
             Limit("asgd-nonconvex", {omega: ZERO}),
@@ -361,7 +339,8 @@ DELAY_THEOREMS = (
         measure=Measure.GRADSQ_X,
         statement=f"{ONE_BY_ONE}; each of the Pw workers waits if it is more than s clocks ahead "
         "of the slowest.",
-        assumes=ASSUMPTIONS | {Assumption.GATE},  # GATE: the staleness bound of SSP is enforced
+        assumes=ASSUMPTIONS
+        | {Assumption.BOUNDED_STALENESS},  # GATE: the staleness bound of SSP is enforced
         conditions=(gam * L + 2 * gam**2 * L**2 * (2 * s + 1) * (Pw - 1) ** 2 <= 1,),
         bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * (Pw - 1),
         derive=stale,
@@ -384,21 +363,23 @@ def with_feedback(proof: Proof) -> sp.Expr:
 
     Each residual satisfies |e| <= phi gam sqrt(G2).
     """
-    g, g_bound = steepness(proof)
-    p, e, error, r = (whole(name) for name in ("p", "e", "e'", "r"))
+    g, g_bound = bounds.gradient_bound(proof)
+    p, e, error, r = (whole_stack(name) for name in ("p", "e", "e'", "r"))
     claim = proof.root(proof.axiom("contraction", p, error))
     claim = proof.substitute(claim, proof.axiom("minkowski", p, gam * g + e), norm(p))
     claim = proof.substitute(claim, g_bound, norm(g))
     e_bound = unroll(proof, claim, norm(e), norm(error), ZERO, forever=True)
 
-    w, total, e_j = Vector.mean("w"), Vector.mean("E"), whole("e_j")
-    residuals = accumulated(proof, "E", e_j, transfer(proof, norm(error), e_bound, norm(e_j)), Pw)
+    w, total, e_j = Vector.mean("w"), Vector.mean("E"), whole_stack("e_j")
+    residuals = bounds.sum_of_terms(
+        proof, "E", e_j, transfer(proof, norm(error), e_bound, norm(e_j)), Pw
+    )
     claim = proof.substitute(proof.axiom("minkowski", r, total - w), residuals, norm(total))
-    claim = proof.substitute(claim, lag(proof, gam, g_bound), norm(w))
+    claim = proof.substitute(claim, bounds.delay_drift(proof, gam, g_bound), norm(w))
     radius = proof.isolate(claim, norm(r))
     proof.perturbation = radius**2
     # perturbed: the descent proof for gradients computed at a bounded distance from v.
-    bound = lemmas.perturbed(proof, proof.bounded(sq(r), radius**2, "for all t"), sq(r))
+    bound = lemmas.perturbed_descent(proof, proof.bounded(sq(r), radius**2, "for all t"), sq(r))
     return bound.subs(n, ONE)
 
 
@@ -410,7 +391,7 @@ STICH = Source(
     "arXiv:1909.05350; here for bounded gradients, with one residual per worker",
 )
 
-RADIUS = Pw * PHI + tau  # bound on |y - v|, in units of gam sqrt(G2)
+RADIUS = Pw * bounds.RESIDUAL_FACTOR + tau  # bound on |y - v|, in units of gam sqrt(G2)
 UNAVERAGED_VARIANCE = n * sigma2  # cancels the factor 1/n, since gradients are not averaged
 
 FEEDBACK_THEOREMS = (
@@ -421,14 +402,15 @@ FEEDBACK_THEOREMS = (
         statement="The server applies each message on arrival: p = gam g(x_{t - tau_t}) + e_i, "
         "x_{t+1} = x_t - C(p), e_i <- p - C(p), i one of Pw workers, tau_t <= tau. Initially e_i "
         "= 0. v = x - sum_i e_i.",
-        assumes=BOUNDED | {Assumption.CONTRACTION, Assumption.LATE},  # LATE: delays are at most tau
+        assumes=bounds.BOUNDED_GRADIENTS
+        | {Assumption.CONTRACTION, Assumption.BOUNDED_DELAY},  # LATE: delays are at most tau
         conditions=(gam * L <= 1,),
-        bound=leading(gam, UNAVERAGED_VARIANCE) + gam**2 * L**2 * G2 * RADIUS**2,
+        bound=bounds.leading_terms(gam, UNAVERAGED_VARIANCE) + gam**2 * L**2 * G2 * RADIUS**2,
         derive=with_feedback,
         setting=SERVER_FEEDBACK,
         # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=gam**2 * G2 * RADIUS**2,
-        tuned=replace(tuned(RADIUS**2, noise=UNAVERAGED_VARIANCE), rate_n=ZERO),
+        tuned=replace(bounds.tuned_step(RADIUS**2, noise=UNAVERAGED_VARIANCE), rate_n=ZERO),
         limits=(
             Limit("composition-G", {Pw: ONE}, target={lam: ZERO, mom: ZERO, H: ONE, n: ONE}),
             Limit("bsp-nonconvex", {delta: ONE, tau: ZERO}, Kind.IMPLIED_BY, target={n: ONE}),
@@ -447,10 +429,10 @@ THEOREMS = (*DELAY_THEOREMS, *FEEDBACK_THEOREMS)
 #   noise:         |mean gradient noise|^2
 #   spread:        mean squared distance from v at which gradients are computed
 
-_DEFAULT = bounded_entry("asgd-feedback")
+_DEFAULT = bounded_gradient_entry("asgd-feedback")
 
 FEEDBACK_ENTRIES = {
-    "asgd-feedback": replace(_DEFAULT, stages={"delays": delays, **_DEFAULT.stages})
+    "asgd-feedback": replace(_DEFAULT, stages={"delays": max_delay, **_DEFAULT.stages})
 }
 
 
@@ -461,21 +443,21 @@ def _delay_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
 
 def _compressed_delay_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """Bound the change of the server model during a delay, including compression errors."""
-    variance, drift = values["omega"], values["tauC"] * average(measured.mean_gradient)
+    variance, drift = values["omega"], values["tauC"] * time_average(measured.mean_gradient2)
     noise = values["tauavg"] * values["sigma2"]
     added = (values["taumax"] + variance) * drift + (1 + variance) * noise
-    return average(measured.spread), 2 * values["gam"] ** 2 * added
+    return time_average(measured.perturbation), 2 * values["gam"] ** 2 * added
 
 
 def _delays(measured: Measured, values: Values) -> tuple[Floats, float]:
     """Return the largest ratio of measured to assumed delay; every seed must satisfy the bound."""
     if measured.delays is None:
-        return np.full(len(measured.noise), np.inf), 1.0
+        return np.full(len(measured.noise2), np.inf), 1.0
     found = [Delays.of(one) for one in measured.delays]
     worst = max(
         max(
             _ratio(one.longest, values["taumax"]),
-            _ratio(one.under_way, values["tauC"]),  # gradients in flight
+            _ratio(one.concurrency, values["tauC"]),  # gradients in flight
             _ratio(one.mean, values["tauavg"]),
         )
         for one in found
@@ -490,19 +472,21 @@ def _ratio(measured: float, claimed: float) -> float:
 
 
 def _delayed_entry(theorem: str) -> Entry:
-    usual = entry(theorem, master, gradient, perturbation=_delay_error)
+    usual = standard_entry(theorem, summed_descent, average_gradient2, perturbation=_delay_error)
     return replace(usual, stages={"delays": _delays, **usual.stages})
 
 
 _PLAIN = _delayed_entry("asgd-nonconvex")
 _COMPRESSION = {"perturbation": _compressed_delay_error, "descent": quantized_descent}
-_COMPRESSION |= {"compression": own, "faithful": faithful}
+_COMPRESSION |= {"compression": independent_compression, "faithful": unbiased_compression}
 
 # moves: the direction along which v must step.
 DELAY_ENTRIES = {
     "asgd-nonconvex": _PLAIN,
     "ssp-nonconvex": _delayed_entry("ssp-nonconvex"),
-    "asgd-quant": replace(_PLAIN, stages={**_PLAIN.stages, **_COMPRESSION}, moves=heard),
+    "asgd-quant": replace(
+        _PLAIN, stages={**_PLAIN.stages, **_COMPRESSION}, directions=mean_decompressed
+    ),
 }
 
 
@@ -520,9 +504,9 @@ def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     asp = Trial("asgd-nonconvex", "iso", n=4, T=600, gam=0.015, staleness=inf, seeds=8)
     # pace: the workers' speed profile.
-    slow = replace(asp, problem="nc", T=400, gam=0.018, pace="slow")
+    slow = replace(asp, problem="nc", T=400, gam=0.018, speeds="slow")
     ssp = Trial("ssp-nonconvex", "iso", n=4, T=400, gam=0.1, staleness=1)
-    very_stale = replace(ssp, problem="nc", n=2, T=200, gam=0.15, staleness=3, pace="slow")
+    very_stale = replace(ssp, problem="nc", n=2, T=200, gam=0.15, staleness=3, speeds="slow")
     noiseless = replace(ssp, options={"sigma2": 0.0}, seeds=2)
     # radius: |x_0 - x*|.
     single_worker = Trial(
@@ -530,16 +514,16 @@ def trials() -> list[Trial]:
     )
     return [
         asp,
-        *broken_by(replace(asp, n=2), MORE_WORKERS)[1:],
-        *broken_by(replace(asp, options={"d": 100}), FROZEN)[1:],
-        *broken_by(asp, TOO_FAR, gam=0.02)[1:],
+        *with_controls(replace(asp, n=2), MORE_WORKERS)[1:],
+        *with_controls(replace(asp, options={"d": 100}), faults.FROZEN_NOISE)[1:],
+        *with_controls(asp, faults.STEP_TOO_LARGE, gam=0.02)[1:],
         slow,
         ssp,
-        *broken_by(replace(ssp, T=200, staleness=0, pace="slow"), UNBOUNDED_STALENESS)[1:],
-        *broken_by(ssp, TOO_FAR, gam=0.15)[1:],
+        *with_controls(replace(ssp, T=200, staleness=0, speeds="slow"), UNBOUNDED_STALENESS)[1:],
+        *with_controls(ssp, faults.STEP_TOO_LARGE, gam=0.15)[1:],
         very_stale,
-        *broken_by(noiseless, LONG),
-        *broken_by(single_worker, ASYNCHRONOUS)[1:],
+        *with_controls(noiseless, faults.SCALED_GRADIENTS),
+        *with_controls(single_worker, ASYNCHRONOUS)[1:],
         *_compressed_trials(),
         *_feedback_trials(),
     ]
@@ -548,15 +532,15 @@ def trials() -> list[Trial]:
 def _compressed_trials() -> list[Trial]:
     """Return the trials with random-k and QSGD."""
     randk = Trial("asgd-quant", "iso", n=4, T=400, gam=0.08, staleness=1, seeds=8)
-    randk = replace(randk, compressor="randk", k=5, memory=0)  # memory=0: no error feedback
+    randk = replace(randk, compressor="randk", k=5, feedback=0)  # memory=0: no error feedback
     # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
     asp_qsgd = replace(randk, problem="nc", staleness=inf, gam=0.015, compressor="qsgd", k=1)
     return [
-        *broken_by(randk, FEWER),
-        *broken_by(replace(randk, k=2, gam=0.06), BIASED)[1:],
-        *broken_by(replace(randk, n=2, T=240), MORE_WORKERS)[1:],
-        *broken_by(replace(randk, staleness=0, T=200, pace="slow"), UNBOUNDED_STALENESS)[1:],
-        *broken_by(randk, TOO_FAR, gam=0.12)[1:],
+        *with_controls(randk, faults.FEWER_ENTRIES),
+        *with_controls(replace(randk, k=2, gam=0.06), faults.BIASED_COMPRESSOR)[1:],
+        *with_controls(replace(randk, n=2, T=240), MORE_WORKERS)[1:],
+        *with_controls(replace(randk, staleness=0, T=200, speeds="slow"), UNBOUNDED_STALENESS)[1:],
+        *with_controls(randk, faults.STEP_TOO_LARGE, gam=0.12)[1:],
         asp_qsgd,
     ]
 
@@ -565,24 +549,30 @@ def _feedback_trials() -> list[Trial]:
     """Return the trials with error feedback."""
     top = Trial("asgd-feedback", "nc", n=4, T=200, gam=0.02, staleness=1, compressor="topk", k=5)
     return [
-        *broken_by(top, FORGETS, TWICE),
-        *broken_by(replace(top, staleness=0, pace="slow"), UNBOUNDED_STALENESS)[1:],
-        *broken_by(top, TOO_FAR, gam=1.5)[1:],
+        *with_controls(top, faults.RESIDUAL_DROPPED, faults.RESIDUAL_ADDED_TWICE),
+        *with_controls(replace(top, staleness=0, speeds="slow"), UNBOUNDED_STALENESS)[1:],
+        *with_controls(top, faults.STEP_TOO_LARGE, gam=1.5)[1:],
         replace(top, n=2, options={"d": 2, "sigma2": 0.1}, k=1),
     ]
 
 
 # --- Rates ---
 
-RATE_ASYNC = replace(RATE_ISO, staleness=np.inf, pace="even", seeds=1)  # round robin: exact moments
-RATE_RANDK = replace(RATE_ASYNC, options={"d": 2, "radius": 0.3, "sigma2": 0.2}, T=2000, seeds=12)
-RATE_RANDK = replace(RATE_RANDK, compressor="randk", k=1, memory=0)
-RATE_TOPK = replace(RATE_RANDK, problem="nc", T=4000, memory=1, compressor="topk", k=3, seeds=8)
-RATE_TOPK = replace(RATE_TOPK, options={"d": 4, "radius": 0.3, "sigma2": 1.5})
+RATE_ASYNC = replace(
+    RATE_ISO, staleness=np.inf, speeds="even", seeds=1
+)  # round robin: exact moments
+RATE_ASYNC_RANDK = replace(
+    RATE_ASYNC, options={"d": 2, "radius": 0.3, "sigma2": 0.2}, T=2000, seeds=12
+)
+RATE_ASYNC_RANDK = replace(RATE_ASYNC_RANDK, compressor="randk", k=1, feedback=0)
+RATE_ASYNC_TOPK = replace(
+    RATE_ASYNC_RANDK, problem="nc", T=4000, feedback=1, compressor="topk", k=3, seeds=8
+)
+RATE_ASYNC_TOPK = replace(RATE_ASYNC_TOPK, options={"d": 4, "radius": 0.3, "sigma2": 1.5})
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "asgd-nonconvex": (RATE_ASYNC, RATE_LONG, RATE_WIDE),
-    "asgd-quant": (RATE_RANDK, RATE_SHORT, RATE_WIDE[:3]),
-    "asgd-feedback": (RATE_TOPK, RATE_LONG[:3], RATE_WIDE[:3]),
-    "ssp-nonconvex": (replace(RATE_ASYNC, staleness=1), RATE_LONG, RATE_WIDE),
+    "asgd-nonconvex": (RATE_ASYNC, T_GRID, N_GRID),
+    "asgd-quant": (RATE_ASYNC_RANDK, SHORT_T_GRID, N_GRID[:3]),
+    "asgd-feedback": (RATE_ASYNC_TOPK, T_GRID[:3], N_GRID[:3]),
+    "ssp-nonconvex": (replace(RATE_ASYNC, staleness=1), T_GRID, N_GRID),
 }

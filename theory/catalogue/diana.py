@@ -32,69 +32,35 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.catalogue.unbiased import (
-    faithful,  # checks that the compressor is unbiased
-    own,  # checks that averaging divides the compression variance by n
-)
-from theory.empirical.grids import RATE_MASK, RATE_SHORT, RATE_WIDE, Rates
+from theory.catalogue.unbiased import independent_compression, unbiased_compression
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_RANDK, SHORT_T_GRID, Rates
 from theory.empirical.inequalities import (
     Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    heard,  # each step's mean decompressed gradient
-    last,  # |v_T - x*|^2
+    final_distance2,
+    mean_decompressed,
+    standard_entry,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    BENT,  # problem options: no noise, base curvatures from 0.5 to 1
-    BIASED,  # fault: top-k, which is biased, replaces random-k
-    SHARED,  # fault: all workers draw the same noise
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
-from theory.proof import lemmas
-from theory.proof.bounds import (
-    component,  # bounds one term of a bounded Lyapunov function
-    whole,  # one vector per worker, not split into mean and deviation
-)
+from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, with_controls
+from theory.proof import bounds, lemmas
+from theory.proof.bounds import whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Claim,  # an inequality or equality in a proof
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-)
-from theory.proof.lemmas import (
-    LOSS,  # the mean compression error over workers
-    LOSSES,  # the workers' compression errors q_i
-    NOISE,  # the gradient noise xi
-    F,  # the optimality gap f - f*
-    sq,  # squared norm
-)
-from theory.proof.lyapunov import potential  # defines a Lyapunov function as a weighted sum
+from theory.proof.forms import Claim, Scalar, Vector, inner
+from theory.proof.lemmas import COMPRESSION_ERROR, COMPRESSION_ERRORS, NOISE, F, sq
+from theory.proof.lyapunov import potential
 from theory.proof.rules import unroll
 from theory.proof.runs import Array, Run
-from theory.proof.setting import (
-    SGD,
-    UNBIASED,  # selects QSGD without error feedback
-    Meaning,
-)
-from theory.proof.tuning import (
-    below,  # replaces a bound by a provably larger one
-    forgetting,  # the factor by which |x - x*|^2 must shrink to reach the noise level
-    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
-)
+from theory.proof.setting import QSGD, SGD, Meaning
+from theory.proof.tuning import error_reduction, relax_to, tune_log_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import R2, L, T, gam, mu, n, omega, sigma2, zs
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
 __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
-n, T, gam, L, mu = (symbol(x) for x in ("n", "T", "gam", "L", "mu"))
-omega, R2, sigma2, zs = (symbol(x) for x in ("omega", "R2", "sigma2", "zs"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
@@ -104,11 +70,12 @@ omega, R2, sigma2, zs = (symbol(x) for x in ("omega", "R2", "sigma2", "zs"))
 def _shifts(run: Run) -> Array:
     """Return the shifts h_i, from the messages of earlier steps."""
     return run.iterate(
-        np.zeros(run.y.shape[1:]), lambda h, t: h + run.trial.refers * (run.decompressed[t] - h)
+        np.zeros(run.y.shape[1:]),
+        lambda h, t: h + run.trial.reference_step * (run.decompressed[t] - h),
     )
 
 
-SETTING = SGD.but(
+SETTING = SGD.extended(
     "omega",
     names={
         "u": Meaning("grad f_i(x) - grad f_i(x*)", lambda run: run.exact - run.gradients(run.star)),
@@ -117,7 +84,7 @@ SETTING = SGD.but(
             lambda run: _shifts(run) - run.gradients(run.star),
         ),
     },
-    **UNBIASED,
+    **QSGD,
 )
 
 # --- Theorems and proofs ---
@@ -135,7 +102,7 @@ SHIFT_STEP, ONE = 1 / (1 + omega), sp.Integer(1)
 def _compression_error(proof: Proof, claim: Claim) -> Claim:
     """Bound the compression variance by omega |g_i - h_i|^2, g_i - h_i = u_i - d_i + xi_i."""
     # relative_loss: the compression variance is at most omega |input|^2.
-    upper = lemmas.drop_noise(proof, proof.axiom("relative_loss", u - d + NOISE, Q_VARIANCE))
+    upper = lemmas.drop_noise(proof, proof.axiom("compression_variance", u - d + NOISE, Q_VARIANCE))
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     return proof.substitute(claim, lemmas.stack_noise(proof, upper), Q_VARIANCE)
 
@@ -148,11 +115,19 @@ def _shift_error(proof: Proof, claim: Claim) -> Claim:
 
 def _model_step(proof: Proof) -> Claim:
     """Bound |z|^2 after a step along the mean gradient plus noise and compression error."""
-    claim = proof.define(X_NEXT, z - gam * (u.part("mean") + NOISE.part("mean") + LOSS))
+    claim = proof.define(
+        X_NEXT, z - gam * (u.part("mean") + NOISE.part("mean") + COMPRESSION_ERROR)
+    )
     # drop_loss removes cross terms with the compression error, which has zero mean.
-    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, lemmas.drop_loss(proof, claim)))
+    claim = lemmas.mean_noise(
+        proof, lemmas.drop_noise(proof, lemmas.drop_compression_error(proof, claim))
+    )
     # own_losses: averaging independent compression errors divides their variance by n.
-    claim = proof.substitute(claim, proof.axiom("own_losses", LOSS, Q_VARIANCE), sq(LOSS))
+    claim = proof.substitute(
+        claim,
+        proof.axiom("independent_compression", COMPRESSION_ERROR, Q_VARIANCE),
+        sq(COMPRESSION_ERROR),
+    )
     claim = _compression_error(proof, claim)
     (cross,) = inner(u.part("mean"), d.part("mean")).terms
     return _shift_error(proof, proof.substitute(claim, proof.axiom("young", u, -d, ONE), cross))
@@ -160,10 +135,14 @@ def _model_step(proof: Proof) -> Claim:
 
 def _shift_step(proof: Proof) -> Claim:
     """Bound the shift update: D' <= (1 - a) D + a (|u|^2 + sigma2), a = 1 / (1 + omega)."""
-    error = d + SHIFT_STEP * (u - d + NOISE + LOSSES)
+    error = d + SHIFT_STEP * (u - d + NOISE + COMPRESSION_ERRORS)
     claim = proof.define(SHIFT_ERROR_NEXT, error.part("mean"), error.part("deviation"))
-    claim = lemmas.stack_noise(proof, lemmas.drop_noise(proof, lemmas.drop_loss(proof, claim)))
-    claim = proof.substitute(claim, proof.axiom("pythagoras", LOSSES, Q_VARIANCE), sq(LOSS))
+    claim = lemmas.stack_noise(
+        proof, lemmas.drop_noise(proof, lemmas.drop_compression_error(proof, claim))
+    )
+    claim = proof.substitute(
+        claim, proof.axiom("pythagoras", COMPRESSION_ERRORS, Q_VARIANCE), sq(COMPRESSION_ERROR)
+    )
     return _shift_error(proof, _compression_error(proof, claim))
 
 
@@ -192,11 +171,11 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = _absorb_gradients(proof, proof.substitute(claim, _shift_step(proof), SHIFT_ERROR_NEXT))
     claim = proof.substitute(claim, before, sq(z))
     claim = proof.absorb(claim, SHIFT_ERROR, at={mu: SHIFT_STEP / (2 * gam)})
-    first = whole("g*")
+    first = whole_stack("g*")
     # pull_at_minimum: mean_i |grad f_i(x*)|^2 <= zs.
-    heterogeneity = proof.isolate(proof.axiom("pull_at_minimum", first), sq(first))
+    heterogeneity = proof.isolate(proof.axiom("heterogeneity_at_minimum", first), sq(first))
     reached = unroll(proof, claim, V, V_NEXT, R2 + weight * heterogeneity, forever=True)
-    return component(proof, after, V_NEXT, reached, X_NEXT)
+    return bounds.lyapunov_component(proof, after, V_NEXT, reached, X_NEXT)
 
 
 MISHCHENKO = Source(
@@ -208,7 +187,7 @@ MISHCHENKO = Source(
 
 VARIANCE = (1 + 5 * omega) * sigma2  # variance including compression
 INITIAL_SHIFT_TERM = 4 * gam**2 * omega * (1 + omega) * zs / n
-K = forgetting(VARIANCE)  # the factor by which |x - x*|^2 must shrink
+K = error_reduction(VARIANCE)  # the factor by which |x - x*|^2 must shrink
 MAX_STEP = 1 / (6 * L * (1 + omega))  # a sufficient step size limit
 
 THEOREMS = (
@@ -223,9 +202,9 @@ THEOREMS = (
             {
                 Assumption.EACH_CONVEX,
                 Assumption.STRONGLY_CONVEX,
-                Assumption.FAITHFUL,  # the compressor is unbiased
-                Assumption.OWN_ERRORS,  # compression errors are independent across workers
-                Assumption.APART_AT_MINIMUM,  # heterogeneity at x* is at most zs
+                Assumption.UNBIASED_COMPRESSION,
+                Assumption.INDEPENDENT_COMPRESSION,
+                Assumption.HETEROGENEITY_AT_MINIMUM,
             }
         )
         | INDEPENDENT_NOISE,
@@ -239,9 +218,9 @@ THEOREMS = (
             + 4 * omega * (1 + omega) * zs * sp.log(K) ** 2 / (n * mu**2 * T**2),
             rate_T=sp.Integer(-1),
             rate_n=sp.Integer(-1),
-            compute=log_step(
+            compute=tune_log_step(
                 MAX_STEP,
-                below((1 - gam * mu) ** T * R2 + INITIAL_SHIFT_TERM + gam * VARIANCE / (n * mu)),
+                relax_to((1 - gam * mu) ** T * R2 + INITIAL_SHIFT_TERM + gam * VARIANCE / (n * mu)),
                 VARIANCE,
             ),
             assuming=(K >= 1, sp.log(K) <= MAX_STEP * mu * T),
@@ -265,24 +244,30 @@ THEOREMS = (
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    gam, e = values["gam"], measured.error
+    gam, e = values["gam"], measured.distance2
     left = e[:, 1:] - (1 - gam * values["mu"]) * e[:, :-1] + 2 * gam * measured.loss[:, :-1]
-    left = average(left) / gam**2 - average(measured.mean_gradient)
-    return left, values["sigma2"] / values["n"] + average(measured.words.lost)
+    left = time_average(left) / gam**2 - time_average(measured.mean_gradient2)
+    return left, values["sigma2"] / values["n"] + time_average(measured.compression.mean_error2)
 
 
 def _reference_sides(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The shifts approach the gradients at x*, up to noise and the gradient change from x* to x."""
-    messages, fraction = measured.words, 1 / (1 + values["omega"])
-    forcing = average(messages.away) + values["sigma2"]
-    return fraction * average(messages.astray), values["zs"] / values["T"] + fraction * forcing
+    messages, fraction = measured.compression, 1 / (1 + values["omega"])
+    forcing = time_average(messages.gradient_offset2) + values["sigma2"]
+    return fraction * time_average(messages.reference_error2), values["zs"] / values[
+        "T"
+    ] + fraction * forcing
 
 
-_DEFAULT = entry("diana", _descent, last, perturbation=_reference_sides)
-_COMPRESSION = {"compression": own, "faithful": faithful}
+_DEFAULT = standard_entry("diana", _descent, final_distance2, perturbation=_reference_sides)
+_COMPRESSION = {"compression": independent_compression, "faithful": unbiased_compression}
 
 # moves: the direction along which v must step.
-ENTRIES = {"diana": replace(_DEFAULT, stages={**_DEFAULT.stages, **_COMPRESSION}, moves=heard)}
+ENTRIES = {
+    "diana": replace(
+        _DEFAULT, stages={**_DEFAULT.stages, **_COMPRESSION}, directions=mean_decompressed
+    )
+}
 
 
 # --- Trials ---
@@ -290,33 +275,39 @@ ENTRIES = {"diana": replace(_DEFAULT, stages={**_DEFAULT.stages, **_COMPRESSION}
 NOISELESS = {"zeta2": 1.0, "sigma2": 0.0}
 
 # refers: the step size of the estimate that is subtracted before compression; 0 for none.
-NO_SHIFTS = Control("gradients are compressed without shifts", "perturbation", {"refers": 0.0})
-FULL_SHIFT_STEP = Control("the shifts use step size 1", "perturbation", {"refers": 1.0})
+NO_SHIFTS = Control(
+    "gradients are compressed without shifts", "perturbation", {"reference_step": 0.0}
+)
+FULL_SHIFT_STEP = Control("the shifts use step size 1", "perturbation", {"reference_step": 1.0})
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     randk = Trial("diana", "iso", 4, 100, 0.1, {"zeta2": 1.0}, compressor="randk", k=6)
-    randk = replace(randk, memory=0, refers=0.6)  # memory=0: no error feedback
-    rand2 = replace(randk, k=2, gam=0.05, refers=0.2)
+    randk = replace(randk, feedback=0, reference_step=0.6)  # memory=0: no error feedback
+    rand2 = replace(randk, k=2, gam=0.05, reference_step=0.2)
     # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
-    qsgd = replace(randk, options={"zeta2": 1.0, "d": 4}, compressor="qsgd", k=1, refers=0.5)
+    qsgd = replace(
+        randk, options={"zeta2": 1.0, "d": 4}, compressor="qsgd", k=1, reference_step=0.5
+    )
     return [
-        *broken_by(randk, SHARED, FULL_SHIFT_STEP),
-        *broken_by(replace(randk, options=NOISELESS), NO_SHIFTS),
-        *broken_by(rand2, BIASED)[1:],
-        *broken_by(randk, TOO_FAR, gam=0.4)[1:],
+        *with_controls(randk, faults.SHARED_NOISE, FULL_SHIFT_STEP),
+        *with_controls(replace(randk, options=NOISELESS), NO_SHIFTS),
+        *with_controls(rand2, faults.BIASED_COMPRESSOR)[1:],
+        *with_controls(randk, faults.STEP_TOO_LARGE, gam=0.4)[1:],
         qsgd,
-        replace(randk, problem="heta", options=BENT, gam=0.05, k=3, refers=0.5),
+        replace(
+            randk, problem="heta", options=NOISELESS_SPECTRUM, gam=0.05, k=3, reference_step=0.5
+        ),
     ]
 
 
 # --- Rates ---
 
-RATE_SHIFTS = replace(RATE_MASK, T=1000, refers=0.5, seeds=100)
+RATE_SHIFTS = replace(RATE_RANDK, T=1000, reference_step=0.5, seeds=100)
 # radius: |x_0 - x*|.
 RATE_SHIFTS = replace(RATE_SHIFTS, options={"d": 2, "radius": 3.0, "sigma2": 0.1, "zeta2": 0.1})
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "diana": (RATE_SHIFTS, RATE_SHORT, RATE_WIDE[:4]),
+    "diana": (RATE_SHIFTS, SHORT_T_GRID, N_GRID[:4]),
 }

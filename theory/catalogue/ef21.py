@@ -36,61 +36,38 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.empirical.grids import RATE_FEEDBACK, RATE_SHORT, RATE_WIDE, Rates
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, Rates
 from theory.empirical.inequalities import (
     Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    gradient,  # average of |grad f(v)|^2
-    heard,  # each step's mean decompressed gradient
+    average_gradient2,
+    mean_decompressed,
+    standard_entry,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    FLAT,  # Hessian eigenvalues from 0.1 to 1
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, with_controls
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-)
-from theory.proof.lemmas import (
-    F_NEXT,  # the optimality gap after the step
-    F,  # the optimality gap f - f*
-    sq,  # squared norm
-)
-from theory.proof.lyapunov import (
-    potential,  # defines a Lyapunov function as a weighted sum
-    step,  # combines the one-step inequalities of its terms
-)
+from theory.proof.forms import Scalar, Vector, inner
+from theory.proof.lemmas import F_NEXT, F, sq
+from theory.proof.lyapunov import lyapunov_step, potential
 from theory.proof.rules import telescope
-from theory.proof.runs import later  # the value one step later
-from theory.proof.setting import (
-    NAMES,  # the names that most proofs use
-    TOP_K,
-    Meaning,
-    Setting,
-)
-from theory.proof.tuning import longest_step  # tunes a bound that decreases with gam
+from theory.proof.runs import later
+from theory.proof.setting import NAMES, TOP_K, Meaning, Setting
+from theory.proof.tuning import tune_largest_step
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import G0, Delta, L, Ltil, T, delta, gam, sigma2, theta
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
 __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
-T, gam, L, Ltil, delta = (symbol(x) for x in ("T", "gam", "L", "Ltil", "delta"))
-Delta, G0, theta, sigma2 = (symbol(x) for x in ("Delta", "G0", "theta", "sigma2"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
 # `exact` is the noise-free gradients; `errors` is the compression errors.
 
-SETTING = Setting(NAMES).but(
+SETTING = Setting(NAMES).extended(
     names={
         "s": Meaning("the gradient estimates h_i", lambda run: run.decompressed),
         "d": Meaning("h_i - grad f_i(x), the error of the estimates", lambda run: run.errors),
@@ -100,7 +77,7 @@ SETTING = Setting(NAMES).but(
         ),
     },
     # refers: the step size of the estimate that is subtracted before compression; 0 for none.
-    refers=1.0,
+    reference_step=1.0,
     **TOP_K,
 )
 
@@ -144,7 +121,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     V, V_NEXT = Scalar("V"), Scalar("V'")
     before = potential(proof, V, {F: sp.Integer(1), G: weight})
     then = potential(proof, V_NEXT, {F_NEXT: sp.Integer(1), G_next: weight})
-    claim = step(proof, before, then, F, (f_claim, F_NEXT), (g_claim, G_next))
+    claim = lyapunov_step(proof, before, then, F, (f_claim, F_NEXT), (g_claim, G_next))
     # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     claim = proof.absorb(claim, sq(s), at={L: (1 - (gam * Ltil * DECAY_SUM) ** 2) / gam})
     claim = telescope(proof, claim, V, V_NEXT, Delta + weight * G0)
@@ -179,7 +156,7 @@ THEOREMS = (
             value=2 * Delta * (L + Ltil * DECAY_SUM) / T + G0 / ((1 - DECAY) * T),
             rate_T=sp.Integer(-1),
             rate_n=sp.Integer(0),
-            compute=longest_step(1 / (L + Ltil * DECAY_SUM), {delta: 1 - 1 / (1 + c) ** 2}),
+            compute=tune_largest_step(1 / (L + Ltil * DECAY_SUM), {delta: 1 - 1 / (1 + c) ** 2}),
         ),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {delta: 1, G0: 0}, Kind.IMPLIED_BY, target={sigma2: 0}),),
@@ -202,45 +179,49 @@ THEOREMS = (
 
 def _contraction(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """Each message contracts the error of the gradient estimates."""
-    messages = measured.words
-    return average(messages.wrong), (1 - values["delta"]) * average(messages.news)
+    messages = measured.compression
+    return time_average(messages.error2), (1 - values["delta"]) * time_average(messages.innovation2)
 
 
 def _squared_step(measured: Measured, values: Values) -> Floats:
     """Return the sum of |x_{t+1} - x_t|^2 over all steps but the last, divided by T."""
-    direction = measured.words.heard.copy()
+    direction = measured.compression.direction2.copy()
     direction[:, -1] = 0
-    return values["gam"] ** 2 * average(direction)
+    return values["gam"] ** 2 * time_average(direction)
 
 
 def _smoothness(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The gradients are Ltil-Lipschitz on average over workers."""
-    return average(measured.words.change), values["Ltil"] ** 2 * _squared_step(measured, values)
+    return time_average(measured.compression.gradient_change2), values["Ltil"] ** 2 * _squared_step(
+        measured, values
+    )
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The descent lemma along -mean c, summed over t."""
-    messages, gam = measured.words, values["gam"]
-    left = average(measured.gradient) + (1 - gam * values["L"]) * average(messages.heard)
+    messages, gam = measured.compression, values["gam"]
+    left = time_average(measured.gradient2) + (1 - gam * values["L"]) * time_average(
+        messages.direction2
+    )
     decrease = measured.loss[:, 0] - measured.loss[:, -1]
-    return left, 2 * decrease / (gam * values["T"]) + average(messages.heard_wrong)
+    return left, 2 * decrease / (gam * values["T"]) + time_average(messages.direction_error2)
 
 
 def _estimate_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """G contracts by 1 - theta, plus a term for the change of the gradients."""
     theta = 1 - np.sqrt(1 - values["delta"])
     grown = (1 - values["delta"]) / theta * values["Ltil"] ** 2 * _squared_step(measured, values)
-    return theta * average(measured.words.wrong), values["G0"] / values["T"] + grown
+    return theta * time_average(measured.compression.error2), values["G0"] / values["T"] + grown
 
 
-_DEFAULT = entry("ef21", _descent, gradient, perturbation=_estimate_error)
+_DEFAULT = standard_entry("ef21", _descent, average_gradient2, perturbation=_estimate_error)
 
 ENTRIES = {
     "ef21": replace(
         _DEFAULT,
         stages={**_DEFAULT.stages, "smoothness": _smoothness, "contraction": _contraction},
         # moves: the direction along which v must step.
-        moves=heard,  # each step's mean decompressed gradient
+        directions=mean_decompressed,  # each step's mean decompressed gradient
     )
 }
 
@@ -250,21 +231,21 @@ ENTRIES = {
 OVERSCALED = Control("top-5 is scaled by 2.5", "contraction", {"compressor": "loud"})
 # memory=0: no error feedback.
 NO_ESTIMATES = Control(
-    "the gradient estimates are discarded", "contraction", {"refers": 0.0, "memory": 0}
+    "the gradient estimates are discarded", "contraction", {"reference_step": 0.0, "feedback": 0}
 )
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     top = Trial("ef21", "nc", n=4, T=200, gam=0.25, compressor="topk", k=5, seeds=2)
-    top = replace(top, options={"sigma2": 0.0, "zeta2": 1.0}, refers=1.0)
-    flat = {"sigma2": 0.0, "zeta2": 1.0, "spectrum": FLAT}
+    top = replace(top, options={"sigma2": 0.0, "zeta2": 1.0}, reference_step=1.0)
+    flat = {"sigma2": 0.0, "zeta2": 1.0, "spectrum": SPECTRUM_KAPPA_10}
     sign = replace(top, problem="spec", options=flat, compressor="sign", k=0, gam=0.05)
     het = replace(top, problem="het", options={"sigma2": 0.0, "zeta2": 0.5}, k=2, gam=0.1)
     return [
-        *broken_by(top, NO_ESTIMATES),
-        *broken_by(replace(top, T=20), OVERSCALED)[1:],
-        *broken_by(top, TOO_FAR, gam=10.0)[1:],
+        *with_controls(top, NO_ESTIMATES),
+        *with_controls(replace(top, T=20), OVERSCALED)[1:],
+        *with_controls(top, faults.STEP_TOO_LARGE, gam=10.0)[1:],
         sign,
         het,
     ]
@@ -273,8 +254,8 @@ def trials() -> list[Trial]:
 # --- Rates ---
 
 NOISELESS = {"d": 4, "sigma2": 0.0, "zeta2": 0.1}
-RATE_EF21 = replace(RATE_FEEDBACK, options=NOISELESS, refers=1.0, seeds=1)
+RATE_EF21 = replace(RATE_FEEDBACK, options=NOISELESS, reference_step=1.0, seeds=1)
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "ef21": (RATE_EF21, RATE_SHORT, RATE_WIDE[1:4]),
+    "ef21": (RATE_EF21, SHORT_T_GRID, N_GRID[1:4]),
 }

@@ -36,64 +36,30 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.empirical.grids import RATE_FEEDBACK, RATE_SHORT, RATE_WIDE, Rates
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, Rates
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
-    Sides,  # the type of a check
+    Entry,
+    StageCheck,
     Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    gradient_at_x,  # average of |grad f(x)|^2
-    last,  # |v_T - x*|^2
-    master,  # checks the descent lemma, summed over t
+    average_gradient2_at_x,
+    final_distance2,
+    standard_entry,
+    summed_descent,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    COARSE,  # fault: top-1 replaces top-5
-    FLAT,  # Hessian eigenvalues from 0.1 to 1
-    FORGETS,  # fault: the residual is discarded
-    FROZEN,  # fault: every step draws the same noise
-    SHARED,  # fault: all workers draw the same noise
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    TWICE,  # fault: the residual is added twice
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
-from theory.proof import lemmas
-from theory.proof.bounds import component  # bounds one term of a bounded Lyapunov function
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, with_controls
+from theory.proof import bounds, lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Claim,  # an inequality or equality in a proof
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-)
-from theory.proof.lemmas import (
-    NOISE,  # the gradient noise xi
-    F,  # the optimality gap f - f*
-    sq,  # squared norm
-)
-from theory.proof.lyapunov import (
-    potential,  # defines a Lyapunov function as a weighted sum
-    step,  # combines the one-step inequalities of its terms
-)
+from theory.proof.forms import Claim, Scalar, Vector, inner
+from theory.proof.lemmas import NOISE, F, sq
+from theory.proof.lyapunov import lyapunov_step, potential
 from theory.proof.rules import telescope, unroll
-from theory.proof.setting import (
-    AT_MODEL,  # names for gradients at x instead of v
-    NAMES,  # the names that most proofs use
-    SGD,
-    TOP_K,
-    Meaning,
-    gap_at,
-)
-from theory.proof.tuning import (
-    K,  # the factor by which |x - x*|^2 must shrink to reach the noise level
-    enlarge,  # replaces a part of a bound by a provably larger one
-    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
-    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
-)
+from theory.proof.setting import NAMES, NAMES_AT_X, SGD, TOP_K, Meaning, gap_at
+from theory.proof.tuning import ERROR_REDUCTION, enlarge, tune_log_step, tune_power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import R2, Delta, L, T, delta, gam, mu, n, sigma2, zeta2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
@@ -107,14 +73,12 @@ __all__ = [
     "trials",
 ]
 
-n, T, gam, L, delta = (symbol(x) for x in ("n", "T", "gam", "L", "delta"))
-Delta, sigma2, zeta2, mu, R2 = (symbol(x) for x in ("Delta", "sigma2", "zeta2", "mu", "R2"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`.
 
-FEEDBACK = SGD.but(
-    names=AT_MODEL
+FEEDBACK = SGD.extended(
+    names=NAMES_AT_X
     | {
         "z": NAMES["zv"],
         "u": Meaning(
@@ -123,7 +87,7 @@ FEEDBACK = SGD.but(
     },
     **TOP_K,
 )
-CONVEX_FEEDBACK = FEEDBACK.but(
+CONVEX_FEEDBACK = FEEDBACK.extended(
     names={"F": gap_at("f(x) - f*", lambda run: run.x), "F(v)": NAMES["F"]}
 )
 
@@ -137,11 +101,11 @@ def nonconvex(proof: Proof) -> sp.Expr:
     h, e, u, residual = Vector.mean("h"), Vector.stack("e"), Vector.mean("u"), Scalar("E")
     ebar, sent = e.part("mean"), Vector.mean("C(p)")
     # error_memory bounds the time average of the squared residuals.
-    residuals = lemmas.error_memory(proof, h, e, residual)
+    residuals = lemmas.average_residual(proof, h, e, residual)
 
-    pushed = ebar + gam * (h + NOISE.part("mean"))
-    x_moves, ebar_moves = -sent, pushed - sent - ebar
-    claim = lemmas.descent(proof, slope=h - u, step=x_moves - ebar_moves)
+    p = ebar + gam * (h + NOISE.part("mean"))
+    x_step, ebar_step = -sent, p - sent - ebar
+    claim = lemmas.descent(proof, gradient=h - u, step=x_step - ebar_step)
     (cross,) = inner(h, u).terms
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, proof.axiom("square", h - u), cross)
@@ -164,11 +128,13 @@ KARIMIREDDY = Source(
     "arXiv:1901.09847; here for n workers and without bounded gradients",
 )
 
-KEPT = 4 * gam**2 * L**2 * (1 - delta) / delta**2  # residual term that scales with |grad f|^2
+GRADIENT_TERM = (
+    4 * gam**2 * L**2 * (1 - delta) / delta**2
+)  # residual term that scales with |grad f|^2
 # Residual term due to heterogeneity and noise.
-MEMORY = (1 - delta) * (4 * zeta2 / delta**2 + 2 * sigma2 / delta)
-BOUND = (2 * Delta / (gam * T) + gam * L * sigma2 / n + gam**2 * L**2 * MEMORY) / (
-    1 - gam * L - KEPT
+RESIDUAL_TERM = (1 - delta) * (4 * zeta2 / delta**2 + 2 * sigma2 / delta)
+BOUND = (2 * Delta / (gam * T) + gam * L * sigma2 / n + gam**2 * L**2 * RESIDUAL_TERM) / (
+    1 - gam * L - GRADIENT_TERM
 )
 
 NONCONVEX_THEOREMS = (
@@ -180,7 +146,7 @@ NONCONVEX_THEOREMS = (
         "e_i = 0.",
         assumes=frozenset({Assumption.SMOOTH, Assumption.HETEROGENEITY, Assumption.CONTRACTION})
         | INDEPENDENT_NOISE,
-        conditions=(gam * L + KEPT < 1,),
+        conditions=(gam * L + GRADIENT_TERM < 1,),
         bound=BOUND,
         derive=nonconvex,
         setting=FEEDBACK,
@@ -190,14 +156,16 @@ NONCONVEX_THEOREMS = (
             step=sp.Min(
                 delta / (4 * L),
                 sp.sqrt(2 * Delta * n / (L * T * sigma2)),
-                sp.cbrt(2 * Delta / (L**2 * MEMORY * T)),
+                sp.cbrt(2 * Delta / (L**2 * RESIDUAL_TERM * T)),
             ),
             value=16 * Delta * L / (delta * T)
             + 4 * sp.sqrt(2 * L * Delta * sigma2 / (n * T))
-            + 4 * sp.cbrt(L**2 * MEMORY) * sp.cbrt(2 * Delta / T) ** 2,
+            + 4 * sp.cbrt(L**2 * RESIDUAL_TERM) * sp.cbrt(2 * Delta / T) ** 2,
             rate_T=-HALF,
             rate_n=-HALF,
-            compute=power_step(delta / (4 * L), enlarge((1 / (1 - gam * L - KEPT), sp.Integer(2)))),
+            compute=tune_power_step(
+                delta / (4 * L), enlarge((1 / (1 - gam * L - GRADIENT_TERM), sp.Integer(2)))
+            ),
         ),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {delta: 1}, Kind.IMPLIED_BY),),
@@ -229,7 +197,7 @@ def _mean_residual(proof: Proof, claim: Claim) -> Claim:
 
 def convex(proof: Proof) -> sp.Expr:
     """Telescope the squared distance; |grad f(x)|^2 absorbs the residual term."""
-    residuals = lemmas.error_memory(proof, h, e, RESIDUAL)
+    residuals = lemmas.average_residual(proof, h, e, RESIDUAL)
     claim = _virtual_step(proof)
     (cross,) = inner(h, ebar).terms
     claim = proof.substitute(claim, proof.axiom("square", h - 2 * L * ebar), cross)
@@ -251,18 +219,18 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, proof.axiom("quadratic_growth", at_v, z), at_v)
     claim = _mean_residual(proof, claim)
     # memory_step bounds the squared residuals after one step.
-    residuals = lemmas.memory_step(proof, h, e, RESIDUAL, RESIDUAL_NEXT)
+    residuals = lemmas.residual_step(proof, h, e, RESIDUAL, RESIDUAL_NEXT)
 
     c = 4 * gam * L / delta
     V, V_NEXT = Scalar("V"), Scalar("V'")
     before = potential(proof, V, {sq(z): sp.Integer(1), RESIDUAL: c})
     after = potential(proof, V_NEXT, {X_NEXT: sp.Integer(1), RESIDUAL_NEXT: c})
-    claim = step(proof, before, after, sq(z), (claim, X_NEXT), (residuals, RESIDUAL_NEXT))
+    claim = lyapunov_step(proof, before, after, sq(z), (claim, X_NEXT), (residuals, RESIDUAL_NEXT))
     claim = proof.absorb(claim, RESIDUAL, at={mu: delta / (4 * gam)})
     max_step = (sp.sqrt(1 + 32 * (1 - delta) / delta**2) - 1) * delta**2 / (16 * L * (1 - delta))
     claim = proof.absorb(claim, sq(h), at={gam: max_step})
     reached = unroll(proof, claim, V, V_NEXT, R2, forever=True)
-    return component(proof, after, V_NEXT, reached, X_NEXT)
+    return bounds.lyapunov_component(proof, after, V_NEXT, reached, X_NEXT)
 
 
 STICH = Source(
@@ -273,8 +241,9 @@ STICH = Source(
     "arXiv:1909.05350; here for n heterogeneous workers, with smaller constants",
 )
 
-RESIDUAL_TERM = (1 - delta) * (4 * zeta2 / delta**2 + 2 * sigma2 / delta)
-KEPT_CONVEX = gam**2 * L**2 * (1 - delta) / delta**2  # residual term in the step size conditions
+GRADIENT_TERM_CONVEX = (
+    gam**2 * L**2 * (1 - delta) / delta**2
+)  # residual term in the step size conditions
 STATEMENT = (
     "p_i = gam g_i(x) + e_i; e_i <- p_i - C(p_i); x <- x - mean_i C(p_i). Initially e_i = 0. "
 )
@@ -297,7 +266,7 @@ CONVEX_THEOREMS = (
         measure=Measure.GAP_X,
         statement=STATEMENT + "4 gam L <= delta is sufficient.",
         assumes=ASSUMES,
-        conditions=(2 * gam * L + 16 * KEPT_CONVEX <= 1,),
+        conditions=(2 * gam * L + 16 * GRADIENT_TERM_CONVEX <= 1,),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * L * RESIDUAL_TERM,
         derive=convex,
         setting=CONVEX_FEEDBACK,
@@ -312,7 +281,7 @@ CONVEX_THEOREMS = (
             + 2 * sp.cbrt(L * RESIDUAL_TERM) * sp.cbrt(R2 / (2 * T)) ** 2,
             rate_T=-HALF,
             rate_n=-HALF,
-            compute=power_step(delta / (4 * L)),
+            compute=tune_power_step(delta / (4 * L)),
         ),
         limits=(Limit("bsp-convex", {delta: 1}),),
     ),
@@ -322,25 +291,25 @@ CONVEX_THEOREMS = (
         measure=Measure.DIST,
         statement=STATEMENT + "v = x - mean_i e_i. 4 gam L <= delta is sufficient.",
         assumes=ASSUMES | {Assumption.STRONGLY_CONVEX},
-        conditions=(gam * L + 8 * KEPT_CONVEX <= 1, 4 * gam * mu <= delta),
+        conditions=(gam * L + 8 * GRADIENT_TERM_CONVEX <= 1, 4 * gam * mu <= delta),
         bound=(1 - gam * mu) ** T * R2
         + gam * sigma2 / (n * mu)
         + 4 * gam**2 * (L / mu) * (1 - delta) * (sigma2 / delta + 2 * zeta2 / delta**2),
         derive=strongly_convex,
         setting=CONVEX_FEEDBACK,
         tuned=Tuned(
-            step=sp.log(K) / (mu * T),
-            value=sigma2 * (1 + sp.log(K)) / (n * mu**2 * T)
+            step=sp.log(ERROR_REDUCTION) / (mu * T),
+            value=sigma2 * (1 + sp.log(ERROR_REDUCTION)) / (n * mu**2 * T)
             + 4
             * L
             * (1 - delta)
             * (sigma2 / delta + 2 * zeta2 / delta**2)
-            * sp.log(K) ** 2
+            * sp.log(ERROR_REDUCTION) ** 2
             / (mu**3 * T**2),
             rate_T=sp.Integer(-1),
             rate_n=sp.Integer(-1),
-            compute=log_step(delta / (4 * L)),
-            assuming=(K >= 1, 4 * sp.log(K) * L <= delta * mu * T),
+            compute=tune_log_step(delta / (4 * L)),
+            assuming=(ERROR_REDUCTION >= 1, 4 * sp.log(ERROR_REDUCTION) * L <= delta * mu * T),
         ),
         limits=(Limit("bsp-sc-const", {delta: 1}, Kind.IMPLIED_BY),),
     ),
@@ -367,48 +336,48 @@ def contraction(measured: Measured, values: Values) -> tuple[Floats, Floats]:
 
     Both sides are 0 if no residuals were recorded.
     """
-    if measured.kept is None or measured.pushed is None:
-        return np.zeros(len(measured.noise)), np.zeros(len(measured.noise))
-    left = np.where(measured.pushed > 0, measured.kept[:, 1:], 0.0)
-    return average(left), (1 - values["delta"]) * average(measured.pushed)
+    if measured.residual2 is None or measured.input2 is None:
+        return np.zeros(len(measured.noise2)), np.zeros(len(measured.noise2))
+    left = np.where(measured.input2 > 0, measured.residual2[:, 1:], 0.0)
+    return time_average(left), (1 - values["delta"]) * time_average(measured.input2)
 
 
 def _residual_sides(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """|mean e|^2 <= E, E_{t+1} <= (1 - delta/2) E_t + gradient terms, summed over t."""
     delta, gam = values["delta"], values["gam"]
-    push = (2 - delta) / delta * (average(measured.mean_gradient) + values["zeta2"])
+    push = (2 - delta) / delta * (time_average(measured.mean_gradient2) + values["zeta2"])
     added = gam**2 * (1 - delta) * (push + values["sigma2"])
-    residuals = measured.spread if measured.kept is None else measured.kept[:, :-1]
-    return average(residuals), 2 / delta * added
+    residuals = measured.perturbation if measured.residual2 is None else measured.residual2[:, :-1]
+    return time_average(residuals), 2 / delta * added
 
 
 def _convex_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    gam, L, e = values["gam"], values["L"], measured.error
+    gam, L, e = values["gam"], values["L"], measured.distance2
     left = e[:, 1:] - e[:, :-1] + 2 * gam * measured.loss_at_x
-    left = average(left + (gam / (2 * L) - gam**2) * measured.mean_gradient) / gam**2
-    return left, 2 * L * average(measured.spread) / gam + values["sigma2"] / values["n"]
+    left = time_average(left + (gam / (2 * L) - gam**2) * measured.mean_gradient2) / gam**2
+    return left, 2 * L * time_average(measured.perturbation) / gam + values["sigma2"] / values["n"]
 
 
 def _strongly_convex(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    gam, L, e = values["gam"], values["L"], measured.error
+    gam, L, e = values["gam"], values["L"], measured.distance2
     left = e[:, 1:] - (1 - gam * values["mu"]) * e[:, :-1]
-    left = average(left + (gam / L - gam**2) * measured.mean_gradient) / gam**2
-    return left, L * average(measured.spread) / gam + values["sigma2"] / values["n"]
+    left = time_average(left + (gam / L - gam**2) * measured.mean_gradient2) / gam**2
+    return left, L * time_average(measured.perturbation) / gam + values["sigma2"] / values["n"]
 
 
 def _gap_at_x(measured: Measured) -> Floats:
-    return average(measured.loss_at_x)
+    return time_average(measured.loss_at_x)
 
 
-def _feedback(theorem: str, descent: Sides, left: Callable[[Measured], Floats]) -> Entry:
-    usual = entry(theorem, descent, left, perturbation=_residual_sides)
+def _feedback(theorem: str, descent: StageCheck, left: Callable[[Measured], Floats]) -> Entry:
+    usual = standard_entry(theorem, descent, left, perturbation=_residual_sides)
     return replace(usual, stages={**usual.stages, "contraction": contraction})
 
 
 ENTRIES = {
-    "ef-sgd-nonconvex": _feedback("ef-sgd-nonconvex", master, gradient_at_x),
+    "ef-sgd-nonconvex": _feedback("ef-sgd-nonconvex", summed_descent, average_gradient2_at_x),
     "ef-sgd-convex": _feedback("ef-sgd-convex", _convex_descent, _gap_at_x),
-    "ef-sgd-sc": _feedback("ef-sgd-sc", _strongly_convex, last),
+    "ef-sgd-sc": _feedback("ef-sgd-sc", _strongly_convex, final_distance2),
 }
 
 
@@ -421,11 +390,20 @@ def trials() -> list[Trial]:
     het = replace(top, options={"zeta2": 0.5}, gam=0.05)
     sign = replace(top, problem="iso", compressor="sign", k=0, gam=0.02)
     high_dimensional = replace(top, options={"d": 100}, k=50)
-    broken = (*broken_by(high_dimensional, FROZEN)[1:], *broken_by(sign, FORGETS))
+    broken = (
+        *with_controls(high_dimensional, faults.FROZEN_NOISE)[1:],
+        *with_controls(sign, faults.RESIDUAL_DROPPED),
+    )
     # shown: use the delta measured in the run, not the worst case.
-    measured_delta = replace(top, shown=True)
+    measured_delta = replace(top, empirical_delta=True)
     return [
-        *broken_by(top, FORGETS, TWICE, COARSE, SHARED),
+        *with_controls(
+            top,
+            faults.RESIDUAL_DROPPED,
+            faults.RESIDUAL_ADDED_TWICE,
+            faults.TOP_1,
+            faults.SHARED_NOISE,
+        ),
         measured_delta,
         het,
         *broken,
@@ -436,13 +414,15 @@ def trials() -> list[Trial]:
 def _convex_trials() -> list[Trial]:
     """Return the trials on convex objectives, including heterogeneous ones."""
     base = Trial("ef-sgd-convex", "spec", n=4, T=200, gam=0.1, compressor="topk", k=5)
-    heterogeneous = replace(base, theorem="ef-sgd-sc", options={"spectrum": FLAT, "zeta2": 0.5})
+    heterogeneous = replace(
+        base, theorem="ef-sgd-sc", options={"spectrum": SPECTRUM_KAPPA_10, "zeta2": 0.5}
+    )
     return [
-        *broken_by(base, FORGETS, COARSE, SHARED),
-        *broken_by(base, TOO_FAR, gam=0.25)[1:],
+        *with_controls(base, faults.RESIDUAL_DROPPED, faults.TOP_1, faults.SHARED_NOISE),
+        *with_controls(base, faults.STEP_TOO_LARGE, gam=0.25)[1:],
         replace(base, problem="het", gam=0.05, options={"zeta2": 0.5}),
-        *broken_by(heterogeneous, FORGETS, COARSE, SHARED),
-        *broken_by(heterogeneous, TOO_FAR, gam=0.3)[1:],
+        *with_controls(heterogeneous, faults.RESIDUAL_DROPPED, faults.TOP_1, faults.SHARED_NOISE),
+        *with_controls(heterogeneous, faults.STEP_TOO_LARGE, gam=0.3)[1:],
         replace(heterogeneous, problem="iso", options={}, compressor="sign", k=0, gam=0.02),
     ]
 
@@ -451,7 +431,7 @@ def _convex_trials() -> list[Trial]:
 
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "ef-sgd-nonconvex": (RATE_FEEDBACK, RATE_SHORT, RATE_WIDE[:4]),
-    "ef-sgd-convex": (replace(RATE_FEEDBACK, k=3), RATE_SHORT, RATE_WIDE[:4]),
-    "ef-sgd-sc": (replace(RATE_FEEDBACK, options={"d": 4}, k=3), RATE_SHORT, RATE_WIDE[:4]),
+    "ef-sgd-nonconvex": (RATE_FEEDBACK, SHORT_T_GRID, N_GRID[:4]),
+    "ef-sgd-convex": (replace(RATE_FEEDBACK, k=3), SHORT_T_GRID, N_GRID[:4]),
+    "ef-sgd-sc": (replace(RATE_FEEDBACK, options={"d": 4}, k=3), SHORT_T_GRID, N_GRID[:4]),
 }

@@ -29,60 +29,37 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.dynamics.compressed import stepped  # the direction after clipping or taking signs
+from theory.dynamics.compressed import update_direction
+from theory.empirical import faults
 from theory.empirical.inequalities import (
     Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    gradients,  # each step's mean gradient
-    quiet,  # checks that there is no noise
+    mean_gradients,
+    no_noise,
+    standard_entry,
+    time_average,
 )
 from theory.empirical.measured import Measured, Trajectory
-from theory.empirical.trial import (
-    LONG,  # fault: gradients are 3% too large
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical.trial import Control, Trial, with_controls
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Claim,  # an inequality or equality in a proof
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-)
-from theory.proof.lemmas import (
-    F_NEXT,  # the optimality gap after the step
-    F,  # the optimality gap f - f*
-    sq,  # squared norm
-)
-from theory.proof.lyapunov import (
-    certificate,  # proves an inequality as a weighted sum of others
-    potential,  # defines a Lyapunov function as a weighted sum
-)
+from theory.proof.forms import Claim, Scalar, Vector, inner
+from theory.proof.lemmas import F_NEXT, F, sq
+from theory.proof.lyapunov import certificate, potential
 from theory.proof.rules import at_last_step, telescope, unroll
-from theory.proof.runs import later  # the value one step later
-from theory.proof.setting import (
-    NAMES,  # the names that most proofs use
-    Meaning,
-    Setting,
-)
+from theory.proof.runs import later
+from theory.proof.setting import NAMES, Meaning, Setting
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import R2, Delta, L, T, gam, t
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
 __all__ = ["ENTRIES", "THEOREMS", "extremal", "trials"]
 
-T, t, gam = (symbol(x) for x in ("T", "t", "gam"))
-L, R2, Delta = (symbol(x) for x in ("L", "R2", "Delta"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
 # `exact` is the noise-free gradients.
 
-NOISELESS = Setting(NAMES).but(
+NOISELESS = Setting(NAMES).extended(
     names={
         "g'": Meaning("the gradient after the step", lambda run: later(run.exact)),
         "k": Meaning("the clipped gradient", lambda run: (run.v - later(run.v)) / run.gam),
@@ -187,7 +164,7 @@ THEOREMS = (
         conditions=(gam * L < 2,),
         bound=2 * Delta / (gam * T * (2 - gam * L)),
         derive=clipped,
-        setting=NOISELESS.but(rule="clipped", clip=0.6),
+        setting=NOISELESS.extended(rule="clipped", clip=0.6),
         # Halving the step size and doubling T does not increase the bound.
         limits=(Limit("clipped-gd", {}, Kind.IMPLIED_BY, target={T: 2 * T, gam: gam / 2}),),
         attained=True,
@@ -207,8 +184,8 @@ THEOREMS = (
 def _lyapunov_factor(measured: Measured, values: Values) -> tuple[Floats, float]:
     """Return the largest V_{t+1} / V_t of each seed."""
     s = values["gam"] * np.arange(int(values["T"]))
-    weighted = 2 * s * measured.loss[:, :-1] + s * (s + 1 / values["L"]) * measured.gradient
-    v = measured.error[:, :-1] + weighted
+    weighted = 2 * s * measured.loss[:, :-1] + s * (s + 1 / values["L"]) * measured.gradient2
+    v = measured.distance2[:, :-1] + weighted
     rises = np.divide(v[:, 1:], v[:, :-1], out=np.zeros_like(v[:, 1:]), where=v[:, :-1] > 0)
     return rises.max(axis=1, initial=0.0), 1.0
 
@@ -217,28 +194,30 @@ def _gap_at_the_end(measured: Measured) -> Floats:
     return measured.loss[:, -1]
 
 
-_DEFAULT = entry("gd-convex", _lyapunov_factor, _gap_at_the_end)
+_DEFAULT = standard_entry("gd-convex", _lyapunov_factor, _gap_at_the_end)
 
 
 def _clipped_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The descent lemma for clipped gradients, summed over t."""
     decrease = measured.loss[:, 0] - measured.loss[:, -1]
-    left = (1 - values["gam"] * values["L"] / 2) * average(measured.along)
+    left = (1 - values["gam"] * values["L"] / 2) * time_average(measured.alignment)
     return left, decrease / (values["gam"] * values["T"])
 
 
 def _clipped_gradients(run: Trajectory, values: Values) -> Floats:
     steps = np.arange(int(values["T"]))
-    return stepped("clipped", values["clip"], gradients(run, values), steps)
+    return update_direction("clipped", values["clip"], mean_gradients(run, values), steps)
 
 
-_CLIPPED = entry("clipped-gd", _clipped_descent, lambda measured: average(measured.along))
+_CLIPPED = standard_entry(
+    "clipped-gd", _clipped_descent, lambda measured: time_average(measured.alignment)
+)
 
 # moves: the direction along which v must step.
 ENTRIES = {
-    "gd-convex": replace(_DEFAULT, stages={**_DEFAULT.stages, "noise": quiet}),
+    "gd-convex": replace(_DEFAULT, stages={**_DEFAULT.stages, "noise": no_noise}),
     "clipped-gd": replace(
-        _CLIPPED, stages={**_CLIPPED.stages, "noise": quiet}, moves=_clipped_gradients
+        _CLIPPED, stages={**_CLIPPED.stages, "noise": no_noise}, directions=_clipped_gradients
     ),
 }
 
@@ -264,10 +243,10 @@ def trials() -> list[Trial]:
     )
     unclipped = Control("gradients are not clipped", "identity", {"clip": 1.0})
     return [
-        *broken_by(worst, noisy),
-        *broken_by(iso, LONG),
-        *broken_by(het, TOO_FAR, gam=1.5),
-        *broken_by(clipping, unclipped, LONG, biased),
-        *broken_by(clipping, TOO_FAR, gam=2.5)[1:],
+        *with_controls(worst, noisy),
+        *with_controls(iso, faults.SCALED_GRADIENTS),
+        *with_controls(het, faults.STEP_TOO_LARGE, gam=1.5),
+        *with_controls(clipping, unclipped, faults.SCALED_GRADIENTS, biased),
+        *with_controls(clipping, faults.STEP_TOO_LARGE, gam=2.5)[1:],
         replace(clipping, problem="nc", gam=1.0),
     ]

@@ -29,48 +29,33 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.empirical.grids import RATE_ISO, RATE_LONG, RATE_WIDE, Rates
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_ISO, T_GRID, Rates
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Entry,
     Values,
-    constant,  # step size gam at every step
-    disagreement,  # final consensus distance divided by the initial one
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    gradient,  # average of |grad f(v)|^2
-    master,  # checks the descent lemma, summed over t
-    relative,  # evaluates the bound at the last recorded step, for C0 = 1
+    average_gradient2,
+    constant_steps,
+    from_unit_distance,
+    relative_consensus_distance,
+    standard_entry,
+    summed_descent,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    LOPSIDED,  # fault: the columns of W do not sum to 1
-    SHARED,  # fault: all workers draw the same noise
-    SLOW,  # fault: a ring replaces the hypercube
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical.trial import Control, Trial, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Norm,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-)
+from theory.proof.forms import Norm, Vector
 from theory.proof.rules import unroll
 from theory.proof.setting import GOSSIP
-from theory.proof.tuning import (
-    enlarge,  # replaces a part of a bound by a provably larger one
-    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
-)
+from theory.proof.tuning import enlarge, tune_power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import C0, Delta, H, L, T, gam, lam, n, r, sigma2, zeta2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
 __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
-n, T, H, gam = (symbol(x) for x in ("n", "T", "H", "gam"))
-L, lam, C0, Delta = (symbol(x) for x in ("L", "lam", "C0", "Delta"))
-sigma2, zeta2, r = (symbol(x) for x in ("sigma2", "zeta2", "r"))
 
 # --- Theorems and proofs ---
 
@@ -87,14 +72,14 @@ def nonconvex_atc(proof: Proof) -> sp.Expr:
     atom, growth = lemmas.consensus(proof, gossip=True)
     proof.perturbation = growth.squared
     # perturbed: the descent proof for gradients computed at a bounded distance from v.
-    return lemmas.perturbed(proof, proof.bounded(atom, growth.squared, "for all t"), atom)
+    return lemmas.perturbed_descent(proof, proof.bounded(atom, growth.squared, "for all t"), atom)
 
 
 def nonconvex_cta(proof: Proof) -> sp.Expr:
     """Follow `nonconvex_atc`, except that the drift and noise of the latest step are not mixed."""
     atom, growth = lemmas.consensus(proof, gossip=True, first=True)
     proof.perturbation = growth.squared
-    return lemmas.perturbed(proof, proof.bounded(atom, growth.squared, "for all t"), atom)
+    return lemmas.perturbed_descent(proof, proof.bounded(atom, growth.squared, "for all t"), atom)
 
 
 HALF = sp.Rational(1, 2)
@@ -140,7 +125,7 @@ THEOREMS = (
         conditions=(),
         bound=lam**T * C0,
         derive=contraction,
-        setting=GOSSIP.but(start="apart"),  # "apart": distinct initial models, no gradients
+        setting=GOSSIP.extended(start="apart"),  # "apart": distinct initial models, no gradients
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("gossip-consensus", {T: 2 * T}, target={C0: lam**T * C0}),),
         attained=True,  # some problem meets the bound with equality
@@ -170,7 +155,7 @@ THEOREMS = (
             + 2 * sp.cbrt(DRIFT) * sp.cbrt(2 * Delta / T) ** 2,
             rate_T=-HALF,
             rate_n=-HALF,
-            compute=power_step(
+            compute=tune_power_step(
                 (1 - lam) / (2 * L),
                 enlarge((1 / (1 - FACTOR), 2 / (1 - lam)), (1 / (1 - FACTOR**2), 2 / (1 - lam))),
             ),
@@ -193,7 +178,7 @@ THEOREMS = (
         bound=LEADING + L**2 * CONSENSUS_ERROR_CTA,
         where={r: FACTOR_CTA},
         derive=nonconvex_cta,
-        setting=GOSSIP.but(order="cta"),
+        setting=GOSSIP.extended(gossip="cta"),
         perturbation=CONSENSUS_ERROR_CTA,
         tuned=Tuned(
             step=sp.Min(
@@ -206,7 +191,7 @@ THEOREMS = (
             + 2 * sp.cbrt(DRIFT_CTA) * sp.cbrt(2 * Delta / T) ** 2,
             rate_T=-HALF,
             rate_n=-HALF,
-            compute=power_step(
+            compute=tune_power_step(
                 (1 - lam) / (2 * L),
                 enlarge(
                     (1 / (1 - FACTOR_CTA), 2 / (1 - lam)), (1 / (1 - FACTOR_CTA**2), 2 / (1 - lam))
@@ -229,7 +214,7 @@ THEOREMS = (
 
 def _mixing(measured: Measured, values: Values) -> tuple[Floats, float]:
     """Return the largest one-step contraction factor per seed, above the rounding level."""
-    norm = np.sqrt(measured.spread)
+    norm = np.sqrt(measured.perturbation)
     before, after, start = norm[:, :-1], norm[:, 1:], norm[:, :1]
     significant = before > np.sqrt(measured.tolerance) * start
     remaining = np.where(after > measured.tolerance * start, after, 0.0)
@@ -238,9 +223,11 @@ def _mixing(measured: Measured, values: Values) -> tuple[Floats, float]:
 
 
 ENTRIES = {
-    "gossip-consensus": Entry({"perturbation": _mixing}, disagreement, constant, relative),
-    "dpsgd-nonconvex-atc": entry("dpsgd-nonconvex-atc", master, gradient),
-    "dpsgd-nonconvex-cta": entry("dpsgd-nonconvex-cta", master, gradient),
+    "gossip-consensus": Entry(
+        {"perturbation": _mixing}, relative_consensus_distance, constant_steps, from_unit_distance
+    ),
+    "dpsgd-nonconvex-atc": standard_entry("dpsgd-nonconvex-atc", summed_descent, average_gradient2),
+    "dpsgd-nonconvex-cta": standard_entry("dpsgd-nonconvex-cta", summed_descent, average_gradient2),
 }
 
 
@@ -255,18 +242,18 @@ def trials() -> list[Trial]:
     ring = replace(ring, options={"zeta2": 0.1})
     sgd_cube = replace(ring, topology="hypercube")
     nc = replace(ring, problem="nc", options={"zeta2": 1.0}, n=4, gam=0.1)
-    wrong_order = Control("workers combine before they adapt", "perturbation", {"order": "cta"})
-    cta = replace(ring, theorem="dpsgd-nonconvex-cta", order="cta")
+    wrong_order = Control("workers combine before they adapt", "perturbation", {"gossip": "cta"})
+    cta = replace(ring, theorem="dpsgd-nonconvex-cta", gossip="cta")
     return [
-        *broken_by(pure, LOPSIDED),
-        *broken_by(cube, SLOW)[1:],
-        *broken_by(ring, LOPSIDED, SHARED),
-        *broken_by(sgd_cube, SLOW, wrong_order)[1:],
+        *with_controls(pure, faults.NOT_COLUMN_STOCHASTIC),
+        *with_controls(cube, faults.RING_FOR_HYPERCUBE)[1:],
+        *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC, faults.SHARED_NOISE),
+        *with_controls(sgd_cube, faults.RING_FOR_HYPERCUBE, wrong_order)[1:],
         nc,
         replace(ring, options={"zeta2": 0.1, "sigma2": 0.0}, seeds=2),
-        *broken_by(cta, LOPSIDED, SHARED),
-        *broken_by(replace(cta, topology="hypercube", options={}), SLOW),
-        replace(nc, theorem="dpsgd-nonconvex-cta", order="cta"),
+        *with_controls(cta, faults.NOT_COLUMN_STOCHASTIC, faults.SHARED_NOISE),
+        *with_controls(replace(cta, topology="hypercube", options={}), faults.RING_FOR_HYPERCUBE),
+        replace(nc, theorem="dpsgd-nonconvex-cta", gossip="cta"),
     ]
 
 
@@ -274,10 +261,10 @@ def trials() -> list[Trial]:
 
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "dpsgd-nonconvex-atc": (replace(RATE_ISO, topology="ring"), RATE_LONG, RATE_WIDE[:4]),
+    "dpsgd-nonconvex-atc": (replace(RATE_ISO, topology="ring"), T_GRID, N_GRID[:4]),
     "dpsgd-nonconvex-cta": (
-        replace(RATE_ISO, topology="ring", order="cta"),
-        RATE_LONG,
-        RATE_WIDE[:4],
+        replace(RATE_ISO, topology="ring", gossip="cta"),
+        T_GRID,
+        N_GRID[:4],
     ),
 }

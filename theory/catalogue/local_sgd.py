@@ -31,54 +31,29 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.empirical.grids import RATE_FAR, RATE_ISO, RATE_LONG, RATE_WIDE, Rates
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_ISO, T_GRID, Rates
 from theory.empirical.inequalities import (
     Values,
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    gap,  # average of f(v) - f*
-    gradient,  # average of |grad f(v)|^2
-    last,  # |v_T - x*|^2
-    master,  # checks the descent lemma, summed over t
+    average_gap,
+    average_gradient2,
+    final_distance2,
+    standard_entry,
+    summed_descent,
+    time_average,
 )
-from theory.empirical.inequalities import average as time_average  # over the steps
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    ALONE,  # fault: workers never average
-    FLAT,  # Hessian eigenvalues from 0.1 to 1
-    FROZEN,  # fault: every step draws the same noise
-    SHARED,  # fault: all workers draw the same noise
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof, Refused
-from theory.proof.forms import (
-    Claim,  # an inequality or equality in a proof
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-)
-from theory.proof.lemmas import (
-    NOISE,  # the gradient noise xi
-    F,  # the optimality gap f - f*
-    sq,  # squared norm
-)
+from theory.proof.forms import Claim, Scalar, Vector, inner
+from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.positivity import Domain
-from theory.proof.rules import (
-    average,  # over the H steps of a round
-    telescope,
-    unroll,
-)
+from theory.proof.rules import round_average, telescope, unroll
 from theory.proof.setting import SGD
-from theory.proof.tuning import (
-    K,  # the factor by which |x - x*|^2 must shrink to reach the noise level
-    enlarge,  # replaces a part of a bound by a provably larger one
-    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
-    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
-)
+from theory.proof.tuning import ERROR_REDUCTION, enlarge, tune_log_step, tune_power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import R2, Delta, H, L, T, gam, k, mu, n, sigma2, zeta2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
@@ -90,14 +65,10 @@ __all__ = [
     "RATES",
     "THEOREMS",
     "mean_gap",
-    "parting",
     "trials",
     "z_dev",
 ]
 
-n, T, H, k = (symbol(x) for x in ("n", "T", "H", "k"))
-gam, L, Delta, sigma2 = (symbol(x) for x in ("gam", "L", "Delta", "sigma2"))
-zeta2, mu, R2 = (symbol(x) for x in ("zeta2", "mu", "R2"))
 
 # --- Theorems and proofs ---
 
@@ -106,10 +77,10 @@ HALF = sp.Rational(1, 2)
 # Step k of a round: sqrt(D_k) <= DRIFT + SPREAD, due to heterogeneity and to noise.
 GROWTH = 1 + gam * L
 DRIFT = sp.sqrt(zeta2) * (GROWTH**k - 1) / L
-SPREAD = gam * sp.sqrt(sigma2 * (1 - 1 / n) * (GROWTH ** (2 * k) - 1) / (GROWTH**2 - 1))
-APART = sp.Sum((DRIFT + SPREAD) ** 2, (k, 0, H - 1)) / H  # average consensus error
+DIFFUSION = gam * sp.sqrt(sigma2 * (1 - 1 / n) * (GROWTH ** (2 * k) - 1) / (GROWTH**2 - 1))
+CONSENSUS_ERROR = sp.Sum((DRIFT + DIFFUSION) ** 2, (k, 0, H - 1)) / H  # average consensus error
 # The same average for zeta2 = 0; (H - 1)/2 times gam^2 sigma2 (1 - 1/n) as gam L -> 0.
-APART_IID = (
+CONSENSUS_ERROR_IID = (
     gam**2
     * sigma2
     * (1 - 1 / n)
@@ -122,16 +93,16 @@ BSP = 2 * Delta / (gam * T) + gam * L * sigma2 / n
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at xbar; the mean gradient is within L sqrt(D) of grad f(xbar)."""
     atom, growth = lemmas.consensus(proof)
-    spread, proof.perturbation = average(proof, atom, growth.squared)
+    consensus, proof.perturbation = round_average(proof, atom, growth.squared)
     # perturbed: the descent proof for gradients computed at a bounded distance from v.
-    return lemmas.perturbed(proof, spread, atom)
+    return lemmas.perturbed_descent(proof, consensus, atom)
 
 
 def nonconvex_iid(proof: Proof) -> sp.Expr:
     """Follow `nonconvex` for identical objectives, where the round average has a closed form."""
     atom, growth = lemmas.consensus(proof, iid=True)
-    spread, proof.perturbation = average(proof, atom, growth.squared, APART_IID)
-    return lemmas.perturbed(proof, spread, atom)
+    consensus, proof.perturbation = round_average(proof, atom, growth.squared, CONSENSUS_ERROR_IID)
+    return lemmas.perturbed_descent(proof, consensus, atom)
 
 
 def short_rounds(bound: sp.Expr, domain: Domain) -> sp.Expr:
@@ -144,9 +115,9 @@ def short_rounds(bound: sp.Expr, domain: Domain) -> sp.Expr:
         raise Refused("gam L (H - 1) <= 1/4 is not proved")
     max_growth = sp.exp(HALF)
     drift2 = (DRIFT.subs(GROWTH**k, 1 + k * gam * L)) ** 2 * max_growth
-    spread2 = (SPREAD**2).subs(GROWTH ** (2 * k), 1 + k * (GROWTH**2 - 1) * max_growth)
+    spread2 = (DIFFUSION**2).subs(GROWTH ** (2 * k), 1 + k * (GROWTH**2 - 1) * max_growth)
     total = sp.summation(sp.expand(sp.cancel(2 * drift2 + 2 * spread2)), (k, 0, H - 1))
-    return bound.subs(APART, sp.factor(total) / H)
+    return bound.subs(CONSENSUS_ERROR, sp.factor(total) / H)
 
 
 # Coefficient of gam^2 in the relaxed bound used for tuning.
@@ -179,11 +150,11 @@ NONCONVEX_THEOREMS = (
         "model. Vacuous for gam L H > 3.",
         assumes=frozenset({Assumption.SMOOTH, Assumption.HETEROGENEITY}) | INDEPENDENT_NOISE,
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
-        bound=BSP + L**2 * APART,
+        bound=BSP + L**2 * CONSENSUS_ERROR,
         derive=nonconvex,
-        setting=SGD.but("H"),
+        setting=SGD.extended("H"),
         # Bounds the mean squared distance from v at which gradients are computed.
-        perturbation=APART,
+        perturbation=CONSENSUS_ERROR,
         tuned=Tuned(
             step=sp.Min(
                 1 / (4 * L * H),
@@ -195,7 +166,7 @@ NONCONVEX_THEOREMS = (
             + 2 * sp.cbrt(DRIFT_COEFFICIENT) * sp.cbrt(2 * Delta / T) ** 2,
             rate_T=-HALF,
             rate_n=-HALF,
-            compute=power_step(1 / (4 * L * H), short_rounds),
+            compute=tune_power_step(1 / (4 * L * H), short_rounds),
         ),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
@@ -211,19 +182,19 @@ NONCONVEX_THEOREMS = (
         statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial "
         "model.",
         # EQUAL: all workers have the same objective.
-        assumes=frozenset({Assumption.SMOOTH, Assumption.EQUAL}) | INDEPENDENT_NOISE,
+        assumes=frozenset({Assumption.SMOOTH, Assumption.IDENTICAL_OBJECTIVES}) | INDEPENDENT_NOISE,
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
-        bound=BSP + L**2 * APART_IID,
+        bound=BSP + L**2 * CONSENSUS_ERROR_IID,
         derive=nonconvex_iid,
-        setting=SGD.but("H"),
-        perturbation=APART_IID,
+        setting=SGD.extended("H"),
+        perturbation=CONSENSUS_ERROR_IID,
         limits=(
             Limit("bsp-nonconvex", {H: 1}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {n: 1}, Kind.IMPLIED_BY),
         ),
         # Mutation tests alter each term of the proof; these changes leave the bound intact.
         # "minkowski#1.w~" is the term "w~" in the first use of the axiom `minkowski`.
-        equivalent={
+        equivalent_mutants={
             f"minkowski#1.w~ {kind}": "w = 0 for identical objectives"
             for kind in ("doubled", "negated")
         },
@@ -238,25 +209,27 @@ zbar, z_dev = z.part("mean"), z.part("deviation")
 gbar, g_dev = g.part("mean"), g.part("deviation")
 
 
-def parting(proof: Proof) -> Claim:
+def consensus_step(proof: Proof) -> Claim:
     """Bound the consensus error D after one local step; only the noise increases it."""
-    spread = proof.define(D_NEXT, z_dev - gam * (g_dev + NOISE.part("deviation")))
-    spread = lemmas.deviation_noise(proof, lemmas.drop_noise(proof, spread))
-    return lemmas.nonexpansive(proof, spread, z_dev, g_dev)
+    consensus = proof.define(D_NEXT, z_dev - gam * (g_dev + NOISE.part("deviation")))
+    consensus = lemmas.deviation_noise(proof, lemmas.drop_noise(proof, consensus))
+    return lemmas.nonexpansive(proof, consensus, z_dev, g_dev)
 
 
 def _consensus_after(proof: Proof, steps: sp.Expr) -> sp.Expr:
     """Bound D after `steps` local steps of a round."""
-    return unroll(proof, parting(proof), sq(z_dev), D_NEXT, sp.Integer(0), steps=steps)
+    return unroll(proof, consensus_step(proof), sq(z_dev), D_NEXT, sp.Integer(0), steps=steps)
 
 
 def convex_iid(proof: Proof) -> sp.Expr:
     """Follow the proof of bsp-convex at xbar."""
-    spread, proof.perturbation = average(proof, sq(z_dev), _consensus_after(proof, k), APART_CONVEX)
-    return mean_gap(proof, spread)
+    consensus, proof.perturbation = round_average(
+        proof, sq(z_dev), _consensus_after(proof, k), CONSENSUS_ERROR_CONVEX
+    )
+    return mean_gap(proof, consensus)
 
 
-def mean_gap(proof: Proof, spread: Claim) -> sp.Expr:
+def mean_gap(proof: Proof, consensus: Claim) -> sp.Expr:
     """Bound the average of f(xbar) - f*; computing gradients at the x_i adds (L/2) D."""
     claim = proof.define(X_NEXT, zbar - gam * (gbar + NOISE.part("mean")))
     claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
@@ -270,7 +243,7 @@ def mean_gap(proof: Proof, spread: Claim) -> sp.Expr:
     claim = proof.absorb(claim, sq(gbar), at={gam: 1 / L})
     claim = proof.absorb(claim, sq(g_dev))
     claim = telescope(proof, claim, sq(zbar), X_NEXT, R2)
-    return proof.isolate(proof.substitute(claim, spread, sq(z_dev)), F)
+    return proof.isolate(proof.substitute(claim, consensus, sq(z_dev)), F)
 
 
 def strongly_convex_iid(proof: Proof) -> sp.Expr:
@@ -294,7 +267,7 @@ def strongly_convex_iid(proof: Proof) -> sp.Expr:
     return unroll(proof, claim, sq(zbar), X_NEXT, R2, forever=True)
 
 
-APART_CONVEX = gam**2 * sigma2 * (1 - 1 / n) * (H - 1) / 2  # average consensus error
+CONSENSUS_ERROR_CONVEX = gam**2 * sigma2 * (1 - 1 / n) * (H - 1) / 2  # average consensus error
 DRIFT_CONVEX = L * sigma2 * (1 - 1 / n) * (H - 1) / 4  # coefficient of gam^2 in the bound
 
 KHALED = Source(
@@ -311,13 +284,13 @@ CONVEX_THEOREMS = (
         measure=Measure.GAP,
         statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial "
         "model.",
-        assumes=frozenset({Assumption.SMOOTH, Assumption.CONVEX, Assumption.EQUAL})
+        assumes=frozenset({Assumption.SMOOTH, Assumption.CONVEX, Assumption.IDENTICAL_OBJECTIVES})
         | INDEPENDENT_NOISE,
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * DRIFT_CONVEX,
         derive=convex_iid,
-        setting=SGD.but("H"),
-        perturbation=APART_CONVEX,
+        setting=SGD.extended("H"),
+        perturbation=CONSENSUS_ERROR_CONVEX,
         tuned=Tuned(
             step=sp.Min(
                 1 / L,
@@ -329,7 +302,7 @@ CONVEX_THEOREMS = (
             + 2 * sp.cbrt(DRIFT_CONVEX) * sp.cbrt(R2 / (2 * T)) ** 2,
             rate_T=-HALF,
             rate_n=-HALF,
-            compute=power_step(1 / L),
+            compute=tune_power_step(1 / L),
         ),
         limits=(
             Limit("bsp-convex", {H: 1}),
@@ -343,7 +316,12 @@ CONVEX_THEOREMS = (
         statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial "
         "model.",
         assumes=frozenset(
-            {Assumption.SMOOTH, Assumption.CONVEX, Assumption.STRONGLY_CONVEX, Assumption.EQUAL}
+            {
+                Assumption.SMOOTH,
+                Assumption.CONVEX,
+                Assumption.STRONGLY_CONVEX,
+                Assumption.IDENTICAL_OBJECTIVES,
+            }
         )
         | INDEPENDENT_NOISE,
         conditions=(gam * L <= 1,),
@@ -351,21 +329,27 @@ CONVEX_THEOREMS = (
         + gam * sigma2 / (n * mu)
         + gam**2 * (L / mu) * (1 + gam * L) * sigma2 * (H - 1) * (1 - 1 / n),
         derive=strongly_convex_iid,
-        setting=SGD.but("H"),
+        setting=SGD.extended("H"),
         tuned=Tuned(
-            step=sp.log(K) / (mu * T),
-            value=sigma2 * (1 + sp.log(K)) / (n * mu**2 * T)
-            + 2 * L * sigma2 * (H - 1) * (1 - 1 / n) * sp.log(K) ** 2 / (mu**3 * T**2),
+            step=sp.log(ERROR_REDUCTION) / (mu * T),
+            value=sigma2 * (1 + sp.log(ERROR_REDUCTION)) / (n * mu**2 * T)
+            + 2
+            * L
+            * sigma2
+            * (H - 1)
+            * (1 - 1 / n)
+            * sp.log(ERROR_REDUCTION) ** 2
+            / (mu**3 * T**2),
             rate_T=sp.Integer(-1),
             rate_n=sp.Integer(-1),
-            compute=log_step(1 / L, enlarge((1 + gam * L, sp.Integer(2)))),
-            assuming=(K >= 1, sp.log(K) * L <= mu * T),
+            compute=tune_log_step(1 / L, enlarge((1 + gam * L, sp.Integer(2)))),
+            assuming=(ERROR_REDUCTION >= 1, sp.log(ERROR_REDUCTION) * L <= mu * T),
         ),
         limits=(
             Limit("bsp-sc-const", {H: 1}, Kind.IMPLIED_BY),
             Limit("bsp-sc-const", {n: 1}, Kind.IMPLIED_BY),
         ),
-        equivalent={
+        equivalent_mutants={
             f"descent#2.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
             for kind in ("doubled", "dropped")
         },
@@ -385,31 +369,33 @@ THEOREMS = (*NONCONVEX_THEOREMS, *CONVEX_THEOREMS)
 
 
 def _convex(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    gam, e = values["gam"], measured.error
+    gam, e = values["gam"], measured.distance2
     left = e[:, 1:] - e[:, :-1] + 2 * gam * measured.loss[:, :-1]
-    drift = values["L"] * time_average(measured.spread) / gam
+    drift = values["L"] * time_average(measured.perturbation) / gam
     return time_average(left) / gam**2, drift + values["sigma2"] / values["n"]
 
 
 def _strongly_convex(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    gam, L, e = values["gam"], values["L"], measured.error
+    gam, L, e = values["gam"], values["L"], measured.distance2
     left = e[:, 1:] - (1 - gam * values["mu"]) * e[:, :-1]
-    drift = L * (1 + gam * L) * time_average(measured.spread) / gam
+    drift = L * (1 + gam * L) * time_average(measured.perturbation) / gam
     return time_average(left) / gam**2, drift + values["sigma2"] / values["n"]
 
 
 def _consensus_sides(measured: Measured, values: Values) -> tuple[Floats, float]:
     """For identical convex f_i, D_k <= k gam^2 sigma2 (1 - 1/n) at step k, averaged over k."""
     per_step = values["gam"] ** 2 * values["sigma2"] * (1 - 1 / values["n"])
-    return time_average(measured.spread), per_step * (values["H"] - 1) / 2
+    return time_average(measured.perturbation), per_step * (values["H"] - 1) / 2
 
 
 ENTRIES = {
-    "local-sgd-nonconvex": entry("local-sgd-nonconvex", master, gradient),
-    "local-sgd-nonconvex-iid": entry("local-sgd-nonconvex-iid", master, gradient),
-    "local-sgd-convex-iid": entry("local-sgd-convex-iid", _convex, gap),
-    "local-sgd-sc-iid": entry(
-        "local-sgd-sc-iid", _strongly_convex, last, perturbation=_consensus_sides
+    "local-sgd-nonconvex": standard_entry("local-sgd-nonconvex", summed_descent, average_gradient2),
+    "local-sgd-nonconvex-iid": standard_entry(
+        "local-sgd-nonconvex-iid", summed_descent, average_gradient2
+    ),
+    "local-sgd-convex-iid": standard_entry("local-sgd-convex-iid", _convex, average_gap),
+    "local-sgd-sc-iid": standard_entry(
+        "local-sgd-sc-iid", _strongly_convex, final_distance2, perturbation=_consensus_sides
     ),
 }
 
@@ -420,20 +406,20 @@ ENTRIES = {
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     sc = Trial("local-sgd-sc-iid", "iso", 8, 200, 0.1, {"radius": 0.2}, H=4)  # radius: |x_0 - x*|
-    flat = replace(sc, problem="spec", options={"spectrum": FLAT, "radius": 0.3})
+    flat = replace(sc, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10, "radius": 0.3})
     iid = Trial("local-sgd-nonconvex-iid", "nc", n=8, T=200, gam=0.05, H=4)
     convex = Trial("local-sgd-convex-iid", "pseudo_huber", 8, 200, 0.2, {"radius": 5.0}, H=4)
     het = replace(iid, theorem="local-sgd-nonconvex", options={"zeta2": 1.0})
     return [
-        *broken_by(sc, ALONE, SHARED),
+        *with_controls(sc, faults.NO_AVERAGING, faults.SHARED_NOISE),
         flat,
-        *broken_by(convex, ALONE, SHARED),
-        *broken_by(replace(convex, problem="iso", options={"d": 100}), FROZEN)[1:],
-        *broken_by(convex, TOO_FAR, gam=1.5)[1:],
+        *with_controls(convex, faults.NO_AVERAGING, faults.SHARED_NOISE),
+        *with_controls(replace(convex, problem="iso", options={"d": 100}), faults.FROZEN_NOISE)[1:],
+        *with_controls(convex, faults.STEP_TOO_LARGE, gam=1.5)[1:],
         replace(convex, problem="iso", options={"radius": 0.3}, H=8),
-        *broken_by(iid, ALONE, SHARED),
-        *broken_by(replace(iid, options={"d": 100}), FROZEN)[1:],
-        *broken_by(het, ALONE, SHARED),
+        *with_controls(iid, faults.NO_AVERAGING, faults.SHARED_NOISE),
+        *with_controls(replace(iid, options={"d": 100}), faults.FROZEN_NOISE)[1:],
+        *with_controls(het, faults.NO_AVERAGING, faults.SHARED_NOISE),
         replace(het, options={"zeta2": 0.1}, H=10, gam=0.02),
     ]
 
@@ -442,7 +428,7 @@ def trials() -> list[Trial]:
 
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "local-sgd-sc-iid": (replace(RATE_FAR, H=4), RATE_LONG, RATE_WIDE),
-    "local-sgd-convex-iid": (replace(RATE_ISO, H=4), RATE_LONG, RATE_WIDE),
-    "local-sgd-nonconvex": (replace(RATE_ISO, H=4), RATE_LONG, RATE_WIDE),
+    "local-sgd-sc-iid": (replace(RATE_FAR_START, H=4), T_GRID, N_GRID),
+    "local-sgd-convex-iid": (replace(RATE_ISO, H=4), T_GRID, N_GRID),
+    "local-sgd-nonconvex": (replace(RATE_ISO, H=4), T_GRID, N_GRID),
 }

@@ -32,59 +32,37 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.empirical.grids import RATE_ISO, RATE_LONG, RATE_WIDE, Rates
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_ISO, T_GRID, Rates
 from theory.empirical.inequalities import (
     Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    gradient_at_x,  # average of |grad f(x)|^2
-    master,  # checks the descent lemma, summed over t
+    average_gradient2_at_x,
+    standard_entry,
+    summed_descent,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    ALONE,  # fault: workers never average
-    FROZEN,  # fault: every step draws the same noise
-    SHARED,  # fault: all workers draw the same noise
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical.trial import Control, Trial, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Claim,  # an inequality or equality in a proof
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-    tidy,  # cancels common factors
-)
-from theory.proof.lemmas import (
-    NOISE,  # the gradient noise xi
-    F,  # the optimality gap f - f*
-    sq,  # squared norm
-)
+from theory.proof.forms import Claim, Scalar, Vector, cancel_factors, inner
+from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.rules import telescope, unroll
 from theory.proof.setting import SGD, Meaning
-from theory.proof.tuning import (
-    below,  # replaces a bound by a provably larger one
-    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
-)
+from theory.proof.tuning import relax_to, tune_power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import Delta, L, T, eta, gam, mom, n, sigma2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
 __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
-n, T, gam, eta = (symbol(x) for x in ("n", "T", "gam", "eta"))
-mom, L, Delta, sigma2 = (symbol(x) for x in ("mom", "L", "Delta", "sigma2"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
 # `exact` is the noise-free gradients.
 
-SETTING = SGD.but(
+SETTING = SGD.extended(
     "mom",
     names={
         "p": Meaning(
@@ -110,7 +88,7 @@ def _virtual_step(gradient: Vector) -> Vector:
     m = Vector.mean("m")
     after = mom * m + gradient
     moved = -(1 - mom) * eta * after - eta * mom * (after - m)
-    terms = {base: tidy(c) for base, c in moved.terms.items()}
+    terms = {base: cancel_factors(c) for base, c in moved.terms.items()}
     return Vector({base: c for base, c in terms.items() if c != 0})
 
 
@@ -136,7 +114,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v; the term -(1 - eta L)|g|^2 absorbs the distance to x."""
     proof.abbreviate(eta, ETA, STEP_COST < 1)
     h = Vector.mean("h")
-    claim = lemmas.descent(proof, slope=h, step=_virtual_step(g + XI))
+    claim = lemmas.descent(proof, gradient=h, step=_virtual_step(g + XI))
     (cross,) = inner(h, g).terms
     claim = proof.substitute(claim, proof.axiom("smooth", h - g, eta * mom * (p + r)), cross)
     # absorb drops a term after proving that its sign allows it.
@@ -148,7 +126,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, r_bound, sq(r))
     claim = proof.substitute(claim, _gradients(proof), sq(p))
     bound = proof.isolate(claim, sq(g))
-    return proof.written(bound)
+    return proof.expand(bound)
 
 
 MOMENTUM_NOISE = 2 * eta**2 * L**2 * mom**2 * sigma2 / (n * (1 - mom**2))
@@ -180,7 +158,7 @@ THEOREMS = (
             value=8 * L * Delta / ((1 - mom) * T) + 4 * sp.sqrt(3 * L * Delta * sigma2 / (n * T)),
             rate_T=-HALF,
             rate_n=-HALF,
-            compute=power_step(MAX_STEP, below(RELAXED_BOUND)),
+            compute=tune_power_step(MAX_STEP, relax_to(RELAXED_BOUND)),
         ),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {mom: ZERO}, Kind.IMPLIED_BY),),
@@ -204,20 +182,22 @@ def _steps(values: Values) -> Floats:
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    return master(measured, {**values, "gam": _eta(values)})
+    return summed_descent(measured, {**values, "gam": _eta(values)})
 
 
 def _momentum_offset(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """Bound the average of |x - v|^2 = |eta mom m|^2."""
     mom = values["mom"]
-    drift = average(measured.mean_gradient) / (1 - mom) ** 2
+    drift = time_average(measured.mean_gradient2) / (1 - mom) ** 2
     noise = values["sigma2"] / (values["n"] * (1 - mom**2))
-    return average(measured.spread), 2 * (_eta(values) * mom) ** 2 * (drift + noise)
+    return time_average(measured.perturbation), 2 * (_eta(values) * mom) ** 2 * (drift + noise)
 
 
-_PLAIN = entry("momentum-nonconvex", _descent, gradient_at_x, perturbation=_momentum_offset)
+_PLAIN = standard_entry(
+    "momentum-nonconvex", _descent, average_gradient2_at_x, perturbation=_momentum_offset
+)
 
-ENTRIES = {"momentum-nonconvex": replace(_PLAIN, steps=_steps)}
+ENTRIES = {"momentum-nonconvex": replace(_PLAIN, step_sizes=_steps)}
 
 
 # --- Trials ---
@@ -234,12 +214,12 @@ def trials() -> list[Trial]:
     nc = replace(heavy, problem="nc", options={"zeta2": 1.0}, n=4)
     return [
         # radius: |x_0 - x*|.
-        *broken_by(replace(plain, T=400, options={"radius": 0.0}), UNEXPECTED_MOMENTUM),
-        *broken_by(half, MORE_MOMENTUM, SHARED),
-        *broken_by(half, TOO_FAR, gam=0.4)[1:],
+        *with_controls(replace(plain, T=400, options={"radius": 0.0}), UNEXPECTED_MOMENTUM),
+        *with_controls(half, MORE_MOMENTUM, faults.SHARED_NOISE),
+        *with_controls(half, faults.STEP_TOO_LARGE, gam=0.4)[1:],
         heavy,
-        *broken_by(replace(heavy, options={"d": 100}), FROZEN)[1:],
-        *broken_by(nc, ALONE),
+        *with_controls(replace(heavy, options={"d": 100}), faults.FROZEN_NOISE)[1:],
+        *with_controls(nc, faults.NO_AVERAGING),
         replace(heavy, mom=0.99, gam=0.00005, T=400),
     ]
 
@@ -248,5 +228,5 @@ def trials() -> list[Trial]:
 
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "momentum-nonconvex": (replace(RATE_ISO, mom=0.5), RATE_LONG, RATE_WIDE),
+    "momentum-nonconvex": (replace(RATE_ISO, mom=0.5), T_GRID, N_GRID),
 }

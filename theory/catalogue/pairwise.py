@@ -36,110 +36,83 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.empirical.grids import RATE_BUMPS, RATE_LONG, RATE_WIDE, Rates
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_NONCONVEX, T_GRID, Rates
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
-    Sides,  # the type of a check
+    Entry,
+    StageCheck,
     Values,
-    average,  # over the steps
-    gradient,  # average of |grad f(v)|^2
-    lemma,  # checks a theorem's `perturbation` bound
-    smoothness,  # checks the mean gradient's distance from grad f(v)
+    average_gradient2,
+    perturbation_bound,
+    smoothness,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    FROZEN,  # fault: every step draws the same noise
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical.trial import Control, Trial, with_controls
+from theory.proof.bounds import norm, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Base,
-    Norm,
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-)
-from theory.proof.lemmas import (
-    F_NEXT,  # the optimality gap after the step
-    NOISE,  # the gradient noise xi
-    F,  # the optimality gap f - f*
-    drop_noise,
-    sq,  # squared norm
-)
-from theory.proof.rules import (
-    Growth,  # a bound on the consensus distance
-    pq_unroll,  # unrolls the consensus error: drift adds linearly, noise in quadrature
-    telescope,
-)
-from theory.proof.setting import (
-    GOSSIP,
-    NAMES,  # the names that most proofs use
-    STOCHASTIC,  # makes g the stochastic gradients
-    Meaning,
-)
-from theory.proof.tuning import power_step  # tunes gam in b/(gam T) + c gam + e gam^2
+from theory.proof.forms import Scalar, Vector, inner
+from theory.proof.lemmas import F_NEXT, NOISE, F, drop_noise, sq
+from theory.proof.rules import ConsensusBound, telescope, unroll_drift_and_noise
+from theory.proof.setting import GOSSIP, NAMES, STOCHASTIC_NAMES, Meaning
+from theory.proof.tuning import tune_power_step
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import G2, Delta, L, T, gam, n, nu, sigma2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
 __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
-n, T, gam, L = (symbol(x) for x in ("n", "T", "gam", "L"))
-nu, Delta, G2, sigma2 = (symbol(x) for x in ("nu", "Delta", "G2", "sigma2"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`.
 
-SETTING = GOSSIP.but(
-    names=STOCHASTIC
+SETTING = GOSSIP.extended(
+    names=STOCHASTIC_NAMES
     | {
         "u": Meaning("n g_i for the active worker, 0 for the others", lambda run: run.applied),
         "d": NAMES["u"],
     },
-    order="pairs",
+    gossip="pairs",
 )
 
 # --- Theorems and proofs ---
 
 STEP = gam / n
-GRADIENTS = Vector.of(Base("g", "whole"))
+GRADIENTS = whole_stack("g")
 z = Vector.deviation("z")
 
 
-def _consensus(proof: Proof) -> Growth:
+def _consensus(proof: Proof) -> ConsensusBound:
     """Bound D = (1/n) sum_i E|x_i - xbar|^2: drift adds linearly, sampling noise in quadrature."""
     y, g, u, after = (Vector.deviation(one) for one in ("y", "g", "u", "x'"))
     g_bound = proof.axiom("second_moment", GRADIENTS)
     y_bound = proof.axiom("minkowski", y, z - STEP * g)
-    (norm,), (whole,) = (one.terms for one in (g, GRADIENTS))
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     # shorter: a mean or a deviation is no larger than the norm over all workers.
     y_bound = proof.substitute(
-        y_bound, proof.root(proof.axiom("shorter", GRADIENTS, g)), Norm(norm)
+        y_bound, proof.root(proof.axiom("projection", GRADIENTS, g)), norm(g)
     )
-    y_bound = proof.substitute(y_bound, proof.root(g_bound), Norm(whole))
+    y_bound = proof.substitute(y_bound, proof.root(g_bound), norm(GRADIENTS))
 
-    spread = Scalar("D'")
+    consensus = Scalar("D'")
     # meeting: random gossip contracts the squared deviation by nu.
-    claim = proof.axiom("meeting", z - STEP * u, after)
-    claim = proof.substitute(claim, proof.define(spread, after), sq(after))
+    claim = proof.axiom("random_mixing", z - STEP * u, after)
+    claim = proof.substitute(claim, proof.define(consensus, after), sq(after))
     (cross,) = inner(z, u).terms
     # by_lot: u is an unbiased estimate of g.
-    claim = proof.substitute(claim, proof.axiom("by_lot", z, u, g), cross)
+    claim = proof.substitute(claim, proof.axiom("active_unbiased", z, u, g), cross)
     (cross,) = inner(z, g).terms
     claim = proof.substitute(claim, proof.identify(y, z - STEP * g), cross)
     # others_stay: the deviation of u has second moment (n - 1) |g|^2.
-    claim = proof.substitute(claim, proof.axiom("others_stay", u, GRADIENTS), sq(u))
+    claim = proof.substitute(claim, proof.axiom("active_deviation", u, GRADIENTS), sq(u))
     # absorb drops a term after proving that its sign allows it.
     claim = proof.absorb(claim, sq(g))
     claim = proof.substitute(claim, g_bound, sq(GRADIENTS))
-    return pq_unroll(proof, y_bound, claim, sq(z), spread, forever=True)
+    return unroll_drift_and_noise(proof, y_bound, claim, sq(z), consensus, forever=True)
 
 
-def sync(proof: Proof) -> sp.Expr:
+def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at the mean model with the local gradient of one worker."""
     growth = _consensus(proof)
     proof.perturbation = growth.squared
@@ -149,11 +122,11 @@ def sync(proof: Proof) -> sp.Expr:
     claim = proof.axiom("descent", F, F_NEXT, h, -STEP * u)
     (cross,) = inner(h, u).terms
     claim = proof.substitute(
-        claim, proof.axiom("by_lot", h, u, h + dbar + NOISE.part("mean")), cross
+        claim, proof.axiom("active_unbiased", h, u, h + dbar + NOISE.part("mean")), cross
     )
     claim = drop_noise(proof, claim)
     # one_moves: the mean of u has second moment |g|^2.
-    claim = proof.substitute(claim, proof.axiom("one_moves", u, GRADIENTS), sq(u))
+    claim = proof.substitute(claim, proof.axiom("active_mean", u, GRADIENTS), sq(u))
     claim = proof.substitute(claim, proof.axiom("second_moment", GRADIENTS), sq(GRADIENTS))
     (cross,) = inner(h, dbar).terms
     claim = proof.substitute(claim, proof.axiom("square", h + dbar), cross)
@@ -164,7 +137,7 @@ def sync(proof: Proof) -> sp.Expr:
 
 
 RADIUS = sp.sqrt(nu) * (1 / (1 - sp.sqrt(nu)) + sp.sqrt((n - 1) / (1 - nu)))  # in units of gam/n
-SPREAD = L**2 * G2 * RADIUS**2 / n**2
+DRIFT = L**2 * G2 * RADIUS**2 / n**2
 
 LIAN = Source(
     "Lian, Zhang, Zhang, Liu",
@@ -186,13 +159,13 @@ THEOREMS = (
                 Assumption.SMOOTH,
                 Assumption.UNBIASED,
                 Assumption.SECOND_MOMENT,
-                Assumption.BY_LOT,  # the active worker is sampled uniformly
-                Assumption.MEETINGS,  # W is random, with contraction factor nu
+                Assumption.UNIFORM_WORKER,
+                Assumption.RANDOM_MIXING,
             }
         ),
         conditions=(),
-        bound=2 * n * Delta / (gam * T) + gam * L * G2 / n + gam**2 * SPREAD,
-        derive=sync,
+        bound=2 * n * Delta / (gam * T) + gam * L * G2 / n + gam**2 * DRIFT,
+        derive=nonconvex,
         setting=SETTING,
         # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=(gam / n) ** 2 * G2 * RADIUS**2,
@@ -200,14 +173,14 @@ THEOREMS = (
             step=sp.Min(
                 n / L,
                 n * sp.sqrt(2 * Delta / (L * G2 * T)),
-                sp.cbrt(2 * n * Delta / (SPREAD * T)),
+                sp.cbrt(2 * n * Delta / (DRIFT * T)),
             ),
             value=2 * L * Delta / T
             + 2 * sp.sqrt(2 * L * Delta * G2 / T)
-            + 2 * sp.cbrt(SPREAD) * sp.cbrt(2 * n * Delta / T) ** 2,
+            + 2 * sp.cbrt(DRIFT) * sp.cbrt(2 * n * Delta / T) ** 2,
             rate_T=-sp.Rational(1, 2),
             rate_n=sp.Integer(0),
-            compute=power_step(n / L),
+            compute=tune_power_step(n / L),
         ),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
@@ -239,52 +212,52 @@ def _steps(values: Values) -> Floats:
 
 
 def _second_moment(measured: Measured, values: Values) -> tuple[Floats, float]:
-    return average(measured.steepness) / values["n"], values["G2"]
+    return time_average(measured.second_moment) / values["n"], values["G2"]
 
 
 def _uniform_sampling(measured: Measured, values: Values) -> tuple[Floats, float]:
-    return measured.drift, values["n"] * values["G2"]
+    return measured.summed_noise2, values["n"] * values["G2"]
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     step, L = values["gam"] / values["n"], values["L"]
     decrease = measured.loss[:, 0] - measured.loss[:, -1]
     right = 2 * decrease / (step * values["T"]) + step * L * values["G2"]
-    left = average(measured.gradient) + average(measured.mean_gradient)
-    return left, right + average(measured.deviation)
+    left = time_average(measured.gradient2) + time_average(measured.mean_gradient2)
+    return left, right + time_average(measured.gradient_error2)
 
 
-_STAGES: dict[str, Sides] = {
+_STAGES: dict[str, StageCheck] = {
     "steepness": _second_moment,
     "unbiased": _uniform_sampling,
     "descent": _descent,
     "smoothness": smoothness,
-    "perturbation": lemma("adpsgd-sync"),
+    "perturbation": perturbation_bound("adpsgd-sync"),
 }
 
-ENTRIES = {"adpsgd-sync": Entry(_STAGES, gradient, _steps)}
+ENTRIES = {"adpsgd-sync": Entry(_STAGES, average_gradient2, _steps)}
 
 
 # --- Trials ---
 
 DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
 # pace: the workers' speed profile.
-SAME_WORKER = Control("the same worker is always active", "unbiased", {"pace": "first"})
+SAME_WORKER = Control("the same worker is always active", "unbiased", {"speeds": "first"})
 MORE_NOISE = Control("the noise is scaled by 3", "steepness", {"options": {"sigma2": 9.0}})
 # "atc" (adapt then combine) is plain decentralized SGD.
-SYNCHRONOUS = Control("all workers step at once", "identity", {"order": "atc"})
+SYNCHRONOUS = Control("all workers step at once", "identity", {"gossip": "atc"})
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    ring = Trial("adpsgd-sync", "nc", n=8, T=400, gam=0.1, topology="ring", order="pairs")
+    ring = Trial("adpsgd-sync", "nc", n=8, T=400, gam=0.1, topology="ring", gossip="pairs")
     heterogeneous = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
     flat = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
     complete = replace(ring, topology="complete", options=heterogeneous)
     return [
-        *broken_by(ring, MORE_NOISE),
-        *broken_by(complete, SAME_WORKER, DISCONNECTED, SYNCHRONOUS),
-        *broken_by(replace(complete, options={"d": 100}), FROZEN)[1:],
+        *with_controls(ring, MORE_NOISE),
+        *with_controls(complete, SAME_WORKER, DISCONNECTED, SYNCHRONOUS),
+        *with_controls(replace(complete, options={"d": 100}), faults.FROZEN_NOISE)[1:],
         replace(complete, problem="pseudo_huber", options=flat, n=4),
         replace(ring, topology="hypercube", options=heterogeneous),
     ]
@@ -295,8 +268,8 @@ def trials() -> list[Trial]:
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "adpsgd-sync": (
-        replace(RATE_BUMPS, H=1, order="pairs", topology="complete"),
-        RATE_LONG,
-        RATE_WIDE[:4],
+        replace(RATE_NONCONVEX, H=1, gossip="pairs", topology="complete"),
+        T_GRID,
+        N_GRID[:4],
     ),
 }

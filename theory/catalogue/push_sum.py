@@ -24,35 +24,27 @@ import numpy as np
 import sympy as sp
 
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Entry,
     Values,
-    constant,  # step size gam at every step
-    disagreement,  # final consensus distance divided by the initial one
-    relative,  # evaluates the bound at the last recorded step, for C0 = 1
+    constant_steps,
+    from_unit_distance,
+    relative_consensus_distance,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
-from theory.proof.bounds import (
-    given,  # a norm that is known by definition
-    norm,
-    whole,  # one vector per worker, not split into mean and deviation
-)
+from theory.empirical.trial import Control, Trial, with_controls
+from theory.proof import bounds
+from theory.proof.bounds import norm, whole_stack
 from theory.proof.derivation import Proof
 from theory.proof.rules import unroll
-from theory.proof.runs import later  # the value one step later
+from theory.proof.runs import later
 from theory.proof.setting import Meaning, Setting
 from theory.statement import Assumption, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import C0, T, lam, skew
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
 __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
-T, lam, C0, skew = (symbol(x) for x in ("T", "lam", "C0", "skew"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
@@ -71,26 +63,30 @@ SETTING = Setting(
         "s0": Meaning("s at the start", lambda run: run.initial(run.weights * (run.y - run.v))),
         "s'": Meaning("s after the step", lambda run: later(run.weights * (run.y - run.v))),
     },
-    {"topology": "one_way", "order": "share", "start": "apart"},
+    {"topology": "one_way", "gossip": "share", "start": "apart"},
 )
 
 # --- Theorems and proofs ---
 
 
-def reading(proof: Proof) -> sp.Expr:
+def consensus(proof: Proof) -> sp.Expr:
     """Show that s = (x - w xbar)/sqrt(phi) contracts, then use z - xbar = s sqrt(phi)/w."""
-    s, mixed, s0, z, first = map(whole, ("s", "s'", "s0", "z'", "z0"))
+    s, mixed, s0, z, first = map(whole_stack, ("s", "s'", "s0", "z'", "z0"))
     # sharing: P contracts s by lam.
-    claim = proof.root(proof.axiom("sharing", s, mixed))
+    claim = proof.root(proof.axiom("push_sum_contraction", s, mixed))
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     # written_in: |s| <= skew |z - xbar|.
     begin = proof.substitute(
-        proof.root(proof.axiom("written_in", s0, first)), given(proof, first, C0), norm(first)
+        proof.root(proof.axiom("max_weight", s0, first)),
+        bounds.known_norm(proof, first, C0),
+        norm(first),
     )
     distance = unroll(proof, claim, norm(s), norm(mixed), proof.isolate(begin, norm(s0)))
     s_bound = proof.bounded(norm(mixed), distance, "after T steps")
     # read_out: |z - xbar| <= |s|.
-    z_bound = proof.substitute(proof.root(proof.axiom("read_out", mixed, z)), s_bound, norm(mixed))
+    z_bound = proof.substitute(
+        proof.root(proof.axiom("min_weight", mixed, z)), s_bound, norm(mixed)
+    )
     return proof.isolate(z_bound, norm(z))
 
 
@@ -110,10 +106,10 @@ THEOREMS = (
         statement="X <- P X, w <- P w, w_0 = 1; the bound applies to the de-biased models Z = "
         "X/w. The sums of X and w are preserved; X alone tends to n phi xbar, not to xbar.",
         # SHARING: P is column-stochastic, with contraction factor lam.
-        assumes=frozenset({Assumption.SHARING, Assumption.WEIGHTS}),
+        assumes=frozenset({Assumption.COLUMN_STOCHASTIC, Assumption.PUSH_SUM_WEIGHTS}),
         conditions=(),
         bound=skew * lam**T * C0,
-        derive=reading,
+        derive=consensus,
         setting=SETTING,
         # If P is doubly stochastic, w stays 1 and push-sum reduces to gossip.
         # Special cases in which the bound equals, or follows from, that of the named theorem.
@@ -130,7 +126,7 @@ THEOREMS = (
 
 def _consensus_ratio(measured: Measured, values: Values) -> tuple[Floats, float]:
     """Return the largest measured / bound per seed, with the bound floored at rounding level."""
-    distance, start = np.sqrt(measured.spread), np.sqrt(measured.spread[:, :1])
+    distance, start = np.sqrt(measured.perturbation), np.sqrt(measured.perturbation[:, :1])
     bound = values["skew"] * values["lam"] ** np.arange(distance.shape[1])
     bound = np.maximum(bound, measured.tolerance) * start
     return np.divide(distance, bound, out=np.zeros_like(distance), where=distance > 0).max(
@@ -138,13 +134,20 @@ def _consensus_ratio(measured: Measured, values: Values) -> tuple[Floats, float]
     ), 1.0
 
 
-ENTRIES = {"push-sum": Entry({"perturbation": _consensus_ratio}, disagreement, constant, relative)}
+ENTRIES = {
+    "push-sum": Entry(
+        {"perturbation": _consensus_ratio},
+        relative_consensus_distance,
+        constant_steps,
+        from_unit_distance,
+    )
+}
 
 
 # --- Trials ---
 
 # "atc" (adapt then combine) is plain decentralized SGD.
-NO_DEBIASING = Control("models are not divided by their weights", "perturbation", {"order": "atc"})
+NO_DEBIASING = Control("models are not divided by their weights", "perturbation", {"gossip": "atc"})
 ROW_STOCHASTIC = Control("P is row- but not column-stochastic", "identity", {"topology": "rows"})
 DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
 
@@ -152,9 +155,9 @@ DISCONNECTED = Control("workers never communicate", "perturbation", {"topology":
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     directed = Trial("push-sum", "iso", n=8, T=80, options={"d": 100}, topology="one_way", seeds=4)
-    directed = replace(directed, start="apart", order="share")
+    directed = replace(directed, start="apart", gossip="share")
     return [
-        *broken_by(directed, NO_DEBIASING, ROW_STOCHASTIC, DISCONNECTED),
+        *with_controls(directed, NO_DEBIASING, ROW_STOCHASTIC, DISCONNECTED),
         replace(directed, topology="leaves"),
         replace(directed, topology="ring"),
     ]

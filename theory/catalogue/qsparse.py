@@ -27,53 +27,30 @@ from dataclasses import replace
 import sympy as sp
 
 from theory.catalogue.error_feedback import contraction
-from theory.catalogue.second_moment import bounded_entry  # the checks for bounded gradients
-from theory.empirical.grids import RATE_KEPT, RATE_LONG, RATE_WIDE, Rates
-from theory.empirical.trial import (
-    COARSE,  # fault: top-1 replaces top-5
-    FAR,  # problem options: heterogeneity dominates the noise
-    FORGETS,  # fault: the residual is discarded
-    LONGER,  # fault: 64 local steps instead of 4
-    SHARED,  # fault: all workers draw the same noise
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    TWICE,  # fault: the residual is added twice
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
-from theory.proof.bounds import (
-    BOUNDED,  # assumptions: smoothness, E|g|^2 <= G2, independent noise
-    PHI,  # sqrt(1 - delta) / (1 - sqrt(1 - delta))
-    ROUNDS,  # condition: H divides T
-    Mechanisms,  # what is added to local SGD: momentum, gossip, error feedback, delay (`late`)
-    bounded,  # the nonconvex proof for local SGD with bounded gradients
-    leading,  # 2 (f(x_0) - f*) / (step T) + step L variance / n
-    squares,  # squares(a): the average of (a + k)^2 over k < H
-    tuned,  # the recommended step size and the bound that it gives
-)
+from theory.catalogue.second_moment import bounded_gradient_entry
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_LOCAL_TOPK, T_GRID, Rates
+from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, with_controls
+from theory.proof import bounds
+from theory.proof.bounds import Mechanisms
 from theory.proof.derivation import Proof
-from theory.proof.setting import (
-    DISPLACEMENT,  # names for a round's local update and the gaps around its communication
-    SGD,
-    TOP_K,
-)
+from theory.proof.setting import LOCAL_UPDATE_NAMES, SGD, TOP_K
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import G2, H, L, delta, gam, lam, mom, tau
 from theory.theorem import Limit, Theorem
 
 __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
-H, gam, L, G2, eta = (symbol(x) for x in ("H", "gam", "L", "G2", "eta"))
-delta, lam, mom, tau = (symbol(x) for x in ("delta", "lam", "mom", "tau"))
 
 # --- Theorems and proofs ---
 
 ZERO, UNIT = sp.Integer(0), sp.Integer(1)
-RESIDUAL = H * PHI  # bound on the residual, in units of gam sqrt(G2)
+RESIDUAL = H * bounds.RESIDUAL_FACTOR  # bound on the residual, in units of gam sqrt(G2)
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Bound |x_i - v| by the drift of k local steps plus the mean residual."""
-    return bounded(proof, Mechanisms(feedback=True), RESIDUAL)
+    return bounds.descent_with_bounded_gradients(proof, Mechanisms(feedback=True), RESIDUAL)
 
 
 BASU = Source(
@@ -83,7 +60,9 @@ BASU = Source(
     "arXiv:1906.02367; here for any contractive compressor, by Minkowski's inequality",
 )
 
-PERTURBATION = gam**2 * G2 * squares(RESIDUAL)  # bound on the average of |x_i - v|^2
+PERTURBATION = (
+    gam**2 * G2 * bounds.mean_square_radius(RESIDUAL)
+)  # bound on the average of |x_i - v|^2
 
 THEOREMS = (
     Theorem(
@@ -93,15 +72,15 @@ THEOREMS = (
         statement="x_i <- x_i - gam g_i(x_i); every H steps p_i = s - x_i + e_i, all x_i <- s - "
         "mean_j C(p_j), e_i <- p_i - C(p_i), where s is the model after the previous round. "
         "Common initial model, e_i = 0. The f_i may differ. v = mean x - mean e.",
-        assumes=BOUNDED | {Assumption.CONTRACTION},
-        conditions=(gam * L <= 1, ROUNDS),
-        bound=leading(gam) + L**2 * PERTURBATION,
+        assumes=bounds.BOUNDED_GRADIENTS | {Assumption.CONTRACTION},
+        conditions=(gam * L <= 1, bounds.H_DIVIDES_T),
+        bound=bounds.leading_terms(gam) + L**2 * PERTURBATION,
         derive=nonconvex,
         # The iteration that the proof is about: SGD with H local steps and compression.
-        setting=SGD.but("H", names=DISPLACEMENT, **TOP_K),
+        setting=SGD.extended("H", names=LOCAL_UPDATE_NAMES, **TOP_K),
         # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=PERTURBATION,
-        tuned=tuned(squares(RESIDUAL)),
+        tuned=bounds.tuned_step(bounds.mean_square_radius(RESIDUAL)),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("pr-sgd", {delta: UNIT}),
@@ -115,7 +94,7 @@ THEOREMS = (
 # --- Per-step inequalities ---
 # ENTRIES holds the checks that runs must pass, by theorem.
 
-_LOCAL = bounded_entry("qsparse-local-sgd")
+_LOCAL = bounded_gradient_entry("qsparse-local-sgd")
 
 ENTRIES = {
     "qsparse-local-sgd": replace(_LOCAL, stages={**_LOCAL.stages, "contraction": contraction})
@@ -127,13 +106,23 @@ ENTRIES = {
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    top = Trial("qsparse-local-sgd", "nc", 4, 128, 0.01, FAR, H=4, compressor="topk", k=5)
+    top = Trial(
+        "qsparse-local-sgd", "nc", 4, 128, 0.01, HIGH_HETEROGENEITY, H=4, compressor="topk", k=5
+    )
     noisy = replace(top, options={"sigma2": 5.0})
     return [
-        *broken_by(top, FORGETS, TWICE, SHARED, LONGER),
-        *broken_by(top, TOO_FAR, gam=1.5)[1:],
-        *broken_by(noisy, COARSE),
-        replace(noisy, shown=True),  # shown: use the delta measured in the run, not the worst case
+        *with_controls(
+            top,
+            faults.RESIDUAL_DROPPED,
+            faults.RESIDUAL_ADDED_TWICE,
+            faults.SHARED_NOISE,
+            faults.LONGER_ROUNDS,
+        ),
+        *with_controls(top, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *with_controls(noisy, faults.TOP_1),
+        replace(
+            noisy, empirical_delta=True
+        ),  # shown: use the delta measured in the run, not the worst case
         replace(top, problem="pseudo_huber", options={"zeta2": 4.0}, compressor="sign", k=0, H=8),
     ]
 
@@ -142,5 +131,5 @@ def trials() -> list[Trial]:
 
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "qsparse-local-sgd": (RATE_KEPT, (500, *RATE_LONG[:3]), RATE_WIDE[:4]),
+    "qsparse-local-sgd": (RATE_LOCAL_TOPK, (500, *T_GRID[:3]), N_GRID[:4]),
 }

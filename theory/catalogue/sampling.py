@@ -23,54 +23,32 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.empirical.grids import RATE_LONG, RATE_WIDE, Rates
-from theory.empirical.inequalities import (
-    Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    last,  # |v_T - x*|^2
-)
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, T_GRID, Rates
+from theory.empirical.inequalities import Values, final_distance2, standard_entry, time_average
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    SHARED,  # fault: all workers draw the same noise
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical.trial import Trial, with_controls
 from theory.proof import lemmas
-from theory.proof.bounds import whole  # one vector per worker, not split into mean and deviation
+from theory.proof.bounds import whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-)
-from theory.proof.lemmas import (
-    NOISE,  # the gradient noise xi
-    F,  # the optimality gap f - f*
-    sq,  # squared norm
-)
+from theory.proof.forms import Scalar, Vector, inner
+from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.rules import unroll
 from theory.proof.setting import SGD, Meaning
-from theory.proof.tuning import (
-    forgetting,  # the factor by which |x - x*|^2 must shrink to reach the noise level
-    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
-)
+from theory.proof.tuning import error_reduction, tune_log_step
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import R2, L, Lmax, T, gam, mu, n, sigma2, ss
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
 __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
-n, T, gam, L, mu = (symbol(x) for x in ("n", "T", "gam", "L", "mu"))
-Lmax, R2, ss, sigma2 = (symbol(x) for x in ("Lmax", "R2", "ss", "sigma2"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
 # `star` is x*; `sampled` is the stochastic gradients.
 
-SETTING = SGD.but(
+SETTING = SGD.extended(
     names={
         "moved": Meaning(
             "grad f_j(x) - grad f_j(x*) for the sampled j",
@@ -85,7 +63,7 @@ SETTING = SGD.but(
 
 # Expected smoothness of the mean of n sampled gradients: 2 Lmax for n = 1, L for large n.
 BATCH_SMOOTHNESS = L * (1 - 1 / n) + 2 * Lmax / n
-K = forgetting(2 * ss)  # the factor by which |x - x*|^2 must shrink
+K = error_reduction(2 * ss)  # the factor by which |x - x*|^2 must shrink
 
 
 def strongly_convex(proof: Proof) -> sp.Expr:
@@ -98,9 +76,11 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, averaged, sq(NOISE.part("mean")))
 
     # grad f_j(x) = moved + still, still = grad f_j(x*)
-    moved, still = whole("moved"), whole("still")
+    moved, still = whole_stack("moved"), whole_stack("still")
     # drawn: the variance is the second moment minus the squared mean.
-    claim = proof.substitute(claim, proof.axiom("drawn", moved + still, g, total), total)
+    claim = proof.substitute(
+        claim, proof.axiom("sampling_variance", moved + still, g, total), total
+    )
     (cross,) = inner(moved, still).terms
     claim = proof.substitute(claim, proof.axiom("young", moved, still, sp.Integer(1)), cross)
     claim = proof.substitute(claim, proof.axiom("expected_smoothness", F, moved), sq(moved))
@@ -138,7 +118,7 @@ THEOREMS = (
                 Assumption.STRONGLY_CONVEX,
                 Assumption.UNBIASED,
                 Assumption.INDEPENDENT,
-                Assumption.DRAWN,  # samples are drawn uniformly
+                Assumption.UNIFORM_SAMPLES,
                 Assumption.SMOOTH_LOSSES,
                 Assumption.NOISE_AT_MINIMUM,
             }
@@ -152,14 +132,14 @@ THEOREMS = (
             value=2 * ss * (1 + sp.log(K)) / (n * mu**2 * T),
             rate_T=sp.Integer(-1),
             rate_n=sp.Integer(-1),
-            compute=log_step(1 / BATCH_SMOOTHNESS, noise=2 * ss),
+            compute=tune_log_step(1 / BATCH_SMOOTHNESS, noise=2 * ss),
             assuming=(K >= 1, sp.log(K) * BATCH_SMOOTHNESS <= mu * T),
         ),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-sc-const", {}, Kind.IMPLIED_BY, target={sigma2: 2 * ss}),),
         # Mutation tests alter each term of the proof; these changes leave the bound intact.
         # "descent#1.f(y)" is the term "f(y)" in the first use of the axiom `descent`.
-        equivalent={
+        equivalent_mutants={
             f"descent#1.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
             for kind in ("doubled", "dropped")
         },
@@ -179,27 +159,27 @@ THEOREMS = (
 
 def _variance(measured: Measured, values: Values) -> Floats:
     """Return the bound on the variance of one worker, averaged over t, with shape (S,)."""
-    gap_term = 4 * values["Lmax"] * average(measured.loss[:, :-1])
-    return gap_term + 2 * values["ss"] - average(measured.mean_gradient)
+    gap_term = 4 * values["Lmax"] * time_average(measured.loss[:, :-1])
+    return gap_term + 2 * values["ss"] - time_average(measured.mean_gradient2)
 
 
 def _noise(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    return average(measured.noise), _variance(measured, values) / values["n"]
+    return time_average(measured.noise2), _variance(measured, values) / values["n"]
 
 
 def _unbiased(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    return measured.drift, _variance(measured, values)
+    return measured.summed_noise2, _variance(measured, values)
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, float]:
-    gam, n, e = values["gam"], values["n"], measured.error
+    gam, n, e = values["gam"], values["n"], measured.distance2
     smoothness = values["L"] * (1 - 1 / n) + 2 * values["Lmax"] / n
     gap_term = 2 * gam * (1 - gam * smoothness) * measured.loss[:, :-1]
     left = e[:, 1:] - (1 - gam * values["mu"]) * e[:, :-1] + gap_term
-    return average(left) / gam**2, 2 * values["ss"] / n
+    return time_average(left) / gam**2, 2 * values["ss"] / n
 
 
-_DEFAULT = entry("bsp-sc-sampling", _descent, last)
+_DEFAULT = standard_entry("bsp-sc-sampling", _descent, final_distance2)
 _VARIANCE_CHECKS = {"noise": _noise, "unbiased": _unbiased}
 
 ENTRIES = {"bsp-sc-sampling": replace(_DEFAULT, stages={**_DEFAULT.stages, **_VARIANCE_CHECKS})}
@@ -214,8 +194,8 @@ def trials() -> list[Trial]:
     base = Trial("bsp-sc-sampling", "least_squares", 8, 500, 0.2, options, seeds=8)
     more_curved = {**options, "spectrum": (0.3, 0.5, 0.7, 1.0)}
     return [
-        *broken_by(base, SHARED),
-        *broken_by(base, TOO_FAR, gam=10.0)[1:],
+        *with_controls(base, faults.SHARED_NOISE),
+        *with_controls(base, faults.STEP_TOO_LARGE, gam=10.0)[1:],
         replace(base, options=more_curved, n=4, T=200, gam=0.02),
     ]
 
@@ -227,5 +207,5 @@ RATE_LEAST_SQUARES = Trial(
 )
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "bsp-sc-sampling": (RATE_LEAST_SQUARES, (500, *RATE_LONG[:3]), RATE_WIDE),
+    "bsp-sc-sampling": (RATE_LEAST_SQUARES, (500, *T_GRID[:3]), N_GRID),
 }

@@ -50,65 +50,55 @@ import numpy as np
 import sympy as sp
 
 from theory.catalogue.error_feedback import contraction
-from theory.empirical.grids import RATE_BUMPS, RATE_LONG, RATE_WIDE, Rates
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_NONCONVEX, T_GRID, Rates
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Entry,
     Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    gradient,  # average of |grad f(v)|^2
-    master,  # checks the descent lemma, summed over t
+    average_gradient2,
+    standard_entry,
+    summed_descent,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import ALONE as NO_AVERAGING  # fault: workers never average
-from theory.empirical.trial import (
-    FORGETS,  # fault: the residual is discarded
-    LONGER,  # fault: 64 local steps instead of 4
-    SHARED,  # fault: all workers draw the same noise
-    SLOW,  # fault: a ring replaces the hypercube
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
-from theory.proof import lemmas
-from theory.proof.bounds import (
-    BOUNDED,  # assumptions: smoothness, E|g|^2 <= G2, independent noise
-    ETA,  # gam / (1 - mom)
-    PHI,  # sqrt(1 - delta) / (1 - sqrt(1 - delta))
-    PSI,  # lam / (1 - lam)
-    ROUNDS,  # condition: H divides T
-    Mechanisms,  # what is added to local SGD: momentum, gossip, error feedback, delay (`late`)
-    bounded,  # the nonconvex proof for local SGD with bounded gradients
-    leading,  # 2 (f(x_0) - f*) / (step T) + step L variance / n
-    norm,
-    part,  # bounds a mean or a deviation by the norm over all workers
-    squares,  # squares(a): the average of (a + k)^2 over k < H
-    steepness,  # the gradients g, and the inequality |g| <= sqrt(G2)
-    tuned,  # the recommended step size and the bound that it gives
-    whole,  # one vector per worker, not split into mean and deviation
-)
+from theory.empirical.trial import Control, Trial, with_controls
+from theory.proof import bounds, lemmas
+from theory.proof.bounds import Mechanisms, norm, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-)
-from theory.proof.lemmas import sq  # squared norm
-from theory.proof.rules import (
-    transfer,  # reuses a bound for the same quantity at another step
-    unroll,
-)
+from theory.proof.forms import Vector
+from theory.proof.lemmas import sq
+from theory.proof.rules import transfer, unroll
 from theory.proof.runs import Array, Run, earlier
 from theory.proof.setting import (
-    DISPLACEMENT,  # names for a round's local update and the gaps around its communication
-    LAG,  # names for the change of v during a delay
+    DELAY_DRIFT_NAMES,
+    LOCAL_UPDATE_NAMES,
     SGD,
-    STOCHASTIC,  # makes g the stochastic gradients
+    STOCHASTIC_NAMES,
     TOP_K,
     Meaning,
 )
-from theory.proof.tuning import enlarge  # replaces a part of a bound by a provably larger one
+from theory.proof.tuning import enlarge
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import (
+    G2,
+    R0,
+    H,
+    L,
+    T,
+    Tp,
+    delta,
+    eta,
+    gam,
+    lam,
+    m,
+    mom,
+    n,
+    sigma2,
+    tau,
+    tauavg,
+    tauC,
+    taumax,
+)
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
@@ -121,15 +111,9 @@ __all__ = [
     "ONE_PEER_THEOREMS",
     "RATES",
     "THEOREMS",
-    "bounded_entry",
-    "delays",
     "trials",
 ]
 
-n, T, Tp, H, tau = (symbol(x) for x in ("n", "T", "Tp", "H", "tau"))
-gam, L, mom, lam, delta = (symbol(x) for x in ("gam", "L", "mom", "lam", "delta"))
-sigma2, G2, eta, R0, taumax = (symbol(x) for x in ("sigma2", "G2", "eta", "R0", "taumax"))
-tauC, tauavg, m = (symbol(x) for x in ("tauC", "tauavg", "m"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
@@ -150,11 +134,11 @@ def _accumulated(run: Run) -> Array:
     return np.stack(found)
 
 
-PERIODIC = SGD.but("H", names=DISPLACEMENT)
-COMPOSED = PERIODIC.but("tau", names=LAG, topology="ring", **TOP_K)
-ONE_PEER = SGD.but(
+PERIODIC = SGD.extended("H", names=LOCAL_UPDATE_NAMES)
+COMPOSED = PERIODIC.extended("tau", names=DELAY_DRIFT_NAMES, topology="ring", **TOP_K)
+ONE_PEER = SGD.extended(
     "m",
-    names=STOCHASTIC
+    names=STOCHASTIC_NAMES
     | {
         "g_j": Meaning("the gradients of the j-th of the last m - 1 steps", _recent),
         "a_j": Meaning(
@@ -177,29 +161,38 @@ ZERO, UNIT = sp.Integer(0), sp.Integer(1)
 
 def local(proof: Proof) -> sp.Expr:
     """Bound the drift after k local steps by k gam sqrt(G2)."""
-    return bounded(proof, Mechanisms())
+    return bounds.descent_with_bounded_gradients(proof, Mechanisms())
 
 
 def post_local(proof: Proof) -> sp.Expr:
     """Follow `local`, after Tp synchronous steps."""
-    return bounded(proof, Mechanisms(), begin=Tp)
+    return bounds.descent_with_bounded_gradients(proof, Mechanisms(), warmup=Tp)
 
 
 def momentum(proof: Proof) -> sp.Expr:
     """Follow `local`, adding the offset that momentum causes between v and the mean model."""
-    return bounded(proof, Mechanisms(momentum=True), MOMENTUM_OFFSET)
+    return bounds.descent_with_bounded_gradients(proof, Mechanisms(momentum=True), MOMENTUM_OFFSET)
 
 
 def composition(proof: Proof) -> sp.Expr:
     """Combine local steps, momentum, gossip, error feedback and delays."""
-    everything = Mechanisms(momentum=True, gossip=True, feedback=True, late=True)
-    return bounded(proof, everything, START_RADIUS)
+    everything = Mechanisms(momentum=True, gossip=True, feedback=True, delay=True)
+    return bounds.descent_with_bounded_gradients(proof, everything, START_RADIUS)
 
 
-APART = gam**2 * G2 * squares(ZERO)  # bound on the consensus error
+CONSENSUS_ERROR = gam**2 * G2 * bounds.mean_square_radius(ZERO)  # bound on the consensus error
 LOCAL_FRACTION = (T - Tp) / T  # fraction of steps in the local phase
 MOMENTUM_OFFSET = mom / (1 - mom)  # momentum offset, in units of eta sqrt(G2)
-START_RADIUS = H * (PHI + PSI + 2 * PHI * PSI) + MOMENTUM_OFFSET + tau
+START_RADIUS = (
+    H
+    * (
+        bounds.RESIDUAL_FACTOR
+        + bounds.GOSSIP_FACTOR
+        + 2 * bounds.RESIDUAL_FACTOR * bounds.GOSSIP_FACTOR
+    )
+    + MOMENTUM_OFFSET
+    + tau
+)
 
 YU_YANG_ZHU = Source(
     "Yu, Yang, Zhu",
@@ -229,23 +222,23 @@ KOLOSKOVA = Source(
     "delays and error feedback (Basu, Data, Karakus, Diggavi 2019, arXiv:1906.02367)",
 )
 
-ALONE = {lam: ZERO, delta: UNIT, tau: ZERO}  # exact averaging, no compression, no delay
-STEPS = "x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j"
+PLAIN_AVERAGING = {lam: ZERO, delta: UNIT, tau: ZERO}  # exact averaging, no compression, no delay
+LOCAL_SGD = "x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j"
 
 COMPOSED_THEOREMS = (
     Theorem(
         name="pr-sgd",
         source=YU_YANG_ZHU,
         measure=Measure.GRADSQ,
-        statement=f"{STEPS}. Common initial model. The f_i may differ.",
-        assumes=BOUNDED,
-        conditions=(gam * L <= 1, ROUNDS),
-        bound=leading(gam) + L**2 * APART,
+        statement=f"{LOCAL_SGD}. Common initial model. The f_i may differ.",
+        assumes=bounds.BOUNDED_GRADIENTS,
+        conditions=(gam * L <= 1, bounds.H_DIVIDES_T),
+        bound=bounds.leading_terms(gam) + L**2 * CONSENSUS_ERROR,
         derive=local,
         setting=PERIODIC,
         # Bounds the mean squared distance from v at which gradients are computed.
-        perturbation=APART,
-        tuned=tuned(squares(ZERO)),
+        perturbation=CONSENSUS_ERROR,
+        tuned=bounds.tuned_step(bounds.mean_square_radius(ZERO)),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {H: UNIT}, Kind.IMPLIED_BY),),
     ),
@@ -253,14 +246,16 @@ COMPOSED_THEOREMS = (
         name="post-local-sgd",
         source=LIN,
         measure=Measure.GRADSQ,
-        statement=f"Tp steps x <- x - gam mean_i g_i(x), then {STEPS}. The f_i may differ.",
-        assumes=BOUNDED,
+        statement=f"Tp steps x <- x - gam mean_i g_i(x), then {LOCAL_SGD}. The f_i may differ.",
+        assumes=bounds.BOUNDED_GRADIENTS,
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T - Tp, H), 0)),
-        bound=leading(gam) + LOCAL_FRACTION * L**2 * APART,
+        bound=bounds.leading_terms(gam) + LOCAL_FRACTION * L**2 * CONSENSUS_ERROR,
         derive=post_local,
-        setting=PERIODIC.but("Tp"),
-        perturbation=LOCAL_FRACTION * APART,
-        tuned=tuned(squares(ZERO), prepare=enlarge((LOCAL_FRACTION, UNIT))),
+        setting=PERIODIC.extended("Tp"),
+        perturbation=LOCAL_FRACTION * CONSENSUS_ERROR,
+        tuned=bounds.tuned_step(
+            bounds.mean_square_radius(ZERO), relax=enlarge((LOCAL_FRACTION, UNIT))
+        ),
         limits=(
             Limit("pr-sgd", {Tp: ZERO}),
             Limit("bsp-nonconvex", {Tp: T}, Kind.IMPLIED_BY),
@@ -273,14 +268,15 @@ COMPOSED_THEOREMS = (
         measure=Measure.GRADSQ,
         statement="m_i <- mom m_i + g_i(x_i); x_i <- x_i - gam m_i; every H steps x_i <- mean_j "
         "x_j. Common initial model, m_i = 0. The f_i may differ. v = mean x - eta mom mean m.",
-        assumes=BOUNDED,
-        conditions=(gam * L <= 1 - mom, ROUNDS),
-        bound=leading(eta) + eta**2 * L**2 * G2 * squares(MOMENTUM_OFFSET),
-        where={eta: ETA},
+        assumes=bounds.BOUNDED_GRADIENTS,
+        conditions=(gam * L <= 1 - mom, bounds.H_DIVIDES_T),
+        bound=bounds.leading_terms(eta)
+        + eta**2 * L**2 * G2 * bounds.mean_square_radius(MOMENTUM_OFFSET),
+        where={eta: bounds.ETA},
         derive=momentum,
-        setting=PERIODIC.but("mom"),
-        perturbation=eta**2 * G2 * squares(MOMENTUM_OFFSET),
-        tuned=tuned(squares(MOMENTUM_OFFSET), 1 - mom),
+        setting=PERIODIC.extended("mom"),
+        perturbation=eta**2 * G2 * bounds.mean_square_radius(MOMENTUM_OFFSET),
+        tuned=bounds.tuned_step(bounds.mean_square_radius(MOMENTUM_OFFSET), 1 - mom),
         limits=(
             Limit("pr-sgd", {mom: ZERO}),
             Limit("bsp-nonconvex", {mom: ZERO, H: UNIT}, Kind.IMPLIED_BY),
@@ -295,18 +291,19 @@ COMPOSED_THEOREMS = (
         "- C(p_i), s_i <- x_i. Common initial model, m_i = e_i = 0. The f_i may differ. v = mean "
         "x - mean e - eta mom mean m. For a server that applies one gradient per step, set n = 1.",
         # LATE: delays are at most tau.
-        assumes=BOUNDED | {Assumption.MIXING, Assumption.CONTRACTION, Assumption.LATE},
-        conditions=(gam * L <= 1 - mom, ROUNDS),
-        bound=leading(eta) + eta**2 * L**2 * G2 * squares(R0),
-        where={eta: ETA, R0: START_RADIUS},
+        assumes=bounds.BOUNDED_GRADIENTS
+        | {Assumption.MIXING, Assumption.CONTRACTION, Assumption.BOUNDED_DELAY},
+        conditions=(gam * L <= 1 - mom, bounds.H_DIVIDES_T),
+        bound=bounds.leading_terms(eta) + eta**2 * L**2 * G2 * bounds.mean_square_radius(R0),
+        where={eta: bounds.ETA, R0: START_RADIUS},
         derive=composition,
-        setting=COMPOSED.but("mom"),
-        perturbation=eta**2 * G2 * squares(R0),
-        tuned=tuned(squares(START_RADIUS), 1 - mom),
+        setting=COMPOSED.extended("mom"),
+        perturbation=eta**2 * G2 * bounds.mean_square_radius(R0),
+        tuned=bounds.tuned_step(bounds.mean_square_radius(START_RADIUS), 1 - mom),
         limits=(
-            Limit("pr-sgd", {**ALONE, mom: ZERO}),
-            Limit("local-momentum-G", ALONE),
-            Limit("bsp-nonconvex", {**ALONE, mom: ZERO, H: UNIT}, Kind.IMPLIED_BY),
+            Limit("pr-sgd", {**PLAIN_AVERAGING, mom: ZERO}),
+            Limit("local-momentum-G", PLAIN_AVERAGING),
+            Limit("bsp-nonconvex", {**PLAIN_AVERAGING, mom: ZERO, H: UNIT}, Kind.IMPLIED_BY),
             Limit(
                 "asgd-nonconvex",
                 {lam: ZERO, delta: UNIT, mom: ZERO, H: UNIT, n: UNIT},
@@ -325,18 +322,20 @@ def one_peer_radius(proof: Proof) -> sp.Expr:
     In x~ = left~ + a~, the older part left~ has been averaged to zero, and a~ comes from these
     steps, each mixed at least once. For a single worker (m = 0) the bound holds trivially.
     """
-    _, g_bound = steepness(proof)
+    _, g_bound = bounds.gradient_bound(proof)
     z, y, mixed, g_dev = (Vector.deviation(name) for name in ("a_j", "y", "a_j'", "g_j"))
     # no_longer: gossip does not increase the deviation.
-    claim = proof.root(proof.axiom("no_longer", y, mixed))
-    moved = part(proof, proof.axiom("minkowski", y, z - gam * g_dev), g_dev, whole("g_j"), g_bound)
+    claim = proof.root(proof.axiom("nonexpansive_deviation", y, mixed))
+    moved = bounds.substitute_projection(
+        proof, proof.axiom("minkowski", y, z - gam * g_dev), g_dev, whole_stack("g_j"), g_bound
+    )
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, moved, norm(y))
     added = unroll(proof, claim, norm(z), norm(mixed), sp.Integer(0), steps=m - 1)
 
     x, left, a = map(Vector.deviation, ("x", "left", "a"))
     claim = proof.axiom("minkowski", x, left + a)
-    claim = proof.substitute(claim, proof.axiom("averaged", left), norm(left))
+    claim = proof.substitute(claim, proof.axiom("finite_time_consensus", left), norm(left))
     claim = proof.substitute(claim, transfer(proof, norm(mixed), added, norm(a)), norm(a))
     return proof.isolate(claim, norm(x))
 
@@ -346,10 +345,10 @@ def nonconvex(proof: Proof) -> sp.Expr:
     x, x_bound = Vector.deviation("x"), one_peer_radius(proof)
     proof.perturbation = x_bound**2
     # perturbed: the descent proof for gradients computed at a bounded distance from v.
-    return lemmas.perturbed(proof, proof.bounded(sq(x), x_bound**2, "for all t"), sq(x))
+    return lemmas.perturbed_descent(proof, proof.bounded(sq(x), x_bound**2, "for all t"), sq(x))
 
 
-APART_ONE_PEER = gam**2 * G2 * (m - 1) ** 2
+CONSENSUS_ERROR_ONE_PEER = gam**2 * G2 * (m - 1) ** 2
 
 ASSRAN = Source(
     "Assran, Loizou, Ballas, Rabbat",
@@ -366,20 +365,20 @@ ONE_PEER_THEOREMS = (
         statement="X <- W_t (X - gam G(X)): gradient step, then worker i averages with worker i - "
         "2^(t mod m), n = 2^m. Common initial model. The f_i may differ.",
         # TURNS: W varies, and any m consecutive rounds average exactly.
-        assumes=BOUNDED | {Assumption.TURNS},
+        assumes=bounds.BOUNDED_GRADIENTS | {Assumption.FINITE_TIME_CONSENSUS},
         conditions=(gam * L <= 1, sp.Eq(n, 2**m)),
-        bound=leading(gam) + L**2 * APART_ONE_PEER,
+        bound=bounds.leading_terms(gam) + L**2 * CONSENSUS_ERROR_ONE_PEER,
         derive=nonconvex,
         setting=ONE_PEER,
-        perturbation=APART_ONE_PEER,
-        tuned=tuned((m - 1) ** 2),
+        perturbation=CONSENSUS_ERROR_ONE_PEER,
+        tuned=bounds.tuned_step((m - 1) ** 2),
         limits=(
             Limit("pr-sgd", {n: sp.Integer(2), m: sp.Integer(1)}, target={n: 2, H: sp.Integer(1)}),
             Limit("bsp-nonconvex", {n: sp.Integer(2), m: sp.Integer(1)}, Kind.IMPLIED_BY),
         ),
         # Mutation tests alter each term of the proof; these changes leave the bound intact.
         # "minkowski#2.left~" is the term "left~" in the second use of the axiom `minkowski`.
-        equivalent={
+        equivalent_mutants={
             f"minkowski#2.left~ {kind}": "the term is zero regardless of its coefficient"
             for kind in ("doubled", "negated")
         },
@@ -406,30 +405,30 @@ def _steps(values: Values) -> Floats:
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    return master(measured, {**values, "gam": _eta(values)})
+    return summed_descent(measured, {**values, "gam": _eta(values)})
 
 
 def _second_moment(measured: Measured, values: Values) -> tuple[Floats, float]:
     """The second moment of the stochastic gradients is at most G2."""
-    return average(measured.steepness), values["G2"]
+    return time_average(measured.second_moment), values["G2"]
 
 
-def bounded_entry(theorem: str) -> Entry:
+def bounded_gradient_entry(theorem: str) -> Entry:
     """Return the per-step inequalities for bounded gradients and step size gam."""
-    plain = entry(theorem, master, gradient)
+    plain = standard_entry(theorem, summed_descent, average_gradient2)
     return replace(plain, stages={"steepness": _second_moment, **plain.stages})
 
 
 def _momentum_entry(theorem: str) -> Entry:
     """Return the per-step inequalities with momentum, where v has step size eta."""
-    plain = bounded_entry(theorem)
-    return replace(plain, stages={**plain.stages, "descent": _descent}, steps=_steps)
+    plain = bounded_gradient_entry(theorem)
+    return replace(plain, stages={**plain.stages, "descent": _descent}, step_sizes=_steps)
 
 
-def delays(measured: Measured, values: Values) -> tuple[Floats, float]:
+def max_delay(measured: Measured, values: Values) -> tuple[Floats, float]:
     """The maximum delay over all seeds is at most tau."""
     if measured.delays is None:
-        return np.zeros(len(measured.noise)), values["tau"]
+        return np.zeros(len(measured.noise2)), values["tau"]
     return np.full(len(measured.delays), float(measured.delays.max())), values["tau"]
 
 
@@ -437,11 +436,11 @@ _ALL = _momentum_entry("composition-G")
 _COMPRESSION = {"contraction": contraction}
 
 ENTRIES = {
-    "pr-sgd": bounded_entry("pr-sgd"),
-    "post-local-sgd": bounded_entry("post-local-sgd"),
-    "one-peer-exp": bounded_entry("one-peer-exp"),
+    "pr-sgd": bounded_gradient_entry("pr-sgd"),
+    "post-local-sgd": bounded_gradient_entry("post-local-sgd"),
+    "one-peer-exp": bounded_gradient_entry("one-peer-exp"),
     "local-momentum-G": _momentum_entry("local-momentum-G"),
-    "composition-G": replace(_ALL, stages={"delays": delays, **_ALL.stages, **_COMPRESSION}),
+    "composition-G": replace(_ALL, stages={"delays": max_delay, **_ALL.stages, **_COMPRESSION}),
 }
 
 
@@ -452,13 +451,13 @@ LOW_CURVATURE = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
 
 MORE_NOISE = Control("the noise is scaled by 3", "steepness", {"options": {"d": 2, "sigma2": 9.0}})
 # after: Tp.
-NO_SYNCHRONOUS_PHASE = Control("the synchronous phase is skipped", "perturbation", {"after": 0})
+NO_SYNCHRONOUS_PHASE = Control("the synchronous phase is skipped", "perturbation", {"warmup": 0})
 UNEXPECTED_MOMENTUM = Control("momentum 0.9 instead of none", "identity", {"mom": 0.9})
 RING = Control("the graph is replaced by a ring", "perturbation", {"topology": "ring"})
 SIX_WORKERS = Control("n = 6 is not a power of two", "conditions")
-NO_GATE = Control("the staleness bound is not enforced", "delays", {"staleness": inf})
+UNBOUNDED_STALENESS = Control("the staleness bound is not enforced", "delays", {"staleness": inf})
 # late: the delay in steps.
-LONGER_DELAY = Control("a delay of 60 steps instead of 2", "perturbation", {"late": 60})
+LONGER_DELAY = Control("a delay of 60 steps instead of 2", "perturbation", {"delay": 60})
 
 
 def trials() -> list[Trial]:
@@ -466,17 +465,17 @@ def trials() -> list[Trial]:
     local = Trial("pr-sgd", "nc", n=8, T=192, gam=0.02, options=HETEROGENEOUS, H=4)
     homogeneous = replace(local, options={"d": 2})
     flat = replace(local, problem="pseudo_huber", T=200, options=LOW_CURVATURE, H=10)
-    post = replace(flat, theorem="post-local-sgd", after=100)
+    post = replace(flat, theorem="post-local-sgd", warmup=100)
     peer = replace(local, theorem="one-peer-exp", H=1, topology="one_peer_exponential")
     return [
-        *broken_by(local, LONGER, SHARED),
-        *broken_by(homogeneous, MORE_NOISE)[1:],
-        *broken_by(local, TOO_FAR, gam=1.5)[1:],
-        *broken_by(flat, NO_AVERAGING),
-        *broken_by(post, NO_SYNCHRONOUS_PHASE, SHARED),
-        replace(post, problem="nc", options=HETEROGENEOUS, H=20, after=40),
-        *broken_by(peer, RING, SHARED),
-        *broken_by(peer, SIX_WORKERS, n=6)[1:],
+        *with_controls(local, faults.LONGER_ROUNDS, faults.SHARED_NOISE),
+        *with_controls(homogeneous, MORE_NOISE)[1:],
+        *with_controls(local, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *with_controls(flat, faults.NO_AVERAGING),
+        *with_controls(post, NO_SYNCHRONOUS_PHASE, faults.SHARED_NOISE),
+        replace(post, problem="nc", options=HETEROGENEOUS, H=20, warmup=40),
+        *with_controls(peer, RING, faults.SHARED_NOISE),
+        *with_controls(peer, SIX_WORKERS, n=6)[1:],
         replace(peer, problem="pseudo_huber", options=LOW_CURVATURE, n=4),
         *_momentum(),
         *_composed(),
@@ -488,9 +487,9 @@ def _momentum() -> list[Trial]:
     half = Trial("local-momentum-G", "nc", 8, 200, 0.01, HETEROGENEOUS, H=4, mom=0.5)
     no_momentum = replace(half, options={"d": 2}, mom=0.0)
     return [
-        *broken_by(half, NO_AVERAGING, SHARED),
-        *broken_by(no_momentum, UNEXPECTED_MOMENTUM)[1:],
-        *broken_by(half, TOO_FAR, gam=0.6)[1:],
+        *with_controls(half, faults.NO_AVERAGING, faults.SHARED_NOISE),
+        *with_controls(no_momentum, UNEXPECTED_MOMENTUM)[1:],
+        *with_controls(half, faults.STEP_TOO_LARGE, gam=0.6)[1:],
         replace(half, problem="pseudo_huber", options=LOW_CURVATURE, H=10, mom=0.9, gam=0.002),
     ]
 
@@ -502,29 +501,29 @@ def _composed() -> list[Trial]:
     with_momentum = replace(gossip, mom=0.5, gam=0.005)
     sparse = replace(gossip, topology="complete", n=4, compressor="topk", k=1)
     server = Trial("composition-G", "nc", n=4, T=200, gam=0.02, staleness=1)
-    pipelined = replace(gossip, topology="complete", n=4, H=1, late=2)
+    pipelined = replace(gossip, topology="complete", n=4, H=1, delay=2)
     return [
-        *broken_by(gossip, NO_AVERAGING, SHARED),
-        *broken_by(cube, SLOW),
+        *with_controls(gossip, faults.NO_AVERAGING, faults.SHARED_NOISE),
+        *with_controls(cube, faults.RING_FOR_HYPERCUBE),
         with_momentum,
-        *broken_by(sparse, FORGETS),
-        *broken_by(server, TOO_FAR, gam=1.5),
+        *with_controls(sparse, faults.RESIDUAL_DROPPED),
+        *with_controls(server, faults.STEP_TOO_LARGE, gam=1.5),
         # pace: the workers' speed profile.
-        *broken_by(replace(server, staleness=0, pace="slow"), NO_GATE)[1:],
-        *broken_by(pipelined, LONGER_DELAY),
+        *with_controls(replace(server, staleness=0, speeds="slow"), UNBOUNDED_STALENESS)[1:],
+        *with_controls(pipelined, LONGER_DELAY),
     ]
 
 
 # --- Rates ---
 
-RATE_PEERS = replace(RATE_BUMPS, T=8000, H=1, topology="one_peer_exponential")
+RATE_PEERS = replace(RATE_NONCONVEX, T=8000, H=1, topology="one_peer_exponential")
 # radius: |x_0 - x*|.
 RATE_PEERS = replace(RATE_PEERS, options={"d": 1, "radius": 0.3, "sigma2": 20.0})
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "pr-sgd": (RATE_BUMPS, RATE_LONG, RATE_WIDE[:4]),
-    "post-local-sgd": (replace(RATE_BUMPS, after=100), RATE_LONG, RATE_WIDE[:4]),
-    "local-momentum-G": (replace(RATE_BUMPS, mom=0.3), RATE_LONG, RATE_WIDE[:4]),
-    "composition-G": (replace(RATE_BUMPS, topology="hypercube", H=1), RATE_LONG, RATE_WIDE[:3]),
-    "one-peer-exp": (RATE_PEERS, RATE_LONG[1:], RATE_WIDE[1:4]),
+    "pr-sgd": (RATE_NONCONVEX, T_GRID, N_GRID[:4]),
+    "post-local-sgd": (replace(RATE_NONCONVEX, warmup=100), T_GRID, N_GRID[:4]),
+    "local-momentum-G": (replace(RATE_NONCONVEX, mom=0.3), T_GRID, N_GRID[:4]),
+    "composition-G": (replace(RATE_NONCONVEX, topology="hypercube", H=1), T_GRID, N_GRID[:3]),
+    "one-peer-exp": (RATE_PEERS, T_GRID[1:], N_GRID[1:4]),
 }

@@ -29,53 +29,36 @@ from math import sqrt
 import numpy as np
 import sympy as sp
 
-from theory.dynamics.compressed import stepped  # the direction after clipping or taking signs
+from theory.dynamics.compressed import update_direction
+from theory.empirical import faults
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Entry,
     Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    gradients,  # each step's mean gradient
-    heard,  # each step's mean decompressed gradient
+    mean_decompressed,
+    mean_gradients,
+    standard_entry,
+    time_average,
 )
 from theory.empirical.measured import Measured, Trajectory
-from theory.empirical.trial import (
-    FROZEN,  # fault: every step draws the same noise
-    SHARED,  # fault: all workers draw the same noise
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical.trial import Control, Trial, with_controls
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-)
-from theory.proof.lemmas import (
-    F_NEXT,  # the optimality gap after the step
-    F,  # the optimality gap f - f*
-)
+from theory.proof.forms import Scalar, Vector, inner
+from theory.proof.lemmas import F_NEXT, F
 from theory.proof.rules import telescope
-from theory.proof.runs import (
-    dot,
-    later,  # the value one step later
-)
+from theory.proof.runs import dot, later
 from theory.proof.setting import SGD, Meaning
 from theory.statement import Assumption, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import L1, Delta, T, gam, n, s1
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
 __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
-n, T, gam = (symbol(x) for x in ("n", "T", "gam"))
-Delta, L1, s1 = (symbol(x) for x in ("Delta", "L1", "s1"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`.
 
-SETTING = SGD.but(
+SETTING = SGD.extended(
     names={
         "s": Meaning("the signs that the step follows", lambda run: np.sign(run.v - later(run.v))),
         "|h|_1": Meaning(
@@ -102,14 +85,14 @@ def _signs(proof: Proof, cost: str) -> sp.Expr:
     claim = proof.axiom("descent_by_entry", F, F_NEXT, h, s)
     (along,) = inner(h, s).terms
     # right_or_wrong: |h|_1 = <h, s> + 2 w.
-    split = proof.axiom("right_or_wrong", L1_NORM, h, s, WRONG_SIGNS)
+    split = proof.axiom("sign_decomposition", L1_NORM, h, s, WRONG_SIGNS)
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, split, along)
     claim = proof.substitute(claim, proof.axiom(cost, WRONG_SIGNS), WRONG_SIGNS)
     return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), L1_NORM)
 
 
-def of_the_mean(proof: Proof) -> sp.Expr:
+def sign_of_mean(proof: Proof) -> sp.Expr:
     """Derive the bound for the sign of the mean gradient."""
     return _signs(proof, "sign_of_mean")
 
@@ -150,7 +133,7 @@ THEOREMS = (
         ),
         conditions=(),
         bound=NOISELESS_BOUND + s1 / sp.sqrt(n),
-        derive=of_the_mean,
+        derive=sign_of_mean,
         setting=SETTING,
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("sign-sgd", {s1: sp.sqrt(n) * s1}, target={n: 1}),),
@@ -165,7 +148,7 @@ THEOREMS = (
         assumes=frozenset(
             {
                 Assumption.SMOOTH_BY_ENTRY,
-                Assumption.EQUAL,  # all workers have the same objective
+                Assumption.IDENTICAL_OBJECTIVES,
                 Assumption.INDEPENDENT,
                 Assumption.SYMMETRIC_NOISE,
                 Assumption.VARIANCE_BY_ENTRY,
@@ -174,7 +157,7 @@ THEOREMS = (
         conditions=(),
         bound=NOISELESS_BOUND + sp.sqrt(3) * s1 / sp.sqrt(n),
         derive=majority,
-        setting=SETTING.but(compressor="signs", memory=0),  # memory=0: no error feedback
+        setting=SETTING.extended(compressor="signs", feedback=0),  # memory=0: no error feedback
         # Equal to the bound of sign-sgd with the noise scaled by sqrt(3).
         limits=(Limit("sign-sgd", {s1: s1 / sp.sqrt(3)}, target={}),),
     ),
@@ -192,36 +175,36 @@ THEOREMS = (
 def _descent(measured: Measured, values: Values) -> tuple[Floats, float]:
     """The coordinate-wise descent lemma, summed over t."""
     gam, decrease = values["gam"], measured.loss[:, 0] - measured.loss[:, -1]
-    left = average(measured.along) - decrease / (gam * values["T"])
+    left = time_average(measured.alignment) - decrease / (gam * values["T"])
     return 2 * left / gam, values["L1"]
 
 
 def _l1_norm(measured: Measured) -> Floats:
-    return average(measured.entries)
+    return time_average(measured.gradient_l1)
 
 
 def _sign_directions(
     of: Callable[[Trajectory, Values], Floats], run: Trajectory, values: Values
 ) -> Floats:
-    return stepped("signs", 0.0, of(run, values), np.arange(int(values["T"]))[:, None])
+    return update_direction("signs", 0.0, of(run, values), np.arange(int(values["T"]))[:, None])
 
 
 def _entry(theorem: str, floor: float, of: Callable[[Trajectory, Values], Floats]) -> Entry:
     """Return the per-step inequalities for an error floor of `floor` s1 / sqrt(n)."""
 
     def wrong_signs(measured: Measured, values: Values) -> tuple[Floats, float]:
-        cost = average(measured.entries - measured.along)
+        cost = time_average(measured.gradient_l1 - measured.alignment)
         return cost, floor * values["s1"] / sqrt(values["n"])
 
-    usual = entry(theorem, _descent, _l1_norm)
+    usual = standard_entry(theorem, _descent, _l1_norm)
     stages = {**usual.stages, "signs": wrong_signs}
     # moves: the direction along which v must step.
-    return replace(usual, stages=stages, moves=partial(_sign_directions, of))
+    return replace(usual, stages=stages, directions=partial(_sign_directions, of))
 
 
 ENTRIES = {
-    "sign-sgd": _entry("sign-sgd", 1.0, gradients),
-    "sign-majority": _entry("sign-majority", sqrt(3), heard),
+    "sign-sgd": _entry("sign-sgd", 1.0, mean_gradients),
+    "sign-majority": _entry("sign-majority", sqrt(3), mean_decompressed),
 }
 
 
@@ -232,13 +215,13 @@ def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     mean = Trial("sign-sgd", "iso", n=4, T=200, gam=0.02, rule="signs")
     skewed_mean = replace(mean, n=1, noise="skewed")  # allowed: the noise has zero mean
-    vote = replace(mean, theorem="sign-majority", n=8, compressor="signs", memory=0)
+    vote = replace(mean, theorem="sign-majority", n=8, compressor="signs", feedback=0)
     skewed = Control("the noise is skewed", "signs", {"noise": "skewed"})
     return [
-        *broken_by(mean, SHARED),
-        *broken_by(replace(mean, options={"d": 100}), FROZEN)[1:],
+        *with_controls(mean, faults.SHARED_NOISE),
+        *with_controls(replace(mean, options={"d": 100}), faults.FROZEN_NOISE)[1:],
         skewed_mean,
         replace(mean, problem="nc"),
-        *broken_by(vote, SHARED, skewed),
+        *with_controls(vote, faults.SHARED_NOISE, skewed),
         replace(vote, problem="nc", n=3),
     ]

@@ -43,60 +43,37 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory.empirical import faults
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
-    Sides,  # the type of a check
+    Entry,
+    StageCheck,
     Values,
-    average,  # over the steps
-    unbiased,  # checks that the noise is uncorrelated across steps
+    time_average,
+    uncorrelated_noise,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    FROZEN,  # fault: every step draws the same noise
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical.trial import Control, Trial, with_controls
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    ONE,
-    Claim,  # an inequality or equality in a proof
-    Form,  # a linear combination of inner products, norms and scalars
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-)
-from theory.proof.lemmas import (
-    NOISE,  # the gradient noise xi
-    F,  # the optimality gap f - f*
-    sq,  # squared norm
-)
-from theory.proof.rules import add_up  # a telescoping average with increasing weights
-from theory.proof.setting import (
-    SGD,
-    STOCHASTIC,  # makes g the stochastic gradients
-    Meaning,
-    gap_at,
-)
+from theory.proof.forms import ONE, Claim, Form, Scalar, Vector, inner
+from theory.proof.lemmas import NOISE, F, sq
+from theory.proof.rules import abel_sum
+from theory.proof.setting import SGD, STOCHASTIC_NAMES, Meaning, gap_at
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import G2, R2, Fd, L, Pw, T, gam, n, s, sigma2, t
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
 __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
-n, T, t, s = (symbol(x) for x in ("n", "T", "t", "s"))
-Pw, Fd, G2, L = (symbol(x) for x in ("Pw", "Fd", "G2", "L"))
-gam, R2, sigma2 = (symbol(x) for x in ("gam", "R2", "sigma2"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
 # `star` is x*; `y` is the points where gradients are computed.
 
-SETTING = SGD.but(
+SETTING = SGD.extended(
     "Pw",
     "Fd",
-    names=STOCHASTIC
+    names=STOCHASTIC_NAMES
     | {
         "F": gap_at("f(y_t) - f* at the view y_t", lambda run: run.y),
         "z": Meaning(
@@ -139,15 +116,19 @@ def regret(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, proof.axiom("second_moment", g), sq(g))
     (cross,) = inner(w, g).terms
     # apart: <g, w> is at most G2 times the sum of the step sizes in w.
-    claim = proof.substitute(claim, proof.axiom("apart", g, w, STEP_SUM), cross)
+    claim = proof.substitute(claim, proof.axiom("view_error", g, w, STEP_SUM), cross)
     # within_reach: |z|^2 <= 2 Fd^2.
-    upper = proof.isolate(proof.axiom("within_reach", z), sq(z))
-    claim = add_up(proof, claim, sq(z), X_NEXT, upper, (STEP_SIZE, STEP))
-    times = proof.isolate(proof.axiom("views_differ", VIEW_COUNT), VIEW_COUNT)
+    upper = proof.isolate(proof.axiom("bounded_distance", z), sq(z))
+    claim = abel_sum(proof, claim, sq(z), X_NEXT, upper, (STEP_SIZE, STEP))
+    times = proof.isolate(proof.axiom("misplaced_views", VIEW_COUNT), VIEW_COUNT)
     # swapped: exchange the sums over views and updates.
-    claim = proof.substitute(claim, proof.axiom("swapped", STEP_SUM, STEP_SIZE, times), STEP_SUM)
+    claim = proof.substitute(
+        claim, proof.axiom("exchange_view_sums", STEP_SUM, STEP_SIZE, times), STEP_SUM
+    )
     # falling_steps: the mean step size is at most 2 gam_0 / sqrt(T).
-    claim = proof.substitute(claim, proof.axiom("falling_steps", STEP_SIZE, FIRST_STEP), STEP_SIZE)
+    claim = proof.substitute(
+        claim, proof.axiom("mean_sqrt_schedule", STEP_SIZE, FIRST_STEP), STEP_SIZE
+    )
     return proof.isolate(claim, F)
 
 
@@ -173,8 +154,8 @@ ASSUMED = frozenset(
         Assumption.CONVEX,
         Assumption.UNBIASED,
         Assumption.SECOND_MOMENT,
-        Assumption.REACH,  # E|x_t - x*|^2 / 2 <= Fd^2 for all t
-        Assumption.VIEWS,
+        Assumption.BOUNDED_DISTANCE,
+        Assumption.STALE_VIEWS,
     }
 )
 
@@ -234,8 +215,8 @@ def _steps(values: Values) -> Floats:
 
 def _misplaced(measured: Measured, values: Values) -> tuple[Floats, float]:
     if measured.misplaced is None:
-        return np.full(len(measured.error), np.inf), 1.0
-    return np.full(len(measured.error), float(measured.misplaced.max())), _max_misplaced(values)
+        return np.full(len(measured.distance2), np.inf), 1.0
+    return np.full(len(measured.distance2), float(measured.misplaced.max())), _max_misplaced(values)
 
 
 def _max_misplaced(values: Values) -> float:
@@ -243,35 +224,35 @@ def _max_misplaced(values: Values) -> float:
 
 
 def _max_distance(measured: Measured, values: Values) -> tuple[Floats, float]:
-    farthest = measured.error.mean(axis=0).max() / 2
-    return np.full(len(measured.error), farthest), values["Fd"] ** 2
+    farthest = measured.distance2.mean(axis=0).max() / 2
+    return np.full(len(measured.distance2), farthest), values["Fd"] ** 2
 
 
 def _second_moment(measured: Measured, values: Values) -> tuple[Floats, float]:
-    return average(measured.steepness), values["G2"]
+    return time_average(measured.second_moment), values["G2"]
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    steps, e = _steps(values), measured.error
-    progress = (e[:, :-1] - e[:, 1:]) / (2 * steps) + steps / 2 * measured.steepness
-    view_error = np.sqrt(measured.steepness * measured.spread)
-    return average(measured.loss_at_x), average(progress + view_error)
+    steps, e = _steps(values), measured.distance2
+    progress = (e[:, :-1] - e[:, 1:]) / (2 * steps) + steps / 2 * measured.second_moment
+    view_error = np.sqrt(measured.second_moment * measured.perturbation)
+    return time_average(measured.loss_at_x), time_average(progress + view_error)
 
 
 def _view_error(measured: Measured, values: Values) -> tuple[Floats, float]:
     length = _max_misplaced(values) * np.sqrt(values["G2"]) * _steps(values).mean()
-    return average(np.sqrt(measured.spread)), float(length)
+    return time_average(np.sqrt(measured.perturbation)), float(length)
 
 
 def _regret(measured: Measured) -> Floats:
-    return average(measured.loss_at_x)
+    return time_average(measured.loss_at_x)
 
 
-_STAGES: dict[str, Sides] = {
+_STAGES: dict[str, StageCheck] = {
     "views": _misplaced,
     "reach": _max_distance,
     "steepness": _second_moment,
-    "unbiased": unbiased,
+    "unbiased": uncorrelated_noise,
     "descent": _descent,
     "perturbation": _view_error,
 }
@@ -293,26 +274,28 @@ MORE_NOISE = Control(
     "the noise is scaled by 3", "steepness", {"options": {**HIGH_DIMENSIONAL, "sigma2": 9.0}}
 )
 CONSTANT_STEP = Control(
-    "a constant step size instead of a decreasing one", "identity", {"falling": None, "gam": 0.1}
+    "a constant step size instead of a decreasing one",
+    "identity",
+    {"sqrt_schedule": None, "gam": 0.1},
 )
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     # falling: the step size is falling / sqrt(t + 1).
-    base = Trial("ssp-regret", "huber", n=4, T=400, options=STEEP, staleness=1, falling=0.2)
+    base = Trial("ssp-regret", "huber", n=4, T=400, options=STEEP, staleness=1, sqrt_schedule=0.2)
     fresh = replace(base, staleness=0, T=800, options={**STEEP, "radius": 0.5}, seeds=6)
     high_dimensional = replace(base, options=HIGH_DIMENSIONAL)
-    smooth = replace(base, problem="pseudo_huber", options={"radius": 1.0}, n=5, falling=0.8)
+    smooth = replace(base, problem="pseudo_huber", options={"radius": 1.0}, n=5, sqrt_schedule=0.8)
     as_published = replace(base, theorem="ssp-regret-published")
     return [
-        *broken_by(base, CONSTANT_STEP),
-        *broken_by(high_dimensional, MORE_NOISE, FROZEN),
+        *with_controls(base, CONSTANT_STEP),
+        *with_controls(high_dimensional, MORE_NOISE, faults.FROZEN_NOISE),
         # pace: the workers' speed profile.
-        *broken_by(replace(base, staleness=3, pace="slow"), UNBOUNDED_STALENESS),
-        *broken_by(replace(fresh, pace="oldest"), STALE),
+        *with_controls(replace(base, staleness=3, speeds="slow"), UNBOUNDED_STALENESS),
+        *with_controls(replace(fresh, speeds="oldest"), STALE),
         smooth,
-        *broken_by(as_published, DISTANT_START),
-        *broken_by(replace(as_published, staleness=0, pace="slow"), UNBOUNDED_STALENESS)[1:],
-        replace(as_published, pace="oldest"),
+        *with_controls(as_published, DISTANT_START),
+        *with_controls(replace(as_published, staleness=0, speeds="slow"), UNBOUNDED_STALENESS)[1:],
+        replace(as_published, speeds="oldest"),
     ]

@@ -30,46 +30,33 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.dynamics.delayed import THRESHOLD  # the step size limit
+from theory.dynamics.delayed import STABILITY_LIMIT
+from theory.empirical import faults
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
-    Sides,  # the type of a check
+    Entry,
+    StageCheck,
     Values,
-    average,  # over the steps
-    constant,  # step size gam at every step
-    grows,  # growth factor per step, from squared distances
-    quiet,  # checks that there is no noise
-    smoothness,  # checks the mean gradient's distance from grad f(v)
+    constant_steps,
+    growth_factor,
+    no_noise,
+    smoothness,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    LONG,  # fault: gradients are 3% too large
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical.trial import Control, Trial, with_controls
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar
-from theory.proof.lyapunov import (
-    boundary,  # the smallest step size at which a root reaches the unit circle
-    modes,  # the moduli of the characteristic roots
-)
+from theory.proof.lyapunov import root_moduli, stability_limit
 from theory.proof.runs import Array, Run
-from theory.proof.setting import (
-    NAMES,  # the names that most proofs use
-    Meaning,
-    Setting,
-)
+from theory.proof.setting import NAMES, Meaning, Setting
 from theory.statement import Assumption, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import L, gam, tau
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
 __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
-gam, L, tau = (symbol(x) for x in ("gam", "L", "tau"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`.
@@ -77,10 +64,10 @@ gam, L, tau = (symbol(x) for x in ("gam", "L", "tau"))
 
 def _inside(run: Run, step: float) -> Array:
     # late: the delay in steps.
-    return run.scalar(np.sum(modes(run.trial.late, step * run.values["L"]) < 1).item())
+    return run.scalar(np.sum(root_moduli(run.trial.delay, step * run.values["L"]) < 1).item())
 
 
-SETTING = Setting(NAMES).but(
+SETTING = Setting(NAMES).extended(
     "tau",
     names={
         "inside": Meaning(
@@ -105,7 +92,7 @@ INSIDE_AT_SMALL_STEP, INSIDE, GROWTH = (
 
 def stable(proof: Proof) -> sp.Expr:
     """Show that all tau + 1 roots stay inside the unit circle from small gam up to the limit."""
-    limit = boundary(proof)
+    limit = stability_limit(proof)
     (stated,) = proof.domain.conditions
     slack = stated.gts - stated.lts
     if not isinstance(stated, sp.Lt) or not is_zero(slack - (limit - gam) * L):
@@ -114,11 +101,13 @@ def stable(proof: Proof) -> sp.Expr:
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     # modes_stay: the count is constant while no root lies on the circle.
     claim = proof.substitute(
-        proof.axiom("modes_stay", INSIDE_AT_SMALL_STEP, INSIDE), every, INSIDE_AT_SMALL_STEP
+        proof.axiom("constant_root_count", INSIDE_AT_SMALL_STEP, INSIDE),
+        every,
+        INSIDE_AT_SMALL_STEP,
     )
     if not is_zero(proof.isolate(claim, INSIDE) - tau - 1):
         proof.refuse("not all roots are inside the unit circle")
-    return proof.isolate(proof.axiom("modes_inside", GROWTH), GROWTH)
+    return proof.isolate(proof.axiom("stable_roots", GROWTH), GROWTH)
 
 
 LEVIN_MAY = Source(
@@ -137,7 +126,7 @@ THEOREMS = (
         statement="x_{t+1} = x_t - gam grad f(x_{t-tau}) without noise; the delay is the same at "
         "every step. For gam L above the limit x_t diverges from almost every initial point.",
         assumes=frozenset({Assumption.QUADRATIC}),
-        conditions=(gam * L < THRESHOLD * L,),
+        conditions=(gam * L < STABILITY_LIMIT * L,),
         bound=sp.Integer(1),
         derive=stable,
         setting=SETTING,
@@ -158,31 +147,37 @@ THEOREMS = (
 
 
 def _delay_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    moved = (values["gam"] * values["tau"]) ** 2 * average(measured.mean_gradient)
-    return average(measured.spread), moved
+    moved = (values["gam"] * values["tau"]) ** 2 * time_average(measured.mean_gradient2)
+    return time_average(measured.perturbation), moved
 
 
 def _growth(measured: Measured) -> Floats:
-    return grows(measured.error)
+    return growth_factor(measured.distance2)
 
 
-_STAGES: dict[str, Sides] = {"noise": quiet, "smoothness": smoothness, "perturbation": _delay_error}
+_STAGES: dict[str, StageCheck] = {
+    "noise": no_noise,
+    "smoothness": smoothness,
+    "perturbation": _delay_error,
+}
 
-ENTRIES = {"delay-stability": Entry(_STAGES, _growth, constant)}
+ENTRIES = {"delay-stability": Entry(_STAGES, _growth, constant_steps)}
 
 
 # --- Trials ---
 
-LONGER_DELAY = Control("a delay of 20 steps instead of 1", "bound", {"late": 20})
+LONGER_DELAY = Control("a delay of 20 steps instead of 1", "bound", {"delay": 20})
 
 
-def _max_step(late: int) -> float:
-    return float(2 * np.sin(np.pi / (2 * (2 * late + 1))))
+def _max_step(delay: int) -> float:
+    return float(2 * np.sin(np.pi / (2 * (2 * delay + 1))))
 
 
-def _at(late: int, fraction: float, problem: str = "iso") -> Trial:
+def _at(delay: int, fraction: float, problem: str = "iso") -> Trial:
     """Return a trial at `fraction` of the largest stable step size."""
-    trial = Trial("delay-stability", problem, n=2, T=400, gam=fraction * _max_step(late), late=late)
+    trial = Trial(
+        "delay-stability", problem, n=2, T=400, gam=fraction * _max_step(delay), delay=delay
+    )
     return replace(trial, options={"sigma2": 0.0}, seeds=2)
 
 
@@ -191,8 +186,8 @@ def trials() -> list[Trial]:
     delay1, delay10 = _at(1, 0.98), _at(10, 0.98)
     noisy = Control("gradients are noisy", "noise", {"options": {"sigma2": 1e-6}})
     return [
-        *broken_by(delay1, LONGER_DELAY, LONG, noisy),
-        *broken_by(delay1, TOO_FAR, gam=1.02 * _max_step(1))[1:],
+        *with_controls(delay1, LONGER_DELAY, faults.SCALED_GRADIENTS, noisy),
+        *with_controls(delay1, faults.STEP_TOO_LARGE, gam=1.02 * _max_step(1))[1:],
         replace(_at(3, 0.98, "het"), options={"sigma2": 0.0, "zeta2": 1.0}),
-        *broken_by(delay10, TOO_FAR, gam=1.02 * _max_step(10)),
+        *with_controls(delay10, faults.STEP_TOO_LARGE, gam=1.02 * _max_step(10)),
     ]

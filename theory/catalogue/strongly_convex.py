@@ -9,7 +9,7 @@ Each algorithm contributes its bound on P. Unbiased compression has P = 0 and a 
 Runs are checked for this inequality with the measured P and compression error.
 
 A strongly convex function has no bounded gradient on the whole space, so G2 is an assumption about
-the run. The trials claim a value, and their stage `steepness` checks it.
+the run. The trials claim a value, and their stage `bounds.gradient_bound` checks it.
 
 Notation:
     n, T:   numbers of workers and of steps
@@ -44,83 +44,64 @@ import sympy as sp
 from theory.catalogue import second_moment, unbiased
 from theory.catalogue.error_feedback import STICH, contraction
 from theory.catalogue.local_sgd import KOLOSKOVA
-from theory.empirical.grids import RATE_FAR, RATE_LONG, RATE_MASK, RATE_WIDE, Rates
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_RANDK, T_GRID, Rates
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
-    Sides,  # the type of a check
+    Entry,
+    StageCheck,
     Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    last,  # |v_T - x*|^2
+    final_distance2,
+    standard_entry,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    FEWER,  # fault: 2 entries are sent instead of 5
-    FORGETS,  # fault: the residual is discarded
-    LONGER,  # fault: 64 local steps instead of 4
-    LOPSIDED,  # fault: the columns of W do not sum to 1
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
-from theory.proof import lemmas
-from theory.proof.bounds import (
-    PHI,  # sqrt(1 - delta) / (1 - sqrt(1 - delta))
-    PSI,  # lam / (1 - lam)
-    Mechanisms,  # what is added to local SGD: momentum, gossip, error feedback, delay (`late`)
-    lag,  # bounds the change of v during a delay
-    norm,
-    radius,  # bounds the distance from v at which gradients are computed
-    shrink,  # a gradient step contracts distances by rho
-    steepness,  # the gradients g, and the inequality |g| <= sqrt(G2)
-    walk,  # the triangle inequality, with given bounds on its terms
-    whole,  # one vector per worker, not split into mean and deviation
-)
+from theory.empirical.trial import Trial, with_controls
+from theory.proof import bounds, lemmas
+from theory.proof.bounds import Mechanisms, norm, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Claim,  # an inequality or equality in a proof
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-    inner,
-)
-from theory.proof.lemmas import (
-    LOSS,  # the mean compression error over workers
-    NOISE,  # the gradient noise xi
-    F,  # the optimality gap f - f*
-    sq,  # squared norm
-)
-from theory.proof.rules import (
-    largest,  # the maximum of a bound over a round
-    pq_unroll,  # unrolls the consensus error: drift adds linearly, noise in quadrature
-    unroll,
-)
-from theory.proof.setting import (
-    GOSSIP,
-    LAG,  # names for the change of v during a delay
-    SGD,
-)
-from theory.proof.tuning import (
-    forgetting,  # the factor by which |x - x*|^2 must shrink to reach the noise level
-    log_step,  # tunes a strongly convex bound: gam of order log(T) / T
-)
+from theory.proof.forms import Claim, Scalar, Vector, inner
+from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, F, sq
+from theory.proof.rules import round_maximum, unroll, unroll_drift_and_noise
+from theory.proof.setting import DELAY_DRIFT_NAMES, GOSSIP, SGD
+from theory.proof.tuning import error_reduction, tune_log_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import (
+    G2,
+    R2,
+    H,
+    L,
+    T,
+    delta,
+    gam,
+    lam,
+    m,
+    mu,
+    n,
+    omega,
+    rho,
+    sigma2,
+    tau,
+    zeta2,
+)
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
 __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
-n, T, H, m, gam, L, mu = (symbol(x) for x in ("n", "T", "H", "m", "gam", "L", "mu"))
-R2, sigma2, zeta2, G2, rho = (symbol(x) for x in ("R2", "sigma2", "zeta2", "G2", "rho"))
-lam, delta, omega, tau = (symbol(x) for x in ("lam", "delta", "omega", "tau"))
 
 # --- Theorems and proofs ---
 
 ZERO, UNIT = sp.Integer(0), sp.Integer(1)
 X_NEXT, D_NEXT = Scalar("X'"), Scalar("D'")
-z, h, u = Vector.mean("zv"), Vector.mean("h"), whole("u")
+z, h, u = Vector.mean("zv"), Vector.mean("h"), whole_stack("u")
 START_RADIUS = (
-    H * (PHI + PSI + 2 * PHI * PSI) + tau
+    H
+    * (
+        bounds.RESIDUAL_FACTOR
+        + bounds.GOSSIP_FACTOR
+        + 2 * bounds.RESIDUAL_FACTOR * bounds.GOSSIP_FACTOR
+    )
+    + tau
 )  # |y - v| at the start of a round / (gam sqrt(G2))
 
 
@@ -134,7 +115,7 @@ def _distance(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = lemmas.gradient_step(proof, proof.substitute(claim, young, cross), z, h)
     # shorter: a mean or a deviation is no larger than the norm over all workers.
-    claim = proof.substitute(claim, proof.axiom("shorter", u, ubar), sq(ubar))
+    claim = proof.substitute(claim, proof.axiom("projection", u, ubar), sq(ubar))
     claim = proof.substitute(claim, proof.axiom("smooth", u, offset), sq(u))
     claim = proof.substitute(claim, proof.bounded(sq(offset), bound, "for all t"), sq(offset))
     return unroll(proof, claim, sq(z), X_NEXT, R2, forever=True)
@@ -143,14 +124,20 @@ def _distance(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
 def _heterogeneous(proof: Proof, *, gossip: bool) -> sp.Expr:
     """Bound the consensus error, which a gradient step on a convex f_i does not increase."""
     x, mixed, y, w, p = map(Vector.deviation, ("x", "x'", "y", "w", "p"))
-    closer = proof.relax(shrink(proof, x, u, whole("p")), norm(x), 1 / rho)
-    part = proof.root(proof.axiom("shorter", whole("p"), p))
-    y_bound = walk(proof, y, p - gam * w, part, closer, proof.root(proof.axiom("heterogeneity", w)))
+    contracted = proof.relax(
+        bounds.gradient_contraction(proof, x, u, whole_stack("p")), norm(x), 1 / rho
+    )
+    part = proof.root(proof.axiom("projection", whole_stack("p"), p))
+    y_bound = bounds.triangle_inequality(
+        proof, y, p - gam * w, part, contracted, proof.root(proof.axiom("heterogeneity", w))
+    )
     noisy = y - gam * NOISE.part("deviation")
     claim = proof.axiom("mixing", noisy, mixed) if gossip else proof.define(D_NEXT, noisy)
     claim = lemmas.deviation_noise(proof, lemmas.drop_noise(proof, claim))
     after = sq(mixed) if gossip else D_NEXT
-    growth = pq_unroll(proof, y_bound, claim, sq(x), after, forever=gossip, steps=H - 1)
+    growth = unroll_drift_and_noise(
+        proof, y_bound, claim, sq(x), after, forever=gossip, steps=H - 1
+    )
     return _distance(proof, x, growth.squared)
 
 
@@ -166,10 +153,12 @@ def decentralized(proof: Proof) -> sp.Expr:
 
 def composition(proof: Proof) -> sp.Expr:
     """Add the distances from v that each mechanism causes, then contract that of v to x*."""
-    r, bound = radius(proof, Mechanisms(gossip=True, feedback=True, late=True), gam)
+    r, bound = bounds.perturbation_radius(
+        proof, Mechanisms(gossip=True, feedback=True, delay=True), gam
+    )
     step_norm = gam * sp.sqrt(G2)
     return _distance(
-        proof, r, largest(proof, norm(r), bound, step_norm * START_RADIUS, step_norm) ** 2
+        proof, r, round_maximum(proof, norm(r), bound, step_norm * START_RADIUS, step_norm) ** 2
     )
 
 
@@ -180,14 +169,18 @@ def one_peer(proof: Proof) -> sp.Expr:
 
 def asynchronous(proof: Proof) -> sp.Expr:
     """Bound the change of the model during a delay, then contract its distance to x*; n = 1."""
-    w, (_, g_bound) = Vector.mean("w"), steepness(proof)
-    return _distance(proof, w, proof.isolate(lag(proof, gam, g_bound), norm(w)) ** 2).subs(n, 1)
+    w, (_, g_bound) = Vector.mean("w"), bounds.gradient_bound(proof)
+    return _distance(
+        proof, w, proof.isolate(bounds.delay_drift(proof, gam, g_bound), norm(w)) ** 2
+    ).subs(n, 1)
 
 
 def _compressed(proof: Proof, variance: Callable[[Proof, Claim], Claim], limit: sp.Expr) -> sp.Expr:
-    claim = proof.define(X_NEXT, z - gam * (h + NOISE.part("mean") + LOSS))
+    claim = proof.define(X_NEXT, z - gam * (h + NOISE.part("mean") + COMPRESSION_ERROR))
     # drop_loss removes cross terms with the compression error, which has zero mean.
-    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, lemmas.drop_loss(proof, claim)))
+    claim = lemmas.mean_noise(
+        proof, lemmas.drop_noise(proof, lemmas.drop_compression_error(proof, claim))
+    )
     claim = variance(proof, claim)
     lowest, (cross,) = Scalar("f(y) - f*"), inner(z, h).terms
     # absorb drops a term after proving that its sign allows it.
@@ -213,14 +206,14 @@ def _theorem(
     source: Source,
     statement: str,
     *assumes: Assumption,
-    spread: sp.Expr = ZERO,
+    radius2: sp.Expr = ZERO,
     noise: sp.Expr = sigma2,
     curvature: sp.Expr = L,
     conditions: tuple[sp.Rel, ...] = (),
     **fields: Any,
 ) -> Theorem:
-    """Return the theorem for P = gam^2 `spread`, the variance `noise` and gam `curvature` <= 1."""
-    log, number = sp.log(forgetting(noise)), source.reference.partition(";")[0]
+    """Return the theorem for P = gam^2 `radius2`, the variance `noise` and gam `curvature` <= 1."""
+    log, number = sp.log(error_reduction(noise)), source.reference.partition(";")[0]
     return Theorem(
         name=name,
         source=replace(
@@ -230,16 +223,16 @@ def _theorem(
         statement=statement,
         assumes=INDEPENDENT_NOISE | {Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, *assumes},
         conditions=(gam * curvature <= 1, *conditions),
-        bound=(1 - gam * mu) ** T * R2 + gam * noise / (n * mu) + (gam * L / mu) ** 2 * spread,
+        bound=(1 - gam * mu) ** T * R2 + gam * noise / (n * mu) + (gam * L / mu) ** 2 * radius2,
         # Bounds the mean squared distance from v at which gradients are computed.
-        perturbation=None if spread == 0 else gam**2 * spread,
+        perturbation=None if radius2 == 0 else gam**2 * radius2,
         tuned=Tuned(
             step=log / (mu * T),
-            value=noise * (1 + log) / (n * mu**2 * T) + L**2 * spread * log**2 / (mu**4 * T**2),
+            value=noise * (1 + log) / (n * mu**2 * T) + L**2 * radius2 * log**2 / (mu**4 * T**2),
             rate_T=-UNIT,
             rate_n=ZERO if noise.has(n) else -UNIT,
-            compute=log_step(1 / curvature, noise=noise),
-            assuming=(forgetting(noise) >= 1, log * curvature <= mu * T),
+            compute=tune_log_step(1 / curvature, noise=noise),
+            assuming=(error_reduction(noise) >= 1, log * curvature <= mu * T),
         ),
         **fields,
     )
@@ -267,9 +260,9 @@ THEOREMS = (
         "x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial model. The f_i "
         "may differ.",
         Assumption.HETEROGENEITY,
-        spread=((H - 1) * sp.sqrt(zeta2) + sp.sqrt((H - 1) * sigma2 * (1 - 1 / n))) ** 2,
+        radius2=((H - 1) * sp.sqrt(zeta2) + sp.sqrt((H - 1) * sigma2 * (1 - 1 / n))) ** 2,
         derive=local,
-        setting=SGD.but("H"),
+        setting=SGD.extended("H"),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=_synchronous({H: UNIT}),
     ),
@@ -279,7 +272,7 @@ THEOREMS = (
         "X <- W (X - gam G(X)): gradient step, then gossip. Common initial model.",
         Assumption.HETEROGENEITY,
         Assumption.MIXING,
-        spread=lam**2
+        radius2=lam**2
         * (sp.sqrt(zeta2) / (1 - lam) + sp.sqrt(sigma2 * (1 - 1 / n) / (1 - lam**2))) ** 2,
         derive=decentralized,
         setting=GOSSIP,
@@ -294,8 +287,8 @@ THEOREMS = (
         Assumption.SECOND_MOMENT,
         Assumption.MIXING,
         Assumption.CONTRACTION,
-        Assumption.LATE,  # delays are at most tau
-        spread=G2 * (START_RADIUS + H - 1) ** 2,
+        Assumption.BOUNDED_DELAY,
+        radius2=G2 * (START_RADIUS + H - 1) ** 2,
         derive=composition,
         setting=second_moment.COMPOSED,
         limits=_synchronous({H: UNIT, lam: ZERO, delta: UNIT, tau: ZERO}),
@@ -305,13 +298,13 @@ THEOREMS = (
         _ONE_PEER.source,
         _ONE_PEER.statement,
         Assumption.SECOND_MOMENT,
-        Assumption.TURNS,  # W varies, and any m consecutive rounds average exactly
-        spread=G2 * (m - 1) ** 2,
+        Assumption.FINITE_TIME_CONSENSUS,
+        radius2=G2 * (m - 1) ** 2,
         conditions=(sp.Eq(n, 2**m),),
         derive=one_peer,
         setting=second_moment.ONE_PEER,
         limits=_synchronous({n: sp.Integer(2), m: UNIT}),
-        equivalent=_ONE_PEER.equivalent,
+        equivalent_mutants=_ONE_PEER.equivalent_mutants,
     ),
     _theorem(
         "asgd-sc",
@@ -319,11 +312,11 @@ THEOREMS = (
         "x_{t+1} = x_t - gam g(x_{t - tau_t}): the server applies each gradient on arrival, and "
         "each is a stochastic gradient of f. tau_t <= tau; SSP has tau = (2 s + 1)(Pw - 1).",
         Assumption.SECOND_MOMENT,
-        Assumption.LATE,
-        spread=G2 * tau**2,
+        Assumption.BOUNDED_DELAY,
+        radius2=G2 * tau**2,
         noise=n * sigma2,
         derive=asynchronous,
-        setting=SGD.but("Pw", names=LAG),
+        setting=SGD.extended("Pw", names=DELAY_DRIFT_NAMES),
         limits=_synchronous({tau: ZERO}, {n: UNIT}),
     ),
     _theorem(
@@ -331,24 +324,24 @@ THEOREMS = (
         _INDEPENDENT.source,
         _INDEPENDENT.statement,
         *_INDEPENDENT.assumes,
-        noise=unbiased.OWN,  # the variance with independent compression
+        noise=unbiased.INDEPENDENT_VARIANCE,  # the variance with independent compression
         curvature=L * (1 + omega / n),
         derive=independent,
-        setting=unbiased.OWN_MASK,
+        setting=unbiased.INDEPENDENT_MASKS,
         limits=_synchronous({omega: ZERO}),
-        equivalent=_ONLY_THE_SIGN,
+        equivalent_mutants=_ONLY_THE_SIGN,
     ),
     _theorem(
         "qsgd-sc-shared",
         _SHARED.source,
         _SHARED.statement,
         *_SHARED.assumes,
-        noise=unbiased.ONE,  # the variance with a shared mask
+        noise=unbiased.SHARED_VARIANCE,  # the variance with a shared mask
         curvature=L * (1 + omega),
         derive=shared,
         setting=unbiased.SHARED_MASK,
         limits=_synchronous({omega: ZERO}),
-        equivalent=_ONLY_THE_SIGN,
+        equivalent_mutants=_ONLY_THE_SIGN,
     ),
 )
 
@@ -360,26 +353,32 @@ THEOREMS = (
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    gam, mu, e = values["gam"], values["mu"], measured.error
-    left = average(e[:, 1:] - (1 - gam * mu) * e[:, :-1]) / gam**2
-    added = values["L"] ** 2 * average(measured.spread) / (gam * mu)
+    gam, mu, e = values["gam"], values["mu"], measured.distance2
+    left = time_average(e[:, 1:] - (1 - gam * mu) * e[:, :-1]) / gam**2
+    added = values["L"] ** 2 * time_average(measured.perturbation) / (gam * mu)
     if measured.messages is not None:
-        added += average(measured.messages.lost)  # |mean compression error|^2
+        added += time_average(measured.messages.mean_error2)  # |mean compression error|^2
     return left, added + values["sigma2"] / values["n"]
 
 
-def _from_nonconvex(nonconvex: Entry, **stages: Sides) -> Entry:
-    return replace(nonconvex, stages={**nonconvex.stages, "descent": _descent, **stages}, left=last)
+def _from_nonconvex(nonconvex: Entry, **stages: StageCheck) -> Entry:
+    return replace(
+        nonconvex,
+        stages={**nonconvex.stages, "descent": _descent, **stages},
+        quantity=final_distance2,
+    )
 
 
 ENTRIES = {
-    "local-sgd-sc": entry("local-sgd-sc", _descent, last),
-    "dpsgd-sc-atc": entry("dpsgd-sc-atc", _descent, last),
+    "local-sgd-sc": standard_entry("local-sgd-sc", _descent, final_distance2),
+    "dpsgd-sc-atc": standard_entry("dpsgd-sc-atc", _descent, final_distance2),
     "composition-sc": _from_nonconvex(
-        second_moment.bounded_entry("composition-sc"), contraction=contraction
+        second_moment.bounded_gradient_entry("composition-sc"), contraction=contraction
     ),
-    "one-peer-sc": _from_nonconvex(second_moment.bounded_entry("one-peer-sc")),
-    "asgd-sc": _from_nonconvex(second_moment.bounded_entry("asgd-sc"), delays=second_moment.delays),
+    "one-peer-sc": _from_nonconvex(second_moment.bounded_gradient_entry("one-peer-sc")),
+    "asgd-sc": _from_nonconvex(
+        second_moment.bounded_gradient_entry("asgd-sc"), delays=second_moment.max_delay
+    ),
     "qsgd-sc": _from_nonconvex(unbiased.ENTRIES["qsgd-nonconvex"]),
     "qsgd-sc-shared": _from_nonconvex(unbiased.ENTRIES["qsgd-nonconvex-shared"]),
 }
@@ -396,39 +395,41 @@ def trials() -> list[Trial]:
     peers = replace(bounded, theorem="one-peer-sc", n=8, topology="one_peer_exponential")
     server = replace(bounded, theorem="asgd-sc", options={}, staleness=1, second_moment=2.5)
     # memory=0: no error feedback.
-    randk = replace(base, theorem="qsgd-sc", compressor="randk", k=5, memory=0)
+    randk = replace(base, theorem="qsgd-sc", compressor="randk", k=5, feedback=0)
     return [
-        *broken_by(periodic, LONGER),
-        *broken_by(periodic, TOO_FAR, gam=1.5)[1:],
-        *broken_by(ring, LOPSIDED),
-        *broken_by(replace(bounded, H=4, compressor="topk", k=5), FORGETS),
+        *with_controls(periodic, faults.LONGER_ROUNDS),
+        *with_controls(periodic, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC),
+        *with_controls(replace(bounded, H=4, compressor="topk", k=5), faults.RESIDUAL_DROPPED),
         replace(bounded, H=4, topology="ring"),
-        replace(bounded, late=1),
+        replace(bounded, delay=1),
         # Faults: RING replaces the graph by a ring, and NO_GATE lifts the staleness bound.
-        *broken_by(peers, second_moment.RING),
+        *with_controls(peers, second_moment.RING),
         # pace: the workers' speed profile.
-        *broken_by(replace(server, T=200, pace="slow"), second_moment.NO_GATE),
-        *broken_by(randk, FEWER),
-        *broken_by(replace(randk, theorem="qsgd-sc-shared", masks="shared"), FEWER),
+        *with_controls(replace(server, T=200, speeds="slow"), second_moment.UNBOUNDED_STALENESS),
+        *with_controls(randk, faults.FEWER_ENTRIES),
+        *with_controls(
+            replace(randk, theorem="qsgd-sc-shared", masks="shared"), faults.FEWER_ENTRIES
+        ),
     ]
 
 
 # --- Rates ---
 
-RATE_BOUNDED = replace(RATE_FAR, second_moment=2.5)
+RATE_BOUNDED = replace(RATE_FAR_START, second_moment=2.5)
 RATE_PEERS = replace(RATE_BOUNDED, topology="one_peer_exponential", options={"d": 16}, seeds=6)
-RATE_SPARSE = replace(RATE_MASK, options={"d": 2})
+RATE_SPARSE = replace(RATE_RANDK, options={"d": 2})
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "local-sgd-sc": (replace(RATE_FAR, H=4), RATE_LONG, RATE_WIDE),
-    "dpsgd-sc-atc": (replace(RATE_FAR, topology="ring"), RATE_LONG, RATE_WIDE[:4]),
-    "composition-sc": (replace(RATE_BOUNDED, topology="hypercube"), RATE_LONG, RATE_WIDE[:3]),
-    "one-peer-sc": (RATE_PEERS, RATE_LONG[:3], RATE_WIDE[1:4]),
+    "local-sgd-sc": (replace(RATE_FAR_START, H=4), T_GRID, N_GRID),
+    "dpsgd-sc-atc": (replace(RATE_FAR_START, topology="ring"), T_GRID, N_GRID[:4]),
+    "composition-sc": (replace(RATE_BOUNDED, topology="hypercube"), T_GRID, N_GRID[:3]),
+    "one-peer-sc": (RATE_PEERS, T_GRID[:3], N_GRID[1:4]),
     "asgd-sc": (
-        replace(RATE_BOUNDED, staleness=inf, pace="even", seeds=1),
-        RATE_LONG,
-        RATE_WIDE[:3],
+        replace(RATE_BOUNDED, staleness=inf, speeds="even", seeds=1),
+        T_GRID,
+        N_GRID[:3],
     ),
-    "qsgd-sc": (RATE_SPARSE, RATE_LONG, RATE_WIDE),
-    "qsgd-sc-shared": (replace(RATE_SPARSE, masks="shared"), RATE_LONG, RATE_WIDE),
+    "qsgd-sc": (RATE_SPARSE, T_GRID, N_GRID),
+    "qsgd-sc-shared": (replace(RATE_SPARSE, masks="shared"), T_GRID, N_GRID),
 }

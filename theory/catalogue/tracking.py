@@ -30,69 +30,34 @@ from dataclasses import replace
 import sympy as sp
 
 from theory import catalogue
+from theory.empirical import faults
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
+    Entry,
     Values,
-    average,  # over the steps
-    constant,  # step size gam at every step
-    last,  # |v_T - x*|^2
-    quiet,  # checks that there is no noise
-    smoothness,  # checks the mean gradient's distance from grad f(v)
+    constant_steps,
+    final_distance2,
+    no_noise,
+    smoothness,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    BENT,  # problem options: no noise, base curvatures from 0.5 to 1
-    LOPSIDED,  # fault: the columns of W do not sum to 1
-    NOISY,  # fault: gradients are noisy
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
-from theory.evaluation import Evaluated
-from theory.proof.bounds import (
-    component,  # bounds one term of a bounded Lyapunov function
-    given,  # a norm that is known by definition
-    is_read,  # checks that an inequality has the expected coefficients
-    norm,
-    pull,  # |grad f_i(x*)| <= sqrt(zs), as a root mean square over workers
-    shrink,  # a gradient step contracts distances by rho
-    steep,  # |gradient difference| <= L |model difference|
-    walk,  # the triangle inequality, with given bounds on its terms
-    whole,  # one vector per worker, not split into mean and deviation
-)
+from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, with_controls
+from theory.evaluation import CompiledExpression
+from theory.proof import bounds
+from theory.proof.bounds import norm, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Atom,  # one inner product, norm or scalar
-    Claim,  # an inequality or equality in a proof
-    Form,  # a linear combination of inner products, norms and scalars
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-)
-from theory.proof.lyapunov import (
-    potential,  # defines a Lyapunov function as a weighted sum
-    step,  # combines the one-step inequalities of its terms
-)
+from theory.proof.forms import Atom, Claim, Form, Scalar, Vector
+from theory.proof.lyapunov import lyapunov_step, potential
 from theory.proof.rules import unroll
-from theory.proof.runs import (
-    Array,
-    Run,
-    later,  # the value one step later
-)
-from theory.proof.setting import (
-    NAMES,  # the names that most proofs use
-    Meaning,
-    Setting,
-)
+from theory.proof.runs import Array, Run, later
+from theory.proof.setting import NAMES, Meaning, Setting
 from theory.statement import Assumption, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import R2, L, T, gam, lam, mu, rho, zs
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
 __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
-T, gam, L, mu = (symbol(x) for x in ("T", "gam", "L", "mu"))
-lam, R2, zs, rho = (symbol(x) for x in ("lam", "R2", "zs", "rho"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
@@ -105,7 +70,7 @@ def _tracker(run: Run) -> Array:
     return run.iterate(g[0], lambda y, t: run.matrices[0] @ y + g[t + 1] - g[t])
 
 
-SETTING = Setting(NAMES).but(
+SETTING = Setting(NAMES).extended(
     names={
         "y": Meaning("the gradient trackers Y", _tracker),
         "W y": Meaning("y after gossip", lambda run: run.mix(_tracker(run))),
@@ -118,15 +83,15 @@ SETTING = Setting(NAMES).but(
         ),
     },
     topology="ring",
-    order="tracking",
+    gossip="tracking",
 )
 
 # --- Theorems and proofs ---
 
 MINUS_ONE = sp.Integer(-1)
 V, V_NEXT = Scalar("V"), Scalar("V'")
-APART = 2 * mu / (L * (1 - lam))  # weights in V of the consensus and tracking errors
-HEADING = mu / (2 * L**2)
+CONSENSUS_WEIGHT = 2 * mu / (L * (1 - lam))  # weights in V of the consensus and tracking errors
+TRACKING_WEIGHT = mu / (2 * L**2)
 
 
 def tracking(proof: Proof) -> sp.Expr:
@@ -136,67 +101,87 @@ def tracking(proof: Proof) -> sp.Expr:
     the change j of the gradients is at most L times the change of x.
     """
     z, h, p, after = (Vector.mean(name) for name in ("z", "h", "p", "z'"))
-    x, y, u, ubar = Vector.deviation("x"), Vector.deviation("y"), whole("u"), Vector.mean("u")
-    u_bound = steep(proof, u, x, ubar)
-    z_bound = walk(proof, after, p - gam * ubar, shrink(proof, z, h, p), u_bound)
-    is_read(proof, z_bound, {norm(z): rho, norm(x): gam * L, norm(after): MINUS_ONE})
+    x, y, u, ubar = Vector.deviation("x"), Vector.deviation("y"), whole_stack("u"), Vector.mean("u")
+    u_bound = bounds.lipschitz_gradient(proof, u, x, ubar)
+    z_bound = bounds.triangle_inequality(
+        proof, after, p - gam * ubar, bounds.gradient_contraction(proof, z, h, p), u_bound
+    )
+    bounds.expect_form(proof, z_bound, {norm(z): rho, norm(x): gam * L, norm(after): MINUS_ONE})
 
     moved, x_next = Vector.deviation("a"), Vector.deviation("x'")
     x_bound = proof.root(proof.axiom("mixing", moved, x_next))
     # substitute(a, b, term) eliminates the term from inequality a by using b.
-    x_bound = proof.substitute(x_bound, walk(proof, moved, x - gam * y), norm(moved))
-    is_read(proof, x_bound, {norm(x): lam, norm(y): lam * gam, norm(x_next): MINUS_ONE})
+    x_bound = proof.substitute(
+        x_bound, bounds.triangle_inequality(proof, moved, x - gam * y), norm(moved)
+    )
+    bounds.expect_form(proof, x_bound, {norm(x): lam, norm(y): lam * gam, norm(x_next): MINUS_ONE})
 
-    j, jump, update = whole("j"), Vector.deviation("j"), whole("d")
-    update_bound = walk(proof, update, x_next - x - gam * h - gam * ubar, x_bound, u_bound)
+    j, jump, update = whole_stack("j"), Vector.deviation("j"), whole_stack("d")
+    update_bound = bounds.triangle_inequality(
+        proof, update, x_next - x - gam * h - gam * ubar, x_bound, u_bound
+    )
     update_bound = proof.substitute(update_bound, proof.root(proof.axiom("smooth", h, z)), norm(h))
-    j_bound = proof.substitute(steep(proof, j, update, jump), update_bound, norm(update))
+    j_bound = proof.substitute(
+        bounds.lipschitz_gradient(proof, j, update, jump), update_bound, norm(update)
+    )
     mixed, y_next = Vector.deviation("W y"), Vector.deviation("y'")
     y_bound = proof.root(proof.axiom("mixing", y, mixed))
-    y_bound = walk(proof, y_next, mixed + jump, y_bound, j_bound)
+    y_bound = bounds.triangle_inequality(proof, y_next, mixed + jump, y_bound, j_bound)
     expected: dict[Atom, sp.Expr] = {norm(y_next): MINUS_ONE}
     expected |= {
         norm(z): gam * L**2,
         norm(x): L * (1 + lam + gam * L),
         norm(y): lam * (1 + gam * L),
     }
-    is_read(proof, y_bound, expected)
+    bounds.expect_form(proof, y_bound, expected)
     return _unroll_lyapunov(proof, (z_bound, x_bound, y_bound), (z, x, y), (after, x_next, y_next))
 
 
 def _unroll_lyapunov(
     proof: Proof,
     claims: tuple[Claim, ...],
-    here: tuple[Vector, ...],
-    there: tuple[Vector, ...],
+    vectors: tuple[Vector, ...],
+    next_vectors: tuple[Vector, ...],
 ) -> sp.Expr:
     """Combine the three recursions with weights 1, APART and HEADING, and unroll the result."""
-    weights = (sp.Integer(1), APART, HEADING)
-    before = potential(proof, V, dict(zip(map(norm, here), weights, strict=True)))
-    then = potential(proof, V_NEXT, dict(zip(map(norm, there), weights, strict=True)))
-    for one, other, weight in zip(here, there, weights, strict=True):
+    weights = (sp.Integer(1), CONSENSUS_WEIGHT, TRACKING_WEIGHT)
+    before = potential(proof, V, dict(zip(map(norm, vectors), weights, strict=True)))
+    then = potential(proof, V_NEXT, dict(zip(map(norm, next_vectors), weights, strict=True)))
+    for one, other, weight in zip(vectors, next_vectors, weights, strict=True):
         if before.form[norm(one)] != weight or then.form[norm(other)] != weight:
             proof.refuse("V and V' do not have the expected weights")
-    parts = zip(claims, map(norm, there), strict=True)
-    claim = step(proof, before, then, norm(here[0]), *parts)
-    claim = proof.restate(claim, Form({a: proof.written(e) for a, e in claim.form.terms.items()}))
-    for vector in here[1:]:
+    parts = zip(claims, map(norm, next_vectors), strict=True)
+    claim = lyapunov_step(proof, before, then, norm(vectors[0]), *parts)
+    claim = proof.restate(claim, Form({a: proof.expand(e) for a, e in claim.form.terms.items()}))
+    for vector in vectors[1:]:
         # absorb drops a term after proving that its sign allows it.
         claim = proof.absorb(claim, norm(vector))
     final = unroll(proof, claim, V, V_NEXT, _initial_value(proof))
-    return component(proof, then, V_NEXT, final, norm(there[0])) ** 2
+    return bounds.lyapunov_component(proof, then, V_NEXT, final, norm(next_vectors[0])) ** 2
 
 
 def _initial_value(proof: Proof) -> sp.Expr:
     """Bound V at the common initial model, where |y~| <= L |x_0 - x*| + sqrt(zs)."""
-    g, dev, w, star, z0 = whole("g0"), Vector.deviation("g0"), whole("w"), whole("g*"), whole("z0")
-    first = walk(proof, g, w + star, steep(proof, w, z0), pull(proof, star))
+    g, dev, w, star, z0 = (
+        whole_stack("g0"),
+        Vector.deviation("g0"),
+        whole_stack("w"),
+        whole_stack("g*"),
+        whole_stack("z0"),
+    )
+    first = bounds.triangle_inequality(
+        proof,
+        g,
+        w + star,
+        bounds.lipschitz_gradient(proof, w, z0),
+        bounds.gradients_at_minimum(proof, star),
+    )
     # shorter: a mean or a deviation is no larger than the norm over all workers.
-    first = proof.substitute(proof.root(proof.axiom("shorter", g, dev)), first, norm(g))
+    first = proof.substitute(proof.root(proof.axiom("projection", g, dev)), first, norm(g))
     initial = Scalar("V0")
-    named = potential(proof, initial, {norm(z0): sp.Integer(1), norm(dev): HEADING})
+    named = potential(proof, initial, {norm(z0): sp.Integer(1), norm(dev): TRACKING_WEIGHT})
     first = proof.substitute(named, first, norm(dev))
-    first = proof.substitute(first, given(proof, z0, sp.sqrt(R2)), norm(z0))
+    first = proof.substitute(first, bounds.known_norm(proof, z0, sp.sqrt(R2)), norm(z0))
     return proof.isolate(first, initial)
 
 
@@ -218,12 +203,12 @@ THEOREMS = (
             {
                 *(Assumption.SMOOTH, Assumption.STRONGLY_CONVEX),
                 # APART_AT_MINIMUM: heterogeneity at x* is at most zs.
-                *(Assumption.MIXING, Assumption.APART_AT_MINIMUM),
+                *(Assumption.MIXING, Assumption.HETEROGENEITY_AT_MINIMUM),
             }
         ),
         conditions=(4 * gam * L**2 <= mu * (1 - lam) ** 2,),
         bound=(1 - gam * mu / 2) ** (2 * T)
-        * (sp.sqrt(R2) + HEADING * (L * sp.sqrt(R2) + sp.sqrt(zs))) ** 2,
+        * (sp.sqrt(R2) + TRACKING_WEIGHT * (L * sp.sqrt(R2) + sp.sqrt(zs))) ** 2,
         derive=tracking,
         setting=SETTING,
         # The bound is invariant under doubling the objectives and halving the step size.
@@ -241,18 +226,20 @@ THEOREMS = (
 #   spread: mean squared distance from v at which gradients are computed
 
 NAME = "gradient-tracking"
-_WEIGHT = Evaluated(NAME, APART)
+_WEIGHT = CompiledExpression(NAME, CONSENSUS_WEIGHT)
 
 
 def _consensus(measured: Measured, values: Values) -> tuple[Floats, float]:
     steps = range(1, int(values["T"]))  # consensus at t = 0
     allowed = sum(catalogue.THEOREMS[NAME].at(**{**values, "T": step}) for step in steps)
-    return average(measured.spread), allowed / _WEIGHT(values) ** 2 / values["T"]
+    return time_average(measured.perturbation), allowed / _WEIGHT(values) ** 2 / values["T"]
 
 
 ENTRIES = {
     NAME: Entry(
-        {"noise": quiet, "smoothness": smoothness, "perturbation": _consensus}, last, constant
+        {"noise": no_noise, "smoothness": smoothness, "perturbation": _consensus},
+        final_distance2,
+        constant_steps,
     )
 }
 
@@ -261,15 +248,19 @@ ENTRIES = {
 
 DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
 # "atc" (adapt then combine) is plain decentralized SGD.
-NO_TRACKING = Control("local gradients instead of tracked ones", "bound", {"order": "atc"})
+NO_TRACKING = Control("local gradients instead of tracked ones", "bound", {"gossip": "atc"})
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    ring = Trial("gradient-tracking", "heta", 4, 600, 0.05, BENT, topology="ring", seeds=2)
-    ring = replace(ring, order="tracking")
+    ring = Trial(
+        "gradient-tracking", "heta", 4, 600, 0.05, NOISELESS_SPECTRUM, topology="ring", seeds=2
+    )
+    ring = replace(ring, gossip="tracking")
     return [
-        *broken_by(ring, LOPSIDED, DISCONNECTED, NO_TRACKING, NOISY),
-        *broken_by(ring, TOO_FAR, gam=0.06)[1:],
+        *with_controls(
+            ring, faults.NOT_COLUMN_STOCHASTIC, DISCONNECTED, NO_TRACKING, faults.NOISY_GRADIENTS
+        ),
+        *with_controls(ring, faults.STEP_TOO_LARGE, gam=0.06)[1:],
         replace(ring, problem="het", options={"sigma2": 0.0, "spectrum": (0.5, 1.0)}),
     ]

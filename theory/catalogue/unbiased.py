@@ -1,7 +1,7 @@
 """Convergence with unbiased compression and no error feedback: x <- x - gam (1/n) sum_i C(g_i).
 
-The compression error q_i = C(g_i) - g_i acts as additional noise. Per-step inequalities (`faithful`
-tests unbiasedness):
+The compression error q_i = C(g_i) - g_i acts as additional noise. Per-step inequalities
+(`unbiased_compression` tests unbiasedness):
 
 compression  avg |mean q|^2 <= (omega/n) avg (1/n) sum |g_i|^2, or omega avg |mean g|^2 with one
              mask shared by all workers
@@ -28,83 +28,51 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.empirical.grids import RATE_LONG, RATE_MASK, RATE_WIDE, Rates
+from theory.empirical import faults
+from theory.empirical.grids import N_GRID, RATE_RANDK, T_GRID, Rates
 from theory.empirical.inequalities import (
-    Entry,  # a theorem's named checks (`stages`), the quantity it bounds, its step sizes
-    Sides,  # the type of a check
+    Entry,
+    StageCheck,
     Values,
-    average,  # over the steps
-    entry,  # the standard checks (`stages`), given the descent check and the bounded quantity
-    gradient,  # average of |grad f(v)|^2
-    heard,  # each step's mean decompressed gradient
-    master,  # checks the descent lemma, summed over t
+    average_gradient2,
+    mean_decompressed,
+    standard_entry,
+    summed_descent,
+    time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import (
-    BIASED,  # fault: top-k, which is biased, replaces random-k
-    FEWER,  # fault: 2 entries are sent instead of 5
-    FLAT,  # Hessian eigenvalues from 0.1 to 1
-    ONE_MASK,  # fault: all workers use the same random-k mask
-    SHARED,  # fault: all workers draw the same noise
-    TOO_FAR,  # fault: the step size exceeds the theorem's limit
-    Control,  # a fault: its description, the check that must fail, the changed trial fields
-    Trial,  # a simulated run: theorem, problem, n, T, gam, problem options
-    broken_by,  # [the trial, then one copy per fault]
-)
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    Claim,  # an inequality or equality in a proof
-    Scalar,
-    Vector,  # symbolic; `stack`: one per worker, the sum of its `mean` and `deviation`
-)
-from theory.proof.lemmas import (
-    LOSS,  # the mean compression error over workers
-    NOISE,  # the gradient noise xi
-    F,  # the optimality gap f - f*
-    sq,  # squared norm
-)
+from theory.proof.forms import Claim, Scalar, Vector
+from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, F, sq
 from theory.proof.rules import telescope
 from theory.proof.runs import mean, square
-from theory.proof.setting import (
-    SGD,
-    UNBIASED,  # selects QSGD without error feedback
-    Meaning,
-)
-from theory.proof.tuning import (
-    enlarge,  # replaces a part of a bound by a provably larger one
-    power_step,  # tunes gam in b/(gam T) + c gam + e gam^2
-)
+from theory.proof.setting import QSGD, SGD, Meaning
+from theory.proof.tuning import enlarge, tune_power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import Delta, L, T, gam, n, omega, sigma2, zeta2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
 __all__ = [
     "independent_errors",
     "shared_errors",
-    "ONE",
-    "OWN",
-    "OWN_MASK",
     "SHARED_MASK",
     "ENTRIES",
     "RATES",
     "THEOREMS",
-    "faithful",
-    "own",
     "quantized_descent",
     "trials",
 ]
 
-n, T, gam, L = (symbol(x) for x in ("n", "T", "gam", "L"))
-omega, Delta, sigma2, zeta2 = (symbol(x) for x in ("omega", "Delta", "sigma2", "zeta2"))
 
 # --- Notation of the proofs ---
 # A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
 # `errors` is the compression errors.
 
-OWN_MASK = SGD.but(**UNBIASED)
-SHARED_MASK = OWN_MASK.but(
+INDEPENDENT_MASKS = SGD.extended(**QSGD)
+SHARED_MASK = INDEPENDENT_MASKS.extended(
     names={
         "Var q": Meaning(
             "the variance of compressing the mean gradient", lambda run: square(mean(run.errors))
@@ -124,9 +92,11 @@ Q_VARIANCE = Scalar("Var q")
 
 def _descent(proof: Proof) -> Claim:
     """Apply the descent lemma to the compressed gradients; the error has zero conditional mean."""
-    claim = proof.axiom("descent", F, lemmas.F_NEXT, h, -gam * (h + NOISE.part("mean") + LOSS))
+    claim = proof.axiom(
+        "descent", F, lemmas.F_NEXT, h, -gam * (h + NOISE.part("mean") + COMPRESSION_ERROR)
+    )
     # drop_loss removes cross terms with the compression error, which has zero mean.
-    claim = lemmas.drop_loss(proof, claim)
+    claim = lemmas.drop_compression_error(proof, claim)
     return lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
 
 
@@ -138,9 +108,13 @@ def independent_errors(proof: Proof, claim: Claim) -> Claim:
     """Bound each compression variance by omega |g_i|^2; averaging divides it by n."""
     # substitute(a, b, term) eliminates the term from inequality a by using b.
     # own_losses: averaging independent compression errors divides their variance by n.
-    claim = proof.substitute(claim, proof.axiom("own_losses", LOSS, Q_VARIANCE), sq(LOSS))
+    claim = proof.substitute(
+        claim,
+        proof.axiom("independent_compression", COMPRESSION_ERROR, Q_VARIANCE),
+        sq(COMPRESSION_ERROR),
+    )
     # relative_loss: the compression variance is at most omega |input|^2.
-    upper = proof.axiom("relative_loss", h + w + NOISE, Q_VARIANCE)
+    upper = proof.axiom("compression_variance", h + w + NOISE, Q_VARIANCE)
     upper = lemmas.stack_noise(proof, lemmas.drop_noise(proof, upper))
     upper = proof.substitute(upper, proof.axiom("heterogeneity", w), sq(w))
     return proof.substitute(claim, upper, Q_VARIANCE)
@@ -153,8 +127,10 @@ def independent(proof: Proof) -> sp.Expr:
 
 def shared_errors(proof: Proof, claim: Claim) -> Claim:
     """With a shared mask, the mean of the messages equals the compressed mean gradient."""
-    claim = proof.substitute(claim, proof.axiom("one_mask", LOSS, Q_VARIANCE), sq(LOSS))
-    upper = proof.axiom("relative_loss", h + NOISE.part("mean"), Q_VARIANCE)
+    claim = proof.substitute(
+        claim, proof.axiom("shared_mask", COMPRESSION_ERROR, Q_VARIANCE), sq(COMPRESSION_ERROR)
+    )
+    upper = proof.axiom("compression_variance", h + NOISE.part("mean"), Q_VARIANCE)
     upper = lemmas.mean_noise(proof, lemmas.drop_noise(proof, upper))
     return proof.substitute(claim, upper, Q_VARIANCE)
 
@@ -177,8 +153,8 @@ WANGNI = Source(
     "arXiv:1710.09854; here with one mask for all workers",
 )
 
-OWN = (1 + omega) * sigma2 + omega * zeta2  # variance with independent compression
-ONE = (1 + omega) * sigma2  # variance with a shared mask
+INDEPENDENT_VARIANCE = (1 + omega) * sigma2 + omega * zeta2  # variance with independent compression
+SHARED_VARIANCE = (1 + omega) * sigma2  # variance with a shared mask
 
 
 def _tuned(curvature: sp.Expr, noise: sp.Expr) -> Tuned:
@@ -189,7 +165,7 @@ def _tuned(curvature: sp.Expr, noise: sp.Expr) -> Tuned:
         value=2 * curvature * Delta / T + 2 * sp.sqrt(2 * L * Delta * noise / (n * T)),
         rate_T=-HALF,
         rate_n=-HALF,
-        compute=power_step(limit, enlarge((1 / (2 - gam * curvature), sp.Integer(1)))),
+        compute=tune_power_step(limit, enlarge((1 / (2 - gam * curvature), sp.Integer(1)))),
     )
 
 
@@ -204,16 +180,17 @@ THEOREMS = (
             {
                 Assumption.SMOOTH,
                 Assumption.HETEROGENEITY,
-                Assumption.FAITHFUL,  # the compressor is unbiased
-                Assumption.OWN_ERRORS,  # compression errors are independent across workers
+                Assumption.UNBIASED_COMPRESSION,
+                Assumption.INDEPENDENT_COMPRESSION,
             }
         )
         | INDEPENDENT_NOISE,
         conditions=(gam * L * (1 + omega / n) < 2,),
-        bound=(2 * Delta / (gam * T) + gam * L * OWN / n) / (2 - gam * L * (1 + omega / n)),
+        bound=(2 * Delta / (gam * T) + gam * L * INDEPENDENT_VARIANCE / n)
+        / (2 - gam * L * (1 + omega / n)),
         derive=independent,
-        setting=OWN_MASK,
-        tuned=_tuned(L * (1 + omega / n), OWN),
+        setting=INDEPENDENT_MASKS,
+        tuned=_tuned(L * (1 + omega / n), INDEPENDENT_VARIANCE),
         # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("bsp-nonconvex", {omega: 0}),
@@ -227,13 +204,15 @@ THEOREMS = (
         measure=Measure.GRADSQ_X,
         statement="x <- x - gam (1/n) sum_i C(g_i(x)); C is random-k scaled by d/k, with one mask "
         "shared by all workers. More workers do not average out the compression error.",
-        assumes=frozenset({Assumption.SMOOTH, Assumption.FAITHFUL, Assumption.ONE_MASK})
+        assumes=frozenset(
+            {Assumption.SMOOTH, Assumption.UNBIASED_COMPRESSION, Assumption.SHARED_MASK}
+        )
         | INDEPENDENT_NOISE,
         conditions=(gam * L * (1 + omega) < 2,),
-        bound=(2 * Delta / (gam * T) + gam * L * ONE / n) / (2 - gam * L * (1 + omega)),
+        bound=(2 * Delta / (gam * T) + gam * L * SHARED_VARIANCE / n) / (2 - gam * L * (1 + omega)),
         derive=shared,
         setting=SHARED_MASK,
-        tuned=_tuned(L * (1 + omega), ONE),
+        tuned=_tuned(L * (1 + omega), SHARED_VARIANCE),
         limits=(
             Limit("bsp-nonconvex", {omega: 0}),
             Limit("qsgd-nonconvex-shared", {sigma2: n * sigma2}, target={n: 1}),
@@ -250,69 +229,75 @@ THEOREMS = (
 #   words.lost:      |mean compression error|^2
 #   words.size:      mean_i |compressor input|^2
 #   words.mean_size: |mean compressor input|^2
-#   words.bias:      the left side of `faithful` above
+#   words.bias:      the left side of `unbiased_compression` above
 
 
-def own(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def independent_compression(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """Independent compression: averaging divides the compression variance by n."""
-    messages = measured.words
-    return average(messages.lost), values["omega"] / values["n"] * average(messages.size)
+    messages = measured.compression
+    return time_average(messages.mean_error2), values["omega"] / values["n"] * time_average(
+        messages.input2
+    )
 
 
-def _one_mask(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _shared_mask(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """Shared mask: the compression variance is that of compressing the mean gradient."""
-    messages = measured.words
-    return average(messages.lost), values["omega"] * average(messages.mean_size)
+    messages = measured.compression
+    return time_average(messages.mean_error2), values["omega"] * time_average(messages.mean_input2)
 
 
-def faithful(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def unbiased_compression(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """Unbiasedness: compression errors do not accumulate, even if weighted by the input signs."""
-    return measured.words.bias, values["omega"] * average(measured.words.size)
+    return measured.compression.bias, values["omega"] * time_average(measured.compression.input2)
 
 
 def quantized_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The perturbed descent lemma, with the compression error as additional noise."""
-    left, right = master(measured, values)
-    return left, right + values["gam"] * values["L"] * average(measured.words.lost)
+    left, right = summed_descent(measured, values)
+    return left, right + values["gam"] * values["L"] * time_average(
+        measured.compression.mean_error2
+    )
 
 
-def _unbiased(theorem: str, compression: Sides) -> Entry:
-    usual = entry(theorem, quantized_descent, gradient)
-    stages = {**usual.stages, "compression": compression, "faithful": faithful}
+def _unbiased(theorem: str, compression: StageCheck) -> Entry:
+    usual = standard_entry(theorem, quantized_descent, average_gradient2)
+    stages = {**usual.stages, "compression": compression, "faithful": unbiased_compression}
     # moves: the direction along which v must step.
-    return replace(usual, stages=stages, moves=heard)
+    return replace(usual, stages=stages, directions=mean_decompressed)
 
 
 ENTRIES = {
-    "qsgd-nonconvex": _unbiased("qsgd-nonconvex", own),
-    "qsgd-nonconvex-shared": _unbiased("qsgd-nonconvex-shared", _one_mask),
+    "qsgd-nonconvex": _unbiased("qsgd-nonconvex", independent_compression),
+    "qsgd-nonconvex-shared": _unbiased("qsgd-nonconvex-shared", _shared_mask),
 }
 
 
 # --- Trials ---
 
-OWN_MASKS = Control("independent masks instead of a shared one", "compression", {"masks": "own"})
+NO_SHARED_MASK = Control(
+    "independent masks instead of a shared one", "compression", {"masks": "own"}
+)
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     randk = Trial("qsgd-nonconvex", "iso", n=4, T=200, gam=0.2, compressor="randk", k=5)
-    randk = replace(randk, options={"zeta2": 1.0}, memory=0)  # memory=0: no error feedback
+    randk = replace(randk, options={"zeta2": 1.0}, feedback=0)  # memory=0: no error feedback
     exact = replace(randk, options={"sigma2": 0.0})
     # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
     qsgd = replace(randk, problem="nc", compressor="qsgd", k=1, gam=0.1)
     shared_mask = replace(randk, theorem="qsgd-nonconvex-shared", masks="shared")
     return [
-        *broken_by(randk, FEWER, SHARED),
-        *broken_by(replace(randk, k=2), BIASED)[1:],
-        *broken_by(randk, TOO_FAR, gam=1.7)[1:],
-        *broken_by(exact, ONE_MASK),
-        replace(randk, problem="spec", options={"spectrum": FLAT}, gam=0.5),
+        *with_controls(randk, faults.FEWER_ENTRIES, faults.SHARED_NOISE),
+        *with_controls(replace(randk, k=2), faults.BIASED_COMPRESSOR)[1:],
+        *with_controls(randk, faults.STEP_TOO_LARGE, gam=1.7)[1:],
+        *with_controls(exact, faults.SHARED_MASK),
+        replace(randk, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, gam=0.5),
         qsgd,
         replace(qsgd, k=4),
-        *broken_by(shared_mask, FEWER),
-        *broken_by(replace(shared_mask, options={"zeta2": 4.0}), OWN_MASKS)[1:],
-        *broken_by(shared_mask, TOO_FAR, gam=1.2)[1:],
+        *with_controls(shared_mask, faults.FEWER_ENTRIES),
+        *with_controls(replace(shared_mask, options={"zeta2": 4.0}), NO_SHARED_MASK)[1:],
+        *with_controls(shared_mask, faults.STEP_TOO_LARGE, gam=1.2)[1:],
         replace(shared_mask, problem="nc", gam=0.1),
     ]
 
@@ -321,6 +306,6 @@ def trials() -> list[Trial]:
 
 # For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
-    "qsgd-nonconvex": (RATE_MASK, RATE_LONG, RATE_WIDE),
-    "qsgd-nonconvex-shared": (replace(RATE_MASK, masks="shared"), RATE_LONG, RATE_WIDE),
+    "qsgd-nonconvex": (RATE_RANDK, T_GRID, N_GRID),
+    "qsgd-nonconvex-shared": (replace(RATE_RANDK, masks="shared"), T_GRID, N_GRID),
 }

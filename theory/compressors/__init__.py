@@ -11,8 +11,8 @@ An entry of `CONSTANTS` is Constant(is it unbiased, omega or delta, the vectors 
 proof). A proof checks the algebra of its docstring with SymPy. It writes a hypothesis x >= y as
 x = y + p, with a slack variable p or q >= 0.
 
-Notation  b: entries; k: entries kept; s: levels; one = sum |x_j|; two = |x|^2; rest = b - k;
-          kept, lost: the retained part of |x|^2, and the squared error
+Notation  b: entries; k: entries kept; s: levels; l1 = sum |x_j|; norm2 = |x|^2; rest = b - k;
+          kept, dropped: the retained part of |x|^2, and the squared error
 """
 
 from __future__ import annotations
@@ -20,25 +20,24 @@ from __future__ import annotations
 import sympy as sp
 
 from theory.compressors.base import Constant
-from theory.compressors.low_rank import THIN
+from theory.compressors.low_rank import LOW_RANK
 from theory.compressors.quantizers import QUANTIZERS
 from theory.compressors.sparsifiers import SPARSIFIERS
 from theory.proof.algebra import is_zero
 from theory.proof.positivity import Domain
-from theory.symbols import symbol
+from theory.symbols import b, omega, s
 
-__all__ = ["CONSTANTS", "HALF", "TINY", "Constant"]
+__all__ = ["CONSTANTS", "Constant"]
 
-b, s, omega = symbol("b"), symbol("s"), symbol("omega")
 k = sp.Symbol("k", positive=True)
-one, two = sp.symbols("one two", positive=True)
+l1, norm2 = sp.symbols("l1 norm2", positive=True)
 rest, p, q, u = sp.symbols("rest p q u", nonnegative=True)
 # Proves signs for all values of the symbols, with no further condition.
 EVERYWHERE = Domain()
 
-HALF = sp.Rational(1, 2**11)
+FP16_RELATIVE_ERROR = sp.Rational(1, 2**11)
 """Bound on the relative error of rounding to 11 bits; loose by 1 part in 2049."""
-TINY = sp.Rational(1, 2**25)
+FP16_ABSOLUTE_ERROR = sp.Rational(1, 2**25)
 """Bound on the absolute rounding error of float16 below 2^-14."""
 
 
@@ -48,18 +47,18 @@ def _identity() -> bool:
 
 
 def _topk() -> bool:
-    """With m the k-th largest square, kept = k m + p and lost = (b - k) m - q, p and q >= 0."""
+    """With m the k-th largest square, kept = k m + p and dropped = (b - k) m - q, p and q >= 0."""
     m, size = sp.Symbol("m", positive=True), k + rest
-    kept, lost = k * m + p, rest * m - q
-    return EVERYWHERE.nonnegative((1 - k / size) * (kept + lost) - lost)
+    kept, dropped = k * m + p, rest * m - q
+    return EVERYWHERE.nonnegative((1 - k / size) * (kept + dropped) - dropped)
 
 
 def _topk_sign() -> bool:
     """The k kept magnitudes have minimum m and sum k m + u, so kept = (k m + u)^2 / k.
 
     The squared excesses over m sum to at most u^2 and the dropped squares to at most (b - k) m^2,
-    so two <= b m^2 + 2 m u + u^2. With delta = v <= 1, k = b (v + p) and 1/k = v + q, it follows
-    that v two <= kept.
+    so norm2 <= b m^2 + 2 m u + u^2. With delta = v <= 1, k = b (v + p) and 1/k = v + q, it follows
+    that v norm2 <= kept.
     """
     m, v, w = sp.symbols("m v w", nonnegative=True)
     kept = b * (v + p) * m**2 + 2 * m * u * (v + w) + (v + q) * u**2  # v + w = 1
@@ -67,10 +66,10 @@ def _topk_sign() -> bool:
     return exact and EVERYWHERE.nonnegative(kept - v * (b * m**2 + 2 * m * u + u**2))
 
 
-def _random_mask_error(scale: sp.Expr, loss: sp.Expr) -> bool:
-    """Check that mapping 1 to `scale` with probability k/b, else to 0, has squared error `loss`."""
+def _random_mask_error(scale: sp.Expr, error2: sp.Expr) -> bool:
+    """Check that taking 1 to `scale` with probability k/b, else to 0, has the error `error2`."""
     probability = k / b
-    return is_zero(probability * (scale - 1) ** 2 + (1 - probability) - loss)
+    return is_zero(probability * (scale - 1) ** 2 + (1 - probability) - error2)
 
 
 def _random_scaled() -> bool:
@@ -84,66 +83,73 @@ def _random() -> bool:
 
 
 def _mean_magnitude() -> bool:
-    """|x - (one/b) sign x|^2 = two - one^2/b, and one^2 >= two by induction on the entries."""
-    scale, entry = one / b, sp.Symbol("x", positive=True)
-    exact = is_zero(two - 2 * scale * one + b * scale**2 - (two - one**2 / b))
-    induction_step = (entry + one) ** 2 - (entry**2 + two)
-    return exact and EVERYWHERE.nonnegative(induction_step.subs(two, one**2 - p))
+    """|x - (l1/b) sign x|^2 = norm2 - l1^2/b, and l1^2 >= norm2 by induction on the entries."""
+    scale, entry = l1 / b, sp.Symbol("x", positive=True)
+    exact = is_zero(norm2 - 2 * scale * l1 + b * scale**2 - (norm2 - l1**2 / b))
+    induction_step = (entry + l1) ** 2 - (entry**2 + norm2)
+    return exact and EVERYWHERE.nonnegative(induction_step.subs(norm2, l1**2 - p))
 
 
 def _l1_l2_inequality() -> bool:
-    """one^2 <= b two, by induction with the hypothesis two = (one^2 + p)/b, p >= 0."""
+    """l1^2 <= b norm2, by induction with the hypothesis norm2 = (l1^2 + p)/b, p >= 0."""
     entry = sp.Symbol("x", positive=True)
-    induction_step = ((b + 1) * (entry**2 + two) - (entry + one) ** 2).subs(two, (one**2 + p) / b)
-    return is_zero(induction_step - (b * entry - one) ** 2 / b - p * (1 + 1 / b))
+    induction_step = ((b + 1) * (entry**2 + norm2) - (entry + l1) ** 2).subs(norm2, (l1**2 + p) / b)
+    return is_zero(induction_step - (b * entry - l1) ** 2 / b - p * (1 + 1 / b))
 
 
 def _qsgd_one_level() -> bool:
-    """For two = 1, entry r rounds to 1 with probability r: variance sum r (1 - r) = one - 1."""
+    """For norm2 = 1, entry r rounds to 1 with probability r: variance sum r (1 - r) = l1 - 1."""
     r = sp.Symbol("r", positive=True)
     return is_zero(r * (1 - r) ** 2 + (1 - r) * r**2 - (r - r**2)) and _l1_l2_inequality()
 
 
 def _qsgd() -> bool:
     """With s r = floor + u, the variance u (1 - u)/s^2 is at most 1/(4 s^2) and u/s^2 <= r/s."""
-    loss = u * (1 - u) ** 2 + (1 - u) * u**2
-    quarter = is_zero(sp.Rational(1, 4) - loss - (u - sp.Rational(1, 2)) ** 2)
-    return quarter and is_zero(u - loss - u**2) and _l1_l2_inequality()
+    error2 = u * (1 - u) ** 2 + (1 - u) * u**2
+    quarter = is_zero(sp.Rational(1, 4) - error2 - (u - sp.Rational(1, 2)) ** 2)
+    return quarter and is_zero(u - error2 - u**2) and _l1_l2_inequality()
 
 
 def _fp16() -> bool:
-    """The maximum is in [2^14, 2^15), so two >= 2^28; errors are at most HALF |x_j| or TINY."""
-    above = two - 2**28
-    lost, allowed = HALF**2 * two + b * TINY**2, (1 - CONSTANTS["fp16"].value) * two
-    return is_zero(allowed - lost - above * b / sp.Integer(2) ** 78)
+    """The maximum is in [2^14, 2^15), so norm2 >= 2^28; each entry meets one of the two bounds."""
+    above = norm2 - 2**28
+    dropped, allowed = (
+        FP16_RELATIVE_ERROR**2 * norm2 + b * FP16_ABSOLUTE_ERROR**2,
+        (1 - CONSTANTS["fp16"].value) * norm2,
+    )
+    return is_zero(allowed - dropped - above * b / sp.Integer(2) ** 78)
 
 
 def _scaled() -> bool:
-    """Expand E|Q/(1 + omega) - x|^2 with E|Q|^2 = (1 + omega) two - p, p >= 0."""
-    second = (1 + omega) * two - p
-    loss = second / (1 + omega) ** 2 - 2 * two / (1 + omega) + two
-    return is_zero((1 - 1 / (1 + omega)) * two - loss - p / (1 + omega) ** 2)
+    """Expand E|Q/(1 + omega) - x|^2 with E|Q|^2 = (1 + omega) norm2 - p, p >= 0."""
+    second = (1 + omega) * norm2 - p
+    error2 = second / (1 + omega) ** 2 - 2 * norm2 / (1 + omega) + norm2
+    return is_zero((1 - 1 / (1 + omega)) * norm2 - error2 - p / (1 + omega) ** 2)
 
 
-EQUAL = "all magnitudes equal"
-EVERY = "every vector"
+EQUAL_MAGNITUDES = "all magnitudes equal"
+EVERY_VECTOR = "every vector"
 QSGD_OMEGA = sp.Min(b / (4 * s**2), sp.sqrt(b) / s)
 
 CONSTANTS: dict[str, Constant] = {
-    "identity": Constant(True, sp.Integer(0), EVERY, _identity),
-    "topk": Constant(False, k / b, EQUAL, _topk),
+    "identity": Constant(True, sp.Integer(0), EVERY_VECTOR, _identity),
+    "topk": Constant(False, k / b, EQUAL_MAGNITUDES, _topk),
     "sign": Constant(False, 1 / b, "one nonzero entry", _mean_magnitude),
-    "randk": Constant(True, b / k - 1, EVERY, _random_scaled),
-    "randk, not scaled": Constant(False, k / b, EVERY, _random),
-    "qsgd, s = 1": Constant(True, sp.sqrt(b) - 1, EQUAL, _qsgd_one_level),
+    "randk": Constant(True, b / k - 1, EVERY_VECTOR, _random_scaled),
+    "randk, not scaled": Constant(False, k / b, EVERY_VECTOR, _random),
+    "qsgd, s = 1": Constant(True, sp.sqrt(b) - 1, EQUAL_MAGNITUDES, _qsgd_one_level),
     "qsgd, s > 1": Constant(True, QSGD_OMEGA, "", _qsgd),
     "fp16": Constant(
-        False, 1 - HALF**2 - b / sp.Integer(2) ** 78, "", _fp16, "1 - 1/2^22 - b/2^78"
+        False,
+        1 - FP16_RELATIVE_ERROR**2 - b / sp.Integer(2) ** 78,
+        "",
+        _fp16,
+        "1 - 1/2^22 - b/2^78",
     ),
     **QUANTIZERS,
     **SPARSIFIERS,
     "topk*sign": Constant(False, sp.Min(k / b, 1 / k), "", _topk_sign),
-    **THIN,  # the low-rank compressors
+    **LOW_RANK,  # the low-rank compressors
     "Q/(1 + omega)": Constant(False, 1 / (1 + omega), "every vector, if tight for Q", _scaled),
 }
 """Constants by compressor name.

@@ -30,7 +30,7 @@ class Constant:
         The vectors on which the guarantee is an equality; empty if none are known.
     proof : callable
         Returns whether sympy confirms the proof in its docstring.
-    written : str
+    text : str
         Display text for `value`, overriding SymPy's.
     """
 
@@ -38,13 +38,13 @@ class Constant:
     value: sp.Expr
     attained: str
     proof: Callable[[], bool]
-    written: str = ""
+    text: str = ""
 
     def __str__(self) -> str:
-        return f"{'omega' if self.unbiased else 'delta'} = {self.written or self.value}"
+        return f"{'omega' if self.unbiased else 'delta'} = {self.text or self.value}"
 
-    def at(self, **letters: float) -> float:
+    def at(self, **symbols: float) -> float:
         """Evaluate the constant at the given symbol values, ignoring unused ones."""
-        known = {sp.Symbol(x, positive=True): y for x, y in letters.items()}
+        known = {sp.Symbol(x, positive=True): y for x, y in symbols.items()}
         values = {x: known[sp.Symbol(str(x), positive=True)] for x in self.value.free_symbols}
         return float(self.value.subs(values))

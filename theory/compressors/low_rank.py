@@ -21,12 +21,11 @@ import sympy as sp
 from theory.compressors.base import Constant
 from theory.proof.algebra import is_zero
 from theory.proof.positivity import Domain
-from theory.symbols import symbol
+from theory.symbols import b
 from theory.testbed import Floats
 
-__all__ = ["THIN", "drawn", "factored"]
+__all__ = []
 
-b = symbol("b")
 k = sp.Symbol("k", positive=True)
 rows = sp.floor(sp.sqrt(b))
 columns = sp.floor(b / rows)
@@ -69,17 +68,21 @@ def _atomo() -> bool:
 
 FACTORS_ARE_SMALLER = k * (rows + columns) < rows * columns
 DELTA = sp.Piecewise((k / rows, FACTORS_ARE_SMALLER), (1, True))
-WORST = "orthogonal rows of equal norm"
+WORST_MATRIX = "orthogonal rows of equal norm"
 FACTORS = Constant(
-    False, DELTA, WORST, _random_projection, "r / min(m1, m2) of the worst matrix that is factored"
+    False,
+    DELTA,
+    WORST_MATRIX,
+    _random_projection,
+    "r / min(m1, m2) of the worst matrix that is factored",
 )
-THIN: dict[str, Constant] = {
+LOW_RANK: dict[str, Constant] = {
     "factors": FACTORS,
     "powersgd": FACTORS,
     "atomo": Constant(
         True,
         sp.Piecewise((rows / k - 1, FACTORS_ARE_SMALLER), (0, True)),
-        WORST,
+        WORST_MATRIX,
         _atomo,
         "min(m1, m2) / r - 1 of the worst matrix that is factored",
     ),
@@ -87,7 +90,7 @@ THIN: dict[str, Constant] = {
 """Constants of low-rank compressors by name; powersgd assumes a fresh random Q0."""
 
 
-def factored(x: Floats, r: int) -> tuple[Floats, Floats]:
+def factor_moments(x: Floats, r: int) -> tuple[Floats, Floats]:
     """Return E C(x) (m, b) and E|C(x) - x|^2 (m,), for matrices of at most two rows.
 
     For r = 1, the expected retained fraction of singular value i is s_i / (s_1 + s_2).
@@ -102,6 +105,6 @@ def factored(x: Floats, r: int) -> tuple[Floats, Floats]:
     return mean, values.prod(axis=1)
 
 
-def drawn(x: Floats, r: int) -> tuple[Floats, Floats]:
-    """Return the moments of ATOMO as in `factored`; its variance is 2 s_1 s_2."""
-    return x.copy(), 2 * factored(x, r)[1]
+def atomo_moments(x: Floats, r: int) -> tuple[Floats, Floats]:
+    """Return the moments of ATOMO as in `factor_moments`; its variance is 2 s_1 s_2."""
+    return x.copy(), 2 * factor_moments(x, r)[1]

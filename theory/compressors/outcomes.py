@@ -1,9 +1,9 @@
 """Exact moments of the compressors, and tests of their constants on adversarial vectors.
 
-Each function in `SAID` takes row vectors x (m, b), for small b, and one parameter. It returns E
+Each function in `MOMENTS` takes row vectors x (m, b), for small b, and one parameter. It returns E
 C(x) (m, b) and E|C(x) - x|^2 (m,), with exact expectations over all random outcomes.
 
-`Said` is the type of that pair: the mean decompressed vector and the mean squared error. A
+`Moments` is the type of that pair: the mean decompressed vector and the mean squared error. A
 `Constant` bounds that error by omega |x|^2 or by (1 - delta) |x|^2.
 
 Notation  omega: relative variance of an unbiased compressor; m: test vectors; b: entries;
@@ -20,21 +20,11 @@ from statistics import NormalDist
 import numpy as np
 
 from theory.compressors import CONSTANTS, Constant
-from theory.compressors.low_rank import drawn, factored
+from theory.compressors.low_rank import atomo_moments, factor_moments
 from theory.dynamics.compressed import compress
 from theory.testbed import Floats
 
-__all__ = [
-    "QUANTIZED",
-    "SAID",
-    "SPARSIFIED",
-    "Said",
-    "adversaries",
-    "all_objections",
-    "allowed",
-    "objections",
-    "shares",
-]
+__all__ = ["QUANTIZED", "SPARSIFIED", "adversaries"]
 
 
 def _stochastic_round(x: Floats, low: Floats, high: Floats) -> tuple[Floats, Floats]:
@@ -42,8 +32,8 @@ def _stochastic_round(x: Floats, low: Floats, high: Floats) -> tuple[Floats, Flo
     size, gap = np.abs(x), high - low
     up = np.divide(size - low, gap, out=np.zeros_like(x), where=gap > 0)
     mean = np.sign(x) * (low + up * gap)
-    loss: Floats = (up * (high - size) ** 2 + (1 - up) * (size - low) ** 2).sum(axis=-1)
-    return mean, loss
+    error2: Floats = (up * (high - size) ** 2 + (1 - up) * (size - low) ** 2).sum(axis=-1)
+    return mean, error2
 
 
 def _ternary(x: Floats, parameter: int) -> tuple[Floats, Floats]:
@@ -91,9 +81,9 @@ def _bf16(x: Floats, parameter: int) -> tuple[Floats, Floats]:
 def _dithered(x: Floats, s: int) -> tuple[Floats, Floats]:
     """Stochastic rounding of |x_j| / |x| to the levels 0, 2^(1-s), .., 1/2, 1."""
     norm = np.sqrt((x**2).sum(axis=-1, keepdims=True))
-    ratio, least = np.minimum(np.abs(x) / norm, 1), 2.0 ** (1 - s)
-    low = np.where(ratio < least, 0.0, np.ldexp(0.5, np.frexp(ratio)[1]))
-    high = np.where(ratio < least, least, 2 * low)
+    ratio, threshold = np.minimum(np.abs(x) / norm, 1), 2.0 ** (1 - s)
+    low = np.where(ratio < threshold, 0.0, np.ldexp(0.5, np.frexp(ratio)[1]))
+    high = np.where(ratio < threshold, threshold, 2 * low)
     return _stochastic_round(x, norm * low, norm * high)
 
 
@@ -134,15 +124,15 @@ def _keep_largest(x: Floats, count: Floats) -> Floats:
     return kept
 
 
-def _count_above(x: Floats, least: Floats | float) -> Floats:
-    """Count the magnitudes >= `least` in each row, (m, 1); the result is at least 1."""
-    count: Floats = (np.abs(x) >= least).sum(axis=-1, keepdims=True)
+def _count_above(x: Floats, threshold: Floats | float) -> Floats:
+    """Count the magnitudes >= `threshold` in each row, (m, 1); the result is at least 1."""
+    count: Floats = (np.abs(x) >= threshold).sum(axis=-1, keepdims=True)
     return np.maximum(count, 1)
 
 
-def _above(x: Floats, least: int) -> tuple[Floats, Floats]:
-    """Keep the magnitudes that reach the threshold `least`."""
-    return _deterministic(x, _keep_largest(x, _count_above(x, least)))
+def _above(x: Floats, threshold: int) -> tuple[Floats, Floats]:
+    """Keep the magnitudes that reach the threshold `threshold`."""
+    return _deterministic(x, _keep_largest(x, _count_above(x, threshold)))
 
 
 def _sampled_threshold(x: Floats, k: int) -> tuple[Floats, Floats]:
@@ -155,8 +145,8 @@ def _sampled_threshold(x: Floats, k: int) -> tuple[Floats, Floats]:
         )
         for seen in range(x.shape[-1])
     ]
-    mean, loss = (np.mean(each, axis=0) for each in zip(*outcomes, strict=True))
-    return mean, loss
+    mean, error2 = (np.mean(each, axis=0) for each in zip(*outcomes, strict=True))
+    return mean, error2
 
 
 def _gaussiank(x: Floats, k: int) -> tuple[Floats, Floats]:
@@ -164,12 +154,12 @@ def _gaussiank(x: Floats, k: int) -> tuple[Floats, Floats]:
     if k == x.shape[-1]:
         return _deterministic(x, x)
     tail = NormalDist().inv_cdf(1 - k / x.shape[-1] / 2)
-    least = np.abs(x.mean(axis=-1, keepdims=True)) + tail * x.std(axis=-1, keepdims=True)
+    threshold = np.abs(x.mean(axis=-1, keepdims=True)) + tail * x.std(axis=-1, keepdims=True)
     for _ in range(3):
-        count = _count_above(x, least)
-        least = np.where(3 * count < 2 * k, least / 2, least)
-        least = np.where(3 * count > 4 * k, least * 3 / 2, least)
-    return _deterministic(x, _keep_largest(x, _count_above(x, least)))
+        count = _count_above(x, threshold)
+        threshold = np.where(3 * count < 2 * k, threshold / 2, threshold)
+        threshold = np.where(3 * count > 4 * k, threshold * 3 / 2, threshold)
+    return _deterministic(x, _keep_largest(x, _count_above(x, threshold)))
 
 
 def _bernoulli(x: Floats, k: int) -> tuple[Floats, Floats]:
@@ -187,14 +177,14 @@ def _bernoulli(x: Floats, k: int) -> tuple[Floats, Floats]:
 
 def _optimal(x: Floats, k: int) -> tuple[Floats, Floats]:
     """Always keep the n largest, for the least n that leaves other probabilities at most 1."""
-    loss = np.zeros(len(x))
+    error2 = np.zeros(len(x))
     for row, size in enumerate(np.sort(np.abs(x), axis=-1)[:, ::-1]):
         for n in range(k):
             others = size[n:]
             if others[0] * (k - n) <= others.sum() * (1 + 1e-12):
-                loss[row] = others.sum() ** 2 / (k - n) - (others**2).sum()
+                error2[row] = others.sum() ** 2 / (k - n) - (others**2).sum()
                 break
-    return x, loss
+    return x, error2
 
 
 def _adacomp(x: Floats, size: int) -> tuple[Floats, Floats]:
@@ -219,23 +209,23 @@ def _one_sign(x: Floats, k: int) -> tuple[Floats, Floats]:
         large = _keep_largest(side, np.array([[k]])) != 0
         mean = (large * side).sum(axis=-1, keepdims=True) / np.maximum(large.sum(-1)[:, None], 1)
         outcomes.append(_deterministic(x, large * mean))
-    (up, loss), (down, other) = outcomes
-    return np.where(other[:, None] < loss[:, None], down, up), np.minimum(loss, other)
+    (up, error2), (down, other) = outcomes
+    return np.where(other[:, None] < error2[:, None], down, up), np.minimum(error2, other)
 
 
 def _random_rounded(x: Floats, k: int) -> tuple[Floats, Floats]:
     """Natural compression after random-k, which keeps entries with probability k/b, times b/k."""
-    mean, loss = QUANTIZED["natural"](x, 0)
+    mean, error2 = QUANTIZED["natural"](x, 0)
     norm2 = (x**2).sum(axis=-1)
-    return mean, x.shape[-1] / k * (loss + norm2) - norm2
+    return mean, x.shape[-1] / k * (error2 + norm2) - norm2
 
 
 def _largest_rounded(x: Floats, k: int) -> tuple[Floats, Floats]:
     """Natural compression after top-k, scaled by 8/9 to make it contractive."""
     kept, factor = _keep_largest(x, np.array([[k]])), 8 / 9
-    mean, loss = QUANTIZED["natural"](kept, 0)
+    mean, error2 = QUANTIZED["natural"](kept, 0)
     norm2, kept_norm2 = (x**2).sum(axis=-1), (kept**2).sum(axis=-1)
-    return factor * mean, factor**2 * (loss + kept_norm2) - 2 * factor * kept_norm2 + norm2
+    return factor * mean, factor**2 * (error2 + kept_norm2) - 2 * factor * kept_norm2 + norm2
 
 
 SPARSIFIED: dict[str, Callable[[Floats, int], tuple[Floats, Floats]]] = {
@@ -254,25 +244,25 @@ SPARSIFIED: dict[str, Callable[[Floats, int], tuple[Floats, Floats]]] = {
 """Exact moments for `sparsifiers.SPARSIFIERS`; the parameter is k unless noted otherwise."""
 
 
-Said = tuple[Floats, Floats]
+Moments = tuple[Floats, Floats]
 ROUNDING = 1e-12
 
 
-def _moments_of_output(x: Floats, c: Floats) -> Said:
+def _moments_of_output(x: Floats, c: Floats) -> Moments:
     """Return the moments of a deterministic compressor from its output."""
-    loss: Floats = ((c - x) ** 2).sum(axis=-1)
-    return c, loss
+    error2: Floats = ((c - x) ** 2).sum(axis=-1)
+    return c, error2
 
 
-def _identity(x: Floats, parameter: int) -> Said:
+def _identity(x: Floats, parameter: int) -> Moments:
     return _moments_of_output(x, x.copy())
 
 
-def _topk(x: Floats, k: int) -> Said:
+def _topk(x: Floats, k: int) -> Moments:
     return _moments_of_output(x, compress("topk", k, x))
 
 
-def _sparse_ternary(x: Floats, k: int) -> Said:
+def _sparse_ternary(x: Floats, k: int) -> Moments:
     """Keep the signs of the top k entries and their mean magnitude; zero counts as positive."""
     largest = np.argsort(-np.abs(x), axis=-1, kind="stable")[..., :k]
     values, decoded = np.take_along_axis(x, largest, axis=-1), np.zeros_like(x)
@@ -281,11 +271,11 @@ def _sparse_ternary(x: Floats, k: int) -> Said:
     return _moments_of_output(x, decoded)
 
 
-def _sign(x: Floats, parameter: int) -> Said:
+def _sign(x: Floats, parameter: int) -> Moments:
     return _moments_of_output(x, compress("sign", 0, x))
 
 
-def _masked(x: Floats, k: int, scale: float) -> Said:
+def _masked(x: Floats, k: int, scale: float) -> Moments:
     """Every set of k entries is equally likely."""
     b = x.shape[-1]
     masks = np.zeros((0, b))
@@ -295,41 +285,41 @@ def _masked(x: Floats, k: int, scale: float) -> Said:
     return outcomes.mean(axis=0), ((outcomes - x) ** 2).sum(axis=-1).mean(axis=0)
 
 
-def _randk(x: Floats, k: int) -> Said:
+def _randk(x: Floats, k: int) -> Moments:
     return _masked(x, k, x.shape[-1] / k)
 
 
-def _randk_plain(x: Floats, k: int) -> Said:
+def _randk_plain(x: Floats, k: int) -> Moments:
     return _masked(x, k, 1.0)
 
 
-def _qsgd(x: Floats, s: int) -> Said:
+def _qsgd(x: Floats, s: int) -> Moments:
     """Round each r = s |x_j| / |x| independently, upward with probability r - floor(r)."""
     norm = np.sqrt((x**2).sum(axis=-1, keepdims=True))
     r = np.divide(s * np.abs(x), norm, out=np.zeros_like(x), where=norm > 0)
     low, up = np.floor(r), r - np.floor(r)
     unit = norm / s * np.where(x < 0, -1.0, 1.0)
     mean = unit * ((1 - up) * low + up * (low + 1))
-    loss = (1 - up) * (unit * low - x) ** 2 + up * (unit * (low + 1) - x) ** 2
-    return mean, loss.sum(axis=-1)
+    error2 = (1 - up) * (unit * low - x) ** 2 + up * (unit * (low + 1) - x) ** 2
+    return mean, error2.sum(axis=-1)
 
 
-def _fp16(x: Floats, parameter: int) -> Said:
+def _fp16(x: Floats, parameter: int) -> Moments:
     """Cast to float16 after scaling the largest magnitude into [2^14, 2^15) by a power of two."""
     exponent = np.frexp(np.abs(x).max(axis=-1, keepdims=True))[1]
     halves = np.ldexp(x, 15 - exponent).astype(np.float16).astype(np.float64)
     return _moments_of_output(x, np.ldexp(halves, exponent - 15))
 
 
-def _rescaled_randk(x: Floats, k: int) -> Said:
+def _rescaled_randk(x: Floats, k: int) -> Moments:
     """Random-k scaled by 1/(1 + omega); the error follows from its second moment."""
-    mean, loss = _randk(x, k)
+    mean, error2 = _randk(x, k)
     omega, norm2 = x.shape[-1] / k - 1, (x**2).sum(axis=-1)
-    second = loss + norm2
+    second = error2 + norm2
     return mean / (1 + omega), second / (1 + omega) ** 2 - 2 * norm2 / (1 + omega) + norm2
 
 
-SAID: dict[str, Callable[[Floats, int], Said]] = {
+MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
     "identity": _identity,
     "topk": _topk,
     "sign": _sign,
@@ -341,9 +331,9 @@ SAID: dict[str, Callable[[Floats, int], Said]] = {
     **QUANTIZED,
     **SPARSIFIED,
     "topk*sign": _sparse_ternary,
-    "factors": factored,
-    "powersgd": factored,
-    "atomo": drawn,
+    "factors": factor_moments,
+    "powersgd": factor_moments,
+    "atomo": atomo_moments,
     "Q/(1 + omega)": _rescaled_randk,
 }
 """Exact moments for `theory.compressors.CONSTANTS`; the parameter, if used, is k or s."""
@@ -378,13 +368,13 @@ def adversaries(b: int, s: int, rng: np.random.Generator) -> Floats:
     return rows
 
 
-def shares(name: str, x: Floats, parameter: int) -> Floats:
+def relative_errors(name: str, x: Floats, parameter: int) -> Floats:
     """Return E|C(x) - x|^2 / |x|^2 of every row, (m,)."""
-    fraction: Floats = SAID[name](x, parameter)[1] / (x**2).sum(axis=-1)
+    fraction: Floats = MOMENTS[name](x, parameter)[1] / (x**2).sum(axis=-1)
     return fraction
 
 
-def allowed(constant: Constant, b: int, parameter: int) -> float:
+def guaranteed_error(constant: Constant, b: int, parameter: int) -> float:
     """Return the bound on the relative squared error: omega or 1 - delta."""
     value = constant.at(b=b, k=parameter, s=parameter, omega=b / parameter - 1)
     return value if constant.unbiased else 1 - value
@@ -407,12 +397,15 @@ _PARAMETERS = {"qsgd, s = 1": (1,), "qsgd, s > 1": (2, 4), "dithering": (1, 2, 4
 _PARAMETERS |= {"threshold": (2, 3), "adacomp": (2, 4), "threelc": (4, 5, 7)}
 
 
-def objections(name: str, constant: Constant) -> list[str]:
+def constant_problems(name: str, constant: Constant) -> list[str]:
     """Return the failed checks of a constant: not proved, violated, not attained, or biased."""
     found = [] if constant.proof() else ["not proved"]
     for b, parameter in ((b, p) for b in (2, 5, 8) for p in _PARAMETERS.get(name, (1, 2))):
         x = adversaries(b, parameter, np.random.default_rng([b, parameter]))
-        errors, limit = shares(name, x, parameter), allowed(constant, b, parameter)
+        errors, limit = (
+            relative_errors(name, x, parameter),
+            guaranteed_error(constant, b, parameter),
+        )
         setting = f"b = {b}, k or s = {parameter}"
         if not np.all(errors <= limit + ROUNDING):
             found.append(f"violated for {setting}")
@@ -420,11 +413,11 @@ def objections(name: str, constant: Constant) -> list[str]:
             errors[_ATTAINING_ROWS[constant.attained.partition(" ")[0]]], limit, atol=ROUNDING
         ):
             found.append(f"not attained for {setting}")
-        if constant.unbiased and not np.allclose(SAID[name](x, parameter)[0], x, atol=ROUNDING):
+        if constant.unbiased and not np.allclose(MOMENTS[name](x, parameter)[0], x, atol=ROUNDING):
             found.append(f"biased for {setting}")
     return found
 
 
-def all_objections() -> list[str]:
+def all_constant_problems() -> list[str]:
     """Return the failed checks of all constants, prefixed with the compressor's name."""
-    return [f"{name}: {why}" for name, c in CONSTANTS.items() for why in objections(name, c)]
+    return [f"{name}: {why}" for name, c in CONSTANTS.items() for why in constant_problems(name, c)]

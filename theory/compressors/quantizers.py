@@ -15,18 +15,17 @@ import sympy as sp
 from theory.compressors.base import Constant
 from theory.proof.algebra import is_zero
 from theory.proof.positivity import Domain
-from theory.symbols import symbol
+from theory.symbols import b, s
 
 __all__ = ["QUANTIZERS"]
 
-b, s = symbol("b"), symbol("s")
 r = sp.Symbol("r", nonnegative=True)
 # Dithering: x is sqrt(b) times the lowest level. omega is NEAR if x < FAR and s > 1, else x - 1.
 x = sp.sqrt(b) * 2 ** (1 - s)
-FAR, NEAR = sp.Rational(9, 4), sp.Rational(1, 8) + 2 * x**2 / 9
+SWITCH, SMALL_OMEGA = sp.Rational(9, 4), sp.Rational(1, 8) + 2 * x**2 / 9
 EPS = sp.Rational(1, 2**8)
 """Bound on the relative error of rounding to 8 significant bits."""
-STEPS = 255  # intervals between the 256 levels of int8
+INT8_INTERVALS = 255  # intervals between the 256 levels of int8
 
 
 def _ternary() -> bool:
@@ -36,15 +35,15 @@ def _ternary() -> bool:
     variance by a square.
     """
     omega, c = (sp.sqrt(b) - 1) / 2, 1 / (1 + sp.sqrt(b))
-    loss = r * (1 - r) ** 2 + (1 - r) * r**2
+    variance = r * (1 - r) ** 2 + (1 - r) * r**2
     allowed = omega / (b - 1) + omega * r**2
-    return is_zero(sp.simplify(allowed - loss - (omega + 1) * (r - c) ** 2))
+    return is_zero(sp.simplify(allowed - variance - (omega + 1) * (r - c) ** 2))
 
 
 def _natural() -> bool:
     """Scaled into [1, 2], an entry r has variance (r - 1)(2 - r): r^2/8 minus a square."""
-    loss = (2 - r) * (r - 1) ** 2 + (r - 1) * (2 - r) ** 2
-    return is_zero(r**2 / 8 - loss - sp.Rational(9, 8) * (r - sp.Rational(4, 3)) ** 2)
+    variance = (2 - r) * (r - 1) ** 2 + (r - 1) * (2 - r) ** 2
+    return is_zero(r**2 / 8 - variance - sp.Rational(9, 8) * (r - sp.Rational(4, 3)) ** 2)
 
 
 def _two_means() -> bool:
@@ -71,7 +70,7 @@ def _dithered() -> bool:
     t, p, q = sp.symbols("t p q", nonnegative=True)
     square = sp.Rational(9, 8) * (r - 4 * t / 9) ** 2
     each = is_zero(r**2 / 8 + 2 * t**2 / 9 - r * (t - r) - square)
-    far, y = FAR + p, 1 - q
+    far, y = SWITCH + p, 1 - q
     less = far - 1 - (sp.Rational(1, 8) + far * y - sp.Rational(9, 8) * y**2)
     return each and is_zero(less - q * (p + sp.Rational(9, 8) * q))
 
@@ -79,9 +78,9 @@ def _dithered() -> bool:
 def _int8() -> bool:
     """Extremes m, n are exact; other errors are at most half a step; (m - n)^2 <= 2 (m^2 + n^2)."""
     m, n = sp.symbols("m n", real=True)
-    step = (m - n) / STEPS
-    allowed = (m**2 + n**2) / (2 * STEPS**2)
-    return is_zero(allowed - (step / 2) ** 2 - ((m + n) / (2 * STEPS)) ** 2)
+    step = (m - n) / INT8_INTERVALS
+    allowed = (m**2 + n**2) / (2 * INT8_INTERVALS**2)
+    return is_zero(allowed - (step / 2) ** 2 - ((m + n) / (2 * INT8_INTERVALS)) ** 2)
 
 
 QUANTIZERS: dict[str, Constant] = {
@@ -94,14 +93,14 @@ QUANTIZERS: dict[str, Constant] = {
     "bf16": Constant(False, 1 - EPS**2, "", _bf16, "1 - 1/2^16"),
     "dithering": Constant(
         True,
-        sp.Piecewise((x - 1, sp.Or(sp.Eq(s, 1), x >= FAR)), (NEAR, True)),
+        sp.Piecewise((x - 1, sp.Or(sp.Eq(s, 1), x >= SWITCH)), (SMALL_OMEGA, True)),
         "",
         _dithered,
         "x - 1 if s = 1 or x >= 9/4, else 1/8 + 2 x^2/9, where x = sqrt(b) 2^(1-s)",
     ),
     "int8": Constant(
         False,
-        1 - sp.Max(0, sp.Min(b, s) - 2) / (2 * STEPS**2),
+        1 - sp.Max(0, sp.Min(b, s) - 2) / (2 * INT8_INTERVALS**2),
         "plus and minus c, other entries 0",
         _int8,
         "1 - (min(b, s) - 2)/(2 255^2), block size s",

@@ -4,10 +4,11 @@ An entry is Constant(is it unbiased, omega or delta, the vectors that attain it,
 text). E|C(x) - x|^2 / |x|^2 is at most omega if C is unbiased, and else at most 1 - delta. A proof
 checks the algebra of its docstring with SymPy; p and q are slack variables >= 0.
 
-`LED` covers cyclic-leader top-k, in which the ranks take turns choosing the indices that all send.
+`CYCLIC_LEADER` covers cyclic-leader top-k, in which the ranks take turns choosing the indices that
+all send.
 
 Notation  b: entries; k: entries kept, exactly or on average; s: bin size; n: ranks;
-          two = sum_i |x_i|^2, where x_i is the vector of rank i;
+          norm2 = sum_i |x_i|^2, where x_i is the vector of rank i;
           omega: relative variance of an unbiased compressor
 """
 
@@ -19,12 +20,11 @@ import sympy as sp
 from theory.compressors.base import Constant
 from theory.proof.algebra import is_zero
 from theory.proof.positivity import Domain
-from theory.symbols import symbol
+from theory.symbols import b, n, s
 from theory.testbed import Floats
 
-__all__ = ["LED", "SPARSIFIERS", "kept_by_turns", "led_astray"]
+__all__ = ["SPARSIFIERS"]
 
-b, s, n = (symbol(x) for x in ("b", "s", "n"))
 
 k, c = sp.symbols("k c", positive=True)
 m, p, q, t, rest, more = sp.symbols("m p q t rest more", nonnegative=True)
@@ -66,9 +66,9 @@ def _random_rounded() -> bool:
 
 def _largest_rounded() -> bool:
     """Rounding retains 1/(1 + omega) of the kept k m + p; the other b - k squares are at most m."""
-    kept, lost = k * m + p, rest * m - q
+    kept, dropped = k * m + p, rest * m - q
     delta = k / (k + rest) / NATURAL
-    return EVERYWHERE.nonnegative(kept / NATURAL - delta * (kept + lost))
+    return EVERYWHERE.nonnegative(kept / NATURAL - delta * (kept + dropped))
 
 
 def _adacomp() -> bool:
@@ -76,8 +76,8 @@ def _adacomp() -> bool:
 
     Each of the `rest` dropped entries has a square below 1/4.
     """
-    size, kept, lost = 1 + rest + more, 1 + p, rest / 4 - q
-    return EVERYWHERE.nonnegative(kept - 4 / (size + 3) * (kept + lost))
+    size, kept, dropped = 1 + rest + more, 1 + p, rest / 4 - q
+    return EVERYWHERE.nonnegative(kept - 4 / (size + 3) * (kept + dropped))
 
 
 def _threelc() -> bool:
@@ -107,18 +107,18 @@ def _one_of_two_signs() -> bool:
     return is_zero(below - r * (1 - r) * (rest / k**2 + 1 - 1 / k))
 
 
-EQUAL = "all magnitudes equal"
+EQUAL_MAGNITUDES = "all magnitudes equal"
 # The probability that an entry is sent, if an empty Bernoulli mask is replaced by one entry.
 KEEP_PROBABILITY = k / b + (1 - k / b) ** b / b
 FACTOR = s / 4  # sparsity multiplier of 3LC, with s in quarters
 
 SPARSIFIERS: dict[str, Constant] = {
-    "threshold": Constant(False, 1 / b, f"{EQUAL}, below threshold", _keeps_largest),
+    "threshold": Constant(False, 1 / b, f"{EQUAL_MAGNITUDES}, below threshold", _keeps_largest),
     "sampled": Constant(False, 1 / b, "", _keeps_largest),
     "gaussiank": Constant(False, 1 / b, "", _keeps_largest),
     "bernoulli": Constant(True, 1 / KEEP_PROBABILITY - 1, "every vector", _bernoulli),
-    "optimal": Constant(True, b / k - 1, EQUAL, _optimal),
-    "variance": Constant(False, 1 / b, f"{EQUAL}, first step", _keeps_largest),
+    "optimal": Constant(True, b / k - 1, EQUAL_MAGNITUDES, _optimal),
+    "variance": Constant(False, 1 / b, f"{EQUAL_MAGNITUDES}, first step", _keeps_largest),
     "adacomp": Constant(False, 4 / (sp.Min(b, s) + 3), "", _adacomp),
     "threelc": Constant(
         False,
@@ -134,26 +134,26 @@ SPARSIFIERS: dict[str, Constant] = {
 """Constants by compressor name."""
 
 
-two = sp.symbols("two", positive=True)
+norm2 = sp.symbols("norm2", positive=True)
 
 
 def _cyclic_leader() -> bool:
     """Each rank leads once in n rounds and keeps k/b of its squared norm plus p; others keep q."""
-    kept = (k / b * two + p + q) / n
-    return Domain().nonnegative(kept / two - k / (n * b))
+    kept = (k / b * norm2 + p + q) / n
+    return Domain().nonnegative(kept / norm2 - k / (n * b))
 
 
-LED = Constant(False, k / (n * b), "", _cyclic_leader)
-"""The delta of cyclic-leader top-k: the retained fraction of `two`, averaged over n rounds."""
+CYCLIC_LEADER = Constant(False, k / (n * b), "", _cyclic_leader)
+"""The delta of cyclic-leader top-k: the retained fraction of `norm2`, averaged over n rounds."""
 
 
-def kept_by_turns(x: Floats, parameter: int) -> float:
+def cyclic_leader_fraction(x: Floats, parameter: int) -> float:
     """Return the retained fraction of the squared norm of x (n, b), averaged over leaders."""
     chosen = np.argsort(-np.abs(x), axis=-1, kind="stable")[:, :parameter]
     return float(np.mean([(x[:, entries] ** 2).sum() for entries in chosen]) / (x**2).sum())
 
 
-def led_astray(ranks: int, size: int, parameter: int) -> Floats:
+def cyclic_leader_worst_case(ranks: int, size: int, parameter: int) -> Floats:
     """Return adversarial rows (ranks, size) whose retained fraction is barely above k/(n (b - k)).
 
     Row 0 is zero at the indices that the other ranks select, and large elsewhere.

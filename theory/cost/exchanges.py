@@ -10,8 +10,9 @@ The compressors in `RENEWED` refresh their state periodically. Their functions r
 round with a refresh and of one without. They assume that all ranks send the same vector, and count
 its selected entries in `heard`, as `theory.wire.COUNTED` does.
 
-From `theory.wire`: `kept` is the number of entries that a sparsifier sends, `positions` the bytes
-of their indices, and `factored` the entries of the two low-rank factors. `smaller` is min.
+From `theory.wire`: `entries_kept` is the number of entries that a sparsifier sends, `index_bytes`
+the bytes of their indices, and `factor_entries` the entries of the two low-rank factors. `smaller`
+is min.
 
 Notation  L = ceil(log2 n); s: servers; e = ceil(b/s), entries of the longest shard;
           heard (b,): the decompressed vector of one rank; n: ranks; b: entries; w: bytes per entry;
@@ -31,7 +32,7 @@ import numpy as np
 import sympy as sp
 
 from theory.cost.forms import Cost, Evaluated, al, b, be, ceil_log2, ga, n, smaller, w
-from theory.wire import Shapes, factored, kept, positions, topk
+from theory.wire import Shapes, entries_kept, factor_entries, index_bytes, topk
 from theory.wire import terngrad as digits
 
 __all__ = [
@@ -60,8 +61,8 @@ __all__ = [
 ]
 
 HEADER = 4  # bytes of a record's length prefix in Bruck's all-gather
-COUNT = 8  # bytes per rank in a round announcement: its number of included updates
-VERDICT = 8  # bytes of a server's reply header: the round, and whether it used the push
+COUNTER_BYTES = 8  # bytes per rank in a round announcement: its number of included updates
+REPLY_HEADER = 8  # bytes of a server's reply header: the round, and whether it used the push
 m = b * w
 
 ALLGATHER: dict[str, Cost] = {
@@ -196,8 +197,8 @@ def served(
     shards, senders = (n, n - 1) if servers is None else (servers, n)
     floor, longer = divmod(b, shards)
     sizes = [(floor + 1, longer), (floor, shards - longer if floor else 0)]
-    each = sum(many * (up(size) + down(size)) for size, many in sizes if many)
-    messages = 2 * senders * sum(many for _, many in sizes)
+    each = sum(count * (up(size) + down(size)) for size, count in sizes if count)
+    messages = 2 * senders * sum(count for _, count in sizes)
     return Evaluated(messages, senders * each, nan)
 
 
@@ -216,8 +217,8 @@ def backup_workers(pushes: int | sp.Expr, servers: int | sp.Expr = 1) -> Cost:
         Number of servers. If their push counts differ, pass 1 and evaluate each shard separately.
     """
     shards, shard = smaller(servers, b), sp.ceiling(b / sp.sympify(servers)) * w
-    time = smaller(1, b) * pushes * (2 * al + be * (2 * shard + VERDICT))
-    return Cost(2 * pushes * shards, pushes * (2 * m + VERDICT * shards), time)
+    time = smaller(1, b) * pushes * (2 * al + be * (2 * shard + REPLY_HEADER))
+    return Cost(2 * pushes * shards, pushes * (2 * m + REPLY_HEADER * shards), time)
 
 
 def eager(mean: Cost, pushes: int | sp.Expr, rounds: int | sp.Expr) -> Cost:
@@ -235,24 +236,24 @@ def eager(mean: Cost, pushes: int | sp.Expr, rounds: int | sp.Expr) -> Cost:
     rounds : int or sympy.Expr
         Number of averaging rounds.
     """
-    round_bytes = mean.bytes + (n - 1) * n * COUNT
+    round_bytes = mean.bytes + (n - 1) * n * COUNTER_BYTES
     return Cost(pushes + rounds * (mean.messages + n - 1), rounds * round_bytes, sp.nan)
 
 
-def dynamic(number: Cost, mean: Cost, clocks: int | sp.Expr, means: int | sp.Expr) -> Cost:
+def dynamic(number: Cost, mean: Cost, rounds: int | sp.Expr, means: int | sp.Expr) -> Cost:
     """Return the cost of dynamic averaging: an 8-byte all-reduce per round, plus the averages.
 
     Parameters
     ----------
     number, mean : Cost
         Costs of the scalar all-reduce and of the vector all-reduce or all-gather.
-    clocks, means : int or sympy.Expr
+    rounds, means : int or sympy.Expr
         Number of times that each runs.
     """
     one = {b: sp.Integer(1), w: sp.Integer(8)}
 
     def total(of_number: sp.Expr, of_mean: sp.Expr) -> sp.Expr:
-        return clocks * of_number.subs(one) + means * of_mean
+        return rounds * of_number.subs(one) + means * of_mean
 
     return Cost(
         total(number.messages, mean.messages),
@@ -283,8 +284,8 @@ def alltoall(sizes: Sequence[Sequence[int]], al: float = 0.0, be: float = 0.0) -
 
 def scalecom(mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float) -> Evaluated:
     """Return the cost of broadcasting the leader's top-k indices and averaging those entries."""
-    k = int(kept(b, ratio))
-    return summed(BROADCAST.at(n=n, b=int(positions(b, k))), mean.at(n=n, b=k, w=w))
+    k = int(entries_kept(b, ratio))
+    return summed(BROADCAST.at(n=n, b=int(index_bytes(b, k))), mean.at(n=n, b=k, w=w))
 
 
 def gtopk(mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float) -> Evaluated:
@@ -293,7 +294,11 @@ def gtopk(mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float) -> Eva
 
 
 def oktopk(
-    gather: str, w: int, sizes: Sequence[int], entries: Sequence[Sequence[int]], said: Sequence[int]
+    gather: str,
+    w: int,
+    sizes: Sequence[int],
+    entries: Sequence[Sequence[int]],
+    reduced: Sequence[int],
 ) -> Evaluated:
     """Return the cost of an Ok-Topk round that does not refresh its regions or threshold.
 
@@ -307,15 +312,15 @@ def oktopk(
         Entries of the region of each rank.
     entries : sequence of sequence of int
         `entries[i][j]` is the number of entries that rank i selected in region j.
-    said : sequence of int
+    reduced : sequence of int
         Number of reduced entries that reach the threshold in each region.
     """
 
-    def nbytes(many: int, size: int) -> int:
-        return many * w + int(positions(size, many))
+    def nbytes(count: int, size: int) -> int:
+        return count * w + int(index_bytes(size, count))
 
     parts = [[nbytes(*each) for each in zip(row, sizes, strict=True)] for row in entries]
-    large = [nbytes(*each) for each in zip(said, sizes, strict=True)]
+    large = [nbytes(*each) for each in zip(reduced, sizes, strict=True)]
     return summed(alltoall(parts), gathered(gather, large))
 
 
@@ -323,7 +328,7 @@ def countsketch(
     mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float, rows: int, columns: int
 ) -> Evaluated:
     """Return the cost of averaging a `rows` x (`columns` k) sketch and then k selected entries."""
-    k = int(kept(b, ratio))
+    k = int(entries_kept(b, ratio))
     return summed(*(mean.at(n=n, b=part, w=w) for part in (rows * columns * k, k)))
 
 
@@ -338,7 +343,7 @@ def powersgd(
     shapes: Shapes = (),
 ) -> Evaluated:
     """Return the cost of averaging the left factors and then the right factors, if any."""
-    return summed(*(mean.at(n=n, b=part, w=w) for part in factored(b, rank, shapes) if part))
+    return summed(*(mean.at(n=n, b=part, w=w) for part in factor_entries(b, rank, shapes) if part))
 
 
 def terngrad(mean: Cost, gather: Cost, n: int, b: int, w: int, scale: str) -> Evaluated:
@@ -394,7 +399,7 @@ def gossip_by(matrix: Any) -> Cost:
     return Cost(sp.Integer(edges), edges * m, time)
 
 
-def pairwise(meetings: int | sp.Expr) -> Cost:
+def pairwise(exchanges: int | sp.Expr) -> Cost:
     """Return the cost of pairwise averaging: send a vector, receive half the difference.
 
     Request and reply have the same size and no header, since both ranks know the peer and the
@@ -402,25 +407,32 @@ def pairwise(meetings: int | sp.Expr) -> Cost:
 
     Parameters
     ----------
-    meetings : int or sympy.Expr
+    exchanges : int or sympy.Expr
         Total number of exchanges: one per round for each worker that has a neighbour.
     """
-    return Cost(2 * sp.sympify(meetings), 2 * meetings * m, sp.nan)
+    return Cost(2 * sp.sympify(exchanges), 2 * exchanges * m, sp.nan)
 
 
 BOUNDARY_BYTES = 8  # bytes of a region boundary (float64)
 
 
 def gradiveq(
-    mean: Cost, gather: str, n: int, heard: Any, w: int, rank: int, every: int, shapes: Shapes = ()
+    mean: Cost,
+    gather: str,
+    n: int,
+    decompressed: Any,
+    w: int,
+    rank: int,
+    every: int,
+    shapes: Shapes = (),
 ) -> tuple[Evaluated, Evaluated]:
     """Return the costs of a refresh (all entries) and of a regular round (left factors only)."""
-    left_entries, _ = factored(heard.size, rank, shapes)
-    return mean.at(n=n, b=heard.size, w=w), mean.at(n=n, b=left_entries, w=w)
+    left_entries, _ = factor_entries(decompressed.size, rank, shapes)
+    return mean.at(n=n, b=decompressed.size, w=w), mean.at(n=n, b=left_entries, w=w)
 
 
 def oktopk_renewed(
-    mean: Cost, gather: str, n: int, heard: Any, w: int, ratio: float
+    mean: Cost, gather: str, n: int, decompressed: Any, w: int, ratio: float
 ) -> tuple[Evaluated, Evaluated]:
     """Return the costs of an Ok-Topk round with and without a refresh.
 
@@ -428,10 +440,10 @@ def oktopk_renewed(
     split the k selected entries evenly. All ranks send the same vector, so exactly those k sums
     reach the threshold.
     """
-    indices = np.flatnonzero(heard)
+    indices = np.flatnonzero(decompressed)
     k = indices.size
     cuts = [j * k // n for j in range(n + 1)]
-    ends = [0, *indices[cuts[1:-1]].tolist(), heard.size]
+    ends = [0, *indices[cuts[1:-1]].tolist(), decompressed.size]
     selected, sizes = (
         [end - start for start, end in itertools.pairwise(each)] for each in (cuts, ends)
     )

@@ -12,12 +12,10 @@ from typing import Any
 
 import sympy as sp
 
-from theory.symbols import symbol
+from theory.symbols import al, b, be, ga, n, w
 
 __all__ = ["Cost", "Evaluated", "al", "b", "be", "ceil_log2", "floor_log2", "ga", "n"]
 __all__ += ["smaller", "square_side", "w"]
-
-n, b, w, al, be, ga = (symbol(letter) for letter in ("n", "b", "w", "al", "be", "ga"))
 
 
 class floor_log2(sp.Function):  # type: ignore[misc]  # named as it prints

@@ -86,7 +86,9 @@ class Guarantee:
         """Return whether a step size meets the theorem's conditions."""
         if self.experiment.shift:
             return step <= self.experiment.step
-        return not self.theorem.holds(**self._values(step, steps))  # lists the violated ones
+        return not self.theorem.violated_conditions(
+            **self._values(step, steps)
+        )  # lists the violated ones
 
     def bound(self, step: float, steps: int, **constants: float) -> float:
         """Return the bound after `steps` steps; `constants` replace those at x_0."""

@@ -42,15 +42,15 @@ from theory.testbed import Base, Floats, Quadratic
 if TYPE_CHECKING:
     from theory.empirical.trial import Trial
 
-__all__ = ["ASTRAY", "LOUD", "compress", "lottery", "run", "second_moments", "skewed", "stepped"]
+__all__ = ["compress", "run", "second_moments", "skewed"]
 
 _SKEW_THRESHOLD = 0.25  # skewed noise is positive where standard normal noise exceeds this
 _P_POSITIVE = erfc(_SKEW_THRESHOLD / sqrt(2)) / 2
-ASTRAY = sqrt(_P_POSITIVE / (1 - _P_POSITIVE))
+SKEW_MAGNITUDE = sqrt(_P_POSITIVE / (1 - _P_POSITIVE))
 """Magnitude of the negative value of skewed noise, in standard deviations."""
 
 
-def stepped(rule: str, clip: float, mean: Floats, t: int | NDArray[np.int64]) -> Floats:
+def update_direction(rule: str, clip: float, mean: Floats, t: int | NDArray[np.int64]) -> Floats:
     """Return the update direction of `rule` at step `t` for the mean gradient `mean` (..., d)."""
     if rule == "signs":
         signs: Floats = np.where(mean == 0, 1.0 - 2 * (t % 2), np.sign(mean))
@@ -64,12 +64,14 @@ def stepped(rule: str, clip: float, mean: Floats, t: int | NDArray[np.int64]) ->
 
 def skewed(noise: Floats, size: float) -> Floats:
     """Map normal `noise` to skewed noise with the same standard deviation, `size`."""
-    drawn: Floats = np.where(noise > _SKEW_THRESHOLD * size, size / ASTRAY, -ASTRAY * size)
+    drawn: Floats = np.where(
+        noise > _SKEW_THRESHOLD * size, size / SKEW_MAGNITUDE, -SKEW_MAGNITUDE * size
+    )
     return drawn
 
 
-LOUD = 2.5  # scale factor of `loud`, the deliberately non-contractive top-k
-_TOP_K = {"topk": 1.0, "damped": 0.8, "loud": LOUD}
+OVERSCALE = 2.5  # scale factor of `loud`, the deliberately non-contractive top-k
+_TOP_K = {"topk": 1.0, "damped": 0.8, "loud": OVERSCALE}
 
 
 def compress(name: str, k: int, p: Floats, u: Floats | None = None) -> Floats:
@@ -119,7 +121,7 @@ def _largest(by: Floats, k: int, p: Floats) -> Floats:
     return decoded
 
 
-def lottery(trial: Trial, d: int) -> Floats:
+def compressor_draws(trial: Trial, d: int) -> Floats:
     """Return the uniform draws of all messages, (S, T, n, d); one for all workers if shared."""
     senders = 1 if trial.masks == "shared" else trial.n
     shape = (trial.T, senders, d)
@@ -129,7 +131,7 @@ def lottery(trial: Trial, d: int) -> Floats:
 
 def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     """Return the trajectories of all seeds, given the gradient noise xi (S, T, n, d)."""
-    steps, u = trial.steps(), lottery(trial, oracle.d)
+    steps, u = trial.steps(), compressor_draws(trial, oracle.d)
     y, g, decoded, inputs = (np.empty(xi.shape) for _ in range(4))
     v = np.empty((trial.seeds, trial.T + 1, oracle.d))
     v[:, 0] = oracle.x0
@@ -141,11 +143,11 @@ def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
         correction = compress(trial.compressor, trial.k, inputs[:, t], u[:, t])
         decoded[:, t] = reference + correction
         # refers: the reference vector's step size, 0 if there is none
-        reference = reference + trial.refers * correction
-        direction = stepped(trial.rule, trial.clip, decoded[:, t].mean(axis=1), t)
+        reference = reference + trial.reference_step * correction
+        direction = update_direction(trial.rule, trial.clip, decoded[:, t].mean(axis=1), t)
         v[:, t + 1] = v[:, t] - steps[t] * direction
     # said: the decompressed gradients; wanted: the compressor inputs
-    return Trajectory(y, g, v, said=decoded, wanted=inputs)
+    return Trajectory(y, g, v, decompressed=decoded, inputs=inputs)
 
 
 def second_moments(trial: Trial, oracle: Quadratic) -> Floats:

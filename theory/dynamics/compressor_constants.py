@@ -9,10 +9,10 @@ from __future__ import annotations
 from theory.empirical.measured import Trajectory, square
 from theory.testbed import Floats
 
-__all__ = ["qualities", "shown"]
+__all__ = []
 
 
-def qualities(name: str, k: int, d: int) -> dict[str, float]:
+def error_constants(name: str, k: int, d: int) -> dict[str, float]:
     """Return a compressor's guaranteed delta, omega or both, for vectors of d entries."""
     if name == "signs":
         return {}
@@ -25,7 +25,7 @@ def qualities(name: str, k: int, d: int) -> dict[str, float]:
     return {"omega" if constant.unbiased else "delta": constant.at(b=d, k=k, s=k)}
 
 
-def shown(run: Trajectory, steps: Floats) -> float:
+def empirical_delta(run: Trajectory, steps: Floats) -> float:
     """Return the empirical delta of a run with error feedback.
 
     This is the minimum over steps, with squared norms averaged over seeds and workers. The proofs
@@ -33,7 +33,7 @@ def shown(run: Trajectory, steps: Floats) -> float:
     """
     # e: the residuals; wanted: the compressor inputs, divided by the step sizes `steps`.
     assert run.e is not None
-    assert run.wanted is not None
-    input2 = square(steps[:, None, None] * run.wanted).mean(axis=(0, 2))
+    assert run.inputs is not None
+    input2 = square(steps[:, None, None] * run.inputs).mean(axis=(0, 2))
     relative_error = square(run.e[:, 1:]).mean(axis=(0, 2))[input2 > 0] / input2[input2 > 0]
     return 1 - float(relative_error.max())

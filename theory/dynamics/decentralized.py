@@ -27,8 +27,8 @@ eigenvalue l of W, the characteristic equation of D2 is
     z^2 - l (2 - c) z + l (1 - c) = 0.
 
 For 0 < c < 2 its roots are inside the unit circle if and only if l > -1/(3 - 2 c), which tends to
--1/3 for small step sizes (see `modes`). The mean, l = 1, has the roots 1 - c and 1; the first step
-eliminates the latter.
+-1/3 for small step sizes (see `stability_margins`). The mean, l = 1, has the roots 1 - c and 1; the
+first step eliminates the latter.
 
 Push-sum iterates x <- P x and w <- P w, with w_0 = 1 and a column-stochastic P, and workers use
 z = x / w. Both sum x and sum w = n are invariant. With xbar = (1/n) sum x, the deviation
@@ -59,17 +59,16 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
-from theory.dynamics.compressed import compress, lottery
-from theory.dynamics.graph_constants import graph_and_share, shares
+from theory.dynamics.compressed import compress, compressor_draws
+from theory.dynamics.graph_constants import graph_and_consensus_step, push_sum_matrix
 from theory.empirical.measured import Trajectory
 from theory.mixing import matrix
-from theory.proof.roots import inside, modes
 from theory.testbed import Base, Floats
 
 if TYPE_CHECKING:
     from theory.empirical.trial import Trial
 
-__all__ = ["inside", "largest", "modes", "run_compressed_gossip", "run_push_sum", "run_tracking"]
+__all__ = ["run_compressed_gossip", "run_push_sum", "run_tracking"]
 
 
 def run_compressed_gossip(trial: Trial, oracle: Base, x: Floats, xi: NDArray[Any]) -> Trajectory:
@@ -77,40 +76,44 @@ def run_compressed_gossip(trial: Trial, oracle: Base, x: Floats, xi: NDArray[Any
 
     xi (S, T, n, ...) holds the gradients' random draws; trial.order is in `COMPRESSED_ORDERS`.
     """
-    graph, gc = graph_and_share(trial.topology)
+    graph, gc = graph_and_consensus_step(trial.topology)
     mixing = gc * (matrix(graph, trial.n) - np.eye(trial.n))
     # lottery: the compressors' uniform random draws
-    steps, u, no_gradients = trial.steps(), lottery(trial, oracle.d), trial.start == "apart"
+    steps, u, no_gradients = (
+        trial.steps(),
+        compressor_draws(trial, oracle.d),
+        trial.start == "apart",
+    )
     shape = (len(x), trial.T, *x.shape[1:])
     y, g, inputs, errors = np.empty(shape), np.zeros(shape), np.zeros(shape), np.zeros(shape)
     v, before, m = np.empty((len(x), trial.T + 1, oracle.d)), x, np.zeros_like(x)
     # refers: nonzero if workers keep reference vectors
-    v[:, 0], e, h = x.mean(axis=1), m, x if trial.refers and not no_gradients else m
+    v[:, 0], e, h = x.mean(axis=1), m, x if trial.reference_step and not no_gradients else m
     for t in range(trial.T):
-        y[:, t], e = x, e if trial.order == "choco" else m * 0
+        y[:, t], e = x, e if trial.gossip == "choco" else m * 0
         if not no_gradients:
             g[:, t] = oracle.stochastic(x, xi[:, t])
         m = trial.mom * m + g[:, t]
         x = x - steps[t] * m
         if (t + 1) % trial.H == 0:
-            difference = x - h if trial.order == "choco" else mixing @ before + x - before
+            difference = x - h if trial.gossip == "choco" else mixing @ before + x - before
             decoded = compress(trial.compressor, trial.k, difference, u[:, t])
             inputs[:, t], e = difference / steps[t], difference - decoded
-            if trial.order == "choco":
-                x, h = x + mixing @ (h + decoded), h + decoded if trial.refers else h
+            if trial.gossip == "choco":
+                x, h = x + mixing @ (h + decoded), h + decoded if trial.reference_step else h
             else:
                 x = before + decoded
             before = x
         errors[:, t] = e
         v[:, t + 1] = (x - steps[t] * trial.mom / (1 - trial.mom) * m).mean(axis=1)
-    if trial.order == "dcd":
+    if trial.gossip == "dcd":
         # said: the decompressed gradients; wanted: the compressor inputs
-        return Trajectory(y, g, v, said=g + errors / steps[:, None, None], wanted=inputs)
+        return Trajectory(y, g, v, decompressed=g + errors / steps[:, None, None], inputs=inputs)
     e = np.concatenate((np.zeros_like(errors[:, :1]), errors), axis=1)
-    return Trajectory(y, g, v, e, wanted=inputs)
+    return Trajectory(y, g, v, e, inputs=inputs)
 
 
-def largest(eigenvalue: float, step: float) -> float:
+def d2_spectral_radius(eigenvalue: float, step: float) -> float:
     """Return the largest modulus of D2's characteristic roots for gam a = `step`."""
     return float(np.abs(np.roots([1, -eigenvalue * (2 - step), eigenvalue * (1 - step)])).max())
 
@@ -128,7 +131,7 @@ def run_tracking(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
     unmixed = x
     for t in range(trial.T):
         y[:, t], g[:, t] = x, oracle.stochastic(x, drawn[:, t])
-        if trial.order == "tracking":
+        if trial.gossip == "tracking":
             tracker, last = tracker + g[:, t] - last, g[:, t]
             x, tracker = w @ (x - gam * tracker), w @ tracker
         else:
@@ -140,7 +143,7 @@ def run_tracking(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
 
 def run_push_sum(trial: Trial, x: Floats) -> Trajectory:
     """Run push-sum from models x (S, n, d), recording y = x / w and v = mean x."""
-    p, w = shares(trial.topology, trial.n), np.ones(trial.n)
+    p, w = push_sum_matrix(trial.topology, trial.n), np.ones(trial.n)
     seeds, n, d = x.shape
     y, v = np.empty((seeds, trial.T, n, d)), np.empty((seeds, trial.T + 1, d))
     for t in range(trial.T):

@@ -22,18 +22,17 @@ from typing import NamedTuple
 import numpy as np
 import sympy as sp
 
-from theory.dynamics.compressed import compress, lottery
-from theory.dynamics.events import PACES, Ints, Schedule, schedule
+from theory.dynamics.compressed import compress, compressor_draws
+from theory.dynamics.events import SPEED_MODELS, Ints, Schedule, schedule
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
-from theory.symbols import symbol
+from theory.symbols import L, tau
 from theory.testbed import Base, Floats, Quadratic
 
-__all__ = ["THRESHOLD", "SecondMoments", "plans", "run", "second_moments"]
+__all__ = ["SecondMoments", "run", "second_moments"]
 
-L, tau = symbol("L"), symbol("tau")
 
-THRESHOLD = 2 * sp.sin(sp.pi / (2 * (2 * tau + 1))) / L
+STABILITY_LIMIT = 2 * sp.sin(sp.pi / (2 * (2 * tau + 1))) / L
 """The largest stable step size on quadratics with a constant delay tau.
 
 x_{t+1} = x_t - gam L x_{t-tau} has the modes z^t, z^(tau+1) - z^tau + gam L = 0; the first of them
@@ -41,13 +40,13 @@ to leave the unit circle is z = exp(i pi / (2 tau + 1)), where |z - 1| = gam L.
 """
 
 
-def plans(trial: Trial) -> list[Schedule]:
+def arrival_schedules(trial: Trial) -> list[Schedule]:
     """Return the arrival schedule for each seed of a parameter-server trial."""
     if trial.staleness is None:
         raise ValueError(f"{trial.theorem} has no server")
     # pace: the workers' speed profile
-    paces = (PACES[trial.pace](trial.n, seed) for seed in range(trial.seeds))
-    return [schedule(trial.n, trial.T, trial.staleness, pace) for pace in paces]
+    durations = (SPEED_MODELS[trial.speeds](trial.n, seed) for seed in range(trial.seeds))
+    return [schedule(trial.n, trial.T, trial.staleness, speeds) for speeds in durations]
 
 
 def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
@@ -55,10 +54,12 @@ def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
 
     With error feedback, v = x - sum_i e_i, and only this sum of the residuals is recorded.
     """
-    schedules = plans(trial)
-    read, worker = (np.stack([getattr(plan, x) for plan in schedules]) for x in ("read", "worker"))
+    schedules = arrival_schedules(trial)
+    read, worker = (np.stack([getattr(one, x) for one in schedules]) for x in ("read", "worker"))
     steps, seeds = trial.steps(), np.arange(trial.seeds)
-    u = lottery(replace(trial, n=1), oracle.d)  # lottery: the compressors' uniform random draws
+    u = compressor_draws(
+        replace(trial, n=1), oracle.d
+    )  # lottery: the compressors' uniform random draws
     y, g, decoded = np.empty(xi.shape), np.empty(xi.shape), np.empty(xi.shape)
     x = np.empty((trial.seeds, trial.T + 1, oracle.d))
     e, residual_sum = np.zeros((trial.seeds, trial.n, oracle.d)), np.zeros_like(x)
@@ -68,36 +69,38 @@ def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
         g[:, t] = decoded[:, t] = oracle.gradients(y[:, t]) + xi[:, t]
         if trial.compressor != "identity":
             residual = e[seeds, worker[:, t]]
-            p = g[:, t, 0] + trial.memory * residual / steps[t]
+            p = g[:, t, 0] + trial.feedback * residual / steps[t]
             decoded[:, t, 0] = compress(trial.compressor, trial.k, p, u[:, t, 0])
-            if trial.memory:
+            if trial.feedback:
                 e[seeds, worker[:, t]] = steps[t] * (p - decoded[:, t, 0])
                 residual_sum[:, t + 1] = e.sum(axis=1)
         x[:, t + 1] = x[:, t] - steps[t] * decoded[:, t, 0]
-    delays = np.stack([plan.delays for plan in schedules])
-    if trial.compressor != "identity" and trial.memory:
+    delays = np.stack([one.delays for one in schedules])
+    if trial.compressor != "identity" and trial.feedback:
         return Trajectory(y, g, x - residual_sum, residual_sum[:, :, None], delays=delays)
-    return Trajectory(y, g, x, said=decoded, delays=delays)  # said: the decompressed gradients
+    return Trajectory(
+        y, g, x, decompressed=decoded, delays=delays
+    )  # said: the decompressed gradients
 
 
 class SecondMoments(NamedTuple):
     """E x_t^2 and E (x_t - y_t)^2 by coordinate, (T + 1, d) and (T, d)."""
 
     squares: Floats
-    missed: Floats
+    delay_error2: Floats
 
 
 def second_moments(read: Ints, steps: Floats, oracle: Quadratic) -> SecondMoments:
     """Return the exact moments of one schedule, read (T,) and steps (T,), on a quadratic."""
     squares = np.empty((read.size + 1, oracle.d))
-    missed = np.empty((read.size, oracle.d))
+    delay_error2 = np.empty((read.size, oracle.d))
     for a in np.unique(oracle.a):
         where = oracle.a == a
         for x0 in np.unique(oracle.x0[where]):
             one = where & (oracle.x0 == x0)
             found = _coordinate_moments(read, steps, float(a), float(x0), oracle.sigma2 / oracle.d)
-            squares[:, one], missed[:, one] = (part[:, None] for part in found)
-    return SecondMoments(squares, missed)
+            squares[:, one], delay_error2[:, one] = (part[:, None] for part in found)
+    return SecondMoments(squares, delay_error2)
 
 
 def _coordinate_moments(
@@ -107,11 +110,11 @@ def _coordinate_moments(
     last = {int(r): t for t, r in enumerate(read)}  # last use of each row of K
     m, k = np.empty(read.size + 1), {0: np.zeros(read.size)}
     m[0] = x0
-    squares, missed = np.empty(m.size), np.empty(read.size)
+    squares, delay_error2 = np.empty(m.size), np.empty(read.size)
     squares[0] = x0**2
     for t, (r, gam) in enumerate(zip(read.tolist(), steps, strict=True)):
         now, then = k[t], k[r]
-        missed[t] = (m[t] - m[r]) ** 2 + variance * float(np.sum((now - then)[:t] ** 2))
+        delay_error2[t] = (m[t] - m[r]) ** 2 + variance * float(np.sum((now - then)[:t] ** 2))
         m[t + 1] = m[t] - gam * a * m[r]
         row = now - gam * a * then
         row[t] += gam
@@ -120,4 +123,4 @@ def _coordinate_moments(
         for old in {t, r}:
             if last.get(old, -1) <= t:
                 del k[old]
-    return squares, missed
+    return squares, delay_error2

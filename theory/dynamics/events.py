@@ -19,7 +19,7 @@ from typing import TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-__all__ = ["PACES", "Delays", "Durations", "Ints", "Schedule", "ahead", "chances"]
+__all__ = ["Delays", "Durations", "Ints", "Schedule"]
 __all__ += ["largest_delay", "schedule"]
 
 Ints: TypeAlias = NDArray[np.int64]
@@ -31,7 +31,7 @@ class Delays:
     """Delay statistics: maximum delay, maximum number of gradients in flight, and mean delay."""
 
     longest: int
-    under_way: int
+    concurrency: int
     mean: float
 
     @classmethod
@@ -122,7 +122,7 @@ def _draw(distribution: str, parameters: tuple[float, ...], *key: int) -> float:
     return float(getattr(np.random.default_rng([2, *key]), distribution)(*parameters))
 
 
-PACES: dict[str, Callable[[int, int], Durations]] = {
+SPEED_MODELS: dict[str, Callable[[int, int], Durations]] = {
     "even": _even,
     "random": _random,
     "slow": _slow,
@@ -130,16 +130,16 @@ PACES: dict[str, Callable[[int, int], Durations]] = {
 """Worker speed models: each maps (number of workers, seed) to reproducible computation times."""
 
 
-def chances(n: int, pace: str) -> NDArray[np.float64]:
+def activation_probabilities(n: int, speeds: str) -> NDArray[np.float64]:
     """Return each worker's probability of being the active one in a step, (n,).
 
     With pace "first", worker 0 is always active.
     """
     always = np.arange(n) == 0
-    return np.where(always, 1.0, 0.0) if pace == "first" else np.full(n, 1 / n)
+    return np.where(always, 1.0, 0.0) if speeds == "first" else np.full(n, 1 / n)
 
 
-def ahead(staleness: int) -> Durations:
+def worst_case_durations(staleness: int) -> Durations:
     """Return durations that attain the maximum delay: worker 0 gets s clocks ahead, then stalls."""
 
     def durations(worker: int, clock: int) -> float:

@@ -15,27 +15,15 @@ from math import sqrt
 
 import numpy as np
 
-from theory.mixing import distance_from_identity, lam, least, matrix
+from theory.mixing import distance_from_identity, lam, matrix, smallest_eigenvalue
 from theory.testbed import Floats
 
-__all__ = [
-    "COMPRESSED_ORDERS",
-    "TRACKING_ORDERS",
-    "best_share",
-    "compressed_gossip_constants",
-    "contraction",
-    "graph_and_share",
-    "negative",
-    "perron",
-    "push_sum_constants",
-    "shares",
-    "skew",
-]
+__all__ = ["compressed_gossip_constants", "contraction", "perron", "push_sum_constants", "skew"]
 
-COMPRESSED_ORDERS = ("choco", "dcd")
+COMPRESSED_GOSSIP = ("choco", "dcd")
 
 
-def graph_and_share(topology: str) -> tuple[str, float]:
+def graph_and_consensus_step(topology: str) -> tuple[str, float]:
     """Parse a string such as "ring,gamma=0.1" into graph and consensus step size (default 1)."""
     graph, _, gc = topology.partition(",gamma=")
     return graph, float(gc or 1)
@@ -43,11 +31,11 @@ def graph_and_share(topology: str) -> tuple[str, float]:
 
 def compressed_gossip_constants(topology: str, n: int) -> dict[str, float]:
     """Return lam and bW of the undamped graph, and the consensus step size gc."""
-    graph, gc = graph_and_share(topology)
+    graph, gc = graph_and_consensus_step(topology)
     return {"lam": lam(graph, n), "bW": distance_from_identity(matrix(graph, n)), "gc": gc}
 
 
-def best_share(lam: float, bW: float, delta: float) -> float:
+def best_consensus_step(lam: float, bW: float, delta: float) -> float:
     """Return the consensus step size gc <= 1 that minimizes CHOCO's contraction factor r.
 
     r is the larger eigenvalue of a symmetric matrix that is linear in gc. It is therefore convex: a
@@ -60,21 +48,21 @@ def best_share(lam: float, bW: float, delta: float) -> float:
     return min(1.0, numerator / ((gap + coupling) ** 2 + 4 * bW * coupling)) if error else 1.0
 
 
-TRACKING_ORDERS = ("d2", "tracking")
+CORRECTED_GOSSIP = ("d2", "tracking")
 
 
-def negative(topology: str, n: int) -> float:
+def negative_eigenvalue(topology: str, n: int) -> float:
     """Return neg = max(0, -smallest eigenvalue of W)."""
-    return max(0.0, -least(topology, n))
+    return max(0.0, -smallest_eigenvalue(topology, n))
 
 
 STEPS = 200  # enough rounds for the push-sum weights to converge
 
 
-def shares(topology: str, n: int) -> Floats:
+def push_sum_matrix(topology: str, n: int) -> Floats:
     """Return the push-sum matrix P (n, n); P[i, j] is the fraction that j sends to i."""
     if topology == "rows":
-        return shares("one_way", n).T.copy()
+        return push_sum_matrix("one_way", n).T.copy()
     adjacency = np.eye(n)
     adjacency[:, 0] = 1
     if topology == "one_way":
@@ -114,5 +102,5 @@ def skew(p: Floats) -> float:
 
 def push_sum_constants(topology: str, n: int) -> dict[str, float]:
     """Return lam and skew of a push-sum topology."""
-    p = shares(topology, n)
+    p = push_sum_matrix(topology, n)
     return {"lam": contraction(p), "skew": skew(p)}

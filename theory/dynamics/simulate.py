@@ -37,7 +37,7 @@ start      "apart": distinct initial models and no gradients
 memory     the multiple of the residual e that is added to a message; 1 is error feedback
 staleness  if set, an asynchronous parameter server
 falling    if set, SSP with the step size falling / sqrt(t + 1)
-topology   the graph; those in `TURNS` change from round to round
+topology   the graph; those in `TIME_VARYING` change from round to round
 
 Notation  gam: step size; mom: momentum; sigma2: gradient variance; W: mixing matrix;
           J: exact averaging; C: compressor; G: the workers' gradients
@@ -52,31 +52,24 @@ import numpy as np
 from numpy.typing import NDArray
 
 from theory.dynamics import compressed, delayed, graph_constants, views
-from theory.dynamics.compressed import compress, lottery, skewed
+from theory.dynamics.compressed import compress, compressor_draws, skewed
 from theory.dynamics.decentralized import run_compressed_gossip, run_push_sum, run_tracking
-from theory.dynamics.events import chances
-from theory.dynamics.graph_constants import COMPRESSED_ORDERS, TRACKING_ORDERS
+from theory.dynamics.events import activation_probabilities
+from theory.dynamics.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
-from theory.mixing import TURNS, cycle, edges, meet
+from theory.mixing import TIME_VARYING, average_pairs, cycle, edges
 from theory.testbed import Base, Floats, Synthetic
 
-__all__ = [
-    "compress",
-    "draw",
-    "exchanges",
-    "needed",
-    "run_composed",
-    "run_pairwise",
-    "scattered",
-    "simulate",
-]
+__all__ = ["compress", "draw", "exchanges", "run_composed", "run_pairwise", "simulate"]
 
 
-def needed(trial: Trial) -> bool:
+def needs_composed(trial: Trial) -> bool:
     """Whether the trial requires `run_composed`."""
     combined = trial.compressor != "identity" and (trial.H > 1 or trial.topology != "complete")
-    return bool(trial.mom or trial.after or trial.late or trial.topology in TURNS or combined)
+    return bool(
+        trial.mom or trial.warmup or trial.delay or trial.topology in TIME_VARYING or combined
+    )
 
 
 def exchanges(trial: Trial) -> list[int]:
@@ -87,16 +80,16 @@ def exchanges(trial: Trial) -> list[int]:
     ValueError
         If H does not divide T - after.
     """
-    if (trial.T - trial.after) % trial.H:
-        raise ValueError(f"H={trial.H} does not divide T={trial.T} - {trial.after}")
-    periodic = range(trial.after + trial.H - 1, trial.T, trial.H)
-    return [*range(trial.after), *periodic]
+    if (trial.T - trial.warmup) % trial.H:
+        raise ValueError(f"H={trial.H} does not divide T={trial.T} - {trial.warmup}")
+    periodic = range(trial.warmup + trial.H - 1, trial.T, trial.H)
+    return [*range(trial.warmup), *periodic]
 
 
 def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     """Run the general recursion for all seeds, given the random draws xi (S, T, n, ...)."""
     # lottery: the compressors' uniform random draws
-    steps, u = trial.steps(), lottery(trial, oracle.d)
+    steps, u = trial.steps(), compressor_draws(trial, oracle.d)
     period = cycle(trial.topology, trial.n)
     round_of = {step: index for index, step in enumerate(exchanges(trial))}
     shape = (trial.seeds, trial.T, trial.n, oracle.d)
@@ -108,16 +101,16 @@ def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     residuals = np.zeros((trial.seeds, trial.T + 1, trial.n, oracle.d))
     synchronized, virtual = x, np.empty_like(past[1:])
     for t in range(trial.T):
-        y[:, t] = past[max(t - trial.late, 0)]
+        y[:, t] = past[max(t - trial.delay, 0)]
         g[:, t] = oracle.stochastic(y[:, t], xi[:, t])
         m = trial.mom * m + g[:, t]
         x = x - steps[t] * m
         decoded[:, t] = g[:, t]
         if t in round_of:
             if trial.compressor != "identity":
-                p = synchronized - x + trial.memory * e
+                p = synchronized - x + trial.feedback * e
                 received = compress(trial.compressor, trial.k, p, u[:, t])
-                x, e = synchronized - received, p - received if trial.memory else e
+                x, e = synchronized - received, p - received if trial.feedback else e
                 inputs[:, t] = p / steps[t]
                 decoded[:, t] += (received - p) / steps[t]
             synchronized = x = period[round_of[t] % len(period)] @ x
@@ -127,9 +120,11 @@ def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     v[:, 1:] = virtual.mean(axis=2).swapaxes(0, 1)
     if trial.compressor == "identity":
         return Trajectory(y, g, v)
-    if trial.memory:
-        return Trajectory(y, g, v, residuals, wanted=inputs)  # wanted: the compressor inputs
-    return Trajectory(y, g, v, said=decoded, wanted=inputs)  # said: the decompressed gradients
+    if trial.feedback:
+        return Trajectory(y, g, v, residuals, inputs=inputs)  # wanted: the compressor inputs
+    return Trajectory(
+        y, g, v, decompressed=decoded, inputs=inputs
+    )  # said: the decompressed gradients
 
 
 def run_pairwise(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
@@ -137,7 +132,9 @@ def run_pairwise(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
     pairs, n, seeds = edges(trial.topology, trial.n), trial.n, np.arange(trial.seeds)
     streams = [np.random.default_rng([seed, 3]) for seed in range(trial.seeds)]
     # pace: the workers' speed profile
-    active_workers = np.stack([s.choice(n, trial.T, p=chances(n, trial.pace)) for s in streams])
+    active_workers = np.stack(
+        [s.choice(n, trial.T, p=activation_probabilities(n, trial.speeds)) for s in streams]
+    )
     edge_indices = [s.integers(max(1, len(pairs)), size=trial.T) for s in streams]
     chosen_pairs = pairs[np.stack(edge_indices)] if len(pairs) else None
     y, v = (
@@ -153,7 +150,7 @@ def run_pairwise(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
         g[seeds, t, active] = n * oracle.stochastic(x, drawn[:, t])[seeds, active]
         x = x - trial.gam / n * g[:, t]
         if chosen_pairs is not None:
-            meet(x, chosen_pairs[:, t])
+            average_pairs(x, chosen_pairs[:, t])
         v[:, t + 1] = x.mean(axis=1)
     return Trajectory(y, g, v)
 
@@ -166,40 +163,42 @@ def simulate(trial: Trial) -> Trajectory:
     ValueError
         If H does not divide T.
     """
-    executed = trial.real()
+    executed = trial.executed()
     oracle = executed.oracle()
-    if executed.order not in COMPRESSED_ORDERS and needed(executed):
+    if executed.gossip not in COMPRESSED_GOSSIP and needs_composed(executed):
         return run_composed(executed, oracle, draw(executed, oracle))
     if executed.T % executed.H:
         raise ValueError(f"H={executed.H} does not divide T={executed.T}")
     starts = np.broadcast_to(oracle.x0, (executed.seeds, executed.n, oracle.d)).copy()
     if executed.start == "apart":
-        starts = np.stack([scattered(seed, executed.n, oracle.d) for seed in range(executed.seeds)])
-    if executed.order in COMPRESSED_ORDERS:
+        starts = np.stack(
+            [distinct_starts(seed, executed.n, oracle.d) for seed in range(executed.seeds)]
+        )
+    if executed.gossip in COMPRESSED_GOSSIP:
         return run_compressed_gossip(executed, oracle, starts, draw(executed, oracle))
     if executed.start == "apart":
-        if executed.order == "share":
+        if executed.gossip == "share":
             return run_push_sum(executed, starts)
         return _mixed(
             executed, None, starts, np.zeros((executed.seeds, executed.T, executed.n, oracle.d))
         )
-    if executed.falling is not None:
+    if executed.sqrt_schedule is not None:
         return views.run(executed, oracle, draw(replace(executed, n=1), oracle))
     if executed.staleness is not None:
         return delayed.run(executed, oracle, draw(replace(executed, n=1), oracle))
     xi = draw(executed, oracle)
-    if executed.order in TRACKING_ORDERS:
+    if executed.gossip in CORRECTED_GOSSIP:
         return run_tracking(executed, oracle, xi)
-    if executed.order == "pairs":
+    if executed.gossip == "pairs":
         return run_pairwise(executed, oracle, xi)
     if executed.compressor != "identity" or executed.rule != "sgd":
         # refers: the reference vector's step size, 0 if there is none
-        feedback = executed.memory and not executed.refers and executed.rule == "sgd"
+        feedback = executed.feedback and not executed.reference_step and executed.rule == "sgd"
         return _feedback(executed, oracle, xi) if feedback else compressed.run(executed, oracle, xi)
     return _mixed(executed, oracle, starts, xi)
 
 
-def scattered(seed: int, n: int, d: int) -> Floats:
+def distinct_starts(seed: int, n: int, d: int) -> Floats:
     """Return n different starting points (n, d) for pure gossip."""
     return np.random.default_rng([seed, 1]).standard_normal((n, d))
 
@@ -216,7 +215,7 @@ def draw(trial: Trial, oracle: Base) -> NDArray[Any]:
 
 
 def _mixed(trial: Trial, oracle: Base | None, x: Floats, drawn: NDArray[Any]) -> Trajectory:
-    w, steps = graph_constants.shares(trial.topology, trial.n), trial.steps()
+    w, steps = graph_constants.push_sum_matrix(trial.topology, trial.n), trial.steps()
     seeds, n, d = x.shape
     y, g = np.empty((seeds, trial.T, n, d)), np.zeros((seeds, trial.T, n, d))
     v = np.empty((seeds, trial.T + 1, d))
@@ -225,7 +224,7 @@ def _mixed(trial: Trial, oracle: Base | None, x: Floats, drawn: NDArray[Any]) ->
         if oracle is not None:
             g[:, t] = oracle.stochastic(x, drawn[:, t])
         mixes = (t + 1) % trial.H == 0
-        if mixes and trial.order == "cta":
+        if mixes and trial.gossip == "cta":
             x = w @ x - steps[t] * g[:, t]
         else:
             x = x - steps[t] * g[:, t]
@@ -244,10 +243,10 @@ def _feedback(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     for t in range(trial.T):
         y[:, t] = x[:, None]
         g[:, t] = oracle.stochastic(y[:, t], xi[:, t])
-        p = steps[t] * g[:, t] + trial.memory * e[:, t]
+        p = steps[t] * g[:, t] + trial.feedback * e[:, t]
         inputs[:, t] = p / steps[t]
         sent = compress(trial.compressor, trial.k, p)
         e[:, t + 1] = p - sent
         x = x - sent.mean(axis=1)
         v[:, t + 1] = x - e[:, t + 1].mean(axis=1)
-    return Trajectory(y, g, v, e, wanted=inputs)
+    return Trajectory(y, g, v, e, inputs=inputs)

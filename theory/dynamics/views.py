@@ -18,14 +18,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from theory.dynamics.events import PACES, Ints, schedule
+from theory.dynamics.events import SPEED_MODELS, Ints, schedule
 from theory.empirical.measured import Trajectory
 from theory.testbed import Base
 
 if TYPE_CHECKING:
     from theory.empirical.trial import Trial
 
-__all__ = ["Views", "cached", "misplaced", "observed", "run", "served"]
+__all__ = ["Views", "misplaced", "run"]
 
 
 class Views(NamedTuple):
@@ -35,12 +35,12 @@ class Views(NamedTuple):
     seen: Ints
 
 
-def served(n: int, clocks: int, staleness: float, pace: str, seed: int) -> Views:
+def server_views(n: int, clocks: int, staleness: float, speeds: str, seed: int) -> Views:
     """Return the views read from a server that applies updates on arrival.
 
     Each worker stops after `clocks` updates.
     """
-    plan = schedule(n, n * clocks, staleness, PACES[pace](n, seed), clocks)
+    plan = schedule(n, n * clocks, staleness, SPEED_MODELS[speeds](n, seed), clocks)
     pushed = np.cumsum(np.eye(n, dtype=np.int64)[plan.worker], axis=0)
     before = np.vstack((np.zeros((1, n), dtype=np.int64), pushed))
     clock = pushed[np.arange(n * clocks), plan.worker] - 1
@@ -50,7 +50,7 @@ def served(n: int, clocks: int, staleness: float, pace: str, seed: int) -> Views
     return Views(order, seen)
 
 
-def cached(n: int, clocks: int, staleness: float) -> Views:
+def stalest_views(n: int, clocks: int, staleness: float) -> Views:
     """Return the stalest allowed views: own updates, and others' more than s clocks old."""
     clock, worker = np.divmod(np.arange(n * clocks), n)
     seen = np.repeat(np.maximum(clock - staleness, 0)[:, None], n, axis=1).astype(np.int64)
@@ -58,7 +58,7 @@ def cached(n: int, clocks: int, staleness: float) -> Views:
     return Views(np.arange(n * clocks), seen)
 
 
-def observed(trial: Trial) -> list[Views]:
+def views_of(trial: Trial) -> list[Views]:
     """Return the views of all seeds of a trial.
 
     Raises
@@ -72,9 +72,9 @@ def observed(trial: Trial) -> list[Views]:
             f"workers and {trial.T} steps"
         )
     clocks, s = trial.T // trial.n, trial.staleness
-    if trial.pace == "oldest":
-        return [cached(trial.n, clocks, s)] * trial.seeds
-    return [served(trial.n, clocks, s, trial.pace, seed) for seed in range(trial.seeds)]
+    if trial.speeds == "oldest":
+        return [stalest_views(trial.n, clocks, s)] * trial.seeds
+    return [server_views(trial.n, clocks, s, trial.speeds, seed) for seed in range(trial.seeds)]
 
 
 def misplaced(seen: Ints) -> int:
@@ -90,7 +90,7 @@ def misplaced(seen: Ints) -> int:
 
 def run(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
     """Return the trajectories in update-index order, given the random draws (S, T, 1, ...)."""
-    views, n, steps = observed(trial), trial.n, trial.steps()
+    views, n, steps = views_of(trial), trial.n, trial.steps()
     order, seen = (np.stack(part) for part in zip(*views, strict=True))
     seeds, workers = np.arange(trial.seeds), np.arange(n)
     moved = np.zeros((trial.seeds, n, trial.T // n + 1, oracle.d))  # cumulative updates

@@ -22,33 +22,21 @@ from dataclasses import replace
 
 from theory.empirical.trial import Trial
 
-__all__ = [
-    "RATE_BUMPS",
-    "RATE_FAR",
-    "RATE_FEEDBACK",
-    "RATE_ISO",
-    "RATE_KEPT",
-    "RATE_LEVELS",
-    "RATE_LONG",
-    "RATE_MASK",
-    "RATE_SHORT",
-    "RATE_WIDE",
-    "Rates",
-]
+__all__ = ["RATE_FEEDBACK", "RATE_ISO", "Rates"]
 
 Rates = dict[str, tuple[Trial, tuple[int, ...], tuple[int, ...]]]
 """By theorem: the trial at its default T and n, the grid of T, the grid of n."""
 
 RATE_ISO = Trial("", "iso", n=4, T=8000, options={"d": 1, "radius": 0.3})
-RATE_FAR = replace(RATE_ISO, options={"d": 1, "radius": 1.0})
+RATE_FAR_START = replace(RATE_ISO, options={"d": 1, "radius": 1.0})
 RATE_FEEDBACK = replace(RATE_ISO, options={"d": 4, "radius": 0.3}, compressor="topk", k=2)
 RATE_FEEDBACK = replace(RATE_FEEDBACK, T=1000, seeds=16)
-RATE_MASK = replace(RATE_ISO, options={"d": 2, "radius": 0.3}, T=2000, memory=0)
-RATE_MASK = replace(RATE_MASK, compressor="randk", k=1)
-RATE_BUMPS = Trial("", "nc", 4, 4000, options={"d": 1, "radius": 0.3, "sigma2": 5.0}, H=2)
-RATE_LEVELS = replace(RATE_BUMPS, T=2000, compressor="qsgd", k=2, memory=0)
-RATE_LEVELS = replace(RATE_LEVELS, options={"d": 2, "radius": 0.3, "sigma2": 2.0})
-RATE_KEPT = replace(RATE_BUMPS, compressor="topk", k=3, seeds=6)
-RATE_KEPT = replace(RATE_KEPT, options={"d": 4, "radius": 0.3, "sigma2": 4.0})
-RATE_LONG, RATE_WIDE = (1000, 2000, 4000, 8000), (1, 2, 4, 8, 16)
-RATE_SHORT = (250, 500, 1000, 2000)  # where the expected error must be sampled over seeds
+RATE_RANDK = replace(RATE_ISO, options={"d": 2, "radius": 0.3}, T=2000, feedback=0)
+RATE_RANDK = replace(RATE_RANDK, compressor="randk", k=1)
+RATE_NONCONVEX = Trial("", "nc", 4, 4000, options={"d": 1, "radius": 0.3, "sigma2": 5.0}, H=2)
+RATE_LOCAL_QSGD = replace(RATE_NONCONVEX, T=2000, compressor="qsgd", k=2, feedback=0)
+RATE_LOCAL_QSGD = replace(RATE_LOCAL_QSGD, options={"d": 2, "radius": 0.3, "sigma2": 2.0})
+RATE_LOCAL_TOPK = replace(RATE_NONCONVEX, compressor="topk", k=3, seeds=6)
+RATE_LOCAL_TOPK = replace(RATE_LOCAL_TOPK, options={"d": 4, "radius": 0.3, "sigma2": 4.0})
+T_GRID, N_GRID = (1000, 2000, 4000, 8000), (1, 2, 4, 8, 16)
+SHORT_T_GRID = (250, 500, 1000, 2000)  # where the expected error must be sampled over seeds

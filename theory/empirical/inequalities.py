@@ -38,21 +38,21 @@ from theory import catalogue
 from theory.empirical.measured import Measured, Trajectory
 from theory.testbed import Floats
 
-__all__ = ["Entry", "Sides", "Values", "average", "constant", "disagreement", "entry", "gap"]
-__all__ += ["gradient", "gradient_at_x", "gradients", "grows", "heard", "last", "master"]
-__all__ += ["noise", "quiet", "relative", "smoothness", "unbiased"]
+__all__ = ["Entry", "Values"]
+__all__ += []
+__all__ += ["smoothness"]
 
 Values: TypeAlias = Mapping[str, float]
-Sides: TypeAlias = Callable[[Measured, Values], tuple[Floats, Floats | float]]
+StageCheck: TypeAlias = Callable[[Measured, Values], tuple[Floats, Floats | float]]
 
 
-def gradients(run: Trajectory, values: Values) -> Floats:
+def mean_gradients(run: Trajectory, values: Values) -> Floats:
     """Return the mean gradient of every step, (S, T, d)."""
     mean: Floats = run.g.mean(axis=2)
     return mean
 
 
-def heard(run: Trajectory, values: Values) -> Floats:
+def mean_decompressed(run: Trajectory, values: Values) -> Floats:
     """Return the mean decompressed gradient of every step, (S, T, d).
 
     Raises
@@ -60,9 +60,9 @@ def heard(run: Trajectory, values: Values) -> Floats:
     ValueError
         If it was not recorded.
     """
-    if run.said is None:  # said: the decompressed gradients
+    if run.decompressed is None:  # said: the decompressed gradients
         raise ValueError("this theorem needs the decompressed messages, which were not recorded")
-    mean: Floats = run.said.mean(axis=2)
+    mean: Floats = run.decompressed.mean(axis=2)
     return mean
 
 
@@ -70,102 +70,108 @@ def heard(run: Trajectory, values: Values) -> Floats:
 class Entry:
     """How a theorem is checked: its stages, its left side, and its step sizes."""
 
-    stages: Mapping[str, Sides]
-    left: Callable[[Measured], Floats]
-    steps: Callable[[Values], Floats]
-    at: Callable[[Values], Values] = dict  # the values at which the theorem is evaluated
-    moves: Callable[[Trajectory, Values], Floats] = gradients  # -(v_{t+1} - v_t) / step, (S, T, d)
+    stages: Mapping[str, StageCheck]
+    quantity: Callable[[Measured], Floats]
+    step_sizes: Callable[[Values], Floats]
+    bound_values: Callable[[Values], Values] = dict  # the values at which the theorem is evaluated
+    directions: Callable[[Trajectory, Values], Floats] = (
+        mean_gradients  # -(v_{t+1} - v_t) / step, (S, T, d)
+    )
 
 
-def constant(values: Values) -> Floats:
+def constant_steps(values: Values) -> Floats:
     """Return the step sizes (T,), all gam."""
     return np.full(int(values["T"]), values["gam"])
 
 
-def average(per_step: Floats) -> Floats:
+def time_average(per_step: Floats) -> Floats:
     """Average (S, T) over the steps of each seed."""
     mean: Floats = per_step.mean(axis=1)
     return mean
 
 
-def unbiased(measured: Measured, values: Values) -> tuple[Floats, float]:
+def uncorrelated_noise(measured: Measured, values: Values) -> tuple[Floats, float]:
     """The noise is uncorrelated across steps."""
-    return measured.drift, values["sigma2"]
+    return measured.summed_noise2, values["sigma2"]
 
 
-def noise(measured: Measured, values: Values) -> tuple[Floats, float]:
+def noise_variance(measured: Measured, values: Values) -> tuple[Floats, float]:
     """Averaging over n workers divides the variance by n."""
-    return average(measured.noise), values["sigma2"] / values["n"]
+    return time_average(measured.noise2), values["sigma2"] / values["n"]
 
 
-def quiet(measured: Measured, values: Values) -> tuple[Floats, float]:
+def no_noise(measured: Measured, values: Values) -> tuple[Floats, float]:
     """There is no noise."""
-    return average(measured.noise), 0.0
+    return time_average(measured.noise2), 0.0
 
 
 def smoothness(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The mean gradient differs from that at v by at most L sqrt(P)."""
-    return average(measured.deviation), values["L"] ** 2 * average(measured.spread)
+    return time_average(measured.gradient_error2), values["L"] ** 2 * time_average(
+        measured.perturbation
+    )
 
 
-def master(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def summed_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The descent lemma, summed over t."""
     eta, L = values["gam"], values["L"]
-    left = average(measured.gradient) + (1 - eta * L) * average(measured.mean_gradient)
+    left = time_average(measured.gradient2) + (1 - eta * L) * time_average(measured.mean_gradient2)
     decrease = measured.loss[:, 0] - measured.loss[:, -1]
     noise_term = eta * L * values["sigma2"] / values["n"]
-    right = 2 * decrease / (eta * values["T"]) + noise_term + average(measured.deviation)
+    right = 2 * decrease / (eta * values["T"]) + noise_term + time_average(measured.gradient_error2)
     return left, right
 
 
-def lemma(theorem: str) -> Sides:
+def perturbation_bound(theorem: str) -> StageCheck:
     """Return the stage that compares P with the theorem's perturbation bound (0 if it has none)."""
 
     def sides(measured: Measured, values: Values) -> tuple[Floats, float]:
-        return average(measured.spread), catalogue.THEOREMS[theorem].perturbation_at(**values)
+        return time_average(measured.perturbation), catalogue.THEOREMS[theorem].perturbation_at(
+            **values
+        )
 
     return sides
 
 
-def entry(
+def standard_entry(
     theorem: str,
-    descent: Sides,
-    left: Callable[[Measured], Floats],
-    perturbation: Sides | None = None,
-    steps: Callable[[Values], Floats] = constant,
+    descent: StageCheck,
+    quantity: Callable[[Measured], Floats],
+    perturbation: StageCheck | None = None,
+    step_sizes: Callable[[Values], Floats] = constant_steps,
 ) -> Entry:
     """Return an entry with the standard stages and the given descent and perturbation stages."""
     stages = {
-        "noise": noise,
-        "unbiased": unbiased,
+        "noise": noise_variance,
+        "unbiased": uncorrelated_noise,
         "descent": descent,
         "smoothness": smoothness,
-        "perturbation": perturbation or lemma(theorem),
+        "perturbation": perturbation or perturbation_bound(theorem),
     }
-    return Entry(stages, left, steps)
+    return Entry(stages, quantity, step_sizes)
 
 
-def gradient(measured: Measured) -> Floats:
+def average_gradient2(measured: Measured) -> Floats:
     """Return the average of |grad f(v)|^2, (S,)."""
-    return average(measured.gradient)
+    return time_average(measured.gradient2)
 
 
-def gradient_at_x(measured: Measured) -> Floats:
+def average_gradient2_at_x(measured: Measured) -> Floats:
     """Return the average of |grad f(x)|^2, (S,): all y_i = x, so m = grad f(x)."""
-    return average(measured.mean_gradient)
+    return time_average(measured.mean_gradient2)
 
 
-def gap(measured: Measured) -> Floats:
+def average_gap(measured: Measured) -> Floats:
     """Return the average of f(v) - f*, (S,)."""
-    return average(measured.loss[:, :-1])
+    return time_average(measured.loss[:, :-1])
 
 
-def last(measured: Measured) -> Floats:
+def final_distance2(measured: Measured) -> Floats:
     """Return |v_T - x*|^2, (S,)."""
-    return measured.error[:, -1]
+    return measured.distance2[:, -1]
 
 
-def grows(squares: Floats) -> Floats:
+def growth_factor(squares: Floats) -> Floats:
     """Return the per-step growth factor of sqrt(`squares`) (S, T), from the last two quarters."""
     quarter = squares.shape[1] // 4
     last = squares[:, -quarter:].max(axis=1)
@@ -175,13 +181,13 @@ def grows(squares: Floats) -> Floats:
     return factor
 
 
-def disagreement(measured: Measured) -> Floats:
+def relative_consensus_distance(measured: Measured) -> Floats:
     """Return the final |X - J X|_F relative to its initial value; rounding error counts as 0."""
-    start, last = np.sqrt(measured.spread[:, 0]), np.sqrt(measured.spread[:, -1])
+    start, last = np.sqrt(measured.perturbation[:, 0]), np.sqrt(measured.perturbation[:, -1])
     remaining = np.where(last > measured.tolerance * start, last, 0.0)
     return np.divide(remaining, start, out=np.zeros_like(remaining), where=start > 0)
 
 
-def relative(values: Values) -> Values:
+def from_unit_distance(values: Values) -> Values:
     """Return values that evaluate the bound at the last recorded step, with C0 = 1."""
     return {**values, "T": values["T"] - 1, "C0": 1.0}

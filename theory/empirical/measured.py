@@ -37,60 +37,63 @@ class Messages:
 
     Parameters
     ----------
-    lost : (S, T)
+    mean_error2 : (S, T)
         |mean q|^2.
-    size, mean_size : (S, T)
+    input2, mean_input2 : (S, T)
         (1/n) sum |p_i|^2 and |mean p|^2.
     bias : (S,)
         (1/n) sum_i (|sum_t q_i|^2 + |sum_t sign(p_i) q_i|^2) / (2 T), signs entry by entry: small
         only if q has zero mean for every input.
-    wrong : (S, T)
+    error2 : (S, T)
         (1/n) sum |q_i|^2.
-    news : (S, T)
+    innovation2 : (S, T)
         (1/n) sum |g_i - c_i|^2, with c_i from the previous message (initially 0).
-    heard, heard_wrong : (S, T)
+    direction2, direction_error2 : (S, T)
         |mean c|^2, the squared norm of the update direction, and |mean c - m|^2.
-    change : (S, T)
+    gradient_change2 : (S, T)
         (1/n) sum |grad f_i(x_{t+1}) - grad f_i(x_t)|^2; 0 at the last t.
-    away, astray : (S, T)
+    gradient_offset2, reference_error2 : (S, T)
         (1/n) sum |grad f_i(x_t) - grad f_i(x*)|^2 and, with h_i = g_i - p_i the reference
         vector, (1/n) sum |h_i - grad f_i(x*)|^2. If x* is unknown it is taken as 0.
     """
 
-    lost: Floats
-    size: Floats
-    mean_size: Floats
+    mean_error2: Floats
+    input2: Floats
+    mean_input2: Floats
     bias: Floats
-    wrong: Floats
-    news: Floats
-    heard: Floats
-    heard_wrong: Floats
-    change: Floats
-    away: Floats
-    astray: Floats
+    error2: Floats
+    innovation2: Floats
+    direction2: Floats
+    direction_error2: Floats
+    gradient_change2: Floats
+    gradient_offset2: Floats
+    reference_error2: Floats
 
 
-def messages(said: Floats, g: Floats, own: Floats, wanted: Floats, rest: Floats) -> Messages:
+def messages(
+    decompressed: Floats, g: Floats, exact: Floats, inputs: Floats, at_optimum: Floats
+) -> Messages:
     """Return the compression statistics of recorded runs.
 
-    The decompressed gradients `said`, stochastic gradients `g`, exact gradients `own` and
-    compressor inputs `wanted` are (S, T, n, d). `rest` (n, d) holds the exact gradients at x*.
+    The decompressed gradients `decompressed`, stochastic gradients `g`, exact gradients `exact` and
+    compressor inputs `inputs` are (S, T, n, d). `at_optimum` (n, d) holds the exact gradients at
+    x*.
     """
-    error, mean = said - g, said.mean(axis=2)
-    before = np.concatenate((np.zeros_like(said[:, :1]), said[:, :-1]), axis=1)
-    aligned = (np.sign(wanted) * error).sum(axis=1)
+    error, mean = decompressed - g, decompressed.mean(axis=2)
+    before = np.concatenate((np.zeros_like(decompressed[:, :1]), decompressed[:, :-1]), axis=1)
+    aligned = (np.sign(inputs) * error).sum(axis=1)
     return Messages(
-        lost=square(error.mean(axis=2)),
-        size=square(wanted).mean(axis=-1),
-        mean_size=square(wanted.mean(axis=2)),
+        mean_error2=square(error.mean(axis=2)),
+        input2=square(inputs).mean(axis=-1),
+        mean_input2=square(inputs.mean(axis=2)),
         bias=(square(error.sum(axis=1)) + square(aligned)).mean(axis=-1) / (2 * g.shape[1]),
-        wrong=square(error).mean(axis=-1),
-        news=square(g - before).mean(axis=-1),
-        heard=square(mean),
-        heard_wrong=square(mean - own.mean(axis=2)),
-        change=square(np.diff(own, axis=1, append=own[:, -1:])).mean(axis=-1),
-        away=square(own - rest).mean(axis=-1),
-        astray=square(g - wanted - rest).mean(axis=-1),
+        error2=square(error).mean(axis=-1),
+        innovation2=square(g - before).mean(axis=-1),
+        direction2=square(mean),
+        direction_error2=square(mean - exact.mean(axis=2)),
+        gradient_change2=square(np.diff(exact, axis=1, append=exact[:, -1:])).mean(axis=-1),
+        gradient_offset2=square(exact - at_optimum).mean(axis=-1),
+        reference_error2=square(g - inputs - at_optimum).mean(axis=-1),
     )
 
 
@@ -111,7 +114,7 @@ class Trajectory:
         The virtual sequence.
     e : (S, T + 1, n, d) or None
         The error-feedback residuals; None without error feedback.
-    said : (S, T, n, d) or None
+    decompressed : (S, T, n, d) or None
         The gradients as reconstructed by the receivers. None without compression, or if
         there is error feedback.
     delays : int (S, T) or None
@@ -119,7 +122,7 @@ class Trajectory:
         synchronous.
     misplaced : int (S,) or None
         The maximum number of steps t at which one update is in y_t or v_t but not both.
-    wanted : (S, T, n, d) or None
+    inputs : (S, T, n, d) or None
         The compressor inputs divided by the step size; 0 at steps without a message.
         None if the inputs are the gradients.
     """
@@ -128,10 +131,10 @@ class Trajectory:
     g: Floats
     v: Floats
     e: Floats | None = None
-    said: Floats | None = None
+    decompressed: Floats | None = None
     delays: NDArray[np.int64] | None = None
     misplaced: NDArray[np.int64] | None = None
-    wanted: Floats | None = None
+    inputs: Floats | None = None
 
 
 @dataclass(frozen=True)
@@ -140,19 +143,19 @@ class Measured:
 
     Parameters
     ----------
-    noise, gradient, mean_gradient, deviation, spread : (S, T)
+    noise2, gradient2, mean_gradient2, gradient_error2, perturbation : (S, T)
         |mean g - m|^2, |grad f(v)|^2, |m|^2, |grad f(v) - m|^2, (1/n) sum |y_i - v|^2.
-    steepness : (S, T)
+    second_moment : (S, T)
         (1/n) sum |g_i|^2.
-    entries, along : (S, T)
+    gradient_l1, alignment : (S, T)
         |grad f(v)|_1, and <grad f(v_t), v_t - v_{t+1}> divided by the step size.
-    drift : (S,)
+    summed_noise2 : (S,)
         (1/n) sum_i |sum_t (g_i - grad f_i(y_i))|^2 / T: small only for uncorrelated noise.
     loss, loss_at_x : (S, T + 1), (S, T)
         f(v) - f*, and f - f* at the mean of the y_i.
     distance : (S, T + 1) or None
         |v - x*|^2; None if x* is unknown.
-    kept, pushed : (S, T + 1), (S, T), or None
+    residual2, input2 : (S, T + 1), (S, T), or None
         Mean squared norms of the residuals and compressor inputs; None if no residuals were
         recorded.
     messages : Messages or None
@@ -163,27 +166,27 @@ class Measured:
         Relative tolerance for rounding error.
     """
 
-    noise: Floats
-    gradient: Floats
-    mean_gradient: Floats
-    deviation: Floats
-    spread: Floats
-    steepness: Floats
-    entries: Floats
-    along: Floats
-    drift: Floats
+    noise2: Floats
+    gradient2: Floats
+    mean_gradient2: Floats
+    gradient_error2: Floats
+    perturbation: Floats
+    second_moment: Floats
+    gradient_l1: Floats
+    alignment: Floats
+    summed_noise2: Floats
     loss: Floats
     loss_at_x: Floats
     distance: Floats | None
-    kept: Floats | None
-    pushed: Floats | None
+    residual2: Floats | None
+    input2: Floats | None
     messages: Messages | None
     delays: NDArray[np.int64] | None
     misplaced: NDArray[np.int64] | None
     tolerance: float = TOLERANCE
 
     @property
-    def error(self) -> Floats:
+    def distance2(self) -> Floats:
         """|v - x*|^2, (S, T + 1).
 
         Raises
@@ -198,7 +201,7 @@ class Measured:
         return self.distance
 
     @property
-    def words(self) -> Messages:
+    def compression(self) -> Messages:
         """The compression statistics.
 
         Raises
@@ -231,22 +234,22 @@ def measure(
     gradient, m = oracle.gradient(before), exact.mean(axis=2)
     drift = square((run.g - exact).sum(axis=1)).mean(axis=-1) / run.g.shape[1]
     distance2 = square(run.y - before[:, :, None]).mean(axis=-1)
-    kept, pushed = _residual_norms(run, steps)
+    residual2, input2 = _residual_norms(run, steps)
     return Measured(
-        noise=_zero_if_rounding(square(run.g.mean(axis=2) - m), square(run.g), tolerance),
-        gradient=square(gradient),
-        mean_gradient=square(m),
-        deviation=_zero_if_rounding(square(gradient - m), square(gradient), tolerance),
-        drift=_zero_if_rounding(drift, square(run.g), tolerance),
-        spread=_zero_if_rounding(distance2, square(run.v), tolerance),
-        steepness=square(run.g).mean(axis=-1),
-        entries=np.abs(gradient).sum(axis=-1),
-        along=_along(gradient, run.v, steps),
+        noise2=_zero_if_rounding(square(run.g.mean(axis=2) - m), square(run.g), tolerance),
+        gradient2=square(gradient),
+        mean_gradient2=square(m),
+        gradient_error2=_zero_if_rounding(square(gradient - m), square(gradient), tolerance),
+        summed_noise2=_zero_if_rounding(drift, square(run.g), tolerance),
+        perturbation=_zero_if_rounding(distance2, square(run.v), tolerance),
+        second_moment=square(run.g).mean(axis=-1),
+        gradient_l1=np.abs(gradient).sum(axis=-1),
+        alignment=_alignment(gradient, run.v, steps),
         loss=oracle.value(run.v) - oracle.f_star,
         loss_at_x=oracle.value(run.y.mean(axis=2)) - oracle.f_star,
         distance=None if oracle.optimum is None else square(run.v - oracle.optimum),
-        kept=kept,
-        pushed=pushed,
+        residual2=residual2,
+        input2=input2,
         messages=_message_statistics(run, exact, oracle),
         delays=run.delays,
         misplaced=run.misplaced,
@@ -256,27 +259,27 @@ def measure(
 
 def _residual_norms(run: Trajectory, steps: Floats) -> tuple[Floats | None, Floats | None]:
     """Return the mean squared norms of residuals and compressor inputs, if both were recorded."""
-    if run.e is None or run.wanted is None:
+    if run.e is None or run.inputs is None:
         return None, None
-    inputs: Floats = steps[:, None, None] * run.wanted
+    inputs: Floats = steps[:, None, None] * run.inputs
     return square(run.e).mean(axis=-1), square(inputs).mean(axis=-1)
 
 
-def _along(slope: Floats, v: Floats, steps: Floats) -> Floats:
+def _alignment(slope: Floats, v: Floats, steps: Floats) -> Floats:
     """Return <slope_t, v_t - v_{t+1}> / gam_t, (S, T); 0 where gam_t = 0."""
     progress = -(slope * np.diff(v, axis=1)).sum(axis=-1)
-    along: Floats = np.divide(progress, steps, out=np.zeros_like(progress), where=steps > 0)
-    return along
+    alignment: Floats = np.divide(progress, steps, out=np.zeros_like(progress), where=steps > 0)
+    return alignment
 
 
 def _message_statistics(run: Trajectory, exact: Floats, oracle: Oracle) -> Messages | None:
     """Return the compression statistics, if messages were recorded."""
-    if run.said is None:
+    if run.decompressed is None:
         return None
     optimum = np.zeros(exact.shape[-1]) if oracle.optimum is None else oracle.optimum
     at_optimum = oracle.gradients(np.broadcast_to(optimum, exact.shape[2:]))
-    inputs = run.g if run.wanted is None else run.wanted
-    return messages(run.said, run.g, exact, inputs, at_optimum)
+    inputs = run.g if run.inputs is None else run.inputs
+    return messages(run.decompressed, run.g, exact, inputs, at_optimum)
 
 
 def square(x: Floats) -> Floats:

@@ -31,9 +31,9 @@ from theory.empirical.measured import measure
 from theory.empirical.statistics import Estimate, exact_slope, slope
 from theory.empirical.suite import ENTRIES
 from theory.empirical.trial import Trial
-from theory.evaluation import Evaluated
-from theory.exact.moments import linear, moments
-from theory.symbols import symbol
+from theory.evaluation import CompiledExpression
+from theory.exact.moments import has_exact_moments, moments
+from theory.symbols import T, t
 from theory.testbed import Floats
 
 __all__ = ["TOLERANCE", "Slope", "slopes"]
@@ -59,7 +59,7 @@ class Slope:
         The exponent of its bound on these points.
     measured : Estimate
         Fit and interval.
-    free : bool
+    noise_dominated : bool
         Whether the step size is uncapped and the initial error has decayed at every point.
     """
 
@@ -68,16 +68,16 @@ class Slope:
     rate: float
     expected: float
     measured: Estimate
-    free: bool
+    noise_dominated: bool
 
     @property
     def ok(self) -> bool:
         """Whether noise dominates and the interval is within TOLERANCE of the bound's slope."""
         near = self.measured.low - TOLERANCE <= self.expected <= self.measured.high + TOLERANCE
-        return self.free and near and abs(self.expected - self.rate) <= ASYMPTOTIC
+        return self.noise_dominated and near and abs(self.expected - self.rate) <= ASYMPTOTIC
 
     def __str__(self) -> str:
-        measured, where = self.measured, "" if self.free else " outside the noise regime"
+        measured, where = self.measured, "" if self.noise_dominated else " outside the noise regime"
         limits = f"[{measured.low:.3f}, {measured.high:.3f}]"
         return f"{self.axis}: {measured.value:.3f} {limits}, bound {self.expected:.3f}{where}"
 
@@ -131,7 +131,7 @@ def _with_tuned_step(trial: Trial) -> Trial:
         return trial
     values = {name: np.float64(value) for name, value in trial.values().items()}
     with np.errstate(divide="ignore"):  # a term that is zero does not limit the step
-        step = Evaluated(trial.theorem, tuned.step)(values)
+        step = CompiledExpression(trial.theorem, tuned.step)(values)
     return replace(trial, gam=float(step))
 
 
@@ -139,15 +139,15 @@ def _noise_dominates(trial: Trial) -> bool:
     """Whether a T-dependent step size is below its cap and the initial error has decayed."""
     gam, gam_at_2T = trial.steps(), _with_tuned_step(replace(trial, T=2 * trial.T)).steps()
     tuned = THEOREMS[trial.theorem].tuned
-    constant = tuned is not None and not tuned.step.has(symbol("T"), symbol("t"))
+    constant = tuned is not None and not tuned.step.has(T, t)
     remaining = np.prod(np.abs(1 - gam * trial.oracle().L))
     return bool((constant or gam_at_2T[-1] < 0.9 * gam[-1]) and remaining <= MAX_REMAINING)
 
 
 def _error(trial: Trial) -> Floats:
     """Return the error that the theorem bounds: exact, (1,), or of every seed, (S,)."""
-    if linear(trial):
-        return moments(trial).left(THEOREMS[trial.theorem].measure)[-1:]
+    if has_exact_moments(trial):
+        return moments(trial).bounded_quantity(THEOREMS[trial.theorem].measure)[-1:]
     run = simulate(trial)
     # ENTRIES says how each theorem is checked; `left` computes the left side of error <= bound.
-    return ENTRIES[trial.theorem].left(measure(run, trial.steps(), trial.oracle()))
+    return ENTRIES[trial.theorem].quantity(measure(run, trial.steps(), trial.oracle()))

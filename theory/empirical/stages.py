@@ -80,17 +80,17 @@ def evaluate(
     _check_shapes(run, values)
     # The theorem's own stages, its step sizes, and the quantity that it bounds (`left`).
     entry = ENTRIES[theorem]
-    claim = entry.at(values)
+    claim = entry.bound_values(values)
     # holds() returns the violated conditions: empty if the bound applies
-    violated = float(len(THEOREMS[theorem].holds(**claim)))
+    violated = float(len(THEOREMS[theorem].violated_conditions(**claim)))
     conditions = Stage("conditions", violated, violated, violated, limit=0.0)
     if not conditions.ok:
         return (conditions,)
-    steps = entry.steps(values)
+    steps = entry.step_sizes(values)
     measured = measure(run, steps, oracle, tolerance)
-    update_error = np.diff(run.v, axis=1) + steps[:, None] * entry.moves(run, values)
+    update_error = np.diff(run.v, axis=1) + steps[:, None] * entry.directions(run, values)
     ratios = {name: ratio(*sides(measured, values)) for name, sides in entry.stages.items()}
-    ratios["bound"] = ratio(entry.left(measured), THEOREMS[theorem].at(**claim))
+    ratios["bound"] = ratio(entry.quantity(measured), THEOREMS[theorem].at(**claim))
     limit = 1 + math.sqrt(tolerance)  # allow for rounding when the bound is tight
     stages = (Stage(name, r.value, r.low, r.high, limit) for name, r in ratios.items())
     return (
@@ -107,8 +107,10 @@ def _check_shapes(run: Trajectory, values: Mapping[str, float]) -> None:
         raise ValueError(f"y {run.y.shape}, g {run.g.shape} and v {run.v.shape} disagree")
     if run.e is not None and run.e.shape != (seeds, steps + 1, n, d):
         raise ValueError(f"y {run.y.shape} and e {run.e.shape} disagree")
-    if run.said is not None and run.said.shape != run.g.shape:  # said: the decompressed gradients
-        raise ValueError(f"g {run.g.shape} and said {run.said.shape} disagree")
+    if (
+        run.decompressed is not None and run.decompressed.shape != run.g.shape
+    ):  # said: the decompressed gradients
+        raise ValueError(f"g {run.g.shape} and said {run.decompressed.shape} disagree")
     if run.delays is not None and run.delays.shape != (seeds, steps):
         raise ValueError(f"y {run.y.shape} and delays {run.delays.shape} disagree")
     if (n, steps) != (values["n"], values["T"]):

@@ -21,45 +21,23 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from theory.dynamics import graph_constants
-from theory.dynamics.compressor_constants import qualities, shown
+from theory.dynamics.compressor_constants import empirical_delta, error_constants
 from theory.dynamics.graph_constants import (
-    COMPRESSED_ORDERS,
-    TRACKING_ORDERS,
+    COMPRESSED_GOSSIP,
+    CORRECTED_GOSSIP,
     compressed_gossip_constants,
     push_sum_constants,
 )
 from theory.exact import bias
 from theory.mixing import matrix, nu
-from theory.mixing import qualities as graph_qualities
-from theory.testbed import Base, Floats, Heta, problem
+from theory.mixing import mixing_constants as graph_qualities
+from theory.testbed import Base, Floats, problem
+from theory.testbed.heterogeneous import HeterogeneousQuadratic
 
 if TYPE_CHECKING:
     from theory.empirical.measured import Stage, Trajectory
 
-__all__ = [
-    "ALONE",
-    "BENT",
-    "BIASED",
-    "COARSE",
-    "CONSTANT",
-    "FAR",
-    "FEWER",
-    "FLAT",
-    "FORGETS",
-    "FROZEN",
-    "LONG",
-    "LONGER",
-    "LOPSIDED",
-    "NOISY",
-    "ONE_MASK",
-    "SHARED",
-    "SLOW",
-    "TOO_FAR",
-    "TWICE",
-    "Control",
-    "Trial",
-    "broken_by",
-]
+__all__ = ["Control", "Trial"]
 
 
 @dataclass(frozen=True)
@@ -68,17 +46,17 @@ class Control:
 
     Parameters
     ----------
-    what : str
+    description : str
         Description of the fault.
-    fails : str
+    failing_stage : str
         The stage that must fail.
-    run : mapping
+    overrides : mapping
         Trial fields to override in the executed run; empty if the claim itself is invalid.
     """
 
-    what: str
-    fails: str
-    run: Mapping[str, Any] = field(default_factory=dict)
+    description: str
+    failing_stage: str
+    overrides: Mapping[str, Any] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -97,45 +75,45 @@ class Trial:
         Step size.
     offset : float or None
         If given, the step size is 1 / (mu (t + offset)) instead of gam.
-    falling : float or None
+    sqrt_schedule : float or None
         If given, the step size is falling / sqrt(t + 1) instead of gam.
     mom : float
         Momentum coefficient. Momentum buffers are local and are not averaged.
-    after : int
+    warmup : int
         Number of synchronous steps before local steps begin; H divides T - after.
-    late : int
+    delay : int
         Constant gradient delay, in steps.
     topology : str
         Name of a mixing matrix or of a periodic sequence of them; complete averages exactly.
     rule, clip : str, float
         sgd: step along the mean decompressed gradient; signs: along its signs; clipped: clip it to
         norm `clip` first.
-    order : str
+    gossip : str
         atc: adapt then combine; cta: combine then adapt; pairs: a random worker steps (worker 0 if
         pace is first), then a random pair averages; d2: D2; tracking: gradient tracking; share:
         push-sum; choco: CHOCO-SGD; dcd: DCD-PSGD.
     compressor, k : str, int
         identity, topk and randk (k entries), sign (scaled), qsgd (k levels), loud (broken topk),
         signs (no scale).
-    memory : int
+    feedback : int
         Multiple of the residual added to the next message: 1 for error feedback, 0 for none.
-    refers : float
+    reference_step : float
         If nonzero, workers compress the difference from a reference vector, which is updated with
         this step size: 1 in EF21, 1 / (1 + omega) in DIANA. No residual is needed.
     masks : str
         own: independent random-k masks; shared: one mask for all workers.
-    shown : bool
+    empirical_delta : bool
         Whether to claim the run's empirical delta instead of the worst-case delta.
     noise : str
         own: independent; shared: identical across workers; frozen: identical across steps; skewed:
         zero mean but biased in sign.
     start : str
         common: all workers start at x0; apart: distinct points and no gradients (pure gossip).
-    staleness, pace : float or None, str
+    staleness, speeds : float or None, str
         If staleness is None, the run is synchronous. Otherwise a server applies T gradients one at
         a time with step size gam, under this staleness bound (infinite for ASP). pace names a speed
-        model in `theory.dynamics.events.PACES`. With `falling`, workers read stale views, and pace
-        oldest selects the stalest allowed (`theory.dynamics.views`).
+        model in `theory.dynamics.events.PACES`. With `sqrt_schedule`, workers read stale views, and
+        pace oldest selects the stalest allowed (`theory.dynamics.views`).
     seeds : int
         Independent repetitions, seeds 0 .. seeds - 1.
     control : Control or None
@@ -152,47 +130,47 @@ class Trial:
     options: Mapping[str, Any] = field(default_factory=dict)
     H: int = 1
     offset: float | None = None
-    falling: float | None = None
+    sqrt_schedule: float | None = None
     mom: float = 0.0
-    after: int = 0
-    late: int = 0
+    warmup: int = 0
+    delay: int = 0
     topology: str = "complete"
     rule: str = "sgd"
     clip: float = 0.0
-    order: str = "atc"
+    gossip: str = "atc"
     compressor: str = "identity"
     k: int = 0
-    memory: int = 1
-    refers: float = 0.0
+    feedback: int = 1
+    reference_step: float = 0.0
     masks: str = "own"
-    shown: bool = False
+    empirical_delta: bool = False
     noise: str = "own"
     start: str = "common"
     staleness: float | None = None
-    pace: str = "random"
+    speeds: str = "random"
     seeds: int = 12
     control: Control | None = None
     second_moment: float | None = None
 
-    def real(self) -> Trial:
+    def executed(self) -> Trial:
         """Return the configuration to execute, with the negative control's overrides applied."""
-        overrides = self.control.run if self.control else {}
+        overrides = self.control.overrides if self.control else {}
         return replace(self, control=None, **overrides)
 
     def oracle(self) -> Base:
         """Return the test problem; parameter-server trials use a single objective f."""
         return problem(self.problem, self.n if self.staleness is None else 1, **self.options)
 
-    def as_promised(self, stages: Sequence[Stage]) -> bool:
+    def as_expected(self, stages: Sequence[Stage]) -> bool:
         """Whether all stages pass or, for a negative control, the designated stage fails."""
         if self.control is None:
             return all(stage.ok for stage in stages)
-        return any(stage.name == self.control.fails and not stage.ok for stage in stages)
+        return any(stage.name == self.control.failing_stage and not stage.ok for stage in stages)
 
     def steps(self) -> Floats:
         """Return the step sizes (T,)."""
-        if self.falling is not None:
-            return np.asarray(self.falling / np.sqrt(np.arange(self.T) + 1))
+        if self.sqrt_schedule is not None:
+            return np.asarray(self.sqrt_schedule / np.sqrt(np.arange(self.T) + 1))
         if self.offset is None:
             return np.full(self.T, self.gam)
         steps: Floats = 1 / (self.oracle().values["mu"] * (np.arange(self.T) + self.offset))
@@ -203,41 +181,45 @@ class Trial:
         oracle = self.oracle()
         values = oracle.values | {"T": self.T, "H": self.H, "d": oracle.d}
         values |= {"gam": self.gam} if self.offset is None else {"a": self.offset}
-        values |= {"mom": self.mom, "Tp": self.after, "tau": self.late, "clip": self.clip}
+        values |= {"mom": self.mom, "Tp": self.warmup, "tau": self.delay, "clip": self.clip}
         values |= self._graph()
         if self.second_moment is not None:
             values["G2"] = self.second_moment
         # Heta: quadratics with a Hessian per worker, on which the run has a biased fixed point.
-        if isinstance(oracle, Heta) and self.order == "atc":
+        if isinstance(oracle, HeterogeneousQuadratic) and self.gossip == "atc":
             w = matrix(self.topology, self.n)
-            values |= bias.distances(oracle, bias.models(oracle, self.gam, self.H, w))
-        values |= qualities(self.compressor, self.k, oracle.d)  # its delta or omega
-        if self.refers and "delta" in values:
+            values |= bias.fixed_point_distances(
+                oracle, bias.fixed_point(oracle, self.gam, self.H, w)
+            )
+        values |= error_constants(self.compressor, self.k, oracle.d)  # its delta or omega
+        if self.reference_step and "delta" in values:
             # All f_i have the same Hessian; G0 bounds the error of the first messages.
             first = oracle.gradients(np.broadcast_to(oracle.x0, (self.n, oracle.d)))
             error_ratio = 1 - values["delta"]
             values |= {"Ltil": oracle.L, "G0": error_ratio * float((first**2).sum() / self.n)}
         values |= self._delays()
-        if self.falling is not None:  # the distance bound Fd that implies this step size
+        if self.sqrt_schedule is not None:  # the distance bound Fd that implies this step size
             worst = 2 * values["G2"] * (values["s"] + 1) * values["Pw"]
-            values["Fd"] = self.falling * float(np.sqrt(worst))
+            values["Fd"] = self.sqrt_schedule * float(np.sqrt(worst))
         return values
 
     def claimed(self, run: Trajectory) -> dict[str, float]:
-        """Return `values`, with the empirical delta of `run` if `shown` is set."""
-        return self.values() | ({"delta": shown(run, self.steps())} if self.shown else {})
+        """Return `values`, with the empirical delta of `run` if `empirical_delta` is set."""
+        return self.values() | (
+            {"delta": empirical_delta(run, self.steps())} if self.empirical_delta else {}
+        )
 
     def _graph(self) -> dict[str, float]:
         """Return the graph constants that the trial's algorithm needs."""
-        if self.order in COMPRESSED_ORDERS:
+        if self.gossip in COMPRESSED_GOSSIP:
             return compressed_gossip_constants(self.topology, self.n)
-        if self.order == "share":
+        if self.gossip == "share":
             return push_sum_constants(self.topology, self.n)
         found = graph_qualities(self.topology, self.n)
-        if self.order == "pairs":
+        if self.gossip == "pairs":
             found |= {"nu": nu(self.topology, self.n)}
-        if self.order in TRACKING_ORDERS:
-            found |= {"neg": graph_constants.negative(self.topology, self.n)}
+        if self.gossip in CORRECTED_GOSSIP:
+            found |= {"neg": graph_constants.negative_eigenvalue(self.topology, self.n)}
         return found
 
     def _delays(self) -> dict[str, float]:
@@ -252,42 +234,19 @@ class Trial:
         if np.isfinite(s):
             longest = (2 * s + 1) * others
             return claimed | {"s": s, "taumax": longest, "tau": longest}
-        longest = others if self.pace == "even" else self.T - 1
+        longest = others if self.speeds == "even" else self.T - 1
         return claimed | {"taumax": longest, "tau": longest}
 
 
 # Options of test problems. BENT is for noiseless quadratics with a Hessian per worker.
-FLAT = tuple(np.geomspace(0.1, 1, 10))  # curvatures over one decade: kappa = 10
-BENT: dict[str, Any] = {"spectrum": tuple(np.geomspace(0.5, 1, 6)), "sigma2": 0.0}  # for heta
-FAR = {"zeta2": 25.0, "sigma2": 0.5}  # heterogeneity dominates the noise
-
-# Control(the fault, the stage that must fail, the fields that inject it). The stage "identity"
-# tests the update rule, "perturbation" how far the models drift apart, and "faithful" that
-# compression is unbiased.
-SHARED = Control("all workers draw the same noise", "noise", {"noise": "shared"})
-FROZEN = Control("every step draws the same noise", "unbiased", {"noise": "frozen"})
-ALONE = Control("workers never average", "perturbation", {"H": 200})
-LOPSIDED = Control(
-    "W is row-stochastic but not column-stochastic", "identity", {"topology": "lopsided"}
-)
-SLOW = Control("a ring is used instead of a hypercube", "perturbation", {"topology": "ring"})
-FORGETS = Control("the residual is discarded", "identity", {"memory": 0})
-TWICE = Control("the residual is added twice", "identity", {"memory": 2})
-COARSE = Control("top-1 is used instead of top-5", "contraction", {"k": 1})
-BIASED = Control("top-2 is used instead of random-2", "faithful", {"compressor": "topk"})
-FEWER = Control("2 entries are sent instead of 5", "compression", {"k": 2})
-ONE_MASK = Control("masks are shared instead of independent", "compression", {"masks": "shared"})
-LONGER = Control("64 local steps instead of 4", "perturbation", {"H": 64})
-CONSTANT = Control(
-    "the step size is constant instead of decreasing", "identity", {"offset": None, "gam": 0.1}
-)
-LONG = Control(
-    "noiseless gradients are 3% too large", "noise", {"options": {"sigma2": 0.0, "L": 1.03}}
-)
-NOISY = Control("gradients are noisy", "noise", {"options": {**BENT, "sigma2": 1e-6}})
-TOO_FAR = Control("the step size exceeds the theorem's limit", "conditions")
+SPECTRUM_KAPPA_10 = tuple(np.geomspace(0.1, 1, 10))  # curvatures over one decade: kappa = 10
+NOISELESS_SPECTRUM: dict[str, Any] = {
+    "spectrum": tuple(np.geomspace(0.5, 1, 6)),
+    "sigma2": 0.0,
+}  # for heta
+HIGH_HETEROGENEITY = {"zeta2": 25.0, "sigma2": 0.5}  # heterogeneity dominates the noise
 
 
-def broken_by(trial: Trial, *controls: Control, **changes: Any) -> list[Trial]:
+def with_controls(trial: Trial, *controls: Control, **changes: Any) -> list[Trial]:
     """Return the trial, followed by one copy per negative control."""
     return [trial, *(replace(trial, control=control, **changes) for control in controls)]

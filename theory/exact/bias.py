@@ -1,6 +1,6 @@
 """Exact bias of local SGD and decentralized GD on quadratics with heterogeneous curvature.
 
-`Bent` gives the moments of local SGD on
+`HeterogeneousCurvature` gives the moments of local SGD on
 
     f_i(x) = (1 + bend c_i)/2 |x|^2 + <s_i, x>,  s_i = sqrt(zeta2) c_i u as in `testbed.shifts`
 
@@ -13,8 +13,8 @@ synchronization, the mean model has expectation m_k along u and total variance V
 With a common Hessian, local steps do not affect the mean model (`theory.exact.moments`). Here they
 bias it by about gam (H - 1) bend sqrt(zeta2) / 2.
 
-`models` gives the fixed point of noiseless GD on f_i(x) = (x - c_i)'A_i(x - c_i)/2 + const. H local
-steps multiply x - c_i by M_i = (I - gam A_i)^H, so the fixed point after mixing by W solves
+`fixed_point` gives the fixed point of noiseless GD on f_i(x) = (x - c_i)'A_i(x - c_i)/2 + const. H
+local steps multiply x - c_i by M_i = (I - gam A_i)^H, so the fixed point after mixing by W solves
 
     x_i = sum_j W_ij (c_j + M_j (x_j - c_j))
 
@@ -32,25 +32,26 @@ from math import sqrt
 
 import numpy as np
 
-from theory.testbed import Floats, Heta, shifts
+from theory.testbed import Floats, shifts
+from theory.testbed.heterogeneous import HeterogeneousQuadratic
 
-__all__ = ["Bent", "distances", "models"]
+__all__ = []
 
 
 @dataclass(frozen=True)
-class Bent:
+class HeterogeneousCurvature:
     """Quadratics with heterogeneous curvatures 1 + bend c_i, where |c_i| <= sqrt(2).
 
     Parameters
     ----------
     n : int
         Workers, at least 2.
-    bend, zeta2, sigma2 : float
+    curvature_spread, zeta2, sigma2 : float
         Curvature spread (below 1 / sqrt(2)), gradient heterogeneity at x*, and noise variance.
     """
 
     n: int
-    bend: float
+    curvature_spread: float
     zeta2: float
     sigma2: float
 
@@ -62,7 +63,7 @@ class Bent:
     @property
     def L(self) -> float:
         """The smoothness of all f_i."""
-        return float(1 + self.bend * self.c.max())
+        return float(1 + self.curvature_spread * self.c.max())
 
     def moments(self, H: int, T: int, gam: float, start: float = 0.0) -> tuple[Floats, Floats]:
         """Return mean along u and variance of the mean model at t = 0 .. T.
@@ -82,7 +83,7 @@ class Bent:
             E|xbar_t|^2 is mean^2 + variance.
         """
         steps, c = np.arange(H + 1), self.c
-        powers = (1 - gam * (1 + self.bend * c)) ** steps[:, None]
+        powers = (1 - gam * (1 + self.curvature_spread * c)) ** steps[:, None]
         decay = powers.mean(axis=1)
         drift = -gam * sqrt(self.zeta2) * (_exclusive_cumsum(powers) @ c) / self.n
         noise = gam**2 * self.sigma2 / self.n**2 * _exclusive_cumsum(powers**2).sum(axis=1)
@@ -93,9 +94,11 @@ class Bent:
             variance[round_] = decay**2 * variance[first] + noise
         return mean, variance
 
-    def disagreement(self, mean: Floats, variance: Floats) -> float:
+    def heterogeneity(self, mean: Floats, variance: Floats) -> float:
         """Return the largest E (1/n) sum |grad f_i - grad f|^2 at mean models of these moments."""
-        heterogeneity = (self.bend * mean + sqrt(self.zeta2)) ** 2 + self.bend**2 * variance
+        heterogeneity = (
+            self.curvature_spread * mean + sqrt(self.zeta2)
+        ) ** 2 + self.curvature_spread**2 * variance
         return float(heterogeneity.max())
 
 
@@ -105,22 +108,22 @@ def _exclusive_cumsum(powers: Floats) -> Floats:
     return sums
 
 
-def models(problem: Heta, gam: float, H: int, w: Floats) -> Floats:
+def fixed_point(problem: HeterogeneousQuadratic, gam: float, H: int, w: Floats) -> Floats:
     """Return the fixed point (n, d) of H local steps followed by mixing with W (n, n)."""
     n, d = problem.b.shape
     centres = problem.b - np.linalg.solve(problem.A, problem.s[..., None])[..., 0]
     decay = np.linalg.matrix_power(np.eye(d) - gam * problem.A, H)
     moved = centres - np.einsum("ijk,ik->ij", decay, centres)
     mixed = np.einsum("ij,jkm->ikjm", w, decay).reshape(n * d, n * d)
-    fixed_point: Floats = np.linalg.solve(np.eye(n * d) - mixed, (w @ moved).ravel())
-    return fixed_point.reshape(n, d)
+    solution: Floats = np.linalg.solve(np.eye(n * d) - mixed, (w @ moved).ravel())
+    return solution.reshape(n, d)
 
 
-def distances(problem: Heta, ends: Floats) -> dict[str, float]:
-    """Return the bias |mean `ends` - x*| ("end") and the RMS of |x0 - `ends`| ("way").
+def fixed_point_distances(problem: HeterogeneousQuadratic, models: Floats) -> dict[str, float]:
+    """Return the bias |mean `models` - x*| ("end") and the RMS of |x0 - `models`| ("way").
 
-    `ends` (n, d) is the fixed point from `models`.
+    `models` (n, d) is the fixed point from `models`.
     """
-    way = ((problem.x0 - ends) ** 2).sum(axis=1).mean()
-    end = np.linalg.norm(ends.mean(axis=0) - problem.optimum)
-    return {"end": float(end), "way": float(np.sqrt(way))}
+    initial = ((problem.x0 - models) ** 2).sum(axis=1).mean()
+    bias = np.linalg.norm(models.mean(axis=0) - problem.optimum)
+    return {"end": float(bias), "way": float(np.sqrt(initial))}

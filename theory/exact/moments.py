@@ -42,28 +42,28 @@ import numpy as np
 
 from theory.dynamics import compressed, delayed
 from theory.dynamics.affine import unrolled
-from theory.dynamics.graph_constants import COMPRESSED_ORDERS, TRACKING_ORDERS
+from theory.dynamics.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
 from theory.empirical.trial import Trial
 from theory.exact.noise import second_moments
-from theory.mixing import TURNS, cycle, matrix
+from theory.mixing import TIME_VARYING, cycle, matrix
 from theory.statement import Measure
 from theory.testbed import Floats, LeastSquares, Quadratic
 
-__all__ = ["Moments", "Squares", "heavy", "linear", "moments", "momentum_second_moments"]
+__all__ = ["Moments", "Squares", "moments", "momentum_second_moments"]
 
 
 class Squares(NamedTuple):
     """E x_t^2 by coordinate, and E |x_t - v_t|^2: (T + 1, d) and (T + 1,)."""
 
     model: Floats
-    ahead: Floats
+    momentum_offset2: Floats
 
 
-def heavy(trial: Trial) -> bool:
+def is_heavy_ball(trial: Trial) -> bool:
     """Whether the trial is synchronous, uncompressed SGD with heavy-ball momentum."""
     exact_average = trial.H == 1 and (trial.topology, trial.compressor) == ("complete", "identity")
     # "own": each worker draws independent noise; late: a constant gradient delay.
-    undelayed = trial.noise == "own" and trial.staleness is None and not trial.late
+    undelayed = trial.noise == "own" and trial.staleness is None and not trial.delay
     return bool(trial.mom and exact_average and undelayed)
 
 
@@ -80,8 +80,8 @@ def momentum_second_moments(trial: Trial, oracle: Quadratic) -> Squares:
     for t in range(trial.T + 1):
         found[t] = np.diagonal(second, axis1=1, axis2=2)
         second = transition @ second @ transition.transpose(0, 2, 1) + noise
-    ahead = (gam * mom / (1 - mom)) ** 2 * found[:, :, 1].sum(axis=1)
-    return Squares(found[:, :, 0], ahead)
+    offset2 = (gam * mom / (1 - mom)) ** 2 * found[:, :, 1].sum(axis=1)
+    return Squares(found[:, :, 0], offset2)
 
 
 @dataclass(frozen=True)
@@ -93,15 +93,15 @@ class Moments:
     gradsq : E |grad f(xbar)|^2; also E |m|^2, since all f_i have one Hessian.
     gap : E f(xbar) - f*.
     dist : E |xbar - x*|^2.
-    spread : (1/n) sum E |x_i - xbar|^2.
+    perturbation : (1/n) sum E |x_i - xbar|^2.
     """
 
     gradsq: Floats
     gap: Floats
     dist: Floats
-    spread: Floats
+    perturbation: Floats
 
-    def left(self, measure: Measure) -> Floats:
+    def bounded_quantity(self, measure: Measure) -> Floats:
         """Return the left side of a bound at T = 1, 2, .., (T,).
 
         Raises
@@ -119,23 +119,23 @@ class Moments:
         return left[measure.quantity]
 
 
-def linear(trial: Trial) -> bool:
+def has_exact_moments(trial: Trial) -> bool:
     """Whether exact moments are available for `trial.real()`."""
-    real = trial.real()
+    trial = trial.executed()
     # "apart": pure averaging from distinct models; order: the gossip algorithm.
-    if real.start == "apart" or real.order in (*TRACKING_ORDERS, *COMPRESSED_ORDERS):
+    if trial.start == "apart" or trial.gossip in (*CORRECTED_GOSSIP, *COMPRESSED_GOSSIP):
         return False
-    w = cycle(real.topology, real.n)[0]
+    w = cycle(trial.topology, trial.n)[0]
     # TURNS: time-varying graphs; after: synchronous steps before local steps begin.
-    plain = real.topology not in TURNS and not (real.after or real.late)
-    plain = plain and (not real.mom or heavy(real))
+    plain = trial.topology not in TIME_VARYING and not (trial.warmup or trial.delay)
+    plain = plain and (not trial.mom or is_heavy_ball(trial))
     plain = (
-        plain and (real.compressor == "identity" or _is_plain_randk(real)) and real.rule == "sgd"
+        plain and (trial.compressor == "identity" or _is_plain_randk(trial)) and trial.rule == "sgd"
     )
-    if isinstance(real.oracle(), LeastSquares):
-        uniform = real.H == 1 and real.topology == "complete" and real.staleness is None
-        return plain and uniform and real.noise == "own"
-    return plain and isinstance(real.oracle(), Quadratic) and bool(np.all(w == w.T))
+    if isinstance(trial.oracle(), LeastSquares):
+        uniform = trial.H == 1 and trial.topology == "complete" and trial.staleness is None
+        return plain and uniform and trial.noise == "own"
+    return plain and isinstance(trial.oracle(), Quadratic) and bool(np.all(w == w.T))
 
 
 def moments(trial: Trial) -> Moments:
@@ -146,60 +146,60 @@ def moments(trial: Trial) -> Moments:
     ValueError
         If the recursion is not linear or W is not symmetric.
     """
-    real = trial.real()
-    oracle = real.oracle()
-    if not linear(real):
-        raise ValueError(f"no exact moments are available for {real}")
+    trial = trial.executed()
+    oracle = trial.oracle()
+    if not has_exact_moments(trial):
+        raise ValueError(f"no exact moments are available for {trial}")
     if isinstance(oracle, LeastSquares):
-        sampled = second_moments(oracle, real.steps(), real.n)
-        return Moments(*sampled, spread=np.zeros_like(sampled.dist))
+        sampled = second_moments(oracle, trial.steps(), trial.n)
+        return Moments(*sampled, perturbation=np.zeros_like(sampled.dist))
     assert isinstance(oracle, Quadratic)
-    if real.staleness is not None:
-        return _server_moments(real, oracle)
-    if _is_plain_randk(real):
-        squares = compressed.second_moments(real, oracle)
-        return _from_squares(squares, np.zeros(real.T + 1), oracle)
-    if real.mom:
-        return _from_squares(*momentum_second_moments(real, oracle), oracle)
-    return _mixing_moments(real, oracle)
+    if trial.staleness is not None:
+        return _server_moments(trial, oracle)
+    if _is_plain_randk(trial):
+        squares = compressed.second_moments(trial, oracle)
+        return _from_squares(squares, np.zeros(trial.T + 1), oracle)
+    if trial.mom:
+        return _from_squares(*momentum_second_moments(trial, oracle), oracle)
+    return _mixing_moments(trial, oracle)
 
 
-def _mixing_moments(real: Trial, oracle: Quadratic) -> Moments:
+def _mixing_moments(trial: Trial, oracle: Quadratic) -> Moments:
     """Moments of local steps with periodic mixing by W."""
-    n, a, steps = real.n, oracle.a[:, None], real.steps()[:, None, None]
-    factors, basis = _modes(matrix(real.topology, n))
+    n, a, steps = trial.n, oracle.a[:, None], trial.steps()[:, None, None]
+    factors, basis = _modes(matrix(trial.topology, n))
     noise = np.full(n, oracle.sigma2 / oracle.d)
-    if real.noise == "shared":
+    if trial.noise == "shared":
         noise = noise * n * (np.arange(n) == 0)
     start, s = np.outer(oracle.x0, basis.sum(axis=0)), oracle.s.T @ basis
-    mixed = np.where(np.arange(1, real.T + 1)[:, None, None] % real.H == 0, factors, 1.0)
-    before, after = (mixed, 1.0) if real.order == "cta" else (1.0, mixed)
+    mixed = np.where(np.arange(1, trial.T + 1)[:, None, None] % trial.H == 0, factors, 1.0)
+    before, after = (mixed, 1.0) if trial.gossip == "cta" else (1.0, mixed)
     shrink = after * (before - steps * a)
     mean = unrolled(start, shrink, -after * steps * s)
     squares = mean**2 + unrolled(np.zeros_like(start), shrink**2, (after * steps) ** 2 * noise)
-    average, spread = squares[:, :, 0] / n, squares[:, :, 1:].sum(axis=(1, 2)) / n
-    return _from_squares(average, spread, oracle)
+    average, perturbation = squares[:, :, 0] / n, squares[:, :, 1:].sum(axis=(1, 2)) / n
+    return _from_squares(average, perturbation, oracle)
 
 
-def _server_moments(real: Trial, oracle: Quadratic) -> Moments:
+def _server_moments(trial: Trial, oracle: Quadratic) -> Moments:
     """Moments of a server's model under the first seed's schedule; spread is E|x_t - y_t|^2."""
-    plan = delayed.plans(replace(real, seeds=1))[0]
-    squares, missed = delayed.second_moments(plan.read, real.steps(), oracle)
-    return _from_squares(squares, missed.sum(axis=1), oracle)
+    plan = delayed.arrival_schedules(replace(trial, seeds=1))[0]
+    squares, delay_error2 = delayed.second_moments(plan.read, trial.steps(), oracle)
+    return _from_squares(squares, delay_error2.sum(axis=1), oracle)
 
 
-def _from_squares(squares: Floats, spread: Floats, oracle: Quadratic) -> Moments:
+def _from_squares(squares: Floats, perturbation: Floats, oracle: Quadratic) -> Moments:
     """Moments of one model from E x_t^2 by coordinate, (T + 1, d)."""
     gradsq, gap = squares @ oracle.a**2, squares @ oracle.a / 2
-    return Moments(gradsq, gap, squares.sum(axis=1), spread)
+    return Moments(gradsq, gap, squares.sum(axis=1), perturbation)
 
 
-def _is_plain_randk(real: Trial) -> bool:
+def _is_plain_randk(trial: Trial) -> bool:
     """Whether the trial is synchronous random-k SGD without error feedback."""
     # refers: the reference vector's step size, 0 if there is none
-    stateless = not real.memory and not real.refers and real.noise == "own"
-    synchronous = real.topology == "complete" and real.H == 1 and real.staleness is None
-    return stateless and synchronous and real.compressor == "randk"
+    stateless = not trial.feedback and not trial.reference_step and trial.noise == "own"
+    synchronous = trial.topology == "complete" and trial.H == 1 and trial.staleness is None
+    return stateless and synchronous and trial.compressor == "randk"
 
 
 def _modes(w: Floats) -> tuple[Floats, Floats]:

@@ -1,6 +1,7 @@
 """Exact second moments under multiplicative noise: random masks and sampled least squares.
 
-`distances` covers error feedback with random masks on f = |x|^2 / 2 with additive gradient noise:
+`random_mask_distances` covers error feedback with random masks on f = |x|^2 / 2 with additive
+gradient noise:
 
     p_i = gam (x + xi_i) + e_i,   x <- x - (1/n) sum_i m_i p_i,   e_i <- (1 - m_i) p_i
 
@@ -29,10 +30,12 @@ import numpy as np
 
 from theory.testbed import Floats, LeastSquares
 
-__all__ = ["Sampled", "distances", "second_moments"]
+__all__ = ["Sampled", "second_moments"]
 
 
-def distances(n: int, q: float, gam: float, sigma2: float, T: int, start: float = 0.0) -> Floats:
+def random_mask_distances(
+    n: int, q: float, gam: float, sigma2: float, T: int, start: float = 0.0
+) -> Floats:
     """Return E|x_t|^2 at t = 0 .. T.
 
     Parameters

@@ -33,15 +33,15 @@ import numpy as np
 
 from theory.catalogue import THEOREMS
 from theory.catalogue.gd import extremal
-from theory.dynamics.decentralized import largest
-from theory.dynamics.delayed import THRESHOLD
+from theory.dynamics.decentralized import d2_spectral_radius
+from theory.dynamics.delayed import STABILITY_LIMIT
 from theory.dynamics.simulate import simulate
 from theory.empirical.measured import measure
 from theory.empirical.trial import Trial
-from theory.evaluation import Evaluated
+from theory.evaluation import CompiledExpression
 from theory.exact.moments import moments
 from theory.mixing import lam, matrix
-from theory.proof.lyapunov import modes
+from theory.proof.lyapunov import root_moduli
 from theory.testbed import Floats
 
 __all__ = ["ROUNDING", "TIGHTENED", "WORST_CASES", "WorstCase", "exact_ratios", "worst_case"]
@@ -73,7 +73,7 @@ def exact_ratios(trial: Trial) -> Floats:
         If the recursion is not linear, or a condition of the theorem is violated.
     """
     theorem, values = THEOREMS[trial.theorem], trial.values()
-    errors = moments(trial).left(theorem.measure)
+    errors = moments(trial).bounded_quantity(theorem.measure)
     horizons = np.arange(trial.H, trial.T + 1, trial.H)
     bounds = np.array([theorem.at(**{**values, "T": int(steps)}) for steps in horizons])
     ratios: Floats = errors[horizons - 1] / bounds
@@ -112,7 +112,7 @@ def _clipped() -> WorstCase:
     trial = replace(trial, rule="clipped", clip=1.0)
     run = measure(simulate(trial), trial.steps(), trial.oracle())
     # along: the inner product of the gradient and the clipped gradient.
-    ratio = run.along.mean() / THEOREMS[trial.theorem].at(**trial.values())
+    ratio = run.alignment.mean() / THEOREMS[trial.theorem].at(**trial.values())
     return WorstCase(trial.theorem, "iso, gam = 0.5, clipping inactive", float(ratio))
 
 
@@ -133,22 +133,24 @@ def _sign_walk() -> WorstCase:
 
 def _mask(theorem: str, masks: str) -> WorstCase:
     trial = Trial(theorem, "iso", n=8, T=400, gam=0.5, options={"zeta2": 1.0}, masks=masks)
-    trial = replace(trial, compressor="randk", k=5, memory=0)
+    trial = replace(trial, compressor="randk", k=5, feedback=0)
     setting = f"iso, n = 8, gam = 0.5, 5 of 10 entries, masks: {masks}"
     return WorstCase(theorem, setting, float(exact_ratios(trial).max()))
 
 
 def _delay() -> WorstCase:
     name = "delay-stability"
-    limit = Evaluated(name, THRESHOLD)
+    limit = CompiledExpression(name, STABILITY_LIMIT)
     # modes: the moduli of the characteristic roots, largest first.
-    moduli = [modes(delay, 0.9999 * limit({"tau": delay, "L": 1.0}))[0] for delay in range(21)]
+    moduli = [
+        root_moduli(delay, 0.9999 * limit({"tau": delay, "L": 1.0}))[0] for delay in range(21)
+    ]
     return WorstCase(name, "0.9999 of the largest stable step size, tau <= 20", float(max(moduli)))
 
 
 def _d2() -> WorstCase:
     # largest: the largest modulus of D2's characteristic roots.
-    found = [largest(-1 / 3, step) for step in np.geomspace(1e-6, 1.999, 50)]
+    found = [d2_spectral_radius(-1 / 3, step) for step in np.geomspace(1e-6, 1.999, 50)]
     return WorstCase("d2-stability", "eigenvalue -1/3, steps from 1e-6 to 1.999", max(found))
 
 

@@ -26,7 +26,6 @@ __all__ = [
     "at_point",
     "at_reference",
     "canonical",
-    "evaluated",
     "is_zero",
 ]
 __all__ += ["reduced", "same"]
@@ -225,7 +224,7 @@ def _sum_is_zero(expression: sp.Expr) -> bool:
     return is_zero(step) and is_zero(closed.subs(count, 1) - term.subs(index, 0))
 
 
-def evaluated(expression: sp.Expr) -> sp.Expr:
+def evaluate_sums(expression: sp.Expr) -> sp.Expr:
     """Evaluate the sums in `expression` that have numeric limits or a zero summand."""
     done = {
         total: total.doit()

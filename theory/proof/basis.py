@@ -36,9 +36,9 @@ _IDENTITIES_OF_AXIOM = {
     "young": ("young",),
     "minkowski": ("young", "minkowski"),
     "pythagoras": ("pythagoras",),
-    "falling_steps": ("root_sum",),
-    "averaged": ("one_peer_exponential",),
-    "gate": ("gate_delays",),
+    "mean_sqrt_schedule": ("root_sum",),
+    "finite_time_consensus": ("one_peer_exponential",),
+    "ssp_max_delay": ("gate_delays",),
     "sign_of_mean": ("wrong_sign",),
     "vote": ("vote",),
 }
@@ -92,6 +92,7 @@ def basis(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> Basis:
 def axiom_problems(name: str) -> list[str]:
     """Test an axiom on random instances. It must hold, and fail if any one term is changed."""
     axiom = AXIOMS[name]
+    name = axiom.name
     if axiom.status is Status.ASSUMED:
         return [] if axiom.needs else [f"axiom {name} is assumed but names no assumption"]
     if name not in SAMPLERS or (axiom.status is Status.PROVED and name not in _IDENTITIES_OF_AXIOM):

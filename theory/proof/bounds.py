@@ -73,71 +73,52 @@ from theory.proof.forms import (
     Norm,
     Scalar,
     Vector,
+    cancel_factors,
     inner,
-    tidy,
 )
-from theory.proof.lemmas import LOSS, NOISE, F, sq
+from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, F, sq
 from theory.proof.rules import (
-    average_square,
-    late,
-    repeat,
-    rounds,
-    summed,
+    add_over_round,
+    average_after_warmup,
+    round_average_square,
+    sum_over_delay,
     telescope,
     transfer,
     unroll,
 )
-from theory.proof.tuning import Prepare, as_stated, power_step
+from theory.proof.tuning import Relaxation, as_stated, tune_power_step
 from theory.statement import INDEPENDENT_NOISE, Assumption
-from theory.symbols import symbol
+from theory.symbols import (
+    G2,
+    Delta,
+    H,
+    L,
+    T,
+    delta,
+    eta,
+    gam,
+    k,
+    lam,
+    mom,
+    mu,
+    n,
+    omega,
+    rho,
+    sigma2,
+)
 from theory.theorem import Tuned
 
-__all__ = [
-    "accumulated",
-    "component",
-    "BOUNDED",
-    "DELAY",
-    "ETA",
-    "PHI",
-    "PSI",
-    "ROUNDS",
-    "Mean",
-    "Mechanisms",
-    "bounded",
-    "displacement",
-    "given",
-    "is_read",
-    "lag",
-    "leading",
-    "nonconvex",
-    "norm",
-    "part",
-    "pull",
-    "radius",
-    "rounds",
-    "shrink",
-    "squares",
-    "steep",
-    "steepness",
-    "tuned",
-    "virtual",
-    "walk",
-    "whole",
-]
+__all__ = ["DELAY", "ETA", "Mechanisms", "norm"]
 
-H, k, gam, eta = (symbol(x) for x in ("H", "k", "gam", "eta"))
-L, mom, delta, lam = (symbol(x) for x in ("L", "mom", "delta", "lam"))
-n, T, Delta, sigma2 = (symbol(x) for x in ("n", "T", "Delta", "sigma2"))
-G2, mu, rho, omega = (symbol(x) for x in ("G2", "mu", "rho", "omega"))
 
 ETA = gam / (1 - mom)
-PHI = sp.sqrt(1 - delta) / (1 - sp.sqrt(1 - delta))
-PSI = lam / (1 - lam)
+RESIDUAL_FACTOR = sp.sqrt(1 - delta) / (1 - sp.sqrt(1 - delta))
+GOSSIP_FACTOR = lam / (1 - lam)
 
 ZERO = sp.Integer(0)
 
 
-def whole(name: str) -> Vector:
+def whole_stack(name: str) -> Vector:
     """Return the stack `name` as a single base vector."""
     return Vector.of(Base(name, "whole"))
 
@@ -148,37 +129,42 @@ def norm(vector: Vector) -> Norm:
     return Norm(base)
 
 
-def steepness(proof: Proof) -> tuple[Vector, Claim]:
+def gradient_bound(proof: Proof) -> tuple[Vector, Claim]:
     """Return the gradients g and the bound |g| <= sqrt(G2)."""
-    g = whole("g")
+    g = whole_stack("g")
     return g, proof.root(proof.axiom("second_moment", g))
 
 
-def part(proof: Proof, claim: Claim, of: Vector, stack: Vector, most: Claim) -> Claim:
-    """Bound the norm of `of`, the mean or deviation of `stack`, in `claim` using `most`.
+def substitute_projection(
+    proof: Proof, claim: Claim, of: Vector, stack: Vector, stack_bound: Claim
+) -> Claim:
+    """Bound the norm of `of`, the mean or deviation of `stack`, in `claim` using `stack_bound`.
 
-    `most` must hold for all t, so that it also applies to `stack`.
+    `stack_bound` must hold for all t, so that it also applies to `stack`.
     """
-    claim = proof.substitute(claim, proof.root(proof.axiom("shorter", stack, of)), norm(of))
-    bounded_atom = next((atom for atom in most.form.terms if atom != ONE), norm(stack))
+    claim = proof.substitute(claim, proof.root(proof.axiom("projection", stack, of)), norm(of))
+    bounded_atom = next((atom for atom in stack_bound.form.terms if atom != ONE), norm(stack))
     if bounded_atom != norm(stack):
-        most = transfer(proof, bounded_atom, proof.isolate(most, bounded_atom), norm(stack))
-    return proof.substitute(claim, most, norm(stack))
+        stack_bound = transfer(
+            proof, bounded_atom, proof.isolate(stack_bound, bounded_atom), norm(stack)
+        )
+    return proof.substitute(claim, stack_bound, norm(stack))
 
 
 @dataclass(frozen=True)
 class Mechanisms:
     """The mechanisms that an algorithm adds to local SGD.
 
-    `feedback` is error feedback and `late` is gradient delay. `apart` bounds the consensus distance
-    at the start of a round, for communication other than averaging or plain gossip.
+    `feedback` is error feedback and `delay` is gradient delay. `consensus_distance` bounds the
+    consensus distance at the start of a round, for communication other than averaging or plain
+    gossip.
     """
 
     momentum: bool = False
     gossip: bool = False
     feedback: bool = False
-    late: bool = False
-    apart: sp.Expr = ZERO
+    delay: bool = False
+    consensus_distance: sp.Expr = ZERO
 
     def step(self, proof: Proof) -> sp.Expr:
         """Return the symbol for the step size of v, after proving that it is at most 1/L."""
@@ -192,7 +178,7 @@ class Mechanisms:
 
 def _momentum_bound(proof: Proof, g: Vector, g_bound: Claim) -> tuple[Vector, Claim]:
     """Return the updated momentum m' and the bound |m'| <= sqrt(G2) / (1 - mom)."""
-    m, after = whole("m"), whole("m'")
+    m, after = whole_stack("m"), whole_stack("m'")
     claim = proof.axiom("minkowski", after, mom * m + g)
     claim = proof.substitute(claim, g_bound, norm(g))
     upper = unroll(proof, claim, norm(m), norm(after), ZERO, forever=True)
@@ -200,30 +186,30 @@ def _momentum_bound(proof: Proof, g: Vector, g_bound: Claim) -> tuple[Vector, Cl
 
 
 def _step_bound(
-    proof: Proof, moved: Vector, start: Vector, along: Vector, per_step: Claim
+    proof: Proof, moved: Vector, start: Vector, update: Vector, per_step: Claim
 ) -> Claim:
     """Return |moved| <= |start| + |along|, with the last term bounded using `per_step`."""
-    claim = proof.axiom("minkowski", moved, start + along)
-    (base,) = along.terms
+    claim = proof.axiom("minkowski", moved, start + update)
+    (base,) = update.terms
     if base.part == "whole":
         return proof.substitute(claim, per_step, Norm(base))
-    return part(proof, claim, Vector.of(base), whole(base.name), per_step)
+    return substitute_projection(proof, claim, Vector.of(base), whole_stack(base.name), per_step)
 
 
 # `along` is the update of one step, and `pace` bounds the norm of the vector in it.
-def displacement(proof: Proof, along: Vector, pace: Claim) -> tuple[Vector, sp.Expr]:
+def round_update(proof: Proof, update: Vector, per_step: Claim) -> tuple[Vector, sp.Expr]:
     """Return the update d_H = s - x_H of one round and a bound on its norm."""
-    d, after, update = whole("d"), whole("d'"), whole("d_H")
-    one_step = _step_bound(proof, after, d, along, pace)
+    d, after, d_H = whole_stack("d"), whole_stack("d'"), whole_stack("d_H")
+    one_step = _step_bound(proof, after, d, update, per_step)
     bound = unroll(proof, one_step, norm(d), norm(after), ZERO, steps=H)
-    transfer(proof, norm(after), bound, norm(update))
-    return update, bound
+    transfer(proof, norm(after), bound, norm(d_H))
+    return d_H, bound
 
 
-def _residual_bound(proof: Proof, along: Vector, per_step: Claim) -> Claim:
+def _residual_bound(proof: Proof, update: Vector, per_step: Claim) -> Claim:
     """Bound the residual |e| by phi times the largest update |d| of a round."""
-    p, e, error = (whole(name) for name in ("p", "e", "e'"))
-    d, d_bound = displacement(proof, along, per_step)
+    p, e, error = (whole_stack(name) for name in ("p", "e", "e'"))
+    d, d_bound = round_update(proof, update, per_step)
     claim = proof.root(proof.axiom("contraction", p, error))
     claim = proof.substitute(claim, proof.axiom("minkowski", p, d + e), norm(p))
     claim = proof.substitute(claim, proof.bounded(norm(d), d_bound, "within a round"), norm(d))
@@ -234,30 +220,30 @@ def _residual_bound(proof: Proof, along: Vector, per_step: Claim) -> Claim:
 def _consensus_bound(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Expr:
     """Bound the consensus distance |s~| after gossip, uniformly over rounds."""
     z, after, first, last, mixed = map(Vector.deviation, ("z", "z'", "s", "x_H", "s'"))
-    moved = repeat(proof, step, norm(z), norm(after), norm(last), norm(first))
+    moved = add_over_round(proof, step, norm(z), norm(after), norm(last), norm(first))
     if e_bound is None:
         claim = proof.root(proof.axiom("mixing", last, mixed))
     else:
         message, e, error = (Vector.deviation(one) for one in ("sent", "e", "e'"))
         claim = proof.root(proof.axiom("mixing", message, mixed))
         parts = proof.axiom("minkowski", message, last - e + error)
-        parts = part(proof, parts, e, whole("e"), e_bound)
-        parts = part(proof, parts, error, whole("e'"), e_bound)
+        parts = substitute_projection(proof, parts, e, whole_stack("e"), e_bound)
+        parts = substitute_projection(proof, parts, error, whole_stack("e'"), e_bound)
         claim = proof.substitute(claim, parts, norm(message))
     claim = proof.substitute(claim, moved, norm(last))
     return unroll(proof, claim, norm(first), norm(mixed), ZERO, forever=True)
 
 
-# `steep` is the bound |g| <= sqrt(G2) from `steepness`.
-def lag(proof: Proof, step: sp.Expr, steep: Claim) -> Claim:
+# `lipschitz_gradient` is the bound |g| <= sqrt(G2) from `gradient_bound`.
+def delay_drift(proof: Proof, step: sp.Expr, g_bound: Claim) -> Claim:
     """Bound |v_t - v_{t - tau}|, where each step changes v by -step times the mean gradient."""
-    g, delay = whole("g"), Scalar("max tau")
-    each = transfer(proof, norm(g), proof.isolate(steep, norm(g)), norm(whole("g_j")))
-    steps = proof.isolate(proof.axiom("latest", delay), delay)
-    return accumulated(proof, "w", -step * Vector.mean("g_j"), each, steps)
+    g, delay = whole_stack("g"), Scalar("max tau")
+    each = transfer(proof, norm(g), proof.isolate(g_bound, norm(g)), norm(whole_stack("g_j")))
+    steps = proof.isolate(proof.axiom("bounded_delay", delay), delay)
+    return sum_of_terms(proof, "w", -step * Vector.mean("g_j"), each, steps)
 
 
-def accumulated(proof: Proof, name: str, term: Vector, each: Claim, count: sp.Expr) -> Claim:
+def sum_of_terms(proof: Proof, name: str, term: Vector, each: Claim, count: sp.Expr) -> Claim:
     """Bound the sum `name` of `count` terms by induction on its partial sums, `name`_j."""
     total, partial, after = (Vector.mean(name + suffix) for suffix in ("", "_j", "_j'"))
     claim = _step_bound(proof, after, partial, term, each)
@@ -265,40 +251,46 @@ def accumulated(proof: Proof, name: str, term: Vector, each: Claim, count: sp.Ex
     return transfer(proof, norm(after), bound, norm(total))
 
 
-def radius(proof: Proof, what: Mechanisms, step: sp.Expr) -> tuple[Vector, sp.Expr]:
+def perturbation_radius(
+    proof: Proof, mechanisms: Mechanisms, step: sp.Expr
+) -> tuple[Vector, sp.Expr]:
     """Return r = y - v and a bound on |r|, for gradients taken at step k of a round.
 
     `step` is the step size of v. With momentum, the models use (1 - mom) times this step size.
     """
-    g, g_bound = steepness(proof)
-    u, per_step = _momentum_bound(proof, g, g_bound) if what.momentum else (g, g_bound)
-    gain = (1 - mom) * step if what.momentum else step
-    e_bound = _residual_bound(proof, gain * u, per_step) if what.feedback else None
+    g, g_bound = gradient_bound(proof)
+    u, per_step = _momentum_bound(proof, g, g_bound) if mechanisms.momentum else (g, g_bound)
+    gain = (1 - mom) * step if mechanisms.momentum else step
+    e_bound = _residual_bound(proof, gain * u, per_step) if mechanisms.feedback else None
     z, after = Vector.deviation("z"), Vector.deviation("z'")
     update = Vector({base._replace(part="deviation"): -gain for base in u.terms})
     one_step = _step_bound(proof, after, z, update, per_step)
-    start = _consensus_bound(proof, one_step, e_bound) if what.gossip else what.apart
+    start = (
+        _consensus_bound(proof, one_step, e_bound)
+        if mechanisms.gossip
+        else mechanisms.consensus_distance
+    )
     deviation = unroll(proof, one_step, norm(z), norm(after), start, steps=k)
 
-    e, m, w, r = Vector.mean("e"), Vector.mean("m"), Vector.mean("w"), whole("r")
+    e, m, w, r = Vector.mean("e"), Vector.mean("m"), Vector.mean("w"), whole_stack("r")
     parts = z + e if e_bound else z
-    parts = parts + step * mom * m if what.momentum else parts
-    offset = whole("o") if what.late else r
+    parts = parts + step * mom * m if mechanisms.momentum else parts
+    offset = whole_stack("o") if mechanisms.delay else r
     claim = proof.axiom("minkowski", offset, parts)
     claim = proof.substitute(claim, proof.bounded(norm(z), deviation, "in a round"), norm(z))
     if e_bound:
-        claim = part(proof, claim, e, whole("e"), e_bound)
-    if what.momentum:
-        claim = part(proof, claim, m, whole("m"), per_step)
-    if what.late:
-        read = whole("o_read")
+        claim = substitute_projection(proof, claim, e, whole_stack("e"), e_bound)
+    if mechanisms.momentum:
+        claim = substitute_projection(proof, claim, m, whole_stack("m"), per_step)
+    if mechanisms.delay:
+        read = whole_stack("o_read")
         then = transfer(proof, norm(offset), proof.isolate(claim, norm(offset)), norm(read))
         claim = proof.substitute(proof.axiom("minkowski", r, read - w), then, norm(read))
-        claim = proof.substitute(claim, lag(proof, step, g_bound), norm(w))
+        claim = proof.substitute(claim, delay_drift(proof, step, g_bound), norm(w))
     return r, proof.isolate(claim, norm(r))
 
 
-def virtual(proof: Proof, what: Mechanisms, step: sp.Expr, gradient: Vector) -> Vector:
+def virtual_step(proof: Proof, mechanisms: Mechanisms, step: sp.Expr, gradient: Vector) -> Vector:
     """Return the change of the virtual iterate v in one step: -step times the mean `gradient`.
 
     Also check that communication leaves v unchanged.
@@ -306,94 +298,94 @@ def virtual(proof: Proof, what: Mechanisms, step: sp.Expr, gradient: Vector) -> 
     m, x, s, e, error = (Vector.mean(one) for one in ("m", "x", "s", "e", "e'"))
     message = s - x + e - error  # the mean of C(p), p = s - x + e
     defect = (s - message) - error - (x - e)
-    if _tidied(defect).terms:
+    if _simplified(defect).terms:
         proof.refuse(f"communication changes v by {defect}")
     after = mom * m + gradient
     with_momentum: Vector = -(1 - mom) * step * after - step * mom * (after - m)
     plain: Vector = -step * gradient
-    return _tidied(with_momentum) if what.momentum else plain
+    return _simplified(with_momentum) if mechanisms.momentum else plain
 
 
-def _tidied(vector: Vector) -> Vector:
-    return Vector({b: tidy(c) for b, c in vector.terms.items() if tidy(c) != 0})
+def _simplified(vector: Vector) -> Vector:
+    return Vector({b: cancel_factors(c) for b, c in vector.terms.items() if cancel_factors(c) != 0})
 
 
 HALF, UNIT = sp.Rational(1, 2), sp.Integer(1)
 
 # The assumptions of the bounded-gradient theorems, and their condition that H divides T.
-BOUNDED = frozenset({Assumption.SMOOTH, Assumption.SECOND_MOMENT}) | INDEPENDENT_NOISE
-ROUNDS = sp.Eq(sp.Mod(T, H), 0)
+BOUNDED_GRADIENTS = frozenset({Assumption.SMOOTH, Assumption.SECOND_MOMENT}) | INDEPENDENT_NOISE
+H_DIVIDES_T = sp.Eq(sp.Mod(T, H), 0)
 
 
-def squares(start: sp.Expr) -> sp.Expr:
+def mean_square_radius(start: sp.Expr) -> sp.Expr:
     """Return the average of (start + k)^2 over k < H."""
     return start**2 + start * (H - 1) + (H - 1) * (2 * H - 1) / 6
 
 
-def leading(step: sp.Expr, noise: sp.Expr = sigma2) -> sp.Expr:
+def leading_terms(step: sp.Expr, noise: sp.Expr = sigma2) -> sp.Expr:
     """Return the leading terms of the bound, which remain if all gradients are computed at v."""
     return 2 * Delta / (step * T) + step * L * noise / n
 
 
-def tuned(
-    apart: sp.Expr,
-    share: sp.Expr = UNIT,
-    prepare: Prepare = as_stated,
+def tuned_step(
+    radius2: sp.Expr,
+    scale: sp.Expr = UNIT,
+    relax: Relaxation = as_stated,
     noise: sp.Expr = sigma2,
 ) -> Tuned:
-    """Return the tuned step size, scaled by `share`, for the mean squared radius `apart`."""
-    drift = L**2 * G2 * apart
+    """Return the tuned step size, scaled by `scale`, for the mean squared radius `radius2`."""
+    drift = L**2 * G2 * radius2
     return Tuned(
         step=sp.Min(
-            share / L,
-            share * sp.sqrt(2 * Delta * n / (L * T * noise)),
-            share * sp.cbrt(2 * Delta / (drift * T)),
+            scale / L,
+            scale * sp.sqrt(2 * Delta * n / (L * T * noise)),
+            scale * sp.cbrt(2 * Delta / (drift * T)),
         ),
         value=2 * Delta * L / T
         + 2 * sp.sqrt(2 * L * Delta * noise / (n * T))
         + 2 * sp.cbrt(drift) * sp.cbrt(2 * Delta / T) ** 2,
         rate_T=-HALF,
         rate_n=-HALF,
-        compute=power_step(share / L, prepare),
+        compute=tune_power_step(scale / L, relax),
     )
 
 
-def bounded(
+def descent_with_bounded_gradients(
     proof: Proof,
-    what: Mechanisms,
+    mechanisms: Mechanisms,
     start: sp.Expr = ZERO,
-    begin: sp.Expr = ZERO,
+    warmup: sp.Expr = ZERO,
     exchange: Claim | None = None,
 ) -> sp.Expr:
     """Apply the descent lemma at v, with a gradient error of at most L |r|, r = y - v.
 
-    r is 0 during the first `begin` steps. `start` is the proposed bound on |r| at the start of a
+    r is 0 during the first `warmup` steps. `start` is the proposed bound on |r| at the start of a
     round, in units of the step size times sqrt(G2). `exchange`, if given, bounds the increase of
     f(v) caused by communication.
     """
-    step = what.step(proof)
-    r, r_bound = radius(proof, what, step)
+    step = mechanisms.step(proof)
+    r, r_bound = perturbation_radius(proof, mechanisms, step)
     per_step = step * sp.sqrt(G2)
-    claim, mean = average_square(proof, sq(r), r_bound, per_step * start, per_step)
-    if begin != ZERO:
-        claim, mean = late(proof, sq(r), mean, begin)
+    claim, mean = round_average_square(proof, sq(r), r_bound, per_step * start, per_step)
+    if warmup != ZERO:
+        claim, mean = average_after_warmup(proof, sq(r), mean, warmup)
 
-    def moves(message: Vector) -> Vector:
-        return virtual(proof, what, step, message)
+    def update(message: Vector) -> Vector:
+        return virtual_step(proof, mechanisms, step, message)
 
-    bound = lemmas.perturbed(proof, claim, sq(r), moves, exchange)
-    proof.perturbation = proof.written(mean)
-    return proof.written(bound)
+    bound = lemmas.perturbed_descent(proof, claim, sq(r), update, exchange)
+    proof.perturbation = proof.expand(mean)
+    return proof.expand(bound)
 
 
-def shrink(proof: Proof, z: Vector, g: Vector, p: Vector) -> Claim:
+def gradient_contraction(proof: Proof, z: Vector, g: Vector, p: Vector) -> Claim:
     """Return |p| <= rho |z| for gam (mu + L) <= 2, and add rho < 1 to the domain."""
     claim = lemmas.gradient_step(proof, proof.identify(p, z - gam * g), z, g)
     proof.abbreviate(rho, 1 - gam * mu, rho < 1)
     return proof.root(proof.restate(claim, Form({sq(z): rho**2, sq(p): sp.Integer(-1)})))
 
 
-def component(
+def lyapunov_component(
     proof: Proof, definition: Claim, total: Scalar, bound: sp.Expr, atom: Atom
 ) -> sp.Expr:
     """Bound the term `atom` of a Lyapunov function, given its `definition` and total <= bound."""
@@ -403,7 +395,7 @@ def component(
     return proof.isolate(claim, atom)
 
 
-def walk(proof: Proof, after: Vector, parts: Vector, *bounds: Claim) -> Claim:
+def triangle_inequality(proof: Proof, after: Vector, parts: Vector, *bounds: Claim) -> Claim:
     """Apply the triangle inequality to `after` = `parts`, then substitute `bounds`."""
     claim = proof.axiom("minkowski", after, parts)
     for bound in bounds:
@@ -414,16 +406,16 @@ def walk(proof: Proof, after: Vector, parts: Vector, *bounds: Claim) -> Claim:
     return claim
 
 
-def steep(proof: Proof, u: Vector, z: Vector, of: Vector | None = None) -> Claim:
+def lipschitz_gradient(proof: Proof, u: Vector, z: Vector, of: Vector | None = None) -> Claim:
     """Return |u| <= L |z| for a gradient difference u, or for its mean or deviation `of`."""
     claim = proof.root(proof.axiom("smooth", u, z))
     if of is None:
         return claim
-    shorter = proof.root(proof.axiom("shorter", u, of))
+    shorter = proof.root(proof.axiom("projection", u, of))
     return proof.substitute(shorter, claim, norm(u))
 
 
-def is_read(proof: Proof, claim: Claim, form: Mapping[Atom, sp.Expr]) -> Claim:
+def expect_form(proof: Proof, claim: Claim, form: Mapping[Atom, sp.Expr]) -> Claim:
     """Return `claim` after checking that it equals ``form >= 0`` in every coefficient."""
     rest = (claim.form - Form(form)).terms
     if not all(is_zero(c) for c in rest.values()):
@@ -431,71 +423,91 @@ def is_read(proof: Proof, claim: Claim, form: Mapping[Atom, sp.Expr]) -> Claim:
     return claim
 
 
-def pull(proof: Proof, star: Vector) -> Claim:
+def gradients_at_minimum(proof: Proof, star: Vector) -> Claim:
     """Return |star| <= sqrt(zs) for the workers' gradients at the minimizer."""
-    return proof.root(proof.axiom("pull_at_minimum", star))
+    return proof.root(proof.axiom("heterogeneity_at_minimum", star))
 
 
-def given(proof: Proof, vector: Vector, length: sp.Expr) -> Claim:
+def known_norm(proof: Proof, vector: Vector, length: sp.Expr) -> Claim:
     """Return |vector| = `length`, which holds by the definition of `length`."""
     return proof.known(norm(vector), length)
 
 
-Mean = Callable[[], Claim]  # returns a bound on the mean delay
+MeanDelayBound = Callable[[], Claim]  # returns a bound on the mean delay
 DELAY = Scalar("tau_t")
 
 
-def _bound_noise(proof: Proof, claim: Claim, g: Vector, lossy: bool) -> Claim:
-    """Bound the noise |xi|^2 of a message g + xi and, if `lossy`, its error |q|^2."""
+def _bound_noise(proof: Proof, claim: Claim, g: Vector, compressed: bool) -> Claim:
+    """Bound the noise |xi|^2 of a message g + xi and, if `compressed`, its error |q|^2."""
     xi, noise, error_variance = NOISE.part("mean"), Scalar("noise"), Scalar("Var q")
-    if lossy:
-        claim = proof.substitute(claim, proof.define(error_variance, LOSS), sq(LOSS))
-        upper = lemmas.drop_noise(proof, proof.axiom("relative_loss", g + xi, error_variance))
+    if compressed:
+        claim = proof.substitute(
+            claim, proof.define(error_variance, COMPRESSION_ERROR), sq(COMPRESSION_ERROR)
+        )
+        upper = lemmas.drop_noise(
+            proof, proof.axiom("compression_variance", g + xi, error_variance)
+        )
         claim = proof.substitute(claim, upper, error_variance)
     claim = proof.substitute(claim, proof.define(noise, xi), sq(xi))
     return proof.substitute(claim, proof.axiom("summed_variance", noise, ONE), noise)
 
 
 def _bound_window(
-    proof: Proof, claim: Claim, longest: sp.Expr, within: Scalar, lossy: bool
+    proof: Proof, claim: Claim, max_delay: sp.Expr, squares_sum: Scalar, compressed: bool
 ) -> Claim:
-    """Bound |sum g + sum e|^2, e = xi + q, by Young's inequality; `within` is sum |g|^2."""
+    """Bound |sum g + sum e|^2, e = xi + q, by Young's inequality; `squares_sum` is sum |g|^2."""
     gradients, noise, noise_squares = Vector.mean("sum g"), Vector.mean("sum e"), Scalar("sum|e|^2")
-    g, e = Vector.mean("g"), NOISE.part("mean") + (LOSS if lossy else Vector({}))
+    g, e = Vector.mean("g"), NOISE.part("mean") + (COMPRESSION_ERROR if compressed else Vector({}))
     (cross,) = inner(gradients, noise).terms
     claim = proof.substitute(claim, proof.axiom("young", gradients, noise, sp.Integer(1)), cross)
     claim = proof.substitute(
-        claim, proof.axiom("window", gradients, within, longest), sq(gradients)
+        claim, proof.axiom("cauchy_schwarz", gradients, squares_sum, max_delay), sq(gradients)
     )
     claim = proof.substitute(claim, proof.axiom("orthogonal_sum", noise, noise_squares), sq(noise))
     error = Scalar("Var e")
-    each = _bound_noise(proof, lemmas.drop_loss(proof, proof.define(error, e)), g, lossy)
-    total = summed(proof, each, {error: noise_squares, sq(g): within, ONE: DELAY})
+    each = _bound_noise(
+        proof, lemmas.drop_compression_error(proof, proof.define(error, e)), g, compressed
+    )
+    total = sum_over_delay(proof, each, {error: noise_squares, sq(g): squares_sum, ONE: DELAY})
     return proof.substitute(claim, total, noise_squares)
 
 
-def nonconvex(
-    proof: Proof, longest: sp.Expr, times: sp.Expr, mean: Mean, *, lossy: bool = False
+def descent_with_delays(
+    proof: Proof,
+    max_delay: sp.Expr,
+    concurrency: sp.Expr,
+    mean: MeanDelayBound,
+    *,
+    compressed: bool = False,
 ) -> sp.Expr:
     """Bound the average of |h|^2; the term -(1 - gam L)|g|^2 absorbs the effect of delays.
 
-    `longest` bounds the delay, `times` the concurrency and `mean` the mean delay.
+    `max_delay` bounds the delay, `concurrency` the concurrency and `mean` the mean delay.
     """
-    h, g, xi, within = Vector.mean("h"), Vector.mean("g"), NOISE.part("mean"), Scalar("sum|g|^2")
-    message = g + xi + (LOSS if lossy else Vector({}))
+    h, g, xi, squares_sum = (
+        Vector.mean("h"),
+        Vector.mean("g"),
+        NOISE.part("mean"),
+        Scalar("sum|g|^2"),
+    )
+    message = g + xi + (COMPRESSION_ERROR if compressed else Vector({}))
     claim = proof.axiom("descent", F, lemmas.F_NEXT, h, -gam * message)
-    claim = lemmas.drop_noise(proof, lemmas.drop_loss(proof, claim))
-    claim = _bound_noise(proof, claim, g, lossy)
+    claim = lemmas.drop_noise(proof, lemmas.drop_compression_error(proof, claim))
+    claim = _bound_noise(proof, claim, g, compressed)
     (cross,) = inner(h, g).terms
     since_read = Vector.mean("sum g") + Vector.mean("sum e")
     claim = proof.substitute(claim, proof.axiom("smooth", h - g, gam * since_read), cross)
-    claim = _bound_window(proof, claim, longest, within, lossy)
+    claim = _bound_window(proof, claim, max_delay, squares_sum, compressed)
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
-    claim = proof.substitute(claim, proof.axiom("counted", within, g, times), within)
+    claim = proof.substitute(
+        claim, proof.axiom("exchange_window_sums", squares_sum, g, concurrency), squares_sum
+    )
     claim = proof.substitute(claim, mean(), DELAY)
-    variance = omega if lossy else sp.Integer(0)
+    variance = omega if compressed else sp.Integer(0)
     claim = proof.absorb(
-        claim, sq(g), at={L: _critical_smoothness(1 + variance, times * (longest + variance))}
+        claim,
+        sq(g),
+        at={L: _critical_smoothness(1 + variance, concurrency * (max_delay + variance))},
     )
     return proof.isolate(claim, sq(h))
 

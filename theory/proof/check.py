@@ -23,12 +23,12 @@ from dataclasses import dataclass
 
 import sympy as sp
 
-from theory.limits import objection
+from theory.limits import limit_problem
 from theory.proof.algebra import same
 from theory.proof.basis import Basis, basis
 from theory.proof.derivation import Mutation, Proof, Refused
 from theory.proof.positivity import Domain
-from theory.proof.soundness import objections
+from theory.proof.soundness import soundness_problems
 from theory.proof.tuning import counterexample, rates
 from theory.statement import Step
 from theory.theorem import Case, Limit, Theorem
@@ -37,7 +37,6 @@ __all__ = [
     "Mutant",
     "SymbolicReport",
     "all_mutants",
-    "as_stated",
     "check",
     "derived",
     "run",
@@ -50,7 +49,7 @@ class Mutant:
     """A mutated proof or statement, and whether the check detected it."""
 
     name: str
-    noticed: bool
+    detected: bool
 
 
 def run(
@@ -85,14 +84,14 @@ def derived(
         proof, bound = run(theorem, case, mutation, domain)
     except Refused:
         return False
-    if proof._facts.gaps or not as_stated(theorem, case, proof, bound):
+    if proof._facts.gaps or not matches_statement(theorem, case, proof, bound):
         return False
-    return mutation is not None or not objections(
+    return mutation is not None or not soundness_problems(
         theorem, proof, bound
     )  # a mutant fails by algebra
 
 
-def as_stated(theorem: Theorem, case: Case, proof: Proof, bound: sp.Expr) -> bool:
+def matches_statement(theorem: Theorem, case: Case, proof: Proof, bound: sp.Expr) -> bool:
     """Return whether the derived bound and perturbation equal the stated ones."""
     if (proof.perturbation is None) != (theorem.perturbation is None):
         return False
@@ -112,11 +111,11 @@ def all_mutants(theorem: Theorem) -> Iterator[Mutant]:
         for site, kinds in proof.sites.items():
             for kind in kinds:
                 mutation = Mutation(site, kind)
-                noticed = not derived(theorem, case, mutation, domain)
-                yield Mutant(f"{prefix}{mutation}", noticed)
+                detected = not derived(theorem, case, mutation, domain)
+                yield Mutant(f"{prefix}{mutation}", detected)
         for text, bound in statement_mutants(theorem.bound):
-            noticed = not same(computed, _stated(theorem, case, bound))
-            yield Mutant(f"{prefix}bound: {text}", noticed)
+            detected = not same(computed, _stated(theorem, case, bound))
+            yield Mutant(f"{prefix}bound: {text}", detected)
     yield from _relaxed_conditions(theorem)
 
 
@@ -125,17 +124,17 @@ def _relaxed_conditions(theorem: Theorem) -> Iterator[Mutant]:
     for condition in theorem.conditions:
         if isinstance(condition, sp.Eq):
             continue
-        wide = (
+        relaxed = (
             condition.func(condition.lts, 2 * condition.gts)
             if isinstance(condition, (sp.Le, sp.Lt))
             else condition.func(condition.gts, condition.lts / 2)
         )
         others = [c for c in theorem.conditions if c != condition]
-        noticed = any(
-            not derived(theorem, case, domain=Domain((*others, wide, *case.conditions)))
+        detected = any(
+            not derived(theorem, case, domain=Domain((*others, relaxed, *case.conditions)))
             for case in theorem.cases
         )
-        yield Mutant(f"condition: {wide}", noticed)
+        yield Mutant(f"condition: {relaxed}", detected)
 
 
 def statement_mutants(bound: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
@@ -175,7 +174,7 @@ class SymbolicReport:
         Every limiting case, and whether it was proved.
     tuned, rate : bool or None
         The tuned value and its exponents were verified; None if the theorem has none.
-    mutants, noticed : int
+    mutants, detected : int
         Numbers of mutants tried and detected.
     excluded : tuple of (str, str)
         Equivalent mutants, which cannot change the result, with the reason.
@@ -192,7 +191,7 @@ class SymbolicReport:
     tuned: bool | None
     rate: bool | None
     mutants: int
-    noticed: int
+    detected: int
     excluded: tuple[tuple[str, str], ...]
     problems: tuple[str, ...]
     basis: Basis = Basis()
@@ -211,8 +210,8 @@ def check(theorem: Theorem, *, mutants: bool = True) -> SymbolicReport:
     limits = tuple((limit, _limit(theorem, limit, problems)) for limit in theorem.limits)
     tuned, rate = _tuned(theorem, problems)
     tried = list(all_mutants(theorem)) if mutants and equal else []
-    excluded = dict(theorem.equivalent)
-    survivors = [x.name for x in tried if not x.noticed]
+    excluded = dict(theorem.equivalent_mutants)
+    survivors = [x.name for x in tried if not x.detected]
     problems += [f"mutant not detected: {x}" for x in survivors if x not in excluded]
     if tried:
         problems += [
@@ -226,7 +225,7 @@ def check(theorem: Theorem, *, mutants: bool = True) -> SymbolicReport:
         tuned=tuned,
         rate=rate,
         mutants=len(tried) - len(excluded) if tried else 0,
-        noticed=sum(x.noticed for x in tried),
+        detected=sum(x.detected for x in tried),
         excluded=tuple(excluded.items()),
         problems=tuple(problems),
         basis=basis(theorem, proofs),
@@ -247,9 +246,9 @@ def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Proof], bool]:
             problems.append(f"{case.name or 'derivation'} refused: {refusal}")
             equal = False
             continue
-        equal = equal and as_stated(theorem, case, proof, bound)
+        equal = equal and matches_statement(theorem, case, proof, bound)
         proofs.append(proof)
-        unsound = objections(theorem, proof, bound)
+        unsound = soundness_problems(theorem, proof, bound)
         problems += unsound
         sound = sound and not unsound
         mismatched = sorted(x.name for x in proof.used ^ theorem.assumes)
@@ -263,7 +262,7 @@ def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Proof], bool]:
 
 
 def _limit(theorem: Theorem, limit: Limit, problems: list[str]) -> bool:
-    why = objection(theorem, limit)
+    why = limit_problem(theorem, limit)
     if why:
         problems.append(f"limit {limit.to}: {why}")
     return not why

@@ -39,8 +39,8 @@ from theory.proof.forms import (
     Norm,
     Scalar,
     Vector,
+    cancel_factors,
     inner,
-    tidy,
 )
 from theory.proof.positivity import Domain
 from theory.statement import Assumption, Status, Step
@@ -82,8 +82,8 @@ class Proof:
     perturbation : Expr or None
         The bound on the mean squared distance between the points at which gradients are taken and
         the virtual (mean) model, if the derivation has found one.
-    letters : dict
-        Further substitutions for `written`. The kernel ignores them: see `abbreviate`.
+    substitutions : dict
+        Further substitutions for `expand`. The kernel ignores them: see `abbreviate`.
     """
 
     def __init__(self, domain: Domain, mutation: Mutation | None = None) -> None:
@@ -92,7 +92,7 @@ class Proof:
         self._count: dict[str, int] = {}
         self.sites: dict[str, tuple[str, ...]] = {}
         self.perturbation: sp.Expr | None = None
-        self.letters: dict[sp.Dummy, sp.Expr] = {}
+        self.substitutions: dict[sp.Dummy, sp.Expr] = {}
 
     @property
     def mutation(self) -> Mutation | None:
@@ -184,7 +184,7 @@ class Proof:
         claim = Claim(_total(*self.mutated(self.visit(name), terms, kinds)), axiom.equality)
         scope = Scope.AVERAGE if axiom.averaged else Scope.ALWAYS
         facts.add(claim, name, scope=scope, status=axiom.status)
-        facts.axioms.append(name)
+        facts.axioms.append(axiom.name)
         match name, arguments:
             case "minkowski", (Vector() as whole, Vector() as parts):
                 facts.define(next(iter(whole.terms)), parts)
@@ -220,48 +220,46 @@ class Proof:
             self.refuse(f"{atom} may be negative")
         if varies(value) and line.scope is Scope.ALWAYS:
             self.refuse(f"the bound {value} depends on the step")
-        variable = _bound_symbol(len(facts.letters) + 1)
-        facts.letters[variable] = value
+        variable = _bound_symbol(len(facts.bound_symbols) + 1)
+        facts.bound_symbols[variable] = value
         claim = at_most(atom, variable)
         facts.add(claim, because, f"by {{}}, writing {variable} for the bound", [line], line.scope)
         return claim
 
-    def written(self, bound: sp.Expr) -> sp.Expr:
+    def expand(self, bound: sp.Expr) -> sp.Expr:
         """Substitute the definitions of the auxiliary symbols into `bound`."""
-        return self._facts.expanded(bound).xreplace(self.letters)
+        return self._facts.expanded(bound).xreplace(self.substitutions)
 
-    def abbreviate(self, letter: sp.Symbol, value: sp.Expr, *conditions: sp.Rel) -> None:
-        """Write `letter` for `value` >= 0; prove `conditions` on it and add them to the domain."""
+    def abbreviate(self, name: sp.Symbol, value: sp.Expr, *conditions: sp.Rel) -> None:
+        """Write `name` for `value` >= 0; prove `conditions` on it and add them to the domain."""
         if not self.domain.nonnegative(value):
             self.refuse(f"{value} >= 0 is not proved")
         for condition in conditions:
-            if not _follows(self.domain, condition, letter, value):
+            if not _follows(self.domain, condition, name, value):
                 self.refuse(f"{condition} is not proved")
-        self._abbreviate(letter, value, *conditions)
+        self._abbreviate(name, value, *conditions)
 
-    def _abbreviate(self, letter: sp.Symbol, value: sp.Expr, *conditions: sp.Rel) -> None:
+    def _abbreviate(self, name: sp.Symbol, value: sp.Expr, *conditions: sp.Rel) -> None:
         facts = self._facts
         value = facts.expanded(value)
-        if facts.abbreviations.get(letter) != value:
-            taken = letter in facts.abbreviations or letter in self.domain.symbols
-            if taken or letter not in _ABBREVIATIONS:
-                self.refuse(f"{letter} already has a meaning")
+        if facts.abbreviations.get(name) != value:
+            taken = name in facts.abbreviations or name in self.domain.symbols
+            if taken or name not in _ABBREVIATIONS:
+                self.refuse(f"{name} already has a meaning")
             if varies(value) or value.free_symbols & _ABBREVIATIONS:
                 self.refuse(f"{value} is not a constant of the theorem")
-            facts.abbreviations[letter] = value
+            facts.abbreviations[name] = value
         if conditions:
             facts.domain = self.domain.also(*conditions)
 
-    def abbreviate_bound(
-        self, letter: sp.Symbol, atom: Atom, bound: sp.Expr, unit: sp.Expr
-    ) -> Claim:
-        """Return the derived ``atom <= bound``, with `bound` written as `letter` times `unit`."""
+    def abbreviate_bound(self, name: sp.Symbol, atom: Atom, bound: sp.Expr, unit: sp.Expr) -> Claim:
+        """Return the derived ``atom <= bound``, with `bound` written as `name` times `unit`."""
         line = self._facts.bounding(atom, bound)
         if not (atom.nonnegative and self._positive(unit)):
             self.refuse(f"{bound} / {unit} may be negative")
-        self._abbreviate(letter, tidy(bound / unit))
-        self._facts.remember(atom, letter * unit, line)
-        return self.bounded(atom, letter * unit, f"definition of {letter}")
+        self._abbreviate(name, cancel_factors(bound / unit))
+        self._facts.remember(atom, name * unit, line)
+        return self.bounded(atom, name * unit, f"definition of {name}")
 
     # --- inference rules --------------------------------------------------------------------------
 
@@ -308,7 +306,7 @@ class Proof:
         signs = self.domain.nonnegative(coefficient), self.domain.nonnegative(factor - 1)
         if not (atom.nonnegative and all(signs)):
             self.refuse(f"{factor} times {coefficient} {atom} is not proved to be larger")
-        larger = Form.of(atom, tidy(factor * coefficient))
+        larger = Form.of(atom, cancel_factors(factor * coefficient))
         reason = f"enlarge the coefficient of {atom} in {{}}"
         return self._facts.infer(Claim(claim.form.without(atom) + larger), label, reason, claim)
 
@@ -371,7 +369,7 @@ class Proof:
         if not self.domain.nonnegative(coefficient, strict=True):
             self.refuse(f"the coefficient {coefficient} of {atom} may vanish or be negative")
         line = self._facts.line(claim)
-        bound = self._facts.written(claim.form[ONE] / coefficient)
+        bound = self._facts.expand_bounds(claim.form[ONE] / coefficient)
         return self._facts.bound(atom, bound, f"solve for {atom}", "solve {}", [line], line.scope)
 
 
@@ -397,8 +395,8 @@ def _instance(axiom: Axiom, arguments: tuple[object, ...], domain: Domain) -> Te
 
 
 @cache
-def _follows(domain: Domain, condition: sp.Rel, letter: sp.Symbol, value: sp.Expr) -> bool:
-    return domain.implies(condition.subs(letter, value))
+def _follows(domain: Domain, condition: sp.Rel, name: sp.Symbol, value: sp.Expr) -> bool:
+    return domain.implies(condition.subs(name, value))
 
 
 @cache
@@ -408,7 +406,7 @@ def _total(*forms: Form) -> Form:
 
 @cache
 def _multiplier(coefficient: sp.Expr, other: sp.Expr) -> sp.Expr:
-    return tidy(-coefficient / other)
+    return cancel_factors(-coefficient / other)
 
 
 @cache

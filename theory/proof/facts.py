@@ -101,20 +101,20 @@ class Facts:
         self.obligations: list[Obligation] = []
         self.definitions: dict[Base | Scalar, Vector | Form | Root] = {}
         self.bounds: dict[Atom, list[tuple[sp.Expr, Line]]] = {}
-        self.letters: dict[sp.Symbol, sp.Expr] = {}  # the symbols for derived bounds
+        self.bound_symbols: dict[sp.Symbol, sp.Expr] = {}  # the symbols for derived bounds
         self.abbreviations: dict[sp.Symbol, sp.Expr] = {}
         self.axioms: list[str] = []
         self.identities: list[str] = []
         self.stable_if: dict[str, tuple[sp.Rel, ...]] = {}  # by recursion
         self._claims: dict[tuple[Form, bool], Line] = {}
 
-    def written(self, expression: sp.Expr) -> sp.Expr:
+    def expand_bounds(self, expression: sp.Expr) -> sp.Expr:
         """Write out the symbols for derived bounds."""
-        return sp.sympify(expression).xreplace(self.letters)
+        return sp.sympify(expression).xreplace(self.bound_symbols)
 
     def expanded(self, expression: sp.Expr) -> sp.Expr:
         """Write out the symbols for derived bounds and the abbreviations."""
-        return self.written(expression).xreplace(self.abbreviations)
+        return self.expand_bounds(expression).xreplace(self.abbreviations)
 
     def add(
         self,
@@ -188,7 +188,7 @@ class Facts:
 
     def remember(self, atom: Atom, bound: sp.Expr, line: Line) -> sp.Expr:
         """Note that `line` gives ``atom <= bound``, and return the bound, written out."""
-        bound = self.written(bound)
+        bound = self.expand_bounds(bound)
         self.bounds.setdefault(atom, []).append((bound, line))
         if isinstance(atom, Norm) and not line.scope.averaged:
             self.bounds.setdefault(Inner(atom.base, atom.base), []).append((bound**2, line))

@@ -37,7 +37,7 @@ __all__ = [
     "Scalar",
     "Vector",
 ]
-__all__ += ["inner", "shorter", "tidy"]
+__all__ += ["inner"]
 
 
 _STACK_MARK = ContextVar("stack mark", default="")
@@ -196,7 +196,9 @@ class Form:
         for form in forms:
             for atom, c in form.terms.items():
                 collected.setdefault(atom, []).append(c)
-        terms = {a: cs[0] if len(cs) == 1 else tidy(sp.Add(*cs)) for a, cs in collected.items()}
+        terms = {
+            a: cs[0] if len(cs) == 1 else cancel_factors(sp.Add(*cs)) for a, cs in collected.items()
+        }
         return cls({a: c for a, c in terms.items() if c != 0})
 
     def __getitem__(self, atom: Atom) -> sp.Expr:
@@ -237,7 +239,7 @@ def _term_text(coefficient: sp.Expr, atom: Atom | Base) -> str:
 
 
 @cache
-def tidy(coefficient: sp.Expr) -> sp.Expr:
+def cancel_factors(coefficient: sp.Expr) -> sp.Expr:
     """Cancel common factors in a coefficient, leaving roots and powers r**T unchanged."""
     coefficient = sp.sympify(coefficient)
     if not coefficient.has(sp.Add):
@@ -264,7 +266,7 @@ class Bound(sp.Dummy):  # type: ignore[misc]
 
 
 @cache
-def shorter(coefficient: sp.Expr) -> sp.Expr:
+def shortest_form(coefficient: sp.Expr) -> sp.Expr:
     """Factor a coefficient if that gives fewer minus signs or, on a tie, no more characters."""
     if len(variables(coefficient)) > 7:  # slow, and a long bound reads better as derived
         return coefficient
@@ -296,7 +298,7 @@ class Claim:
         minus = {a: -c for a, c in self.form.terms.items() if at_reference(c).is_negative}
         plus = self.form.without(*minus)
         left, right = (
-            Form({a: shorter(c) for a, c in side.items()}) for side in (minus, plus.terms)
+            Form({a: shortest_form(c) for a, c in side.items()}) for side in (minus, plus.terms)
         )
         return f"{left} {'=' if self.equality else '<='} {right}"
 

@@ -21,17 +21,16 @@ from collections.abc import Callable
 import sympy as sp
 
 from theory.axioms import AXIOMS
-from theory.dynamics.delayed import THRESHOLD
+from theory.dynamics.delayed import STABILITY_LIMIT
 from theory.dynamics.events import largest_delay
 from theory.proof.algebra import is_zero
 from theory.proof.forms import Form, Vector, inner
 from theory.proof.positivity import Domain
 from theory.proof.rules import geometric
-from theory.symbols import symbol
+from theory.symbols import H, L, gam, k, lam, symbol
 
 __all__ = ["IDENTITIES", "vote", "wrong_sign"]
 
-k, H = (symbol(x) for x in ("k", "H"))
 
 d, h, p = sp.symbols("d h p", positive=True)
 # Proves signs for all values of the symbols, with no further condition.
@@ -114,7 +113,7 @@ def pq_closed_form() -> bool:
 @_identity
 def pq_limit() -> bool:
     """For r < 1 the closed forms stay below a/(1 - r) and b^2/(1 - r^2)."""
-    rate = symbol("lam")
+    rate = lam
     domain = Domain([rate < 1])
     return all(
         domain.nonnegative((1 - geometric(x, k) * (1 - x)) / (1 - x)) for x in (rate, rate**2)
@@ -148,7 +147,7 @@ def lengths_in_a_plane() -> bool:
 @_identity
 def growth() -> bool:
     """r^k - 1 <= k (r - 1) r^(k-1) for r >= 1: it holds at k = 1, and C(k+1) >= r C(k)."""
-    factor = 1 + symbol("gam") * symbol("L")
+    factor = 1 + gam * L
     claim = k * (factor - 1) * factor ** (k - 1) - factor**k + 1
     step = claim.subs(k, k + 1) - factor * claim
     return is_zero(claim.subs(k, 1)) and EVERYWHERE.nonnegative(step)
@@ -204,7 +203,7 @@ def delay_threshold() -> bool:
     z, half = sp.exp(2 * sp.I * v), 2 * sp.I * sp.sin(v) * sp.exp(sp.I * v)
     chord = is_zero(sp.expand((z - 1 - half).rewrite(sp.exp)))
     turn = sp.exp(sp.I * sp.simplify((2 * tau + 1) * v))
-    return chord and is_zero(2 * sp.I * sp.sin(v) * turn + THRESHOLD * symbol("L"))
+    return chord and is_zero(2 * sp.I * sp.sin(v) * turn + STABILITY_LIMIT * L)
 
 
 @_identity

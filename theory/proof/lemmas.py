@@ -27,22 +27,17 @@ import sympy as sp
 
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Inner, Norm, Scalar, Vector, inner
-from theory.proof.rules import Growth, once_a_round, pq_unroll, telescope
-from theory.symbols import symbol
+from theory.proof.rules import ConsensusBound, once_a_round, telescope, unroll_drift_and_noise
+from theory.symbols import L, delta, gam, symbol
 
 __all__ = [
     "F_LOCAL",
-    "F_ROUND",
     "F",
-    "F_LAST",
     "F_NEXT",
-    "LOSS",
-    "LOSSES",
     "NOISE",
     "consensus",
     "descent",
     "deviation_noise",
-    "drop_loss",
     "drop_noise",
     "gradient_step",
     "mean_noise",
@@ -50,13 +45,17 @@ __all__ = [
     "sq",
 ]
 
-gam, L, delta = symbol("gam"), symbol("L"), symbol("delta")
 
-F, F_NEXT, F_LAST = Scalar("F"), Scalar("F'"), Scalar("F''")
-F_LOCAL, F_ROUND = Scalar("F+"), Scalar("F_H")  # before communication: any step, a round's last
+F, F_NEXT, F_AFTER_SYNC = Scalar("F"), Scalar("F'"), Scalar("F''")
+F_LOCAL, F_BEFORE_SYNC = (
+    Scalar("F+"),
+    Scalar("F_H"),
+)  # before communication: any step, a round's last
 NOISE = Vector.stack("xi")
-LOSSES = Vector.stack("q")  # compression errors, drawn after the gradient noise
-LOSS = LOSSES.part("mean")  # the mean compression error, not a training loss
+COMPRESSION_ERRORS = Vector.stack("q")  # compression errors, drawn after the gradient noise
+COMPRESSION_ERROR = COMPRESSION_ERRORS.part(
+    "mean"
+)  # the mean compression error, not a training loss
 _VARIANCE = Scalar("noise")
 
 
@@ -72,20 +71,24 @@ def drop_noise(proof: Proof, claim: Claim) -> Claim:
         if not isinstance(atom, Inner):
             continue
         known, noise = sorted((atom.left, atom.right), key=lambda base: base in NOISE.terms)
-        if known in (*NOISE.terms, *LOSSES.terms) or noise not in NOISE.terms:
+        if known in (*NOISE.terms, *COMPRESSION_ERRORS.terms) or noise not in NOISE.terms:
             continue
         orthogonal = proof.axiom("martingale_orthogonal", Vector.of(known), Vector.of(noise))
         claim = proof.substitute(claim, orthogonal, atom)
     return claim
 
 
-def drop_loss(proof: Proof, claim: Claim) -> Claim:
+def drop_compression_error(proof: Proof, claim: Claim) -> Claim:
     """Remove the inner products of the compression error with vectors fixed before compression."""
     for atom in claim.form.terms:
         if isinstance(atom, Inner) and not atom.nonnegative:
-            known, error = sorted((atom.left, atom.right), key=lambda base: base in LOSSES.terms)
-            if error in LOSSES.terms:
-                orthogonal = proof.axiom("loss_orthogonal", Vector.of(known), Vector.of(error))
+            known, error = sorted(
+                (atom.left, atom.right), key=lambda base: base in COMPRESSION_ERRORS.terms
+            )
+            if error in COMPRESSION_ERRORS.terms:
+                orthogonal = proof.axiom(
+                    "compression_orthogonal", Vector.of(known), Vector.of(error)
+                )
                 claim = proof.substitute(claim, orthogonal, atom)
     return claim
 
@@ -111,13 +114,13 @@ def deviation_noise(proof: Proof, claim: Claim) -> Claim:
     return mean_noise(proof, claim)
 
 
-def descent(proof: Proof, slope: Vector, step: Vector, there: Scalar = F_NEXT) -> Claim:
+def descent(proof: Proof, gradient: Vector, step: Vector, after: Scalar = F_NEXT) -> Claim:
     """Return the descent lemma F' <= F + <slope, s> + (L/2)|s|^2 + gam^2 (L/2) sigma2/n.
 
-    `slope` is the gradient at the current point, `step` is -gam times the mean stochastic gradient,
-    and s is `step` without its noise.
+    `gradient` is the gradient at the current point, `step` is -gam times the mean stochastic
+    gradient, and s is `step` without its noise.
     """
-    claim = proof.axiom("descent", F, there, slope, step)
+    claim = proof.axiom("descent", F, after, gradient, step)
     return mean_noise(proof, drop_noise(proof, claim))
 
 
@@ -131,7 +134,9 @@ def gradient_step(proof: Proof, claim: Claim, z: Vector, g: Vector) -> Claim:
     cocoercive = proof.axiom("strongly_cocoercive", g, z)
     claim = proof.substitute(claim, cocoercive, Inner(*sorted((*g.terms, *z.terms))))
     small = proof.domain.nonnegative(-claim.form[sq(g)])
-    return proof.substitute(claim, proof.axiom("expanding" if small else "smooth", g, z), sq(g))
+    return proof.substitute(
+        claim, proof.axiom("expansive_gradient" if small else "smooth", g, z), sq(g)
+    )
 
 
 def nonexpansive(proof: Proof, claim: Claim, z: Vector, g: Vector) -> Claim:
@@ -154,13 +159,17 @@ def drift(proof: Proof, y: Vector, z: Vector, *, iid: bool, mixed: Vector | None
         contraction = proof.root(proof.axiom("mixing", z, mixed))
         claim = proof.substitute(claim, contraction, Norm(*mixed.terms))
     claim = proof.substitute(claim, proof.root(lipschitz), Norm(*u.part("deviation").terms))
-    heterogeneity = proof.axiom("equal", w) if iid else proof.root(proof.axiom("heterogeneity", w))
+    heterogeneity = (
+        proof.axiom("identical_objectives", w)
+        if iid
+        else proof.root(proof.axiom("heterogeneity", w))
+    )
     return proof.substitute(claim, heterogeneity, Norm(*w.terms))
 
 
 def consensus(
     proof: Proof, *, gossip: bool = False, iid: bool = False, first: bool = False
-) -> tuple[Inner, Growth]:
+) -> tuple[Inner, ConsensusBound]:
     """Bound D = (1/n) sum_i E|x_i - xbar|^2 under local steps, with or without gossip.
 
     Without gossip the bound holds at step k of a round that starts at D = 0. With gossip after each
@@ -176,13 +185,13 @@ def consensus(
     else:
         claim = proof.define(after, noisy)
     claim = deviation_noise(proof, drop_noise(proof, claim))
-    return sq(z), pq_unroll(proof, roots, claim, sq(z), after, forever=gossip)
+    return sq(z), unroll_drift_and_noise(proof, roots, claim, sq(z), after, forever=gossip)
 
 
-def perturbed(
+def perturbed_descent(
     proof: Proof,
     bound: Claim,
-    spread: Inner,
+    distance2: Inner,
     step: Callable[[Vector], Vector] | None = None,
     exchange: Claim | None = None,
 ) -> sp.Expr:
@@ -193,7 +202,7 @@ def perturbed(
     -gam. `exchange`, of the form F'' <= F_H + c, bounds the effect of communication every H steps.
     """
     h, u = Vector.mean("h"), Vector.stack("u")
-    ubar, z = u.part("mean"), Vector.of(spread.left)
+    ubar, z = u.part("mean"), Vector.of(distance2.left)
     gradient = h + ubar + NOISE.part("mean")
     update = step(gradient) if step else -gam * gradient
     claim = descent(proof, h, update, F_NEXT if exchange is None else F_LOCAL)
@@ -202,12 +211,12 @@ def perturbed(
     lipschitz = proof.absorb(proof.axiom("smooth", u, z), sq(u.part("deviation")))
     claim = proof.substitute(claim, lipschitz, sq(ubar))
     if exchange is not None:
-        claim = once_a_round(proof, claim, exchange, F_ROUND, F_LAST, (F_LOCAL, F_NEXT))
+        claim = once_a_round(proof, claim, exchange, F_BEFORE_SYNC, F_AFTER_SYNC, (F_LOCAL, F_NEXT))
     claim = telescope(proof, claim, F, F_NEXT, symbol("Delta"))
-    return proof.isolate(proof.substitute(claim, bound, spread), sq(h))
+    return proof.isolate(proof.substitute(claim, bound, distance2), sq(h))
 
 
-def memory_step(proof: Proof, h: Vector, e: Vector, memory: Scalar, after: Scalar) -> Claim:
+def residual_step(proof: Proof, h: Vector, e: Vector, residual: Scalar, after: Scalar) -> Claim:
     """E' <= (1-delta/2) E + 2 gam^2 (1-delta)/delta (|h|^2 + zeta2) + gam^2 (1-delta) sigma2.
 
     E = (1/n) sum_i E|e_i|^2, e' = p - C(p), p = e + gam (g + xi), g_i = grad f_i(x), h their mean.
@@ -223,12 +232,12 @@ def memory_step(proof: Proof, h: Vector, e: Vector, memory: Scalar, after: Scala
     for atom in (sq(h), sq(w)):
         claim = proof.relax(claim, atom, 2 / (2 - delta))
     claim = proof.substitute(claim, proof.axiom("heterogeneity", w), sq(w))
-    named = proof.define(memory, e.part("mean"), e.part("deviation"))
+    named = proof.define(residual, e.part("mean"), e.part("deviation"))
     return proof.substitute(claim, named, sq(e.part("mean")))
 
 
-def error_memory(proof: Proof, h: Vector, e: Vector, memory: Scalar) -> Claim:
+def average_residual(proof: Proof, h: Vector, e: Vector, residual: Scalar) -> Claim:
     """(delta/2) avg E <= 2 gam^2 (1-delta)/delta (avg |h|^2 + zeta2) + gam^2 (1-delta) sigma2."""
     after = Scalar("E'")
-    claim = memory_step(proof, h, e, memory, after)
-    return telescope(proof, claim, memory, after, sp.Integer(0))
+    claim = residual_step(proof, h, e, residual, after)
+    return telescope(proof, claim, residual, after, sp.Integer(0))

@@ -9,10 +9,10 @@ named scalars and the constant `ONE`. A prime marks the next value. `proof.mutat
 program finds such multipliers for a fixed number of steps; here they are symbolic, so one identity
 covers every T and step size. Squares enter as inequalities |u|^2 >= 0. The identity must be exact.
 
-`entwined` and `settled` solve two coupled recursions of norms, a' <= m11 a + m12 b and
-b' <= m21 a + m22 b. With s = m12/m21, the pair (a, sqrt(s) b) evolves by a symmetric matrix whose
-norm is its larger eigenvalue r. So V' <= r V for V^2 = a^2 + s b^2: with r - m11 = x^2 and
-r - m22 = y^2, we have m12 m21 = x^2 y^2 and
+`coupled_contraction` and `coupled_fixed_point` solve two coupled recursions of norms, a' <= m11
+a + m12 b and b' <= m21 a + m22 b. With s = m12/m21, the pair (a, sqrt(s) b) evolves by a symmetric
+matrix whose norm is its larger eigenvalue r. So V' <= r V for V^2 = a^2 + s b^2: with r - m11 = x^2
+and r - m22 = y^2, we have m12 m21 = x^2 y^2 and
 
     r^2 (a^2 + s b^2) - (m11 a + x y sqrt(s) b)^2 - (x y a + m22 sqrt(s) b)^2
         = (m11 + m22) (x a - y sqrt(s) b)^2  >=  0                     (identity `coupled_lengths`).
@@ -22,7 +22,7 @@ If a constant is added to both norms before each step, both stay below the fixed
 `potential` defines a Lyapunov function V = sum_j c_j q_j of coupled quantities q_j. If the
 remaining terms can be absorbed, V satisfies a one-step inequality of its own.
 
-`boundary` finds the stability limit of x_{t+1} = x_t - gam a x_{t-tau}, whose characteristic
+`stability_limit` finds the stability limit of x_{t+1} = x_t - gam a x_{t-tau}, whose characteristic
 equation is z - 1 + gam a z^(-tau) = 0. At gam = 0 one root is 1 and the others are 0. For small gam
 that root is 1 - gam a + .., so all are inside the unit circle. For a root z = exp(i phi) on the
 circle, the chord z - 1 = 2 i sin(phi/2) exp(i phi/2) must equal -gam a z^(-tau):
@@ -48,25 +48,23 @@ import sympy as sp
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
 from theory.proof.facts import Line, Root, Scope, varies
-from theory.proof.forms import ONE, Atom, Claim, Form, Inner, Norm, Scalar, shorter, tidy
+from theory.proof.forms import (
+    ONE,
+    Atom,
+    Claim,
+    Form,
+    Inner,
+    Norm,
+    Scalar,
+    cancel_factors,
+    shortest_form,
+)
 from theory.proof.positivity import Domain
-from theory.symbols import symbol
+from theory.symbols import L, gam, r, tau
 from theory.testbed import Floats
 
-__all__ = [
-    "Pair",
-    "boundary",
-    "certificate",
-    "entwined",
-    "hypotenuse",
-    "modes",
-    "outwards",
-    "potential",
-    "settled",
-    "step",
-]
+__all__ = ["certificate", "potential"]
 
-r, gam, L, tau = (symbol(x) for x in ("r", "gam", "L", "tau"))
 
 Parts = Mapping[str, tuple[sp.Expr, Claim]]
 
@@ -91,7 +89,7 @@ def certificate(proof: Proof, goal: Form, parts: Parts) -> Claim:
     rest = Form({a: c for a, c in (goal - total).terms.items() if not is_zero(c)})
     if rest.terms:
         proof.refuse(f"{label} leaves {rest}")
-    because = ", ".join(f"{shorter(m)} times {name}" for name, (m, _) in parts.items())
+    because = ", ".join(f"{shortest_form(m)} times {name}" for name, (m, _) in parts.items())
     premises = (claim for _, claim in parts.values())
     if any(varies(m) for m, _ in parts.values()):
         for _, claim in parts.values():
@@ -99,7 +97,7 @@ def certificate(proof: Proof, goal: Form, parts: Parts) -> Claim:
     return proof._facts.infer(Claim(goal), f"{label}: {because}", f"add {{}}: {because}", *premises)
 
 
-class Pair(NamedTuple):
+class CoupledNorms(NamedTuple):
     """Two coupled norms before and after a step, with the one-step inequality of each."""
 
     before: tuple[Norm, Norm]
@@ -125,7 +123,7 @@ class Pair(NamedTuple):
             proof.refuse(f"an entry of {m} may be negative")
         margin = (1 - m[0, 0]) * (1 - m[1, 1]) - m[0, 1] * m[1, 0]
         needed = [c.gts - c.lts for c in proof.domain.conditions if isinstance(c, (sp.Lt, sp.Gt))]
-        enough = any(tidy(margin / slack).is_positive for slack in needed)
+        enough = any(cancel_factors(margin / slack).is_positive for slack in needed)
         if not enough or not proof.domain.nonnegative(1 - m[0, 0], strict=True):
             proof.refuse(f"the recursion with matrix {m} may grow")
         return m
@@ -137,19 +135,21 @@ def _lines(proof: Proof, *claims: Claim) -> list[Line]:
     return [proof._facts.line(claim, Scope.ALWAYS) for claim in claims]
 
 
-def entwined(proof: Proof, pair: Pair, whole: Scalar, after: Scalar) -> tuple[Claim, sp.Expr]:
+def coupled_contraction(
+    proof: Proof, pair: CoupledNorms, total: Scalar, after: Scalar
+) -> tuple[Claim, sp.Expr]:
     """Return ``V' <= r V`` and the weight s in V^2 = a^2 + s b^2; add r < 1 to the domain.
 
     Also derive ``a' <= V'``.
     """
     m = pair.matrix(proof, proof.visit("entwined"))
     half, half_gap = (m[0, 0] + m[1, 1]) / 2, (m[0, 0] - m[1, 1]) / 2
-    facts, weight = proof._facts, tidy(m[0, 1] / m[1, 0])
+    facts, weight = proof._facts, cancel_factors(m[0, 1] / m[1, 0])
     proof._abbreviate(r, half + sp.sqrt(half_gap**2 + m[0, 1] * m[1, 0]), r < 1)
-    claim, label = Claim(Form.of(whole, r) - Form.of(after)), "the symmetrized matrix has norm r"
+    claim, label = Claim(Form.of(total, r) - Form.of(after)), "the symmetrized matrix has norm r"
     facts.add(claim, label, f"by {{}}: {label}", _lines(proof, *pair.claims))
     facts.identities.append("coupled_lengths")
-    for name, norms in ((whole, pair.before), (after, pair.after)):
+    for name, norms in ((total, pair.before), (after, pair.after)):
         a, b = (Inner(norm.base, norm.base) for norm in norms)
         facts.define(name, Root(Form.of(a) + Form.of(b, weight)))
     part = Claim(Form.of(after) - Form.of(pair.after[0]))
@@ -157,7 +157,9 @@ def entwined(proof: Proof, pair: Pair, whole: Scalar, after: Scalar) -> tuple[Cl
     return claim, weight
 
 
-def settled(proof: Proof, pair: Pair, added: sp.Expr) -> tuple[sp.Expr, sp.Expr]:
+def coupled_fixed_point(
+    proof: Proof, pair: CoupledNorms, added: sp.Expr
+) -> tuple[sp.Expr, sp.Expr]:
     """Bound both norms for all t, if they start at 0 and grow by `added` before each step."""
     m = pair.matrix(proof, proof.visit("settled"))
     if not proof.domain.nonnegative(added):
@@ -165,37 +167,39 @@ def settled(proof: Proof, pair: Pair, added: sp.Expr) -> tuple[sp.Expr, sp.Expr]
     facts, label = proof._facts, "fixed point of the coupled recursion"
     (a, b), (c, d) = m.tolist()
     determinant = (1 - a) * (1 - d) - b * c
-    upper = tuple(tidy(added * (x / determinant - 1)) for x in (1 - d + b, 1 - a + c))
+    upper = tuple(cancel_factors(added * (x / determinant - 1)) for x in (1 - d + b, 1 - a + c))
     for before, after, bound in zip(pair.before, pair.after, upper, strict=True):
         facts.bound(after, bound, label, f"{label} {{}}", _lines(proof, *pair.claims), Scope.ALWAYS)
         facts.require("between_rounds", before, after, added)
     return upper
 
 
-def hypotenuse(proof: Proof, squares: Claim, whole: Norm, start: Norm, *legs: Claim) -> Claim:
-    """Return |z| <= sqrt(w1 a1^2 + w2 a2^2) |x| + sqrt(w1 c1^2 + w2 c2^2), z `whole`, x `start`.
+def add_in_quadrature(
+    proof: Proof, squares: Claim, total: Norm, start: Norm, *components: Claim
+) -> Claim:
+    """Return |z| <= sqrt(w1 a1^2 + w2 a2^2) |x| + sqrt(w1 c1^2 + w2 c2^2), z `total`, x `start`.
 
     This follows from |z|^2 <= w1 |u|^2 + w2 |v|^2, |u| <= a1 |x| + c1 and |v| <= a2 |x| + c2 by the
     triangle inequality in the plane (identity `lengths_in_a_plane`).
     """
     label, slope, rest, used = proof.visit("hypotenuse"), sp.Integer(0), sp.Integer(0), set()
-    uses = _lines(proof, squares, *legs)
+    uses = _lines(proof, squares, *components)
     squares = proof.one_step(label, squares)
-    for claim in legs:
+    for claim in components:
         bounded = [x for x, c in claim.form.terms.items() if isinstance(x, Norm) and c == -1]
         if len(bounded) != 1 or set(claim.form.terms) - {start, ONE} != {*bounded}:
             proof.refuse(f"{claim} does not bound exactly one norm by {start}")
-        leg = Inner(bounded[0].base, bounded[0].base)
-        weight = squares.form[leg]
+        component = Inner(bounded[0].base, bounded[0].base)
+        weight = squares.form[component]
         if not all(map(proof.domain.nonnegative, (weight, claim.form[start], claim.form[ONE]))):
             proof.refuse(f"{claim} or its weight {weight} may be negative")
         slope += weight * claim.form[start] ** 2
         rest += weight * claim.form[ONE] ** 2
-        used.add(leg)
-    square = Inner(whole.base, whole.base)
+        used.add(component)
+    square = Inner(total.base, total.base)
     if set(squares.form.terms) != {square, *used} or squares.form[square] != -1:
-        proof.refuse(f"{squares} does not bound {whole} by the given components")
-    result = Claim(Form({start: sp.sqrt(slope), ONE: sp.sqrt(rest)}) - Form.of(whole))
+        proof.refuse(f"{squares} does not bound {total} by the given components")
+    result = Claim(Form({start: sp.sqrt(slope), ONE: sp.sqrt(rest)}) - Form.of(total))
     proof._facts.add(result, label, "the triangle inequality in the plane, on {}", uses)
     proof._facts.identities.append("lengths_in_a_plane")
     return result
@@ -225,8 +229,8 @@ def potential(proof: Proof, name: Scalar, weights: Weights) -> Claim:
     return claim
 
 
-def step(
-    proof: Proof, before: Claim, after: Claim, first: Atom, *moves: tuple[Claim, Atom]
+def lyapunov_step(
+    proof: Proof, before: Claim, after: Claim, first: Atom, *steps: tuple[Claim, Atom]
 ) -> Claim:
     """Combine one-step inequalities for the terms of V into one for V itself.
 
@@ -236,11 +240,11 @@ def step(
         The definitions of V and V'.
     first : Atom
         The term that is eliminated by substituting the definition of V.
-    *moves : tuple of (Claim, Atom)
+    *steps : tuple of (Claim, Atom)
         For each term of V', an inequality that bounds it and the term itself.
     """
     claim = after
-    for bound, part in moves:
+    for bound, part in steps:
         claim = proof.substitute(claim, bound, part)
     return proof.substitute(claim, before, first)
 
@@ -248,7 +252,7 @@ def step(
 KINDS = ("doubled", "dropped", "negated")
 
 
-def boundary(proof: Proof) -> sp.Expr:
+def stability_limit(proof: Proof) -> sp.Expr:
     """Return the smallest step size at which a root for curvature L reaches the unit circle.
 
     Raises
@@ -267,7 +271,7 @@ def boundary(proof: Proof) -> sp.Expr:
     if not Domain().nonnegative(c_delayed, strict=True):
         proof.refuse("a small step size does not move the root z = 1 inwards")
     angle = _angle(proof)
-    if not outwards():
+    if not roots_move_outwards():
         proof.refuse("a root may re-enter the unit circle")
     limit = 2 * c_next * sp.sin(angle / 2) / (c_delayed / gam)
     reason = f"the first root on the unit circle is z = exp(i {angle})"
@@ -291,7 +295,7 @@ def _angle(proof: Proof) -> sp.Expr:
     return angle
 
 
-def outwards() -> bool:
+def roots_move_outwards() -> bool:
     """Return whether roots on the unit circle move outwards: Re(z'/z) > 0 there.
 
     z^(tau+1) - z^tau = -c gives z'/z = (z - 1)/(c ((tau + 1) z - tau)), and with 1/z for the
@@ -306,7 +310,7 @@ def outwards() -> bool:
     return follows and is_zero(real - (2 * tau + 1) * (1 - (z + 1 / z) / 2))
 
 
-def modes(delay: int, step: float) -> Floats:
+def root_moduli(delay: int, step: float) -> Floats:
     """Return the delay + 1 moduli of the characteristic roots for gam a = `step`, largest first."""
     coefficients = np.zeros(delay + 2)
     coefficients[:2] = 1, -1

@@ -29,14 +29,15 @@ from typing import NamedTuple
 import numpy as np
 import sympy as sp
 
+from theory._compat import RENAMED_AXIOMS, FormerKeys
 from theory.dynamics.compressed import compress
 from theory.mixing import edges
 from theory.proof.forms import Atom, Norm, Scalar, Vector
 from theory.proof.runs import Array, deviation, dot, earlier, later, mean, square
 from theory.proof.witness import TOLERANCE, Witness
-from theory.symbols import symbol
+from theory.symbols import H, T, Tp, k, symbol, t
 
-__all__ = ["CONDITIONS", "Condition", "divides"]
+__all__ = ["CONDITIONS", "Condition"]
 
 Test = Callable[..., bool]
 
@@ -48,7 +49,7 @@ class Condition(NamedTuple):
     holds: Test
 
 
-CONDITIONS: dict[str, Condition] = {}
+CONDITIONS: dict[str, Condition] = FormerKeys(RENAMED_AXIOMS)
 
 
 def _condition(names: str, text: str) -> Callable[[Test], Test]:
@@ -76,10 +77,10 @@ def _has_rounds(w: Witness) -> bool:
     return "H" in w.setting.parameters
 
 
-def divides(w: Witness) -> bool:
+def ends_with_full_round(w: Witness) -> bool:
     """Return whether the theorem's conditions make the run end with a complete round."""
-    steps = symbol("T") - (symbol("Tp") if w.run.trial.after else 0)
-    return _has_rounds(w) and sp.Eq(sp.Mod(steps, symbol("H")), 0) in w.facts.domain.conditions
+    steps = T - (Tp if w.run.trial.warmup else 0)
+    return _has_rounds(w) and sp.Eq(sp.Mod(steps, H), 0) in w.facts.domain.conditions
 
 
 def _at_most(w: Witness, value: Array, bound: sp.Expr, where: Array | bool = True) -> bool:
@@ -95,7 +96,7 @@ def _next_step(w: Witness, before: Atom, after: Atom) -> bool:
 @_condition("next_round", "{1} is {0} after one round, and H divides T")
 def _next_round(w: Witness, before: Atom, after: Atom) -> bool:
     r, u = w.run, w(before)
-    return divides(w) and not r.trial.after and w.equal(after, r.end(later(u)))
+    return ends_with_full_round(w) and not r.trial.warmup and w.equal(after, r.end(later(u)))
 
 
 @_condition("next_local_step", "within a round, {1} is {0} after one step")
@@ -143,7 +144,7 @@ def _other_step(w: Witness, atom: Atom, to: Atom) -> bool:
 
 @_condition("read_step", "{1} is {0} a constant number of steps earlier, and 0 at first")
 def _read_step(w: Witness, atom: Atom, to: Atom) -> bool:
-    return w.equal(to, earlier(w(atom), w.run.trial.late))
+    return w.equal(to, earlier(w(atom), w.run.trial.delay))
 
 
 @_condition("next_in_window", "{0} is 0 for j = 0, and {1} is its value for j + 1")
@@ -159,19 +160,19 @@ def _window_length(w: Witness, before: Atom, steps: sp.Expr) -> bool:
 
 @_condition("whole_rounds", "the run consists of complete rounds")
 def _whole_rounds(w: Witness, atom: Atom) -> bool:
-    return divides(w) and w.equal(atom, 0, w.run.t < w.run.trial.after)
+    return ends_with_full_round(w) and w.equal(atom, 0, w.run.t < w.run.trial.warmup)
 
 
 @_condition("warm_up", "{0} is 0 in the {1} synchronous steps")
 def _warm_up(w: Witness, atom: Atom, begin: sp.Expr) -> bool:
-    return w.equal(begin, w.run.trial.after) and _whole_rounds(w, atom)
+    return w.equal(begin, w.run.trial.warmup) and _whole_rounds(w, atom)
 
 
 @_condition("communication", "{1} - {0} is {3} - {2} at the last step of a round, and else 0")
 def _communication(w: Witness, local: Atom, final: Atom, before: Atom, after: Atom) -> bool:
     r = w.run
     change = r.scalar(r.t == r.last) * (w(after) - w(before))
-    return _has_rounds(w) and not r.trial.after and w.equal(w(final) - w(local), change)
+    return _has_rounds(w) and not r.trial.warmup and w.equal(w(final) - w(local), change)
 
 
 @_condition("between_rounds", "{0} exceeds the previous round's {1} by at most {2}")
@@ -192,8 +193,8 @@ def _window_sum(w: Witness, atom: Atom, total: Scalar) -> bool:
     "descent convex_lower",
     "{2} is the gradient at the point of {0}, and the step {3} leads to the point of {1}",
 )
-def _step(w: Witness, here: Scalar, there: Scalar, gradient: Vector, step: Vector) -> bool:
-    x, y = w.point(here), w.point(there)
+def _step(w: Witness, f_x: Scalar, f_y: Scalar, gradient: Vector, step: Vector) -> bool:
+    x, y = w.point(f_x), w.point(f_y)
     return w.equal(gradient, w.run.gradient(x)) and w.equal(step, y - x)
 
 
@@ -202,9 +203,9 @@ def _step(w: Witness, here: Scalar, there: Scalar, gradient: Vector, step: Vecto
     "{2} and {3} are the gradients at the points of {0} and {1}, which are {4} apart",
 )
 def _interpolation(
-    w: Witness, here: Scalar, there: Scalar, g: Vector, h: Vector, step: Vector
+    w: Witness, f_x: Scalar, f_y: Scalar, g: Vector, h: Vector, step: Vector
 ) -> bool:
-    return _step(w, here, there, g, step) and _step(w, there, here, h, -step)
+    return _step(w, f_x, f_y, g, step) and _step(w, f_y, f_x, h, -step)
 
 
 @_condition("quadratic_growth", "{1} leads from x* to the point of {0}")
@@ -248,7 +249,7 @@ def _change(w: Witness, gradients: Vector, points: Vector) -> bool:
     return _differences(w, gradients, points, r.gradient, *[r.gradients] * (not _common(w, r.y)))
 
 
-@_condition("smooth expanding", _CHANGE)
+@_condition("smooth expansive_gradient", _CHANGE)
 def _unsigned_change(w: Witness, gradients: Vector, points: Vector) -> bool:
     return _change(w, gradients, points) or _change(w, gradients, -points)
 
@@ -282,15 +283,17 @@ def _sampled_from_minimum(w: Witness, gap: Scalar, moved: Vector) -> bool:
 
 _quantity("bounded_variance", "the workers' gradient variance", lambda w: square(w.run.noise))
 _quantity("second_moment", "the stochastic gradient", lambda w: w.run.sampled)
-_quantity("pull_at_minimum", "grad f_i(x*)", lambda w: w.run.gradients(w.run.star))
+_quantity("heterogeneity_at_minimum", "grad f_i(x*)", lambda w: w.run.gradients(w.run.star))
 _quantity("noise_at_minimum", "grad f_j(x*)", lambda w: w.run.stochastic(w.run.star))
-_quantity("within_reach", "x_t - x*", lambda w: w.run.v - w.run.star)
+_quantity("bounded_distance", "x_t - x*", lambda w: w.run.v - w.run.star)
 
 
 @_condition("martingale_orthogonal", "{1} is gradient noise, and {0} is fixed before it is drawn")
 def _orthogonal(w: Witness, known: Vector, noise: Vector) -> bool:
     r = w.run
-    if r.trial.falling is not None:  # stale views: steps are not numbered in the order of time
+    if (
+        r.trial.sqrt_schedule is not None
+    ):  # stale views: steps are not numbered in the order of time
         return w.equal(noise, r.noise) and w.equal(known, r.y - r.star)
     return w.part_of(noise, r.noise) and w.predictable(known, "noise")
 
@@ -301,24 +304,26 @@ def _independent(w: Witness, noise: Vector, total: Scalar) -> bool:
 
 
 @_condition("summed_variance", "{0} is the variance of {1} stochastic gradient(s)")
-def _variances(w: Witness, within: Scalar, count: Scalar) -> bool:
+def _variances(w: Witness, squares: Scalar, count: Scalar) -> bool:
     r, each = w.run, square(w.run.noise)
     options = ((each, r.scalar(1)), (r.window_sum(each), r.scalar(r.delays)))
-    return any(w.equal(within, total) and w.equal(count, terms) for total, terms in options)
+    return any(w.equal(squares, total) and w.equal(count, terms) for total, terms in options)
 
 
 @_condition("heterogeneity", "{0} is grad f_i - grad f at one point")
-def _heterogeneity(w: Witness, spread: Vector) -> bool:
-    return any(_common(w, x) and w.equal(spread, deviation(w.run.gradients(x))) for x in w.points)
+def _heterogeneity(w: Witness, difference: Vector) -> bool:
+    return any(
+        _common(w, x) and w.equal(difference, deviation(w.run.gradients(x))) for x in w.points
+    )
 
 
-@_condition("equal averaged", "{0} is 0")
+@_condition("identical_objectives finite_time_consensus", "{0} is 0")
 def _vanishes(w: Witness, vector: Vector) -> bool:
     return all(w.equal(base, 0) for base in vector.terms)
 
 
-@_condition("drawn", "{0} is the sampled gradient, {1} its mean and {2} its variance")
-def _drawn(w: Witness, gradients: Vector, exact: Vector, total: Scalar) -> bool:
+@_condition("sampling_variance", "{0} is the sampled gradient, {1} its mean and {2} its variance")
+def _sampling_variance(w: Witness, gradients: Vector, exact: Vector, total: Scalar) -> bool:
     r = w.run
     return (
         w.equal(gradients, r.sampled)
@@ -327,8 +332,8 @@ def _drawn(w: Witness, gradients: Vector, exact: Vector, total: Scalar) -> bool:
     )
 
 
-@_condition("shorter", "{1} is the mean or the deviation of {0}")
-def _shorter(w: Witness, whole: Vector, part: Vector) -> bool:
+@_condition("projection", "{1} is the mean or the deviation of {0}")
+def _projection(w: Witness, whole: Vector, part: Vector) -> bool:
     return w.part_of(part, whole)
 
 
@@ -342,12 +347,14 @@ def _compressed(w: Witness, before: Vector, error: Vector) -> bool:
     return contractive and w.equal(error, p - compress(trial.compressor, trial.k, p))
 
 
-@_condition("loss_orthogonal", "{1} is a compression error, and {0} is fixed before compression")
+@_condition(
+    "compression_orthogonal", "{1} is a compression error, and {0} is fixed before compression"
+)
 def _error_orthogonal(w: Witness, known: Vector, error: Vector) -> bool:
     return w.part_of(error, w.run.errors) and w.predictable(known, "compression")
 
 
-@_condition("relative_loss", "{1} is the variance of compressing {0}")
+@_condition("compression_variance", "{1} is the variance of compressing {0}")
 def _compression_variance(w: Witness, inputs: Vector, variance: Scalar) -> bool:
     r = w.run
     pairs = [(r.inputs, r.errors)] + [(mean(r.inputs), mean(r.errors))] * (
@@ -356,27 +363,29 @@ def _compression_variance(w: Witness, inputs: Vector, variance: Scalar) -> bool:
     return any(w.equal(inputs, p) and w.equal(variance, square(q)) for p, q in pairs)
 
 
-@_condition("own_losses", "{0} is the mean of independent errors, and {1} their variance")
+@_condition(
+    "independent_compression", "{0} is the mean of independent errors, and {1} their variance"
+)
 def _independent_errors(w: Witness, error: Vector, variance: Scalar) -> bool:
     q, independent = w.run.errors, w.run.trial.masks == "own"
     return independent and w.equal(error.part("mean"), mean(q)) and w.equal(variance, square(q))
 
 
-@_condition("one_mask", "{1} is the variance of the mean error {0}")
+@_condition("shared_mask", "{1} is the variance of the mean error {0}")
 def _shared_errors(w: Witness, error: Vector, variance: Scalar) -> bool:
     return w.equal(variance, square(w(error.part("mean"))))
 
 
 @_condition("descent_by_entry", "{2} is the gradient, and the step is -gam times the signs {3}")
-def _sign_step(w: Witness, here: Scalar, there: Scalar, gradient: Vector, signs: Vector) -> bool:
-    return w.equal(np.abs(w(signs)), 1) and _step(w, here, there, gradient, -symbol("gam") * signs)
+def _sign_step(w: Witness, f_x: Scalar, f_y: Scalar, gradient: Vector, signs: Vector) -> bool:
+    return w.equal(np.abs(w(signs)), 1) and _step(w, f_x, f_y, gradient, -symbol("gam") * signs)
 
 
 def _wrong_sign_cost(gradient: Array, votes: Array) -> Array:
     return dot(np.abs(gradient), gradient * votes < 0)
 
 
-@_condition("right_or_wrong", "{0} is the 1-norm of {1}, and {3} its part where {2} is wrong")
+@_condition("sign_decomposition", "{0} is the 1-norm of {1}, and {3} its part where {2} is wrong")
 def _split(w: Witness, length: Scalar, gradient: Vector, signs: Vector, wrong: Scalar) -> bool:
     h, s = w(gradient), w(signs)
     return (
@@ -409,7 +418,7 @@ def _clipped(w: Witness, gradient: Vector, clipped: Vector) -> bool:
 # --- Gossip ---
 
 
-@_condition("no_farther", "{1} is W applied to {0}")
+@_condition("nonexpansive_mixing", "{1} is W applied to {0}")
 def _mixed(w: Witness, before: Vector, after: Vector) -> bool:
     return len(w.run.matrices) == 1 and w.equal(after, w.run.mix(w(before)))
 
@@ -419,7 +428,7 @@ def _mixed_deviation(w: Witness, before: Vector, after: Vector) -> bool:
     return w.equal(mean(w(before)), 0) and _mixed(w, before, after)
 
 
-@_condition("pulled", "{1} is W - I applied to {0}")
+@_condition("gossip_update", "{1} is W - I applied to {0}")
 def _gossip_update(w: Witness, before: Vector, update: Vector) -> bool:
     return _mixed(w, before, before + update)
 
@@ -430,43 +439,45 @@ def _by_one_of(w: Witness, matrices: list[Array], before: Vector, after: Vector)
     return w.equal(np.sqrt(np.min([square(matrix @ u - v) for matrix in matrices], axis=0)), 0)
 
 
-@_condition("no_longer", "{1} is one of the matrices W_t applied to {0}")
-def _mixed_in_turn(w: Witness, before: Vector, after: Vector) -> bool:
+@_condition("nonexpansive_deviation", "{1} is one of the matrices W_t applied to {0}")
+def _mixed_by_any(w: Witness, before: Vector, after: Vector) -> bool:
     return _by_one_of(w, list(w.run.matrices), before, after)
 
 
-@_condition("root_shrinks", "{1} is S applied to {0}")
-def _rooted(w: Witness, u: Vector, moved: Vector) -> bool:
+@_condition("root_upper_bound", "{1} is S applied to {0}")
+def _times_root(w: Witness, u: Vector, moved: Vector) -> bool:
     return w.equal(moved, w.run.root @ (w(u) + np.zeros(w.run.y.shape)))
 
 
-@_condition("root_keeps", "{1} is S applied to {0}, which has mean 0")
-def _rooted_deviation(w: Witness, u: Vector, moved: Vector) -> bool:
-    return w.equal(mean(w(u)), 0) and _rooted(w, u, moved)
+@_condition("root_lower_bound", "{1} is S applied to {0}, which has mean 0")
+def _deviation_times_root(w: Witness, u: Vector, moved: Vector) -> bool:
+    return w.equal(mean(w(u)), 0) and _times_root(w, u, moved)
 
 
 @_condition("symmetric", "{1} and {3} are S applied to {0} and to {2}")
-def _both_rooted(w: Witness, u: Vector, moved_u: Vector, v: Vector, moved_v: Vector) -> bool:
-    return _rooted(w, u, moved_u) and _rooted(w, v, moved_v)
+def _both_times_root(w: Witness, u: Vector, s_u: Vector, v: Vector, s_v: Vector) -> bool:
+    return _times_root(w, u, s_u) and _times_root(w, v, s_v)
 
 
-@_condition("sharing", "sqrt(phi) {1} is P applied to sqrt(phi) {0}, which sums to 0")
-def _pushed(w: Witness, before: Vector, after: Vector) -> bool:
+@_condition("push_sum_contraction", "sqrt(phi) {1} is P applied to sqrt(phi) {0}, which sums to 0")
+def _push_sum_step(w: Witness, before: Vector, after: Vector) -> bool:
     u, v = (np.sqrt(w.run.phi) * w(x) for x in (before, after))
     return w.equal(mean(u), 0) and w.equal(v, w.run.mix(u))
 
 
-@_condition("read_out written_in", "{0} is {1}, scaled by the push-sum weights")
-def _weighted(w: Witness, scaled: Vector, apart: Vector) -> bool:
+@_condition("min_weight max_weight", "{0} is {1}, scaled by the push-sum weights")
+def _weighted(w: Witness, scaled: Vector, deviations: Vector) -> bool:
     now = w.run.weights
-    return any(w.equal(scaled, x * w(apart)) for x in (now, later(now), w.run.initial(now)))
+    return any(w.equal(scaled, x * w(deviations)) for x in (now, later(now), w.run.initial(now)))
 
 
 def _active(w: Witness, part: Callable[[Array], Array], update: Vector) -> bool:
-    return w.run.trial.order == "pairs" and w.equal(update, part(w.run.applied))
+    return w.run.trial.gossip == "pairs" and w.equal(update, part(w.run.applied))
 
 
-@_condition("by_lot", "{1} is the active worker's estimate of {2}, and {0} is fixed beforehand")
+@_condition(
+    "active_unbiased", "{1} is the active worker's estimate of {2}, and {0} is fixed beforehand"
+)
 def _estimate(w: Witness, known: Vector, update: Vector, gradients: Vector) -> bool:
     return w.predictable(known, "worker") and any(
         _active(w, part, update) and w.equal(gradients, part(w.run.sampled))
@@ -474,20 +485,20 @@ def _estimate(w: Witness, known: Vector, update: Vector, gradients: Vector) -> b
     )
 
 
-@_condition("one_moves", "{0} is the active worker's gradient among {1}")
-def _one_moves(w: Witness, update: Vector, gradients: Vector) -> bool:
+@_condition("active_mean", "{0} is the active worker's gradient among {1}")
+def _active_mean(w: Witness, update: Vector, gradients: Vector) -> bool:
     return _active(w, mean, update) and w.equal(gradients, w.run.sampled)
 
 
-@_condition("others_stay", "{0} is the deviation of the active worker's estimate of {1}")
-def _others_stay(w: Witness, update: Vector, gradients: Vector) -> bool:
+@_condition("active_deviation", "{0} is the deviation of the active worker's estimate of {1}")
+def _active_deviation(w: Witness, update: Vector, gradients: Vector) -> bool:
     return _active(w, deviation, update) and w.equal(gradients, w.run.sampled)
 
 
-@_condition("meeting", "{0} is the deviation before a random pair averages, and {1} after")
-def _meeting(w: Witness, before: Vector, after: Vector) -> bool:
+@_condition("random_mixing", "{0} is the deviation before a random pair averages, and {1} after")
+def _pair_averages(w: Witness, before: Vector, after: Vector) -> bool:
     r, unit = w.run, np.eye(w.run.trial.n)
-    if r.trial.order != "pairs" or not w.equal(after, deviation(later(r.x))):
+    if r.trial.gossip != "pairs" or not w.equal(after, deviation(later(r.x))):
         return False
     pairs = (unit[i] - unit[j] for i, j in edges(r.trial.topology, r.trial.n))
     stepped = w.equal(before, deviation(r.x - r.gam / r.trial.n * r.applied))
@@ -497,38 +508,44 @@ def _meeting(w: Witness, before: Vector, after: Vector) -> bool:
 # --- Delays ---
 
 _quantity(
-    "latest longest_delay gate", "the largest delay", lambda w: w.run.scalar(w.run.delays.max())
+    "bounded_delay max_delay ssp_max_delay",
+    "the largest delay",
+    lambda w: w.run.scalar(w.run.delays.max()),
 )
-_quantity("most_under_way one_each", "the concurrency", lambda w: w.run.scalar(w.run.concurrency))
+_quantity(
+    "max_concurrency ssp_concurrency", "the concurrency", lambda w: w.run.scalar(w.run.concurrency)
+)
 _quantity("mean_delay", "the delay", lambda w: w.run.scalar(w.run.delays))
 
 
-@_condition("delays_add_up", "{0} is the delay, and {1} the concurrency")
+@_condition("delay_by_concurrency", "{0} is the delay, and {1} the concurrency")
 def _delays(w: Witness, delay: Scalar, concurrency: Scalar) -> bool:
     return w.equal(delay, w.run.scalar(w.run.delays)) and w.equal(concurrency, w.run.concurrency)
 
 
-def _sums(w: Witness, total: Vector, within: Scalar, each: Array) -> bool:
+def _sums(w: Witness, total: Vector, squares: Scalar, each: Array) -> bool:
     return w.equal(total, w.run.window_sum(each)) and w.equal(
-        within, w.run.window_sum(square(each))
+        squares, w.run.window_sum(square(each))
     )
 
 
-@_condition("window", "{0} and {1} sum at most {2} gradients and their squares")
-def _window(w: Witness, total: Vector, within: Scalar, longest: sp.Expr) -> bool:
+@_condition("cauchy_schwarz", "{0} and {1} sum at most {2} gradients and their squares")
+def _window(w: Witness, total: Vector, squares: Scalar, max_delay: sp.Expr) -> bool:
     r = w.run
-    return _sums(w, total, within, r.exact) and _at_most(w, r.scalar(r.delays.max()), longest)
+    return _sums(w, total, squares, r.exact) and _at_most(w, r.scalar(r.delays.max()), max_delay)
 
 
 @_condition("orthogonal_sum", "{0} and {1} sum the errors since the read and their squares")
-def _noise_sum(w: Witness, total: Vector, within: Scalar) -> bool:
-    return _sums(w, total, within, w.run.noise + w.run.errors)
+def _noise_sum(w: Witness, total: Vector, squares: Scalar) -> bool:
+    return _sums(w, total, squares, w.run.noise + w.run.errors)
 
 
-@_condition("counted", "{0} sums |{1}|^2 since the read, and the concurrency is at most {2}")
-def _counted(w: Witness, within: Scalar, each: Vector, times: sp.Expr) -> bool:
+@_condition(
+    "exchange_window_sums", "{0} sums |{1}|^2 since the read, and the concurrency is at most {2}"
+)
+def _window_squares(w: Witness, squares: Scalar, each: Vector, times: sp.Expr) -> bool:
     r = w.run
-    return w.equal(within, r.window_sum(square(w(each)))) and _at_most(
+    return w.equal(squares, r.window_sum(square(w(each)))) and _at_most(
         w, r.scalar(r.concurrency), times
     )
 
@@ -536,38 +553,40 @@ def _counted(w: Witness, within: Scalar, each: Vector, times: sp.Expr) -> bool:
 def _misplaced(w: Witness) -> Array:
     """Return whether update u is misplaced in view t; NaN if the recursion has no views."""
     r = w.run
-    return np.full((r.trial.T,) * 2, np.nan) if r.trial.falling is None else np.abs(r.misplaced)
+    return (
+        np.full((r.trial.T,) * 2, np.nan) if r.trial.sqrt_schedule is None else np.abs(r.misplaced)
+    )
 
 
 def _most_misplaced(w: Witness) -> Array:
     return w.run.scalar(_misplaced(w).sum(axis=0).max())
 
 
-_quantity("views_differ", "the largest number of views that misplace one update", _most_misplaced)
+_quantity(
+    "misplaced_views", "the largest number of views that misplace one update", _most_misplaced
+)
 
 
-@_condition("apart", "{0} is the gradient, {1} the misplaced updates and {2} their step sizes")
-def _view_error(w: Witness, gradient: Vector, missed: Vector, steps: Scalar) -> bool:
+@_condition("view_error", "{0} is the gradient, {1} the misplaced updates and {2} their step sizes")
+def _view_error(w: Witness, gradient: Vector, misplaced: Vector, steps: Scalar) -> bool:
     r, gam = w.run, w.run.trial.steps()
     return (
         w.equal(steps, r.scalar(_misplaced(w) @ gam))
         and w.equal(gradient, r.sampled)
-        and w.equal(missed, np.tensordot(r.misplaced * gam, r.sampled, 1))
+        and w.equal(misplaced, np.tensordot(r.misplaced * gam, r.sampled, 1))
     )
 
 
-@_condition("swapped", "{0} sums {1} over misplaced updates, each in at most {2} views")
-def _swapped(w: Witness, steps: Scalar, step: Scalar, times: sp.Expr) -> bool:
+@_condition("exchange_view_sums", "{0} sums {1} over misplaced updates, each in at most {2} views")
+def _misplaced_steps(w: Witness, steps: Scalar, step: Scalar, times: sp.Expr) -> bool:
     return w.equal(steps, np.tensordot(_misplaced(w), w(step), 1)) and _at_most(
         w, _most_misplaced(w), times
     )
 
 
-@_condition("falling_steps", "{0} is {1} / sqrt(t + 1)")
-def _falling(w: Witness, step: Scalar, first: sp.Expr) -> bool:
-    return not first.has(symbol("t"), symbol("k")) and w.equal(
-        step, first / sp.sqrt(symbol("t") + 1)
-    )
+@_condition("mean_sqrt_schedule", "{0} is {1} / sqrt(t + 1)")
+def _sqrt_schedule(w: Witness, step: Scalar, first: sp.Expr) -> bool:
+    return not first.has(t, k) and w.equal(step, first / sp.sqrt(t + 1))
 
 
 # --- Linear stability ---
@@ -584,18 +603,20 @@ def _delayed_descent(w: Witness) -> bool:
     return follows and "tau" in w.setting.parameters and _stable(w, "delay")
 
 
-@_condition("modes_stay", "gam is below the first step size with a root on the circle")
+@_condition("constant_root_count", "gam is below the first step size with a root on the circle")
 def _no_crossing(w: Witness, before: Scalar, after: Scalar) -> bool:
     return _delayed_descent(w) and w.equal(before, after)
 
 
-@_condition("modes_inside", "the recursion is delayed gradient descent, below its stability limit")
-def _inside(w: Witness, growth: Scalar) -> bool:
+@_condition("stable_roots", "the recursion is delayed gradient descent, below its stability limit")
+def _stable_delay(w: Witness, growth: Scalar) -> bool:
     return _delayed_descent(w) and w.equal(growth, w.run.values["growth"])
 
 
-@_condition("settles", "the recursion is D2, and the conditions keep its roots inside the circle")
-def _settles(w: Witness, growth: Scalar) -> bool:
+@_condition(
+    "d2_stable_modes", "the recursion is D2, and the conditions keep its roots inside the circle"
+)
+def _stable_d2(w: Witness, growth: Scalar) -> bool:
     r = w.run
     unmixed = 2 * later(r.x) - r.x - r.gam * (later(r.exact) - r.exact)
     follows = w.equal(later(r.x, 2), r.mix(unmixed))

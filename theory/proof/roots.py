@@ -13,16 +13,15 @@ import sympy as sp
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Form
-from theory.symbols import symbol
+from theory.symbols import L, gam, neg
 
-__all__ = ["inside", "modes"]
+__all__ = []
 
-gam, L, neg = (symbol(x) for x in ("gam", "L", "neg"))
 KINDS = ("doubled", "dropped", "negated")
-z, own, b, c0, w = sp.symbols("z l b c0 w")  # own: an eigenvalue of W
+z, eigenvalue, b, c0, w = sp.symbols("z l b c0 w")  # own: an eigenvalue of W
 
 
-def inside() -> bool:
+def jury_criterion() -> bool:
     """Prove that z^2 + b z + c0 has roots |z| < 1 if 1 + b + c0, 1 - b + c0, 1 - c0 > 0.
 
     z = (1 + w)/(1 - w) takes the circle to a half plane: the polynomial becomes (1 - b + c0) w^2 +
@@ -33,12 +32,12 @@ def inside() -> bool:
     return is_zero(transformed - ((1 - b + c0) * w**2 + 2 * (1 - c0) * w + (1 + b + c0)))
 
 
-def modes(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
+def stability_margins(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
     """Return two stability margins of D2: at eigenvalue -neg for small steps, and for the mean.
 
-    Both must be nonnegative. The conditions of `inside` are linear in l. They are positive at the
-    smallest eigenvalue, where z = -1 becomes a root as gam -> 0, and nonnegative at l = 1, so they
-    are positive in between.
+    Both must be nonnegative. The conditions of `jury_criterion` are linear in l. They are positive
+    at the smallest eigenvalue, where z = -1 becomes a root as gam -> 0, and nonnegative at l = 1,
+    so they are positive in between.
 
     Raises
     ------
@@ -46,24 +45,24 @@ def modes(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
         If the mean does not follow gradient descent, or a root may be outside the unit circle.
     """
     label, step = proof.visit("modes"), gam * L
-    terms = {"next": z**2, "now": -2 * own * z, "pull": own * step * z}
-    terms |= {"before": own, "push": -own * step}
+    terms = {"next": z**2, "now": -2 * eigenvalue * z, "pull": eigenvalue * step * z}
+    terms |= {"before": eigenvalue, "push": -eigenvalue * step}
     # The terms are unchanged, except in mutation tests. Form.of(ONE, e) wraps the constant e.
     parts = proof.mutated(label, {x: Form.of(ONE, e) for x, e in terms.items()}, KINDS)
     polynomial = Form.total(parts)[ONE]
-    if not is_zero(polynomial.subs(own, 1) - (z - 1) * (z - 1 + step)):
+    if not is_zero(polynomial.subs(eigenvalue, 1) - (z - 1) * (z - 1 + step)):
         proof.refuse("the mean does not follow gradient descent")
-    if not inside():
+    if not jury_criterion():
         proof.refuse("the stability criterion is not proved")
     at = {x: polynomial.subs(z, x) for x in (1, -1, 0)}
     small_step_margin = sp.expand(at[-1].subs(gam, 0))
-    lowest = -small_step_margin.subs(own, 0) / sp.diff(small_step_margin, own)
+    lowest = -small_step_margin.subs(eigenvalue, 0) / sp.diff(small_step_margin, eigenvalue)
     for form in (at[1], at[-1], 1 - at[0], 1 + at[0]):
-        if not proof.domain.nonnegative(sp.expand(form.subs(own, lowest)), strict=True):
+        if not proof.domain.nonnegative(sp.expand(form.subs(eigenvalue, lowest)), strict=True):
             proof.refuse(f"{form} may not be positive at l = {lowest}")
-        if not proof.domain.nonnegative(sp.expand(form.subs(own, 1))):
+        if not proof.domain.nonnegative(sp.expand(form.subs(eigenvalue, 1))):
             proof.refuse(f"{form} may be negative at l = 1")
     claim = f"the roots z of {polynomial} are stable for eigenvalues l >= {lowest} of W"
     proof._facts.add(claim, label, "the signs of the polynomial at z = 1, -1 and 0")
     proof._facts.stable_if["d2"] = (neg <= -lowest,)
-    return small_step_margin.subs(own, -neg), 1 + at[0].subs(own, 1)
+    return small_step_margin.subs(eigenvalue, -neg), 1 + at[0].subs(eigenvalue, 1)

@@ -1,8 +1,8 @@
 """Inference rules that turn a one-step inequality into a bound after T steps.
 
-`telescope` and the unrolling rules solve recursions. `add_up` applies Abel summation for decreasing
-step sizes. The remaining rules sum or average over rounds of H steps; unlike `average`,
-`average_line` and `average_square` accept a bound that depends on H.
+`telescope` and the unrolling rules solve recursions. `abel_sum` applies Abel summation for
+decreasing step sizes. The remaining rules sum or average over rounds of H steps; unlike
+`round_average`, `round_average_linear` and `round_average_square` accept a bound that depends on H.
 
 The closed forms are proved by induction in `theory.proof.identities`. The coefficients of each
 one-step inequality are registered as mutation sites. That `after` is the next value of
@@ -28,32 +28,18 @@ import sympy as sp
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
 from theory.proof.facts import Line, Scope, varies
-from theory.proof.forms import ONE, Atom, Claim, Form, Inner, Norm, Scalar, tidy
-from theory.symbols import symbol
+from theory.proof.forms import ONE, Atom, Claim, Form, Inner, Norm, Scalar, cancel_factors
+from theory.symbols import H, T, k, symbol, t
 
 __all__ = [
     "at_last_step",
-    "contract",
-    "largest",
-    "rounds",
-    "summed",
     "transfer",
-    "Growth",
-    "add_up",
-    "average",
-    "average_line",
-    "average_square",
     "geometric",
-    "late",
     "once_a_round",
-    "pq_unroll",
-    "repeat",
     "telescope",
     "unroll",
     "unroll_weighted",
 ]
-
-T, H, t, k = (symbol(x) for x in ("T", "H", "t", "k"))
 
 
 def geometric(r: sp.Expr, steps: sp.Expr) -> sp.Expr:
@@ -196,7 +182,7 @@ def unroll_weighted(
         proof.refuse(f"{weight} does not telescope the factor {r}")
     if not proof.domain.nonnegative(following, strict=True) or sp.Tuple(r, c, weight).has(k, T):
         proof.refuse(f"the weight {weight} may vanish, or the recursion depends on k or T")
-    term = tidy(following * c)
+    term = cancel_factors(following * c)
     total = sp.summation(term, (t, 0, T - 1))
     grows = is_zero(total.subs(T, T + 1) - total - term.subs(t, T))
     if not grows or not is_zero(total.subs(T, 0)):
@@ -206,7 +192,7 @@ def unroll_weighted(
     return _unrolled(proof, label, line, (before, after), start, bound, T)
 
 
-class Growth(NamedTuple):
+class ConsensusBound(NamedTuple):
     """The bound sqrt(D_k) <= drift + noise on the consensus distance (identity `pq_lemma`)."""
 
     drift: sp.Expr
@@ -218,7 +204,7 @@ class Growth(NamedTuple):
         return (self.drift + self.noise) ** 2
 
 
-def pq_unroll(
+def unroll_drift_and_noise(
     proof: Proof,
     roots: Claim,
     squares: Claim,
@@ -227,7 +213,7 @@ def pq_unroll(
     *,
     forever: bool = False,
     steps: sp.Expr = k,
-) -> Growth:
+) -> ConsensusBound:
     """Unroll D' <= c^2 |y|^2 + b^2, |y| <= r sqrt(D) + a, from D = 0.
 
     Drift accumulates linearly and noise in quadrature: with q = c r, after k steps
@@ -254,9 +240,9 @@ def pq_unroll(
     if forever:
         if not any(proof.domain.nonnegative(1 - x, strict=True) for x in (q, q**2)):  # q >= 0
             proof.refuse(f"the factor {q} is not proved to be below 1")
-        growth = Growth(a / (1 - q), sp.sqrt(b2 / (1 - q**2)))
+        growth = ConsensusBound(a / (1 - q), sp.sqrt(b2 / (1 - q**2)))
     else:
-        growth = Growth(a * geometric(q, steps), sp.sqrt(b2 * geometric(q**2, steps)))
+        growth = ConsensusBound(a * geometric(q, steps), sp.sqrt(b2 * geometric(q**2, steps)))
     proof._facts.identities += ["pq_lemma", "pq_closed_form", *["pq_limit"] * forever]
     count = None if forever else steps
     _unrolled(
@@ -265,7 +251,7 @@ def pq_unroll(
     return growth
 
 
-def average(
+def round_average(
     proof: Proof, atom: Atom, bound: sp.Expr, closed: sp.Expr | None = None
 ) -> tuple[Claim, sp.Expr]:
     """Average a bound that depends on the step k of a round over k < H; H divides T.
@@ -284,7 +270,7 @@ def average(
 
 def _in_round(proof: Proof, atom: Atom, bound: sp.Expr) -> Line:
     """Return the line that bounds `atom` by an expression in which only k varies."""
-    if bound.has(t) or proof._facts.written(bound) != bound:
+    if bound.has(t) or proof._facts.expand_bounds(bound) != bound:
         proof.refuse(f"{bound} may vary other than through k")
     return proof._facts.bounding(atom, bound, Scope.ROUND, Scope.READ, Scope.ALWAYS)
 
@@ -296,18 +282,18 @@ def _averaged(proof: Proof, atom: Atom, bound: sp.Expr, mean: sp.Expr) -> tuple[
     return proof.bounded(atom, mean, label), mean
 
 
-def add_up(
+def abel_sum(
     proof: Proof,
     claim: Claim,
     before: Atom,
     after: Atom,
-    most: sp.Expr,
+    maximum: sp.Expr,
     step: tuple[Scalar, sp.Expr],
 ) -> Claim:
     """Average ``0 <= w_t (before - after) + k gam_t + ...`` over t < T, for increasing weights w_t.
 
     sum_t w_t (D_t - D_{t+1}) = w_0 D_0 + sum_t (w_t - w_{t-1}) D_t - w_{T-1} D_T is at most
-    w_{T-1} times the largest D_t, which is at most `most`. `step` names the average of gam_t.
+    w_{T-1} times the largest D_t, which is at most `maximum`. `step` names the average of gam_t.
 
     Raises
     ------
@@ -315,13 +301,15 @@ def add_up(
         If weights may decrease, or another coefficient depends on t.
     """
     facts, label = proof._facts, proof.visit("add up")
-    uses = facts.line(claim, Scope.ALWAYS), facts.bounding(before, most, Scope.ALWAYS)
+    uses = facts.line(claim, Scope.ALWAYS), facts.bounding(before, maximum, Scope.ALWAYS)
     if (
-        varies(facts.written(most))
+        varies(facts.expand_bounds(maximum))
         or not after.nonnegative
         or sp.Tuple(*claim.form.terms.values()).has(k)
     ):
-        proof.refuse(f"{after} may be negative, or {most} or a coefficient may vary within a round")
+        proof.refuse(
+            f"{after} may be negative, or {maximum} or a coefficient may vary within a round"
+        )
     claim = proof.one_step(label, claim)
     weight, (name, gam_t) = claim.form[before], step
     if not is_zero(claim.form[after] + weight):
@@ -334,7 +322,7 @@ def add_up(
     for atom, c in rest.terms.items():
         if not is_zero(c - c.subs(t, 0)):
             proof.refuse(f"the coefficient {c} of {atom} depends on t")
-    boundary_term = Form.of(ONE, weight.subs(t, T - 1) * most / T)
+    boundary_term = Form.of(ONE, weight.subs(t, T - 1) * maximum / T)
     result = Claim(Form({a: c.subs(t, 0) for a, c in rest.terms.items()}) + boundary_term)
     facts.add(result, label, "Abel summation of {}", uses, Scope.AVERAGE)
     facts.require("next_step", before, after)
@@ -342,7 +330,7 @@ def add_up(
     return result
 
 
-def repeat(
+def add_over_round(
     proof: Proof, claim: Claim, before: Atom, after: Atom, last: Atom, first: Atom | None = None
 ) -> Claim:
     """Return ``last <= first + H c``, the result of H steps of ``after <= before + c``.
@@ -359,7 +347,7 @@ def repeat(
     return _whole_round(proof, label, line, form, before, after, first or before, last)
 
 
-def contract(
+def contract_over_round(
     proof: Proof, claim: Claim, before: Atom, after: Atom, last: Atom, first: Atom
 ) -> Claim:
     """Return ``last <= r^H first``, the result of H steps of ``after <= r before``."""
@@ -378,7 +366,7 @@ def _whole_round(proof: Proof, label: str, line: Line, form: Form, *atoms: Atom)
     return Claim(form)
 
 
-def rounds(proof: Proof) -> sp.Expr:
+def round_contraction(proof: Proof) -> sp.Expr:
     """Return rho^H and add rho^H < 1 to the domain, given 0 <= rho < 1."""
     rho = symbol("rho")
     if not proof.domain.nonnegative(1 - rho, strict=True):
@@ -415,52 +403,56 @@ def once_a_round(
     return result
 
 
-def _require_linear_in_k(proof: Proof, bound: sp.Expr, start: sp.Expr, pace: sp.Expr) -> None:
-    if sp.Tuple(start, pace).has(k) or not is_zero(bound - start - k * pace):
-        proof.refuse(f"{bound} is not {start} + k {pace}")
+def _require_linear_in_k(proof: Proof, bound: sp.Expr, start: sp.Expr, slope: sp.Expr) -> None:
+    if sp.Tuple(start, slope).has(k) or not is_zero(bound - start - k * slope):
+        proof.refuse(f"{bound} is not {start} + k {slope}")
 
 
-def average_line(
-    proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, pace: sp.Expr
+def round_average_linear(
+    proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, slope: sp.Expr
 ) -> tuple[Claim, sp.Expr]:
     """Average `bound` over k < H; it is proved to be start + k pace."""
-    _require_linear_in_k(proof, bound, start, pace)
-    mean = start + pace * (H - 1) / 2
+    _require_linear_in_k(proof, bound, start, slope)
+    mean = start + slope * (H - 1) / 2
     proof._facts.identities.append("sums_in_a_round")
     return _averaged(proof, atom, bound, mean)
 
 
-def average_square(
-    proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, pace: sp.Expr
+def round_average_square(
+    proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, slope: sp.Expr
 ) -> tuple[Claim, sp.Expr]:
     """Average the square of `bound` over k < H; `bound` is proved to be start + k pace."""
-    _require_linear_in_k(proof, bound, start, pace)
-    mean = start**2 + start * pace * (H - 1) + pace**2 * (H - 1) * (2 * H - 1) / 6
+    _require_linear_in_k(proof, bound, start, slope)
+    mean = start**2 + start * slope * (H - 1) + slope**2 * (H - 1) * (2 * H - 1) / 6
     proof._facts.identities.append("sums_in_a_round")
     return _averaged(proof, atom, bound**2, mean)
 
 
-def late(proof: Proof, atom: Atom, bound: sp.Expr, begin: sp.Expr) -> tuple[Claim, sp.Expr]:
-    """Average over T steps a term that is 0 for `begin` steps and averages `bound` afterwards."""
-    fraction = (T - begin) / T
+def average_after_warmup(
+    proof: Proof, atom: Atom, bound: sp.Expr, warmup: sp.Expr
+) -> tuple[Claim, sp.Expr]:
+    """Average over T steps a term that is 0 for `warmup` steps and averages `bound` afterwards."""
+    fraction = (T - warmup) / T
     if not proof.domain.nonnegative(fraction) or not proof.domain.nonnegative(bound):
         proof.refuse(f"{fraction} or {bound} may be negative")
     facts, label = proof._facts, "average over all steps"
     line = facts.bounding(atom, bound, Scope.ROUND_AVERAGE, Scope.ALWAYS)
     if varies(bound):
         proof.refuse(f"{bound} depends on the step")
-    reason = f"{{}} applies after {begin} steps; before, the term is 0"
+    reason = f"{{}} applies after {warmup} steps; before, the term is 0"
     facts.bound(atom, fraction * bound, label, reason, [line], Scope.AVERAGE)
-    facts.require("warm_up", atom, begin)
+    facts.require("warm_up", atom, warmup)
     return proof.bounded(atom, fraction * bound, label), fraction * bound
 
 
-def largest(proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, pace: sp.Expr) -> sp.Expr:
+def round_maximum(
+    proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, slope: sp.Expr
+) -> sp.Expr:
     """Return the maximum over k < H of `bound`, which is proved to be start + k pace."""
-    _require_linear_in_k(proof, bound, start, pace)
-    if not proof.domain.nonnegative(pace):
-        proof.refuse(f"{pace} may be negative")
-    line, maximum = _in_round(proof, atom, bound), start + (H - 1) * pace
+    _require_linear_in_k(proof, bound, start, slope)
+    if not proof.domain.nonnegative(slope):
+        proof.refuse(f"{slope} may be negative")
+    line, maximum = _in_round(proof, atom, bound), start + (H - 1) * slope
     return proof._facts.bound(atom, maximum, "largest", "k < H in {}", [line], Scope.ALWAYS)
 
 
@@ -472,7 +464,7 @@ def transfer(proof: Proof, atom: Atom, bound: sp.Expr, to: Atom) -> Claim:
     facts = proof._facts
     line = facts.bounding(atom, bound, Scope.ALWAYS, Scope.ROUND)
     always = line.scope is Scope.ALWAYS
-    if not atom.nonnegative or facts.written(bound).has(t):
+    if not atom.nonnegative or facts.expand_bounds(bound).has(t):
         proof.refuse(f"{atom} may be negative, or its bound depends on t")
     scope, reason = Scope.ALWAYS if always else Scope.READ, "by {}"
     facts.bound(to, bound, "transfer", reason, [line], scope)
@@ -480,7 +472,7 @@ def transfer(proof: Proof, atom: Atom, bound: sp.Expr, to: Atom) -> Claim:
     return proof.bounded(to, bound, "transfer")
 
 
-def summed(proof: Proof, claim: Claim, sums: Mapping[Atom, Scalar]) -> Claim:
+def sum_over_delay(proof: Proof, claim: Claim, sums: Mapping[Atom, Scalar]) -> Claim:
     """Sum `claim` over the steps between a read and its push; `sums` names each atom's sum."""
     line = _premise(proof, claim)
     if not claim.form.terms.keys() <= sums.keys():

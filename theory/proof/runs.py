@@ -5,9 +5,9 @@ A vector is an array (steps, n, d), or (steps, 1, d) if all workers share it. A 
 have a further leading axis j. The run continues beyond T, so that step T - 1 has a successor.
 
 A round is the H steps between two exchanges, and a window is the steps between reading a model and
-applying its gradient. `oracle` is the test problem. `trial` is the configuration, with `after`
-synchronous warm-up steps, a gradient delay of `late` steps, momentum `mom`, and the gossip
-algorithm `order`.
+applying its gradient. `oracle` is the test problem. `trial` is the configuration, with `warmup`
+synchronous warm-up steps, a gradient delay of `delay` steps, momentum `mom`, and the gossip
+algorithm `gossip`.
 """
 
 from __future__ import annotations
@@ -20,13 +20,18 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from theory.dynamics.delayed import plans
+from theory.dynamics.delayed import arrival_schedules
 from theory.dynamics.events import Delays
-from theory.dynamics.graph_constants import COMPRESSED_ORDERS, graph_and_share, perron, shares
-from theory.dynamics.views import observed
+from theory.dynamics.graph_constants import (
+    COMPRESSED_GOSSIP,
+    graph_and_consensus_step,
+    perron,
+    push_sum_matrix,
+)
+from theory.dynamics.views import views_of
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
-from theory.mixing import TURNS, cycle
+from theory.mixing import TIME_VARYING, cycle
 from theory.testbed import Base
 
 __all__ = ["Array", "Run", "deviation", "dot", "earlier", "later", "mean", "square"]
@@ -90,12 +95,12 @@ class Run:
     @cached_property
     def k(self) -> Array:
         """The index of each step within its round, (steps,)."""
-        return np.asarray(np.maximum(self.t - self.trial.after, 0) % self.trial.H)
+        return np.asarray(np.maximum(self.t - self.trial.warmup, 0) % self.trial.H)
 
     @cached_property
     def last(self) -> Array:
         """The last step of each step's round, (steps,)."""
-        return np.where(self.t < self.trial.after, self.t, self.t - self.k + self.trial.H - 1)
+        return np.where(self.t < self.trial.warmup, self.t, self.t - self.k + self.trial.H - 1)
 
     def start(self, u: Array) -> Array:
         """Return the value at the first step of the round."""
@@ -149,7 +154,7 @@ class Run:
     @cached_property
     def x(self) -> Array:
         """The current models, which differ from y if gradients are delayed."""
-        return later(self.y, self.trial.late) if self.record.delays is None else self.v + self.e
+        return later(self.y, self.trial.delay) if self.record.delays is None else self.v + self.e
 
     @cached_property
     def local(self) -> Array:
@@ -190,7 +195,7 @@ class Run:
     @cached_property
     def sampled(self) -> Array:
         """The stochastic gradients of all workers."""
-        return self.stochastic(self.y) if self.trial.order == "pairs" else self.applied
+        return self.stochastic(self.y) if self.trial.gossip == "pairs" else self.applied
 
     @cached_property
     def noise(self) -> Array:
@@ -202,12 +207,12 @@ class Run:
     @cached_property
     def decompressed(self) -> Array:
         """The gradients as the receivers reconstruct them."""
-        return self._recorded("said", self.sampled)
+        return self._recorded("decompressed", self.sampled)
 
     @cached_property
     def inputs(self) -> Array:
         """The compressor inputs: gradients or, with local steps, model updates."""
-        inputs = self._recorded("wanted", self.sampled)
+        inputs = self._recorded("inputs", self.sampled)
         return inputs if self.trial.H == 1 else self.gam * self.end(inputs)
 
     @cached_property
@@ -222,10 +227,10 @@ class Run:
     def matrices(self) -> tuple[Array, ...]:
         """One period of mixing matrices, without the consensus step size."""
         name, n = self.trial.topology, self.y.shape[1]
-        if self.trial.order in COMPRESSED_ORDERS:
-            name, _ = graph_and_share(name)
+        if self.trial.gossip in COMPRESSED_GOSSIP:
+            name, _ = graph_and_consensus_step(name)
         # TURNS: the time-varying graphs; shares: the mixing or push-sum matrix of a fixed one.
-        return cycle(name, n) if name in TURNS else (shares(name, n),)
+        return cycle(name, n) if name in TIME_VARYING else (push_sum_matrix(name, n),)
 
     def mix(self, u: Array, ago: int = 0) -> Array:
         """Return W u, with the matrix of `ago` steps earlier."""
@@ -255,12 +260,12 @@ class Run:
     @cached_property
     def delays(self) -> Array:
         """The delay of each step's gradient, (steps,)."""
-        return self._recorded("delays", np.minimum(self.t, self.trial.late))
+        return self._recorded("delays", np.minimum(self.t, self.trial.delay))
 
     @cached_property
     def concurrency(self) -> int:
         """The largest number of other gradients in flight."""
-        return Delays.of(self.delays).under_way
+        return Delays.of(self.delays).concurrency
 
     def read(self, u: Array) -> Array:
         """Return the value at the time when the model was read."""
@@ -278,12 +283,12 @@ class Run:
     @cached_property
     def senders(self) -> Array:
         """Whether worker j sends the server's message of a step, (workers, steps, 1, 1)."""
-        worker = plans(self.trial)[0].worker
+        worker = arrival_schedules(self.trial)[0].worker
         return np.stack([self.scalar(worker == j) for j in range(self.trial.n)])
 
     @cached_property
     def misplaced(self) -> Array:
         """Entry (t, u) is 1 if update u is only in x_t, and -1 if it is only in the view y_t."""
         clock, worker = np.divmod(self.t, self.trial.n)
-        visible = clock < observed(self.trial)[0].seen[:, worker]
+        visible = clock < views_of(self.trial)[0].seen[:, worker]
         return np.asarray((self.t < self.t[:, None]).astype(float) - visible)

@@ -22,8 +22,8 @@ from typing import Any, NamedTuple
 
 from theory.proof.runs import Array, Run, deviation, later, mean, square
 
-__all__ = ["AT_MODEL", "DELAYED", "DISPLACEMENT", "GOSSIP", "LAG", "NAMES", "SGD"]
-__all__ += ["STOCHASTIC", "TOP_K", "UNBIASED", "Meaning", "Setting", "gap_at", "partial_sums"]
+__all__ = ["GOSSIP", "NAMES", "SGD"]
+__all__ += ["TOP_K", "Meaning", "Setting", "gap_at", "partial_sums"]
 
 Value = Callable[[Run], Array]
 
@@ -68,7 +68,7 @@ class Setting:
         """What identifies the recursion, with or without noise."""
         return dict(self.fields), set(self.parameters) - {"sigma2"}
 
-    def but(
+    def extended(
         self, *parameters: str, names: Mapping[str, Meaning] | None = None, **fields: Any
     ) -> Setting:
         """Return this setting with more parameters, and more or other names and fields."""
@@ -119,12 +119,12 @@ NAMES = {
         "the asymptotic growth factor per step", lambda r: r.scalar(r.values["growth"])
     ),
 }
-AT_MODEL = {
+NAMES_AT_X = {
     "h": Meaning("grad f(x)", lambda r: r.gradient(r.x)),
     "w": Meaning("grad f_i(x) - grad f(x)", lambda r: deviation(r.gradients(r.x))),
 }
-STOCHASTIC = {"g": Meaning("the stochastic gradients at y_i", lambda r: r.sampled)}
-DISPLACEMENT = STOCHASTIC | {
+STOCHASTIC_NAMES = {"g": Meaning("the stochastic gradients at y_i", lambda r: r.sampled)}
+LOCAL_UPDATE_NAMES = STOCHASTIC_NAMES | {
     "m": Meaning("the momentum buffers", lambda r: r.momentum(r.sampled)),
     "d": Meaning("the local update since the start of the round", lambda r: r.start(r.x) - r.x),
     "d_H": Meaning("the local update of the whole round", lambda r: r.start(r.x) - r.end(r.local)),
@@ -135,13 +135,13 @@ DISPLACEMENT = STOCHASTIC | {
         "grad f(v) before the round's communication", lambda r: r.gradient(r.end(mean(r.local)))
     ),
 }
-DELAYED = {
+DELAY_NAMES = {
     "tau_t": Meaning("the delay of this step's gradient", lambda r: r.scalar(r.delays)),
     "max tau": Meaning("the largest delay", lambda r: r.scalar(r.delays.max())),
 }
-LAG = {
-    **DELAYED,
-    **STOCHASTIC,
+DELAY_DRIFT_NAMES = {
+    **DELAY_NAMES,
+    **STOCHASTIC_NAMES,
     **partial_sums(
         "w",
         "the change of v since the read",
@@ -155,6 +155,6 @@ LAG = {
 }
 
 TOP_K: dict[str, Any] = {"compressor": "topk", "k": 2}
-UNBIASED: dict[str, Any] = {"compressor": "qsgd", "k": 2, "memory": 0}  # no error feedback
+QSGD: dict[str, Any] = {"compressor": "qsgd", "k": 2, "feedback": 0}  # no error feedback
 SGD = Setting(NAMES, parameters=("sigma2",))
-GOSSIP = SGD.but(topology="ring")
+GOSSIP = SGD.extended(topology="ring")

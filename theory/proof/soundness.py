@@ -24,15 +24,15 @@ from theory import catalogue
 from theory.proof.algebra import same
 from theory.proof.derivation import Proof
 from theory.proof.facts import Obligation, Refused, Scope, varies
-from theory.proof.obligations import CONDITIONS, divides
+from theory.proof.obligations import CONDITIONS, ends_with_full_round
 from theory.proof.runs import Array, Run, dot, later, square
 from theory.proof.setting import Setting
 from theory.proof.witness import Witness, fingerprint, runs
 from theory.statement import Assumption, Measure
-from theory.symbols import symbol
+from theory.symbols import n
 from theory.theorem import Theorem
 
-__all__ = ["objections", "setting_of", "side_conditions"]
+__all__ = ["setting_of", "side_conditions"]
 
 _AVERAGE = (Scope.AVERAGE, Scope.ROUND_AVERAGE, Scope.ALWAYS)
 _LAST = (Scope.LAST, Scope.ALWAYS)
@@ -83,7 +83,7 @@ def side_conditions(proof: Proof) -> list[tuple[int, str]]:
     return [(one.line, text) for one in proof._facts.obligations if (text := _text(one))]
 
 
-def objections(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[str]:
+def soundness_problems(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[str]:
     """Return why `proof`, which returned `bound`, does not prove it; empty if it does."""
     found = [f"step {line.number} is not derived: {line.claim}" for line in proof._facts.gaps]
     setting = setting_of(theorem)
@@ -97,7 +97,9 @@ def objections(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[str]:
         found.append("the setting's recursion is not the one that the statement describes")
     if any(map(varies, (bound, *proof.domain.conditions))):
         found.append("the bound or a condition depends on the step index t or k")
-    for run in runs(setting, Assumption.EQUAL in theorem.assumes, fingerprint(proof._facts)):
+    for run in runs(
+        setting, Assumption.IDENTICAL_OBJECTIVES in theorem.assumes, fingerprint(proof._facts)
+    ):
         found += _on_run(theorem, proof, bound, Witness(setting, proof._facts, run))
     return list(dict.fromkeys(found))
 
@@ -124,8 +126,8 @@ def _on_run(theorem: Theorem, proof: Proof, bound: sp.Expr, w: Witness) -> Itera
 def _concluded(w: Witness, value: Array, bound: sp.Expr, scopes: tuple[Scope, ...]) -> bool:
     """Return whether the kernel derived `bound` for an atom that equals `value` on the run."""
     r = w.run
-    steps = r.t == r.last if scopes is _LAST and divides(w) else True
-    single = {symbol("n"): 1} if r.trial.staleness is not None else {}  # one gradient per step
+    steps = r.t == r.last if scopes is _LAST and ends_with_full_round(w) else True
+    single = {n: 1} if r.trial.staleness is not None else {}  # one gradient per step
     for atom, known in reversed(w.facts.bounds.items()):
         try:
             if not w.equal(atom, value, steps):

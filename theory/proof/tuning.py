@@ -20,47 +20,35 @@ from functools import cache
 import numpy as np
 import sympy as sp
 
-from theory.evaluation import Evaluated
+from theory.evaluation import CompiledExpression
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Refused
-from theory.proof.forms import tidy
+from theory.proof.forms import cancel_factors
 from theory.proof.positivity import Domain
-from theory.symbols import MEANING, symbol
+from theory.symbols import MEANING, R2, T, gam, mu, n, sigma2
 from theory.theorem import Theorem, Tuned
 
-__all__ = [
-    "counterexample",
-    "K",
-    "Prepare",
-    "as_stated",
-    "below",
-    "enlarge",
-    "log_step",
-    "longest_step",
-]
-__all__ += ["power_step", "rates"]
-
-n, T, gam, mu, R2 = (symbol(x) for x in ("n", "T", "gam", "mu", "R2"))
-sigma2 = symbol("sigma2")
+__all__ = ["counterexample", "as_stated", "enlarge"]
+__all__ += ["rates"]
 
 
-def forgetting(noise: sp.Expr) -> sp.Expr:
+def error_reduction(noise: sp.Expr) -> sp.Expr:
     """Return the factor K by which |x - x*|^2 must shrink to reach noise / (n mu^2 T)."""
     return mu**2 * R2 * n * T / noise
 
 
-K = forgetting(sigma2)
+ERROR_REDUCTION = error_reduction(sigma2)
 
 # Maps a theorem to its tuned step size and the bound at that step size.
-Compute = Callable[[Theorem], tuple[sp.Expr, sp.Expr]]
+Tuner = Callable[[Theorem], tuple[sp.Expr, sp.Expr]]
 # Relaxes a bound to one of the two forms. The `Domain` proves signs under the theorem's conditions.
-Prepare = Callable[[sp.Expr, Domain], sp.Expr]
+Relaxation = Callable[[sp.Expr, Domain], sp.Expr]
 
 
-def enlarge(*pairs: tuple[sp.Expr, sp.Expr]) -> Prepare:
+def enlarge(*pairs: tuple[sp.Expr, sp.Expr]) -> Relaxation:
     """Return a relaxation that replaces each `old` by `new` >= old, checking monotonicity."""
 
-    def prepare(bound: sp.Expr, domain: Domain) -> sp.Expr:
+    def relax(bound: sp.Expr, domain: Domain) -> sp.Expr:
         for old, new in pairs:
             dummy = sp.Dummy("m", positive=True)
             marked = bound.subs(old, dummy)
@@ -71,7 +59,7 @@ def enlarge(*pairs: tuple[sp.Expr, sp.Expr]) -> Prepare:
             bound = marked.subs(dummy, new)
         return bound
 
-    return prepare
+    return relax
 
 
 def as_stated(bound: sp.Expr, domain: Domain) -> sp.Expr:
@@ -79,32 +67,32 @@ def as_stated(bound: sp.Expr, domain: Domain) -> sp.Expr:
     return bound
 
 
-def below(larger: sp.Expr) -> Prepare:
+def relax_to(larger: sp.Expr) -> Relaxation:
     """Return a relaxation that replaces the bound by `larger`, after proving the inequality."""
 
-    def prepare(bound: sp.Expr, domain: Domain) -> sp.Expr:
+    def relax(bound: sp.Expr, domain: Domain) -> sp.Expr:
         if not domain.nonnegative(larger - bound):
             raise Refused(f"{larger} is not proved to exceed {bound}")
         return larger
 
-    return prepare
+    return relax
 
 
-def _prepared(theorem: Theorem, limit: sp.Expr, prepare: Prepare) -> sp.Expr:
+def _relaxed(theorem: Theorem, limit: sp.Expr, relax: Relaxation) -> sp.Expr:
     """Return the prepared bound for gam <= limit, after checking that the theorem holds there."""
     given = [condition for condition in theorem.conditions if not condition.has(gam)]
     domain = Domain([sp.Le(gam, limit), *given])
     for condition in theorem.conditions:
         if not isinstance(condition, sp.Eq) and not domain.implies(condition):
             raise Refused(f"gam <= {limit} does not imply {condition}")
-    return prepare(domain.resolve(theorem.written(theorem.bound)), domain)
+    return relax(domain.resolve(theorem.expand(theorem.bound)), domain)
 
 
-def power_step(limit: sp.Expr, prepare: Prepare = as_stated) -> Compute:
+def tune_power_step(limit: sp.Expr, relax: Relaxation = as_stated) -> Tuner:
     """Tune b/(gam T) + c gam + e gam^2 for gam <= limit."""
 
     def compute(theorem: Theorem) -> tuple[sp.Expr, sp.Expr]:
-        terms = sp.Add.make_args(_prepared(theorem, limit, prepare))
+        terms = sp.Add.make_args(_relaxed(theorem, limit, relax))
         scaled = sp.Add(*(term * gam * T for term in terms))
         b, *rest = (
             sp.diff(scaled, gam, i, simplify=False).xreplace({gam: sp.S.Zero}) / sp.factorial(i)
@@ -127,25 +115,28 @@ def power_step(limit: sp.Expr, prepare: Prepare = as_stated) -> Compute:
     return compute
 
 
-def longest_step(limit: sp.Expr, letters: Mapping[sp.Symbol, sp.Expr]) -> Compute:
+def tune_largest_step(limit: sp.Expr, substitution: Mapping[sp.Symbol, sp.Expr]) -> Tuner:
     """Choose the largest step size, for a noise-free bound that decreases with gam.
 
-    The substitution `letters` removes square roots from the inequalities to be proved.
+    The substitution `substitution` removes square roots from the inequalities to be proved.
     """
 
     def compute(theorem: Theorem) -> tuple[sp.Expr, sp.Expr]:
-        bound, domain = theorem.written(theorem.bound), Domain([sp.Le(gam, limit.subs(letters))])
+        bound, domain = (
+            theorem.expand(theorem.bound),
+            Domain([sp.Le(gam, limit.subs(substitution))]),
+        )
         for condition in theorem.conditions:
-            if not domain.implies(condition.subs(letters)):
+            if not domain.implies(condition.subs(substitution)):
                 raise Refused(f"gam <= {limit} does not imply {condition}")
-        if not domain.nonnegative(-sp.diff(bound, gam).subs(letters)):
+        if not domain.nonnegative(-sp.diff(bound, gam).subs(substitution)):
             raise Refused(f"{bound} is not proved to decrease with gam")
         return limit, bound.subs(gam, limit)
 
     return compute
 
 
-def log_step(limit: sp.Expr, prepare: Prepare = as_stated, noise: sp.Expr = sigma2) -> Compute:
+def tune_log_step(limit: sp.Expr, relax: Relaxation = as_stated, noise: sp.Expr = sigma2) -> Tuner:
     """Tune (1 - gam mu)^T R2 + terms in gam, for gam = log(K)/(mu T) <= limit.
 
     K = mu^2 R2 n T / noise makes the first term noise/(n mu^2 T); (1 - x)^T <= exp(-x T) because
@@ -153,12 +144,12 @@ def log_step(limit: sp.Expr, prepare: Prepare = as_stated, noise: sp.Expr = sigm
     """
 
     def compute(theorem: Theorem) -> tuple[sp.Expr, sp.Expr]:
-        bound = _prepared(theorem, limit, prepare)
+        bound = _relaxed(theorem, limit, relax)
         decay = sp.Dummy("m", positive=True)
         marked = bound.subs((1 - gam * mu) ** T, decay)
         if not is_zero(sp.diff(marked, decay) - R2):
             raise Refused(f"{bound} is not of the form (1 - gam mu)^T R2 + ...")
-        step = sp.log(forgetting(noise)) / (mu * T)
+        step = sp.log(error_reduction(noise)) / (mu * T)
         return step, marked.subs(decay, sp.exp(-gam * mu * T)).subs(gam, step)
 
     return compute
@@ -170,7 +161,7 @@ def counterexample(theorem: Theorem, tuned: Tuned) -> str:
     This tests `Tuned.compute` and its relaxations, which are outside the kernel.
     """
     fixed = [c for c in theorem.requirements if not c.has(gam)] + list(tuned.assuming)
-    evaluate = Evaluated(theorem.name, sp.Tuple(tuned.step, tuned.value, *fixed))
+    evaluate = CompiledExpression(theorem.name, sp.Tuple(tuned.step, tuned.value, *fixed))
     rng, tested = random.Random(str(tuned.value)), 0
     for _ in range(300):
         at = {name: rng.uniform(0.05, 1) for name in MEANING}
@@ -181,8 +172,8 @@ def counterexample(theorem: Theorem, tuned: Tuned) -> str:
             at["gam"], value, *admissible = evaluate(at)
         if all(admissible):
             # holds() returns the violated conditions.
-            if theorem.holds(**at) or not theorem.at(**at) <= value * (1 + 1e-9):
-                where = ", ".join(f"{x} = {at[x]:.3g}" for x in evaluate.letters)
+            if theorem.violated_conditions(**at) or not theorem.at(**at) <= value * (1 + 1e-9):
+                where = ", ".join(f"{x} = {at[x]:.3g}" for x in evaluate.symbol_names)
                 return f"the step size is inadmissible, or the bound exceeds the value, at {where}"
             if (tested := tested + 1) == 20:
                 break
@@ -197,7 +188,9 @@ def _exponent(term: sp.Expr, variable: sp.Symbol) -> sp.Expr:
         base, exponent = factor.as_base_exp()
         if base.has(variable):
             slope = variable * sp.diff(base, variable) / base
-            total += exponent * (sp.limit(tidy(slope), T, sp.oo) if slope.has(T) else slope)
+            total += exponent * (
+                sp.limit(cancel_factors(slope), T, sp.oo) if slope.has(T) else slope
+            )
     return sp.cancel(total)
 
 

@@ -138,21 +138,21 @@ def _run(
     values |= {name: chosen[name] for name in ("n", "gam", *free) if name in chosen}
     if "m" in free:
         values["n"] = 2 ** values["m"]
-    field_of_symbol = {"H": "H", "Tp": "after", "tau": "late", "mom": "mom", "a": "offset"}
+    field_of_symbol = {"H": "H", "Tp": "warmup", "tau": "delay", "mom": "mom", "a": "offset"}
     fields = {
         field_of_symbol[name]: values[name] for name in free if name in field_of_symbol
     } | dict(setting.fields)
     if asymmetric:  # nothing may rely on a symmetric W or an orthogonal residual
-        if fields.get("topology") == "ring" and fields.get("order") != "pairs":
+        if fields.get("topology") == "ring" and fields.get("gossip") != "pairs":
             fields["topology"] = "exponential"
         if fields.get("compressor") == "topk":
             # 0.8 times top-k
             fields["compressor"] = "damped"
     n, period = values["n"], chosen["H"]
-    values["T"] = fields.get("after", 0) + chosen["rounds"] * period
+    values["T"] = fields.get("warmup", 0) + chosen["rounds"] * period
     steps = values["T"] + (3 + chosen["tau"] // period) * period
     if "omega" in free:  # DIANA: the step size of its reference vectors
-        fields["refers"] = 1 / (1 + values["omega"])
+        fields["reference_step"] = 1 / (1 + values["omega"])
     if "gc" in free:  # compressed gossip: the consensus step size
         fields["topology"] += f",gamma={values['gc']}"
     if "Pw" in free:  # a server that applies one gradient per step
@@ -160,7 +160,7 @@ def _run(
         values |= {"Pw": n, "n": 1, "s": s, "tau": (2 * s + 1) * (n - 1)}
         steps = n * math.ceil(steps / n)
     if "Fd" in free:  # stale views, with the step size falling / sqrt(t + 1)
-        fields["falling"] = values["Fd"] / math.sqrt(2 * values["G2"] * (values["s"] + 1) * n)
+        fields["sqrt_schedule"] = values["Fd"] / math.sqrt(2 * values["G2"] * (values["s"] + 1) * n)
     if "problem" in fields:
         trial = Trial("", n=n, T=steps, gam=values["gam"], seeds=1, **fields)
     else:
@@ -290,7 +290,7 @@ class Witness:
 
     def bounded_by(self, bound: sp.Expr) -> list[Atom]:
         """Return the atoms for which the proof has derived the constant `bound` at every step."""
-        if varies(bound := self.facts.written(bound)):
+        if varies(bound := self.facts.expand_bounds(bound)):
             return []
         return [
             atom
@@ -312,8 +312,8 @@ class Witness:
             at = int(r.last[t]) if event == "compression" else int(t)
             # Steps from the event until each record depends on it: gradient points, virtual model,
             # residuals, decompressed gradients, then gradients and compressor inputs.
-            unknown = {"y": 1, "v": 1, "e": 1, "said": 0}
-            unknown |= dict.fromkeys(("g", "wanted"), int(event == "compression"))
+            unknown = {"y": 1, "v": 1, "e": 1, "decompressed": 0}
+            unknown |= dict.fromkeys(("g", "inputs"), int(event == "compression"))
             hidden = {x: _nan_from(getattr(r.record, x), at + wait) for x, wait in unknown.items()}
             past = replace(r, record=replace(r.record, **hidden))
             if event == "noise":  # the draws may be indices, so change them instead

@@ -124,7 +124,7 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
         return answer
     # One gradient per step: on an asynchronous server, or from one random worker (BY_LOT).
     on_server = bound.symbols & {"Pw", "tauC", "tau"} and "n" not in bound.symbols
-    if on_server or Assumption.BY_LOT in found.assumes:
+    if on_server or Assumption.UNIFORM_WORKER in found.assumes:
         answer.notes.append("T counts the gradients of all workers together")
 
     def best(steps: int) -> dict[str, float]:
@@ -187,7 +187,7 @@ def _add_closed_form(answer: Answer, bound: Bound) -> None:
 
     Its terms show the regime. Those of the bound do not, since tuning balances them.
     """
-    tuned, written, epsilon = bound.theorem.tuned, bound.theorem.written, answer.epsilon
+    tuned, written, epsilon = bound.theorem.tuned, bound.theorem.expand, answer.epsilon
     if tuned is None or names(written(tuned.value), *tuned.assuming) - {"T", *bound.values}:
         return
     rate = written(tuned.value)

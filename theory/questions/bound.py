@@ -1,8 +1,8 @@
 """A theorem's bound and conditions at a user's constants, some of which may be missing.
 
-Constants have the names of `theory.symbols`. `theorem.written` expands abbreviations, `Evaluated`
-and `Precise` compile an expression whose symbol names are `letters`, and `slackened` lets an
-inequality tolerate rounding.
+Constants have the names of `theory.symbols`. `theorem.written` expands abbreviations,
+`CompiledExpression` and `PreciseExpression` compile an expression whose symbol names are `letters`,
+and `with_tolerance` lets an inequality tolerate rounding.
 
 Notation  gam: step size; T: steps; H: steps per round; Tp: warm-up steps;
           n, Pw: workers, and those of an asynchronous server; sigma2: gradient variance
@@ -17,9 +17,9 @@ from functools import cache, cached_property
 import numpy as np
 import sympy as sp
 
-from theory.evaluation import Evaluated, Precise, slackened
+from theory.evaluation import CompiledExpression, PreciseExpression, with_tolerance
 from theory.statement import Measure
-from theory.symbols import MEANING, symbol
+from theory.symbols import MEANING, T, gam, symbol
 from theory.theorem import Theorem
 
 __all__ = ["INITIAL", "MAX_STEPS", "STABILITY", "Bound", "evaluate", "names"]
@@ -39,8 +39,8 @@ def names(*expressions: sp.Basic) -> set[str]:
 def _compiled(expression: sp.Expr) -> Callable[[Mapping[str, float]], float]:
     """Compile for mpmath, except for sums over a round, which may be long and use NumPy."""
     sums = {total: sp.Symbol(f"sum{i}") for i, total in enumerate(expression.atoms(sp.Sum))}
-    outer = Precise("the bound", expression.xreplace(sums))
-    terms = {total: Evaluated("the bound", total.function) for total in sums}
+    outer = PreciseExpression("the bound", expression.xreplace(sums))
+    terms = {total: CompiledExpression("the bound", total.function) for total in sums}
 
     def function(values: Mapping[str, float]) -> float:
         known = dict(values)
@@ -67,8 +67,8 @@ def evaluate(expression: sp.Expr, values: Mapping[str, float]) -> float:
 
 
 @cache
-def _test(condition: sp.Rel) -> Evaluated:
-    return Evaluated("the condition", slackened(condition))
+def _test(condition: sp.Rel) -> CompiledExpression:
+    return CompiledExpression("the condition", with_tolerance(condition))
 
 
 class Bound:
@@ -76,8 +76,8 @@ class Bound:
 
     def __init__(self, theorem: Theorem, values: Mapping[str, float]) -> None:
         self.theorem, self.values = theorem, dict(values)
-        self.expression = theorem.written(theorem.bound)
-        self.conditions = [theorem.written(condition) for condition in theorem.conditions]
+        self.expression = theorem.expand(theorem.bound)
+        self.conditions = [theorem.expand(condition) for condition in theorem.conditions]
         self.symbols = names(self.expression, *self.conditions)
         if "Pw" in self.symbols and "n" not in self.symbols and "n" in values:
             self.values.setdefault("Pw", self.values.pop("n"))
@@ -96,18 +96,18 @@ class Bound:
         values, found = self.values | more, []
         for condition in self.conditions:
             test = _test(condition)
-            if set(test.letters) <= set(values) and not test(values):
+            if set(test.symbol_names) <= set(values) and not test(values):
                 text = f"{condition.lhs} {condition.rel_op} {condition.rhs}"
                 for rest in condition.atoms(sp.Mod):
                     text = f"{rest.args[1]} divides {rest.args[0]}"
-                given = ", ".join(f"{x}={values[x]:g}" for x in test.letters)
+                given = ", ".join(f"{x}={values[x]:g}" for x in test.symbol_names)
                 found.append(f"the condition {text} is violated by {given}")
         return found
 
     @cached_property
     def step_conditions(self) -> list[sp.Rel]:
         """The conditions on the step size."""
-        return [condition for condition in self.conditions if condition.has(symbol("gam"))]
+        return [condition for condition in self.conditions if condition.has(gam)]
 
     @cached_property
     def largest_step(self) -> float | None:
@@ -185,7 +185,7 @@ class Bound:
         """
         if self.theorem.tuned and self.values.get("sigma2") != 0:
             return float(self.theorem.tuned.rate_T)
-        geometric = any(power.exp.has(symbol("T")) for power in self.expression.atoms(sp.Pow))
+        geometric = any(power.exp.has(T) for power in self.expression.atoms(sp.Pow))
         if geometric or self.theorem.measure in STABILITY:
             return -math.inf
         first, second, third = (self(**self._generic | {"T": 10**k}) for k in (8, 9, 10))

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
 
 from theory import catalogue
-from theory.evaluation import Evaluated, slackened
+from theory.evaluation import CompiledExpression, with_tolerance
 from theory.symbols import LOCALS, MEANING, RANGE
 from theory.theorem import Theorem
 
@@ -101,8 +101,8 @@ def validated(values: Mapping[str, float]) -> dict[str, float]:
     for name in values:
         for fact in RANGE.get(name, ()):
             # The inequality with a tolerance for rounding; `letters` are the names in it.
-            test = Evaluated(name, slackened(fact))
-            if set(test.letters) <= set(values) and not test(values):
-                given = ", ".join(f"{x}={values[x]:g}" for x in test.letters)
+            test = CompiledExpression(name, with_tolerance(fact))
+            if set(test.symbol_names) <= set(values) and not test(values):
+                given = ", ".join(f"{x}={values[x]:g}" for x in test.symbol_names)
                 raise InputError(f"the condition {fact} is violated by {given}")
     return result

@@ -21,13 +21,12 @@ from theory.curve_file import Run
 from theory.questions.bound import evaluate, names
 from theory.questions.constants import InputError
 from theory.statement import Assumption
-from theory.symbols import symbol
+from theory.symbols import L, d, mu
 from theory.testbed import Floats
 from theory.theorem import Theorem
 
 __all__ = ["Conversion", "Curve", "conversion", "curve", "factor", "running_mean"]
 
-L, mu, d = (symbol(x) for x in ("L", "mu", "d"))
 ONE = sp.Integer(1)
 TARGETS = {  # by Measure.quantity: the column, and whether the theorem averages it over time
     "GRADSQ": ("grad_norm2", True),

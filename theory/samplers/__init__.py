@@ -16,25 +16,26 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory._compat import RENAMED_AXIOMS, FormerKeys
 from theory.axioms import AXIOMS
 from theory.proof.forms import Scalar, Vector
 from theory.samplers.compression import COMPRESSOR_SAMPLERS, FINITE_SUM_SAMPLERS, SIGN_SAMPLERS
 from theory.samplers.delays import DELAY_SAMPLERS, STABILITY_SAMPLERS, VIEW_SAMPLERS
-from theory.samplers.graphs import LENGTH_SAMPLERS, NEIGHBOUR_SAMPLERS, PAIRWISE_SAMPLERS
+from theory.samplers.graphs import NEIGHBOUR_SAMPLERS, NORM_SAMPLERS, PAIRWISE_SAMPLERS
 from theory.samplers.instances import (
-    CURVATURE,
     ENTRIES,
     SMOOTHNESS,
+    STRONG_CONVEXITY,
     WORKERS,
     Draw,
     Floats,
     Instance,
-    between,
+    deviations,
     differences,
     from_minimum,
     interpolated,
     points,
-    within,
+    two_points,
 )
 
 __all__ = ["SAMPLERS", "sample"]
@@ -125,7 +126,7 @@ def _minkowski(rng: np.random.Generator) -> Instance:
 
 
 def _quadratic_growth(rng: np.random.Generator) -> Instance:
-    drawn = from_minimum(CURVATURE)(rng)
+    drawn = from_minimum(STRONG_CONVEXITY)(rng)
     gap, _, offset = drawn.arguments
     return replace(drawn, arguments=(gap, offset))
 
@@ -138,17 +139,18 @@ def _exponential(rng: np.random.Generator) -> Instance:
 CONCAVE = -SMOOTHNESS / 4
 
 # A numeric argument is the lowest curvature of the random test functions; CURVATURE is mu.
-SAMPLERS: dict[str, Draw] = {
-    "descent": between(CONCAVE),
-    "convex_lower": between(0.0),
-    "strong_convex_gap": from_minimum(CURVATURE),
+SAMPLERS: dict[str, Draw] = FormerKeys(RENAMED_AXIOMS)
+SAMPLERS |= {
+    "descent": two_points(CONCAVE),
+    "convex_lower": two_points(0.0),
+    "strong_convex_gap": from_minimum(STRONG_CONVEXITY),
     "convex_smooth_gap": from_minimum(0.0),
     "interpolation": interpolated(0.0),
     "quadratic_growth": _quadratic_growth,
-    "cocoercive_pairs": within(0.0),
-    "strongly_cocoercive": differences(CURVATURE),
+    "cocoercive_pairs": deviations(0.0),
+    "strongly_cocoercive": differences(STRONG_CONVEXITY),
     "smooth": differences(CONCAVE),
-    "expanding": differences(CURVATURE),
+    "expansive_gradient": differences(STRONG_CONVEXITY),
     "martingale_orthogonal": _known_and_noise,
     "independent": _mean_of_noise,
     "mixing": _gossip,
@@ -161,7 +163,7 @@ SAMPLERS: dict[str, Draw] = {
     **COMPRESSOR_SAMPLERS,
     **DELAY_SAMPLERS,
     **FINITE_SUM_SAMPLERS,
-    **LENGTH_SAMPLERS,
+    **NORM_SAMPLERS,
     **NEIGHBOUR_SAMPLERS,
     **PAIRWISE_SAMPLERS,
     **SIGN_SAMPLERS,

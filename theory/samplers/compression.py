@@ -23,14 +23,14 @@ from math import comb
 
 import numpy as np
 
-from theory.dynamics.compressed import stepped
+from theory.dynamics.compressed import update_direction
 from theory.proof.forms import Scalar, Vector
 from theory.samplers.instances import ENTRIES, SMOOTHNESS, WORKERS, Draw, Floats, Instance, points
 
 __all__ = ["COMPRESSOR_SAMPLERS", "FINITE_SUM_SAMPLERS", "SIGN_SAMPLERS"]
 
 x, y = Vector.stack("x"), Vector.stack("y")
-LOST = Scalar("lost")  # the variance of compression
+ERROR_VARIANCE = Scalar("lost")  # the variance of compression
 
 
 def _inputs(rng: np.random.Generator) -> Floats:
@@ -60,20 +60,22 @@ def _known_and_error(rng: np.random.Generator) -> Instance:
 def _relative_variance(rng: np.random.Generator) -> Instance:
     inputs = _inputs(rng)
     variance = float((((_masks(shared=True) - 1) * inputs) ** 2).sum(axis=2).mean())
-    return Instance((x, LOST), {"x": inputs}, {LOST: variance}, {"omega": ENTRIES - 1})
+    return Instance(
+        (x, ERROR_VARIANCE), {"x": inputs}, {ERROR_VARIANCE: variance}, {"omega": ENTRIES - 1}
+    )
 
 
 def _independent_masks(rng: np.random.Generator) -> Instance:
     error = (_masks(shared=False) - 1) * _inputs(rng)
     variance = float((error**2).sum(axis=2).mean())
-    return Instance((x, LOST), {"x": error}, {LOST: variance}, {"n": WORKERS})
+    return Instance((x, ERROR_VARIANCE), {"x": error}, {ERROR_VARIANCE: variance}, {"n": WORKERS})
 
 
 def _shared_mask(rng: np.random.Generator) -> Instance:
     inputs, masks = _inputs(rng), _masks(shared=True)
     mean = (masks[:, 0] - 1) * inputs.mean(axis=1)
     variance = float((mean**2).sum(axis=1).mean())
-    return Instance((x, LOST), {"x": (masks - 1) * inputs}, {LOST: variance})
+    return Instance((x, ERROR_VARIANCE), {"x": (masks - 1) * inputs}, {ERROR_VARIANCE: variance})
 
 
 def _on_average(rng: np.random.Generator) -> Instance:
@@ -95,16 +97,16 @@ def _gap(rng: np.random.Generator) -> Instance:
 
 
 COMPRESSOR_SAMPLERS: dict[str, Draw] = {
-    "loss_orthogonal": _known_and_error,
-    "relative_loss": _relative_variance,
-    "own_losses": _independent_masks,
-    "one_mask": _shared_mask,
+    "compression_orthogonal": _known_and_error,
+    "compression_variance": _relative_variance,
+    "independent_compression": _independent_masks,
+    "shared_mask": _shared_mask,
     "smooth_on_average": _on_average,
     "smooth_gap_on_average": _gap,
 }
 
 
-LOSSES = 6  # terms f_j of a finite sum
+SAMPLES = 6  # terms f_j of a finite sum
 
 x_mean, y_mean = Vector.mean("x"), Vector.mean("y")
 TOTAL, GAP = Scalar("total"), Scalar("gap")
@@ -112,7 +114,7 @@ TOTAL, GAP = Scalar("total"), Scalar("gap")
 
 def _sample_gradients(rng: np.random.Generator) -> Instance:
     """Per-sample gradients, shared by all workers, and their variance."""
-    gradients = rng.normal(size=(LOSSES, 1, ENTRIES)) + rng.normal(size=ENTRIES)
+    gradients = rng.normal(size=(SAMPLES, 1, ENTRIES)) + rng.normal(size=ENTRIES)
     mean = gradients.mean(axis=0, keepdims=True)
     variance = float(((gradients - mean) ** 2).sum(axis=2).mean())
     stacks = {"x": gradients, "y": np.broadcast_to(mean, gradients.shape)}
@@ -122,20 +124,23 @@ def _sample_gradients(rng: np.random.Generator) -> Instance:
 def _losses(rng: np.random.Generator) -> Instance:
     """f_j = 1/2 sum_k a_jk x_k^2 + b_jk x_k, a_jk in [0, Lmax], sum_j b_jk = 0, so x* = 0."""
     here: Floats = points(rng)[:, :1]
-    curvatures = rng.choice([0.0, 0.5, 1.0], size=(LOSSES, 1, ENTRIES)) * SMOOTHNESS
+    curvatures = rng.choice([0.0, 0.5, 1.0], size=(SAMPLES, 1, ENTRIES)) * SMOOTHNESS
     if rng.random() < 0.5:
         curvatures = np.round(curvatures / SMOOTHNESS) * SMOOTHNESS  # only extreme curvatures
     gap = float((curvatures * here**2 / 2).sum(axis=2).mean())
     return Instance((GAP, x_mean), {"x": curvatures * here}, {GAP: gap}, {"Lmax": SMOOTHNESS})
 
 
-FINITE_SUM_SAMPLERS: dict[str, Draw] = {"drawn": _sample_gradients, "expected_smoothness": _losses}
+FINITE_SUM_SAMPLERS: dict[str, Draw] = {
+    "sampling_variance": _sample_gradients,
+    "expected_smoothness": _losses,
+}
 
 
 g, s = Vector.stack("g"), Vector.stack("s")
-HERE, THERE = Scalar("f(x)"), Scalar("f(y)")
+F_X, F_Y = Scalar("f(x)"), Scalar("f(y)")
 # The gradient's 1-norm, and the part of it in entries whose sign is sent wrongly.
-LENGTH, WRONG = Scalar("length"), Scalar("wrong")
+L1_NORM, WRONG_SIGNS = Scalar("length"), Scalar("wrong")
 
 
 def _quadratic(rng: np.random.Generator) -> Instance:
@@ -146,7 +151,7 @@ def _quadratic(rng: np.random.Generator) -> Instance:
     before, after = (float((spectrum * y**2 / 2).sum(axis=2).mean()) for y in (x, x - gam * signs))
     symbols = {"gam": gam, "L1": SMOOTHNESS * ENTRIES}
     stacks = {"g": spectrum * x, "s": signs}
-    return Instance((HERE, THERE, g, s), stacks, {HERE: before, THERE: after}, symbols)
+    return Instance((F_X, F_Y, g, s), stacks, {F_X: before, F_Y: after}, symbols)
 
 
 def _signs(rng: np.random.Generator) -> Instance:
@@ -154,8 +159,11 @@ def _signs(rng: np.random.Generator) -> Instance:
     gradient = points(rng)
     signs = rng.choice([-1.0, 1.0], size=gradient.shape)
     wrong = np.where(signs * gradient < 0, np.abs(gradient), 0.0)
-    scalars = {LENGTH: float(np.abs(gradient).sum() / WORKERS), WRONG: float(wrong.sum() / WORKERS)}
-    return Instance((LENGTH, g, s, WRONG), {"g": gradient, "s": signs}, scalars)
+    scalars = {
+        L1_NORM: float(np.abs(gradient).sum() / WORKERS),
+        WRONG_SIGNS: float(wrong.sum() / WORKERS),
+    }
+    return Instance((L1_NORM, g, s, WRONG_SIGNS), {"g": gradient, "s": signs}, scalars)
 
 
 def _sign_of_mean(rng: np.random.Generator) -> Instance:
@@ -170,7 +178,7 @@ def _sign_of_mean(rng: np.random.Generator) -> Instance:
     mean = (ups / a - (n - ups) * a) / n
     probability = np.array([comb(n, k) * p**k * (1 - p) ** (n - k) for k in ups])
     wrong = h * float(probability[h + mean <= 1e-12].sum())
-    return Instance((WRONG,), {}, {WRONG: wrong}, {"n": n, "s1": 1.0})
+    return Instance((WRONG_SIGNS,), {}, {WRONG_SIGNS: wrong}, {"n": n, "s1": 1.0})
 
 
 def _vote(rng: np.random.Generator) -> Instance:
@@ -179,18 +187,18 @@ def _vote(rng: np.random.Generator) -> Instance:
     right = min(1.0, 0.5 + h / np.sqrt(12))
     votes = range(n // 2 + 1)
     p_wrong = sum(comb(n, k) * right**k * (1 - right) ** (n - k) for k in votes)
-    return Instance((WRONG,), {}, {WRONG: h * p_wrong}, {"n": n, "s1": 1.0})
+    return Instance((WRONG_SIGNS,), {}, {WRONG_SIGNS: h * p_wrong}, {"n": n, "s1": 1.0})
 
 
 def _clipping(rng: np.random.Generator) -> Instance:
     gradient = points(rng)
-    clipped = stepped("clipped", float(rng.choice([0.1, 1e3])), gradient, 0)
+    clipped = update_direction("clipped", float(rng.choice([0.1, 1e3])), gradient, 0)
     return Instance((g, s), {"g": gradient, "s": clipped})
 
 
 SIGN_SAMPLERS: dict[str, Draw] = {
     "descent_by_entry": _quadratic,
-    "right_or_wrong": _signs,
+    "sign_decomposition": _signs,
     "sign_of_mean": _sign_of_mean,
     "vote": _vote,
     "clipping": _clipping,

@@ -10,7 +10,7 @@ over t, the outcomes are the steps.
 A window is the steps between a worker's read and its push, and WITHIN is the sum of squared norms
 over it. A pace is a model of the workers' speeds, and a clock counts one worker's updates. A view
 is the model that a worker sees; an update is misplaced if the view lacks an earlier or includes a
-later one. The delayed recursion is x_{t+1} = x_t - gam a x_{t-delay}, and `modes` returns the
+later one. The delayed recursion is x_{t+1} = x_t - gam a x_{t-delay}, and `root_moduli` returns the
 moduli of its characteristic roots.
 
 Notation  gam: step size; G2: bound on E|g|^2; Pw: workers of the server; s: staleness bound;
@@ -25,22 +25,29 @@ from math import inf
 import numpy as np
 import sympy as sp
 
-from theory.dynamics.events import PACES, Delays, Durations, Ints, ahead, schedule
+from theory.dynamics.events import (
+    SPEED_MODELS,
+    Delays,
+    Durations,
+    Ints,
+    schedule,
+    worst_case_durations,
+)
 from theory.proof.forms import Scalar, Vector
-from theory.proof.lyapunov import modes
+from theory.proof.lyapunov import root_moduli
 from theory.samplers.instances import ENTRIES, Draw, Floats, Instance, from_minimum
 
-__all__ = ["DELAY_SAMPLERS", "STABILITY_SAMPLERS", "VIEW_SAMPLERS", "growth", "most_apart"]
+__all__ = ["DELAY_SAMPLERS", "STABILITY_SAMPLERS", "VIEW_SAMPLERS", "growth"]
 
 x = Vector.mean("x")
-WITHIN, COUNT = Scalar("within"), Scalar("count")
+SUM_OF_SQUARES, COUNT = Scalar("within"), Scalar("count")
 STEPS = 40
 
 
 def _delays(rng: np.random.Generator) -> Ints:
     """Return the delays of STEPS pushes by one to four fully asynchronous workers."""
-    n, pace = int(rng.integers(1, 5)), str(rng.choice(list(PACES)))
-    return schedule(n, STEPS, inf, PACES[pace](n, int(rng.integers(100)))).delays
+    n, speeds = int(rng.integers(1, 5)), str(rng.choice(list(SPEED_MODELS)))
+    return schedule(n, STEPS, inf, SPEED_MODELS[speeds](n, int(rng.integers(100)))).delays
 
 
 def _window(rng: np.random.Generator) -> Instance:
@@ -49,12 +56,12 @@ def _window(rng: np.random.Generator) -> Instance:
     vectors = rng.normal(size=(number, 1, 1, ENTRIES))
     if rng.random() < 0.5:
         vectors[:] = vectors[0]
-    within = float((vectors**2).sum())
-    arguments = (x, WITHIN, sp.Integer(number))
-    return Instance(arguments, {"x": vectors.sum(axis=0)}, {WITHIN: within})
+    squares = float((vectors**2).sum())
+    arguments = (x, SUM_OF_SQUARES, sp.Integer(number))
+    return Instance(arguments, {"x": vectors.sum(axis=0)}, {SUM_OF_SQUARES: squares})
 
 
-def _counted(rng: np.random.Generator) -> Instance:
+def _window_sums(rng: np.random.Generator) -> Instance:
     """Vectors along a schedule, sometimes nonzero only at the step in the most delay windows."""
     delays = _delays(rng)
     steps = np.arange(STEPS)
@@ -62,15 +69,15 @@ def _counted(rng: np.random.Generator) -> Instance:
     vectors: Floats = rng.normal(size=(STEPS, 1, ENTRIES))
     if rng.random() < 0.5:
         vectors[steps != inside.sum(axis=0).argmax()] = 0.0
-    within = float((inside @ (vectors**2).sum(axis=(1, 2))).mean())
-    times = sp.Integer(Delays.of(delays).under_way)  # under_way: the most gradients in flight
-    return Instance((WITHIN, x, times), {"x": vectors}, {WITHIN: within})
+    squares = float((inside @ (vectors**2).sum(axis=(1, 2))).mean())
+    times = sp.Integer(Delays.of(delays).concurrency)  # under_way: the most gradients in flight
+    return Instance((SUM_OF_SQUARES, x, times), {"x": vectors}, {SUM_OF_SQUARES: squares})
 
 
-def _added_up(rng: np.random.Generator) -> Instance:
+def _mean_delay(rng: np.random.Generator) -> Instance:
     found = Delays.of(_delays(rng))
-    delay, under_way = Scalar("delay"), Scalar("under way")
-    return Instance((delay, under_way), {}, {delay: found.mean, under_way: found.under_way})
+    delay, concurrency = Scalar("delay"), Scalar("under way")
+    return Instance((delay, concurrency), {}, {delay: found.mean, concurrency: found.concurrency})
 
 
 def _orthogonal(rng: np.random.Generator) -> Instance:
@@ -78,17 +85,17 @@ def _orthogonal(rng: np.random.Generator) -> Instance:
     signs = np.array(list(itertools.product((-1.0, 1.0), repeat=3)))[:, :, None, None]
     before = np.cumsum(signs, axis=1) - signs
     noise = signs * (2 + before) * rng.normal(size=(1, 3, 1, ENTRIES))
-    within = float((noise**2).sum(axis=(1, 2, 3)).mean())
-    return Instance((x, WITHIN), {"x": noise.sum(axis=1)}, {WITHIN: within})
+    squares = float((noise**2).sum(axis=(1, 2, 3)).mean())
+    return Instance((x, SUM_OF_SQUARES), {"x": noise.sum(axis=1)}, {SUM_OF_SQUARES: squares})
 
 
 def _ssp_delays(rng: np.random.Generator) -> tuple[Delays, dict[str, float]]:
     """Return SSP delays of two to four workers under a random or a worst-case schedule."""
     n, staleness = int(rng.integers(2, 5)), int(rng.integers(0, 4))
-    pace: Durations = ahead(staleness)
+    speeds: Durations = worst_case_durations(staleness)
     if rng.random() < 0.5:
-        pace = PACES[str(rng.choice(list(PACES)))](n, int(rng.integers(100)))
-    found = Delays.of(schedule(n, 100, staleness, pace).delays)
+        speeds = SPEED_MODELS[str(rng.choice(list(SPEED_MODELS)))](n, int(rng.integers(100)))
+    found = Delays.of(schedule(n, 100, staleness, speeds).delays)
     return found, {"Pw": n, "s": staleness}
 
 
@@ -99,16 +106,16 @@ def _ssp_largest_delay(rng: np.random.Generator) -> Instance:
 
 def _ssp_concurrency(rng: np.random.Generator) -> Instance:
     found, symbols = _ssp_delays(rng)
-    return Instance((COUNT,), {}, {COUNT: found.under_way}, symbols)
+    return Instance((COUNT,), {}, {COUNT: found.concurrency}, symbols)
 
 
 DELAY_SAMPLERS: dict[str, Draw] = {
-    "window": _window,
-    "counted": _counted,
-    "delays_add_up": _added_up,
+    "cauchy_schwarz": _window,
+    "exchange_window_sums": _window_sums,
+    "delay_by_concurrency": _mean_delay,
     "orthogonal_sum": _orthogonal,
-    "gate": _ssp_largest_delay,
-    "one_each": _ssp_concurrency,
+    "ssp_max_delay": _ssp_largest_delay,
+    "ssp_concurrency": _ssp_concurrency,
 }
 
 
@@ -141,11 +148,11 @@ def _between_crossings(rng: np.random.Generator) -> Instance:
     place = int(rng.integers(len(ends) - 1))
     low, high = ends[place], ends[place + 1]
     steps = low + (high - low) * rng.uniform(0.02, 0.98, size=2)
-    counts = [float(np.sum(modes(delay, float(step)) < 1)) for step in steps]
+    counts = [float(np.sum(root_moduli(delay, float(step)) < 1)) for step in steps]
     return Instance((BEFORE, AFTER), {}, dict(zip((BEFORE, AFTER), counts, strict=True)))
 
 
-def _inside(rng: np.random.Generator) -> Instance:
+def _stable_step(rng: np.random.Generator) -> Instance:
     """A step size below the first crossing, sometimes only marginally."""
     delay = int(rng.integers(6))
     fraction = 1 - 1e-11 if rng.random() < 0.5 else rng.uniform(0.1, 1)
@@ -153,10 +160,13 @@ def _inside(rng: np.random.Generator) -> Instance:
     return Instance((AFTER,), {}, {AFTER: found})
 
 
-STABILITY_SAMPLERS: dict[str, Draw] = {"modes_stay": _between_crossings, "modes_inside": _inside}
+STABILITY_SAMPLERS: dict[str, Draw] = {
+    "constant_root_count": _between_crossings,
+    "stable_roots": _stable_step,
+}
 
 
-LENGTH, STEP = Scalar("length"), Scalar("step")
+STEP_SUM, STEP = Scalar("length"), Scalar("step")
 g, w = Vector.mean("g"), Vector.mean("w")
 
 
@@ -168,13 +178,15 @@ def _view_error(rng: np.random.Generator) -> Instance:
         gradients[:] = gradients[0]
         signs[:] = 1.0
     steps = rng.uniform(0.1, 1.0, size=3)
-    missed: Floats = np.tensordot(steps * signs, gradients[1:], axes=1)
+    misplaced: Floats = np.tensordot(steps * signs, gradients[1:], axes=1)
     most = float((gradients**2).sum(axis=(1, 2, 3)).max())
-    stacks = {"g": gradients[0], "w": missed}
-    return Instance((g, w, LENGTH), stacks, {LENGTH: float(steps.sum())}, {"G2": most})
+    stacks = {"g": gradients[0], "w": misplaced}
+    return Instance((g, w, STEP_SUM), stacks, {STEP_SUM: float(steps.sum())}, {"G2": most})
 
 
-def most_apart(workers: int, clocks: int, s: int, rng: np.random.Generator | None = None) -> int:
+def most_misplaced(
+    workers: int, clocks: int, s: int, rng: np.random.Generator | None = None
+) -> int:
     """Return the maximum number of views in which one update is misplaced.
 
     A view at clock c includes a random subset of the other workers' clocks c - s .. c + s. Without
@@ -193,22 +205,22 @@ def most_apart(workers: int, clocks: int, s: int, rng: np.random.Generator | Non
 
 def _views(rng: np.random.Generator) -> Instance:
     workers, s = int(rng.integers(1, 4)), int(rng.integers(0, 3))
-    found = most_apart(workers, 8, s, rng if rng.random() < 0.5 else None)
+    found = most_misplaced(workers, 8, s, rng if rng.random() < 0.5 else None)
     return Instance((COUNT,), {}, {COUNT: float(found)}, {"Pw": workers, "s": s})
 
 
-def _swapped(rng: np.random.Generator) -> Instance:
+def _view_sums(rng: np.random.Generator) -> Instance:
     """Step sizes assigned to random sums; sometimes every sum contains all of them."""
     steps = rng.uniform(0.1, 1.0, size=6)
     inside = rng.random((6, 6)) < 0.5
     if rng.random() < 0.5:
         inside = np.ones((6, 6), dtype=bool)
     times = int(inside.sum(axis=0).max())
-    scalars = {LENGTH: float((inside @ steps).mean()), STEP: float(steps.mean())}
-    return Instance((LENGTH, STEP, times), {}, scalars)
+    scalars = {STEP_SUM: float((inside @ steps).mean()), STEP: float(steps.mean())}
+    return Instance((STEP_SUM, STEP, times), {}, scalars)
 
 
-def _falling(rng: np.random.Generator) -> Instance:
+def _sqrt_steps(rng: np.random.Generator) -> Instance:
     steps = int(rng.choice([1, 2, 10, 10_000]))
     mean = float(np.mean(1 / np.sqrt(np.arange(steps) + 1)))
     return Instance((STEP, 1), {}, {STEP: mean}, {"T": steps})
@@ -216,8 +228,8 @@ def _falling(rng: np.random.Generator) -> Instance:
 
 VIEW_SAMPLERS: dict[str, Draw] = {
     "convex_gap": from_minimum(0.0),
-    "apart": _view_error,
-    "views_differ": _views,
-    "swapped": _swapped,
-    "falling_steps": _falling,
+    "view_error": _view_error,
+    "misplaced_views": _views,
+    "exchange_view_sums": _view_sums,
+    "mean_sqrt_schedule": _sqrt_steps,
 }

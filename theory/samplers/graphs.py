@@ -2,8 +2,8 @@
 
 The tables map the name of an axiom, an inequality of `theory.axioms`, to a function that draws
 Instance(its arguments, values of the vectors, of the scalars, of the symbols). A vector's value, a
-stack, is an array (equally likely outcomes, WORKERS, ENTRIES). An argument refers to the `whole`
-stack, its mean over workers, or its deviation from that mean.
+stack, is an array (equally likely outcomes, WORKERS, ENTRIES). An argument refers to the
+`whole_stack` stack, its mean over workers, or its deviation from that mean.
 
 The matrices are W, the push-sum matrix P, and S = (I - W)^(1/2). For pairwise gossip, the outcomes
 enumerate all active workers or all edges.
@@ -17,61 +17,61 @@ from __future__ import annotations
 
 import numpy as np
 
-from theory.dynamics.decentralized import largest
+from theory.dynamics.decentralized import d2_spectral_radius
 from theory.dynamics.graph_constants import contraction, perron
 from theory.mixing import cycle, edges, measured_nu
-from theory.proof.bounds import whole
+from theory.proof.bounds import whole_stack
 from theory.proof.forms import Base, Scalar, Vector
 from theory.samplers.instances import ENTRIES, WORKERS, Draw, Floats, Instance, points
 
-__all__ = ["LENGTH_SAMPLERS", "NEIGHBOUR_SAMPLERS", "PAIRWISE_SAMPLERS"]
+__all__ = ["NEIGHBOUR_SAMPLERS", "PAIRWISE_SAMPLERS"]
 
-MEAN, REST, AFTER = Vector.mean("x"), Vector.deviation("x"), Vector.deviation("y")
+MEAN, DEVIATION, AFTER = Vector.mean("x"), Vector.deviation("x"), Vector.deviation("y")
 
 
 def _parts(rng: np.random.Generator) -> Instance:
     """A random stack, sometimes reduced to its mean or its deviation from the mean."""
-    stack, part = points(rng), (MEAN, REST)[rng.integers(2)]
+    stack, part = points(rng), (MEAN, DEVIATION)[rng.integers(2)]
     mean = stack.mean(axis=1, keepdims=True)
     if rng.random() < 0.5:
         stack = np.broadcast_to(mean, stack.shape) if part is MEAN else stack - mean
-    return Instance((whole("x"), part), {"x": stack})
+    return Instance((whole_stack("x"), part), {"x": stack})
 
 
-def _turns(mixings: int, rng: np.random.Generator) -> tuple[Floats, Floats]:
+def _one_peer_rounds(mixings: int, rng: np.random.Generator) -> tuple[Floats, Floats]:
     """Return a stack before and after `mixings` one-peer rounds, starting at a random phase."""
     matrices = cycle("one_peer_exponential", WORKERS)
     before, first = points(rng), int(rng.integers(len(matrices)))
     after = before
-    for turn in range(first, first + mixings):
-        after = np.einsum("ij,mjd->mid", matrices[turn % len(matrices)], after)
+    for index in range(first, first + mixings):
+        after = np.einsum("ij,mjd->mid", matrices[index % len(matrices)], after)
     return before, after
 
 
-def _no_longer(rng: np.random.Generator) -> Instance:
+def _one_round(rng: np.random.Generator) -> Instance:
     """One mixing round, or sometimes an unchanged stack, which attains equality."""
-    before, after = _turns(1, rng)
+    before, after = _one_peer_rounds(1, rng)
     if rng.random() < 0.5:
         before = after = points(rng) * np.array([1.0, -1.0, 1.0, -1.0])[:WORKERS, None]
-    return Instance((REST, AFTER), {"x": before, "y": after})
+    return Instance((DEVIATION, AFTER), {"x": before, "y": after})
 
 
-def _averaged(rng: np.random.Generator) -> Instance:
-    _, after = _turns(len(cycle("one_peer_exponential", WORKERS)), rng)
+def _one_period(rng: np.random.Generator) -> Instance:
+    _, after = _one_peer_rounds(len(cycle("one_peer_exponential", WORKERS)), rng)
     assert after.shape == (1, WORKERS, ENTRIES)
     return Instance((AFTER,), {"y": after})
 
 
-LENGTH_SAMPLERS: dict[str, Draw] = {
-    "shorter": _parts,
-    "no_longer": _no_longer,
-    "averaged": _averaged,
+NORM_SAMPLERS: dict[str, Draw] = {
+    "projection": _parts,
+    "nonexpansive_deviation": _one_round,
+    "finite_time_consensus": _one_period,
 }
 
 
 GROWTH = Scalar("growth")  # the largest modulus of D2's characteristic roots
 # Two vectors, each with its product with S.
-U, MOVED, V, MOVED_V = (Vector.deviation(name) for name in "usvt")
+U, SU, V, SV = (Vector.deviation(name) for name in "usvt")
 
 
 def _ring(rng: np.random.Generator, most: float) -> Floats:
@@ -105,13 +105,13 @@ def _symmetric(rng: np.random.Generator) -> Instance:
     root, _, _ = _root(rng)
     u, v = points(rng), points(rng)
     stacks = {"u": u, "s": _times(root, u), "v": v, "t": _times(root, v)}
-    return Instance((U, MOVED, V, MOVED_V), stacks)
+    return Instance((U, SU, V, SV), stacks)
 
 
 def _times_root(rng: np.random.Generator) -> Instance:
     root, mode, lam = _root(rng)
     u = _stack(rng, mode)
-    return Instance((U, MOVED), {"u": u, "s": _times(root, u)}, {}, {"lam": lam})
+    return Instance((U, SU), {"u": u, "s": _times(root, u)}, {}, {"lam": lam})
 
 
 def _gossip_update(rng: np.random.Generator) -> Instance:
@@ -120,7 +120,7 @@ def _gossip_update(rng: np.random.Generator) -> Instance:
     u = _stack(rng, np.array([1.0, -1, 1, -1])[:, None])
     farthest = float(np.linalg.norm(w - np.eye(WORKERS), 2))
     stacks = {"u": u, "s": _times(w, u) - u}
-    return Instance((U, whole("s")), stacks, {}, {"bW": farthest})
+    return Instance((U, whole_stack("s")), stacks, {}, {"bW": farthest})
 
 
 def _attained(rng: np.random.Generator) -> Instance:
@@ -138,14 +138,14 @@ def _doubly_stochastic(rng: np.random.Generator) -> Instance:
     if rng.random() < 0.5:
         before = np.broadcast_to(before[:, :1], before.shape)
     after = _times(_ring(rng, 0.5), before)
-    return Instance((whole("u"), whole("s")), {"u": before, "s": after})
+    return Instance((whole_stack("u"), whole_stack("s")), {"u": before, "s": after})
 
 
 def _d2_growth(rng: np.random.Generator) -> Instance:
     """A random eigenvalue >= -1/3 and curvature, each sometimes at its lower limit."""
     eigenvalue = rng.uniform(-1 / 3, 1) if rng.random() < 0.5 else -1 / 3
     curvature = rng.uniform(0.01, 1.99) if rng.random() < 0.5 else 1e-9
-    return Instance((GROWTH,), {}, {GROWTH: largest(eigenvalue, curvature)})
+    return Instance((GROWTH,), {}, {GROWTH: d2_spectral_radius(eigenvalue, curvature)})
 
 
 def _push_sum(rng: np.random.Generator) -> Instance:
@@ -161,7 +161,7 @@ def _push_sum(rng: np.random.Generator) -> Instance:
         mode = np.linalg.svd(centred)[2][0][:, None] * scaled
         before = np.broadcast_to(mode, (1, WORKERS, ENTRIES))
     stacks = {"u": before / scaled, "s": _times(p, before) / scaled}
-    arguments = (whole("u"), whole("s"))
+    arguments = (whole_stack("u"), whole_stack("s"))
     return Instance(arguments, stacks, {}, {"lam": contraction(p)})
 
 
@@ -171,23 +171,23 @@ def _weights(rng: np.random.Generator) -> Instance:
     ratios = rng.uniform(1, skew**2, size=(WORKERS, 1))
     ratios = (ratios, np.ones((WORKERS, 1)), np.full((WORKERS, 1), skew**2))[rng.integers(3)]
     stacks = {"u": np.sqrt(ratios) * deviation, "s": deviation}
-    return Instance((whole("u"), whole("s")), stacks, {}, {"skew": skew})
+    return Instance((whole_stack("u"), whole_stack("s")), stacks, {}, {"skew": skew})
 
 
 NEIGHBOUR_SAMPLERS: dict[str, Draw] = {
-    "no_farther": _doubly_stochastic,
-    "pulled": _gossip_update,
+    "nonexpansive_mixing": _doubly_stochastic,
+    "gossip_update": _gossip_update,
     "symmetric": _symmetric,
-    "root_shrinks": _attained,
-    "root_keeps": _times_root,
-    "settles": _d2_growth,
-    "sharing": _push_sum,
-    "read_out": _weights,
-    "written_in": _weights,
+    "root_upper_bound": _attained,
+    "root_lower_bound": _times_root,
+    "d2_stable_modes": _d2_growth,
+    "push_sum_contraction": _push_sum,
+    "min_weight": _weights,
+    "max_weight": _weights,
 }
 
 
-ALL = Vector.of(Base("g", "whole"))
+GRADIENTS = Vector.of(Base("g", "whole"))
 
 
 def _single_worker_updates(gradients: Floats) -> Floats:
@@ -209,7 +209,7 @@ def _part(build: object) -> Draw:
     def draw(rng: np.random.Generator) -> Instance:
         gradients = points(rng)
         stacks = {"u": _single_worker_updates(gradients), "g": gradients}
-        return Instance((build("u"), ALL), stacks, {}, {"n": WORKERS})  # type: ignore[operator]
+        return Instance((build("u"), GRADIENTS), stacks, {}, {"n": WORKERS})  # type: ignore[operator]
 
     return draw
 
@@ -230,8 +230,8 @@ def _pairwise_average(rng: np.random.Generator) -> Instance:
 
 
 PAIRWISE_SAMPLERS: dict[str, Draw] = {
-    "by_lot": _random_worker,
-    "one_moves": _part(Vector.mean),
-    "others_stay": _part(Vector.deviation),
-    "meeting": _pairwise_average,
+    "active_unbiased": _random_worker,
+    "active_mean": _part(Vector.mean),
+    "active_deviation": _part(Vector.deviation),
+    "random_mixing": _pairwise_average,
 }

@@ -24,42 +24,39 @@ from theory.proof.forms import ONE, Base, Form, Inner, Norm, Scalar, Vector
 from theory.symbols import symbol
 
 __all__ = [
-    "CURVATURE",
     "ENTRIES",
     "SMOOTHNESS",
     "WORKERS",
     "Draw",
     "Floats",
     "Instance",
-    "between",
     "differences",
     "from_minimum",
     "interpolated",
     "points",
-    "within",
 ]
 
 Floats = npt.NDArray[np.float64]
 WORKERS, ENTRIES = 4, 3
-SMOOTHNESS, CURVATURE = 2.0, 0.5
-LETTERS = {"L": SMOOTHNESS, "mu": CURVATURE}
+SMOOTHNESS, STRONG_CONVEXITY = 2.0, 0.5
+SYMBOL_VALUES = {"L": SMOOTHNESS, "mu": STRONG_CONVEXITY}
 
 z, g = Vector.stack("z"), Vector.stack("g")
-HERE, THERE = Scalar("f(x)"), Scalar("f(y)")
+F_X, F_Y = Scalar("f(x)"), Scalar("f(y)")
 
 
 @dataclass
 class Instance:
-    """The arguments of an axiom and values for its vectors, scalars and symbols (`letters`)."""
+    """The arguments of an axiom and values for its vectors, scalars and symbols (`symbols`)."""
 
     arguments: tuple[Any, ...]
     stacks: Mapping[str, Floats] = field(default_factory=dict)
     scalars: Mapping[Scalar, float] = field(default_factory=dict)
-    letters: Mapping[str, float] = field(default_factory=dict)
+    symbols: Mapping[str, float] = field(default_factory=dict)
 
     def value(self, form: Form) -> float:
         """Evaluate `form` on this instance."""
-        symbols = {symbol(name): sp.sympify(value) for name, value in self.letters.items()}
+        symbols = {symbol(name): sp.sympify(value) for name, value in self.symbols.items()}
         return sum(float(c.xreplace(symbols)) * self._atom(a) for a, c in form.terms.items())
 
     def _atom(self, atom: object) -> float:
@@ -84,13 +81,15 @@ class Instance:
 Draw = Callable[[np.random.Generator], Instance]
 
 
-def _separable(rng: np.random.Generator, low: float) -> Callable[[Floats], tuple[float, Floats]]:
+def _separable(
+    rng: np.random.Generator, min_curvature: float
+) -> Callable[[Floats], tuple[float, Floats]]:
     """Return a random function with curvature in [low, L]: its mean value and its gradients."""
     top = SMOOTHNESS
     kind = rng.integers(4)
-    spectrum = rng.choice([low, top, 0.5 * (low + top)], size=ENTRIES)
+    spectrum = rng.choice([min_curvature, top, 0.5 * (min_curvature + top)], size=ENTRIES)
     if kind == 0:
-        spectrum[:] = low
+        spectrum[:] = min_curvature
     elif kind == 1:
         spectrum[:] = top
 
@@ -98,8 +97,10 @@ def _separable(rng: np.random.Generator, low: float) -> Callable[[Floats], tuple
         return float((spectrum * points**2 / 2).sum(axis=2).mean()), spectrum * points
 
     def log_cosh(points: Floats) -> tuple[float, Floats]:
-        values = (top - low) * np.log(np.cosh(points)) + low * points**2 / 2
-        return float(values.sum(axis=2).mean()), (top - low) * np.tanh(points) + low * points
+        values = (top - min_curvature) * np.log(np.cosh(points)) + min_curvature * points**2 / 2
+        return float(values.sum(axis=2).mean()), (top - min_curvature) * np.tanh(
+            points
+        ) + min_curvature * points
 
     def nonconvex(points: Floats) -> tuple[float, Floats]:
         values = top / 2 * points**2 / (1 + points**2)
@@ -107,7 +108,7 @@ def _separable(rng: np.random.Generator, low: float) -> Callable[[Floats], tuple
 
     if kind < 3:
         return quadratic
-    return log_cosh if low >= 0 else nonconvex
+    return log_cosh if min_curvature >= 0 else nonconvex
 
 
 def points(rng: np.random.Generator) -> Floats:
@@ -115,66 +116,66 @@ def points(rng: np.random.Generator) -> Floats:
     return rng.normal(size=(1, WORKERS, ENTRIES)) * float(rng.choice([0.01, 1.0, 3.0]))
 
 
-def between(low: float) -> Draw:
+def two_points(min_curvature: float) -> Draw:
     """Instances (f(x), f(y), grad f(x), y - x)."""
 
     def draw(rng: np.random.Generator) -> Instance:
-        function, here, there = _separable(rng, low), points(rng), points(rng)
-        (at_x, gradient), (at_y, _) = function(here), function(there)
+        function, x, y = _separable(rng, min_curvature), points(rng), points(rng)
+        (at_x, gradient), (at_y, _) = function(x), function(y)
         return Instance(
-            (HERE, THERE, g, z),
-            {"g": gradient, "z": there - here},
-            {HERE: at_x, THERE: at_y},
-            LETTERS,
+            (F_X, F_Y, g, z),
+            {"g": gradient, "z": y - x},
+            {F_X: at_x, F_Y: at_y},
+            SYMBOL_VALUES,
         )
 
     return draw
 
 
-def interpolated(low: float) -> Draw:
+def interpolated(min_curvature: float) -> Draw:
     """Instances (f(x), f(y), grad f(x), grad f(y), y - x)."""
 
     def draw(rng: np.random.Generator) -> Instance:
-        function, here, there = _separable(rng, low), points(rng), points(rng)
-        (at_x, gradient), (at_y, gradient_there) = function(here), function(there)
+        function, x, y = _separable(rng, min_curvature), points(rng), points(rng)
+        (at_x, gradient), (at_y, gradient_y) = function(x), function(y)
         return Instance(
-            (HERE, THERE, g, Vector.stack("h"), z),
-            {"g": gradient, "h": gradient_there, "z": there - here},
-            {HERE: at_x, THERE: at_y},
-            LETTERS,
+            (F_X, F_Y, g, Vector.stack("h"), z),
+            {"g": gradient, "h": gradient_y, "z": y - x},
+            {F_X: at_x, F_Y: at_y},
+            SYMBOL_VALUES,
         )
 
     return draw
 
 
-def from_minimum(low: float) -> Draw:
+def from_minimum(min_curvature: float) -> Draw:
     """Instances (f(x) - f*, grad f(x), x - x*); all our functions have their minimum at 0."""
 
     def draw(rng: np.random.Generator) -> Instance:
-        here = points(rng)
-        gap, gradient = _separable(rng, low)(here)
-        return Instance((HERE, g, z), {"g": gradient, "z": here}, {HERE: gap}, LETTERS)
+        x = points(rng)
+        gap, gradient = _separable(rng, min_curvature)(x)
+        return Instance((F_X, g, z), {"g": gradient, "z": x}, {F_X: gap}, SYMBOL_VALUES)
 
     return draw
 
 
-def differences(low: float) -> Draw:
+def differences(min_curvature: float) -> Draw:
     """Instances (grad f(x) - grad f(y), x - y)."""
 
     def draw(rng: np.random.Generator) -> Instance:
-        function, here, there = _separable(rng, low), points(rng), points(rng)
-        stacks = {"g": function(here)[1] - function(there)[1], "z": here - there}
-        return Instance((g, z), stacks, {}, LETTERS)
+        function, x, y = _separable(rng, min_curvature), points(rng), points(rng)
+        stacks = {"g": function(x)[1] - function(y)[1], "z": x - y}
+        return Instance((g, z), stacks, {}, SYMBOL_VALUES)
 
     return draw
 
 
-def within(low: float) -> Draw:
+def deviations(min_curvature: float) -> Draw:
     """Instances (grad f(x_i) - their mean, x_i - mean) for one f and several points."""
 
     def draw(rng: np.random.Generator) -> Instance:
-        here = points(rng)
-        stacks = {"g": _separable(rng, low)(here)[1], "z": here}
-        return Instance((Vector.deviation("g"), Vector.deviation("z")), stacks, {}, LETTERS)
+        x = points(rng)
+        stacks = {"g": _separable(rng, min_curvature)(x)[1], "z": x}
+        return Instance((Vector.deviation("g"), Vector.deviation("z")), stacks, {}, SYMBOL_VALUES)
 
     return draw

@@ -73,37 +73,39 @@ ASSUMPTIONS = {
     "STRONGLY_CONVEX": r"$f$ is $\mu$-strongly convex, and so is every $f_i$ where workers hold "
     "different models",
     "EACH_CONVEX": "every $f_i$ is convex and $L$-smooth",
-    "EQUAL": "$f_i = f$ for every worker",
+    "IDENTICAL_OBJECTIVES": "$f_i = f$ for every worker",
     "VARIANCE": r"the noise of a worker has variance at most $\sigma^2$",
     "VARIANCE_BY_ENTRY": r"a worker's noise in entry $j$ has standard deviation at most "
     r"$\sigma_j$; $s_1 = \sum_j \sigma_j$",
     "HETEROGENEITY": r"$AVG_i |\nabla f_i(x) - \nabla f(x)|^2 \le \zeta^2$",
-    "DRAWN": r"each gradient comes from a uniformly sampled loss $f_j$; "
+    "UNIFORM_SAMPLES": r"each gradient comes from a uniformly sampled loss $f_j$; "
     r"$f = \frac{1}{m} \sum_j f_j$",
     "SMOOTH_LOSSES": r"every $f_j$ is convex and $L_{\max}$-smooth",
     "NOISE_AT_MINIMUM": r"$\frac{1}{m} \sum_j |\nabla f_j(x*)|^2 \le \sigma_\star^2$",
     "MIXING": r"$W$ is doubly stochastic and $|W - J|_2 = \lambda$",
-    "PULLING": r"$|I - W|_2 = \beta_W$",
-    "POSITIVE": "$W$ is symmetric and positive semidefinite",
-    "SYMMETRIC": r"$W$ is symmetric and doubly stochastic, with eigenvalues in $[-\lambda_{-}, 1)$ "
+    "GOSSIP_UPDATE_NORM": r"$|I - W|_2 = \beta_W$",
+    "PSD_MIXING": "$W$ is symmetric and positive semidefinite",
+    "SYMMETRIC_MIXING": r"$W$ is symmetric and doubly stochastic, with eigenvalues in "
+    r"$[-\lambda_{-}, 1)$ "
     "besides one 1",
-    "SHARING": r"columns of $P$ add up to 1, $P \phi = \phi \gt 0$, and $\lambda = "
+    "COLUMN_STOCHASTIC": r"columns of $P$ add up to 1, $P \phi = \phi \gt 0$, and $\lambda = "
     r"|P - \phi 1^\top|_2$ with the norm $\sum_i x_i^2 / \phi_i$",
-    "WEIGHTS": r"$w_0 = 1$, and $\chi^2$ is the ratio of the largest to the smallest "
+    "PUSH_SUM_WEIGHTS": r"$w_0 = 1$, and $\chi^2$ is the ratio of the largest to the smallest "
     r"$w_i^2 / \phi_i$ over the run",
-    "APART_AT_MINIMUM": r"$AVG_i |\nabla f_i(x*)|^2 \le \zeta_\star^2$",
-    "ALIKE": r"$f_i = f + \langle s_i, x \rangle$: workers differ by linear terms",
+    "HETEROGENEITY_AT_MINIMUM": r"$AVG_i |\nabla f_i(x*)|^2 \le \zeta_\star^2$",
+    "LINEAR_HETEROGENEITY": r"$f_i = f + \langle s_i, x \rangle$: workers differ by linear terms",
     "DELAYS": r"delays are at most $\tau_{\max}$ and on average $\bar\tau$, at most $\tau_C$ other "
     "gradients are in flight, and the schedule is independent of the noise",
     "CONTRACTION": r"$E |C(x) - x|^2 \le (1 - \delta) |x|^2$",
-    "FAITHFUL": r"$E C(x) = x$ given $x$, and $E |C(x) - x|^2 \le \omega |x|^2$",
+    "UNBIASED_COMPRESSION": r"$E C(x) = x$ given $x$, and $E |C(x) - x|^2 \le \omega |x|^2$",
     "SECOND_MOMENT": r"$AVG_i E |g_i|^2 \le G^2$ at every step",
-    "LATE": r"gradients are delayed by $\tau$ steps (at most $\tau$ if all workers share one "
+    "BOUNDED_DELAY": r"gradients are delayed by $\tau$ steps (at most $\tau$ if all workers "
+    r"share one "
     "model), independently of the noise",
-    "REACH": r"$\frac{1}{2} E |x_t - x*|^2 \le F^2$ for all $t \le T$",
-    "MEETINGS": r"$W$ is random, independent of the past, doubly stochastic, and "
+    "BOUNDED_DISTANCE": r"$\frac{1}{2} E |x_t - x*|^2 \le F^2$ for all $t \le T$",
+    "RANDOM_MIXING": r"$W$ is random, independent of the past, doubly stochastic, and "
     r"$|E W^\top W - J|_2 = \nu$",
-    "ONE_MASK": "$C$ is linear and shared by all workers: $AVG_i C(x_i) = C(AVG_i x_i)$",
+    "SHARED_MASK": "$C$ is linear and shared by all workers: $AVG_i C(x_i) = C(AVG_i x_i)$",
     "SMOOTH_ON_AVERAGE": r"$AVG_i |\nabla f_i(x) - \nabla f_i(y)|^2 \le \tilde{L}^2 |x - y|^2$",
 }
 _ROOTS = {name: sp.Symbol(f"{name}root", positive=True) for name in SQUARES}

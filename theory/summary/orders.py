@@ -20,7 +20,7 @@ from itertools import combinations, product
 
 import sympy as sp
 
-from theory.evaluation import Precise
+from theory.evaluation import PreciseExpression
 from theory.symbols import symbol
 
 __all__ = ["SHOWN", "exponent", "order", "rescaled", "transient"]
@@ -85,7 +85,7 @@ def _monomial(total: sp.Expr) -> sp.Expr | None:
     every combination of small and large values.
     """
     variables = sorted(total.free_symbols, key=str)
-    function = Precise("a sum", total)
+    function = PreciseExpression("a sum", total)
 
     def size(decades: Iterable[int]) -> float:
         point = {str(x): 2 * 10.0**k for x, k in zip(variables, decades, strict=True)}

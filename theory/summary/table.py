@@ -52,11 +52,11 @@ SYSTEMS = (
 )
 NO_RATE = ("CONSENSUS", "GROWTH")  # measures of averaging and of stability
 RESTRICTIONS = {
-    A.EQUAL: "IID data",
-    A.DRAWN: "finite sum",
-    A.ONE_MASK: "shared mask",
-    A.TURNS: "exponential graph",
-    A.BY_LOT: "one random worker at a time",
+    A.IDENTICAL_OBJECTIVES: "IID data",
+    A.UNIFORM_SAMPLES: "finite sum",
+    A.SHARED_MASK: "shared mask",
+    A.FINITE_TIME_CONSENSUS: "exponential graph",
+    A.UNIFORM_WORKER: "one random worker at a time",
     A.QUADRATIC: "quadratic",
 }
 
@@ -124,24 +124,30 @@ def _objective(theorem: Theorem) -> str:
 
 def _on_server(theorem: Theorem) -> bool:
     """Whether a server applies one gradient per step."""
-    delayed = theorem.assumes & {A.DELAYS, A.GATE, A.VIEWS, A.LATE}
+    delayed = theorem.assumes & {A.DELAYS, A.BOUNDED_STALENESS, A.STALE_VIEWS, A.BOUNDED_DELAY}
     return bool(delayed) and "n" not in _symbols(theorem)
 
 
 def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
     """Yield the architectures and synchronizations that a theorem covers."""
     assumes, symbols = theorem.assumes, _symbols(theorem)
-    if assumes & {A.GATE, A.VIEWS}:
+    if assumes & {A.BOUNDED_STALENESS, A.STALE_VIEWS}:
         yield SERVER, SSP, {}
     elif _on_server(theorem):
         yield SERVER, ASP, {}
         yield SERVER, SSP, {tau: (2 * s + 1) * (n - 1)}  # the longest delay under SSP
-    elif A.BY_LOT in assumes:
+    elif A.UNIFORM_WORKER in assumes:
         yield GOSSIP, ASP, {}
     else:
-        graph = assumes & {A.MIXING, A.TURNS, A.SHARING, A.SYMMETRIC, A.MEETINGS}
+        graph = assumes & {
+            A.MIXING,
+            A.FINITE_TIME_CONSENSUS,
+            A.COLUMN_STOCHASTIC,
+            A.SYMMETRIC_MIXING,
+            A.RANDOM_MIXING,
+        }
         architectures: dict[str, Substitution] = {GOSSIP if graph else CENTRAL: {}}
-        if A.MIXING in assumes and symbols & {"H", "tau"} and A.PULLING not in assumes:
+        if A.MIXING in assumes and symbols & {"H", "tau"} and A.GOSSIP_UPDATE_NORM not in assumes:
             architectures[CENTRAL] = {lam: 0}
         every_step = {H: 1} if "H" in symbols else {}
         no_delay = {tau: 0} if "tau" in symbols else {}
@@ -154,13 +160,15 @@ def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
 
 
 def _compressions(theorem: Theorem) -> dict[str, Substitution]:
-    uncompressed = A.PULLING not in theorem.assumes  # else it does not reduce to plain gossip
+    uncompressed = (
+        A.GOSSIP_UPDATE_NORM not in theorem.assumes
+    )  # else it does not reduce to plain gossip
     if A.CONTRACTION in theorem.assumes:  # an unbiased compressor over 1 + omega is a contraction
         exact = {NONE: {delta: 1}} if uncompressed else {}
         return {SPARSE: {}, BIASED: {}, UNBIASED: {delta: 1 / (1 + omega)}, **exact}
-    if A.ONE_MASK in theorem.assumes:
+    if A.SHARED_MASK in theorem.assumes:
         return {SPARSE: {}}
-    if A.FAITHFUL in theorem.assumes:
+    if A.UNBIASED_COMPRESSION in theorem.assumes:
         return {UNBIASED: {}, NONE: {omega: 0}} if uncompressed else {UNBIASED: {}}
     return {BIASED if A.SMOOTH_BY_ENTRY in theorem.assumes else NONE: {}}
 
@@ -176,14 +184,14 @@ def _coverage(theorem: Theorem) -> Iterator[tuple[Setting, Substitution]]:
 
 
 def _rate(theorem: Theorem) -> sp.Expr:
-    return theorem.written(theorem.tuned.value if theorem.tuned else theorem.bound)
+    return theorem.expand(theorem.tuned.value if theorem.tuned else theorem.bound)
 
 
 def _preference(theorem: Theorem, at: Substitution) -> tuple[int | str, ...]:
     """Rank stochastic, tuned, direct and general results first."""
     untuned = theorem.tuned is None and "gam" in _symbols(theorem)
     # Unbiased compressed gossip without error compensation needs omega below the spectral gap.
-    directness = len(at) + 2 * ({A.PULLING, A.FAITHFUL} <= theorem.assumes)
+    directness = len(at) + 2 * ({A.GOSSIP_UPDATE_NORM, A.UNBIASED_COMPRESSION} <= theorem.assumes)
     restrictions = len(theorem.assumes & {*RESTRICTIONS, A.SECOND_MOMENT})
     exact = A.UNBIASED not in theorem.assumes
     return exact, untuned, directness, restrictions, _rate(theorem).has(sp.log), theorem.name
@@ -192,14 +200,18 @@ def _preference(theorem: Theorem, at: Substitution) -> tuple[int | str, ...]:
 def _result(theorem: Theorem, at: Substitution, others: Iterable[str]) -> Result:
     remarks = [text for assumption, text in RESTRICTIONS.items() if assumption in theorem.assumes]
     remarks += ["exact gradients"] * (A.UNBIASED not in theorem.assumes)
-    if A.LATE in theorem.assumes and not _on_server(theorem) and tau not in at:
+    if A.BOUNDED_DELAY in theorem.assumes and not _on_server(theorem) and tau not in at:
         remarks.append("fixed delay")
-    mixes = A.MIXING in theorem.assumes and A.PULLING not in theorem.assumes and lam not in at
+    mixes = (
+        A.MIXING in theorem.assumes
+        and A.GOSSIP_UPDATE_NORM not in theorem.assumes
+        and lam not in at
+    )
     if mixes and A.CONTRACTION in theorem.assumes and at.get(delta) != 1:
         remarks.append("compresses updates but mixes full models")
     remarks += [f"{name}={value}".replace(" ", "") for name, value in at.items()]
     common = {"Pw": n, "tauC": n - 1, "tauavg": n - 1, "taumax": tau, "gc": (1 - lam) * delta / 16}
-    if _on_server(theorem) or A.BY_LOT in theorem.assumes:  # these count single gradients
+    if _on_server(theorem) or A.UNIFORM_WORKER in theorem.assumes:  # these count single gradients
         common["T"] = n * T
 
     def specialized(expression: sp.Expr) -> sp.Expr:

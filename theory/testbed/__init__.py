@@ -25,11 +25,11 @@ from typing import Any
 import numpy as np
 
 from theory.testbed.base import Base, Floats, Oracle
-from theory.testbed.heta import Heta, bends
-from theory.testbed.least_squares import LeastSquares, made_up
+from theory.testbed.heterogeneous import HeterogeneousQuadratic, hessians_and_centres
+from theory.testbed.least_squares import LeastSquares, synthetic_rows
 from theory.testbed.synthetic import Huber, NonConvex, PseudoHuber, Quadratic, Synthetic, shifts
 
-__all__ = ["Base", "Floats", "Heta", "Huber", "LeastSquares", "NonConvex", "OPTIONS"]
+__all__ = ["Base", "Floats", "Huber", "LeastSquares", "NonConvex", "OPTIONS"]
 __all__ += ["Oracle", "PseudoHuber", "Quadratic", "Synthetic", "problem", "shifts"]
 
 _NOISE = {"sigma2", "zeta2", "radius"}
@@ -83,7 +83,9 @@ def problem(name: str, n: int, **options: Any) -> Base:
         return PseudoHuber(*common, a, c=options.get("c", 1.0))
     if name == "heta":
         # bends: the workers' Hessians and centres
-        return Heta(*common, *bends(n, a, options.get("spread", 1.0)))
+        return HeterogeneousQuadratic(
+            *common, *hessians_and_centres(n, a, options.get("spread", 1.0))
+        )
     return Quadratic(*common, a)
 
 
@@ -98,6 +100,6 @@ def _least_squares(n: int, spectrum: Floats, options: Mapping[str, Any]) -> Leas
         raise ValueError(
             f"least_squares samples one row per worker, got batch = {options['batch']}"
         )
-    rows, targets = made_up(options.get("samples", 200), spectrum)
+    rows, targets = synthetic_rows(options.get("samples", 200), spectrum)
     L = float(np.linalg.eigvalsh(rows.T @ rows / len(rows))[-1])
     return LeastSquares(n, spectrum.size, L, rows, targets)

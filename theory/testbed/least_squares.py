@@ -17,10 +17,10 @@ from numpy.typing import NDArray
 
 from theory.testbed.base import Base, Floats
 
-__all__ = ["LeastSquares", "made_up"]
+__all__ = ["LeastSquares"]
 
 
-def made_up(samples: int, spectrum: Floats) -> tuple[Floats, Floats]:
+def synthetic_rows(samples: int, spectrum: Floats) -> tuple[Floats, Floats]:
     """Return synthetic rows a (m, d) and targets y (m,)."""
     stream = np.random.Generator(np.random.SFC64(np.random.SeedSequence(0, spawn_key=(5,))))
     z = stream.standard_normal((samples, spectrum.size + 1))

@@ -66,7 +66,7 @@ class Synthetic(Base):
         return self.gradients(y) + drawn
 
     @property
-    def steepest(self) -> float | None:
+    def gradient_bound(self) -> float | None:
         """The supremum of |grad f|; None if it is unbounded."""
         return None
 
@@ -76,8 +76,8 @@ class Synthetic(Base):
         zeta2 = self.zeta2 if self.n > 1 else 0.0
         found = super().values | {"sigma2": self.sigma2, "zeta2": zeta2, "zs": zeta2}
         found["s1"] = float(np.sqrt(self.d * self.sigma2))
-        if self.steepest is not None:
-            found["G2"] = (self.steepest + np.sqrt(zeta2)) ** 2 + self.sigma2
+        if self.gradient_bound is not None:
+            found["G2"] = (self.gradient_bound + np.sqrt(zeta2)) ** 2 + self.sigma2
         return found
 
 
@@ -107,7 +107,7 @@ class NonConvex(Synthetic):
     """f = (L/2) sum x_j^2 / (1 + x_j^2)."""
 
     @property
-    def steepest(self) -> float:
+    def gradient_bound(self) -> float:
         """The largest |grad f|, at x_j = 1/sqrt(3)."""
         return float(self.L * np.sqrt(27 * self.d) / 16)
 
@@ -129,7 +129,7 @@ class Huber(Synthetic):
     c: float
 
     @property
-    def steepest(self) -> float:
+    def gradient_bound(self) -> float:
         """The largest |grad f|, attained when all |x_j| >= c."""
         return float(self.L * self.c * np.sqrt(self.d))
 
@@ -154,7 +154,7 @@ class PseudoHuber(Synthetic):
     c: float
 
     @property
-    def steepest(self) -> float:
+    def gradient_bound(self) -> float:
         """The supremum of |grad f|, approached at infinity."""
         return float(self.c * np.linalg.norm(self.a))
 

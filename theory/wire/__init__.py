@@ -3,12 +3,12 @@
 The functions in `PAYLOAD` take numbers or SymPy expressions and return an expression, which is an
 integer for integer arguments. Pass a size to `theory.cost` as b = bytes, w = 1.
 
-`COUNTED` covers compressors whose size depends on the data, as functions of the decompressed
+`DATA_DEPENDENT` covers compressors whose size depends on the data, as functions of the decompressed
 vector. They count nonzeros, so an `inner` compressor must not produce zeros. If sender and receiver
 sample the indices from a shared seed, zeros are sent too, so the input must contain none.
 
-`inner` and `words` are size functions (`Words`) of another compressor. A joint compressor, such as
-gtopk, normally runs its own collective; `theory.cost` counts that.
+`inner` and `words` are size functions (`PayloadSize`) of another compressor. A joint compressor,
+such as gtopk, normally runs its own collective; `theory.cost` counts that.
 
 Notation  b: entries; w: bytes per entry; heard (b,): the decompressed vector; k: its nonzeros;
           other arguments are the compressor's options
@@ -24,21 +24,7 @@ from typing import Any, TypeAlias
 import numpy as np
 import sympy as sp
 
-__all__ = [
-    "AVERAGE",
-    "COUNTED",
-    "HELD",
-    "MESSAGE",
-    "PAYLOAD",
-    "ROUNDED",
-    "SPARSE",
-    "THIN",
-    "Shapes",
-    "Words",
-    "factored",
-    "kept",
-    "positions",
-]
+__all__ = ["MESSAGE", "PAYLOAD", "SPARSE", "Shapes"]
 
 TRITS_PER_BYTE = 5  # 3^5 is less than 2^8
 HALF_BYTES = 2  # a float16 value, or the shared int16 exponent
@@ -106,7 +92,7 @@ def sketchml(b: Any, w: Any, levels: Any) -> sp.Expr:
     return qsgd(b, w, levels) + w * sp.sympify(levels)
 
 
-ROUNDED: dict[str, Callable[..., sp.Expr]] = {
+QUANTIZERS: dict[str, Callable[..., sp.Expr]] = {
     "identity": identity,
     "sign": sign,
     "signs": signs,
@@ -123,17 +109,17 @@ ROUNDED: dict[str, Callable[..., sp.Expr]] = {
 """Payload sizes of the quantizers, by name."""
 
 
-Words: TypeAlias = Callable[[int], int]
+PayloadSize: TypeAlias = Callable[[int], int]
 """A function from the number of entries to the compressed size in bytes."""
 
 
-def kept(b: Any, ratio: Any) -> sp.Expr:
+def entries_kept(b: Any, ratio: Any) -> sp.Expr:
     """The number of entries kept: ceil(ratio b), at least 1 and at most b."""
     fraction = sp.Rational(repr(ratio)) if isinstance(ratio, float) else sp.sympify(ratio)
     return sp.Min(b, sp.Max(1, sp.ceiling(fraction * b)))
 
 
-def positions(b: Any, k: Any) -> sp.Expr:
+def index_bytes(b: Any, k: Any) -> sp.Expr:
     """The size of k indices out of b: the smaller of a bitmap and the Elias-Fano code."""
     if not k:
         return sp.Integer(0)
@@ -143,15 +129,17 @@ def positions(b: Any, k: Any) -> sp.Expr:
     return sp.Min(sp.ceiling(b / 8), elias_fano)
 
 
-def topk(b: Any, w: Any, ratio: Any, inner: Words | None = None) -> sp.Expr:
+def topk(b: Any, w: Any, ratio: Any, inner: PayloadSize | None = None) -> sp.Expr:
     """The k largest values, optionally compressed by `inner`, and their indices."""
-    k = kept(b, ratio)
-    return (k * w if inner is None else inner(int(k))) + positions(b, k)
+    k = entries_kept(b, ratio)
+    return (k * w if inner is None else inner(int(k))) + index_bytes(b, k)
 
 
-def randk(b: Any, w: Any, ratio: Any, mask: str = "private", inner: Words | None = None) -> sp.Expr:
+def randk(
+    b: Any, w: Any, ratio: Any, mask: str = "private", inner: PayloadSize | None = None
+) -> sp.Expr:
     """The k values only; the receiver regenerates the private or shared mask from its seed."""
-    k = kept(b, ratio)
+    k = entries_kept(b, ratio)
     return k * w if inner is None else sp.Integer(inner(int(k)))
 
 
@@ -172,55 +160,63 @@ SPARSE: dict[str, Callable[..., sp.Expr]] = {
 COUNT_BYTES = 4  # a count, uint32
 
 
-def entries(heard: Any, w: int, *, inner: Words | None = None, **numbers: Any) -> int:
+def entries(decompressed: Any, w: int, *, inner: PayloadSize | None = None, **options: Any) -> int:
     """A count, the values (optionally compressed by `inner`), and their indices."""
-    k = int(np.count_nonzero(heard))
-    return COUNT_BYTES + (k * w if inner is None else inner(k)) + int(positions(heard.size, k))
+    k = int(np.count_nonzero(decompressed))
+    return (
+        COUNT_BYTES
+        + (k * w if inner is None else inner(k))
+        + int(index_bytes(decompressed.size, k))
+    )
 
 
-def elias(heard: Any, w: int, levels: int, bucket: int = 0, dither: str = "exact") -> int:
+def elias(decompressed: Any, w: int, levels: int, bucket: int = 0, dither: str = "exact") -> int:
     """Norms and Elias-gamma-coded levels, or the size of `qsgd` if that is smaller.
 
-    Here `heard` holds the integer quantization levels.
+    Here `decompressed` holds the integer quantization levels.
     """
-    level, size = np.abs(heard), min(bucket or heard.size, heard.size) or 1
-    number = 2 * level + (heard <= 0)
+    level, size = np.abs(decompressed), min(bucket or decompressed.size, decompressed.size) or 1
+    number = 2 * level + (decompressed <= 0)
     bits = int((2 * np.floor(np.log2(number)) + 1).sum())
-    norms = w * max(1, -(-int(heard.size) // size))
-    return min(norms + -(-bits // 8), int(qsgd(heard.size, w, levels, bucket)))
+    norms = w * max(1, -(-int(decompressed.size) // size))
+    return min(norms + -(-bits // 8), int(qsgd(decompressed.size, w, levels, bucket)))
 
 
-def coins(heard: Any, w: int, **numbers: Any) -> int:
+def bernoulli(decompressed: Any, w: int, **options: Any) -> int:
     """The values only; the receiver regenerates the Bernoulli mask from its seed."""
-    return int(np.count_nonzero(heard)) * w
+    return int(np.count_nonzero(decompressed)) * w
 
 
-def optimal(heard: Any, w: int, **numbers: Any) -> int:
+def optimal(decompressed: Any, w: int, **options: Any) -> int:
     """A count, the smallest magnitude, two bits per kept entry, larger values, and indices."""
-    magnitudes = np.abs(heard[heard != 0])
+    magnitudes = np.abs(decompressed[decompressed != 0])
     larger = int((magnitudes > magnitudes.min()).sum()) if magnitudes.size else 0
     bits = 2 * -(-int(magnitudes.size) // 8)
-    return COUNT_BYTES + w + bits + larger * w + int(positions(heard.size, magnitudes.size))
+    return (
+        COUNT_BYTES + w + bits + larger * w + int(index_bytes(decompressed.size, magnitudes.size))
+    )
 
 
-def binary(heard: Any, w: int, ratio: Any) -> int:
+def binary(decompressed: Any, w: int, ratio: Any) -> int:
     """A count, one mean, and the indices."""
-    return COUNT_BYTES + w + int(positions(heard.size, np.count_nonzero(heard)))
+    return COUNT_BYTES + w + int(index_bytes(decompressed.size, np.count_nonzero(decompressed)))
 
 
-def threelc(heard: Any, w: int, sparsity: Any) -> int:
+def threelc(decompressed: Any, w: int, sparsity: Any) -> int:
     """A scale and five ternary digits per byte; a run of up to 14 zero bytes takes one byte."""
-    bytes_ = [bool(np.any(heard[start : start + 5])) for start in range(0, heard.size, 5)]
+    bytes_ = [
+        bool(np.any(decompressed[start : start + 5])) for start in range(0, decompressed.size, 5)
+    ]
     runs = [(nonzero, len(list(run))) for nonzero, run in groupby(bytes_)]
     return w + sum(length if nonzero else -(-length // 14) for nonzero, length in runs)
 
 
-COUNTED: dict[str, Callable[..., int]] = {
+DATA_DEPENDENT: dict[str, Callable[..., int]] = {
     "threshold": entries,
     "sampled": entries,
     "gaussiank": entries,
     "elias": elias,
-    "bernoulli": coins,
+    "bernoulli": bernoulli,
     "optimal": optimal,
     "variance": entries,
     "adacomp": entries,
@@ -229,9 +225,9 @@ COUNTED: dict[str, Callable[..., int]] = {
 }
 """Data-dependent payload sizes by compressor name, with its options as keywords."""
 
-AVERAGE: dict[str, Callable[..., float]] = {
-    "bernoulli": lambda b, ratio, **numbers: b * ratio + (1 - ratio) ** b,
-    "optimal": lambda b, ratio, **numbers: float(kept(b, ratio)),
+EXPECTED_ENTRIES: dict[str, Callable[..., float]] = {
+    "bernoulli": lambda b, ratio, **options: b * ratio + (1 - ratio) ** b,
+    "optimal": lambda b, ratio, **options: float(entries_kept(b, ratio)),
 }
 """The expected number of entries sent out of b nonzero entries, by compressor name."""
 
@@ -239,7 +235,7 @@ AVERAGE: dict[str, Callable[..., float]] = {
 Shapes: TypeAlias = tuple[tuple[int, ...], ...]
 
 
-def factored(b: int, rank: int, shapes: Shapes = ()) -> tuple[int, int]:
+def factor_entries(b: int, rank: int, shapes: Shapes = ()) -> tuple[int, int]:
     """Return the entry counts of (left factors and uncompressed layers, right factors).
 
     An m1 x m2 layer is factored into r (m1 + m2) entries if that is smaller. Without `shapes`, the
@@ -257,7 +253,7 @@ def factored(b: int, rank: int, shapes: Shapes = ()) -> tuple[int, int]:
 
 def factors(b: int, w: int, rank: int, shapes: Shapes = ()) -> sp.Expr:
     """Both factors of every matrix."""
-    return sp.Integer(w * sum(factored(b, rank, shapes)))
+    return sp.Integer(w * sum(factor_entries(b, rank, shapes)))
 
 
 def powersgd(b: int, w: int, rank: int, warm: bool = True, shapes: Shapes = ()) -> sp.Expr:
@@ -270,7 +266,7 @@ def gradiveq(b: int, w: int, rank: int, every: int, shapes: Shapes = ()) -> sp.E
     return factors(b, w, rank, shapes)
 
 
-THIN: dict[str, Callable[..., sp.Expr]] = {
+LOW_RANK: dict[str, Callable[..., sp.Expr]] = {
     "atomo": factors,
     "factors": factors,
     "gradiveq": gradiveq,
@@ -279,48 +275,48 @@ THIN: dict[str, Callable[..., sp.Expr]] = {
 """Payload sizes of the low-rank compressors, by name."""
 
 
-def each(b: int, w: int, inner: Words, shapes: Shapes = ()) -> sp.Expr:
+def each(b: int, w: int, inner: PayloadSize, shapes: Shapes = ()) -> sp.Expr:
     """The total size of all layers, each compressed separately by `inner`."""
     return sp.Integer(sum(inner(prod(shape)) for shape in shapes or ((b,),)))
 
 
-def clip(b: int, w: int, width: float, inner: Words) -> sp.Expr:
+def clip(b: int, w: int, width: float, inner: PayloadSize) -> sp.Expr:
     """The size of the inner compressor's payload."""
     return sp.Integer(inner(b))
 
 
-HELD: dict[str, Callable[..., sp.Expr]] = {"each": each, "clip": clip}
+WRAPPERS: dict[str, Callable[..., sp.Expr]] = {"each": each, "clip": clip}
 """Payload sizes of the compressor wrappers, by name."""
 
 
-def model(words: Words, b: int, w: int) -> int:
-    """The compressed model; `words` maps a number of entries to bytes."""
-    return words(b)
+def model(payload_size: PayloadSize, b: int, w: int) -> int:
+    """The compressed model; `payload_size` maps a number of entries to bytes."""
+    return payload_size(b)
 
 
-def model_and_heading(words: Words, b: int, w: int) -> int:
+def model_and_tracker(payload_size: PayloadSize, b: int, w: int) -> int:
     """The model and gradient tracker, compressed as one vector with one scale or exponent."""
-    return words(2 * b)
+    return payload_size(2 * b)
 
 
-def model_and_weight(words: Words, b: int, w: int) -> int:
+def model_and_weight(payload_size: PayloadSize, b: int, w: int) -> int:
     """The compressed model and its uncompressed push-sum weight."""
-    return words(b) + w
+    return payload_size(b) + w
 
 
-MESSAGE: dict[str, Callable[[Words, int, int], int]] = {
+MESSAGE: dict[str, Callable[[PayloadSize, int, int], int]] = {
     "d2": model,
     "dcd": model,
     "ecd": model,
     "gossip": model,
     "pairwise": model,
     "push_sum": model_and_weight,
-    "tracking": model_and_heading,
+    "tracking": model_and_tracker,
 }
 """Bytes sent to each neighbour per round, by architecture, with or without staleness."""
 
 
-PAYLOAD: dict[str, Callable[..., sp.Expr]] = {**ROUNDED, **SPARSE, **THIN, **HELD}
+PAYLOAD: dict[str, Callable[..., sp.Expr]] = {**QUANTIZERS, **SPARSE, **LOW_RANK, **WRAPPERS}
 """Payload size for b entries of w bytes by compressor name, with its options as keywords.
 
 Wrappers take `inner`, the size function of the wrapped compressor. A staged compressor has the size

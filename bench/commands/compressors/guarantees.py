@@ -21,7 +21,7 @@ from mpiddl.compression.wrappers import Chooser, Staged
 from mpiddl.errors import ConfigurationError
 from theory.compressors.outcomes import adversaries
 from theory.cost import ALLREDUCE, RENEWED
-from theory.wire import COUNTED, PAYLOAD
+from theory.wire import DATA_DEPENDENT, PAYLOAD
 
 ENTRIES = 100  # length of the test vectors
 # The largest relative standard error that is accepted, and the sample sizes tried to reach it.
@@ -103,11 +103,11 @@ def formula(word: Any, heard: Any, payload: Any) -> float | None:
     if word.name in PAYLOAD:  # the size depends only on the length
         # words_of: payload bytes as a function of the entries
         return words_of(word, heard.itemsize)(heard.size)
-    if word.name not in COUNTED:  # COUNTED: the size depends on the values
+    if word.name not in DATA_DEPENDENT:  # COUNTED: the size depends on the values
         return None
     if word.name == "elias":  # the formula takes integer levels; the smallest nonzero one is 1
         heard = np.rint(heard / np.abs(heard[heard != 0]).min())
-    return COUNTED[word.name](heard, heard.itemsize, **numbers_of(word, heard.itemsize))
+    return DATA_DEPENDENT[word.name](heard, heard.itemsize, **numbers_of(word, heard.itemsize))
 
 
 def entropy(heard: Any, used: float) -> float | None:

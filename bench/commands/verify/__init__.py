@@ -26,7 +26,7 @@ from bench.options import Options
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
-    from theory.report import Tried
+    from theory.report import TrialResult
 
 __all__ = ["verify"]
 
@@ -112,9 +112,9 @@ def _specs(names: Sequence[str] = (), quick: bool = False) -> dict[int, tuple[Sp
     for index, trial in enumerate(TRIALS):
         if names and trial.theorem not in names:
             continue
-        executed = trial.real()  # with the fault of a negative control applied
-        cached = executed.pace == "oldest"  # cached views, which the library never produces
-        if not cached and (trial.control is None or trial.control.fails != "conditions"):
+        executed = trial.executed()  # with the fault of a negative control applied
+        cached = executed.speeds == "oldest"  # cached views, which the library never produces
+        if not cached and (trial.control is None or trial.control.failing_stage != "conditions"):
             values = {field.name: getattr(executed, field.name) for field in fields(Spec)}
             specs[index] = Spec(**values), min(executed.seeds, SEEDS)
     if not quick:
@@ -150,12 +150,12 @@ def _compared(found: Found) -> list[str]:
     return lines + [f"{one.job.run.variant}: MPI differs: {one.differs}" for one in wrong]
 
 
-def _judge(specs: dict[int, tuple[Spec, int]], found: Found) -> list[Tried]:
+def _judge(specs: dict[int, tuple[Spec, int]], found: Found) -> list[TrialResult]:
     """Evaluate the stages of each theorem on the recorded runs. Call on rank 0."""
     from theory.empirical.measured import Stage, Trajectory
     from theory.empirical.stages import evaluate
     from theory.empirical.suite import TRIALS
-    from theory.report import Tried
+    from theory.report import TrialResult
 
     tried = []
     for index, (spec, seeds) in specs.items():
@@ -163,9 +163,9 @@ def _judge(specs: dict[int, tuple[Spec, int]], found: Found) -> list[Tried]:
         outcomes = [found[index, seed] for seed in range(seeds)]
         if diverged := sum(outcome.diverged for outcome in outcomes):
             stage = Stage("divergence", diverged, diverged, diverged, limit=0.0)
-            tried.append(Tried(trial, (stage,), exact=None))
+            tried.append(TrialResult(trial, (stage,), exact=None))
             continue
         run = Trajectory(**vars(arrays(spec, outcomes)))
         stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed(run))
-        tried.append(Tried(trial, stages, exact=None))
+        tried.append(TrialResult(trial, stages, exact=None))
     return tried

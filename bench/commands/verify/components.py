@@ -36,7 +36,7 @@ from mpiddl.optim.momentum import Momentum
 from mpiddl.optim.rates import Rate
 from mpiddl.optim.sgd import SGD
 from mpiddl.optim.signs import Signs as SignSGD
-from theory.dynamics.compressed import LOUD, skewed
+from theory.dynamics.compressed import OVERSCALE, skewed
 
 __all__ = ["SkewedNoise", "channel", "displaces", "news", "rule"]
 
@@ -92,7 +92,7 @@ class AmplifiedTopK(TopK):
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Decode into `out` (b,) and multiply by `LOUD`."""
         super().decode(payload, out, key)
-        out *= LOUD
+        out *= OVERSCALE
 
 
 def channel(spec: Spec, d: int) -> Channel:
@@ -104,21 +104,21 @@ def channel(spec: Spec, d: int) -> Channel:
         If mpiddl has no such compressor.
     """
     compressor = _compressor(spec, d)
-    if spec.refers:  # refers: the reference vector's step size, 0 if there is none
+    if spec.reference_step:  # refers: the reference vector's step size, 0 if there is none
         # 1 / (1 + omega) for an unbiased compressor of relative variance omega, and otherwise 1.
         correct_step = compressor.quality(d).factor
-        if not isclose(correct_step, spec.refers):
-            return WrongStepDiana(compressor, spec.refers)
+        if not isclose(correct_step, spec.reference_step):
+            return WrongStepDiana(compressor, spec.reference_step)
         return Difference(compressor) if correct_step == 1 else Diana(compressor)
     # `spec.memory` is how many times the residual is added to the next message.
     channels: dict[int, Any] = {0: Direct, 1: ErrorFeedback, 2: DoubledResidual}
-    opened: Channel = channels[spec.memory if displaces(spec) else 0](compressor)
+    opened: Channel = channels[spec.feedback if displaces(spec) else 0](compressor)
     return opened
 
 
 def displaces(spec: Spec) -> bool:
     """Whether workers send model updates instead of gradients, as error feedback requires."""
-    return spec.compressor != "identity" and spec.memory > 0 and not spec.refers
+    return spec.compressor != "identity" and spec.feedback > 0 and not spec.reference_step
 
 
 def news(spec: Spec, g: Array, said: Array) -> Array:
@@ -130,7 +130,7 @@ def news(spec: Spec, g: Array, said: Array) -> Array:
     differences, reference = np.empty_like(g), np.zeros_like(g[:, 0])
     for t in range(spec.T):
         differences[:, t] = g[:, t] - reference
-        reference += spec.refers * (said[:, t] - reference)
+        reference += spec.reference_step * (said[:, t] - reference)
     return differences
 
 

@@ -37,7 +37,7 @@ from mpiddl.compression import Channel
 from mpiddl.optim import Optimizers
 from mpiddl.problems import READY, Event, Problem
 from mpiddl.synchronization import Synchronization
-from theory.dynamics.events import chances
+from theory.dynamics.events import activation_probabilities
 
 __all__ = [
     "Meetings",
@@ -98,7 +98,9 @@ def turns(spec: Spec, learnt: Problem, seed: int) -> Turns:
     """Wrap the problem `learnt` so that one random worker is active per step."""
     stream = np.random.default_rng([seed, 4])
     # pace: the workers' speed profile
-    return Turns(learnt, stream.choice(spec.n, spec.T, p=chances(spec.n, spec.pace)))
+    return Turns(
+        learnt, stream.choice(spec.n, spec.T, p=activation_probabilities(spec.n, spec.speeds))
+    )
 
 
 def meetings(spec: Spec, seed: int) -> Meetings:
@@ -176,26 +178,26 @@ class ForcedPushSum(Forced, PushSum):
 
 def architecture(spec: Spec, seed: int = 0) -> Architecture:
     """Return the architecture of a trial without a server. `seed` determines random pairs."""
-    if spec.order == "pairs":
+    if spec.gossip == "pairs":
         return meetings(spec, seed)
-    if spec.topology == "complete" and spec.order == "atc":
+    if spec.topology == "complete" and spec.gossip == "atc":
         return AllReduce()
     graph, _, gamma_text = spec.topology.partition(",gamma=")
     gamma = float(gamma_text or 1)
-    forced = graph in FORCED and (graph != "hypercube" or (spec.order, gamma) == ("d2", 1.0))
+    forced = graph in FORCED and (graph != "hypercube" or (spec.gossip, gamma) == ("d2", 1.0))
     options = {"forced": graph} if forced else {}
     graph = "ring" if forced else graph
-    if spec.order == "dcd":
+    if spec.gossip == "dcd":
         return DCD(graph, gamma)
-    if spec.order == "choco":
+    if spec.gossip == "choco":
         return Gossip(graph, gamma)
-    if spec.order == "d2":
+    if spec.gossip == "d2":
         return (ForcedD2 if forced else D2)(graph, gamma, **options)
-    if spec.order == "tracking":
+    if spec.gossip == "tracking":
         return (ForcedTracking if forced else Tracking)(graph, gamma, **options)
-    if spec.order == "share":
+    if spec.gossip == "share":
         return (ForcedPushSum if forced else PushSum)(graph, gamma, **options)
-    return (ForcedGossip if forced else Gossip)(graph, gamma, order=spec.order, **options)
+    return (ForcedGossip if forced else Gossip)(graph, gamma, order=spec.gossip, **options)
 
 
 def weights(spec: Spec, clocks: int) -> Array:
@@ -211,7 +213,7 @@ def weights(spec: Spec, clocks: int) -> Array:
 
 def of_models(spec: Spec) -> bool:
     """Whether the trial compresses model differences (CHOCO-SGD or DCD-PSGD)."""
-    return spec.order in ("choco", "dcd")
+    return spec.gossip in ("choco", "dcd")
 
 
 def observed(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array | None, ...]:
@@ -233,12 +235,12 @@ def observed(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array | None, ...
     # With start "apart", step 0 only scatters the workers and is left out.
     first, round_ends = int(spec.start == "apart"), slice(spec.H - 1, None, spec.H)
     scaled_inputs, error = np.zeros_like(g), inputs - decoded
-    if spec.order == "dcd":
+    if spec.gossip == "dcd":
         scaled_inputs[:, round_ends], received = -inputs / spec.gam, g.copy()
         received[:, round_ends] += error / spec.gam
         return y, g, v, None, received, scaled_inputs
     # refers: the reference vector's step size, 0 if there is none
-    estimates = np.concatenate((y[:, :1], decoded[:, :-1]), axis=1) if spec.refers else 0
+    estimates = np.concatenate((y[:, :1], decoded[:, :-1]), axis=1) if spec.reference_step else 0
     scaled_inputs[:, round_ends] = (inputs - estimates) / spec.gam
     e = np.concatenate((np.zeros_like(error[:, :1]), error), axis=1)
     e = e[:, np.arange(y.shape[1] + 1) // spec.H]  # constant within a round

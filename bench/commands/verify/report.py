@@ -23,7 +23,7 @@ from rich.text import Text
 from bench.output.files import write
 from bench.output.tables import plain_table
 from theory.catalogue import THEOREMS
-from theory.report import Tried
+from theory.report import TrialResult
 
 __all__ = ["report"]
 
@@ -42,7 +42,7 @@ class Entry:
 
     name: str
     theory: Mapping[str, Any] | None
-    tried: Sequence[Tried]
+    tried: Sequence[TrialResult]
 
     @property
     def problems(self) -> list[str]:
@@ -54,7 +54,7 @@ class Entry:
             failures.append("MPI: no trial was run")
         return failures
 
-    def split(self) -> tuple[list[Tried], list[Tried]]:
+    def split(self) -> tuple[list[TrialResult], list[TrialResult]]:
         """Return the MPI trials as (regular runs, negative controls)."""
         runs = [one for one in self.tried if one.trial.control is None]
         return runs, [one for one in self.tried if one.trial.control is not None]
@@ -74,7 +74,7 @@ class Entry:
         }
 
 
-def _tried(one: Tried) -> dict[str, Any]:
+def _tried(one: TrialResult) -> dict[str, Any]:
     stages = [asdict(stage) | {"ok": stage.ok} for stage in one.stages]
     return {"trial": asdict(one.trial), "stages": stages, "ok": one.ok}
 
@@ -84,7 +84,7 @@ def report(
     out: Path | None,
     machine: Mapping[str, Any],
     theory: Sequence[Mapping[str, Any]],
-    tried: Sequence[Tried],
+    tried: Sequence[TrialResult],
     only: Sequence[str] = (),
     skipped: int = 0,
 ) -> int:

@@ -61,13 +61,13 @@ def build(spec: Spec, seed: int) -> Run:
         objective = FrozenNoise(objective)
     elif spec.noise == "skewed":  # zero-mean noise that usually points the wrong way
         objective = components.SkewedNoise(objective)
-    if spec.falling is not None:
+    if spec.sqrt_schedule is not None:
         # Falling: gradients decay as 1 / sqrt(t + 1)
-        objective = server.Falling(objective, spec.falling, spec.n)
+        objective = server.Falling(objective, spec.sqrt_schedule, spec.n)
         spec = replace(spec, gam=1.0)
     if spec.staleness is not None:
         return server.build(spec, objective, spec.staleness, seed)
-    if spec.order == "pairs":
+    if spec.gossip == "pairs":
         return pairwise.build(spec, objective)
     rate = 1.0 if apart else _rate(spec, objective)
     optimizer = components.rule(spec, rate)
@@ -79,18 +79,18 @@ def build(spec: Spec, seed: int) -> Run:
     optimizers = (
         Optimizers(None, optimizer) if averages_gradients else Optimizers(optimizer, SGD(1))
     )
-    rounds = spec.after + (spec.T - spec.after) // spec.H
+    rounds = spec.warmup + (spec.T - spec.warmup) // spec.H
     rounds += apart  # the first round moves the workers to distinct starting points
-    rounds += spec.late + 1 if spec.late else 0  # until a gradient is evaluated at v_T
+    rounds += spec.delay + 1 if spec.delay else 0  # until a gradient is evaluated at v_T
     variant = Variant(_synchronization(spec), architecture, channel, Whole(), optimizers)
     return Run(variant, objective, rounds, every=rounds)
 
 
 def _synchronization(spec: Spec) -> Synchronization:
-    if spec.late:
-        return SSP(spec.late)
-    if spec.after:
-        return PostLocal(spec.H, after=spec.after)
+    if spec.delay:
+        return SSP(spec.delay)
+    if spec.warmup:
+        return PostLocal(spec.H, after=spec.warmup)
     return BSP() if spec.H == 1 else Local(spec.H)
 
 
@@ -108,10 +108,10 @@ class Arrays:
     g: Array  # the stochastic gradients
     v: Array  # the virtual sequence; see `arrays`
     e: Array | None = None  # the residuals of error feedback
-    said: Array | None = None  # the decompressed gradients
+    decompressed: Array | None = None
     delays: Array | None = None
     misplaced: Array | None = None  # the most steps for which an update is in only one of y, v
-    wanted: Array | None = None  # the compressor inputs
+    inputs: Array | None = None
 
 
 def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
@@ -121,21 +121,21 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
     pending momentum updates. A first round that only sets distinct starting points is omitted. With
     delayed averaging, gradients are evaluated at the model from `late` steps earlier.
     """
-    if spec.falling is not None:
+    if spec.sqrt_schedule is not None:
         y, g, v, misplaced = observed_views(spec, outcomes)
         return Arrays(y, g, v, misplaced=misplaced)
     if spec.staleness is not None:
         y, g, decoded, e, x, delays = server.observed(outcomes)
         if components.displaces(spec):
             return Arrays(y, g, x - e[:, :, 0], e, delays=delays)
-        return Arrays(y, g, x, said=decoded, delays=delays)
-    if spec.order == "pairs":
+        return Arrays(y, g, x, decompressed=decoded, delays=delays)
+    if spec.gossip == "pairs":
         return Arrays(*pairwise.observed(spec, outcomes))
     if decentralized.of_models(spec):
         y, g, v, e, received, inputs = decentralized.observed(spec, outcomes)
-        return Arrays(y, g, v, e, received, wanted=inputs)
+        return Arrays(y, g, v, e, received, inputs=inputs)
     first = 1 if spec.start == "apart" else 0
-    last = -1 - spec.late if spec.late else None
+    last = -1 - spec.delay if spec.delay else None
     y = _stacked([[trace.y for trace in run.traces] for run in outcomes])
     g = _stacked([[trace.g for trace in run.traces] for run in outcomes])
     final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
@@ -145,7 +145,7 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
         return _compressed(spec, outcomes, y, g, v)
     if spec.mom:
         v[:, 1:] += spec.mom / (1 - spec.mom) * np.diff(v, axis=1)
-    return Arrays(y[:, first:last], g[:, first:last], v[:, first + spec.late :][:, : spec.T + 1])
+    return Arrays(y[:, first:last], g[:, first:last], v[:, first + spec.delay :][:, : spec.T + 1])
 
 
 def _compressed(spec: Spec, outcomes: Sequence[Outcome], y: Array, g: Array, v: Array) -> Arrays:
@@ -154,15 +154,15 @@ def _compressed(spec: Spec, outcomes: Sequence[Outcome], y: Array, g: Array, v: 
     inputs, compression_error = _round_sums(g, spec.H), np.zeros_like(g)
     if components.displaces(spec):
         e = _stacked([[trace.e for trace in run.traces] for run in outcomes])
-        inputs[:, last] += spec.memory * e[:, :-1] / spec.gam
+        inputs[:, last] += spec.feedback * e[:, :-1] / spec.gam
         e = e[:, np.arange(spec.T + 1) // spec.H]  # the residual is constant within a round
-        return Arrays(y, g, v - e.mean(axis=2), e, wanted=inputs)
+        return Arrays(y, g, v - e.mean(axis=2), e, inputs=inputs)
     decoded = _stacked([[trace.said for trace in run.traces] for run in outcomes])
     if spec.H == 1:
         # news: the gradients minus the reference vectors
-        return Arrays(y, g, v, said=decoded, wanted=components.news(spec, g, decoded))
+        return Arrays(y, g, v, decompressed=decoded, inputs=components.news(spec, g, decoded))
     compression_error[:, last] = decoded / spec.gam - inputs[:, last]
-    return Arrays(y, g, v, said=g + compression_error, wanted=inputs)
+    return Arrays(y, g, v, decompressed=g + compression_error, inputs=inputs)
 
 
 def _round_sums(g: Array, every: int) -> Array:

@@ -34,7 +34,7 @@ from mpiddl.synchronization.asp import ASP
 from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
-from theory.dynamics.events import PACES
+from theory.dynamics.events import SPEED_MODELS
 from theory.dynamics.views import misplaced
 
 __all__ = ["UNIT", "Falling", "build", "observed", "observed_views"]
@@ -59,7 +59,7 @@ def build(spec: Spec, learnt: Problem, staleness: float, seed: int) -> Run:
         raise ConfigurationError(f"{spec.T} steps cannot be divided evenly among {spec.n} workers")
     sync = SSP(int(staleness)) if isfinite(staleness) else ASP()
     # pace: the workers' speed profile
-    pace, clocks = PACES[spec.pace](spec.n, seed), spec.T // spec.n
+    pace, clocks = SPEED_MODELS[spec.speeds](spec.n, seed), spec.T // spec.n
     rule = SGD(spec.n * spec.gam)
     # displaces: workers send model updates, not gradients
     optimizers = Optimizers(rule, SGD(1)) if components.displaces(spec) else Optimizers(None, rule)
@@ -132,8 +132,8 @@ def observed_views(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, Arra
     v applies the updates in the order of t. `misplaced` is the largest number of steps for which
     one update is in y or in v, but not in both.
     """
-    assert spec.falling is not None
-    step_sizes = _step(spec.falling, np.arange(spec.T))[:, None]
+    assert spec.sqrt_schedule is not None
+    step_sizes = _step(spec.sqrt_schedule, np.arange(spec.T))[:, None]
     y, updates = (
         np.stack(
             [np.stack([getattr(one, x) for one in run.traces[:-1]], axis=1) for run in outcomes]

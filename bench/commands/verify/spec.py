@@ -23,23 +23,23 @@ class Spec:
     H: int  # steps per round
     gam: float  # step size
     offset: float | None  # if set, the step size is 1 / (mu (t + offset))
-    falling: float | None  # if set, the step size is falling / sqrt(t + 1)
+    sqrt_schedule: float | None  # if set, the step size is falling / sqrt(t + 1)
     mom: float  # momentum
     rule: str  # the optimizer: sgd, signs or clipped
     clip: float  # the norm to which gradients are clipped
-    after: int  # synchronous steps before local steps begin
-    late: int  # constant gradient delay, in steps
+    warmup: int  # synchronous steps before local steps begin
+    delay: int  # constant gradient delay, in steps
     topology: str
-    order: str  # the gossip algorithm, such as atc (adapt then combine), d2 or choco
+    gossip: str  # the gossip algorithm, such as atc (adapt then combine), d2 or choco
     compressor: str
     k: int  # entries kept, or QSGD's levels
-    memory: int  # multiple of the residual added to the next message; 1 is error feedback
-    refers: float  # the reference vector's step size, 0 if there is none
+    feedback: int  # multiple of the residual added to the next message; 1 is error feedback
+    reference_step: float  # the reference vector's step size, 0 if there is none
     masks: str  # random-k masks: "own" for each worker, or "shared"
     noise: str  # "own" (independent), "shared" by workers, "frozen" over steps, or "skewed"
     start: str  # "common", or "apart": distinct starting points and no gradients
     staleness: float | None  # the bound of a parameter server; None without a server
-    pace: str  # the workers' speed profile
+    speeds: str  # the workers' speed profile
 
     @property
     def ranks(self) -> int:

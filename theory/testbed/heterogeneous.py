@@ -17,10 +17,10 @@ import numpy as np
 from theory.testbed.base import Floats
 from theory.testbed.synthetic import Synthetic
 
-__all__ = ["Heta", "bends"]
+__all__ = []
 
 
-def bends(n: int, spectrum: Floats, spread: float) -> tuple[Floats, Floats]:
+def hessians_and_centres(n: int, spectrum: Floats, spread: float) -> tuple[Floats, Floats]:
     """Return Hessians A (n, d, d) and centres b (n, d) with |b_i| about `spread`."""
     d = spectrum.size
     matrices, centres = np.empty((n, d, d)), np.empty((n, d))
@@ -34,7 +34,7 @@ def bends(n: int, spectrum: Floats, spread: float) -> tuple[Floats, Floats]:
 
 
 @dataclass(frozen=True)
-class Heta(Synthetic):
+class HeterogeneousQuadratic(Synthetic):
     """Heterogeneous quadratics with Hessians A (n, d, d) and centres b (n, d)."""
 
     A: Floats

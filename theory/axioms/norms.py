@@ -15,9 +15,7 @@ from __future__ import annotations
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, inner
 from theory.statement import Assumption, Status
-from theory.symbols import symbol
-
-G2, tau = symbol("G2"), symbol("tau")
+from theory.symbols import G2, tau
 
 
 @axiom(Status.ASSUMED, "assumption on G2", Assumption.SECOND_MOMENT)
@@ -26,27 +24,34 @@ def second_moment(gradients: Vector) -> Terms:
     return {"G2": Form.of(ONE, G2), "gradients": -1 * inner(gradients, gradients)}
 
 
-@axiom(Status.ASSUMED, "assumption on tau", Assumption.LATE)  # LATE: delays are at most tau
-def latest(delay: Scalar) -> Terms:
+@axiom(Status.ASSUMED, "assumption on tau", Assumption.BOUNDED_DELAY)
+def bounded_delay(delay: Scalar) -> Terms:
     """Gradients are delayed by at most tau steps."""
     return {"tau": Form.of(ONE, tau), "delay": Form.of(delay, -1)}
 
 
 @axiom(Status.SAMPLED, "mean and deviation are orthogonal")
-def shorter(whole: Vector, part: Vector) -> Terms:
+def projection(stack: Vector, part: Vector) -> Terms:
     """The norm of a stack bounds the norms of its mean and of its deviation from the mean."""
-    return {"whole": inner(whole, whole), "part": -1 * inner(part, part)}
+    return {"whole": inner(stack, stack), "part": -1 * inner(part, part)}
 
 
 # TURNS: W varies, and any m consecutive rounds average exactly.
-@axiom(Status.SAMPLED, "Birkhoff-von Neumann theorem", Assumption.TURNS)
-def no_longer(before: Vector, after: Vector) -> Terms:
+@axiom(Status.SAMPLED, "Birkhoff-von Neumann theorem", Assumption.FINITE_TIME_CONSENSUS)
+def nonexpansive_deviation(before: Vector, after: Vector) -> Terms:
     """A doubly stochastic W is non-expansive on deviations: |W u| <= |u|."""
     return {"before": inner(before, before), "after": -1 * inner(after, after)}
 
 
-@axiom(Status.SAMPLED, "identity `one_peer_exponential`", Assumption.TURNS, equality=True)
-def averaged(left: Vector) -> Terms:  # left: what remains of the initial deviation
+@axiom(
+    Status.SAMPLED,
+    "identity `one_peer_exponential`",
+    Assumption.FINITE_TIME_CONSENSUS,
+    equality=True,
+)
+def finite_time_consensus(
+    remainder: Vector,
+) -> Terms:  # left: what remains of the initial deviation
     """Any m consecutive mixing steps reduce the initial deviation to zero."""
-    (base,) = left.terms
+    (base,) = remainder.terms
     return {"left": Form.of(Norm(base))}
