@@ -195,15 +195,17 @@ def load_plugins(argv: Sequence[str]) -> None:
 
 
 def _check_run(parser: ArgumentParser, values: dict[str, Any]) -> None:
-    """Reject options of `run` that would have no effect; "pace" is --stragglers."""
+    """Reject options of `run` that would have no effect."""
     files = [text for text in values["problems"] if text not in problems]
-    if values["full"] and (values["sharding"] not in (None, "replicated") or values["pace"]):
+    if values["full"] and (
+        values["sharding"] not in (None, "replicated") or values["run_stragglers"]
+    ):
         parser.error("--full has replicated data and no stragglers: leave it out to set these")
     if values["full"] and files:
         parser.error(f"{unknown('problem', files[0], problems)}; for a file, leave out --full")
     if not files and (values["label"] is not None or values["loss"]):
         parser.error("--label and --loss describe a data file: add --problem FILE")
-    if values["pace"] and values["compute"] is not None:
+    if values["run_stragglers"] and values["compute"] is not None:
         parser.error("--stragglers includes the seconds of a gradient: leave out --compute")
 
 
@@ -223,7 +225,6 @@ def parse(argv: Sequence[str]) -> Options:
     if values["command"] == "run":
         for flag, field in (("problem", "problems"), ("variant", "entries")):
             values[field] = tuple(dict.fromkeys(values.pop(flag) or ()))
-        values["steps"] = values.pop("clocks")
         values["seeds"] = values["seeds"] or (4 if values["quick"] else 8)
         values.setdefault("claims", None if values["full"] else ())
         values["save"] = True

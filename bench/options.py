@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from bench.harness.variants import Entry
-from bench.perfmodel.cluster import MEASURED, NETWORKS, is_file, preset, shipped
+from bench.perfmodel.cluster import MEASURED, NETWORKS, bundled_clusters, is_file, preset
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import folded
 
@@ -25,108 +25,51 @@ T = TypeVar("T")
 class Options:
     """The options of all commands; each command reads only its own.
 
-    Parameters
-    ----------
-    command : str
-        One of `bench.cli.COMMANDS`.
-    problems : tuple of str
-        Problem names or data files, one table each; empty: the defaults.
-    entries : tuple of Entry
-        The variants of every table; empty: the defaults for its problem.
-    steps : int or None
-        Gradient evaluations per worker (--clocks); None: the command's default.
-    grid : tuple of float or None
-        Step sizes to try; None: chosen for the problem.
-    seed, seeds : int
-        The first random seed, and the number of repetitions of each claim.
-    network : str
-        The simulated network: a name, ALPHA,BETA, a file or "measured".
-    compute : float or None
-        Simulated seconds per gradient; None: 1e-3, or measured if `full`.
-    quick : bool
-        Whether to use smaller defaults.
-    target : float or None
-        The f - f* to reach; None: chosen per table.
-    claims : tuple of str or None
-        The claims to test; None: all.
-    out : Path or None
-        The result folder or file; None: nothing is written unless `save` is set.
-    theory : Path or None
-        The output of `python -m theory verify --json`.
-    only : tuple of str
-        The theorems to verify; empty: all.
-    name : str or None
-        The recorded run to replay; None: all.
-    on : str or None
-        The network to replay on; None: the recorded one.
-    trace : Path or None
-        The trace file of a replayed run; None: no trace is written.
-    workers : int
-        The number of workers in `trace` and `cells`.
-    stragglers : str
-        The straggler model: time per gradient in `cells`, per iteration in `advise`.
-    model : str
-        The model name or file for `advise`.
-    nodes : int or None
-        The number of cluster nodes; None: taken from the cluster file.
-    epsilon, noise : float or None, float
-        The target error and gradient variance for `advise`; None: rank by time per step.
-    table : Path or None
-        Measurements to score the survey's predictions against; None: those used for the fit.
-    full : bool
-        Whether `run` compares tuned variants and the twelve cells instead of checking curves.
-    save : bool
-        Whether `run` writes to a new folder under out/ if `out` is None.
-    label, loss : str or None
-        The label column and the loss of a data file; None: the last column, logistic.
-    sharding : str or None
-        How data is divided among workers; None: sorted by label, where the problem has data.
-    pace : str or None
-        The straggler model of `run`; None: log-normal gradient times with mean `compute`.
+    None or an empty tuple selects the command's default, which its --help states.
     """
 
     command: str
-    problems: tuple[str, ...] = ()
-    entries: tuple[Entry, ...] = ()
-    steps: int | None = None
-    grid: tuple[float, ...] | None = None
+    problems: tuple[str, ...] = ()  # names or data files, one table each
+    entries: tuple[Entry, ...] = ()  # the variants of every table
+    steps: int | None = None  # gradients per worker; in `trace`, rounds
+    grid: tuple[float, ...] | None = None  # step sizes to try
     seed: int = 0
-    seeds: int = 8
-    network: str = "10gbe"
-    compute: float | None = None
+    seeds: int = 8  # repetitions of each claim
+    network: str = "10gbe"  # a name, ALPHA,BETA, a file or "measured"
+    compute: float | None = None  # simulated seconds per gradient
     quick: bool = False
-    target: float | None = None
-    claims: tuple[str, ...] | None = None
-    out: Path | None = None
-    theory: Path | None = None
-    only: tuple[str, ...] = ()
-    name: str | None = None
-    on: str | None = None
-    trace: Path | None = None
+    target: float | None = None  # the f - f* to reach
+    claims: tuple[str, ...] | None = None  # None selects all, and () none
+    out: Path | None = None  # the result folder or file
+    theory: Path | None = None  # the output of `python -m theory verify --json`
+    only: tuple[str, ...] = ()  # the theorems or parts to run
+    name: str | None = None  # the recording to replay
+    replay_network: str | None = None
+    trace: Path | None = None  # the trace file of a replayed run
     workers: int = 4
-    stragglers: str = "constant:1e-3"
+    stragglers: str = "constant:1e-3"  # of `cells`, `sweep` and `advise`
     model: str = "resnet50"
     nodes: int | None = None
-    epsilon: float | None = None
-    noise: float = 1.0
-    table: Path | None = None
+    epsilon: float | None = None  # the target error of `advise`
+    noise: float = 1.0  # the gradient variance of `advise`
+    table: Path | None = None  # measurements to score the survey's predictions against
     full: bool = False
-    save: bool = False
-    label: str | None = None
+    save: bool = False  # whether `run` creates a folder under out/ if `out` is None
+    label: str | None = None  # the label column of a data file
     loss: str | None = None
     sharding: str | None = None
-    pace: str | None = None
+    run_stragglers: str | None = None
     device: str = "cpu"
 
     @property
-    def claimed(self) -> tuple[str, ...]:
+    def claim_names(self) -> tuple[str, ...]:
         """The names of the claims to test."""
         from bench.claims import claims  # deferred: only `run` needs the claims
 
         return tuple(claims) if self.claims is None else self.claims
 
 
-def reader(read: Callable[[str], T]) -> Callable[[str], T]:
+def arg_type(read: Callable[[str], T]) -> Callable[[str], T]:
     """Wrap `read` so that argparse reports its ConfigurationError as a usage error."""
 
     def reading(text: str) -> T:
@@ -138,7 +81,7 @@ def reader(read: Callable[[str], T]) -> Callable[[str], T]:
     return reading
 
 
-def whole(least: int, text: str, limit: int | None = None) -> int:
+def parse_int(least: int, text: str, limit: int | None = None) -> int:
     """Parse an integer from `least` to `limit`, written like 10000, 10_000 or 1e4."""
     written = re.fullmatch(r"\+?(\d+(_\d+)*(\.0)?|\d+(\.\d+)?[eE]\+?\d{1,3})", text.strip())
     value = Decimal(written[0]) if written else None
@@ -158,7 +101,7 @@ def _finite(text: str) -> float:
     return value if isfinite(value) else nan
 
 
-def number(what: str, text: str) -> float:
+def parse_nonnegative(what: str, text: str) -> float:
     """Parse a finite, nonnegative number; `what` names it in the error message."""
     value = _finite(text)
     if not value >= 0:
@@ -166,7 +109,7 @@ def number(what: str, text: str) -> float:
     return value
 
 
-def above(what: str, text: str) -> float:
+def parse_positive(what: str, text: str) -> float:
     """Parse a finite, positive number; `what` names it in the error message."""
     value = _finite(text)
     if not value > 0:
@@ -174,7 +117,7 @@ def above(what: str, text: str) -> float:
     return value
 
 
-def steps(text: str) -> tuple[float, ...]:
+def parse_step_sizes(text: str) -> tuple[float, ...]:
     """Parse comma-separated step sizes and return them in increasing order."""
     found = {_finite(item) for item in text.split(",")}
     if not all(step > 0 for step in found):
@@ -184,10 +127,10 @@ def steps(text: str) -> tuple[float, ...]:
     return tuple(sorted(found))
 
 
-def network(text: str) -> str:
+def parse_network(text: str) -> str:
     """Validate a network name or ALPHA,BETA; files and "measured" are resolved later."""
     if text not in NETWORKS:
-        names = (*NETWORKS, MEASURED, *shipped())
+        names = (*NETWORKS, MEASURED, *bundled_clusters())
         text = next((name for name in names if folded(name) == folded(text)), text)
     if text != MEASURED and not is_file(text):
         preset(text)

@@ -214,7 +214,7 @@ def test_former_paths_work_as_the_first_imports_of_a_program():
         ("mpiddl.compression.word:Memory", "mpiddl.compression:Memory"),
         ("theory.sharing:run", "theory.dynamics.decentralized:run_push_sum"),
         ("theory.trials.bsp:trials", "theory.catalogue.bsp:trials"),
-        ("bench.step.lane:step", "bench.perfmodel.step:step"),
+        ("bench.step.lane:step", "bench.perfmodel.step:predict_step"),
     ],
 )
 def test_patching_a_former_path_patches_the_current_object(former: str, current: str):

@@ -18,15 +18,20 @@ import pytest
 import sympy
 
 from bench import cli
-from bench.commands.compressors.guarantees import formula, heard, kind, stated
+from bench.commands.compressors.guarantees import (
+    guarantee_kind,
+    predicted_bytes,
+    round_trip,
+    stated_constant,
+)
 from bench.commands.compressors.output import ENTRIES
 from bench.commands.edges import page
 from bench.commands.run.curves.tables import LINEAR
-from bench.commands.speed.compressors import Bench, here, names
+from bench.commands.speed.compressors import CompressorTimer, builtin_names, typical_specs
 from bench.commands.survey.fit import NETWORKS, PARAMETERS, Fit
 from bench.commands.survey.methods import METHODS
-from bench.commands.survey.table import borrowed, vendored
-from bench.harness.variants import entry
+from bench.commands.survey.table import calibration_table, find_mislabelled
+from bench.harness.variants import parse_entry
 from bench.output.numbers import short
 from bench.output.series import Series, line
 from mpiddl.compression import compressors
@@ -169,7 +174,7 @@ def test_bench_commands_and_variants_parse(page: Path):
         if "--plugin" not in arguments:  # test_the_plugin_command_holds runs those
             assert cli.parse(arguments).command in cli.COMMANDS
     for variant in re.findall(r"`((?:[^`\s]+ / ){3,4}[^`\s]+)`", read(page)):
-        entry(variant)
+        parse_entry(variant)
 
 
 @pytest.mark.parametrize(
@@ -260,13 +265,13 @@ def test_the_advice_is_what_its_command_prints():
 
 def test_the_survey_excerpt_follows_from_its_parameters():
     """To regenerate: python -m mpiddl.bench survey"""
-    text, measured = output_block("survey"), vendored()
+    text, measured = output_block("survey"), calibration_table()
     units = {"us": 1e-6, "ms": 1e-3, "GB/s": 1e9, "": 1.0}
     values = {}
     for name, one in PARAMETERS.items():
         (value,) = re.findall(rf"^{re.escape(one.meaning)} +([\d.]+)", text, re.M)
         values[name] = float(value) * units[one.unit]
-    fit = Fit(values, {}, borrowed(measured, *NETWORKS[:2]))
+    fit = Fit(values, {}, find_mislabelled(measured, *NETWORKS[:2]))
     rows = re.findall(r"^(ResNet-50|BERT-\w+)? +(\w+)? +(4|8|16|32) +(.*)", text, re.M)
     assert len(rows) == 12
     model = network = ""
@@ -304,19 +309,23 @@ def test_the_table_of_algorithms_matches_the_recipes():
 
 def test_the_table_of_compressors_has_their_constants_and_sizes():
     """To regenerate: make compressors"""
-    text, like = read("docs/performance.md"), Bench(ENTRIES, 1).vectors[0]
+    text, like = read("docs/performance.md"), CompressorTimer(ENTRIES, 1).vectors[0]
     rows = re.findall(r"`(\w+)` \| (unbiased|contraction) \| (\S+) \| \S+ \| (\S+)", text)
-    assert f"{len(rows)} of its {len(here())} rows" in text
+    assert f"{len(rows)} of its {len(typical_specs())} rows" in text
     for name, *cells in rows:
         compressor = compressors.parse(name)
-        bits = 8 * formula(compressor, *heard(compressor, like)) / ENTRIES
-        assert cells == [kind(compressor), short(stated(compressor)), short(bits)], name
+        bits = 8 * predicted_bytes(compressor, *round_trip(compressor, like)) / ENTRIES
+        assert cells == [
+            guarantee_kind(compressor),
+            short(stated_constant(compressor)),
+            short(bits),
+        ], name
 
 
 def test_the_compression_readme_is_what_its_command_prints():
     """To regenerate: python -m mpiddl.bench edges > mpiddl/compression/README.md"""
     there = (ROOT / "mpiddl/compression/README.md").read_text("utf-8").splitlines()
-    assert there == page(names()).splitlines()
+    assert there == page(builtin_names()).splitlines()
 
 
 def test_broken_links_and_commands_are_detected():

@@ -5,8 +5,10 @@ rank 0, the only rank that imports SymPy and SciPy). The predicted and the execu
 are set separately, so a test can make them disagree: every claim has such a negative control.
 The "Broken if" header of each module names the defects that make its claim fail.
 
-Below, n is the number of workers, T of steps and H of local steps, and s is the staleness bound.
-The twelve cells are four synchronization modes on three architectures.
+The headers use the symbols of `theory.symbols`: n workers, T steps, H local steps, staleness s,
+step size gam, gradient variance sigma2, heterogeneity zeta2. Most claims train on `iso`, which is
+f = |x|^2 / 2, and read a column of the curve (`mpiddl.record`): "distance2" is |x - x*|^2, and
+"consensus2" the workers' mean squared distance from their average xbar.
 
 | file                  | theorem                        | measured                               |
 |-----------------------|--------------------------------|----------------------------------------|
@@ -30,7 +32,7 @@ The twelve cells are four synchronization modes on three architectures.
 | `majority_vote`       | sign-majority                  | slope of the cost of sign errors in n  |
 | `loss_by_bytes`       | none (empirical)               | f - f* at equal bytes, by compressor   |
 | `difference`          | ef21                           | gradient norm of EF21 and plain top-k  |
-| `few_words`           | choco                          | consensus distance of compressed gossip|
+| `compressed_gossip`   | choco                          | consensus distance of compressed gossip|
 | `staleness`           | the definition of SSP          | staleness of pulls; ssp:0 vs. bsp      |
 | `asynchronous`        | asgd-nonconvex, exact moments  | error of asp, given its delays         |
 | `staleness_price`     | dynamics.delayed               | error of pipelined all-reduce          |
@@ -51,61 +53,46 @@ from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol
 
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, bound
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_bound
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.comm.simulated import Network
 from mpiddl.registry import Registry
 from mpiddl.train import Run
 
-USUAL = 8  # default number of workers
+DEFAULT_WORKERS = 8  # default number of workers
 
 
 @dataclass(frozen=True)
 class Budget:
-    """The resources available to a claim.
+    """The resources available to a claim."""
 
-    Parameters
-    ----------
-    ranks : int
-        Total number of ranks. Runs that need more are only simulated, and reported as such.
-    seeds, seed : int
-        Number of seeds, and the first seed. All are simulated; the first also runs under MPI.
-    network : Network
-        The network model, for claims about time.
-    quick : bool
-        Whether expensive claims use fewer and smaller runs.
-    """
-
-    ranks: int
-    seeds: int
-    seed: int
-    network: Network = NETWORKS["10gbe"].network
-    quick: bool = False
+    ranks: int  # runs that need more are only simulated, and reported as such
+    seeds: int  # all are simulated; the first also runs under MPI
+    seed: int  # the first one
+    network: Network = NETWORKS["10gbe"].network  # for claims about time
+    quick: bool = False  # whether expensive claims use fewer and smaller runs
 
     @property
     def all_seeds(self) -> range:
         """The seeds of the repetitions."""
         return range(self.seed, self.seed + self.seeds)
 
-    def workers(self, least: int) -> int:
+    def workers(self, min_ranks: int) -> int:
         """Return one worker per rank (at most 8 in quick mode), or 8 if `ranks < least`.
 
         Runs that use only some ranks, such as 8 of 32, execute concurrently.
         """
-        if self.ranks < least:
-            return USUAL
-        return min(self.ranks, USUAL) if self.quick else self.ranks
+        if self.ranks < min_ranks:
+            return DEFAULT_WORKERS
+        return min(self.ranks, DEFAULT_WORKERS) if self.quick else self.ranks
 
-    def job(self, key: Hashable, run: Run, *, watched: bool = False) -> Job:
-        """Return `run` as a job; the first seed also runs under MPI if there are enough ranks.
-
-        With `watched`, the job records its iterates and gradients.
-        """
+    def job(self, key: Hashable, run: Run, *, traced: bool = False) -> Job:
+        """Return `run` as a job; the first seed also runs under MPI if there are enough ranks."""
         under_mpi = run.problem.seed == self.seed and run.ranks <= self.ranks
-        return Job(key, run, watched, under_mpi)
+        return Job(key, run, traced, under_mpi)
 
-    def told(self, ranks: int) -> str:
+    def describe(self, ranks: int) -> str:
         """Describe the seeds of a run on `ranks` ranks, and whether one ran under MPI."""
         where = "1 under MPI" if ranks <= self.ranks else "simulated"
         return f"{self.seeds} seeds, {where}"
@@ -121,14 +108,14 @@ class Claim(Protocol):
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return the required runs; deterministic and identical on all ranks."""
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Evaluate the claim on rank 0, given the outcomes of all jobs by key."""
 
 
 claims: Registry[Claim] = Registry("bench.claims", "claim")
 
 
-def at_most(
+def check_ratio(
     subject: Subject,
     measured: Sequence[float],
     baseline: Sequence[float],
@@ -137,12 +124,12 @@ def at_most(
     exact: bool = False,
 ) -> Verdict:
     """Test E[measured] / E[baseline] <= `limit`. The verdict shows that ratio and the limit."""
-    verdict = bound(subject, measured, [limit * one for one in baseline], "", exact=exact)
+    verdict = check_bound(subject, measured, [limit * one for one in baseline], "", exact=exact)
     ratio, low, high = (limit * one for one in (verdict.measured, verdict.low, verdict.high))
     return replace(verdict, predicted=limit, measured=ratio, low=low, high=high)
 
 
-def verdicts(names: Iterable[str], found: Found, budget: Budget) -> Iterator[Verdict]:
+def verdicts(names: Iterable[str], outcomes: Outcomes, budget: Budget) -> Iterator[Verdict]:
     """Evaluate the named claims on rank 0."""
     for name in names:
-        yield replace(claims[name].judge(found, budget), name=name)
+        yield replace(claims[name].judge(outcomes, budget), name=name)

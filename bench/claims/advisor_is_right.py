@@ -17,14 +17,14 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import USUAL, Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, equal
-from bench.output.series import met
+from bench.claims import DEFAULT_WORKERS, Budget, claims
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_equal
+from bench.output.series import prediction_plot
 from bench.perfmodel.cluster import Cluster
-from bench.perfmodel.collectives import summed
-from bench.perfmodel.methods import Method, Setting, words
-from bench.perfmodel.ranking import ERROR, advised, best_of_kinds, ranked
+from bench.perfmodel.collectives import allreduce_costs
+from bench.perfmodel.methods import Method, Setting, candidate_compressors
+from bench.perfmodel.ranking import MODEL_ERROR, best_of_kinds, rank_methods, recommend
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
@@ -37,7 +37,7 @@ SCENARIOS = (
     (100, 2.0),
     (100, 0.2),
 )  # scenarios: link slowdown, compute / all-reduce time
-RIVALS = 6  # method families run per scenario
+FAMILIES = 6  # method families run per scenario
 STEPS = 8
 
 
@@ -55,36 +55,38 @@ class AdvisorIsRight:
             job(scenario, method, setting)
             for scenario in SCENARIOS
             for setting in [_setting(scenario, budget.network, budget.seed)]
-            for method in [*fastest(setting), self.said(setting)]
+            for method in [*fastest(setting), self.recommended(setting)]
         ]
 
-    def said(self, setting: Setting) -> Method:
+    def recommended(self, setting: Setting) -> Method:
         """Return the recommended method."""
         link = setting.cluster.link
         believed = replace(link, beta=link.beta / self.believed, alpha=link.alpha / self.believed)
         cluster = replace(setting.cluster, link=believed)
-        return advised(ranked(replace(setting, cluster=cluster))).method
+        return recommend(rank_methods(replace(setting, cluster=cluster))).method
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the scenarios in which no method beats the recommendation by more than 5%."""
         ratios, misses, points = [], [], list[tuple[float, float]]()
         for scenario in SCENARIOS:
             setting = _setting(scenario, budget.network, budget.seed)
-            recommended, rivals = self.said(setting), fastest(setting)
-            times = [_step_seconds(found, scenario, one) for one in rivals]
-            ratios.append(_step_seconds(found, scenario, recommended) / min(times))
+            recommended, rivals = self.recommended(setting), fastest(setting)
+            times = [_step_seconds(outcomes, scenario, one) for one in rivals]
+            ratios.append(_step_seconds(outcomes, scenario, recommended) / min(times))
             points += zip((one.seconds for one in rivals), times, strict=True)
-            if ratios[-1] > 1 + ERROR:
-                misses.append(f"{recommended.named}, not {rivals[times.index(min(times))].named}")
+            if ratios[-1] > 1 + MODEL_ERROR:
+                misses.append(
+                    f"{recommended.short_name}, not {rivals[times.index(min(times))].short_name}"
+                )
         right = len(SCENARIOS) - len(misses)
+        missed = f"; missed: {'; '.join(misses)}" if misses else ""
         reason = (
-            f"scenarios (of {len(SCENARIOS)}) within {ERROR:.0%} of the fastest method; time "
+            f"scenarios (of {len(SCENARIOS)}) within {MODEL_ERROR:.0%} of the fastest method; time "
             f"/ best time: {', '.join(f'{ratio:.3f}' for ratio in ratios)}; {len(points)} "
-            f"methods, n = {USUAL}, simulated{'; missed: ' * bool(misses)}{'; '.join(misses)}"
+            f"methods, n = {DEFAULT_WORKERS}, simulated{missed}"
         )
-        # drawn: with plots attached; met: plots simulated against predicted times
-        return equal(self.subject, len(SCENARIOS), [right], reason).drawn(
-            met("Time per step (s)", "predicted", "methods", points)
+        return check_equal(self.subject, len(SCENARIOS), [right], reason).with_plots(
+            prediction_plot("Time per step (s)", "predicted", "methods", points)
         )
 
 
@@ -93,29 +95,32 @@ def _setting(scenario: tuple[int, float], network: Network, seed: int) -> Settin
     """Return the workload and cluster of the scenario `scenario`."""
     slowdown, compute_ratio = scenario
     link = replace(network, beta=slowdown * network.beta)
-    cluster = Cluster("", link, nodes=USUAL)  # USUAL: the default number of workers
-    layout = problem("digits_mlp", USUAL, seed).layout
+    cluster = Cluster("", link, nodes=DEFAULT_WORKERS)
+    layout = problem("digits_mlp", DEFAULT_WORKERS, seed).layout
     layers = [
         Layer(name, shape, size)
         for name, shape, size in zip(layout.names, layout.shapes, layout.sizes, strict=True)
     ]
-    allreduce_seconds = float(summed(cluster)["halving_doubling"](np.array(4.0 * layout.size)))
+    allreduce_seconds = float(
+        allreduce_costs(cluster)["halving_doubling"](np.array(4.0 * layout.size))
+    )
     workload = Workload("digits_mlp", 16, compute_ratio * allreduce_seconds, tuple(layers))
-    # words: the candidate compressors
-    costless = tuple(replace(compressor, encode=0.0, decode=0.0) for compressor in words(layout))
+    costless = tuple(
+        replace(compressor, encode=0.0, decode=0.0) for compressor in candidate_compressors(layout)
+    )
     return Setting(workload, cluster, costless, Constant(workload.seconds))
 
 
 @cache
 def fastest(setting: Setting) -> tuple[Method, ...]:
-    """Return the best method of each of the `RIVALS` families predicted to be fastest."""
-    return tuple(one.method for one in best_of_kinds(ranked(setting))[:RIVALS])
+    """Return the best method of each of the `FAMILIES` families predicted to be fastest."""
+    return tuple(one.method for one in best_of_kinds(rank_methods(setting))[:FAMILIES])
 
 
-def job(place: tuple[int, float], method: Method, setting: Setting) -> Job:
+def job(scenario: tuple[int, float], method: Method, setting: Setting) -> Job:
     """Return the job for `method`, with the per-layer compute times that the advisor assumes."""
-    variant = Variant.parse(f"{method.line} / sgd:0.01")
-    task = problem("digits_mlp", USUAL, 0, dtype="float32")
+    variant = Variant.parse(f"{method.text} / sgd:0.01")
+    task = problem("digits_mlp", DEFAULT_WORKERS, 0, dtype="float32")
     run = Run(
         variant,
         task,
@@ -124,8 +129,7 @@ def job(place: tuple[int, float], method: Method, setting: Setting) -> Job:
         compute=setting.workload.seconds,
         shares=tuple(one.work for one in setting.workload.layers),
     )
-    # line: the variant string
-    return Job(("advisor_is_right", place, method.line), run, network=setting.cluster.link)
+    return Job(("advisor_is_right", scenario, method.text), run, network=setting.cluster.link)
 
 
 def _rounds(method: Method) -> int:
@@ -133,10 +137,9 @@ def _rounds(method: Method) -> int:
     return max(2, STEPS // method.period)
 
 
-def _step_seconds(found: Found, scenario: tuple[int, float], method: Method) -> float:
+def _step_seconds(outcomes: Outcomes, scenario: tuple[int, float], method: Method) -> float:
     """Return the simulated seconds per step."""
-    # found: the outcomes of all jobs, by key
-    seconds = found["advisor_is_right", scenario, method.line].curve["seconds"]
+    seconds = outcomes["advisor_is_right", scenario, method.text].curve["seconds"]
     return float(seconds[-1]) / (_rounds(method) * method.period)
 
 

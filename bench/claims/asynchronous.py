@@ -8,8 +8,6 @@ Measured    the mean of |x_t|^2 relative to its exact value for the logged arriv
             simulator and under MPI. With equally fast workers, where every delay is n - 1, also
             relative to the bound, and to the delay-free bound bsp-nonconvex, which it violates
 Broken if   the actual delays differ from the logged ones, or there are no delays
-Notation    gam: step size | sigma2: gradient variance | Delta = f(x0) - f* |
-            taumax: largest delay | tauavg: mean delay | tauC: most other gradients in flight
 """
 
 from __future__ import annotations
@@ -21,9 +19,9 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.judge import Subject, Verdict, attained, bound, told_apart
-from bench.output.series import Series, line, measured
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.judge import Subject, Verdict, check_attained, check_bound, require_control_fails
+from bench.output.series import Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.event_log import FIELDS
 from mpiddl.problems.quadratic import iso
@@ -35,22 +33,20 @@ ROUNDS, DIM, RADIUS, STEP_SIZE = 80, 40, 0.5, 0.2  # RADIUS is |x0|; the step si
 TIME_UNIT = 5e-4  # seconds per unit of compute time
 
 
-def job(budget: Budget, pace: str, n: int, seed: int, gam: float = STEP_SIZE) -> Job:
-    """Return a job with n workers of the speed profile `pace`, and one asynchronous server."""
-    durations = SPEED_MODELS[pace](n, seed)
-    # iso: the quadratic |x|^2 / 2
+def job(budget: Budget, stragglers: str, n: int, seed: int, step_size: float = STEP_SIZE) -> Job:
+    """Return a job with n workers of the named speed profile, and one asynchronous server."""
+    durations = SPEED_MODELS[stragglers](n, seed)
     run = Run(
-        Variant.parse(f"asp / ps:servers=1 / identity / whole / sgd:{n * gam!r}"),
+        Variant.parse(f"asp / ps:servers=1 / identity / whole / sgd:{n * step_size!r}"),
         iso(n, seed, d=DIM, radius=RADIUS),
         ROUNDS,
         every=ROUNDS,
         compute=lambda worker, step: TIME_UNIT * durations(worker, step),
     )
-    # watched: record iterates and gradients in `traces`
-    return budget.job(("asynchronous", pace, n, seed), run, watched=True)
+    return budget.job(("asynchronous", stragglers, n, seed), run, traced=True)
 
 
-def squares(run: Outcome) -> Array:
+def squared_norms(run: Outcome) -> Array:
     """Return |x_t|^2 before every push, (T,)."""
     models = run.traces[-1].v  # the last rank is the server; v is its model after each push
     assert models is not None
@@ -60,8 +56,8 @@ def squares(run: Outcome) -> Array:
 
 def delays(run: Outcome) -> Ints:
     """Return the delay of every push, (T,)."""
-    assert run.services is not None  # services: the event log
-    result: Ints = run.services[:, FIELDS.index("delay")]
+    assert run.event_log is not None
+    result: Ints = run.event_log[:, FIELDS.index("delay")]
     return result
 
 
@@ -80,26 +76,23 @@ class DelayNoise:
         """Return one run per seed, with random compute times."""
         return [job(budget, "random", self.workers, seed) for seed in budget.all_seeds]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the mean of |x_t|^2 with its exact value for each seed."""
         n = self.workers
-        # found: the outcomes of all jobs, by key
-        runs = [found["asynchronous", "random", n, seed] for seed in budget.all_seeds]
+        runs = [outcomes["asynchronous", "random", n, seed] for seed in budget.all_seeds]
         expected = [self.exact(delays(run)) for run in runs]
-        observed = [squares(run) for run in runs]
+        observed = [squared_norms(run) for run in runs]
         longest = max(int(delays(run).max()) for run in runs)
-        # told: the number of seeds and where they ran, as text
         reason = (
-            f"mean |x_t|^2 / exact value; delays up to {longest}; n = {n}, {budget.told(n + 1)}"
+            f"mean |x_t|^2 / exact value; delays up to {longest}; n = {n}, {budget.describe(n + 1)}"
         )
         means, exact = ([one.mean() for one in curves] for curves in (observed, expected))
         steps = np.arange(ROUNDS * n)
         lines = (
-            measured("measured", steps, observed),
+            mean_line("measured", steps, observed),
             line("exact", steps, np.mean(expected, 0), "theory"),
         )
-        # drawn: with plots attached; attained: tests that the ratio of two means is 1
-        return attained(self.subject, means, exact, reason).drawn(
+        return check_attained(self.subject, means, exact, reason).with_plots(
             Series("Asynchronous steps", "pushes t", "|x_t|^2", lines, log_y=True)
         )
 
@@ -118,10 +111,10 @@ class DelayNoise:
 
 @dataclass(frozen=True)
 class DelayBound:
-    """The bound for round-robin workers; runs use step size `gam`, the bound `STEP_SIZE`."""
+    """The bound for round-robin workers; runs use `step_size`, the bound `STEP_SIZE`."""
 
     workers: int = 4
-    gam: float = STEP_SIZE
+    step_size: float = STEP_SIZE
 
     subject: ClassVar[Subject] = Subject(
         "ASP meets its delay bound but not the BSP bound", "asgd-nonconvex"
@@ -129,16 +122,18 @@ class DelayBound:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one simulated run per seed; under MPI, workers are never equally fast."""
-        made = [job(budget, "even", self.workers, seed, self.gam) for seed in budget.all_seeds]
+        made = [
+            job(budget, "even", self.workers, seed, self.step_size) for seed in budget.all_seeds
+        ]
         return [replace(one, mpi=False) for one in made]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the mean of |grad f(x_t)|^2 with both bounds."""
         from theory.catalogue import THEOREMS
 
         n = self.workers
-        runs = [found["asynchronous", "even", n, seed] for seed in budget.all_seeds]
-        observed, stats = [squares(run) for run in runs], Delays.of(delays(runs[0]))
+        runs = [outcomes["asynchronous", "even", n, seed] for seed in budget.all_seeds]
+        observed, stats = [squared_norms(run) for run in runs], Delays.of(delays(runs[0]))
         symbols = {
             "T": ROUNDS * n,
             "gam": STEP_SIZE,
@@ -150,7 +145,7 @@ class DelayBound:
         limit = THEOREMS[self.subject.theorem].at(**symbols, **delay_terms)
         delay_free = THEOREMS["bsp-nonconvex"].at(n=1, **symbols)
         main, control = (
-            bound(self.subject, [one.mean() for one in observed], [value] * len(observed), "")
+            check_bound(self.subject, [one.mean() for one in observed], [value] * len(observed), "")
             for value in (limit, delay_free)
         )
         reason = (
@@ -159,12 +154,11 @@ class DelayBound:
         )
         steps = np.arange(ROUNDS * n)
         lines = (
-            measured("measured", steps, observed),
+            mean_line("measured", steps, observed),
             line("bound on the mean", steps, limit, "bound"),
             line("delay-free bound on the mean", steps, delay_free, "bound"),
         )
-        # told_apart: the second verdict is a negative control and must fail
-        return replace(told_apart(main, control), reason=reason).drawn(
+        return replace(require_control_fails(main, control), reason=reason).with_plots(
             Series("Stale gradients", "pushes t", "|grad f(x_t)|^2", lines, log_y=True)
         )
 

@@ -22,9 +22,16 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, attained, equal, told_apart, worst
-from bench.output.series import Series, line, measured
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import (
+    Subject,
+    Verdict,
+    check_attained,
+    check_equal,
+    require_control_fails,
+    worst,
+)
+from bench.output.series import Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
 from mpiddl.problems.quadratic import iso
@@ -33,7 +40,7 @@ from mpiddl.stragglers import parse
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-WORKERS, SPARE, SLOWDOWN = 5, 1, 10.0
+WORKERS, BACKUPS, SLOWDOWN = 5, 1, 10.0
 DIM, ITEMSIZE, STEP_SIZE = 400, 8, 0.2
 ROUNDS, BURN_IN = 60, 15
 TOLERANCE = 1e-3  # relative, on time: a straggler's push delays the others by one message
@@ -41,9 +48,9 @@ TOLERANCE = 1e-3  # relative, on time: a straggler's push delays the others by o
 
 @dataclass(frozen=True)
 class BackupWorkers:
-    """Runs with `spare` backup workers behave like runs with n - `SPARE` workers."""
+    """Runs with `backups` backup workers behave like runs with n - `BACKUPS` workers."""
 
-    spare: int = SPARE
+    backups: int = BACKUPS
 
     subject: ClassVar[Subject] = Subject(
         "a backup worker hides a straggler, at the variance of n - 1 workers",
@@ -52,35 +59,31 @@ class BackupWorkers:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per seed, simulated on the benchmark's network."""
-        text = f"bsp / ps:servers=1,backup={self.spare} / identity / whole / sgd:{STEP_SIZE}"
+        text = f"bsp / ps:servers=1,backup={self.backups} / identity / whole / sgd:{STEP_SIZE}"
         seconds = _gradient_seconds(budget.network)
         jobs = []
         for seed in budget.all_seeds:
-            pace = parse(f"slow:{seconds!r},worker={WORKERS - 1},factor={SLOWDOWN}", seed)
-            # iso: the quadratic |x|^2 / 2
+            stragglers = parse(f"slow:{seconds!r},worker={WORKERS - 1},factor={SLOWDOWN}", seed)
             problem = iso(WORKERS, seed, d=DIM, radius=0.0)
-            run = Run(Variant.parse(text), problem, ROUNDS, every=1, compute=pace)
-            jobs.append(Job(("backup_workers", self.spare, seed), run, network=budget.network))
+            run = Run(Variant.parse(text), problem, ROUNDS, every=1, compute=stragglers)
+            jobs.append(Job(("backup_workers", self.backups, seed), run, network=budget.network))
         return jobs
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check time and error, and return the worse verdict."""
-        # found: the outcomes of all jobs, by key
-        runs = [found["backup_workers", self.spare, seed].curve for seed in budget.all_seeds]
+        runs = [outcomes["backup_workers", self.backups, seed].curve for seed in budget.all_seeds]
         round_times = [float(np.diff(run["seconds"])[1:].mean()) for run in runs]
-        time_verdict = equal(
+        time_verdict = check_equal(
             self.subject,
             1.0,
             [one / _round_seconds(budget.network) for one in round_times],
             "",
             TOLERANCE,
         )
-        # distance2: |x - x*|^2
         noise = [run["distance2"][BURN_IN:].mean() for run in runs]
-        # attained: tests that the ratio of two means is 1
         few, full = (
-            attained(self.subject, noise, [exact(n)[BURN_IN:].mean()] * len(noise), "")
-            for n in (WORKERS - SPARE, WORKERS)
+            check_attained(self.subject, noise, [exact(n)[BURN_IN:].mean()] * len(noise), "")
+            for n in (WORKERS - BACKUPS, WORKERS)
         )
         reason = (
             f"round time / formula {time_verdict.measured:.4f}, tolerance {TOLERANCE:g}; "
@@ -88,10 +91,8 @@ class BackupWorkers:
             f"workers {few.measured:.3f}, for n {full.measured:.2f}; n = {WORKERS}, {budget.seeds} "
             "seeds, simulated"
         )
-        # told_apart: the second verdict is a negative control and must fail
-        verdict = worst([time_verdict, told_apart(few, full)])
-        # drawn: with plots attached
-        return replace(verdict, reason=reason).drawn(*_plots(runs, budget.network))
+        verdict = worst([time_verdict, require_control_fails(few, full)])
+        return replace(verdict, reason=reason).with_plots(*_plots(runs, budget.network))
 
 
 def _plots(runs: Sequence[Curve], network: Network) -> tuple[Series, Series]:
@@ -99,13 +100,13 @@ def _plots(runs: Sequence[Curve], network: Network) -> tuple[Series, Series]:
     rounds, predicted = np.arange(ROUNDS + 1), _round_seconds(network)
     waits = predicted + (SLOWDOWN - 1) * _gradient_seconds(network)
     time = (
-        measured("measured", rounds, [run["seconds"] for run in runs]),
+        mean_line("measured", rounds, [run["seconds"] for run in runs]),
         line("formula", rounds, predicted * rounds, "theory"),
         line("no backup (approx.)", rounds, waits * rounds, "theory"),
     )
     noise = (
-        measured("measured", rounds, [run["distance2"] for run in runs]),
-        line("n - 1 workers", rounds, exact(WORKERS - SPARE), "theory"),
+        mean_line("measured", rounds, [run["distance2"] for run in runs]),
+        line("n - 1 workers", rounds, exact(WORKERS - BACKUPS), "theory"),
         line("n workers", rounds, exact(WORKERS), "theory"),
     )
     return (
@@ -128,9 +129,8 @@ def _round_seconds(network: Network) -> float:
     """Return the predicted seconds per round."""
     from theory.cost.exchanges import REPLY_HEADER
 
-    # VERDICT: the bytes of a reply's header
     push, reply = _message_seconds(network), _message_seconds(network, REPLY_HEADER)
-    return _gradient_seconds(network) + (WORKERS - SPARE) * reply + push
+    return _gradient_seconds(network) + (WORKERS - BACKUPS) * reply + push
 
 
 def exact(workers: int) -> Array:

@@ -15,9 +15,8 @@ from fractions import Fraction
 from typing import TYPE_CHECKING, ClassVar
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job, Outcome, late
-from bench.harness.judge import Outcome as Decision
-from bench.harness.judge import Subject, Verdict, undecided
+from bench.harness.jobs import Job, Outcome, Outcomes, traffic_may_lag
+from bench.harness.judge import Decision, Subject, Verdict, undecided
 from mpiddl.record import Curve
 from mpiddl.train import Run
 
@@ -27,7 +26,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class BytesOnTheWire:
-    """All runs match `formula`, by default `bench.harness.predict.per_clock`."""
+    """All runs match `formula`, by default `bench.harness.predict.cost_per_round`."""
 
     formula: Formula | None = None
 
@@ -39,20 +38,20 @@ class BytesOnTheWire:
         """Return no jobs; this claim inspects all other runs."""
         return ()
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare all snapshots of all runs."""
-        from bench.harness.predict import per_clock
+        from bench.harness.predict import cost_per_round
 
-        formula, wrong = self.formula or per_clock, []
+        formula, wrong = self.formula or cost_per_round, []
         predicted = sent = runs = 0
-        for outcome in found.values():
+        for outcome in outcomes.values():
             cost = formula(outcome.job.run)  # messages and bytes per round
             if cost is None:
                 continue
             runs += 1
             predicted += int(cost.bytes * _mean_rounds(outcome.job.run))
             sent += outcome.sent
-            if not agrees(outcome, cost.messages, cost.bytes):
+            if not traffic_matches(outcome, cost.messages, cost.bytes):
                 wrong.append(str(outcome.job.run.variant))
         if not (runs and (predicted or sent)):
             return undecided(self.subject, f"no traffic in the {runs} runs that have a formula")
@@ -69,7 +68,7 @@ def _mean_rounds(run: Run) -> Fraction:
     return Fraction(sum(run.all_clocks), run.problem.workers)
 
 
-def agrees(outcome: Outcome, messages: int, nbytes: int) -> bool:
+def traffic_matches(outcome: Outcome, messages: int, nbytes: int) -> bool:
     """Return whether all snapshots match the per-round counts and all bytes arrived.
 
     With staleness, workers may be mid-round at a snapshot, so only the last one is checked.
@@ -77,12 +76,11 @@ def agrees(outcome: Outcome, messages: int, nbytes: int) -> bool:
     run, rounds = outcome.job.run, _mean_rounds(outcome.job.run)
 
     def counted(curve: Curve, name: str, total: int) -> bool:
-        if late(run):
+        if traffic_may_lag(run):
             return bool(curve[name][-1] == float(total * rounds))
         return bool((curve[name] == total * curve["clock"]).all())
 
-    # real: the curve under MPI
-    curves = [curve for curve in (outcome.curve, outcome.real) if curve is not None]
+    curves = [curve for curve in (outcome.curve, outcome.mpi_curve) if curve is not None]
     return outcome.sent == outcome.received == nbytes * rounds and all(
         counted(curve, name, total)
         for curve in curves

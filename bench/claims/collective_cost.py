@@ -17,9 +17,9 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.judge import Subject, Verdict, equal
-from bench.output.series import met
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.judge import Subject, Verdict, check_equal
+from bench.output.series import prediction_plot
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
@@ -57,7 +57,6 @@ class CollectiveCost:
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per exchange."""
         n = budget.workers(MIN_WORKERS)
-        # iso: the quadratic |x|^2 / 2
         problem = iso(n, budget.seed, d=_vector_length(n))
         return [
             replace(
@@ -70,12 +69,11 @@ class CollectiveCost:
             for text in exchanges()
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the exchanges whose cost matches the formula."""
         wrong, points = [], []
         for text in exchanges():
-            # found: the outcomes of all jobs, by key
-            outcome = found["collective_cost", text]
+            outcome = outcomes["collective_cost", text]
             cost = formula(self.pretended.get(text, text), budget)
             if cost is None:
                 continue
@@ -91,10 +89,9 @@ class CollectiveCost:
         )
         if wrong:
             reason = f"{reason}; first mismatch: {wrong[0]}"
-        # drawn: with plots attached; met: plots simulated against predicted times
-        return equal(self.subject, len(points), [len(points) - len(wrong)], reason).drawn(
-            met("Time per round (s)", "formula", "exchanges", points)
-        )
+        return check_equal(
+            self.subject, len(points), [len(points) - len(wrong)], reason
+        ).with_plots(prediction_plot("Time per round (s)", "formula", "exchanges", points))
 
 
 def _vector_length(n: int) -> int:
@@ -104,8 +101,7 @@ def _vector_length(n: int) -> int:
 
 def _counts_match(outcome: Outcome, cost: Evaluated) -> bool:
     """Return whether total messages and bytes match `cost`, simulated and under MPI."""
-    # real: the curve under MPI
-    curves = [curve for curve in (outcome.curve, outcome.real) if curve is not None]
+    curves = [curve for curve in (outcome.curve, outcome.mpi_curve) if curve is not None]
     return all(
         curve[name][-1] == total * ROUNDS
         for curve in curves
@@ -122,7 +118,6 @@ def formula(text: str, budget: Budget) -> Evaluated | None:
     b, network = _vector_length(n), budget.network
 
     def at(cost: Cost, b: int, w: int = 1) -> Evaluated:
-        # al, be, ga: seconds per message, per byte sent and per byte added
         return cost.at(n=n, b=b, w=w, al=network.alpha, be=network.beta, ga=network.gamma)
 
     architecture: Any = Variant.parse(f"bsp / {text} / whole / sgd:1").architecture
@@ -132,7 +127,7 @@ def formula(text: str, budget: Budget) -> Evaluated | None:
     if "gather=" in name:
         payload = int(PAYLOAD["topk"](b, ITEMSIZE, DENSITY))
         return at(ALLGATHER[name.removeprefix("gather=")], payload)
-    if architecture.served:  # served: servers hold the global model
+    if architecture.served:
         return at(parameter_server(architecture.servers or None), b, ITEMSIZE)
     return at(ALLREDUCE[name], b, ITEMSIZE) if name in ALLREDUCE else None
 

@@ -10,9 +10,7 @@ Measured    final consensus distance relative to the bound, with and without ref
             The bound is loose, so the contraction per round must also be within `TOLERANCE` of
             that of uncompressed gossip: the references converge faster than the models
 Broken if   the reference vectors are lost, gamma is wrong, or there are fewer levels than claimed
-Notation    X: the workers' models, one per row | J X: their mean | delta = 1 / (1 + omega) |
-            omega: relative variance of an unbiased compressor | C0: initial consensus distance |
-            B0: initial error of the public estimates
+Notation    X: the workers' models, one per row | J X: their mean | delta = 1 / (1 + omega)
 """
 
 from __future__ import annotations
@@ -24,10 +22,18 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Outcome, Subject, Verdict, alike, bound, told_apart, worst
-from bench.harness.wrappers import Scattered
-from bench.output.series import Series, line, measured
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import (
+    Decision,
+    Subject,
+    Verdict,
+    check_bound,
+    check_close,
+    require_control_fails,
+    worst,
+)
+from bench.harness.wrappers import PureAveraging
+from bench.output.series import Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
@@ -35,21 +41,20 @@ from mpiddl.variant import Variant
 
 WORKERS, GRAPH, GAMMA, LEVELS, ENTRIES, ROUNDS = 4, "ring", 0.28, 16, 100, 60
 TOLERANCE = 0.01  # relative, of the contraction per round
-LINE = f"bsp / gossip:{GRAPH},gamma={GAMMA} / {{}} / whole / sgd:1"
+VARIANT = f"bsp / gossip:{GRAPH},gamma={GAMMA} / {{}} / whole / sgd:1"
 
 
-def _problem(seed: int) -> Scattered:
+def _problem(seed: int) -> PureAveraging:
     """Return a pure averaging problem, whose first step scatters the workers."""
-    # iso: the quadratic |x|^2 / 2
-    return Scattered(iso(WORKERS, seed, d=ENTRIES))
+    return PureAveraging(iso(WORKERS, seed, d=ENTRIES))
 
 
 @dataclass(frozen=True)
-class FewWords:
-    """The claim; `referring` compresses differences, `forgetting` the models themselves."""
+class CompressedGossip:
+    """The claim, for channels that compress differences to a reference or the models themselves."""
 
-    referring: str = f"diff+qsgd:{LEVELS}"
-    forgetting: str = f"qsgd:{LEVELS}"
+    with_reference: str = f"diff+qsgd:{LEVELS}"
+    without_reference: str = f"qsgd:{LEVELS}"
 
     subject: ClassVar[Subject] = Subject(
         "gossip of compressed differences reaches consensus", "choco"
@@ -60,51 +65,47 @@ class FewWords:
         return [
             budget.job(
                 ("few_words", channel, seed),
-                Run(Variant.parse(LINE.format(channel)), _problem(seed), ROUNDS, every=1),
+                Run(Variant.parse(VARIANT.format(channel)), _problem(seed), ROUNDS, every=1),
             )
-            for channel in dict.fromkeys((self.referring, self.forgetting))
+            for channel in dict.fromkeys((self.with_reference, self.without_reference))
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check that CHOCO meets the bound and plain compressed gossip violates it."""
         from theory.mixing import lam
 
-        names = self.referring, self.forgetting
-        # found: the outcomes of all jobs, by key
-        # consensus2: the workers' mean squared distance from their average
+        names = self.with_reference, self.without_reference
         distances = [
             [
-                np.sqrt(found["few_words", channel, seed].curve["consensus2"])
+                np.sqrt(outcomes["few_words", channel, seed].curve["consensus2"])
                 for seed in budget.all_seeds
             ]
             for channel in names
         ]
         limits = np.array([limit(seed) for seed in budget.all_seeds])
         main, control = (
-            bound(self.subject, [run[-1] for run in runs], limits[:, -1], "") for runs in distances
+            check_bound(self.subject, [run[-1] for run in runs], limits[:, -1], "")
+            for runs in distances
         )
         half, exact = ROUNDS // 2, lam(f"{GRAPH},gamma={GAMMA}", WORKERS)
         rates = [(run[-1] / run[-1 - half]) ** (1 / half) for run in distances[0]]
-        # alike: tests that the ratio of two means is within a tolerance of 1
-        verdict = alike(self.subject, rates, [exact] * len(rates), "", TOLERANCE)
-        # told_apart: the second verdict is a negative control and must fail
-        if (bounded := told_apart(main, control)).outcome is not Outcome.HOLDS:
+        verdict = check_close(self.subject, rates, [exact] * len(rates), "", TOLERANCE)
+        if (bounded := require_control_fails(main, control)).outcome is not Decision.HOLDS:
             verdict = worst([verdict, bounded])
-        # told: the number of seeds and where they ran, as text
         reason = (
             f"contraction per round {np.mean(rates):.4f} / {exact:.4f} without compression, "
             f"tolerance {TOLERANCE:.0%}; consensus distance / bound {main.measured:.2g}, and "
-            f"{control.measured:.2g} when compressing models; n = {WORKERS}, {budget.told(WORKERS)}"
+            f"{control.measured:.2g} when compressing models; n = {WORKERS}, "
+            f"{budget.describe(WORKERS)}"
         )
         rounds = np.arange(1, ROUNDS + 1)
         lines = [
-            measured(name, rounds, [run[1:] for run in runs])
+            mean_line(name, rounds, [run[1:] for run in runs])
             for name, runs in zip(names, distances, strict=True)
         ]
         lines.append(line("bound", rounds, limits.mean(axis=0), "bound"))
-        # drawn: with plots attached
-        return replace(verdict, reason=reason).drawn(
+        return replace(verdict, reason=reason).with_plots(
             Series("Compressed gossip", "round", "|X - J X|", tuple(lines), log_y=True)
         )
 
@@ -124,4 +125,4 @@ def limit(seed: int) -> Array:
     return np.array([THEOREMS["choco"].at(T=T, **symbols) for T in range(1, ROUNDS + 1)])
 
 
-claims.register("few_words")(FewWords())
+claims.register("few_words")(CompressedGossip())

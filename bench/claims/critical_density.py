@@ -10,7 +10,6 @@ Problem     f = |x|^2 / 2 with additive noise, started at the minimum; independe
 Measured    the mean of |x_t|^2 over the second half of the run, relative to density 1 with the same
             noise
 Broken if   fewer entries are sent than claimed
-Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity | Delta = f(x0) - f*
 """
 
 from __future__ import annotations
@@ -21,16 +20,16 @@ from math import inf, isfinite
 from typing import Any, ClassVar
 
 from bench.claims import Budget, claims
-from bench.claims.critical_staleness import problem, step
-from bench.harness.critical import SEEDS, Map, Point
-from bench.harness.jobs import Found, Job
+from bench.claims.critical_staleness import problem, tuned_step_size
+from bench.harness.critical import SEEDS, Grid, Point
+from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
 RATIOS = (1, 2, 4, 8, 20)  # compression ratios d/k
 ROUNDS, BURN_IN = 64, 32
-GRID, QUICK_GRID = Map((2, 4), (0.1, 0.5)), Map((2,), (0.1,))
+GRID, QUICK_GRID = Grid((2, 4), (0.1, 0.5)), Grid((2,), (0.1,))
 VARIANT = "bsp / allreduce / ef+randk:{} / whole / sgd:{}>sgd:1"
 
 
@@ -51,28 +50,27 @@ class CriticalDensity:
             Job(
                 ("critical_density", n, sigma2, ratio, seed),
                 Run(
-                    Variant.parse(VARIANT.format(1 / ratio, step(n, sigma2))),
+                    Variant.parse(VARIANT.format(1 / ratio, tuned_step_size(n, sigma2))),
                     problem(n, seed, sigma2),
                     ROUNDS,
                     every=1,
                 ),
             )
-            for n, sigma2 in _grid(budget).places  # places: the grid's (n, sigma2) points
+            for n, sigma2 in _grid(budget).points
             for ratio in RATIOS
             for seed in budget.all_seeds[:SEEDS]
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the critical density at every (n, sigma2)."""
         grid = _grid(budget)
-        points = {("", *at): self.point(found, budget, *at) for at in grid.places}
-        return grid.judged(self.subject, points, "Density", "1 / density")
+        points = {("", *at): self.point(outcomes, budget, *at) for at in grid.points}
+        return grid.judge(self.subject, points, "Density", "1 / density")
 
-    def point(self, found: Found, budget: Budget, n: int, sigma2: float) -> Point:
+    def point(self, outcomes: Outcomes, budget: Budget, n: int, sigma2: float) -> Point:
         """Return the measured and predicted errors at one (n, sigma2)."""
-        # found: the outcomes of all jobs, by key
         errors = [
-            [error(found["critical_density", n, sigma2, ratio, seed]) for ratio in RATIOS]
+            [error(outcomes["critical_density", n, sigma2, ratio, seed]) for ratio in RATIOS]
             for seed in budget.all_seeds[:SEEDS]
         ]
         assumed = [max(1.0, self.counted * ratio) for ratio in RATIOS]
@@ -81,14 +79,13 @@ class CriticalDensity:
         return Point(n, RATIOS, errors, bounds, exact)
 
 
-def _grid(budget: Budget) -> Map:
+def _grid(budget: Budget) -> Grid:
     """Return the grid of n and sigma2."""
     return QUICK_GRID if budget.quick else GRID
 
 
 def error(run: Any) -> float:
     """Return the mean of |x_t|^2 over t = BURN_IN .. ROUNDS - 1."""
-    # distance2: |x - x*|^2
     result = float(run.curve["distance2"][BURN_IN:ROUNDS].mean())
     return result if isfinite(result) and not run.diverged else inf
 
@@ -98,13 +95,12 @@ def predicted(n: int, sigma2: float, density: float) -> tuple[float, float]:
     from theory.catalogue import THEOREMS
     from theory.exact.noise import random_mask_distances
 
-    theorem, gam = THEOREMS["ef-sgd-nonconvex"], step(n, sigma2)
-    symbols = {"n": n, "T": ROUNDS, "gam": gam, "L": 1.0, "sigma2": sigma2, "zeta2": 0.0}
+    theorem, step_size = THEOREMS["ef-sgd-nonconvex"], tuned_step_size(n, sigma2)
+    symbols = {"n": n, "T": ROUNDS, "gam": step_size, "L": 1.0, "sigma2": sigma2, "zeta2": 0.0}
     symbols |= {"Delta": 0.0, "delta": density}
-    # holds() returns the violated conditions: empty if the bound applies
     limit = inf if theorem.violated_conditions(**symbols) else theorem.at(**symbols)
     return limit, float(
-        random_mask_distances(n, density, gam, sigma2, ROUNDS)[BURN_IN:ROUNDS].mean()
+        random_mask_distances(n, density, step_size, sigma2, ROUNDS)[BURN_IN:ROUNDS].mean()
     )
 
 

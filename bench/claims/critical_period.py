@@ -11,8 +11,6 @@ Problem     homogeneous workers ("alike"): softplus, since H has no effect on qu
 Measured    f(xbar) - f* and |xbar - x*|^2 respectively, averaged over steps 32 and 64 of a run
             started at the minimum, relative to H = 1 with the same noise
 Broken if   the prediction undercounts local steps, or workers average more often than claimed
-Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity | Delta = f(x0) - f* |
-            R2 = |x0 - x*|^2
 """
 
 from __future__ import annotations
@@ -25,10 +23,10 @@ from typing import Any, ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.critical import SEEDS, Map, Point
-from bench.harness.jobs import Found, Job
+from bench.harness.critical import SEEDS, Grid, Point
+from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict
-from bench.harness.wrappers import AtMinimum, Bent
+from bench.harness.wrappers import AtMinimum, UnequalCurvature
 from mpiddl.problems import Problem
 from mpiddl.problems.quadratic import iso
 from mpiddl.problems.softplus import Softplus
@@ -38,7 +36,7 @@ from mpiddl.variant import Variant
 STEP_SIZE, CURVATURE_SPREAD = 0.1, 1 / 3
 PERIODS = (1, 2, 4, 8, 16, 32)
 STEPS, SNAPSHOT_STEPS = 64, 32  # total steps, and steps between snapshots, for every H
-GRID, QUICK_GRID = Map((2, 6, 16), (0.5, 5.0, 50.0)), Map((2, 8), (5.0,))
+GRID, QUICK_GRID = Grid((2, 6, 16), (0.5, 5.0, 50.0)), Grid((2, 8), (5.0,))
 KINDS = ("alike", "unlike")
 _LABELS = {"alike": "iid", "unlike": "non-iid"}
 DIM = {"alike": 10, "unlike": 2000}  # small d: much noise per entry; large d: a precise mean
@@ -50,9 +48,9 @@ def problem(kind: str, n: int, seed: int, sigma2: float) -> Problem:
     """Return the problem, started at its minimum."""
     if kind == "alike":
         return AtMinimum(Softplus(n, seed, sigma2=sigma2, d=DIM[kind]))
-    # Bent: a quadratic whose curvature differs between workers
-    # iso: the quadratic |x|^2 / 2
-    return Bent(iso(n, seed, sigma2=sigma2, d=DIM[kind], zeta2=1.0, radius=0.0), CURVATURE_SPREAD)
+    return UnequalCurvature(
+        iso(n, seed, sigma2=sigma2, d=DIM[kind], zeta2=1.0, radius=0.0), CURVATURE_SPREAD
+    )
 
 
 @dataclass(frozen=True)
@@ -80,26 +78,28 @@ class CriticalPeriod:
                 ),
             )
             for kind in KINDS
-            for n, sigma2 in _grid(budget).places  # places: the grid's (n, sigma2) points
+            for n, sigma2 in _grid(budget).points
             for H in dict.fromkeys(self.periods)
             for seed in budget.all_seeds[:SEEDS]
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the critical period at every (n, sigma2) of both problems."""
         grid = _grid(budget)
         points = {
-            (_LABELS[kind], *at): self.point(found, budget, kind, *at)
+            (_LABELS[kind], *at): self.point(outcomes, budget, kind, *at)
             for kind in KINDS
-            for at in grid.places
+            for at in grid.points
         }
-        return grid.judged(self.subject, points, "H", "H")
+        return grid.judge(self.subject, points, "H", "H")
 
-    def point(self, found: Found, budget: Budget, kind: str, n: int, sigma2: float) -> Point:
+    def point(self, outcomes: Outcomes, budget: Budget, kind: str, n: int, sigma2: float) -> Point:
         """Return the measured and predicted errors at one (n, sigma2)."""
-        # found: the outcomes of all jobs, by key
         errors = [
-            [error(kind, found["critical_period", kind, n, sigma2, H, seed]) for H in self.periods]
+            [
+                error(kind, outcomes["critical_period", kind, n, sigma2, H, seed])
+                for H in self.periods
+            ]
             for seed in budget.all_seeds[:SEEDS]
         ]
         assumed = [max(1, round(self.counted * H)) for H in PERIODS]
@@ -109,14 +109,13 @@ class CriticalPeriod:
         return Point(n, PERIODS, errors, bounds, exact)
 
 
-def _grid(budget: Budget) -> Map:
+def _grid(budget: Budget) -> Grid:
     """Return the grid of n and sigma2."""
     return QUICK_GRID if budget.quick else GRID
 
 
 def error(kind: str, run: Any) -> float:
     """Return the mean error of the snapshots from step `SNAPSHOT_STEPS` on."""
-    # distance2: |x - x*|^2
     column, minimum = "distance2", 0.0
     if kind == "alike":
         column, minimum = "loss", run.job.run.problem.constants.f_star

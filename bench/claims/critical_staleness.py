@@ -11,8 +11,6 @@ Problem     f = |x|^2 / 2 with additive noise, started at the minimum; each all-
 Measured    the mean of |x_t|^2 over the second half of the run, where x_t is the model after t
             updates, relative to s = 0 with the same noise
 Broken if   updates are applied later than claimed
-Notation    gam: step size | sigma2: gradient variance | Delta = f(x0) - f* |
-            taumax: largest delay | tauavg: mean delay | tauC: most other gradients in flight
 """
 
 from __future__ import annotations
@@ -26,8 +24,8 @@ from typing import Any, ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.critical import SEEDS, Map, Point
-from bench.harness.jobs import Found, Job
+from bench.harness.critical import SEEDS, Grid, Point
+from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict
 from mpiddl.problems import Problem
 from mpiddl.problems.quadratic import iso
@@ -37,11 +35,11 @@ from mpiddl.variant import Variant
 STALENESS = (0, 1, 2, 4, 8, 16)
 UPDATES, BURN_IN, DIM = 48, 24, 1000
 HORIZON, DELTA = 2048, 0.5  # the rounds and the f(x0) - f* for which the step size is tuned
-GRID, QUICK_GRID = Map((2, 6, 16), (0.1, 1.0, 10.0)), Map((2, 8), (1.0,))
+GRID, QUICK_GRID = Grid((2, 6, 16), (0.1, 1.0, 10.0)), Grid((2, 8), (1.0,))
 VARIANT = "ssp:{} / allreduce:naive / identity / whole / sgd:{}"
 
 
-def step(n: int, sigma2: float) -> float:
+def tuned_step_size(n: int, sigma2: float) -> float:
     """Return the step size that bsp-nonconvex recommends for L = 1."""
     return min(1.0, sqrt(2 * DELTA * n / (HORIZON * sigma2)))
 
@@ -49,7 +47,6 @@ def step(n: int, sigma2: float) -> float:
 @cache
 def problem(n: int, seed: int, sigma2: float) -> Problem:
     """Return the problem, started at its minimum."""
-    # iso: the quadratic |x|^2 / 2
     result: Problem = iso(n, seed, sigma2=sigma2, d=DIM, radius=0.0)
     return result
 
@@ -70,68 +67,72 @@ class CriticalStaleness:
             Job(
                 ("critical_staleness", n, sigma2, s, seed),
                 Run(
-                    Variant.parse(VARIANT.format(s, step(n, sigma2))),
+                    Variant.parse(VARIANT.format(s, tuned_step_size(n, sigma2))),
                     problem(n, seed, sigma2),
                     UPDATES + s,
                     every=1,
                 ),
             )
-            for n, sigma2 in _grid(budget).places  # places: the grid's (n, sigma2) points
+            for n, sigma2 in _grid(budget).points
             for s in STALENESS
             for seed in budget.all_seeds[:SEEDS]
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the critical staleness at every (n, sigma2)."""
         grid = _grid(budget)
-        points = {("", *at): self.point(found, budget, *at) for at in grid.places}
-        return grid.judged(self.subject, points, "Delay", "s in rounds", log_y=False)
+        points = {("", *at): self.point(outcomes, budget, *at) for at in grid.points}
+        return grid.judge(self.subject, points, "Delay", "s in rounds", log_y=False)
 
-    def point(self, found: Found, budget: Budget, n: int, sigma2: float) -> Point:
+    def point(self, outcomes: Outcomes, budget: Budget, n: int, sigma2: float) -> Point:
         """Return the measured and predicted errors at one (n, sigma2)."""
-        # found: the outcomes of all jobs, by key
         errors = [
-            [error(found["critical_staleness", n, sigma2, s, seed], s) for s in STALENESS]
+            [error(outcomes["critical_staleness", n, sigma2, s, seed], s) for s in STALENESS]
             for seed in budget.all_seeds[:SEEDS]
         ]
         assumed = [round(self.counted * s) for s in STALENESS]
-        gam, noise = step(n, sigma2), sigma2 / n
-        bounds = [limit(gam, noise, s) for s in assumed]
-        return Point(n, STALENESS, errors, bounds, [exact(gam, noise, s) for s in assumed])
+        step_size, noise = tuned_step_size(n, sigma2), sigma2 / n
+        bounds = [limit(step_size, noise, s) for s in assumed]
+        return Point(n, STALENESS, errors, bounds, [exact(step_size, noise, s) for s in assumed])
 
 
-def _grid(budget: Budget) -> Map:
+def _grid(budget: Budget) -> Grid:
     """Return the grid of n and sigma2."""
     return QUICK_GRID if budget.quick else GRID
 
 
 def error(run: Any, s: int) -> float:
     """Return the mean of |x_t|^2 over t = BURN_IN .. UPDATES - 1; x_t is reached in round t + s."""
-    # distance2: |x - x*|^2
     result = float(run.curve["distance2"][BURN_IN + s : UPDATES + s].mean())
     return result if isfinite(result) and not run.diverged else inf
 
 
-def limit(gam: float, noise: float, s: int) -> float:
+def limit(step_size: float, noise: float, s: int) -> float:
     """Return the bound on the mean of |x_t|^2, inf where it does not apply."""
     from theory.catalogue import THEOREMS
 
     theorem = THEOREMS["asgd-nonconvex"]
     delay_terms = dict.fromkeys(("taumax", "tauC", "tauavg"), s)
-    symbols = {"T": UPDATES, "gam": gam, "L": 1.0, "sigma2": noise, "Delta": 0.0, **delay_terms}
-    # holds() returns the violated conditions: empty if the bound applies
+    symbols = {
+        "T": UPDATES,
+        "gam": step_size,
+        "L": 1.0,
+        "sigma2": noise,
+        "Delta": 0.0,
+        **delay_terms,
+    }
     return inf if theorem.violated_conditions(**symbols) else theorem.at(**symbols)
 
 
 @cache
-def exact(gam: float, noise: float, s: int) -> float:
+def exact(step_size: float, noise: float, s: int) -> float:
     """Return the mean of E|x_t|^2 over t = BURN_IN .. UPDATES - 1."""
     from theory.dynamics.delayed import second_moments
     from theory.testbed import Quadratic
 
     read_at = np.maximum(np.arange(UPDATES) - s, 0)
     objective = Quadratic(1, 1, 1.0, noise, 0.0, 0.0, np.ones(1))
-    squares = second_moments(read_at, np.full(UPDATES, gam), objective).squares.sum(axis=1)
+    squares = second_moments(read_at, np.full(UPDATES, step_size), objective).squares.sum(axis=1)
     return float(squares[BURN_IN:UPDATES].mean())
 
 

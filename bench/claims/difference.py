@@ -7,8 +7,6 @@ Problem     heta: noiseless quadratics with a different curvature on each worker
 Measured    that mean relative to the bound: diff+topk meets it and plain topk stalls above it.
             Error feedback, also plotted, stalls at a lower level that depends on gam
 Broken if   sender and receiver do not keep the reference vector
-Notation    gam: step size | sigma2: gradient variance | Delta = f(x0) - f* |
-            G0: initial squared error of the gradient estimates | Ltil: mean-square smoothness
 """
 
 from __future__ import annotations
@@ -20,8 +18,8 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, bound, told_apart
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
 from bench.output.series import Series, line
 from mpiddl.problems.heta import Quadratics, heta
 from mpiddl.train import Run
@@ -41,10 +39,10 @@ def _problem(seed: int) -> Quadratics:
 
 @dataclass(frozen=True)
 class Difference:
-    """The claim; `referring` compresses differences, `forgetting` the gradients themselves."""
+    """The claim, for channels that compress differences to a reference or the gradients."""
 
-    referring: str = f"diff+topk:{DENSITY}"
-    forgetting: str = f"topk:{DENSITY}"
+    with_reference: str = f"diff+topk:{DENSITY}"
+    without_reference: str = f"topk:{DENSITY}"
 
     subject: ClassVar[Subject] = Subject("top-k of differences converges exactly", "ef21")
 
@@ -60,10 +58,12 @@ class Difference:
                     every=1,
                 ),
             )
-            for channel in dict.fromkeys((self.referring, self.forgetting, ERROR_FEEDBACK))
+            for channel in dict.fromkeys(
+                (self.with_reference, self.without_reference, ERROR_FEEDBACK)
+            )
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check that EF21 meets the bound and plain top-k violates it."""
         from theory.catalogue import THEOREMS
 
@@ -81,26 +81,24 @@ class Difference:
         symbols["Delta"] = problem.loss(x) - (constants.f_star or 0.0)
         theorem = THEOREMS[self.subject.theorem]
         limit = theorem.at(T=ROUNDS, **symbols)
-        # found: the outcomes of all jobs, by key
         runs = {
-            channel: found["difference", channel].curve["grad_norm2"]
-            for channel in (self.referring, self.forgetting, ERROR_FEEDBACK)
+            channel: outcomes["difference", channel].curve["grad_norm2"]
+            for channel in (self.with_reference, self.without_reference, ERROR_FEEDBACK)
         }
         main, control = (
-            bound(self.subject, [runs[channel][:-1].mean()], [limit], "", exact=True)
-            for channel in (self.referring, self.forgetting)
+            check_bound(self.subject, [runs[channel][:-1].mean()], [limit], "", exact=True)
+            for channel in (self.with_reference, self.without_reference)
         )
         reason = (
             f"|grad f|^2 / bound; plain topk {control.measured:.2g}; final values "
-            f"{runs[self.referring][-1]:.0e} and {runs[self.forgetting][-1]:.0e}; n = {WORKERS}"
+            f"{runs[self.with_reference][-1]:.0e} and {runs[self.without_reference][-1]:.0e}; "
+            f"n = {WORKERS}"
         )
         rounds = np.arange(ROUNDS + 1)
         lines = [line(channel, rounds, np.maximum(run, 1e-16)) for channel, run in runs.items()]
         means = [theorem.at(T=T, **symbols) for T in rounds[5::5]]
         lines.append(line("bound on running mean", rounds[5::5], means, "bound"))
-        # told_apart: the second verdict is a negative control and must fail
-        # drawn: with plots attached
-        return replace(told_apart(main, control), reason=reason).drawn(
+        return replace(require_control_fails(main, control), reason=reason).with_plots(
             Series("Bias of top-k", "round", "|grad f|^2", tuple(lines), log_y=True)
         )
 

@@ -15,7 +15,6 @@ Sources     Beznosikov, Horvath, Richtarik & Safaryan, "On biased compression fo
 Measured    the mean of |grad f(x_t)|^2 relative to the bound, with and without error feedback,
             under the same noise
 Broken if   the residual is lost: both runs then violate the bound
-Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity | Delta = f(x0) - f*
 """
 
 from __future__ import annotations
@@ -26,9 +25,9 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.judge import Subject, Verdict, bound, told_apart
-from bench.output.series import Series, line, measured
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
+from bench.output.series import Series, line, mean_line
 from mpiddl.problems.heta import Quadratics, bez
 from mpiddl.train import Run
 from mpiddl.variant import Variant
@@ -53,70 +52,63 @@ def _sign_counterexample(seed: int) -> Quadratics:
 
 @dataclass(frozen=True)
 class ErrorFeedback:
-    """The claim for a compressor with (`remembering`) and without (`forgetting`) error feedback.
+    """The claim, for a compressor with contraction constant `delta`; `problem` takes a seed."""
 
-    `problem` builds the problem from a seed, `gam` is the step size, and `delta` is the
-    compressor's contraction constant.
-    """
-
-    remembering: str = "ef+topk:0.3"
-    forgetting: str = "topk:0.3"
+    with_feedback: str = "ef+topk:0.3"
+    without_feedback: str = "topk:0.3"
     problem: Callable[[int], Quadratics] = _topk_counterexample
-    gam: float = 0.006
+    step_size: float = 0.006
     delta: float = 1 / 3
     subject: Subject = Subject("top-k meets its bound only with error feedback", THEOREM)
 
     @property
     def channels(self) -> tuple[str, str]:
         """The compressor strings with and without error feedback."""
-        return self.remembering, self.forgetting
+        return self.with_feedback, self.without_feedback
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return two runs per seed."""
-        # watched: record iterates and gradients in `traces`
         return [
             budget.job(
                 ("error_feedback", channel, seed),
                 Run(
-                    Variant.parse(VARIANT.format(channel, self.gam)),
+                    Variant.parse(VARIANT.format(channel, self.step_size)),
                     self.problem(seed),
                     ROUNDS,
                     every=1,
                 ),
-                watched=True,
+                traced=True,
             )
             for channel in dict.fromkeys(self.channels)
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check that the bound holds with error feedback and is violated without."""
-        # found: the outcomes of all jobs, by key
         runs, without_feedback = (
-            [found["error_feedback", channel, seed] for seed in budget.all_seeds]
+            [outcomes["error_feedback", channel, seed] for seed in budget.all_seeds]
             for channel in self.channels
         )
         limits, workers = [self.limit(run) for run in runs], runs[0].job.run.problem.workers
         main, control = (
-            bound(self.subject, [run.curve["grad_norm2"][:-1].mean() for run in group], limits, "")
+            check_bound(
+                self.subject, [run.curve["grad_norm2"][:-1].mean() for run in group], limits, ""
+            )
             for group in (runs, without_feedback)
         )
-        # told: the number of seeds and where they ran, as text
         reason = (
             f"|grad f|^2 / bound; {control.measured:.2g} without error feedback; n = {workers}, "
-            f"{budget.told(workers)}"
+            f"{budget.describe(workers)}"
         )
         rounds = runs[0].curve["clock"]
         lines = (
-            measured("with error feedback", rounds, [run.curve["grad_norm2"] for run in runs]),
-            measured("without", rounds, [run.curve["grad_norm2"] for run in without_feedback]),
+            mean_line("with error feedback", rounds, [run.curve["grad_norm2"] for run in runs]),
+            mean_line("without", rounds, [run.curve["grad_norm2"] for run in without_feedback]),
             line("bound on the mean", rounds, sum(limits) / len(limits), "bound"),
         )
-        # told_apart: the second verdict is a negative control and must fail
-        # drawn: with plots attached
-        return replace(told_apart(main, control), reason=reason).drawn(
+        return replace(require_control_fails(main, control), reason=reason).with_plots(
             Series(
-                f"{self.forgetting} with and without error feedback",
+                f"{self.without_feedback} with and without error feedback",
                 "round",
                 "|grad f|^2",
                 lines,
@@ -133,7 +125,7 @@ class ErrorFeedback:
         return THEOREMS[THEOREM].at(
             n=problem.workers,
             T=ROUNDS,
-            gam=self.gam,
+            gam=self.step_size,
             L=float(curvatures[-1]),
             sigma2=SIGMA2,
             zeta2=max(problem.heterogeneity2(x) for x in run.traces[0].y),

@@ -11,7 +11,6 @@ Regime      noise-dominated. gam L is 0.1 at the smallest T (0.05 with error fee
             decayed. Error feedback therefore needs a larger T: before that the variance is still
             building up, which flattens the slope
 Broken if   the step size does not scale as prescribed: a constant one gives slope 0
-Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity | R2 = |x0 - x*|^2
 """
 
 from __future__ import annotations
@@ -21,9 +20,9 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, exponent
-from bench.output.series import Series, line, measured
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_exponent
+from bench.output.series import Series, line, mean_line
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
@@ -38,13 +37,13 @@ DENSITY = 0.5  # top-k density of the error-feedback runs
 class Tuned:
     """The rate of runs whose step size is tuned to their length T.
 
-    The step size is `first` at T = `shortest` and scales as T^`power`; `words` is the compressor.
+    The step size is `first_step_size` at T = `shortest` and scales as T^`power`.
     """
 
     power: float = -0.5
     workers: int = 2
-    words: str = "identity"
-    first: float = 0.1
+    compressor: str = "identity"
+    first_step_size: float = 0.1
     shortest: int = 64
     subject: Subject = Subject("with a tuned step the error falls as T^(-1/2)", "bsp-convex")
 
@@ -55,22 +54,21 @@ class Tuned:
 
     @property
     def sigma2(self) -> float:
-        """The gradient variance for which `first` is the tuned step size at the smallest T."""
-        return self.workers / (self.shortest * self.first**2)
+        """The gradient variance for which `first_step_size` is the tuned one at the smallest T."""
+        return self.workers / (self.shortest * self.first_step_size**2)
 
-    def step(self, T: int) -> float:
+    def step_size_for(self, T: int) -> float:
         """Return the step size for a run of T rounds."""
-        return self.first * float((T / self.shortest) ** self.power)
+        return self.first_step_size * float((T / self.shortest) ** self.power)
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per T and seed."""
         n = self.workers
-        # iso: the quadratic |x|^2 / 2
         return [
             budget.job(
-                ("tuned", self.words, self.power, T, seed),
+                ("tuned", self.compressor, self.power, T, seed),
                 Run(
-                    Variant.parse(VARIANT.format(self.words, self.step(T))),
+                    Variant.parse(VARIANT.format(self.compressor, self.step_size_for(T))),
                     iso(n, seed, d=100, sigma2=self.sigma2),
                     T,
                     every=1,
@@ -80,7 +78,7 @@ class Tuned:
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the slope of the mean suboptimality against T."""
         from theory.catalogue import THEOREMS
 
@@ -88,26 +86,25 @@ class Tuned:
         assert theorem.tuned is not None
         symbols = {"n": n, "L": 1.0, "R2": 1.0, "sigma2": self.sigma2}
         symbols |= {"zeta2": 0.0, "delta": DENSITY}
-        limits = [theorem.at(T=T, gam=self.step(T), **symbols) for T in self.lengths]
-        # found: the outcomes of all jobs, by key
+        limits = [theorem.at(T=T, gam=self.step_size_for(T), **symbols) for T in self.lengths]
         gaps = [
             [
-                found["tuned", self.words, self.power, T, seed].curve["loss"][:-1].mean()
+                outcomes["tuned", self.compressor, self.power, T, seed].curve["loss"][:-1].mean()
                 for T in self.lengths
             ]
             for seed in budget.all_seeds
         ]
-        # told: the number of seeds and where they ran, as text
         reason = (
-            f"slope over T = {self.lengths[0]} .. {self.lengths[-1]}, n = {n}, {budget.told(n)}"
+            f"slope over T = {self.lengths[0]} .. {self.lengths[-1]}, n = {n}, {budget.describe(n)}"
         )
-        verdict = exponent(self.subject, self.lengths, gaps, float(theorem.tuned.rate_T), reason)
+        verdict = check_exponent(
+            self.subject, self.lengths, gaps, float(theorem.tuned.rate_T), reason
+        )
         lines = (
-            measured("measured", self.lengths, gaps),
+            mean_line("measured", self.lengths, gaps),
             line(theorem.name, self.lengths, limits, "bound"),
         )
-        # drawn: with plots attached
-        return verdict.drawn(
+        return verdict.with_plots(
             Series("Mean suboptimality", "rounds T", "f(x) - f*", lines, log_x=True, log_y=True)
         )
 
@@ -134,28 +131,29 @@ class Decreasing:
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the slope of the error against T along each run."""
         from theory.catalogue import THEOREMS
 
         theorem, n = THEOREMS[self.subject.theorem], self.workers
         assert theorem.tuned is not None
-        errors = [self.errors(found["decreasing", self.rate, s].curve) for s in budget.all_seeds]
+        errors = [self.errors(outcomes["decreasing", self.rate, s].curve) for s in budget.all_seeds]
         limits = [theorem.at(n=n, T=T, L=1, mu=1, R2=1, sigma2=1, a=1) for T in T_DECREASING]
         where = f"T = {T_DECREASING[0]} .. {T_DECREASING[-1]}"
-        reason = f"slope over {where}, n = {n}, {budget.told(n)}"
-        verdict = exponent(self.subject, T_DECREASING, errors, float(theorem.tuned.rate_T), reason)
+        reason = f"slope over {where}, n = {n}, {budget.describe(n)}"
+        verdict = check_exponent(
+            self.subject, T_DECREASING, errors, float(theorem.tuned.rate_T), reason
+        )
         lines = (
-            measured("measured", T_DECREASING, errors),
+            mean_line("measured", T_DECREASING, errors),
             line(theorem.name, T_DECREASING, limits, "theory"),
         )
-        return verdict.drawn(
+        return verdict.with_plots(
             Series("Error", "rounds T", "|x - x*|^2", lines, log_x=True, log_y=True)
         )
 
     def errors(self, curve: Any) -> list[float]:
         """Return |x_T - x*|^2 at every T."""
-        # distance2: |x - x*|^2
         return [curve["distance2"][curve["clock"] == T][0] for T in T_DECREASING]
 
 
@@ -163,6 +161,8 @@ WITH_FEEDBACK = Subject("top-k with error feedback keeps the T^(-1/2) rate", "ef
 
 claims.register("exponent_in_T")(Tuned())
 claims.register("exponent_in_T_remembered")(
-    Tuned(words=f"ef+topk:{DENSITY}", first=0.05, shortest=256, subject=WITH_FEEDBACK)
+    Tuned(
+        compressor=f"ef+topk:{DENSITY}", first_step_size=0.05, shortest=256, subject=WITH_FEEDBACK
+    )
 )
 claims.register("exponent_in_T_decreasing")(Decreasing())

@@ -3,7 +3,7 @@
 Theorem     theory.tradeoffs: the largest density whose all-gather takes no longer than a gradient
 Problem     any; top-k with error feedback, applied one round late (Pipe-SGD:
             ssp:1 / allreduce / ef+topk:k/b), on the benchmark's network. A gradient takes as long
-            as sending the fraction `HIDES` of the uncompressed bytes
+            as sending the fraction `HIDDEN_FRACTION` of the uncompressed bytes
 Measured    simulated round time / gradient time: 1 up to the predicted density, above 1 beyond it
 Broken if   communication is exposed where it is predicted to be hidden, or vice versa
 """
@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, equal
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import Series, line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import iso
@@ -24,7 +24,7 @@ from mpiddl.train import Run
 from mpiddl.variant import Variant
 
 MIN_WORKERS = 2
-ENTRIES, ITEMSIZE, HIDES = 4000, 8, 0.2
+ENTRIES, ITEMSIZE, HIDDEN_FRACTION = 4000, 8, 0.2
 DENSITIES = (0.01, 0.03, 0.1, 0.15, 0.25, 0.4, 1.0)
 ROUNDS, BURN_IN = 8, 3  # total rounds, first steady-state round
 TOLERANCE = 1e-9  # relative, for rounding errors accumulated in times
@@ -43,7 +43,6 @@ class FreeDensity:
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per density; simulated."""
         n = budget.workers(MIN_WORKERS)
-        # iso: the quadratic |x|^2 / 2
         return [
             Job(
                 ("free_density", density),
@@ -59,7 +58,7 @@ class FreeDensity:
             for density in DENSITIES
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the densities at which communication is hidden or exposed as predicted."""
         from theory.tradeoffs import hidden_density
 
@@ -68,8 +67,9 @@ class FreeDensity:
         cutoff = float(
             hidden_density(self.believed * compute, n=n, b=ENTRIES, w=ITEMSIZE, al=al, be=be)
         )
-        # found: the outcomes of all jobs, by key
-        times = [_round_seconds(found["free_density", one].curve["seconds"]) for one in DENSITIES]
+        times = [
+            _round_seconds(outcomes["free_density", one].curve["seconds"]) for one in DENSITIES
+        ]
         right = [
             (time <= compute * (1 + TOLERANCE)) == (one <= cutoff)
             for one, time in zip(DENSITIES, times, strict=True)
@@ -78,8 +78,7 @@ class FreeDensity:
             f"densities (of {len(right)}) hidden or exposed as predicted; threshold {cutoff:.3g}; "
             f"tolerance {TOLERANCE:g}; n = {n}, simulated"
         )
-        # drawn: with plots attached
-        return equal(self.subject, len(right), [sum(right)], reason).drawn(
+        return check_equal(self.subject, len(right), [sum(right)], reason).with_plots(
             Series(
                 "Time per round",
                 "density",
@@ -96,7 +95,7 @@ class FreeDensity:
 def _gradient_seconds(budget: Budget) -> float:
     """Return the seconds per gradient."""
     others, network = budget.workers(MIN_WORKERS) - 1, budget.network
-    sent = HIDES * ENTRIES * ITEMSIZE * others
+    sent = HIDDEN_FRACTION * ENTRIES * ITEMSIZE * others
     return others.bit_length() * network.alpha + sent * network.beta
 
 

@@ -10,8 +10,6 @@ Problem     f_i = |x|^2 / 2 + <s_i, x>, with the s_i along the graph's slowest-m
 Measured    the mean of that distance where gradients are evaluated, relative to the bound; the
             largest ratio is reported
 Broken if   the graph mixes more slowly than the claimed one
-Notation    lam = 1 - spectral gap | L: smoothness | xbar: the mean of the n workers' models x_i |
-            gam: step size | sigma2: gradient variance | zeta2: heterogeneity | Delta = f(x0) - f*
 """
 
 from __future__ import annotations
@@ -23,11 +21,11 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.claims.spectral_gap import GRAPHS, SpectralGap, gap_of, turn
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, bound, worst
+from bench.claims.spectral_gap import GRAPHS, SpectralGap, cycle, cycle_lam
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_bound, worst
 from bench.harness.wrappers import Wrapped
-from bench.output.series import Line, Series, line, measured
+from bench.output.series import Line, Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
@@ -44,7 +42,6 @@ class _ShiftedAlongMode(Wrapped):
     """Noiseless gradients shifted by s_i = sqrt(n zeta2) mode_i; `mode` (n,) has unit norm."""
 
     def __init__(self, workers: int, seed: int, mode: Array) -> None:
-        # iso: the quadratic |x|^2 / 2
         super().__init__(iso(workers, seed, d=1, radius=0.0))
         self.shifts = np.sqrt(workers * ZETA2) * mode
 
@@ -70,11 +67,10 @@ class GraphConsensus:
     )
 
     @property
-    def steady(self) -> dict[str, Array]:
+    def static_modes(self) -> dict[str, Array]:
         """The slowest mode (n,) of each static graph except the complete one."""
         modes = SpectralGap(self.graphs).modes(WORKERS)
-        # turn: one cycle of mixing matrices
-        static = {graph: mode for graph, mode in modes.items() if len(turn(graph, WORKERS)) == 1}
+        static = {graph: mode for graph, mode in modes.items() if len(cycle(graph, WORKERS)) == 1}
         return {graph: mode for graph, mode in static.items() if graph != "complete"}
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
@@ -92,7 +88,9 @@ class GraphConsensus:
             for order in ORDERS
             for seed in budget.all_seeds
         ]
-        variants = {graph: Variant.parse(VARIANT.format(graph, STEP_SIZE)) for graph in self.steady}
+        variants = {
+            graph: Variant.parse(VARIANT.format(graph, STEP_SIZE)) for graph in self.static_modes
+        }
         return noisy + [
             Job(
                 ("graph_consensus", graph),
@@ -100,49 +98,48 @@ class GraphConsensus:
                     variants[graph], _ShiftedAlongMode(WORKERS, budget.seed, mode), ROUNDS, every=1
                 ),
             )
-            for graph, mode in self.steady.items()
+            for graph, mode in self.static_modes.items()
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the mean squared distances from the average model with their bounds."""
         both, lines = [], list[Line]()
         for order in ORDERS:
-            # found: the outcomes of all jobs, by key
-            # consensus2: the workers' mean squared distance from their average
             distances = [
-                found["graph_consensus", self.graph, order, seed].curve["consensus2"]
+                outcomes["graph_consensus", self.graph, order, seed].curve["consensus2"]
                 for seed in budget.all_seeds
             ]
-            # gap_of: lam, which is 1 minus the spectral gap
-            limit = _consensus_bound(order, gap_of(self.claimed, WORKERS))
+            limit = _consensus_bound(order, cycle_lam(self.claimed, WORKERS))
             limits = [limit] * len(distances)
-            both.append(bound(self.subject, [one[:-1].mean() for one in distances], limits, ""))
+            both.append(
+                check_bound(self.subject, [one[:-1].mean() for one in distances], limits, "")
+            )
             rounds = range(ROUNDS + 1)
             lines += [
-                measured(order, rounds, distances),
+                mean_line(order, rounds, distances),
                 line(f"{order}, lemma", rounds, limit, "bound"),
             ]
-        by_graph, plot = self.all_graphs(found)
+        by_graph, plot = self.all_graphs(outcomes)
         nearest = worst(list(by_graph.values()))
         name = next(graph for graph, verdict in by_graph.items() if verdict is nearest)
-        # told: the number of seeds and where they ran, as text
         reason = (
             f"|x_i - xbar|^2 / bound: on a {self.claimed} {both[0].measured:.2f} (atc) and "
-            f"{both[1].measured:.2f} (cta), {budget.told(WORKERS)}; of {len(by_graph)} graphs, one "
-            f"run each, tightest on {name}, {nearest.measured:.2f}; n = {WORKERS}"
+            f"{both[1].measured:.2f} (cta), {budget.describe(WORKERS)}; of {len(by_graph)} graphs, "
+            f"one run each, tightest on {name}, {nearest.measured:.2f}; n = {WORKERS}"
         )
         noisy = Series("Consensus distance", "round", "|x_i - xbar|^2", tuple(lines))
-        # drawn: with plots attached
-        return replace(worst([*both, nearest]), reason=reason).drawn(noisy, plot)
+        return replace(worst([*both, nearest]), reason=reason).with_plots(noisy, plot)
 
-    def all_graphs(self, found: Found) -> tuple[dict[str, Verdict], Series]:
+    def all_graphs(self, outcomes: Outcomes) -> tuple[dict[str, Verdict], Series]:
         """Return a verdict per graph, and a plot of consensus distance against spectral gap."""
-        lams = {graph: gap_of(self.graphs[graph], WORKERS) for graph in self.steady}
+        lams = {graph: cycle_lam(self.graphs[graph], WORKERS) for graph in self.static_modes}
         order = sorted(lams, key=lambda graph: -lams[graph])
-        distances = [found["graph_consensus", one].curve["consensus2"][:-1].mean() for one in order]
+        distances = [
+            outcomes["graph_consensus", one].curve["consensus2"][:-1].mean() for one in order
+        ]
         limits = [_consensus_bound("atc", lams[graph], 0.0) for graph in order]
         verdicts = {
-            graph: bound(self.subject, [distance], [limit], "", exact=True)
+            graph: check_bound(self.subject, [distance], [limit], "", exact=True)
             for graph, distance, limit in zip(order, distances, limits, strict=True)
         }
         x = [1 - lams[graph] for graph in order]
@@ -156,7 +153,6 @@ def _consensus_bound(order: str, lam: float, sigma2: float = SIGMA2) -> float:
     """Return the bound on the mean squared distance."""
     from theory.catalogue import THEOREMS
 
-    # perturbation_at: evaluates the theorem's consensus lemma
     return THEOREMS[f"dpsgd-nonconvex-{order}"].perturbation_at(
         n=WORKERS,
         T=ROUNDS,

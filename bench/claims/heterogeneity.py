@@ -8,7 +8,6 @@ Problem     heta: quadratics with a different curvature and minimum on each work
 Measured    sqrt((1/n) sum |x_i - x*|^2) after the last round, for every zeta2: for D-PSGD it equals
             that of the fixed point, for the others it is below `CONVERGED`
 Broken if   D-PSGD is claimed to reach x*, or the others to stall
-Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity
 """
 
 from __future__ import annotations
@@ -20,9 +19,8 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Outcome as Decision
-from bench.harness.judge import Subject, Verdict, equal
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Series, line
 from mpiddl.arrays import Array
 from mpiddl.problems.heta import Quadratics, heta
@@ -64,15 +62,12 @@ class Heterogeneity:
             for zeta2 in ZETA2
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the final distances from the minimum."""
         names, errors = (self.stalls, *self.converge), {}
         for name in names:
             for zeta2 in ZETA2:
-                # found: the outcomes of all jobs, by key
-                curve = found["heterogeneity", name, zeta2].curve
-                # distance2: |x - x*|^2
-                # consensus2: the workers' mean squared distance from their average
+                curve = outcomes["heterogeneity", name, zeta2].curve
                 errors[name, zeta2] = np.sqrt(curve["consensus2"] + curve["distance2"])
         stalled = [float(errors[self.stalls, zeta2][-1]) for zeta2 in ZETA2]
         exact = [_fixed_point_error(_problem(budget.seed, zeta2)) for zeta2 in ZETA2]
@@ -83,16 +78,15 @@ class Heterogeneity:
             f"{remaining:.0e}, limit {CONVERGED:g}; n = {WORKERS}, simulated"
         )
         ratios = [seen / value for seen, value in zip(stalled, exact, strict=True)]
-        verdict = equal(self.subject, 1.0, ratios, reason, TOLERANCE)
+        verdict = check_equal(self.subject, 1.0, ratios, reason, TOLERANCE)
         if not remaining < CONVERGED:  # also catches NaN
             verdict = replace(verdict, outcome=Decision.FAILS)
-        rounds = found["heterogeneity", self.stalls, PLOTTED].curve["clock"]
+        rounds = outcomes["heterogeneity", self.stalls, PLOTTED].curve["clock"]
         lines = [line(name, rounds, np.maximum(errors[name, PLOTTED], 1e-16)) for name in names]
         lines.append(line("fixed point of D-PSGD", rounds, exact[ZETA2.index(PLOTTED)], "theory"))
         ended = line(self.stalls, ZETA2, stalled), line("fixed point", ZETA2, exact, "theory")
         label = "|x_i - x*|"
-        # drawn: with plots attached
-        return verdict.drawn(
+        return verdict.with_plots(
             Series(f"Heterogeneity, zeta2 = {PLOTTED:g}", "round", label, tuple(lines), log_y=True),
             Series("Bias of D-PSGD", "zeta2", label, ended),
         )

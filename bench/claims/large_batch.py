@@ -7,7 +7,6 @@ Problem     digits_mlp, a small image classifier, with 32 samples per gradient
 Measured    training loss of n workers relative to one worker after equally many samples, with 15%
             tolerance for the changing gradient; also the loss with an unscaled step size
 Broken if   the step size is not scaled: n workers then make 1/n of the progress
-Notation    gam: step size | sigma2: gradient variance
 """
 
 from __future__ import annotations
@@ -19,9 +18,9 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, alike
-from bench.output.series import Series, measured
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_close
+from bench.output.series import Series, mean_line
 from mpiddl.problems import problem
 from mpiddl.train import Run
 from mpiddl.variant import Variant
@@ -70,24 +69,23 @@ class LargeBatch:
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the final loss under the scaled step size with that of one worker."""
-        # found: the outcomes of all jobs, by key
         losses = {
-            kind: [found["large_batch", n, rate, seed].curve["loss"] for seed in budget.all_seeds]
+            kind: [
+                outcomes["large_batch", n, rate, seed].curve["loss"] for seed in budget.all_seeds
+            ]
             for kind, (n, rate) in self.kinds.items()
         }
         single, scaled, unscaled = ([curve[-1] for curve in curves] for curves in losses.values())
-        # told: the number of seeds and where they ran, as text
         reason = (
             f"loss after {STEPS * BATCH} samples / loss of one worker, {100 * TOLERANCE:.0f} % "
             f"tolerance; unscaled step {np.mean(unscaled) / np.mean(single):.2g}; n = {WORKERS}, "
-            f"{budget.told(WORKERS)}"
+            f"{budget.describe(WORKERS)}"
         )
         samples = np.arange(SNAPSHOTS + 1) * (STEPS // SNAPSHOTS) * BATCH
-        lines = tuple(measured(kind, samples, curves) for kind, curves in losses.items())
-        # drawn: with plots attached
-        return alike(self.subject, scaled, single, reason, TOLERANCE).drawn(
+        lines = tuple(mean_line(kind, samples, curves) for kind, curves in losses.items())
+        return check_close(self.subject, scaled, single, reason, TOLERANCE).with_plots(
             Series("Batches of n times 32 images", "samples", "loss", lines, log_y=True)
         )
 

@@ -7,7 +7,6 @@ Measured    log-log slope against n of the mean of |x_t - x*|^2 after a burn-in,
 Regime      noise-dominated: the initial error decays by (1 - gam L)^(2 BURN_IN) = 6e-8 during the
             burn-in
 Broken if   the workers share their noise: the slope is then 0
-Notation    gam: step size | sigma2: gradient variance | R2 = |x0 - x*|^2
 """
 
 from __future__ import annotations
@@ -18,9 +17,9 @@ from functools import partial
 from typing import ClassVar
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, exponent
-from bench.output.series import Series, line, measured
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_exponent
+from bench.output.series import Series, line, mean_line
 from mpiddl.problems import Problem
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
@@ -28,7 +27,7 @@ from mpiddl.variant import Variant
 
 VARIANT, STEP_SIZE = "bsp / allreduce / identity / whole / sgd:0.5", 0.5
 ROUNDS, BURN_IN = 24, 12
-LEAST = 8  # n goes at least this far: a slope through fewer points is unreliable
+MIN_WORKERS = 8  # n goes at least this far: a slope through fewer points is unreliable
 
 
 @dataclass(frozen=True)
@@ -40,8 +39,8 @@ class LinearSpeedup:
     subject: ClassVar[Subject] = Subject("n workers divide the variance by n", "bsp-sc-const")
 
     def sizes(self, ranks: int) -> list[int]:
-        """Return the powers of two up to the larger of `ranks` and `LEAST`."""
-        return [1 << k for k in range(max(ranks, LEAST).bit_length())]
+        """Return the powers of two up to the larger of `ranks` and `MIN_WORKERS`."""
+        return [1 << k for k in range(max(ranks, MIN_WORKERS).bit_length())]
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per size and seed."""
@@ -54,26 +53,25 @@ class LinearSpeedup:
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the slope in n with the theorem's exponent."""
         from theory.catalogue import THEOREMS
 
         theorem, sizes = THEOREMS[self.subject.theorem], self.sizes(budget.ranks)
         assert theorem.tuned is not None
-        # found: the outcomes of all jobs, by key; distance2: |x - x*|^2
         errors = [
-            [found["linear_speedup", n, seed].curve["distance2"][BURN_IN:].mean() for n in sizes]
+            [outcomes["linear_speedup", n, seed].curve["distance2"][BURN_IN:].mean() for n in sizes]
             for seed in budget.all_seeds
         ]
         limits = [
             theorem.at(n=n, T=ROUNDS, gam=STEP_SIZE, L=1, mu=1, R2=1, sigma2=1) for n in sizes
         ]
-        # told: the number of seeds and where they ran, as text
-        reason = f"slope of the error over n = {sizes[0]} .. {sizes[-1]}, {budget.told(LEAST)}"
-        verdict = exponent(self.subject, sizes, errors, float(theorem.tuned.rate_n), reason)
-        lines = measured("measured", sizes, errors), line(theorem.name, sizes, limits, "theory")
-        # drawn: with plots attached
-        return verdict.drawn(
+        reason = (
+            f"slope of the error over n = {sizes[0]} .. {sizes[-1]}, {budget.describe(MIN_WORKERS)}"
+        )
+        verdict = check_exponent(self.subject, sizes, errors, float(theorem.tuned.rate_n), reason)
+        lines = mean_line("measured", sizes, errors), line(theorem.name, sizes, limits, "theory")
+        return verdict.with_plots(
             Series("Stationary error", "workers n", "|x - x*|^2", lines, log_x=True, log_y=True)
         )
 

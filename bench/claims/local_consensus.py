@@ -7,8 +7,6 @@ Theorem     the consensus lemma of local-sgd-nonconvex: the mean over steps of (
 Problem     `NonConvex`, a synthetic function, with zeta2 = 1
 Measured    that mean at the points where gradients are evaluated, relative to the bound
 Broken if   workers average less often than claimed
-Notation    x_i: worker i's model | xbar: the mean of all n | H: local steps | L: smoothness |
-            gam: step size | sigma2: gradient variance | zeta2: heterogeneity | Delta = f(x0) - f*
 """
 
 from __future__ import annotations
@@ -20,9 +18,9 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.judge import Subject, Verdict, bound
-from bench.output.series import Series, line, measured
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.judge import Subject, Verdict, check_bound
+from bench.output.series import Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.nonconvex import NonConvex
 from mpiddl.train import Run
@@ -47,27 +45,26 @@ class LocalConsensus:
         variant = Variant.parse(
             f"local:{self.period} / allreduce / identity / whole / sgd:{STEP_SIZE}"
         )
-        # watched: record iterates and gradients in `traces`
         return [
             budget.job(
                 ("local_consensus", self.period, seed),
                 Run(variant, NonConvex(WORKERS, seed, zeta2=ZETA2), STEPS // self.period),
-                watched=True,
+                traced=True,
             )
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the mean squared distance from the average model with its bound."""
-        # found: the outcomes of all jobs, by key
-        runs = [found["local_consensus", self.period, seed] for seed in budget.all_seeds]
+        runs = [outcomes["local_consensus", self.period, seed] for seed in budget.all_seeds]
         distances = [_consensus_distances(run) for run in runs]
-        # told: the number of seeds and where they ran, as text
         reason = (
-            f"|x_i - xbar|^2 / bound, H = {self.claimed}, n = {WORKERS}, {budget.told(WORKERS)}"
+            f"|x_i - xbar|^2 / bound, H = {self.claimed}, n = {WORKERS}, {budget.describe(WORKERS)}"
         )
         limits = [_consensus_bound(self.claimed)] * len(runs)
-        verdict = bound(self.subject, [by_step.mean() for by_step in distances], limits, reason)
+        verdict = check_bound(
+            self.subject, [by_step.mean() for by_step in distances], limits, reason
+        )
         by_local_step = [by_step.reshape(-1, self.period).mean(axis=0) for by_step in distances]
         steps = range(1, self.claimed)
         per_step = [
@@ -75,11 +72,12 @@ class LocalConsensus:
             for k in range(2, self.claimed + 1)
         ]
         lines = (
-            measured("measured", range(1, self.period), [by_step[1:] for by_step in by_local_step]),
+            mean_line(
+                "measured", range(1, self.period), [by_step[1:] for by_step in by_local_step]
+            ),
             line("lemma", steps, per_step, "bound"),
         )
-        # drawn: with plots attached
-        return verdict.drawn(
+        return verdict.with_plots(
             Series("Worker drift", "steps since the last average", "|x_i - xbar|^2", lines)
         )
 
@@ -91,7 +89,6 @@ def _consensus_bound(period: int) -> float:
     if not period:
         return 0.0
     problem = NonConvex(WORKERS, 0, zeta2=ZETA2)
-    # perturbation_at: evaluates the theorem's consensus lemma
     return THEOREMS[LocalConsensus.subject.theorem].perturbation_at(
         n=WORKERS,
         T=STEPS * period,  # any whole number of rounds

@@ -6,7 +6,6 @@ Problem     softplus. All workers share f, but f' is nonlinear, so worker drift 
             model. On a quadratic, H would have no effect
 Measured    that mean relative to the bound; and H = 8 must be worse than H = 1 with the same noise
 Broken if   workers average after every step, so that H has no effect
-Notation    H: local steps | gam: step size | sigma2: gradient variance | R2 = |x0 - x*|^2
 """
 
 from __future__ import annotations
@@ -18,9 +17,9 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.judge import Subject, Verdict, bound, told_apart
-from bench.output.series import Series, line, measured
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
+from bench.output.series import Series, line, mean_line
 from mpiddl.problems.softplus import Softplus
 from mpiddl.train import Run
 from mpiddl.variant import Variant
@@ -42,7 +41,6 @@ class LocalPrice:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per period and seed."""
-        # watched: record iterates and gradients in `traces`
         return [
             budget.job(
                 ("local_price", period, seed),
@@ -51,35 +49,31 @@ class LocalPrice:
                     Softplus(WORKERS, seed, sigma2=SIGMA2, d=DIM),
                     STEPS // period,
                 ),
-                watched=True,
+                traced=True,
             )
             for period in dict.fromkeys(self.periods)
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the loss at the longest period with the bound and with period 1."""
-        # found: the outcomes of all jobs, by key
         gaps = [
-            [gap(found["local_price", period, seed]) for period in self.periods]
+            [gap(outcomes["local_price", period, seed]) for period in self.periods]
             for seed in budget.all_seeds
         ]
         limits = [limit(period) for period in self.claimed]
         longest = [row[-1] for row in gaps]
-        vs_bound = bound(self.subject, longest, [limits[-1]] * len(longest), "")
-        vs_bsp = bound(self.subject, longest, [row[0] for row in gaps], "")
-        # told: the number of seeds and where they ran, as text
+        vs_bound = check_bound(self.subject, longest, [limits[-1]] * len(longest), "")
+        vs_bsp = check_bound(self.subject, longest, [row[0] for row in gaps], "")
         reason = (
             f"(f(xbar) - f*) / bound, H = {self.claimed[-1]}; it is {vs_bsp.measured:.3g} times "
-            f"that of H = 1; n = {WORKERS}, {budget.told(WORKERS)}"
+            f"that of H = 1; n = {WORKERS}, {budget.describe(WORKERS)}"
         )
         lines = (
-            measured("measured", self.claimed, gaps),
+            mean_line("measured", self.claimed, gaps),
             line(self.subject.theorem, self.claimed, limits, "bound"),
         )
-        # told_apart: the second verdict is a negative control and must fail
-        # drawn: with plots attached
-        return replace(told_apart(vs_bound, vs_bsp), reason=reason).drawn(
+        return replace(require_control_fails(vs_bound, vs_bsp), reason=reason).with_plots(
             Series("Loss of local steps", "H", "f(xbar) - f*", lines, log_x=True, log_y=True)
         )
 
@@ -87,7 +81,7 @@ class LocalPrice:
 def gap(run: Outcome) -> float:
     """Return the mean over steps of f(xbar) - f*."""
     problem = run.job.run.problem
-    means = np.mean([trace.y for trace in run.traces], axis=0)  # y: a worker's model at each step
+    means = np.mean([trace.y for trace in run.traces], axis=0)
     losses = [problem.loss(x) for x in means]
     return float(np.mean(losses)) - (problem.constants.f_star or 0.0)
 

@@ -21,9 +21,9 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.judge import Subject, Verdict, bound, worst
-from bench.output.series import Series, measured
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.judge import Subject, Verdict, check_bound, worst
+from bench.output.series import Series, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems import Problem, problem
 from mpiddl.train import Run
@@ -32,8 +32,8 @@ from mpiddl.variant import Variant
 WORKERS, BATCH, STEP_SIZE = 4, 128, 1.0
 BUDGET, ROUNDS = 8, 32  # byte budget in uncompressed rounds; maximum number of rounds
 UNCOMPRESSED = "identity"
-FEW = ("ef+sign", "ef+qsgd:4", "ef+topk:0.1")  # used in quick mode and in the plot
-MORE = (
+PLOTTED = ("ef+sign", "ef+qsgd:4", "ef+topk:0.1")  # used in quick mode and in the plot
+OTHERS = (
     *("ef+fp16", "ef+bf16", "ef+int8", "ef+natural", "ef+dithering", "ef+elias", "ef+terngrad"),
     *("ef+threelc", "ef+onebit", "ef+binary:0.1", "ef+gtopk:0.3", "ef+scalecom:0.1"),
 )
@@ -47,10 +47,10 @@ def _problem(seed: int) -> Problem:
 
 @dataclass(frozen=True)
 class LossByBytes:
-    """The claim for the compressors `few`, and outside quick mode also for `more`."""
+    """The claim for the `plotted` compressors, and outside quick mode also for the `others`."""
 
-    few: tuple[str, ...] = FEW
-    more: tuple[str, ...] = MORE
+    plotted: tuple[str, ...] = PLOTTED
+    others: tuple[str, ...] = OTHERS
 
     subject: ClassVar[Subject] = Subject(
         "at equal bytes, EF compression reaches a lower loss", "empirical, no theorem"
@@ -58,7 +58,7 @@ class LossByBytes:
 
     def channels(self, budget: Budget) -> tuple[str, ...]:
         """Return the compressor strings, starting with the uncompressed baseline."""
-        return UNCOMPRESSED, *self.few, *(() if budget.quick else self.more)
+        return UNCOMPRESSED, *self.plotted, *(() if budget.quick else self.others)
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per compressor and seed."""
@@ -76,33 +76,30 @@ class LossByBytes:
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check that no compressor has a higher loss than the baseline."""
-        # found: the outcomes of all jobs, by key
         uncompressed, *compressed = (
-            [found["loss_by_bytes", channel, seed] for seed in budget.all_seeds]
+            [outcomes["loss_by_bytes", channel, seed] for seed in budget.all_seeds]
             for channel in self.channels(budget)
         )
         max_bytes = uncompressed[0].curve["bytes"][BUDGET]
         baseline = [gap_at(one, max_bytes) for one in uncompressed]
         verdicts = [
-            bound(self.subject, [gap_at(one, max_bytes) for one in runs], baseline, "")
+            check_bound(self.subject, [gap_at(one, max_bytes) for one in runs], baseline, "")
             for runs in compressed
         ]
-        # told: the number of seeds and where they ran, as text
         reason = (
             f"f - f* relative to uncompressed SGD, worst of {len(compressed)} compressors; "
             f"best {min(one.measured for one in verdicts):.2g}; n = {WORKERS}, "
-            f"{budget.told(WORKERS)}"
+            f"{budget.describe(WORKERS)}"
         )
         lines = (
-            measured(name, runs[0].curve["bytes"][1:], [gaps(one)[1:] for one in runs])
+            mean_line(name, runs[0].curve["bytes"][1:], [gaps(one)[1:] for one in runs])
             for name, runs in zip(
-                ("uncompressed", *self.few), (uncompressed, *compressed), strict=False
+                ("uncompressed", *self.plotted), (uncompressed, *compressed), strict=False
             )
         )
-        # drawn: with plots attached
-        return replace(worst(verdicts), reason=reason).drawn(
+        return replace(worst(verdicts), reason=reason).with_plots(
             Series("Loss by bytes", "bytes", "f - f*", tuple(lines), log_x=True, log_y=True)
         )
 
@@ -113,9 +110,9 @@ def gaps(run: Outcome) -> Array:
     return result
 
 
-def gap_at(run: Outcome, most: float) -> float:
-    """Return f - f* at the last round within a budget of `most` bytes."""
-    return float(gaps(run)[np.searchsorted(run.curve["bytes"], most, side="right") - 1])
+def gap_at(run: Outcome, max_bytes: float) -> float:
+    """Return f - f* at the last round within a budget of `max_bytes` bytes."""
+    return float(gaps(run)[np.searchsorted(run.curve["bytes"], max_bytes, side="right") - 1])
 
 
 claims.register("loss_by_bytes")(LossByBytes())

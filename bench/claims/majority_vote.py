@@ -8,9 +8,6 @@ Measured    log-log slope against n = 7, 15, 31 of the cost
             |grad f(x_0)|_1 - (f(x_0) - f(x_T)) / (gam T). For Gaussian noise the cost scales as E
             |median of n samples|, which is proportional to n^(-1/2) within 3% for n >= 7
 Broken if   the workers share their noise: the vote is then no better than one worker's sign
-Notation    gam: step size | sigma2: gradient variance | Delta = f(x0) - f* |
-            L1: sum of coordinate-wise smoothness constants |
-            s1: sum of coordinate-wise noise deviations
 """
 
 from __future__ import annotations
@@ -23,9 +20,9 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, exponent
-from bench.output.series import Series, line, measured
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_exponent
+from bench.output.series import Series, line, mean_line
 from mpiddl.problems import Problem
 from mpiddl.problems.huber import PseudoHuber
 from mpiddl.train import Run
@@ -57,25 +54,22 @@ class MajorityVote:
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the slope in n with that of the bound's noise floor."""
         from theory.catalogue import THEOREMS
 
         theorem = THEOREMS[self.subject.theorem]
-        # found: the outcomes of all jobs, by key
         losses = [
-            [found["majority_vote", n, seed].curve["loss"] for n in WORKERS]
+            [outcomes["majority_vote", n, seed].curve["loss"] for n in WORKERS]
             for seed in budget.all_seeds
         ]
         costs = [
             [SLOPES.sum() - (f[0] - f[-1]) / (STEP_SIZE * ROUNDS) for f in row] for row in losses
         ]
         floors = [theorem.at(n=n, T=1, gam=1, Delta=0, L1=0, s1=DIM) for n in WORKERS]
-        # told: the number of seeds and where they ran, as text
-        reason = f"slope of the cost of sign errors, n = 7 .. 31, {budget.told(WORKERS[0] + 1)}"
-        lines = measured("measured", WORKERS, costs), line(theorem.name, WORKERS, floors, "bound")
-        # drawn: with plots attached
-        return exponent(self.subject, WORKERS, costs, -0.5, reason).drawn(
+        reason = f"slope of the cost of sign errors, n = 7 .. 31, {budget.describe(WORKERS[0] + 1)}"
+        lines = mean_line("measured", WORKERS, costs), line(theorem.name, WORKERS, floors, "bound")
+        return check_exponent(self.subject, WORKERS, costs, -0.5, reason).with_plots(
             Series("Sign errors", "workers n", "cost of sign errors", lines, log_x=True, log_y=True)
         )
 

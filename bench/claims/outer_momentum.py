@@ -9,7 +9,7 @@ Measured    the final ratio |x_{t+1} - x*| / |x_t - x*|, which equals that radiu
             until |x - x*| falls to `TARGET` times its initial value, which must be fewer with
             momentum than without, each at its best (gam, out) on a grid
 Broken if   the run or the prediction omits the momentum
-Notation    gam, out: inner and outer step size | A: Hessian | sigma2: gradient variance
+Notation    out: outer step size | A: Hessian
 Source      Wang, Tantia, Ballas & Rabbat, "SlowMo", ICLR 2020.  arXiv:1910.00643
 """
 
@@ -22,9 +22,8 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Outcome as Decision
-from bench.harness.judge import Subject, Verdict, equal
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Series, line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import het
@@ -56,18 +55,17 @@ class OuterMomentum:
         """Return one noiseless run with momentum and one without."""
         jobs = []
         for beta in dict.fromkeys((self.beta, 0.0)):
-            gam, out = _best_step_sizes(beta)
-            optimizers = f"sgd:{gam!r}>momentum:{out!r},beta={beta}"
+            step_size, out = _best_step_sizes(beta)
+            optimizers = f"sgd:{step_size!r}>momentum:{out!r},beta={beta}"
             variant = Variant.parse(f"local:{PERIOD} / allreduce / identity / whole / {optimizers}")
             problem = het(WORKERS, budget.seed, spectrum=SPECTRUM, sigma2=0.0)
             jobs.append(Job(("outer_momentum", beta), Run(variant, problem, ROUNDS, every=1)))
         return jobs
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the contraction rate near the target, and that momentum reaches it first."""
-        # found: the outcomes of all jobs, by key; distance2: |x - x*|^2
         errors = {
-            beta: np.sqrt(found["outer_momentum", beta].curve["distance2"])
+            beta: np.sqrt(outcomes["outer_momentum", beta].curve["distance2"])
             for beta in (self.beta, 0.0)
         }
         with_momentum, without = (
@@ -82,7 +80,7 @@ class OuterMomentum:
             f"{without} without momentum; H = {PERIOD}, n = {WORKERS}, simulated"
         )
         rates = [float(rate) for rate in tail[1:] / tail[:-1]]
-        verdict = equal(self.subject, predicted, rates, reason, TOLERANCE)
+        verdict = check_equal(self.subject, predicted, rates, reason, TOLERANCE)
         if not with_momentum < without:
             verdict = replace(verdict, outcome=Decision.FAILS)
         rounds = np.arange(with_momentum + 1)
@@ -93,13 +91,12 @@ class OuterMomentum:
             line("radius", rounds, predicted_curve, "theory"),
             line("target", np.arange(without + 1), TARGET * errors[0.0][0], "theory"),
         )
-        # drawn: with plots attached
-        return verdict.drawn(Series("Outer momentum", "round", "|x - x*|", lines, log_y=True))
+        return verdict.with_plots(Series("Outer momentum", "round", "|x - x*|", lines, log_y=True))
 
 
-def radius(beta: float, gam: float | Array, out: float | Array) -> Array:
-    """Return the spectral radius of one round; `gam` and `out` broadcast."""
-    q = 1 - (1 - np.asarray(gam)[..., None] * SPECTRUM) ** PERIOD
+def radius(beta: float, step_size: float | Array, out: float | Array) -> Array:
+    """Return the spectral radius of one round; `step_size` and `out` broadcast."""
+    q = 1 - (1 - np.asarray(step_size)[..., None] * SPECTRUM) ** PERIOD
     trace = 1 + beta - np.asarray(out)[..., None] * q  # of matrices with determinant beta
     root = np.sqrt(trace**2 - 4 * beta + 0j)
     result: Array = np.maximum(abs(trace + root), abs(trace - root)).max(axis=-1) / 2
@@ -109,8 +106,8 @@ def radius(beta: float, gam: float | Array, out: float | Array) -> Array:
 def _best_step_sizes(beta: float) -> tuple[float, float]:
     """Return the inner and outer step sizes that minimize the spectral radius."""
     radii = radius(beta, INNER_STEP_SIZES[:, None], OUTER_STEP_SIZES)
-    gam, out = np.unravel_index(np.argmin(radii), radii.shape)
-    return float(INNER_STEP_SIZES[gam]), float(OUTER_STEP_SIZES[out])
+    step_size, out = np.unravel_index(np.argmin(radii), radii.shape)
+    return float(INNER_STEP_SIZES[step_size]), float(OUTER_STEP_SIZES[out])
 
 
 def _first_round_below(distances: Array, fraction: float) -> int:

@@ -5,8 +5,8 @@ Theorem     theory.least_step: for any l, sending the layers up to l cannot over
             the layers from l on
 Problem     the synthetic model of the timelines, on two workers under every schedule. The
             transfer time is 0.1 or 3 times the total latency of all layers; a gradient takes 0.3, 1
-            or 3 times as long as a message. To keep vectors short, the bandwidth is `SLOWER` times
-            lower than on the benchmark's network
+            or 3 times as long as a message. To keep vectors short, the bandwidth is `SLOWDOWN`
+            times lower than on the benchmark's network
 Measured    lower bound / simulated step time, at most 1; and step time of `planned` / `whole`, at
             most 1.05. Other schedules may be slower, such as `layerwise` when latency dominates
 Broken if   the lower bound is overstated, or `planned` uses only layer sizes and not times
@@ -20,17 +20,17 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, at_most, claims
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.judge import Subject, Verdict, bound, worst
-from bench.harness.timelines.model import exchange, runs
+from bench.claims import Budget, check_ratio, claims
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.judge import Subject, Verdict, check_bound, worst
+from bench.harness.timelines.model import schedule_runs, two_worker_costs
 from bench.output.series import Series, line
 from mpiddl.comm.simulated import Network
 from mpiddl.schedule import schedules
 
 # Transfer time / total latency, and gradient time / message time.
 LENGTHS, WORK = {"short": 0.1, "long": 3.0}, (0.3, 1.0, 3.0)
-SLOWER, SLACK, ROUNDS = 16, 1.05, 4
+SLOWDOWN, SLACK, ROUNDS = 16, 1.05, 4
 ROUNDING = 1e-9  # relative, for rounding errors accumulated in times
 
 
@@ -52,21 +52,20 @@ class Overlap:
         return [
             Job(
                 ("overlap", length, work, name),
-                replace(run, clocks=ROUNDS, every=ROUNDS),  # clocks: communication rounds
+                replace(run, clocks=ROUNDS, every=ROUNDS),
                 network=network,
             )
             for length, latencies in LENGTHS.items()
             for work in WORK
-            for name, run in runs(network, latencies, work).items()
+            for name, run in schedule_runs(network, latencies, work).items()
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare every run with the lower bound, and the planned runs with `whole`."""
         vs_bound, vs_whole, plots = [], [], []
         for length in LENGTHS:
-            # found: the outcomes of all jobs, by key
             steps = [
-                {name: _step_seconds(found["overlap", length, work, name]) for name in schedules}
+                {name: _step_seconds(outcomes["overlap", length, work, name]) for name in schedules}
                 for work in WORK
             ]
             lower_bounds = [self.believed * _lower_bound(budget, length, work) for work in WORK]
@@ -75,7 +74,7 @@ class Overlap:
                     self.bound(limit * (1 - ROUNDING), seconds) for seconds in by_schedule.values()
                 ]
                 planned, whole = [by_schedule[self.planned]], [by_schedule["whole"]]
-                vs_whole.append(at_most(self.subject, planned, whole, SLACK, exact=True))
+                vs_whole.append(check_ratio(self.subject, planned, whole, SLACK, exact=True))
             ratios = {
                 name: [
                     by_schedule[name] / t
@@ -89,18 +88,17 @@ class Overlap:
             f"lower bound / step time, best of {len(vs_bound)} runs; {self.planned} / whole, "
             f"at most {SLACK}: {slowest.measured:.2f}; simulated"
         )
-        # drawn: with plots attached
-        return replace(worst([nearest, slowest]), reason=reason).drawn(*plots)
+        return replace(worst([nearest, slowest]), reason=reason).with_plots(*plots)
 
     def bound(self, seconds: float, limit: float) -> Verdict:
         """Check that `seconds` is at most `limit`."""
-        return bound(self.subject, [seconds], [limit], "", exact=True)
+        return check_bound(self.subject, [seconds], [limit], "", exact=True)
 
 
 def _slow_network(budget: Budget) -> Network:
-    """Return the benchmark's network with `SLOWER` times the cost per byte."""
+    """Return the benchmark's network with `SLOWDOWN` times the cost per byte."""
     network = budget.network
-    return Network(network.alpha, SLOWER * network.beta, SLOWER * network.gamma)
+    return Network(network.alpha, SLOWDOWN * network.beta, SLOWDOWN * network.gamma)
 
 
 def _step_seconds(run: Outcome) -> float:
@@ -113,8 +111,8 @@ def _lower_bound(budget: Budget, length: str, work: float) -> float:
     from theory.least_step import least_step
 
     network = _slow_network(budget)
-    alpha, beta = exchange(network)
-    run = runs(network, LENGTHS[length], work)["whole"]
+    alpha, beta = two_worker_costs(network)
+    run = schedule_runs(network, LENGTHS[length], work)["whole"]
     forward, backward = run.passes(0, 0)
     width = np.dtype(run.problem.dtype).itemsize
     sent = [beta * width * size for size in run.problem.layout.sizes]

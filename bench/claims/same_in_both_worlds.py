@@ -16,8 +16,8 @@ from typing import ClassVar
 
 from bench.claims import Budget, claims
 from bench.harness.arithmetic import CAUSE, REMEDY, TOLERANCE
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, equal, undecided
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_equal, undecided
 
 
 @dataclass(frozen=True)
@@ -32,15 +32,14 @@ class SameInBothWorlds:
         """Return no jobs; this claim inspects all other runs."""
         return ()
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the bitwise identical runs."""
-        # found: the outcomes of all jobs, by key
-        compared = [outcome for outcome in found.values() if outcome.same is not None]
-        wrong = [outcome for outcome in compared if not outcome.same]
+        compared = [outcome for outcome in outcomes.values() if outcome.identical is not None]
+        wrong = [outcome for outcome in compared if not outcome.identical]
         # Runs that differ only in their floating-point results, on ranks that round differently.
-        rounded = [outcome for outcome in found.values() if outcome.rounded]
+        rounded = [outcome for outcome in outcomes.values() if outcome.rounding_only]
         if rounded and not wrong:
-            far = sum(bool(outcome.differs) for outcome in rounded)
+            far = sum(bool(outcome.difference) for outcome in rounded)
             return undecided(
                 self.subject,
                 f"{len(rounded)} of {len(rounded) + len(compared)} runs differ, {far} by more than "
@@ -49,9 +48,11 @@ class SameInBothWorlds:
         reason = f"runs (of {len(compared)}) identical under MPI and in the simulator"
         if wrong:
             first = wrong[0]
-            reason = f"{reason}; the first that differs is {first.job.run.variant}: {first.differs}"
+            reason = (
+                f"{reason}; the first that differs is {first.job.run.variant}: {first.difference}"
+            )
         same = len(compared) - len(wrong)
-        return equal(self.subject, len(compared), [same] if compared else [], reason)
+        return check_equal(self.subject, len(compared), [same] if compared else [], reason)
 
 
 claims.register("same_in_both_worlds")(SameInBothWorlds())

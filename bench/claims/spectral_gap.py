@@ -20,9 +20,9 @@ from typing import Any, ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, equal
-from bench.harness.wrappers import Scattered
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_equal
+from bench.harness.wrappers import PureAveraging
 from bench.output.series import Series, line
 from mpiddl.architecture import architectures
 from mpiddl.arrays import Array
@@ -55,7 +55,7 @@ ROUNDS = 8
 TOLERANCE = 1e-9
 
 
-def turn(text: str, n: int) -> list[Array]:
+def cycle(text: str, n: int) -> list[Array]:
     """Return one cycle of mixing matrices W (n, n); empty if the graph cannot have n nodes."""
     gossip: Any = architectures.parse(f"gossip:{text}")
     try:
@@ -64,27 +64,26 @@ def turn(text: str, n: int) -> list[Array]:
         return []
 
 
-def whole_turn(text: str, n: int) -> Array:
+def cycle_product(text: str, n: int) -> Array:
     """Return the product of the mixing matrices of one cycle, (n, n)."""
-    result: Array = reduce(np.matmul, reversed(turn(text, n)))
+    result: Array = reduce(np.matmul, reversed(cycle(text, n)))
     return result
 
 
-def gap_of(text: str, n: int) -> float:
+def cycle_lam(text: str, n: int) -> float:
     """Return lam for one cycle of a graph, in closed form if there is one."""
     from theory.mixing import lam, measured_lam
 
     try:
         return lam(text, n)
     except ValueError:
-        return measured_lam(whole_turn(text, n))
+        return measured_lam(cycle_product(text, n))
 
 
-class Slowest(Scattered):
+class SlowestMode(PureAveraging):
     """Pure averaging along `mode` (n,): worker i starts at x0 - mode_i."""
 
     def __init__(self, workers: int, seed: int, mode: Array) -> None:
-        # iso: the quadratic |x|^2 / 2
         super().__init__(iso(workers, seed, d=1))
         self.mode = mode
 
@@ -103,8 +102,8 @@ class SpectralGap:
 
     def modes(self, n: int) -> dict[str, Array]:
         """Return the unit-norm slowest mode of W for each graph that `n` workers can form."""
-        feasible = [graph for graph in self.graphs if turn(graph, n)]
-        return {graph: np.linalg.svd(whole_turn(graph, n) - 1 / n)[2][0] for graph in feasible}
+        feasible = [graph for graph in self.graphs if cycle(graph, n)]
+        return {graph: np.linalg.svd(cycle_product(graph, n) - 1 / n)[2][0] for graph in feasible}
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run of pure averaging per graph."""
@@ -114,7 +113,7 @@ class SpectralGap:
                 ("spectral_gap", graph),
                 Run(
                     Variant.parse(f"bsp / gossip:{graph} / identity / whole / sgd:1"),
-                    Slowest(n, budget.seed, mode),
+                    SlowestMode(n, budget.seed, mode),
                     ROUNDS,
                     every=1,
                 ),
@@ -122,17 +121,15 @@ class SpectralGap:
             for graph, mode in self.modes(n).items()
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the graphs on which every contraction is the predicted one."""
         from theory.catalogue import THEOREMS
 
         theorem = THEOREMS[self.subject.theorem]
         n, lines, matches = budget.workers(MIN_WORKERS), [], 0
         for graph, mode in self.modes(n).items():
-            predicted, cycle_length = gap_of(self.graphs[graph], n), len(turn(graph, n))
-            # found: the outcomes of all jobs, by key
-            # consensus2: the workers' mean squared distance from their average
-            distance = np.sqrt(n * found["spectral_gap", graph].curve["consensus2"])
+            predicted, cycle_length = cycle_lam(self.graphs[graph], n), len(cycle(graph, n))
+            distance = np.sqrt(n * outcomes["spectral_gap", graph].curve["consensus2"])
             distance[0] = np.linalg.norm(mode - mode.mean())  # snapshot 0 precedes the scattering
             rounds, distance = range(0, ROUNDS + 1, cycle_length), distance[::cycle_length]
             factor = theorem.at(lam=predicted, T=1, C0=1.0)
@@ -142,8 +139,7 @@ class SpectralGap:
                 lines += [line(graph, rounds, distance), line("lam^t", rounds, expected, "theory")]
         count = len(self.modes(n))
         reason = f"graphs (of {count}) where every step matches lam within {TOLERANCE:g}; n = {n}"
-        # drawn: with plots attached
-        return equal(self.subject, count, [matches], reason).drawn(
+        return check_equal(self.subject, count, [matches], reason).with_plots(
             Series("Consensus distance", "round", "|X - J X|", tuple(lines), log_y=True)
         )
 

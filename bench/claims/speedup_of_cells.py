@@ -14,8 +14,6 @@ Regime      gam = 0.3 and delays of at most a few rounds; the asynchronous serve
             noise. Delays, and hence the constant, depend slightly on n, so the slope's whole
             confidence interval must be within `TOLERANCE` of -1
 Broken if   the workers share their noise (the slope is then 0), or do not mix their models
-Notation    gam: step size | sigma2: gradient variance | Delta = f(x0) - f* |
-            taumax: largest delay | tauavg: mean delay | tauC: most other gradients in flight
 """
 
 from __future__ import annotations
@@ -27,11 +25,10 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, at_most, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.jobs import Outcome as JobOutcome
-from bench.harness.judge import Outcome, Subject, Verdict, exponent, undecided, worst
-from bench.output.series import Series, line, measured
+from bench.claims import Budget, check_ratio, claims
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.judge import Decision, Subject, Verdict, check_exponent, undecided, worst
+from bench.output.series import Series, line, mean_line
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.event_log import FIELDS
 from mpiddl.problems import Problem
@@ -57,13 +54,13 @@ CELLS = (
     "asp / pairwise:complete",
 )
 STEP_SIZE, STEPS, SNAPSHOT_STEPS, DIM = 0.3, 8, 2, 1000
-SIZES, FEW = (8, 32, 256), (8, 32)  # numbers of workers, by default and in quick mode
+SIZES, QUICK_SIZES = (8, 32, 256), (8, 32)  # numbers of workers, by default and in quick mode
 SEEDS = 3  # maximum with 256 workers: d is large, so each run has low variance
 TOLERANCE = 0.25
 SPREAD = 0.5
 COMPUTE_TIMES = "lognormal:1e-3,sigma=0.2"
 NETWORK = NETWORKS["10gbe"].network
-LONG = 100  # rounds needed to reach the stationary state
+STATIONARY_ROUNDS = 100  # rounds needed to reach the stationary state
 
 
 @dataclass(frozen=True)
@@ -91,14 +88,13 @@ class SpeedupOfCells:
         every = max(1, SNAPSHOT_STEPS // variant.sync.period)
         return Run(variant, self.problem(n, seed), rounds, every, parse(COMPUTE_TIMES, seed))
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the slope of every cell, and return the worst verdict."""
         from theory.catalogue import THEOREMS
 
         seeds, sizes = _seeds_and_sizes(budget)
-        # found: the outcomes of all jobs, by key
         runs = {
-            cell: [[found["speedup_of_cells", cell, n, seed] for n in sizes] for seed in seeds]
+            cell: [[outcomes["speedup_of_cells", cell, n, seed] for n in sizes] for seed in seeds]
             for cell in CELLS
         }
         errors = {cell: [[error(one) for one in row] for row in runs[cell]] for cell in CELLS}
@@ -106,19 +102,19 @@ class SpeedupOfCells:
         assert tuned is not None
         slopes = {
             cell: _within_tolerance(
-                exponent(self.subject, sizes, errors[cell], float(tuned.rate_n), "")
+                check_exponent(self.subject, sizes, errors[cell], float(tuned.rate_n), "")
             )
             for cell in CELLS
         }
         verdict = worst([*slopes.values()])
         cell = next(cell for cell in CELLS if slopes[cell] is verdict)
-        held = sum(one.outcome is Outcome.HOLDS for one in slopes.values())
+        held = sum(one.outcome is Decision.HOLDS for one in slopes.values())
         spreads = {
             cell: worst([self._spread(column) for column in zip(*runs[cell], strict=True)])
             for cell in CELLS
         }
         widest = worst([*spreads.values()])
-        if widest.outcome is not Outcome.HOLDS:
+        if widest.outcome is not Decision.HOLDS:
             verdict = worst([verdict, widest])
         reason = (
             f"slope over n = {sizes[0]} .. {sizes[-1]} in the worst cell, {cell}; "
@@ -129,50 +125,46 @@ class SpeedupOfCells:
         verdict = replace(verdict, reason=reason)
         if not all(_step_size_admissible(one) for row in runs["asp / ps:servers=1"] for one in row):
             verdict = undecided(self.subject, "delays are too long for this step size", -1.0)
-        # drawn: with plots attached
-        return verdict.drawn(*_plots(sizes, errors))
+        return verdict.with_plots(*_plots(sizes, errors))
 
-    def _spread(self, runs: Sequence[JobOutcome]) -> Verdict:
+    def _spread(self, runs: Sequence[Outcome]) -> Verdict:
         """Compare the final consensus distance of one cell and size with no communication."""
         n = runs[0].job.run.problem.workers
         isolated = (1 - 1 / n) * STEP_SIZE / (2 - STEP_SIZE) * (1 - (1 - STEP_SIZE) ** (2 * STEPS))
-        # consensus2: the workers' mean squared distance from their average
         final = [run.curve["consensus2"][-1] for run in runs]
-        return at_most(self.subject, final, [isolated] * len(runs), SPREAD)
+        return check_ratio(self.subject, final, [isolated] * len(runs), SPREAD)
 
 
 def _seeds_and_sizes(budget: Budget) -> tuple[Sequence[int], Sequence[int]]:
     """Return the seeds and the numbers of workers."""
-    return (budget.all_seeds, FEW) if budget.quick else (budget.all_seeds[:SEEDS], SIZES)
+    return (budget.all_seeds, QUICK_SIZES) if budget.quick else (budget.all_seeds[:SEEDS], SIZES)
 
 
 def _within_tolerance(slope: Verdict) -> Verdict:
     """Return `slope`, judged by whether its interval is within `TOLERANCE` of the prediction."""
     low, high = slope.predicted - TOLERANCE, slope.predicted + TOLERANCE
-    outcome = Outcome.UNDECIDED
+    outcome = Decision.UNDECIDED
     if low <= slope.low and slope.high <= high:
-        outcome = Outcome.HOLDS
+        outcome = Decision.HOLDS
     elif slope.high < low or slope.low > high:
-        outcome = Outcome.FAILS
+        outcome = Decision.FAILS
     return replace(slope, outcome=outcome)
 
 
-def error(run: JobOutcome) -> float:
+def error(run: Outcome) -> float:
     """Return the mean of |x - x*|^2 over the second half of the steps."""
     late = run.curve["step"] >= STEPS / 2
-    # distance2: |x - x*|^2
     return float(run.curve["distance2"][late].mean())
 
 
-def _step_size_admissible(run: JobOutcome) -> bool:
+def _step_size_admissible(run: Outcome) -> bool:
     """Return whether the step size satisfies asgd-nonconvex for the logged delays."""
     from theory.catalogue import THEOREMS
 
-    assert run.services is not None  # services: the event log
-    n, delays = run.job.run.problem.workers, Delays.of(run.services[:, FIELDS.index("delay")])
+    assert run.event_log is not None
+    n, delays = run.job.run.problem.workers, Delays.of(run.event_log[:, FIELDS.index("delay")])
     delay_terms = {"taumax": delays.longest, "tauC": delays.concurrency, "tauavg": delays.mean}
     symbols = {"T": STEPS * n, "gam": STEP_SIZE / n, "L": 1.0, "sigma2": 1.0, "Delta": 0.0}
-    # holds() returns the violated conditions: empty if the bound applies
     return not THEOREMS["asgd-nonconvex"].violated_conditions(**symbols, **delay_terms)
 
 
@@ -181,9 +173,11 @@ def exact(n: int, delay: int = 0) -> float:
     from theory.dynamics.delayed import second_moments
     from theory.testbed import Quadratic
 
-    steps = np.arange(LONG)
+    steps = np.arange(STATIONARY_ROUNDS)
     objective = Quadratic(1, 1, 1.0, 1.0 / n, 0.0, 0.0, np.ones(1))
-    moments = second_moments(np.maximum(steps - delay, 0), np.full(LONG, STEP_SIZE), objective)
+    moments = second_moments(
+        np.maximum(steps - delay, 0), np.full(STATIONARY_ROUNDS, STEP_SIZE), objective
+    )
     return float(moments.squares[-1].sum())
 
 
@@ -198,7 +192,7 @@ def _plots(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Series, Ser
             "workers n",
             "|x - x*|^2",
             (
-                *(measured(cell, sizes, errors[cell]) for cell in CELLS),
+                *(mean_line(cell, sizes, errors[cell]) for cell in CELLS),
                 line("1/n, exact for bsp", sizes, [exact(n) for n in sizes], "theory"),
             ),
             log_x=True,
@@ -209,7 +203,7 @@ def _plots(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Series, Ser
             "workers n",
             "n |x - x*|^2, relative to bsp",
             (
-                *(measured(cell, sizes, scaled[cell]) for cell in CELLS),
+                *(mean_line(cell, sizes, scaled[cell]) for cell in CELLS),
                 *(line(label, sizes, value, "theory") for label, value in known.items()),
             ),
             log_x=True,

@@ -1,6 +1,6 @@
-"""Under SSP no worker runs more than s clocks (rounds) ahead of the slowest.
+"""Under SSP no worker runs more than s rounds ahead of the slowest.
 
-Theorem     Ho et al. 2013: under ssp:s a pull misses at most s clocks of any worker. A push is thus
+Theorem     Ho et al. 2013: under ssp:s a pull misses at most s rounds of any worker. A push is thus
             delayed by at most (2 s + 1)(n - 1) pushes (ssp-nonconvex), and ssp:0 is bsp
 Measured    the staleness of every pull and the delay of every push, with random compute times; the
             staleness must reach s. Also the curve of ssp:0 on a parameter server against that of
@@ -18,9 +18,8 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.judge import Outcome as Decision
-from bench.harness.judge import Subject, Verdict, equal
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Line, Series, line
 from mpiddl.event_log import FIELDS
 from mpiddl.problems.quadratic import iso
@@ -31,7 +30,7 @@ from theory.dynamics.events import SPEED_MODELS, Durations, Ints
 
 WORKERS, ROUNDS = 3, 60
 TIME_UNIT = 5e-4  # seconds per unit of compute time
-PEERS = 4  # a power of two, so that averaging identical models for a snapshot is exact
+BSP_WORKERS = 4  # a power of two, so that averaging identical models for a snapshot is exact
 IGNORED_COLUMNS = ("seconds", "bytes", "messages")  # columns in which server and all-reduce differ
 
 
@@ -56,7 +55,6 @@ class Staleness:
         text = f"{self.variant} / ps:servers=1 / identity / whole / sgd:0.1"
         jobs = []
         for seed in budget.all_seeds:
-            # iso: the quadratic |x|^2 / 2
             run = Run(
                 Variant.parse(text),
                 iso(WORKERS, seed),
@@ -66,41 +64,37 @@ class Staleness:
             jobs.append(budget.job(("staleness", self.variant, seed), run))
         return jobs
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the maximum staleness and the maximum delay."""
-        # found: the outcomes of all jobs, by key
-        runs = [found["staleness", self.variant, seed] for seed in budget.all_seeds]
+        runs = [outcomes["staleness", self.variant, seed] for seed in budget.all_seeds]
         staleness, delay = column(runs, "staleness"), column(runs, "delay")
         max_delay = (2 * self.claimed + 1) * (WORKERS - 1)
-        # told: the number of seeds and where they ran, as text
         reason = (
             f"maximum staleness in {staleness.size} pulls; maximum delay {delay.max()}, bound "
-            f"{max_delay}; n = {WORKERS}, {budget.told(WORKERS + 1)}"
+            f"{max_delay}; n = {WORKERS}, {budget.describe(WORKERS + 1)}"
         )
-        verdict = equal(self.subject, self.claimed, [int(staleness.max())], reason)
+        verdict = check_equal(self.subject, self.claimed, [int(staleness.max())], reason)
         if delay.max() > max_delay:
             verdict = replace(verdict, outcome=Decision.FAILS)
-        # drawn: with plots attached
-        return verdict.drawn(
+        return verdict.with_plots(
             Series(
                 "Staleness and delay",
                 "staleness in clocks, or delay in pushes",
                 "relative frequency",
-                (shares("staleness", staleness), shares("delay in pushes", delay)),
+                (frequencies("staleness", staleness), frequencies("delay in pushes", delay)),
             )
         )
 
 
 def column(runs: Sequence[Outcome], name: str) -> Ints:
     """Return one field of the servers' event logs, concatenated over runs."""
-    # services: the event log
     result: Ints = np.concatenate(
-        [run.services[:, FIELDS.index(name)] for run in runs if run.services is not None]
+        [run.event_log[:, FIELDS.index(name)] for run in runs if run.event_log is not None]
     )
     return result
 
 
-def shares(label: str, numbers: Ints) -> Line:
+def frequencies(label: str, numbers: Ints) -> Line:
     """Return the relative frequency of each value as a plot line."""
     counts = np.bincount(numbers)
     return line(label, range(len(counts)), counts / numbers.size)
@@ -122,7 +116,7 @@ class ZeroStaleness:
                 ("zero_staleness", text, seed),
                 Run(
                     Variant.parse(f"{text} / identity / whole / sgd:0.1"),
-                    iso(PEERS, seed),
+                    iso(BSP_WORKERS, seed),
                     ROUNDS,
                     every=4,
                 ),
@@ -131,21 +125,21 @@ class ZeroStaleness:
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the seeds whose curves are equal in all columns but time and traffic."""
         equals = 0
         for seed in budget.all_seeds:
-            one, other = (found["zero_staleness", x, seed].curve for x in (self.one, self.other))
+            one, other = (outcomes["zero_staleness", x, seed].curve for x in (self.one, self.other))
             equals += all(
                 np.array_equal(one[name], other[name], equal_nan=True)
                 for name in COLUMNS
                 if name not in IGNORED_COLUMNS
             )
         reason = (
-            f"curves (of {budget.seeds}) identical to those of {self.other}; n = {PEERS}, "
-            f"{budget.told(PEERS)}"
+            f"curves (of {budget.seeds}) identical to those of {self.other}; n = {BSP_WORKERS}, "
+            f"{budget.describe(BSP_WORKERS)}"
         )
-        return equal(self.subject, budget.seeds, [equals], reason)
+        return check_equal(self.subject, budget.seeds, [equals], reason)
 
 
 claims.register("staleness")(Staleness())

@@ -7,7 +7,6 @@ Problem     f = |x|^2 / 2 with additive noise, started at the minimum; each all-
 Measured    the mean of |x_t|^2 after a burn-in, relative to its exact value, for every s. At the
             largest s it must differ from the delay-free value
 Broken if   updates are applied earlier or later than claimed
-Notation    gam: step size
 """
 
 from __future__ import annotations
@@ -19,9 +18,9 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, attained, told_apart, worst
-from bench.output.series import Series, line, measured
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_attained, require_control_fails, worst
+from bench.output.series import Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
@@ -45,7 +44,6 @@ class StalenessPrice:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per staleness and seed."""
-        # iso: the quadratic |x|^2 / 2
         return [
             budget.job(
                 ("staleness_price", s, seed),
@@ -60,38 +58,34 @@ class StalenessPrice:
             for seed in budget.all_seeds
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the error at every staleness with its exact value."""
-        # found: the outcomes of all jobs, by key; distance2: |x - x*|^2
         errors = [
             [
-                float(found["staleness_price", s, seed].curve["distance2"][BURN_IN:-1].mean())
+                float(outcomes["staleness_price", s, seed].curve["distance2"][BURN_IN:-1].mean())
                 for seed in budget.all_seeds
             ]
             for s in self.run
         ]
         expected = [exact(s)[BURN_IN:].mean() for s in self.claimed]
-        # attained: tests that the ratio of two means is 1
         verdicts = [
-            attained(self.subject, samples, [value] * len(samples), "")
+            check_attained(self.subject, samples, [value] * len(samples), "")
             for samples, value in zip(errors, expected, strict=True)
         ]
         main, longest = worst(verdicts), self.claimed[-1]
-        control = attained(
+        control = check_attained(
             self.subject, errors[-1], [exact(0)[BURN_IN:].mean()] * len(errors[-1]), ""
         )
-        # told: the number of seeds and where they ran, as text
         reason = (
             f"mean |x_t|^2 / exact value, s = {self.claimed[verdicts.index(main)]}; s = "
-            f"{longest} vs. s = 0: {control.measured:.2f}; n = {WORKERS}, {budget.told(WORKERS)}"
+            f"{longest} vs. s = 0: {control.measured:.2f}; n = {WORKERS}, "
+            f"{budget.describe(WORKERS)}"
         )
         lines = (
-            measured("measured", self.claimed, list(np.transpose(errors))),
+            mean_line("measured", self.claimed, list(np.transpose(errors))),
             line("exact", self.claimed, expected, "theory"),
         )
-        # told_apart: the second verdict is a negative control and must fail
-        # drawn: with plots attached
-        return replace(told_apart(main, control), reason=reason).drawn(
+        return replace(require_control_fails(main, control), reason=reason).with_plots(
             Series("Cost of staleness", "staleness s in rounds", "|x|^2", lines)
         )
 

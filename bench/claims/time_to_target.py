@@ -23,12 +23,11 @@ from math import inf, nan
 
 import numpy as np
 
-from bench.claims import Budget, at_most, claims
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.judge import Outcome as Decision
-from bench.harness.judge import Subject, Verdict, bound, worst
-from bench.harness.sweep import learnt
-from bench.output.series import Series, line, measured
+from bench.claims import Budget, check_ratio, claims
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.judge import Decision, Subject, Verdict, check_bound, worst
+from bench.harness.sweep import cached_problem
+from bench.output.series import Series, line, mean_line
 from mpiddl.architecture import architectures
 from mpiddl.arrays import Array
 from mpiddl.stragglers import Pace, ends, parse
@@ -45,17 +44,14 @@ STRAGGLER_MODELS = (SLOW, "lognormal:1e-3,sigma=1", "intermittent:1e-3,chance=0.
 
 @dataclass(frozen=True)
 class TimeToTarget:
-    """Each variant in `lines`, most asynchronous first, is no slower than the next.
+    """Under each straggler model, each variant (most asynchronous first) beats or ties the next."""
 
-    `paces` are the straggler models under which this is tested.
-    """
-
-    lines: tuple[str, str, str] = (
+    variants: tuple[str, str, str] = (
         "asp / ps:servers=1",
         "ssp:3 / ps:servers=1",
         "bsp / ps:servers=1",
     )
-    paces: tuple[str, ...] = STRAGGLER_MODELS
+    straggler_models: tuple[str, ...] = STRAGGLER_MODELS
     subject: Subject = Subject(
         "with stragglers, ASP is faster than SSP, and SSP than BSP", "1 / (t_max mean_i 1/t_i)"
     )
@@ -65,69 +61,68 @@ class TimeToTarget:
         """The run of isolated workers for each variant without a global model."""
         return {
             text: ISOLATED.format(text.partition(" / ")[0])
-            for text in self.lines
+            for text in self.variants
             if hasattr(architectures.parse(text.partition(" / ")[2]), "graph")
         }
 
-    def _spread(self, found: Found, budget: Budget, pace: str, text: str) -> Verdict:
-        # found: the outcomes of all jobs, by key
-        # consensus2: the workers' mean squared distance from their average
+    def _spread(self, outcomes: Outcomes, budget: Budget, stragglers: str, text: str) -> Verdict:
         mixing, isolated = (
             [
-                found["time_to_target", pace, one, seed].curve["consensus2"][-1]
+                outcomes["time_to_target", stragglers, one, seed].curve["consensus2"][-1]
                 for seed in budget.all_seeds
             ]
             for one in (text, self._baselines[text])
         )
-        return at_most(self.subject, mixing, isolated, SPREAD)
+        return check_ratio(self.subject, mixing, isolated, SPREAD)
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one simulated run per straggler model, variant and seed."""
         jobs = []
-        for pace in self.paces:
-            for text in (*self.lines, *self._baselines.values()):
+        for stragglers in self.straggler_models:
+            for text in (*self.variants, *self._baselines.values()):
                 for seed in budget.all_seeds:
-                    key = ("time_to_target", pace, text, seed)
-                    jobs.append(Job(key, run(text, parse(pace, seed)), network=budget.network))
+                    key = ("time_to_target", stragglers, text, seed)
+                    jobs.append(
+                        Job(key, run(text, parse(stragglers, seed)), network=budget.network)
+                    )
         return jobs
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the first variant with the last, and check the order of adjacent ones."""
         verdicts, summaries, plots = [], [], []
-        for pace in self.paces:
+        for stragglers in self.straggler_models:
             runs = [
-                [found["time_to_target", pace, text, seed] for seed in budget.all_seeds]
-                for text in self.lines
+                [outcomes["time_to_target", stragglers, text, seed] for seed in budget.all_seeds]
+                for text in self.variants
             ]
             times = [[_seconds_to_target(one) for one in group] for group in runs]
-            first, middle = (bound(self.subject, times[i], times[-1], "") for i in (0, 1))
-            adjacent = (bound(self.subject, *pair, "") for pair in pairwise(times))
+            first, middle = (check_bound(self.subject, times[i], times[-1], "") for i in (0, 1))
+            adjacent = (check_bound(self.subject, *pair, "") for pair in pairwise(times))
             verdicts += [first, *(one for one in adjacent if one.outcome is Decision.FAILS)]
-            ratio = np.mean([formula(parse(pace, seed)) for seed in budget.all_seeds])
-            name = pace.partition(":")[0]
+            ratio = np.mean([formula(parse(stragglers, seed)) for seed in budget.all_seeds])
+            name = stragglers.partition(":")[0]
             summaries.append(f"{name} {first.measured:.2f} ({ratio:.2f}; {middle.measured:.2f})")
-            plots.append(self.picture(name, runs))
-        one, other, last = (text.partition(" / ")[0] for text in self.lines)
+            plots.append(self.plot(name, runs))
+        one, other, last = (text.partition(" / ")[0] for text in self.variants)
         reason = (
             f"time to {TARGET:g} of the initial f - f*, {one} / {last} (formula; {other} "
             f"/ {last}): {', '.join(summaries)}; n = {WORKERS}, {budget.seeds} seeds, simulated"
         )
-        if pairs := [*product(self.paces, self._baselines)]:
-            widest = worst([self._spread(found, budget, *pair) for pair in pairs])
+        if pairs := [*product(self.straggler_models, self._baselines)]:
+            widest = worst([self._spread(outcomes, budget, *pair) for pair in pairs])
             verdicts += [] if widest.outcome is Decision.HOLDS else [widest]
             reason += (
                 f"; squared consensus distance / that of isolated workers {widest.measured:.2f}, "
                 f"limit {SPREAD:g}"
             )
-        # drawn: with plots attached
-        return replace(worst(verdicts), reason=reason).drawn(*plots)
+        return replace(worst(verdicts), reason=reason).with_plots(*plots)
 
-    def picture(self, name: str, runs: Sequence[Sequence[Outcome]]) -> Series:
+    def plot(self, name: str, runs: Sequence[Sequence[Outcome]]) -> Series:
         """Return a plot of f - f* against time, up to the end of the second variant's runs."""
         grid = np.linspace(0, max(one.curve["seconds"][-1] for one in runs[1]), 40)
         lines = [
-            measured(text, grid, [_gaps_at(one, grid) for one in some])
-            for text, some in zip(self.lines, runs, strict=True)
+            mean_line(text, grid, [_gaps_at(one, grid) for one in some])
+            for text, some in zip(self.variants, runs, strict=True)
         ]
         lines.append(line("target", grid, TARGET * gaps(runs[-1][0])[0], "theory"))
         return Series(
@@ -135,19 +130,19 @@ class TimeToTarget:
         )
 
 
-def run(text: str, pace: Pace) -> Run:
+def run(text: str, stragglers: Pace) -> Run:
     """Return a run; under ASP it ends when the fastest worker completes `ASP_ROUNDS` rounds."""
     variant = Variant.parse(f"{text} / identity / whole / sgd:{STEP_SIZE}")
-    task = learnt("breast_cancer", WORKERS, pace.seed)  # learnt: the named problem, cached
+    task = cached_problem("breast_cancer", WORKERS, stragglers.seed)
     if variant.sync.staleness < inf:
-        return Run(variant, task, ROUNDS, every=1, compute=pace)
-    last_rounds = ends(pace, WORKERS, [1] * ASP_ROUNDS)
-    return Run(variant, task, ASP_ROUNDS, every=1, compute=pace, ends=last_rounds)
+        return Run(variant, task, ROUNDS, every=1, compute=stragglers)
+    last_rounds = ends(stragglers, WORKERS, [1] * ASP_ROUNDS)
+    return Run(variant, task, ASP_ROUNDS, every=1, compute=stragglers, ends=last_rounds)
 
 
-def formula(pace: Pace) -> float:
+def formula(stragglers: Pace) -> float:
     """Return the ratio of ASP time to BSP time for n gradients."""
-    times = np.array([[pace(i, step) for step in range(ROUNDS)] for i in range(WORKERS)])
+    times = np.array([[stragglers(i, step) for step in range(ROUNDS)] for i in range(WORKERS)])
     return float(1 / (times.max(axis=0).mean() * np.mean(1 / times.mean(axis=1))))
 
 

@@ -7,9 +7,7 @@ Problem     f = |x|^2 / 2 with additive noise. Random-k has variance omega |x|^2
 Measured    the mean of |grad f(x_t)|^2 + 2 (f(x_T) - f*) / (gam T (2 - gam L c)), with c as in the
             bound, relative to the bound; at most 1 for QSGD, whose omega is a worst case
 Broken if   the density differs from the claimed one, or independent masks are in fact shared
-Notation    c: 1 + omega / n, or 1 + omega with a shared mask | gam: step size |
-            sigma2: gradient variance | Delta = f(x0) - f* |
-            omega: relative variance of an unbiased compressor
+Notation    c: 1 + omega / n, or 1 + omega with a shared mask
 """
 
 from __future__ import annotations
@@ -19,9 +17,9 @@ from dataclasses import dataclass, replace
 from typing import ClassVar
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.judge import Subject, Verdict, attained, bound, told_apart
-from bench.output.series import Line, Series, line, measured
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.judge import Subject, Verdict, check_attained, check_bound, require_control_fails
+from bench.output.series import Line, Series, line, mean_line
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
 from mpiddl.variant import Variant
@@ -32,17 +30,16 @@ VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
 
 
 @dataclass(frozen=True)
-class Words:
-    """Runs with the compressor `channel`, step size `gam` and heterogeneity `zeta2`."""
+class CompressedRuns:
+    """Runs with the compressor `channel` and heterogeneity `zeta2`."""
 
     channel: str
-    gam: float
+    step_size: float
     zeta2: float = 0.0
 
     def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per seed."""
-        variant = Variant.parse(VARIANT.format(self.channel, self.gam))
-        # iso: the quadratic |x|^2 / 2
+        variant = Variant.parse(VARIANT.format(self.channel, self.step_size))
         return [
             budget.job(
                 ("unbiased", self, seed),
@@ -51,23 +48,22 @@ class Words:
             for seed in budget.all_seeds
         ]
 
-    def runs(self, found: Found, budget: Budget) -> list[Outcome]:
+    def runs(self, outcomes: Outcomes, budget: Budget) -> list[Outcome]:
         """Return the outcome for each seed."""
-        # found: the outcomes of all jobs, by key
-        return [found["unbiased", self, seed] for seed in budget.all_seeds]
+        return [outcomes["unbiased", self, seed] for seed in budget.all_seeds]
 
-    def limit(self, theorem: str, omega: float, clocks: int = ROUNDS) -> float:
-        """Return the bound after `clocks` rounds, for f = |x|^2 / 2 and |x0| = 1."""
+    def limit(self, theorem: str, omega: float, rounds: int = ROUNDS) -> float:
+        """Return the bound after `rounds` rounds, for f = |x|^2 / 2 and |x0| = 1."""
         from theory.catalogue import THEOREMS
 
         symbols = {"n": WORKERS, "L": 1.0, "sigma2": 1.0, "zeta2": self.zeta2, "Delta": 0.5}
-        return THEOREMS[theorem].at(T=clocks, gam=self.gam, omega=omega, **symbols)
+        return THEOREMS[theorem].at(T=rounds, gam=self.step_size, omega=omega, **symbols)
 
-    def left(self, theorem: str, omega: float, run: Outcome) -> float:
+    def dropped_term(self, theorem: str, omega: float, run: Outcome) -> float:
         """Return the term that the proof drops by using f(x_T) >= f*."""
         factor = 1 + (omega / WORKERS if theorem == INDEPENDENT else omega)
         gap = run.curve["loss"][-1]
-        return float(2 * gap / (self.gam * ROUNDS * (2 - self.gam * factor)))
+        return float(2 * gap / (self.step_size * ROUNDS * (2 - self.step_size * factor)))
 
 
 def mean_square(run: Outcome) -> float:
@@ -85,15 +81,15 @@ def omega_of(compressor: str, count: int) -> float:
 def _gradient_line(label: str, runs: Sequence[Outcome]) -> Line:
     """Return a plot line of |grad f(x_t)|^2 against t."""
     squares = [run.curve["grad_norm2"][:-1] for run in runs]
-    return measured(label, range(ROUNDS), squares)
+    return mean_line(label, range(ROUNDS), squares)
 
 
 @dataclass(frozen=True)
 class UnbiasedNoise:
-    """The claim for random-k (`entries`, predicted with k = `claimed`) and QSGD (`levels`)."""
+    """The claim for random-k, predicted with k = `claimed`, and for QSGD."""
 
-    entries: Words = Words("randk:0.25", 0.2, 1.0)
-    levels: Words = Words(f"qsgd:{LEVELS}", 0.2, 1.0)
+    randk: CompressedRuns = CompressedRuns("randk:0.25", 0.2, 1.0)
+    qsgd: CompressedRuns = CompressedRuns(f"qsgd:{LEVELS}", 0.2, 1.0)
     claimed: int = DIM // 4
 
     subject: ClassVar[Subject] = Subject(
@@ -102,34 +98,31 @@ class UnbiasedNoise:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return two runs per seed."""
-        return [*self.entries.jobs(budget), *self.levels.jobs(budget)]
+        return [*self.randk.jobs(budget), *self.qsgd.jobs(budget)]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check that random-k attains its bound and QSGD stays within its bound."""
         omega, qsgd_omega = omega_of("randk", self.claimed), omega_of("qsgd, s > 1", LEVELS)
-        runs, qsgd_runs = self.entries.runs(found, budget), self.levels.runs(found, budget)
+        runs, qsgd_runs = self.randk.runs(outcomes, budget), self.qsgd.runs(outcomes, budget)
         limit, qsgd_limit = (
-            self.entries.limit(INDEPENDENT, omega),
-            self.levels.limit(INDEPENDENT, qsgd_omega),
+            self.randk.limit(INDEPENDENT, omega),
+            self.qsgd.limit(INDEPENDENT, qsgd_omega),
         )
         with_dropped_term = [
-            mean_square(run) + self.entries.left(INDEPENDENT, omega, run) for run in runs
+            mean_square(run) + self.randk.dropped_term(INDEPENDENT, omega, run) for run in runs
         ]
-        qsgd_verdict = bound(
+        qsgd_verdict = check_bound(
             self.subject, [mean_square(run) for run in qsgd_runs], [qsgd_limit] * len(qsgd_runs), ""
         )
-        # told: the number of seeds and where they ran, as text
         reason = (
             f"randk: mean |grad f|^2 / bound; qsgd, at most 1: {qsgd_verdict.measured:.2g}; "
-            f"n = {WORKERS}, {budget.told(WORKERS)}"
+            f"n = {WORKERS}, {budget.describe(WORKERS)}"
         )
-        # attained: tests that the ratio of two means is 1
-        verdict = attained(self.subject, with_dropped_term, [limit] * len(runs), reason)
+        verdict = check_attained(self.subject, with_dropped_term, [limit] * len(runs), reason)
         if verdict.outcome is qsgd_verdict.outcome.HOLDS:
             verdict = replace(verdict, outcome=qsgd_verdict.outcome)
         rounds = range(ROUNDS)
-        # drawn: with plots attached
-        return verdict.drawn(
+        return verdict.with_plots(
             Series(
                 "Compressed gradients",
                 "round",
@@ -149,35 +142,36 @@ class UnbiasedNoise:
 class SharedMask:
     """The claim for random-k with one mask for all workers, predicted with k = `claimed`."""
 
-    words: Words = Words("randk:0.25,mask=shared", 0.3)
+    shared_mask: CompressedRuns = CompressedRuns("randk:0.25,mask=shared", 0.3)
     claimed: int = DIM // 4
 
     subject: ClassVar[Subject] = Subject("errors of a shared mask do not average out", SHARED)
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per seed."""
-        return self.words.jobs(budget)
+        return self.shared_mask.jobs(budget)
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check that the shared-mask bound is attained and the independent-mask one violated."""
-        omega, runs = omega_of("randk", self.claimed), self.words.runs(found, budget)
+        omega, runs = omega_of("randk", self.claimed), self.shared_mask.runs(outcomes, budget)
         limit, independent_limit = (
-            self.words.limit(SHARED, omega),
-            self.words.limit(INDEPENDENT, omega),
+            self.shared_mask.limit(SHARED, omega),
+            self.shared_mask.limit(INDEPENDENT, omega),
         )
         squares = [mean_square(run) for run in runs]
-        broken = bound(self.subject, squares, [independent_limit] * len(runs), "")
+        broken = check_bound(self.subject, squares, [independent_limit] * len(runs), "")
         reason = (
             f"mean |grad f|^2 / bound; ratio to the independent-mask bound: {broken.measured:.2f}; "
-            f"n = {WORKERS}, {budget.told(WORKERS)}"
+            f"n = {WORKERS}, {budget.describe(WORKERS)}"
         )
-        with_dropped_term = [mean_square(run) + self.words.left(SHARED, omega, run) for run in runs]
-        # told_apart: the second verdict is a negative control and must fail
-        verdict = told_apart(
-            attained(self.subject, with_dropped_term, [limit] * len(runs), reason), broken
+        with_dropped_term = [
+            mean_square(run) + self.shared_mask.dropped_term(SHARED, omega, run) for run in runs
+        ]
+        verdict = require_control_fails(
+            check_attained(self.subject, with_dropped_term, [limit] * len(runs), reason), broken
         )
         rounds = range(ROUNDS)
-        return verdict.drawn(
+        return verdict.with_plots(
             Series(
                 "Shared mask",
                 "round",

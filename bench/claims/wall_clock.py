@@ -7,12 +7,9 @@ Problem     f = |x|^2 / 2 with noise, started far from the minimum. For H, heter
             biases the local steps. A gradient takes an eighth of the time of an exchange; for s it
             takes as long as one, since pipelining hides no more than that
 Measured    simulated time until |x|^2 <= `EPS` at the predicted best value, relative to the
-            measured best: at most `EXACT`, or `BOUNDS` for the choice from bounds, which ignore
-            heterogeneous curvature and overestimate the cost of staleness
+            measured best: at most `EXACT_LIMIT`, or `BOUNDS_LIMIT` for the choice from bounds,
+            which ignore heterogeneous curvature and overestimate the cost of staleness
 Broken if   the prediction assumes that communication is free
-Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity |
-            gs: seconds per gradient | es: seconds per exchange |
-            al, be: seconds per message and per byte
 """
 
 from __future__ import annotations
@@ -24,10 +21,10 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, at_most, claims
-from bench.harness.jobs import Found, Job, Outcome
+from bench.claims import Budget, check_ratio, claims
+from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, worst
-from bench.harness.wrappers import Bent
+from bench.harness.wrappers import UnequalCurvature
 from bench.output.series import Series, line
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
@@ -39,7 +36,7 @@ N, DIM, STEP_SIZE, SIGMA2, CURVATURE_SPREAD = 4, 200, 0.2, 1.0, 1 / 3
 RADIUS, EPS = 4.0, 0.1  # |x_0|, and the target for |x|^2
 NETWORK = Network(2e-5, 5e-8)  # slow enough that bandwidth matters for 200 entries
 STEPS = 32
-EXACT, BOUNDS = 1.25, 2.0
+EXACT_LIMIT, BOUNDS_LIMIT = 1.25, 2.0
 VARIANTS = {
     "H": "local:{} / allreduce / identity / whole / sgd:{}",
     "1/delta": "bsp / allreduce / ef+randk:{} / whole / sgd:{}>sgd:1",
@@ -67,40 +64,38 @@ class WallClock:
             for value in values
         ]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the predicted best value of each parameter."""
         verdicts, summaries, plots = [], [], []
         for name, values in VALUES.items():
-            # found: the outcomes of all jobs, by key
-            taken = [measured(found["wall_clock", name, value]) for value in values]
+            timings = [measured_seconds(outcomes["wall_clock", name, value]) for value in values]
             expected = [_predicted_seconds(name, value, self.believed) for value in values]
-            best, exact = min(taken), int(np.argmin(expected))
+            best, exact = min(timings), int(np.argmin(expected))
             by_bounds = _choice_from_bounds(name, self.believed)
-            for index, slack in ((exact, EXACT), (by_bounds, BOUNDS)):
-                verdicts.append(at_most(self.subject, [taken[index]], [best], slack, exact=True))
+            for index, slack in ((exact, EXACT_LIMIT), (by_bounds, BOUNDS_LIMIT)):
+                verdicts.append(
+                    check_ratio(self.subject, [timings[index]], [best], slack, exact=True)
+                )
             summaries.append(
-                f"{name} = {values[exact]} takes {taken[exact] / best:.2f} times the best time, "
-                f"{values[by_bounds]} (from bounds) {taken[by_bounds] / best:.2f}"
+                f"{name} = {values[exact]} takes {timings[exact] / best:.2f} times the best time, "
+                f"{values[by_bounds]} (from bounds) {timings[by_bounds] / best:.2f}"
             )
-            plots.append(_plot(name, taken, expected))
+            plots.append(_plot(name, timings, expected))
         reason = (
-            f"{'; '.join(summaries)}; limits {EXACT:g}, and {BOUNDS:g} from bounds; "
+            f"{'; '.join(summaries)}; limits {EXACT_LIMIT:g}, and {BOUNDS_LIMIT:g} from bounds; "
             f"n = {N}, simulated"
         )
-        # drawn: with plots attached
-        return replace(worst(verdicts), reason=reason).drawn(*plots)
+        return replace(worst(verdicts), reason=reason).with_plots(*plots)
 
 
 def run(parameter: str, value: int, seed: int) -> Run:
     """Return the run with the parameter of that name set to `value`."""
     argument = 1 / value if parameter == "1/delta" else value
     heterogeneous = parameter == "H"
-    # iso: the quadratic |x|^2 / 2
     quadratic = iso(N, seed, d=DIM, sigma2=SIGMA2, radius=RADIUS, zeta2=float(heterogeneous))
-    # Bent: a quadratic whose curvature differs between workers
     return Run(
         Variant.parse(VARIANTS[parameter].format(argument, STEP_SIZE)),
-        Bent(quadratic, CURVATURE_SPREAD) if heterogeneous else quadratic,
+        UnequalCurvature(quadratic, CURVATURE_SPREAD) if heterogeneous else quadratic,
         STEPS // _period(parameter, value),
         every=1,
         compute=GRADIENT_SECONDS[parameter],
@@ -112,13 +107,12 @@ def _period(parameter: str, value: int) -> int:
     return value if parameter == "H" else 1
 
 
-def measured(run: Outcome) -> float:
+def measured_seconds(run: Outcome) -> float:
     """Return the simulated seconds to the target error."""
-    # distance2: |x - x*|^2
-    return reached(run.curve["distance2"], run.curve["seconds"])
+    return _seconds_to_target(run.curve["distance2"], run.curve["seconds"])
 
 
-def reached(errors: Array, seconds: Array) -> float:
+def _seconds_to_target(errors: Array, seconds: Array) -> float:
     """Return the first time at which `errors` (m,) is at most `EPS`, or inf."""
     hits = np.flatnonzero(errors <= EPS)
     return float(seconds[hits[0]]) if hits.size else inf
@@ -130,12 +124,12 @@ def _predicted_seconds(parameter: str, value: int, believed: float) -> float:
     errors = exact(parameter, value)
     if parameter != "s":
         clock = _period(parameter, value) * gradient + exchange
-        return reached(errors, clock * np.arange(len(errors)))
+        return _seconds_to_target(errors, clock * np.arange(len(errors)))
     begun, ended = [0.0], [0.0]
     for clock in range(len(errors) - 1):  # one all-reduce is in flight at a time
         ended.append(max(begun[-1] + gradient, ended[-1]) + exchange)
         begun.append(max(begun[-1] + gradient, ended[max(clock + 1 - value, 0)]))
-    return reached(errors, np.array(begun))
+    return _seconds_to_target(errors, np.array(begun))
 
 
 def _exchange_seconds(parameter: str, value: int) -> float:
@@ -190,10 +184,10 @@ def _choice_from_bounds(parameter: str, believed: float) -> int:
     return int(np.argmin(abs(values - (1 / wanted if parameter == "1/delta" else wanted))))
 
 
-def _plot(parameter: str, taken: Sequence[float], expected: Sequence[float]) -> Series:
+def _plot(parameter: str, timings: Sequence[float], expected: Sequence[float]) -> Series:
     """Return a plot of time against the parameter, for the values that reach the target."""
     lines = []
-    for name, seconds, kind in (("measured", taken, "measured"), ("exact", expected, "theory")):
+    for name, seconds, kind in (("measured", timings, "measured"), ("exact", expected, "theory")):
         hits = [index for index, time in enumerate(seconds) if isfinite(time)]
         x, y = ([column[index] for index in hits] for column in (VALUES[parameter], seconds))
         lines.append(line(name, x, y, kind))

@@ -5,7 +5,6 @@ Problem     the worst-case Huber function for T steps, linear until the last ite
             heterogeneous (zeta2 = 1), which does not affect the mean gradient
 Measured    f(x_T) - f* without noise, which equals the bound up to rounding
 Broken if   the step size or the number of steps is wrong
-Notation    gam: step size | sigma2: gradient variance | zeta2: heterogeneity | R2 = |x0 - x*|^2
 """
 
 from __future__ import annotations
@@ -18,8 +17,8 @@ from typing import ClassVar
 import numpy as np
 
 from bench.claims import Budget, claims
-from bench.harness.jobs import Found, Job
-from bench.harness.judge import Subject, Verdict, equal
+from bench.harness.jobs import Job, Outcomes
+from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import Series, line
 from mpiddl.problems.huber import Huber
 from mpiddl.train import Run
@@ -31,9 +30,9 @@ TOLERANCE = 1e-9  # relative
 
 @dataclass(frozen=True)
 class WorstCase:
-    """The claim; the run uses step size `gam`, the bound assumes `STEP_SIZE`."""
+    """The claim; the run uses `step_size`, the bound assumes `STEP_SIZE`."""
 
-    gam: float = STEP_SIZE
+    step_size: float = STEP_SIZE
 
     subject: ClassVar[Subject] = Subject(
         "gradient descent attains its worst-case bound", "gd-convex"
@@ -43,29 +42,27 @@ class WorstCase:
         """Return one run; the seed does not matter."""
         width = 1 / sqrt(DIM) / (2 * ROUNDS * STEP_SIZE + 1)
         problem = Huber(WORKERS, budget.seed, d=DIM, c=width, sigma2=0.0, zeta2=1.0)
-        variant = Variant.parse(f"bsp / allreduce / identity / whole / sgd:{self.gam}")
-        return [budget.job(("worst_case", self.gam), Run(variant, problem, ROUNDS, every=1))]
+        variant = Variant.parse(f"bsp / allreduce / identity / whole / sgd:{self.step_size}")
+        return [budget.job(("worst_case", self.step_size), Run(variant, problem, ROUNDS, every=1))]
 
-    def judge(self, found: Found, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the final f - f* with the bound."""
         from theory.catalogue import THEOREMS
 
         theorem, rounds = THEOREMS[self.subject.theorem], np.arange(ROUNDS + 1)
         limits = [theorem.at(T=T, gam=STEP_SIZE, L=1, R2=1) for T in rounds[1:]]
-        # found: the outcomes of all jobs, by key
-        gaps = found["worst_case", self.gam].curve["loss"]
+        gaps = outcomes["worst_case", self.step_size].curve["loss"]
         reason = (
             f"f(x) - f* after {ROUNDS} rounds on the Huber function, relative tolerance "
             f"{TOLERANCE:g}; n = {WORKERS}"
         )
         tolerance = TOLERANCE * limits[-1]
-        verdict = equal(self.subject, limits[-1], [float(gaps[-1])], reason, tolerance)
+        verdict = check_equal(self.subject, limits[-1], [float(gaps[-1])], reason, tolerance)
         lines = (
             line("measured", rounds, gaps),
             line("bound for T steps", rounds[1:], limits, "bound"),
         )
-        # drawn: with plots attached
-        return verdict.drawn(Series("The worst case", "round", "f(x) - f*", lines, log_y=True))
+        return verdict.with_plots(Series("The worst case", "round", "f(x) - f*", lines, log_y=True))
 
 
 claims.register("worst_case")(WorstCase())

@@ -11,5 +11,5 @@ Processes, hosts, links and temporary files live in namespaces owned by one proc
 when it exits, for any reason. No cleanup is needed, and clusters are isolated from each other.
 Root is not required if the user may create user namespaces.
 
-Reading order: __main__.py, private.py, hosts.py, launch.py.
+Reading order: __main__.py, namespaces.py, hosts.py, launch.py.
 """

@@ -11,15 +11,15 @@ from collections.abc import Sequence
 from functools import partial
 
 from bench.cluster.hosts import build, rate, shape
-from bench.cluster.launch import launched
-from bench.cluster.namespaces import contained, obstacle
+from bench.cluster.launch import mpirun_command
+from bench.cluster.namespaces import obstacle, run_in_namespaces
 from mpiddl.errors import ConfigurationError
 
 SKIPPED = 77  # the exit code for a skipped test in Automake and Meson
 INSIDE = "--inside"
 DEFAULT = ["links"]
 SLOWEST, FASTEST = "10kbit", "1000gbit"  # on slower links, a job takes minutes to start
-SLOW_RUN = "100mbit", ["links", "--only", "words"]  # second default run: compression on slow links
+SLOW_RUN = "100mbit", ["links", "--only", "compression"]  # the second default run
 
 
 def _bandwidth(text: str) -> str:
@@ -32,21 +32,21 @@ def _bandwidth(text: str) -> str:
 
 
 def _parser() -> argparse.ArgumentParser:
-    from bench.options import whole  # needs NumPy, which `main` has checked for
+    from bench.options import parse_int  # needs NumPy, which `main` has checked for
 
     parser = argparse.ArgumentParser(
         prog="python -m bench.cluster",
         description="Run an mpiddl.bench command on hosts emulated on this machine.",
         epilog=f"Exits with the command's exit code, or {SKIPPED} if hosts cannot be emulated.",
     )
-    add, positive = parser.add_argument, partial(whole, 1)
+    add, positive = parser.add_argument, partial(parse_int, 1)
     add("--hosts", type=positive, default=4, metavar="N", help="number of hosts; default: 4")
     add("--ranks", type=positive, default=2, metavar="N", help="ranks per host; default: 2")
     speed = "link bandwidth, as in 100mbit; default: 1gbit"
     add("--bandwidth", type=_bandwidth, default="1gbit", metavar="RATE", help=speed)
     command_help = (
         "arguments given to python -m mpiddl.bench, such as cells --workers 8; default: links, "
-        "then links --only words at 100mbit"
+        "then links --only compression at 100mbit"
     )
     add("command", nargs=argparse.REMAINDER, metavar="COMMAND ..", help=command_help)
     return parser
@@ -64,7 +64,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     reason = obstacle()
     if reason is not None:
         return _skip(reason)
-    return contained([sys.executable, "-m", "bench.cluster", INSIDE, *arguments])
+    return run_in_namespaces([sys.executable, "-m", "bench.cluster", INSIDE, *arguments])
 
 
 def _skip(reason: str) -> int:
@@ -86,7 +86,7 @@ def _inside(options: argparse.Namespace) -> int:
                 flush=True,
             )
             bench = [sys.executable, "-m", "mpiddl.bench", *arguments]
-            code = subprocess.call(launched(options.hosts, options.ranks, bench)) or code
+            code = subprocess.call(mpirun_command(options.hosts, options.ranks, bench)) or code
     except subprocess.CalledProcessError as error:
         return _skip(f"{' '.join(error.cmd)}: {error.stderr.strip()}")
     except ConfigurationError as error:

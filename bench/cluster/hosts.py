@@ -5,11 +5,11 @@
     ..
 
 A token bucket limits each end of a link, so links are full duplex. Bursts pass without delay, so
-the bucket holds only one packet, sized to take `GRAIN` seconds on the link. MPI launchers use the
+the bucket holds only one packet, sized to take `PACKET_SECONDS` on the link. MPI launchers use the
 script `AGENT` in place of ssh.
 
 TCP uses Reno, which every Linux kernel has; BBR, the default on some, leaves a third of a shared
-link's bandwidth unused. As with a real NIC, a connection queues at most `WAITING` packets, so that
+link's bandwidth unused. As with a real NIC, a connection queues at most `QUEUED_PACKETS`, so that
 short messages do not wait behind long ones.
 """
 
@@ -31,8 +31,8 @@ shift
 exec ip netns exec "$host" unshare --uts sh -c "hostname $host; $*"
 """
 ADDRESS = "10.0.{}.{}"
-GRAIN = 250e-6
-WAITING = 4
+PACKET_SECONDS = 250e-6
+QUEUED_PACKETS = 4
 SHORTEST, LONGEST = 1600, 64000  # packet size limits in bytes
 UNITS = {"k": 1e3, "m": 1e6, "g": 1e9}
 
@@ -85,11 +85,11 @@ def rate(bandwidth: str) -> float:
 
 def shape(hosts: int, bandwidth: str) -> None:
     """Limit both ends of every link to `bandwidth`, such as 100mbit."""
-    carried = rate(bandwidth) / 8 * GRAIN
+    carried = rate(bandwidth) / 8 * PACKET_SECONDS
     packet = round(min(max(carried, SHORTEST), LONGEST))
     bucket = f"tbf rate {bandwidth} burst {packet + SHORTEST} latency 200ms"
     for number, host in enumerate(names(hosts), 1):
-        _call(_setting(host, "tcp_limit_output_bytes", WAITING * packet))
+        _call(_setting(host, "tcp_limit_output_bytes", QUEUED_PACKETS * packet))
         for place, device in ((host, "eth0"), ("switch", f"port{number}")):
             _call(f"ip -n {place} link set {device} gso_max_size {packet}")
             _call(f"tc -n {place} qdisc replace dev {device} root {bucket}")

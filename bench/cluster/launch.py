@@ -19,14 +19,8 @@ OPENMPI = {
 }
 
 
-def launched(hosts: int, ranks: int, command: Sequence[str]) -> list[str]:
-    """Return the argument list that runs `command` with `ranks` ranks per host.
-
-    Raises
-    ------
-    ConfigurationError
-        If mpirun is not found.
-    """
+def mpirun_command(hosts: int, ranks: int, command: Sequence[str]) -> list[str]:
+    """Return the argument list that runs `command` with `ranks` ranks per host."""
     places = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
     mpirun = shutil.which("mpirun", path=places)
     if mpirun is None:

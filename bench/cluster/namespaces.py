@@ -15,15 +15,15 @@ from collections.abc import Sequence
 from typing import Any
 
 PACKAGES = {"setpriv": "util-linux", "unshare": "util-linux", "ip": "iproute2", "tc": "iproute2"}
-ALONE = (
+UNSHARE = (
     *("setpriv", "--pdeathsig", "KILL"),
     *("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"),
 )
 
 
-def alone(command: Sequence[str]) -> list[str]:
+def in_namespaces(command: Sequence[str]) -> list[str]:
     """Return `command` wrapped to run as root in new namespaces."""
-    return [*ALONE, *(["--map-root-user"] if os.geteuid() else []), *command]
+    return [*UNSHARE, *(["--map-root-user"] if os.geteuid() else []), *command]
 
 
 def obstacle() -> str | None:
@@ -31,13 +31,13 @@ def obstacle() -> str | None:
     for tool, package in PACKAGES.items():
         if shutil.which(tool) is None:
             return f"{tool} not found: install the Linux package {package}"
-    tried = subprocess.run(alone(["true"]), capture_output=True, text=True, check=False)
+    tried = subprocess.run(in_namespaces(["true"]), capture_output=True, text=True, check=False)
     if tried.returncode == 0:
         return None
     return f"namespaces are not permitted here ({tried.stderr.strip()}): try it as root"
 
 
-def contained(command: Sequence[str]) -> int:
+def run_in_namespaces(command: Sequence[str]) -> int:
     """Run `command` in private namespaces; return its exit code (130 or 143 if interrupted)."""
 
     def leave(number: int, _: Any) -> None:
@@ -45,7 +45,7 @@ def contained(command: Sequence[str]) -> int:
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, leave)
-    with subprocess.Popen(alone(command)) as process:
+    with subprocess.Popen(in_namespaces(command)) as process:
         try:
             return process.wait()
         finally:

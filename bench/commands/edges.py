@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from bench.commands.compressors.guarantees import heard
-from bench.commands.speed.compressors import names
+from bench.commands.compressors.guarantees import round_trip
+from bench.commands.speed.compressors import builtin_names
 from bench.harness.root import communicator
 from mpiddl.compression import Compressor, compressors
 from mpiddl.errors import ConfigurationError
@@ -23,11 +23,15 @@ if TYPE_CHECKING:
     from bench.options import Options
 
 
-B, DRAWS, PLACE = 8, 50, 5  # vector length, round trips per input, index of the special entry
+B, DRAWS, SPECIAL_INDEX = (
+    8,
+    50,
+    5,
+)  # vector length, round trips per input, index of the special entry
 OTHERS = np.array([1.0, -2.0, 0.5, 1.5, -1.0, 0.0, 2.0, -0.5])  # the ordinary entries
-ODD_ONE = np.arange(B) == PLACE  # mask of the outlier, NaN or infinity
+IS_SPECIAL = np.arange(B) == SPECIAL_INDEX  # mask of the outlier, NaN or infinity
 NUMBERS = {-1: "-1", 0: "0", 1.5: "1.5", 10**9: "10^9"}  # parameter values to try, with labels
-ABOUT = """\
+PAGE = """\
 # Compressors on edge-case inputs
 
 See [`__init__.py`](__init__.py) for an overview of this package. The table shows the result of
@@ -55,10 +59,9 @@ input. Refused: which of -1, 0, 1.5 and 10^9 are rejected as the positional para
 """
 
 
-def said(word: Compressor, x: Any) -> str:
-    """Classify the mean round-trip error of the compressor `word` on `x` (b,)."""
-    # heard: encode and decode; returns (vector, payload)
-    draws = np.array([heard(word, x, draw)[0] for draw in range(DRAWS)])
+def classify_error(compressor: Compressor, x: Any) -> str:
+    """Classify the mean round-trip error of `compressor` on `x` (b,)."""
+    draws = np.array([round_trip(compressor, x, draw)[0] for draw in range(DRAWS)])
     if not np.isfinite(draws).all():
         return "not finite"
     if np.array_equal(draws, np.tile(x, (DRAWS, 1))):
@@ -76,9 +79,9 @@ def said(word: Compressor, x: Any) -> str:
 
 def _outlier(compressor: Compressor) -> str:
     """Classify the error of the other entries when one entry is 10^9."""
-    x = np.where(ODD_ONE, 1e9, OTHERS)
-    draws = np.array([heard(compressor, x, draw)[0] for draw in range(DRAWS)])[:, ~ODD_ONE]
-    error = ((draws - x[~ODD_ONE]) ** 2).sum(axis=1).mean() / (OTHERS**2).sum()
+    x = np.where(IS_SPECIAL, 1e9, OTHERS)
+    draws = np.array([round_trip(compressor, x, draw)[0] for draw in range(DRAWS)])[:, ~IS_SPECIAL]
+    error = ((draws - x[~IS_SPECIAL]) ** 2).sum(axis=1).mean() / (OTHERS**2).sum()
     if not draws.any():
         return "zeros"
     return (
@@ -89,7 +92,7 @@ def _outlier(compressor: Compressor) -> str:
 def _non_finite(bad: float) -> Callable[[Compressor], str]:
     def count(compressor: Compressor) -> str:
         with np.errstate(all="ignore"):
-            out, _ = heard(compressor, np.where(ODD_ONE, bad, OTHERS))
+            out, _ = round_trip(compressor, np.where(IS_SPECIAL, bad, OTHERS))
         return f"{np.count_nonzero(~np.isfinite(out))} of {B}"
 
     return count
@@ -111,11 +114,11 @@ def _refused(compressor: Compressor) -> str:
 
 
 COLUMNS: dict[str, Callable[[Compressor], str]] = {
-    "one entry": lambda compressor: said(compressor, np.array([-2.5])),
-    "constant": lambda compressor: said(compressor, np.full(B, 3.0)),
-    "ties": lambda compressor: said(compressor, np.resize([3.0, -3.0], B)),
+    "one entry": lambda compressor: classify_error(compressor, np.array([-2.5])),
+    "constant": lambda compressor: classify_error(compressor, np.full(B, 3.0)),
+    "ties": lambda compressor: classify_error(compressor, np.resize([3.0, -3.0], B)),
     "outlier": _outlier,
-    "tiny": lambda compressor: said(
+    "tiny": lambda compressor: classify_error(
         compressor, np.full(B, np.finfo(np.float64).smallest_subnormal)
     ),
     "NaN": _non_finite(np.nan),
@@ -124,22 +127,22 @@ COLUMNS: dict[str, Callable[[Compressor], str]] = {
 }
 
 
-def page(words: Iterable[str]) -> str:
-    """Return the Markdown page for the compressors named in `words`."""
+def page(names: Iterable[str]) -> str:
+    """Return the Markdown page for the named compressors."""
     lines = ["", *COLUMNS], ["---"] * (len(COLUMNS) + 1)
     rows = (
         [
             f"[`{name}`]({name}.py)",
             *(column(compressors.parse(name)) for column in COLUMNS.values()),
         ]
-        for name in words
+        for name in names
     )
     table = "\n".join(f"| {' | '.join(row)} |" for row in (*lines, *rows))
-    return ABOUT.format(b=B, table=table)
+    return PAGE.format(b=B, table=table)
 
 
 def edges(options: Options) -> None:
     """Print the page on rank 0, without communication."""
     with communicator() as comm:
         if comm.rank == 0:
-            print(page(names()), end="")
+            print(page(builtin_names()), end="")

@@ -1,8 +1,4 @@
-"""The command `list`: the available variants, recipes, problems, claims, networks and theorems.
-
-A variant is a training configuration, a recipe the variant of a published algorithm, and a claim an
-experiment that tests one statement of the theory.
-"""
+"""The `list` command: the available variants, recipes, problems, claims, networks and theorems."""
 
 from __future__ import annotations
 
@@ -28,8 +24,8 @@ def _print() -> None:
     from bench.claims import claims
     from bench.harness.variants import NAMED
     from bench.output.console import open_console
-    from bench.output.tables import listed
-    from bench.perfmodel.cluster import MEASURED, NETWORKS, shipped
+    from bench.output.tables import name_tables
+    from bench.perfmodel.cluster import MEASURED, NETWORKS, bundled_clusters
     from mpiddl.problems import problems
     from mpiddl.recipes import meaning, recipes
     from theory.catalogue import THEOREMS
@@ -41,12 +37,12 @@ def _print() -> None:
         "claims": [(name, claims[name].subject.claim) for name in claims],
         "networks": [
             *((name, preset.meaning) for name, preset in NETWORKS.items()),
-            *((name, _first_line(path)) for name, path in shipped().items()),
+            *((name, _first_line(path)) for name, path in bundled_clusters().items()),
             (MEASURED, "measured between the first and last rank before the run"),
         ],
         "theorems": [(name, theorem.measure.value) for name, theorem in THEOREMS.items()],
     }
-    open_console().print(listed(sections))
+    open_console().print(name_tables(sections))
 
 
 def _first_line(path: Path) -> str:

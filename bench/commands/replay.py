@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bench.commands.trace import outcome
-from bench.harness.arithmetic import CAUSE, GPU, TOLERANCE, close, fingerprint
-from bench.harness.jobs import METRICS, SENT, TIMED
-from bench.harness.network import network_of
-from bench.harness.recordings import Recorded, load_all
+from bench.commands.trace import simulate_curve
+from bench.harness.arithmetic import CAUSE, GPU, TOLERANCE, columns_close, fingerprint
+from bench.harness.jobs import METRICS, TIME_COLUMNS, TRAFFIC_COLUMNS
+from bench.harness.network import resolve_network
+from bench.harness.recordings import Recording, load_all
 from bench.harness.root import communicator
 from bench.options import Options
 from bench.output.numbers import significant
@@ -32,42 +32,36 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
-class Again:
-    """The result of replaying a recorded run.
+class Replayed:
+    """A recorded MPI run, simulated with the recorded arrival order and with the network's own."""
 
-    Parameters
-    ----------
-    recorded : Recorded
-        The original MPI run.
-    network : Preset
-        The simulated network.
-    same, free : Curve
-        The curves with the recorded arrival order and with the simulator's own order.
-    spans : list of Span
-        The transfers and computations of the simulation with the recorded order.
-    """
-
-    recorded: Recorded
+    recording: Recording
     network: Preset
-    same: Curve
-    free: Curve
-    spans: list[Span]
+    recorded_order: Curve
+    own_order: Curve
+    spans: list[Span]  # the transfers and computations with the recorded order
 
     @property
-    def wrong(self) -> list[str]:
+    def mismatches(self) -> list[str]:
         """Descriptions of the differences from the MPI run."""
-        return differences(self.recorded, self.same)
+        return differences(self.recording, self.recorded_order)
 
 
-def made_again(recorded: Recorded, network: Preset | None = None) -> Again:
-    """Replay `recorded` on `network` (default: the recorded network)."""
-    preset, spans = network or recorded.network, list[Any]()
-    with device_draws(GPU in recorded.arithmetic):
-        replayed = outcome(recorded.run, preset.network, spans)
-        return Again(recorded, preset, replayed, outcome(recorded.free, preset.network), spans)
+def replay_recording(recording: Recording, network: Preset | None = None) -> Replayed:
+    """Replay `recording` on `network` (default: the recorded network)."""
+    preset, spans = network or recording.network, list[Any]()
+    with device_draws(GPU in recording.arithmetic):
+        replayed = simulate_curve(recording.run, preset.network, spans)
+        return Replayed(
+            recording,
+            preset,
+            replayed,
+            simulate_curve(recording.without_order, preset.network),
+            spans,
+        )
 
 
-def differences(recorded: Recorded, curve: Curve) -> list[str]:
+def differences(recording: Recording, curve: Curve) -> list[str]:
     """Describe the first bitwise difference from the recorded curve in each column.
 
     Times are not compared. Byte and message counts are compared only in the last snapshot, because
@@ -76,14 +70,18 @@ def differences(recorded: Recorded, curve: Curve) -> list[str]:
     """
     wrong, columns = [], curve.as_dict()
     for name in COLUMNS:
-        original, replayed = recorded.curve[name], columns[name]
-        if name in TIMED:
+        original, replayed = recording.curve[name], columns[name]
+        if name in TIME_COLUMNS:
             continue
         if len(original) != len(replayed):
             return [f"{len(original)} rows were recorded, {len(replayed)} were replayed"]
-        if name in METRICS and not recorded.bitwise and close(original, replayed):
+        if name in METRICS and not recording.bitwise and columns_close(original, replayed):
             continue
-        rows = range(len(original) - 1, len(original)) if name in SENT else range(len(original))
+        rows = (
+            range(len(original) - 1, len(original))
+            if name in TRAFFIC_COLUMNS
+            else range(len(original))
+        )
         for row in rows:
             if original[row] != replayed[row]:
                 wrong.append(
@@ -99,17 +97,13 @@ def trace_path(path: Path, name: str, many: bool) -> Path:
 
 
 def replay(options: Options) -> None:
-    """Replay the recorded runs of a result folder on rank 0, while the other ranks sleep.
-
-    Raises
-    ------
-    ConfigurationError
-        If the folder, a recording or the network cannot be read.
-    SystemExit
-        With code 1 if a replay differs from its recording.
-    """
+    """Replay on rank 0, while the other ranks sleep; exit with code 1 if a replay differs."""
     with communicator() as comm:
-        network = None if options.on is None else network_of(comm, options.on)
+        network = (
+            None
+            if options.replay_network is None
+            else resolve_network(comm, options.replay_network)
+        )
         first = comm.rank == 0
     if first and not _replay(options, network):
         raise SystemExit(1)
@@ -120,34 +114,39 @@ def _replay(options: Options, network: Preset | None) -> bool:
     from bench.output.console import open_console
 
     assert options.out is not None
-    recorded = load_all(options.out, options.name)
+    recording = load_all(options.out, options.name)
     console, replays = open_console(), []
-    for one in recorded:
-        again = made_again(one, network)
-        replays.append(again)
+    for one in recording:
+        replayed = replay_recording(one, network)
+        replays.append(replayed)
         if options.trace is not None:
-            path = trace_path(options.trace, one.name, len(recorded) > 1)
-            write_trace(path, again.spans, one.run)
+            path = trace_path(options.trace, one.name, len(recording) > 1)
+            write_trace(path, replayed.spans, one.run)
             console.print(f"trace of {one.name}: {path}", markup=False)
     console.print(_table(replays))
-    networks = ", ".join(sorted({again.network.name for again in replays}))
+    networks = ", ".join(sorted({replayed.network.name for replayed in replays}))
     console.print(
         "\nequal: with the recorded arrival order, the simulated curve is bitwise identical\n"
         f"MPI's, own: simulated on {networks} with the recorded order and the simulator's own\n"
         "f: final loss",
         markup=False,
     )
-    for again in replays:
-        if again.wrong:
-            console.print(f"{again.recorded.name} differs: {again.wrong[0]}", markup=False)
-    if not all(one.bitwise for one in recorded):
+    for replayed in replays:
+        if replayed.mismatches:
+            console.print(
+                f"{replayed.recording.name} differs: {replayed.mismatches[0]}", markup=False
+            )
+    if not all(one.bitwise for one in recording):
         console.print(f"recorded with {CAUSE}: equal means within {TOLERANCE:g}")
-    if any(again.wrong and again.recorded.arithmetic != {fingerprint()} for again in replays):
+    if any(
+        replayed.mismatches and replayed.recording.arithmetic != {fingerprint()}
+        for replayed in replays
+    ):
         console.print(f"{CAUSE} change the rounding: replay on the recording machine")
-    return not any(again.wrong for again in replays)
+    return not any(replayed.mismatches for replayed in replays)
 
 
-def _table(replays: Sequence[Again]) -> Any:
+def _table(replays: Sequence[Replayed]) -> Any:
     from rich.text import Text
 
     from bench.output.tables import plain_table
@@ -163,20 +162,22 @@ def _table(replays: Sequence[Again]) -> Any:
         "f\nMPI's",
         "\nown",
     )
-    for again in replays:
-        # service: a column of the event log
-        recorded, staleness = again.recorded, again.recorded.service("staleness")
+    for replayed in replays:
+        recording, staleness = replayed.recording, replayed.recording.column("staleness")
         staleness = staleness[staleness >= 0]  # -1 marks events without a read
         table.add_row(
-            Text(recorded.name),
-            str(recorded.run.clocks),
+            Text(recording.name),
+            str(recording.run.clocks),
             f"{len(staleness):,}",
             f"{staleness.mean():.2f}, {staleness.max()}" if staleness.size else "-",
-            Text("DIFFERS", "bold red") if again.wrong else Text("yes", "green"),
+            Text("DIFFERS", "bold red") if replayed.mismatches else Text("yes", "green"),
             *(
                 significant(curve["seconds"][-1], 3, "diverged")
-                for curve in (again.same, again.free)
+                for curve in (replayed.recorded_order, replayed.own_order)
             ),
-            *(significant(curve["loss"][-1], 5, "diverged") for curve in (again.same, again.free)),
+            *(
+                significant(curve["loss"][-1], 5, "diverged")
+                for curve in (replayed.recorded_order, replayed.own_order)
+            ),
         )
     return table

@@ -7,13 +7,7 @@ from bench.options import Options
 
 
 def report(options: Options) -> None:
-    """Write the report on rank 0 and print its path.
-
-    Raises
-    ------
-    ConfigurationError
-        If a result file is missing or invalid.
-    """
+    """Write the report on rank 0 and print its path."""
     with communicator() as comm:
         first = comm.rank == 0
     if first and options.out is not None:

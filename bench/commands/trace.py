@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from bench.harness.network import network_of
+from bench.harness.network import resolve_network
 from bench.harness.root import communicator
 from bench.options import Options
 from bench.output.traces import (
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from mpiddl.comm.simulated import Network, Span
 
 
-def outcome(run: Run, network: Network, spans: list[Span] | None = None) -> Curve:
+def simulate_curve(run: Run, network: Network, spans: list[Span] | None = None) -> Curve:
     """Simulate `run` and return its curve, even if it diverges."""
     try:
         result = simulate(run, network, trace=spans)[0]
@@ -30,32 +30,25 @@ def outcome(run: Run, network: Network, spans: list[Span] | None = None) -> Curv
 
 
 def trace(options: Options) -> None:
-    """Simulate a variant and write its trace, on rank 0.
-
-    Raises
-    ------
-    ConfigurationError
-        If the variant cannot run, the network is unknown, or the file cannot be written.
-    """
+    """Simulate a variant and write its trace, on rank 0."""
     with communicator() as comm:
-        first, network = comm.rank == 0, network_of(comm, options.network)
+        first, network = comm.rank == 0, resolve_network(comm, options.network)
     if first:
         _trace(options, network)
 
 
 def _trace(options: Options, network: Preset) -> None:
-    from bench.harness.variants import freed
+    from bench.harness.variants import resolve_free_density
     from mpiddl.problems import problem
 
     assert options.out is not None
     (name,), compute = options.problems, options.compute or 0.0
     instance = problem(name, options.workers, options.seed)
-    # freed: give `topk:free` the largest ratio that computation hides
-    (entry,) = freed(options.entries, instance, compute, network.network)
-    variant = entry.variant(None if entry.fixed else 0.1)
+    (entry,) = resolve_free_density(options.entries, instance, compute, network.network)
+    variant = entry.variant(None if entry.has_optimizer else 0.1)
     run = Run(variant, instance, options.steps or 1, compute=compute)
     spans: list[Span] = []
-    curve = outcome(run, network.network, spans)
+    curve = simulate_curve(run, network.network, spans)
     write_trace(options.out, spans, run)
     seconds = f"{curve['seconds'][-1]:.3e} s on {network.name}"
     print(f"{variant} on {name}: {len(spans)} transfers and computations, {seconds}")

@@ -38,7 +38,7 @@ def fingerprint() -> str:
     return digest.hexdigest()[:12]
 
 
-def mixed(fingerprints: Sequence[str]) -> str:
+def describe_mismatch(fingerprints: Sequence[str]) -> str:
     """Name the ranks that round differently from rank 0; empty if there are none."""
     others = [str(rank) for rank, one in enumerate(fingerprints) if one != fingerprints[0]]
     if not others:
@@ -48,7 +48,7 @@ def mixed(fingerprints: Sequence[str]) -> str:
     return f"{subject} differently from rank 0 ({CAUSE})"
 
 
-def close(one: Any, other: Any) -> bool:
+def columns_close(one: Any, other: Any) -> bool:
     """Return whether two columns (m,) agree up to `TOLERANCE`; None and NaN equal each other."""
     first, second = np.array([one, other], dtype=np.float64)
     allowed = FLOOR + TOLERANCE * np.abs(first[np.isfinite(first)]).max(initial=0.0)

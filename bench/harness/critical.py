@@ -1,9 +1,9 @@
 """Critical parameter values: how far H, s or the compression ratio can grow for 25% more error.
 
-A `Map` is a grid of worker counts and noise levels. At each `Point`, the error is measured and
-predicted for increasing values of one parameter. The critical value is the largest one up to which
-the error stays within 1 + `SHARE` times its first value. The value that a bound allows must meet
-that limit when measured; an exact prediction must match to one grid step.
+At each `Point` of a `Grid` of worker counts and noise levels, the error is measured and predicted
+for increasing values of one parameter. The critical value is the largest one up to which the error
+stays within 1 + `EXTRA_ERROR` times its first value. The value that a bound allows must meet that
+limit when measured; an exact prediction must match to one grid step.
 
 H is the number of local steps, s the staleness bound, and sigma2 the gradient variance.
 """
@@ -16,48 +16,34 @@ from typing import Any
 
 import numpy as np
 
-from bench.harness.judge import Outcome, Subject, Verdict, equal
+from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Line, Series
 
-SHARE = 0.25
+EXTRA_ERROR = 0.25
 SEEDS = 4  # maximum per configuration
 
 
 @dataclass(frozen=True)
 class Point:
-    """The measured and predicted errors at one grid point, for all values of the parameter.
-
-    Parameters
-    ----------
-    n : int
-        Number of workers.
-    values : tuple of int, (m,)
-        The parameter values, increasing.
-    errors : array-like (S, m)
-        The measured errors, one row per seed; inf where a run diverged.
-    bound : sequence of float, (m,)
-        The bound, inf where it does not apply.
-    exact : sequence of float, (m,), or None
-        The exact error, if known.
-    """
+    """The measured and predicted errors with n workers, for all values of the parameter."""
 
     n: int
-    values: tuple[int, ...]
-    errors: Any
-    bound: Sequence[float]
-    exact: Sequence[float] | None = None
+    values: tuple[int, ...]  # (m,), increasing
+    errors: Any  # (seeds, m); inf where a run diverged
+    bound: Sequence[float]  # (m,); inf where it does not apply
+    exact: Sequence[float] | None = None  # (m,), if known
 
-    def costs(self) -> list[Any]:
+    def error_ratios(self) -> list[Any]:
         """Return each value's error relative to the first value's, with a confidence interval."""
         from theory.empirical.statistics import ratio
 
         rows = np.asarray(self.errors, dtype=np.float64)
         return [ratio(column, rows[:, 0]) for column in rows.T]
 
-    def critical(self, costs: Sequence[float]) -> int:
-        """Return the index of the largest value up to which no cost exceeds 1 + SHARE."""
-        above = [index for index, cost in enumerate(costs) if not cost <= 1 + SHARE]
-        return min(above, default=len(costs)) - 1
+    def critical(self, ratios: Sequence[float]) -> int:
+        """Return the index of the largest value up to which no ratio exceeds 1 + EXTRA_ERROR."""
+        above = [index for index, increase in enumerate(ratios) if not increase <= 1 + EXTRA_ERROR]
+        return min(above, default=len(ratios)) - 1
 
     def predicted(self, errors: Sequence[float]) -> int:
         """Return the index of the critical value for the predicted `errors`."""
@@ -65,50 +51,50 @@ class Point:
 
     def measured(self) -> tuple[int, int, int]:
         """Return the indices of the measured critical value and of its confidence limits."""
-        costs = self.costs()
+        ratios = self.error_ratios()
         value, low, high = (
-            self.critical([getattr(cost, part) for cost in costs])
+            self.critical([getattr(increase, part) for increase in ratios])
             for part in ("value", "high", "low")
         )
         return value, low, high
 
     @property
-    def promise(self) -> Outcome:
-        """Whether the value that the bound allows adds at most `SHARE` to the measured error."""
-        cost = self.costs()[self.predicted(self.bound)]
-        if cost.high <= 1 + SHARE:
-            return Outcome.HOLDS
-        return Outcome.FAILS if cost.low > 1 + SHARE else Outcome.UNDECIDED
+    def bound_decision(self) -> Decision:
+        """Whether the value that the bound allows adds at most `EXTRA_ERROR` when measured."""
+        increase = self.error_ratios()[self.predicted(self.bound)]
+        if increase.high <= 1 + EXTRA_ERROR:
+            return Decision.HOLDS
+        return Decision.FAILS if increase.low > 1 + EXTRA_ERROR else Decision.UNDECIDED
 
     @property
-    def met(self) -> Outcome:
+    def exact_decision(self) -> Decision:
         """Whether the measured critical value is within one grid step of the exact one."""
         if self.exact is None:
-            return Outcome.HOLDS
+            return Decision.HOLDS
         predicted, (_, low, high) = self.predicted(self.exact), self.measured()
         if predicted - 1 <= low and high <= predicted + 1:
-            return Outcome.HOLDS
+            return Decision.HOLDS
         disjoint = high < predicted - 1 or low > predicted + 1
-        return Outcome.FAILS if disjoint else Outcome.UNDECIDED
+        return Decision.FAILS if disjoint else Decision.UNDECIDED
 
 
-def judged(subject: Subject, points: Sequence[Point], reason: str) -> Verdict:
+def judge_points(subject: Subject, points: Sequence[Point], reason: str) -> Verdict:
     """Count the points that match the prediction.
 
     The verdict fails if any point fails. Otherwise it is undecided if any point is undecided or has
     only one seed, since confidence intervals need at least two.
     """
-    outcomes = [(point.promise, point.met) for point in points]
-    matches = sum(set(pair) == {Outcome.HOLDS} for pair in outcomes)
-    verdict = equal(subject, len(points), [matches], reason)
-    if any(Outcome.FAILS in pair for pair in outcomes):
+    outcomes = [(point.bound_decision, point.exact_decision) for point in points]
+    matches = sum(set(pair) == {Decision.HOLDS} for pair in outcomes)
+    verdict = check_equal(subject, len(points), [matches], reason)
+    if any(Decision.FAILS in pair for pair in outcomes):
         return verdict
     too_few_seeds = any(len(point.errors) < 2 for point in points)
     conclusive = matches == len(points) and not too_few_seeds
-    return replace(verdict, outcome=Outcome.HOLDS if conclusive else Outcome.UNDECIDED)
+    return replace(verdict, outcome=Decision.HOLDS if conclusive else Decision.UNDECIDED)
 
 
-def lines(points: Sequence[Point], label: str = "") -> list[Line]:
+def plot_critical(points: Sequence[Point], label: str = "") -> list[Line]:
     """Return plot lines of the critical value against n: measured, exact if known, and bound."""
     x = tuple(float(point.n) for point in points)
     value, low, high = (
@@ -126,18 +112,18 @@ def lines(points: Sequence[Point], label: str = "") -> list[Line]:
 
 
 @dataclass(frozen=True)
-class Map:
+class Grid:
     """A grid of worker counts n and gradient variances sigma2."""
 
     workers: tuple[int, ...]
     noise: tuple[float, ...]
 
     @property
-    def places(self) -> list[tuple[int, float]]:
+    def points(self) -> list[tuple[int, float]]:
         """The n and sigma2 of all points."""
         return [(n, sigma2) for sigma2 in self.noise for n in self.workers]
 
-    def judged(
+    def judge(
         self,
         subject: Subject,
         points: Mapping[tuple[str, int, float], Point],
@@ -151,27 +137,28 @@ class Map:
         `parameter` is the name used in plot titles, and `unit` labels the y-axis.
         """
         all_points = list(points.values())
-        costs = [one.costs()[one.predicted(one.bound)].value for one in all_points]
+        ratios = [one.error_ratios()[one.predicted(one.bound)].value for one in all_points]
         reason = (
             f"points (of {len(all_points)}) as predicted within one grid value, "
             f"n = {', '.join(map(str, self.workers))}, "
             f"sigma2 = {', '.join(map('{:g}'.format, self.noise))}; largest error ratio "
-            f"{max(costs):.2f}, limit {1 + SHARE:g}; {len(all_points[0].errors)} seeds, simulated"
+            f"{max(ratios):.2f}, limit {1 + EXTRA_ERROR:g}; "
+            f"{len(all_points[0].errors)} seeds, simulated"
         )
         kinds = dict.fromkeys(kind for kind, _, _ in points)
         plots = [
             Series(
-                f"{parameter} for {SHARE:.0%} more error, sigma2 = {sigma2:g}",
+                f"{parameter} for {EXTRA_ERROR:.0%} more error, sigma2 = {sigma2:g}",
                 "workers n",
                 f"{unit} (capped at {all_points[0].values[-1]})",
                 tuple(
                     one
                     for kind in kinds
-                    for one in lines([points[kind, n, sigma2] for n in self.workers], kind)
+                    for one in plot_critical([points[kind, n, sigma2] for n in self.workers], kind)
                 ),
                 log_x=True,
                 log_y=log_y,
             )
             for sigma2 in self.noise
         ]
-        return judged(subject, all_points, reason).drawn(*plots)
+        return judge_points(subject, all_points, reason).with_plots(*plots)

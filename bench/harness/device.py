@@ -16,10 +16,7 @@ if TYPE_CHECKING:
 def require_device(comm: MPICommunicator, device: str, problem: Problem | None = None) -> str:
     """Select `device` on all ranks and describe their GPUs; empty for the CPU; collective.
 
-    Raises
-    ------
-    ConfigurationError
-        On all ranks, if one has no GPU or cannot compute a gradient of `problem` on it.
+    Raises on all ranks if one has no GPU or cannot compute a gradient of `problem` on it.
     """
     if device == "cpu":
         return ""

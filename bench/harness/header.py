@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import numpy as np
 
 import mpiddl
-from bench.harness.arithmetic import REMEDY, TOLERANCE, fingerprint, mixed
+from bench.harness.arithmetic import REMEDY, TOLERANCE, describe_mismatch, fingerprint
 from bench.harness.device import require_device
 from bench.output.console import open_console
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-Place: TypeAlias = tuple[str, tuple[int, ...]]  # host name, the cores on which a rank may run
+Affinity: TypeAlias = tuple[str, tuple[int, ...]]  # host name, the cores on which a rank may run
 
 
-def place() -> Place:
+def host_and_cores() -> Affinity:
     """Return this rank's host name and CPU affinity."""
     try:
         cores = tuple(sorted(os.sched_getaffinity(0)))
@@ -35,7 +35,7 @@ def place() -> Place:
     return platform.node(), cores
 
 
-def peak() -> float:
+def peak_memory_mb() -> float:
     """Return this rank's peak resident memory in MB."""
     import resource
 
@@ -69,24 +69,11 @@ def _version(package: str) -> str:
         return "missing"
 
 
-def describe(library: str, thread_level: str, places: Sequence[Place]) -> dict[str, Any]:
-    """Return the header of a run, ready for JSON.
+def describe_machine(library: str, thread_level: str, places: Sequence[Affinity]) -> dict[str, Any]:
+    """Return the header, ready for JSON, given `host_and_cores` of each rank in rank order.
 
-    Parameters
-    ----------
-    library : str
-        Name and version of the MPI library, one line.
-    thread_level : str
-        The thread support level that MPI provides.
-    places : sequence of Place
-        The result of `place` on each rank, in rank order.
-
-    Returns
-    -------
-    dict
-        "hosts" has the ranks and cores of each host. Cores are the union of the ranks' affinities,
-        because a launcher may bind each rank to one core. "oversubscribed" is true if any host has
-        more ranks than cores. "blas_threads" is None if the environment does not set it.
+    A host's cores are the union of its ranks' affinities, because a launcher may bind each rank to
+    one core.
     """
     cores: defaultdict[str, set[int]] = defaultdict(set)
     ranks: defaultdict[str, int] = defaultdict(int)
@@ -109,7 +96,7 @@ def describe(library: str, thread_level: str, places: Sequence[Place]) -> dict[s
     }
 
 
-def lines(header: dict[str, Any]) -> list[str]:
+def header_lines(header: dict[str, Any]) -> list[str]:
     """Format the header as two lines, plus warnings if ranks share cores or round differently."""
     hosts = header["hosts"]
     cores = sum(host["cores"] for host in hosts.values())
@@ -133,17 +120,17 @@ def lines(header: dict[str, Any]) -> list[str]:
     return text
 
 
-def opening(comm: MPICommunicator, device: str = "cpu") -> tuple[Any, dict[str, Any]]:
+def print_header(comm: MPICommunicator, device: str = "cpu") -> tuple[Any, dict[str, Any]]:
     """Print the header; return console and header on rank 0, else None and {}; collective."""
     gpus = require_device(comm, device)
-    ranks = comm.gather((place(), fingerprint()))
+    ranks = comm.gather((host_and_cores(), fingerprint()))
     if ranks is None:
         return None, {}
     places, fingerprints = zip(*ranks, strict=True)
     console = open_console()
-    machine = describe(comm.library, comm.thread_level, places)
-    machine["mixed_arithmetic"] = mixed(fingerprints)
+    machine = describe_machine(comm.library, comm.thread_level, places)
+    machine["mixed_arithmetic"] = describe_mismatch(fingerprints)
     if gpus:
         machine["gpus"] = gpus
-    console.print("\n".join(lines(machine)), markup=False)
+    console.print("\n".join(header_lines(machine)), markup=False)
     return console, machine

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from bench.output.schema import Series
 
 
-class Outcome(Enum):
+class Decision(Enum):
     """The result of testing a claim."""
 
     HOLDS = "HOLDS"
@@ -62,7 +62,7 @@ class Verdict:
     measured: float
     low: float
     high: float
-    outcome: Outcome
+    outcome: Decision
     reason: str
     relation: Relation = Relation.EQUAL
     series: tuple[Series, ...] = ()
@@ -75,12 +75,12 @@ class Verdict:
         labels: dict[str, Any] = {"outcome": self.outcome.value, "relation": self.relation.value}
         return asdict(VerdictRecord(**vars(self) | labels))
 
-    def drawn(self, *series: Series) -> Verdict:
+    def with_plots(self, *series: Series) -> Verdict:
         """Return a copy with `series` attached for plotting."""
         return replace(self, series=series)
 
 
-def written(verdict: Verdict, number: Callable[[float], str]) -> str:
+def format_prediction(verdict: Verdict, number: Callable[[float], str]) -> str:
     """Return the prediction as it is printed: ``1,024``, ``<= 1``, ``slope -0.5``."""
     text = number(verdict.predicted)
     if verdict.relation is Relation.EQUAL or isnan(verdict.predicted):
@@ -91,121 +91,102 @@ def written(verdict: Verdict, number: Callable[[float], str]) -> str:
 def undecided(subject: Subject, reason: str, predicted: float = nan) -> Verdict:
     """Return an UNDECIDED verdict with the given reason."""
     return Verdict(
-        subject.claim, subject.theorem, predicted, nan, nan, nan, Outcome.UNDECIDED, reason
+        subject.claim, subject.theorem, predicted, nan, nan, nan, Decision.UNDECIDED, reason
     )
 
 
-FEWEST = 3  # minimum number of seeds for a confidence interval
-WIDEST = 0.25  # largest conclusive half-width of an interval, for an exponent or a ratio
+MIN_SEEDS = 3  # minimum number of seeds for a confidence interval
+MAX_HALF_WIDTH = 0.25  # largest conclusive half-width of an interval, for an exponent or a ratio
 
 
-def exponent(
+def check_exponent(
     subject: Subject, x: Sequence[float], samples: Any, predicted: float, reason: str
 ) -> Verdict:
-    """Test that `predicted` is the slope of log E[samples] against log x.
-
-    Parameters
-    ----------
-    subject : Subject
-        The claim under test.
-    x : sequence of float, (m,)
-        Abscissae, positive.
-    samples : array-like (S, m)
-        One row per seed.
-    predicted : float
-        The exponent.
-    reason : str
-        Description of the measurement.
-    """
+    """Test that `predicted` is the slope of log E[samples] (seeds, m) against log x (m,)."""
     from theory.empirical.statistics import COVERAGE, slope
 
     rows = np.asarray(samples, dtype=np.float64)
-    if len(rows) < FEWEST or not (np.isfinite(rows).all() and (rows > 0).all()):
+    if len(rows) < MIN_SEEDS or not (np.isfinite(rows).all() and (rows > 0).all()):
         return undecided(subject, f"{reason}: no slope from {len(rows)} usable seeds", predicted)
     estimate = slope(x, rows, coverage=COVERAGE)
-    return _inside(subject, predicted, estimate, reason, Relation.SLOPE)
+    return _check_interval(subject, predicted, estimate, reason, Relation.SLOPE)
 
 
-def _inside(
+def _check_interval(
     subject: Subject, predicted: float, estimate: Any, reason: str, relation: Relation
 ) -> Verdict:
     """Test that the interval of `estimate` contains the prediction and is narrow enough."""
     inside = estimate.low <= predicted <= estimate.high
-    outcome = Outcome.HOLDS if inside else Outcome.FAILS
-    if inside and estimate.high - estimate.low > 2 * WIDEST:
-        outcome, reason = Outcome.UNDECIDED, f"{reason}: the interval is too wide"
+    outcome = Decision.HOLDS if inside else Decision.FAILS
+    if inside and estimate.high - estimate.low > 2 * MAX_HALF_WIDTH:
+        outcome, reason = Decision.UNDECIDED, f"{reason}: the interval is too wide"
     numbers = predicted, estimate.value, estimate.low, estimate.high
     return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason, relation)
 
 
-def _ratio(subject: Subject, measured: Any, other: Any, reason: str, fewest: int = FEWEST) -> Any:
+def _ratio(
+    subject: Subject, measured: Any, other: Any, reason: str, min_seeds: int = MIN_SEEDS
+) -> Any:
     """Return an estimate of E[measured] / E[other], or an UNDECIDED verdict if there is none."""
     from theory.empirical.statistics import ratio
 
     estimate, seeds = ratio(measured, other), len(np.atleast_1d(measured))
-    if seeds < fewest or not (estimate.value >= 0 and isfinite(estimate.value)):
+    if seeds < min_seeds or not (estimate.value >= 0 and isfinite(estimate.value)):
         why = f"the ratio is {estimate.value:.3g}, from {seeds} seeds"
         return undecided(subject, f"{reason}: {why}", 1.0)
     return estimate
 
 
-def bound(
+def check_bound(
     subject: Subject, measured: Any, limit: Any, reason: str, *, exact: bool = False
 ) -> Verdict:
-    """Test the upper bound E[measured] / E[limit] <= 1.
+    """Test the upper bound E[measured] / E[limit] <= 1; both have one value per seed.
 
-    Parameters
-    ----------
-    subject : Subject
-        The claim under test.
-    measured, limit : array-like (S,)
-        The quantity and its bound, one per seed.
-    reason : str
-        Description of the measurement.
-    exact : bool
-        Whether the run is deterministic, so that one seed suffices.
+    With `exact`, the run is deterministic, so one seed suffices.
     """
-    estimate = _ratio(subject, measured, limit, reason, 1 if exact else FEWEST)
+    estimate = _ratio(subject, measured, limit, reason, 1 if exact else MIN_SEEDS)
     if isinstance(estimate, Verdict):
         return replace(estimate, relation=Relation.AT_MOST)
-    outcome = Outcome.UNDECIDED
+    outcome = Decision.UNDECIDED
     if estimate.high <= 1:
-        outcome = Outcome.HOLDS
+        outcome = Decision.HOLDS
     elif estimate.low > 1:
-        outcome = Outcome.FAILS
+        outcome = Decision.FAILS
     numbers = 1.0, estimate.value, estimate.low, estimate.high
     return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason, Relation.AT_MOST)
 
 
-def attained(subject: Subject, measured: Any, value: Any, reason: str) -> Verdict:
-    """Test that E[measured] / E[value] = 1. Both have shape (S,), as in `bound`."""
+def check_attained(subject: Subject, measured: Any, value: Any, reason: str) -> Verdict:
+    """Test that E[measured] / E[value] = 1; both have one value per seed."""
     estimate = _ratio(subject, measured, value, reason)
     if isinstance(estimate, Verdict):
         return estimate
-    return _inside(subject, 1.0, estimate, reason, Relation.EQUAL)
+    return _check_interval(subject, 1.0, estimate, reason, Relation.EQUAL)
 
 
-def alike(subject: Subject, measured: Any, other: Any, reason: str, tolerance: float) -> Verdict:
+def check_close(
+    subject: Subject, measured: Any, other: Any, reason: str, tolerance: float
+) -> Verdict:
     """Test that the whole interval of E[measured] / E[other] is within `tolerance` of 1."""
     estimate = _ratio(subject, measured, other, reason)
     if isinstance(estimate, Verdict):
         return estimate
     low, high = 1 - tolerance, 1 + tolerance
-    outcome = Outcome.UNDECIDED
+    outcome = Decision.UNDECIDED
     if low <= estimate.low and estimate.high <= high:
-        outcome = Outcome.HOLDS
+        outcome = Decision.HOLDS
     elif estimate.high < low or estimate.low > high:
-        outcome = Outcome.FAILS
+        outcome = Decision.FAILS
     numbers = 1.0, estimate.value, estimate.low, estimate.high
     return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason)
 
 
-def told_apart(kept: Verdict, broken: Verdict) -> Verdict:
-    """Return the verdict `kept`, downgraded unless its negative control `broken` fails."""
-    outcome = kept.outcome
-    if outcome is Outcome.HOLDS and broken.outcome is not Outcome.FAILS:
-        outcome = Outcome.FAILS if broken.outcome is Outcome.HOLDS else broken.outcome
-    return replace(kept, outcome=outcome)
+def require_control_fails(verdict: Verdict, control: Verdict) -> Verdict:
+    """Return `verdict`, downgraded unless the negative `control` fails."""
+    outcome = verdict.outcome
+    if outcome is Decision.HOLDS and control.outcome is not Decision.FAILS:
+        outcome = Decision.FAILS if control.outcome is Decision.HOLDS else control.outcome
+    return replace(verdict, outcome=outcome)
 
 
 def worst(verdicts: Sequence[Verdict]) -> Verdict:
@@ -216,13 +197,13 @@ def worst(verdicts: Sequence[Verdict]) -> Verdict:
 
     def order(verdict: Verdict) -> tuple[int, float]:
         excess = float(np.nan_to_num(verdict.measured - verdict.predicted))
-        severity = (Outcome.HOLDS, Outcome.UNDECIDED, Outcome.FAILS).index(verdict.outcome)
+        severity = (Decision.HOLDS, Decision.UNDECIDED, Decision.FAILS).index(verdict.outcome)
         return severity, excess if verdict.relation is Relation.AT_MOST else abs(excess)
 
     return max(verdicts, key=order)
 
 
-def equal(
+def check_equal(
     subject: Subject,
     predicted: float,
     measured: Sequence[float],
@@ -238,7 +219,7 @@ def equal(
     low, high = min(measured), max(measured)
     worst = max(measured, key=lambda number: abs(number - predicted))
     agrees = all(abs(number - predicted) <= tolerance for number in measured)  # NaN fails
-    outcome = Outcome.HOLDS if agrees else Outcome.FAILS
+    outcome = Decision.HOLDS if agrees else Decision.FAILS
     return Verdict(
         subject.claim, subject.theorem, predicted, float(worst), low, high, outcome, reason
     )

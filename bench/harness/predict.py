@@ -1,10 +1,8 @@
 """The predicted traffic of a variant, from the formulas of `theory.cost` and `theory.wire`.
 
 The formulas are independent of the implementation; a variant is inspected only to select one. They
-are SymPy expressions, so only rank 0 imports this module.
-
-There are n workers, and a vector has b entries of w bytes. `Words` is a function from the number of
-entries to a payload's bytes. A `linear` compressor has payloads that an all-reduce can sum.
+are SymPy expressions, so only rank 0 imports this module. As in the formulas, there are n workers,
+and a vector has b entries of w bytes.
 """
 
 from __future__ import annotations
@@ -45,7 +43,7 @@ from theory.wire import MESSAGE, PAYLOAD, PayloadSize
 Formula = Callable[[Run], Evaluated | None]
 
 
-def per_clock(run: Run) -> Evaluated | None:
+def cost_per_round(run: Run) -> Evaluated | None:
     """Return the messages and bytes of one round, summed over ranks.
 
     Returns None if no formula applies:
@@ -71,14 +69,14 @@ def per_clock(run: Run) -> Evaluated | None:
     return total
 
 
-def dense(run: Run) -> Fraction:
+def dense_bytes(run: Run) -> Fraction:
     """Return the bytes per worker of one all-reduce of the whole vector, uncompressed."""
     n, width = run.problem.workers, np.dtype(run.problem.dtype).itemsize
     cost = ALLREDUCE["halving_doubling"].at(n=n, b=run.problem.layout.size, w=width)
     return Fraction(cost.bytes, n)
 
 
-def mean_of(compressor: Any, b: int, w: int, n: int, reduce: str = "") -> Evaluated | None:
+def averaging_cost(compressor: Any, b: int, w: int, n: int, reduce: str = "") -> Evaluated | None:
     """Return the cost of averaging `n` vectors of `b` entries, or None without a formula."""
     return _bucket_cost(AllReduce(reduce=reduce), compressor, (), b, w, n)
 
@@ -90,21 +88,21 @@ def _uniform_cost(architecture: Any) -> bool:
     )
 
 
-def words_of(compressor: Any, w: int) -> PayloadSize:
+def payload_size(compressor: Any, w: int) -> PayloadSize:
     """Return the payload size in bytes as a function of the number of `w`-byte entries.
 
     Raises KeyError if there is no formula for `compressor`.
     """
-    formula, numbers = PAYLOAD[compressor.name], numbers_of(compressor, w)
-    return lambda b: int(formula(b, w, **numbers))
+    formula, parameters = PAYLOAD[compressor.name], formula_parameters(compressor, w)
+    return lambda b: int(formula(b, w, **parameters))
 
 
-def numbers_of(compressor: Any, w: int) -> dict[str, Any]:
+def formula_parameters(compressor: Any, w: int) -> dict[str, Any]:
     """Return the compressor's parameters for its formula; `inner` becomes a size function."""
-    numbers = {field.name: getattr(compressor, field.name) for field in fields(compressor)}
-    if numbers.get("inner") is not None:
-        numbers["inner"] = words_of(numbers["inner"], w)
-    return numbers
+    parameters = {field.name: getattr(compressor, field.name) for field in fields(compressor)}
+    if parameters.get("inner") is not None:
+        parameters["inner"] = payload_size(parameters["inner"], w)
+    return parameters
 
 
 def _fixed_size(compressor: Any, w: int, b: int, shapes: Shapes) -> PayloadSize | None:
@@ -118,7 +116,7 @@ def _fixed_size(compressor: Any, w: int, b: int, shapes: Shapes) -> PayloadSize 
         if not current.sized or current.name not in PAYLOAD:
             return None
         current = getattr(current, "inner", None)
-    return lambda size: words_of(compressor.fitted(shapes * (size // b)), w)(size)
+    return lambda size: payload_size(compressor.fitted(shapes * (size // b)), w)(size)
 
 
 @cache
@@ -146,12 +144,12 @@ def _bucket_cost(
             if form == "gather" or not scatters("scatter", compressor, shapes, b, f"f{w}", n):
                 return gathered
             shards = shards_of(b, n, shapes)
-            sizes = [words_of(compressor.fitted(one.shapes), w)(one.size) for one in shards]
+            sizes = [payload_size(compressor.fitted(one.shapes), w)(one.size) for one in shards]
             sharded = scattered(architecture.gather, n, sizes)
             return sharded if form == "scatter" or sharded.bytes < gathered.bytes else gathered
         cost = allreduce(architecture.collective)
         if cost is not None and compressor.name in JOINT:  # workers compress together
-            parameters = numbers_of(compressor.fitted(shapes), w)
+            parameters = formula_parameters(compressor.fitted(shapes), w)
             return JOINT[compressor.name](cost, gather, n, b, w, **parameters)
         return None if cost is None else cost.at(n=n, b=size_of(b) // w, w=w)
     return None

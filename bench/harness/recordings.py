@@ -1,7 +1,7 @@
 """Recordings of asynchronous MPI runs, from which the simulator reproduces them bitwise.
 
 The only timing-dependent input is the order in which updates arrived. It is stored in the event
-log, `services`; the rest follows from variant, problem and seed. Numbers are stored without loss.
+log; the rest follows from variant, problem and seed. Numbers are stored without loss.
 """
 
 from __future__ import annotations
@@ -31,31 +31,15 @@ REMEDY = "write it again with python -m mpiddl.bench --out DIR"
 
 
 @dataclass(frozen=True)
-class Recorded:
-    """A recorded MPI run.
+class Recording:
+    """A recorded MPI run."""
 
-    Parameters
-    ----------
-    name : str
-        The file name without its suffix.
-    run : Run
-        The run to replay; its `script` is the arrival order in `services`.
-    services : int64 array (pushes, len(FIELDS))
-        The event log.
-    curve : mapping
-        The recorded curve by column; None replaces non-finite values.
-    network : Preset
-        The simulated network of the original benchmark.
-    arithmetic : frozenset of str
-        The fingerprints of the ranks' rounding behaviour; empty if they were not recorded.
-    """
-
-    name: str
-    run: Run
-    services: np.ndarray[Any, np.dtype[np.int64]]
-    curve: Mapping[str, Numbers]
-    network: Preset
-    arithmetic: frozenset[str] = frozenset()
+    name: str  # the file name without its suffix
+    run: Run  # with the arrival order of the event log
+    event_log: np.ndarray[Any, np.dtype[np.int64]]  # (pushes, len(FIELDS))
+    curve: Mapping[str, Numbers]  # by column; None replaces non-finite values
+    network: Preset  # the simulated network of the original benchmark
+    arithmetic: frozenset[str] = frozenset()  # the ranks' fingerprints, if they were recorded
 
     @property
     def bitwise(self) -> bool:
@@ -63,13 +47,13 @@ class Recorded:
         return self.arithmetic <= {fingerprint()}
 
     @property
-    def free(self) -> Run:
+    def without_order(self) -> Run:
         """The same run without the recorded arrival order."""
         return replace(self.run, script=None)
 
-    def service(self, column: str) -> np.ndarray[Any, np.dtype[np.int64]]:
+    def column(self, name: str) -> np.ndarray[Any, np.dtype[np.int64]]:
         """Return a column of the event log, of shape (pushes,)."""
-        return self.services[:, FIELDS.index(column)]
+        return self.event_log[:, FIELDS.index(name)]
 
 
 @dataclass(frozen=True)
@@ -80,8 +64,8 @@ class _Content:
     problem: str
     n: int
     seed: int
-    clocks: int
-    services: Mapping[str, Any]
+    rounds: int
+    event_log: Mapping[str, Any]
     curve: Mapping[str, Any]
     network: Mapping[str, Any]
     format: int
@@ -94,28 +78,18 @@ class _Content:
     arithmetic: list[str] = field(default_factory=list)
 
 
-def content(
+def to_json(
     run: Run,
     curve: Curve,
-    services: Any,
+    event_log: Any,
     network: Preset,
     seconds: float,
     arithmetic: Iterable[str] = (),
 ) -> dict[str, Any]:
-    """Return the recording of `run` as a JSON object.
+    """Return the recording of the MPI run `run` as a JSON object.
 
-    Parameters
-    ----------
-    run : Run
-        The MPI run.
-    curve, services
-        The curve and event log that `mpiddl.run` returned on rank 0.
-    network : Preset
-        The simulated network.
-    seconds : float
-        Simulated seconds per gradient.
-    arithmetic : iterable of str
-        The fingerprints of the other ranks, see `bench.harness.arithmetic`.
+    `curve` and `event_log` are what `mpiddl.run` returned on rank 0, `seconds` is the simulated
+    time per gradient, and `arithmetic` holds the fingerprints of the other ranks.
     """
     instance = run.problem
     return {
@@ -126,24 +100,18 @@ def content(
         "n": instance.workers,
         "servers": run.variant.architecture.servers,
         "seed": instance.seed,
-        "clocks": run.clocks,  # clocks: communication rounds
+        "clocks": run.clocks,
         "every": run.every,
         "gradient_seconds": seconds,
         "network": {"name": network.name, **asdict(network.network)},
         "arithmetic": sorted({fingerprint(), *arithmetic}),
         "curve": curve.as_dict(),
-        "services": dict(zip(FIELDS, np.asarray(services).T.tolist(), strict=True)),
+        "services": dict(zip(FIELDS, np.asarray(event_log).T.tolist(), strict=True)),
     }
 
 
-def load_all(folder: Path, only: str | None = None) -> list[Recorded]:
-    """Load all recorded runs in `folder`, or the one named `only`.
-
-    Raises
-    ------
-    ConfigurationError
-        If there is no such recording, or a file is invalid.
-    """
+def load_all(folder: Path, only: str | None = None) -> list[Recording]:
+    """Load all recorded runs in `folder`, or the one named `only`."""
     paths = sorted((folder / "replays").glob("*.json"))
     if not paths:
         raise ConfigurationError(
@@ -157,14 +125,8 @@ def load_all(folder: Path, only: str | None = None) -> list[Recorded]:
     return [load(path) for path in chosen]
 
 
-def load(path: Path) -> Recorded:
-    """Load the recording at `path`.
-
-    Raises
-    ------
-    ConfigurationError
-        If the file is unreadable, has another format version, or describes an invalid run.
-    """
+def load(path: Path) -> Recording:
+    """Load the recording at `path`, checking its format version and the run it describes."""
     try:
         data = json.loads(path.read_text("utf-8"))
     except OSError as error:
@@ -177,11 +139,11 @@ def load(path: Path) -> Recorded:
             f"{path} has format {form!r}, but this mpiddl reads format {FORMAT}: {REMEDY}"
         )
     saved = build(_Content, data, str(path))
-    services = _columns(saved.services, EventRecord._fields, path, "services", (int,))
+    event_log = _columns(saved.event_log, EventRecord._fields, path, "services", (int,))
     curve = _columns(saved.curve, COLUMNS, path, "curve", (int, float, type(None)))
-    rows = np.array([services[name] for name in FIELDS], dtype=np.int64).T
+    rows = np.array([event_log[name] for name in FIELDS], dtype=np.int64).T
     try:
-        return Recorded(
+        return Recording(
             path.stem,
             _run(saved, rows, path.parent),
             rows,
@@ -202,16 +164,16 @@ def _problem(saved: _Content, folder: Path) -> Problem:
     return read(folder / Path(saved.dataset).name).problem(saved.n, saved.seed, **options)
 
 
-def _run(saved: _Content, services: Any, folder: Path) -> Run:
+def _run(saved: _Content, event_log: Any, folder: Path) -> Run:
     run = Run(
         Variant.parse(saved.variant),
         _problem(saved, folder),
-        saved.clocks,
+        saved.rounds,
         saved.every,
         stragglers.parse(saved.stragglers, saved.seed)
         if saved.stragglers
         else saved.gradient_seconds,
-        script_of(services),
+        script_of(event_log),
     )
     if run.variant.architecture.servers != saved.servers:
         raise ConfigurationError(
@@ -230,11 +192,11 @@ def _columns(
     table: Mapping[str, Any], names: tuple[str, ...], path: Path, what: str, kinds: Any
 ) -> Mapping[str, Any]:
     """Return `table` after checking its column names, column lengths and value types."""
-    if set(table) != set(names) or not all(isinstance(column, list) for column in table.values()):
+    if set(table) != set(names) or not all(isinstance(name, list) for name in table.values()):
         raise ConfigurationError(
             f"{path}: {what} has the columns {', '.join(table)}, not {', '.join(names)}: {REMEDY}"
         )
-    mistyped = any(type(one) not in kinds for column in table.values() for one in column)
-    if mistyped or len({len(column) for column in table.values()}) > 1 or not table[names[0]]:
+    mistyped = any(type(one) not in kinds for name in table.values() for one in name)
+    if mistyped or len({len(name) for name in table.values()}) > 1 or not table[names[0]]:
         raise ConfigurationError(f"{path}: {what} is not a table of numbers: {REMEDY}")
     return table

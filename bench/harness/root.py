@@ -49,18 +49,15 @@ def communicator() -> AbstractContextManager[MPICommunicator]:
     return MPICommunicator()
 
 
-def from_root(comm: MPICommunicator, tell: Callable[[], T]) -> T:
-    """Call the function `tell` on rank 0 and return its result on all ranks; collective.
+def from_root(comm: MPICommunicator, function: Callable[[], T]) -> T:
+    """Call `function` on rank 0 and return its result on all ranks; collective.
 
-    Raises
-    ------
-    ConfigurationError
-        On every rank, if the function raises it.
+    A ConfigurationError that it raises is raised on every rank.
     """
     answer: Any = None
     if comm.rank == 0:
         try:
-            answer = tell(), None
+            answer = function(), None
         except ConfigurationError as error:
             answer = None, str(error)
     value, message = comm.allgather(answer)[0]
@@ -70,16 +67,16 @@ def from_root(comm: MPICommunicator, tell: Callable[[], T]) -> T:
     return result
 
 
-def refuse_together(comm: MPICommunicator, out: Path | None, *, file: bool = False) -> None:
+def require_writable(comm: MPICommunicator, out: Path | None, *, file: bool = False) -> None:
     """Raise ConfigurationError on all ranks if rank 0 cannot write to `out`; collective.
 
     `out` is a folder unless `file` is true.
     """
 
     def probe() -> None:
-        from bench.output.files import ready  # imported on rank 0 only
+        from bench.output.files import why_unwritable  # imported on rank 0 only
 
-        trouble = None if out is None else ready(out.parent if file else out)
+        trouble = None if out is None else why_unwritable(out.parent if file else out)
         if file and out is not None and out.is_dir():
             trouble = f"{out} is a folder: write the name of a file"
         if trouble is not None:

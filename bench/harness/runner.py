@@ -4,9 +4,6 @@ Each simulation runs on one rank. Every rank computes the same assignment, longe
 scheduling needs no communication. Under MPI, jobs that need fewer ranks than are available run
 concurrently on subcommunicators. Timing-dependent runs are then replayed in the simulator with
 their recorded arrival order. Results are gathered on rank 0.
-
-`Made` is the result of one execution. A `stale` run depends on timing: its event log, `services`,
-gives the `script`, the arrival order to replay. A `watched` job also records its iterates.
 """
 
 from __future__ import annotations
@@ -27,8 +24,16 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from bench.harness.arithmetic import fingerprint
-from bench.harness.jobs import Found, Job, Made, Outcome, digest, exposed, stale
-from bench.harness.wrappers import Trace, watched
+from bench.harness.jobs import (
+    Execution,
+    Job,
+    Outcome,
+    Outcomes,
+    digest,
+    exposed_fraction,
+    timing_dependent,
+)
+from bench.harness.wrappers import Trace, with_tracing
 from bench.output.console import Progress
 from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.arrays import Array
@@ -43,7 +48,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
-class Part:
+class RankResult:
     """One rank's result of a job; only the group's first rank has the curve and event log."""
 
     curve: Curve | None
@@ -52,34 +57,36 @@ class Part:
     received: int
     digest: str
     trace: Trace | None
-    services: Array | None
+    event_log: Array | None
     times: tuple[float, float]
     arithmetic: str = field(default_factory=fingerprint)
 
 
-def named(jobs: Sequence[Job]) -> str:
+def hash_jobs(jobs: Sequence[Job]) -> str:
     """Return a hash of the configurations of `jobs`, which must be equal on all ranks."""
     return sha256(repr([job.run.signature for job in jobs]).encode()).hexdigest()
 
 
-def short(services: Array) -> Mapping[tuple[int, int], np.ndarray[Any, np.dtype[np.int16]]]:
+def compact_order(
+    event_log: Array,
+) -> Mapping[tuple[int, int], np.ndarray[Any, np.dtype[np.int16]]]:
     """Return the replay order of an event log as compact int16 arrays."""
-    return {place: np.array(order, np.int16) for place, order in script_of(services).items()}
+    return {place: np.array(order, np.int16) for place, order in script_of(event_log).items()}
 
 
-def joined(team: Sequence[Part]) -> Made:
+def combine_ranks(results: Sequence[RankResult]) -> Execution:
     """Combine the per-rank results of one job, given in rank order."""
-    assert team[0].curve is not None
-    return Made(
-        team[0].curve,
-        team[0].diverged,
-        sum(part.sent for part in team),
-        sum(part.received for part in team),
-        tuple(part.digest for part in team),
-        tuple(part.trace for part in team if part.trace is not None),
-        team[0].services,
-        exposed(part.times for part in team),
-        frozenset(part.arithmetic for part in team),
+    assert results[0].curve is not None
+    return Execution(
+        results[0].curve,
+        results[0].diverged,
+        sum(result.sent for result in results),
+        sum(result.received for result in results),
+        tuple(result.digest for result in results),
+        tuple(result.trace for result in results if result.trace is not None),
+        results[0].event_log,
+        exposed_fraction(result.times for result in results),
+        frozenset(result.arithmetic for result in results),
     )
 
 
@@ -98,9 +105,9 @@ def _quiet() -> Iterator[None]:
         yield
 
 
-def simulated(job: Job) -> Made:
+def simulate_job(job: Job) -> Execution:
     """Run `job` in the simulator and return its result."""
-    task, log = watched(job.run) if job.watched else (job.placed, None)
+    task, log = with_tracing(job.run) if job.traced else (job.run_on_device, None)
     world = World(job.size, job.network or Network(0.0, 0.0))
     with _quiet():
         results = world.run(partial(program, task))
@@ -113,15 +120,17 @@ def simulated(job: Job) -> Made:
     assert curve is not None
     del world
     _release_memory()
-    return Made(
+    return Execution(
         curve,
         diverged,
         sum(one.sent.bytes for one in traffic),
         sum(one.received.bytes for one in traffic),
         tuple(digest(result.x, trace) for result, trace in zip(results, traces, strict=True)),
         tuple(trace for trace in traces if trace is not None),
-        results[0].services if stale(job.run) else None,  # large, and only needed for stale runs
-        exposed((result.exposed, result.worked) for result in results),
+        results[0].services
+        if timing_dependent(job.run)
+        else None,  # large, and only needed for stale runs
+        exposed_fraction((result.exposed, result.worked) for result in results),
         frozenset([fingerprint()]),
     )
 
@@ -134,7 +143,7 @@ def _release_memory() -> None:
         trim(0)
 
 
-def effort(run: Run) -> float:
+def estimated_cost(run: Run) -> float:
     """Estimate the time to simulate `run`, in microseconds."""
     variant, size, architecture = run.variant, run.ranks, run.variant.architecture
     buckets = len(variant.plan(run.problem).buckets)
@@ -147,12 +156,12 @@ def effort(run: Run) -> float:
     return run.clocks * size * (buckets * exchange + steps)
 
 
-def dealt(jobs: Sequence[Job], ranks: int) -> list[list[int]]:
+def assign_to_ranks(jobs: Sequence[Job], ranks: int) -> list[list[int]]:
     """Assign jobs to ranks deterministically, longest first; return each rank's job indices."""
     assignments: list[list[int]] = [[] for _ in range(ranks)]
     load = [(0.0, rank) for rank in range(ranks)]
     heapify(load)
-    efforts = [effort(job.run) for job in jobs]
+    efforts = [estimated_cost(job.run) for job in jobs]
     for index in sorted(range(len(jobs)), key=lambda index: -efforts[index]):
         rank_load, rank = load[0]
         assignments[rank].append(index)
@@ -161,39 +170,22 @@ def dealt(jobs: Sequence[Job], ranks: int) -> list[list[int]]:
 
 
 class JobRunner:
-    """Runs jobs on all ranks and collects their outcomes.
+    """Runs jobs on all ranks of `comm`, and advances `progress` as they finish.
 
-    Parameters
-    ----------
-    comm : MPICommunicator
-        The communicator of all ranks.
-    progress : Progress
-        The display to advance when a job finishes.
-
-    Attributes
-    ----------
-    found : dict
-        On rank 0 the outcomes of all jobs so far, by key.
-    seconds : dict
-        Wall-clock seconds per completed stage.
+    On rank 0, `outcomes` holds those of all jobs so far; `seconds` is the wall-clock time of each
+    completed stage.
     """
 
     def __init__(self, comm: MPICommunicator, progress: Progress) -> None:
         self.comm, self.progress = comm, progress
-        self.found: dict[Hashable, Outcome] = {}
+        self.outcomes: dict[Hashable, Outcome] = {}
         self.seconds: dict[str, float] = {}
         self._known: set[Hashable] = set()
-        self._simulated: dict[Hashable, Made] = {}
+        self._simulated: dict[Hashable, Execution] = {}
         gc.freeze()  # exclude existing objects from the collection after each job
 
-    def make(self, title: str, jobs: Sequence[Job]) -> Found:
-        """Run validated `jobs`, which must be the same sequence on every rank; collective.
-
-        Returns
-        -------
-        mapping
-            Their outcomes by key on rank 0, empty on the others.
-        """
+    def run(self, title: str, jobs: Sequence[Job]) -> Outcomes:
+        """Run validated `jobs`, the same on every rank; return their outcomes on rank 0."""
         jobs = list({job.key: job for job in jobs}.values())
         fresh = [job for job in jobs if job.key not in self._known]
         self._known.update(job.key for job in fresh)
@@ -201,7 +193,7 @@ class JobRunner:
         mpi_jobs = [job for job in jobs if job.mpi]
         mpi_results, scripts = self._under_mpi(f"{title}, under MPI", mpi_jobs)
         replay_jobs = [
-            Job(job.key, replace(job.run, script=scripts[job.key]), job.watched, device=job.device)
+            Job(job.key, replace(job.run, script=scripts[job.key]), job.traced, device=job.device)
             for job in mpi_jobs
             if job.key in scripts
         ]
@@ -214,24 +206,24 @@ class JobRunner:
             )
             for job in jobs
         }
-        self.found |= outcomes
+        self.outcomes |= outcomes
         return outcomes
 
-    def under_mpi(self, job: Job) -> Made | None:
+    def under_mpi(self, job: Job) -> Execution | None:
         """Run one job on all ranks without simulating it; return the result on rank 0."""
-        self.comm.agree("the run", named([job]))
-        parts = self.comm.gather(self._one_by_one([job], self.comm, 0)[0][1])
-        return None if parts is None else joined(parts)
+        self.comm.agree("the run", hash_jobs([job]))
+        rank_results = self.comm.gather(self._one_by_one([job], self.comm, 0)[0][1])
+        return None if rank_results is None else combine_ranks(rank_results)
 
-    def _simulate(self, title: str, jobs: Sequence[Job]) -> Mapping[Hashable, Made]:
+    def _simulate(self, title: str, jobs: Sequence[Job]) -> Mapping[Hashable, Execution]:
         """Simulate `jobs`, divided among the ranks; return all results on rank 0."""
         if not jobs:
             return {}
         self._begin(title, len(jobs))
-        assignments = dealt(jobs, self.comm.size)
+        assignments = assign_to_ranks(jobs, self.comm.size)
         local, results = assignments[self.comm.rank], []
         for count, index in enumerate(local):
-            results.append(simulated(jobs[index]))
+            results.append(simulate_job(jobs[index]))
             done = (len(jobs) * (count + 1)) // len(local) - (len(jobs) * count) // len(local)
             self.progress.advance(done)
         gathered = self._gather(title, results)
@@ -245,7 +237,7 @@ class JobRunner:
 
     def _under_mpi(
         self, title: str, jobs: Sequence[Job]
-    ) -> tuple[Mapping[Hashable, Made], Mapping[Hashable, Script]]:
+    ) -> tuple[Mapping[Hashable, Execution], Mapping[Hashable, Script]]:
         """Run `jobs` under MPI; return the results on rank 0 and the replay orders on all ranks."""
         if not jobs:
             return {}, {}
@@ -253,39 +245,41 @@ class JobRunner:
         by_size: defaultdict[int, list[Job]] = defaultdict(list)
         for job in jobs:
             by_size[job.size].append(job)
-        parts: list[tuple[Job, Part]] = []
+        rank_results: list[tuple[Job, RankResult]] = []
         for size, batch in sorted(by_size.items(), reverse=True):
-            parts += self._run_in_groups(size, batch)
+            rank_results += self._run_in_groups(size, batch)
         orders = [
-            (job.key, short(part.services))
-            for job, part in parts
-            if stale(job.run) and part.curve is not None and part.services is not None
+            (job.key, compact_order(result.event_log))
+            for job, result in rank_results
+            if timing_dependent(job.run)
+            and result.curve is not None
+            and result.event_log is not None
         ]
         scripts = {
             key: {place: workers.tolist() for place, workers in order.items()}
             for from_rank in self.comm.allgather(orders)
             for key, order in from_rank
         }
-        gathered = self._gather(title, [(job.key, part) for job, part in parts])
-        by_job: defaultdict[Hashable, list[Part]] = defaultdict(list)
+        gathered = self._gather(title, [(job.key, result) for job, result in rank_results])
+        by_job: defaultdict[Hashable, list[RankResult]] = defaultdict(list)
         for from_rank in gathered or ():
-            for key, part in from_rank:
-                by_job[key].append(part)
-        return {key: joined(team) for key, team in by_job.items()}, scripts
+            for key, result in from_rank:
+                by_job[key].append(result)
+        return {key: combine_ranks(results) for key, results in by_job.items()}, scripts
 
-    def _run_in_groups(self, size: int, jobs: Sequence[Job]) -> list[tuple[Job, Part]]:
+    def _run_in_groups(self, size: int, jobs: Sequence[Job]) -> list[tuple[Job, RankResult]]:
         """Run jobs of `size` ranks on concurrent groups; return this rank's results."""
         groups = self.comm.size // size
-        self.comm.agree(f"the runs on {size} ranks", named(jobs))
+        self.comm.agree(f"the runs on {size} ranks", hash_jobs(jobs))
         if size == self.comm.size:
             return self._one_by_one(jobs, self.comm, 1)
         group = min(self.comm.rank // size, groups)  # leftover ranks form an idle group
-        with self.comm.split(group) as part:
-            return self._one_by_one(jobs[group::groups] if group < groups else (), part, groups)
+        with self.comm.split(group) as result:
+            return self._one_by_one(jobs[group::groups] if group < groups else (), result, groups)
 
     def _one_by_one(
         self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
-    ) -> list[tuple[Job, Part]]:
+    ) -> list[tuple[Job, RankResult]]:
         """Run jobs on `comm` like `mpiddl.run`, but with consistency checks once per batch.
 
         With 32 ranks on two cores, these collective checks take as long as a short run.
@@ -294,10 +288,14 @@ class JobRunner:
         comm.reconcile()
         return done
 
-    def _one(self, job: Job, comm: MPICommunicator, groups: int) -> Part:
+    def _one(self, job: Job, comm: MPICommunicator, groups: int) -> RankResult:
         """Run one job on all ranks of `comm`; synchronous jobs skip the emulated compute time."""
-        planned = job.placed if stale(job.run) else replace(job.placed, compute=0.0)
-        task, log = watched(planned) if job.watched else (planned, None)
+        planned = (
+            job.run_on_device
+            if timing_dependent(job.run)
+            else replace(job.run_on_device, compute=0.0)
+        )
+        task, log = with_tracing(planned) if job.traced else (planned, None)
         sent, received = comm.traffic.sent.bytes, comm.traffic.received.bytes
         engine = Engine(comm)
         with _quiet():
@@ -305,19 +303,19 @@ class JobRunner:
         diverged = result.diverged is not None
         trace = log.trace(comm.rank, result.x) if log is not None and not diverged else None
         self.progress.advance(groups)
-        return Part(
+        return RankResult(
             result.curve,
             diverged,
             comm.traffic.sent.bytes - sent,
             comm.traffic.received.bytes - received,
             digest(result.x, trace),
             trace,
-            result.services if stale(job.run) else None,
+            result.services if timing_dependent(job.run) else None,
             (result.exposed, result.worked),
         )
 
-    def _begin(self, title: str, parts: int) -> None:
-        self.progress.stage(title, parts)
+    def _begin(self, title: str, rank_results: int) -> None:
+        self.progress.stage(title, rank_results)
         self._began = time.perf_counter()
 
     def _gather(self, title: str, local: list[Any]) -> list[Any] | None:

@@ -1,7 +1,7 @@
 """Step-size sweeps: tune each variant on one seed, then repeat its best run with every seed.
 
-`Sweep` is the procedure, with the score as an argument. `Table` uses it with the late training
-loss; the commands `cells`, `compressors` and `sweep` with the time to a target, the loss within a
+`Sweep` is the procedure, with the score as an argument. `TunedTable` scores by the late training
+loss; the commands `cells`, `compressors` and `sweep` by the time to a target, the loss within a
 byte budget and the final loss.
 """
 
@@ -13,7 +13,7 @@ from functools import cache, partial
 from math import inf, isfinite, lcm
 from typing import Generic, TypeVar
 
-from bench.harness.jobs import Found, Job, Outcome
+from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.variants import Entry
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
@@ -25,13 +25,13 @@ from mpiddl.train import Run
 SNAPSHOTS = 16  # approximate maximum per run
 MAX_SNAPSHOT_VALUES = 3 << 18  # per run, approximately; one process holds them all
 
-Choice = Mapping[Entry, float | None]  # each variant's step size; None if it sets its own
+StepSizes = Mapping[Entry, float | None]  # each variant's step size; None if it sets its own
 V = TypeVar("V")  # a variant to tune
 C = TypeVar("C")  # a candidate setting, usually a step size
 
 
 @cache
-def learnt(name: str, workers: int, seed: int) -> Problem:
+def cached_problem(name: str, workers: int, seed: int) -> Problem:
     """Return the named problem, cached so that all runs share it."""
     return problem(name, workers, seed)
 
@@ -48,11 +48,11 @@ def require_stragglers(text: str, workers: int) -> None:
 
 def round_up(steps: int, entries: Sequence[Entry]) -> int:
     """Round `steps` up to a multiple of every variant's period."""
-    period = lcm(*(entry.plain.sync.period for entry in entries))
+    period = lcm(*(entry.parsed.sync.period for entry in entries))
     return -(-steps // period) * period
 
 
-def gap(outcome: Outcome) -> float:
+def final_gap(outcome: Outcome) -> float:
     """Return f(xbar) - f* at the end of a run; f itself if f* is unknown, inf if it diverged."""
     value = float(outcome.curve["loss"][-1]) - (outcome.job.run.problem.constants.f_star or 0.0)
     return value if isfinite(value) and not outcome.diverged else inf
@@ -63,27 +63,14 @@ class Sweep(Generic[V, C]):
     """A grid search for the best candidate of each variant.
 
     Execute `trials`, pass their outcomes to `choose`, execute `finals`, and read `outcomes`.
-
-    Parameters
-    ----------
-    variants : collection
-        The variants to tune.
-    candidates : callable
-        Maps a variant to the settings to try.
-    seeds : range
-        The seeds of the final runs; the first is used for tuning.
-    key, run : callable
-        Map `(variant, candidate, seed)` to the job key and to the run.
-    network : Network or None
-        The simulated network; None makes communication instantaneous.
     """
 
     variants: Collection[V]
     candidates: Callable[[V], Sequence[C]]
-    seeds: range
-    key: Callable[[V, C, int], Hashable]
+    seeds: range  # of the final runs; the first is used for tuning
+    key: Callable[[V, C, int], Hashable]  # of (variant, candidate, seed), like `run`
     run: Callable[[V, C, int], Run]
-    network: Network | None = None
+    network: Network | None = None  # simulated; None makes communication instantaneous
 
     def _job(self, variant: V, candidate: C, seed: int, mpi: bool = False) -> Job:
         key, run = self.key(variant, candidate, seed), self.run(variant, candidate, seed)
@@ -98,7 +85,7 @@ class Sweep(Generic[V, C]):
         ]
 
     def choose(
-        self, found: Found, score: Callable[[V, Outcome], float | tuple[float, ...]]
+        self, outcomes: Outcomes, score: Callable[[V, Outcome], float | tuple[float, ...]]
     ) -> dict[V, C]:
         """Return each variant's candidate with the lowest `score(variant, outcome)`.
 
@@ -106,7 +93,7 @@ class Sweep(Generic[V, C]):
         """
 
         def scored(variant: V, candidate: C) -> float | tuple[float, ...]:
-            return score(variant, found[self.key(variant, candidate, self.seeds.start)])
+            return score(variant, outcomes[self.key(variant, candidate, self.seeds.start)])
 
         return {one: min(self.candidates(one), key=partial(scored, one)) for one in self.variants}
 
@@ -118,56 +105,31 @@ class Sweep(Generic[V, C]):
             for seed in self.seeds
         ]
 
-    def outcomes(self, choice: Mapping[V, C], found: Found) -> dict[V, list[Outcome]]:
+    def outcomes(self, choice: Mapping[V, C], outcomes: Outcomes) -> dict[V, list[Outcome]]:
         """Return the outcomes of each variant's final runs, one per seed."""
         return {
-            variant: [found[self.key(variant, candidate, seed)] for seed in self.seeds]
+            variant: [outcomes[self.key(variant, candidate, seed)] for seed in self.seeds]
             for variant, candidate in choice.items()
         }
 
 
 @dataclass(frozen=True)
-class Terms:
-    """The configuration common to all runs of a table.
+class TableSettings:
+    """The configuration common to all runs of a table."""
 
-    Parameters
-    ----------
-    ranks : int
-        Number of ranks, including servers.
-    seed, seeds : int
-        The first seed, used to tune step sizes, and the number of seeds.
-    network : Network
-        The simulated network.
-    compute : float
-        Simulated seconds per gradient.
-    """
-
-    ranks: int
-    seed: int
+    ranks: int  # including servers
+    seed: int  # the first one, which is used to tune step sizes
     seeds: int
     network: Network
-    compute: float
+    compute: float  # simulated seconds per gradient
 
 
-class Table:
-    """The runs of a table of variants on one problem.
+class TunedTable:
+    """The runs of a table of variants on the problem `name`.
 
-    All variants are tuned in the simulator with the same number of steps, noise, initial model and
-    grid. The best step size then runs under MPI, and is simulated with more seeds for confidence
-    intervals. A row is flagged if its best step size is at the edge of the grid.
-
-    Parameters
-    ----------
-    name : str
-        The problem.
-    entries : sequence of Entry
-        The variants.
-    steps : int
-        Gradients per worker and run, a multiple of every variant's period.
-    grid : tuple of float
-        Step sizes, increasing.
-    terms : Terms
-        The common configuration.
+    All variants are tuned in the simulator with the same noise, initial model, increasing `grid` of
+    step sizes and `steps` gradients per worker, a multiple of every period. The best step size then
+    runs under MPI, and is simulated with more seeds for confidence intervals.
     """
 
     def __init__(
@@ -176,42 +138,42 @@ class Table:
         entries: Sequence[Entry],
         steps: int,
         grid: tuple[float, ...],
-        terms: Terms,
+        settings: TableSettings,
     ) -> None:
         self.name, self.entries, self.steps = name, tuple(entries), steps
-        self.grid, self.terms = grid, terms
+        self.grid, self.settings = grid, settings
 
     def problem(self, entry: Entry | None = None, seed: int | None = None) -> Problem:
         """Return the problem for the workers of `entry`; by default every rank is a worker."""
-        servers = entry.plain.architecture.servers if entry else 0
-        seed = self.terms.seed if seed is None else seed
-        return learnt(self.name, self.terms.ranks - servers, seed)
+        servers = entry.parsed.architecture.servers if entry else 0
+        seed = self.settings.seed if seed is None else seed
+        return cached_problem(self.name, self.settings.ranks - servers, seed)
 
-    def run(self, entry: Entry, gam: float | None, seed: int) -> Run:
-        """Return one run with step size `gam`."""
-        variant, instance = entry.variant(gam), self.problem(entry, seed)
+    def run(self, entry: Entry, step_size: float | None, seed: int) -> Run:
+        """Return one run."""
+        variant, instance = entry.variant(step_size), self.problem(entry, seed)
         rounds = clocks_of(variant.sync, self.steps)
         snapshots = max(
-            2, min(SNAPSHOTS, MAX_SNAPSHOT_VALUES // (instance.layout.size * self.terms.ranks))
+            2, min(SNAPSHOTS, MAX_SNAPSHOT_VALUES // (instance.layout.size * self.settings.ranks))
         )
-        return Run(variant, instance, rounds, -(-rounds // snapshots), self.terms.compute)
+        return Run(variant, instance, rounds, -(-rounds // snapshots), self.settings.compute)
 
-    def key(self, entry: Entry, gam: float | None, seed: int) -> Hashable:
+    def key(self, entry: Entry, step_size: float | None, seed: int) -> Hashable:
         """Return the job key of one run."""
-        return "table", self.name, entry, gam, seed
+        return "table", self.name, entry, step_size, seed
 
     @property
     def _sweep(self) -> Sweep[Entry, float | None]:
-        steps = partial(Entry.steps, grid=self.grid)
-        return Sweep(self.entries, steps, self.seeds, self.key, self.run, self.terms.network)
+        steps = partial(Entry.step_sizes, grid=self.grid)
+        return Sweep(self.entries, steps, self.seeds, self.key, self.run, self.settings.network)
 
-    def impossible(self) -> Iterator[tuple[Entry, str]]:
+    def unsupported(self) -> Iterator[tuple[Entry, str]]:
         """Yield each variant that cannot run on these ranks, with the reason; deterministic."""
         for entry in self.entries:
             try:
-                servers = entry.plain.architecture.servers
-                if servers < self.terms.ranks:
-                    entry.plain.check(self.problem(entry), self.terms.ranks)
+                servers = entry.parsed.architecture.servers
+                if servers < self.settings.ranks:
+                    entry.parsed.check(self.problem(entry), self.settings.ranks)
                 else:
                     remedy = f"start more than {servers} ranks, or use 'ps' for colocated servers"
                     yield entry, f"{servers} servers leave no rank for a worker: {remedy}"
@@ -222,20 +184,22 @@ class Table:
         """Return the simulated tuning runs: every variant with every step size."""
         return self._sweep.trials()
 
-    def choose(self, found: Found) -> Choice:
+    def choose(self, outcomes: Outcomes) -> StepSizes:
         """Return each variant's step size with the lowest mean loss in the run's last eighth."""
 
         def late_loss(_: Entry, outcome: Outcome) -> float:
             losses = outcome.curve["loss"]
-            return inf if gap(outcome) == inf else float(losses[7 * len(losses) // 8 :].mean())
+            return (
+                inf if final_gap(outcome) == inf else float(losses[7 * len(losses) // 8 :].mean())
+            )
 
-        return self._sweep.choose(found, late_loss)
+        return self._sweep.choose(outcomes, late_loss)
 
     @property
     def seeds(self) -> range:
         """The seeds of the final runs."""
-        return range(self.terms.seed, self.terms.seed + self.terms.seeds)
+        return range(self.settings.seed, self.settings.seed + self.settings.seeds)
 
-    def finals(self, choice: Choice) -> list[Job]:
+    def finals(self, choice: StepSizes) -> list[Job]:
         """Return the final runs: every seed is simulated, and the first also runs under MPI."""
         return self._sweep.finals({entry: choice[entry] for entry in self.entries}, mpi=True)

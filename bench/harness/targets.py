@@ -28,7 +28,7 @@ class Target:
 
 
 @dataclass(frozen=True)
-class Reached:
+class TargetCost:
     """The cost at which the mean curve over seeds reaches a target.
 
     `seconds` is simulated time and `bytes` is summed over ranks; both are averaged over seeds.
@@ -47,22 +47,11 @@ def _gaps(outcomes: Sequence[Outcome]) -> Column:
     return _mean(outcomes, "loss") - (outcomes[0].job.run.problem.constants.f_star or 0.0)
 
 
-def agreed_target(given: float | None, runs: Mapping[Entry, Sequence[Outcome]]) -> Target | None:
+def common_target(given: float | None, runs: Mapping[Entry, Sequence[Outcome]]) -> Target | None:
     """Return the target: `given`, or f - f* of plain BSP after half of its rounds.
 
-    If BSP is absent or diverged, the variant with the lowest final loss is used instead.
-
-    Parameters
-    ----------
-    given : float or None
-        The user's target, if any.
-    runs : mapping
-        The final runs of every variant, one per seed.
-
-    Returns
-    -------
-    Target or None
-        None if every run has diverged.
+    `runs` holds one outcome per seed. If BSP is absent or diverged, the variant with the lowest
+    final loss is used instead; if all diverged, there is no target.
     """
     if given is not None:
         return Target(given, "given")
@@ -80,7 +69,7 @@ def agreed_target(given: float | None, runs: Mapping[Entry, Sequence[Outcome]]) 
     return Target(float(finite[entry][half]), meaning)
 
 
-def reached(outcomes: Sequence[Outcome], target: Target | None) -> Reached | None:
+def cost_to_target(outcomes: Sequence[Outcome], target: Target | None) -> TargetCost | None:
     """Return the time and bytes at the first snapshot that meets `target`, or None."""
     if target is None:
         return None
@@ -89,4 +78,4 @@ def reached(outcomes: Sequence[Outcome], target: Target | None) -> Reached | Non
         return None
     first = int(np.argmax(below_target))
     seconds, nbytes = (float(_mean(outcomes, name)[first]) for name in ("seconds", "bytes"))
-    return Reached(seconds, nbytes)
+    return TargetCost(seconds, nbytes)

@@ -26,10 +26,9 @@ if TYPE_CHECKING:
 STEPS = 8  # per run, but at least one communication round
 
 
-class Still(Base):
+class ConstantGradient(Base):
     """A float32 problem with a constant gradient and zero loss."""
 
-    # zeta2: the heterogeneity; sigma2: the gradient variance
     constants = Constants(L=None, mu=None, sigma2=None, zeta2=None, f_star=0.0)
     optimum = None
 
@@ -48,11 +47,11 @@ class Still(Base):
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Copy the gradient into `out` (d,)."""
         layers = range(len(self.layout.names))
-        yield from ((NEED, layer) for layer in layers)  # NEED: a layer of x is about to be read
+        yield from ((NEED, layer) for layer in layers)
         for layer in reversed(layers):
             span = self._spans[layer]
             out[span] = self._slope[span]
-            yield READY, layer  # READY: a layer's gradient is final
+            yield READY, layer
 
     def loss(self, x: Array) -> float:
         """Return 0."""
@@ -67,23 +66,23 @@ class Still(Base):
         return 0.0
 
 
-def job(model: Still, line: str, seconds: float) -> Run:
-    """Return a run of the variant `line` (without optimizer) whose gradients take `seconds`."""
-    variant = Variant.parse(f"{line} / sgd:0.001")
-    clocks = max(1, STEPS // variant.sync.period)
-    return Run(variant, model, clocks, every=clocks, compute=seconds)
+def timing_run(model: ConstantGradient, text: str, seconds: float) -> Run:
+    """Return a run of the variant `text` (without optimizer) whose gradients take `seconds`."""
+    variant = Variant.parse(f"{text} / sgd:0.001")
+    rounds = max(1, STEPS // variant.sync.period)
+    return Run(variant, model, rounds, every=rounds, compute=seconds)
 
 
-def trained(comm: MPICommunicator, jobs: Sequence[Run], repetitions: int) -> Any:
+def time_runs(comm: MPICommunicator, jobs: Sequence[Run], repetitions: int) -> Any:
     """Return step time and exposed communication time, (repetitions, jobs, 2); collective.
 
     Rank 0 returns the maximum over ranks; the other ranks return None.
     """
-    taken = np.zeros((repetitions, len(jobs), 2))
-    for row in taken:
+    timings = np.zeros((repetitions, len(jobs), 2))
+    for row in timings:
         for one, job in zip(row, jobs, strict=True):
-            found = run(job, comm)
-            steps = job.clocks * job.variant.sync.period  # clocks: communication rounds
-            one[:] = found.worked / steps, found.exposed / steps
-    per_rank = comm.gather(taken)
+            result = run(job, comm)
+            steps = job.clocks * job.variant.sync.period
+            one[:] = result.worked / steps, result.exposed / steps
+    per_rank = comm.gather(timings)
     return None if per_rank is None else np.max(per_rank, axis=0)

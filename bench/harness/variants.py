@@ -36,49 +36,36 @@ FREE = "topk:free"
 DIGITS = Context(prec=3, rounding=ROUND_DOWN)  # round down so that communication stays hidden
 
 
-def with_all(parts: Sequence[str]) -> str:
-    """Join `parts` into a variant string that can be parsed, with `topk:1` for `topk:free`.
-
-    Raises
-    ------
-    ConfigurationError
-        If `topk:free` is used in a variant that its formula does not cover.
-    """
-    line = " / ".join(parts)
+def parsable_text(parts: Sequence[str]) -> str:
+    """Join `parts` into a variant string that can be parsed, with `topk:1` for `topk:free`."""
+    spec = " / ".join(parts)
     components = parts[1], parts[2].rpartition("+")[2].strip(), parts[3]
-    if FREE in line and components != ("allreduce", FREE, "whole"):
+    if FREE in spec and components != ("allreduce", FREE, "whole"):
         raise ConfigurationError(
-            f"{FREE} requires allreduce with the schedule whole, got {line!r}: use "
+            f"{FREE} requires allreduce with the schedule whole, got {spec!r}: use "
             f"SYNCHRONIZATION / allreduce / ef+{FREE} / whole, or a number such as topk:0.01"
         )
-    return line.replace(FREE, "topk:1")
+    return spec.replace(FREE, "topk:1")
 
 
-def freed(
-    entries: Sequence[Entry], learnt: Problem, seconds: float, network: Network
+def resolve_free_density(
+    entries: Sequence[Entry], problem: Problem, seconds: float, network: Network
 ) -> tuple[Entry, ...]:
-    """Resolve `topk:free` for the problem `learnt` and a gradient of `seconds`; drop duplicates.
-
-    Raises
-    ------
-    ConfigurationError
-        If exchanging even one entry takes longer than a gradient.
-    """
-    if not any(FREE in entry.line for entry in entries):
+    """Resolve `topk:free` for a gradient that takes `seconds`, and drop duplicates."""
+    if not any(FREE in entry.text for entry in entries):
         return tuple(entries)
     from theory.tradeoffs import hidden_density  # deferred: rarely needed
 
-    n, b, w = learnt.workers, learnt.layout.size, np.dtype(learnt.dtype).itemsize
-    # al, be: seconds per message and per byte
+    n, b, w = problem.workers, problem.layout.size, np.dtype(problem.dtype).itemsize
     ratio = hidden_density(seconds, n=n, b=b, w=w, al=network.alpha, be=network.beta)
     if not ratio:
         raise ConfigurationError(
             f"no density satisfies {FREE}: {n} ranks cannot all-gather one entry during a gradient "
-            f"of {learnt.name} ({seconds:.1g} s): use a number, such as topk:0.01, or a longer "
+            f"of {problem.name} ({seconds:.1g} s): use a number, such as topk:0.01, or a longer "
             "--compute"
         )
     compressor = f"topk:{float(DIGITS.divide(ratio.numerator, ratio.denominator)):g}"
-    resolved = (replace(entry, line=entry.line.replace(FREE, compressor)) for entry in entries)
+    resolved = (replace(entry, text=entry.text.replace(FREE, compressor)) for entry in entries)
     return tuple(dict.fromkeys(resolved))
 
 
@@ -141,7 +128,7 @@ NAMED = {
     "local-4-gossip": "local:4 / gossip:exponential / identity / whole",
     "local-4-gossip-ring": "local:4 / gossip:ring / identity / whole",
 }
-DEFAULT = ("breast_cancer", "digits_mlp")  # the default problems
+DEFAULT_PROBLEMS = ("breast_cancer", "digits_mlp")  # the default problems
 FULL_ROWS = {  # rows of --full by problem: (with --quick, without)
     "breast_cancer": (
         "bsp ef-top-k local-4 pipe-1 ps-2 asp gossip-ring stale-gossip-3 ad-psgd",
@@ -171,80 +158,68 @@ SEEDS = 4, 3  # seeds per row in --full: (default, --quick)
 
 @dataclass(frozen=True)
 class Entry:
-    """One row of a table.
+    """One row of a table: a variant string of four or five parts."""
 
-    Parameters
-    ----------
-    line : str
-        A variant string of four or five parts.
-    """
-
-    line: str
+    text: str
 
     @property
-    def fixed(self) -> bool:
+    def has_optimizer(self) -> bool:
         """Whether the variant string specifies its optimizer and step size."""
-        return len(split(self.line)) > 4
+        return len(split(self.text)) > 4
 
     @property
     def name(self) -> str:
         """The name in `NAMED`, or the variant string without its default parts."""
-        names = {line: name for name, line in NAMED.items()}
-        short = self.line.replace(" / identity / whole", "").replace(" / whole", "")
-        return names.get(self.line, short)
+        names = {spec: name for name, spec in NAMED.items()}
+        short = self.text.replace(" / identity / whole", "").replace(" / whole", "")
+        return names.get(self.text, short)
 
     @property
     def compressed(self) -> bool:
         """Whether the variant uses a compressor."""
-        return split(self.line)[2].strip() != "identity"
+        return split(self.text)[2].strip() != "identity"
 
     @property
-    def plain(self) -> Variant:
+    def parsed(self) -> Variant:
         """The parsed variant, with step size 1 unless it specifies one."""
-        return self.variant(None if self.fixed else 1.0)
+        return self.variant(None if self.has_optimizer else 1.0)
 
-    def variant(self, gam: float | None) -> Variant:
-        """Return the variant with step size `gam`; pass None if it specifies its own."""
-        if gam is None:  # gam: the step size
-            return Variant.parse(self.line)
-        return Variant.parse(f"{self.line} / sgd:{repr(gam).removesuffix('.0')}")
+    def variant(self, step_size: float | None) -> Variant:
+        """Return the variant with `step_size`; pass None if it specifies its own."""
+        if step_size is None:
+            return Variant.parse(self.text)
+        return Variant.parse(f"{self.text} / sgd:{repr(step_size).removesuffix('.0')}")
 
-    def steps(self, grid: tuple[float, ...]) -> tuple[float | None, ...]:
+    def step_sizes(self, grid: tuple[float, ...]) -> tuple[float | None, ...]:
         """Return the step sizes to try."""
-        return (None,) if self.fixed else grid
+        return (None,) if self.has_optimizer else grid
 
 
-def entry(text: str) -> Entry:
-    """Parse a name in `NAMED`, a recipe or a variant string.
-
-    Raises
-    ------
-    ConfigurationError
-        If the name is unknown or the variant string is invalid.
-    """
-    line = NAMED.get(text) or (text if "/" in text.partition(":")[0] else _named(text))
-    parts = normalized_parts(line)
+def parse_entry(text: str) -> Entry:
+    """Parse a name in `NAMED`, a recipe or a variant string."""
+    spec = NAMED.get(text) or (text if "/" in text.partition(":")[0] else _resolve_name(text))
+    parts = normalized_parts(spec)
     parts += DEFAULT_PARTS[len(parts) :]
     if len(parts) > 5:
         raise ConfigurationError(
             f"a variant string has four parts, or five with an optimizer; got {len(parts)} in "
-            f"{line!r}: use one such as {NAMED['ef-top-k']!r}"
+            f"{spec!r}: use one such as {NAMED['ef-top-k']!r}"
         )
-    Entry(with_all(parts)).plain  # noqa: B018  # raises if the variant is invalid
+    Entry(parsable_text(parts)).parsed  # noqa: B018  # raises if the variant is invalid
     return Entry(" / ".join(parts))
 
 
-def _named(text: str) -> str:
+def _resolve_name(text: str) -> str:
     """Return the variant string of a name or a recipe, or `text` if it starts with a component."""
     if "/" in text and part_position(text) is not None:
         return text
     from mpiddl.recipes import recipes  # deferred: loads every recipe
 
     name = text.partition(":")[0].strip()
-    lines = {folded(known): line for known, line in NAMED.items()}
+    specs = {folded(known): spec for known, spec in NAMED.items()}
     # The row power-sgd and the recipe power_sgd differ, so the exact spelling decides first.
-    if folded(text) in lines and (name.lower() in NAMED or name.lower() not in recipes):
-        return lines[folded(text)]
+    if folded(text) in specs and (name.lower() in NAMED or name.lower() not in recipes):
+        return specs[folded(text)]
     if recipes.resolve(name):
         return str(recipes.parse(text))
     if part_position(text) is None and "/" not in text:
@@ -257,16 +232,16 @@ def _named(text: str) -> str:
 
 def shared_entry_files(comm: Any, entries: Sequence[Entry]) -> AbstractContextManager[None]:
     """Return a context in which all ranks use rank 0's graphs and layer times; collective."""
-    return shared_files(comm, *(Entry(with_all(split(one.line))).plain for one in entries))
+    return shared_files(comm, *(Entry(parsable_text(split(one.text))).parsed for one in entries))
 
 
-def entries_of(problem: str, quick: bool) -> tuple[Entry, ...]:
+def full_entries(problem: str, quick: bool) -> tuple[Entry, ...]:
     """Return the default variants of `run --full` for `problem`."""
-    names = FULL_ROWS.get(problem, FULL_ROWS[DEFAULT[0]])[0 if quick else 1].split()
+    names = FULL_ROWS.get(problem, FULL_ROWS[DEFAULT_PROBLEMS[0]])[0 if quick else 1].split()
     return tuple(Entry(NAMED[name]) for name in names)
 
 
-def grid_of(problem: Problem, quick: bool = False) -> tuple[float, ...]:
+def step_size_grid(problem: Problem, quick: bool = False) -> tuple[float, ...]:
     """Return the default step-size grid for `problem`."""
     scale = problem.constants.L or 1.0
     relative = tuple(float(f"{step / scale:.2g}") for step in RELATIVE_GRID)

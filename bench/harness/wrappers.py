@@ -1,8 +1,8 @@
 """Wrappers that record or alter one aspect of a problem, channel or optimizer.
 
-`watched` records a run's iterates, gradients and messages in a `Log`. `SharedNoise` and
-`FrozenNoise` inject defects for negative controls. `Scattered`, `AtMinimum` and `Bent` adapt
-problems for consensus, stationary-error and heterogeneous-curvature experiments.
+`with_tracing` records a run's iterates, gradients and messages in a `Log`. `SharedNoise` and
+`FrozenNoise` inject defects for negative controls. The other wrappers adapt problems for
+experiments on consensus, stationary error and heterogeneous curvature.
 """
 
 from __future__ import annotations
@@ -27,31 +27,19 @@ from mpiddl.train import Run
 
 @dataclass(frozen=True)
 class Trace:
-    """The recorded history of one rank.
+    """The recorded history of one rank over T steps and M messages, in the theorems' symbols."""
 
-    Parameters
-    ----------
-    y, g : (T, d)
-        The points at which gradients were evaluated, and the gradients.
-    x : (d,)
-        The final model.
-    e : (T + 1, d) or None
-        The residual before each message and at the end; None without error feedback.
-    said : (M, d) or None
-        The receivers' value after each of M messages; None with a residual or without compression.
-    spoken : (M, d) or None
-        The input to each message; None without compression.
-    v : (pushes, d) or None
-        The model after each push, on a dedicated server, which has no y, g or e.
-    """
-
-    y: Array
-    g: Array
-    x: Array
-    e: Array | None
-    said: Array | None = None
-    spoken: Array | None = None
-    v: Array | None = None
+    y: Array  # (T, d): the points at which gradients were evaluated
+    g: Array  # (T, d): the gradients
+    x: Array  # (d,): the final model
+    e: (
+        Array | None
+    )  # (T + 1, d): with error feedback, the residual before each message and after all
+    decompressed: Array | None = (
+        None  # (M, d), as receivers see it; with compression but no residual
+    )
+    inputs: Array | None = None  # (M, d), of the compressor
+    v: Array | None = None  # (pushes, d): a dedicated server's models; it has no y, g or e
 
 
 @dataclass
@@ -61,8 +49,8 @@ class Log:
     y: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
     g: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
     e: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
-    said: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
-    spoken: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
+    decompressed: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
+    inputs: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
     v: list[Array] = field(default_factory=list)
 
     def trace(self, worker: int, x: Array) -> Trace:
@@ -73,7 +61,8 @@ class Log:
         residuals = self.e.get(worker)
         e = np.stack([np.zeros_like(x), *residuals]) if residuals else None
         messages = (
-            np.stack(log[worker]) if log[worker] else None for log in (self.said, self.spoken)
+            np.stack(log[worker]) if log[worker] else None
+            for log in (self.decompressed, self.inputs)
         )
         return Trace(np.stack(self.y[worker]), np.stack(self.g[worker]), x, e, *messages)
 
@@ -146,7 +135,7 @@ class FrozenNoise(Wrapped):
         return self.inner.batch(worker, 0)
 
 
-class Scattered(Wrapped):
+class PureAveraging(Wrapped):
     """Pure averaging: the first gradient scatters the workers, and later gradients are zero.
 
     With step size 1, worker i is at x0 - z_i before the first exchange, where z_i ~ N(0, I).
@@ -161,13 +150,13 @@ class Scattered(Wrapped):
     def gradient(self, x: Array, batch: Array, out: Array) -> Iterator[tuple[Event, int]]:
         """Write `batch` (d,) into `out` (d,)."""
         for event, layer in self.inner.gradient(x, np.zeros_like(batch), out):
-            if event is READY:  # READY: a layer's gradient is final
+            if event is READY:
                 span = self.layout.span(layer)
                 out[span] = batch[span]
             yield event, layer
 
 
-class Watched(Wrapped):
+class TracedProblem(Wrapped):
     """A problem that logs its gradients and the points at which they are evaluated."""
 
     def __init__(self, inner: Problem, log: Log) -> None:
@@ -195,11 +184,8 @@ class Watched(Wrapped):
 
 
 @dataclass(frozen=True)
-class WatchedChannel:
-    """A channel that logs each message's input, and its residual or decompressed value.
-
-    A channel is a compressor with the state that its sender and receivers keep between messages.
-    """
+class TracedChannel:
+    """A channel that logs each message's input, and its residual or decompressed value."""
 
     inner: Channel
     log: Log = field(compare=False)
@@ -225,25 +211,24 @@ class WatchedChannel:
     def open(self, like: Array, key: Key, start: Array | None = None) -> ChannelState:
         """Return the channel state of `inner`, with logging added to `send`."""
         state: Any = self.inner.open(like, key, start)
-        # speaker: the sender's rank
         send, log, sender, has_residual = state.send, self.log, key.speaker, self.remembers
 
-        def watched_send(v: Array) -> Array:
+        def traced_send(v: Array) -> Array:
             payload: Array = send(v)
-            log.spoken[sender].append(v.copy())
-            (log.e if has_residual else log.said)[sender].append(
+            log.inputs[sender].append(v.copy())
+            (log.e if has_residual else log.decompressed)[sender].append(
                 (state.memory if has_residual else state.said()).copy()
             )
             return payload
 
         if has_residual or not isinstance(self.compressor, Identity):
-            state.send = watched_send
+            state.send = traced_send
         opened: ChannelState = state
         return opened
 
 
 @dataclass(frozen=True)
-class WatchedRule:
+class TracedOptimizer:
     """An optimizer rule that logs the model after every update."""
 
     inner: Rule
@@ -262,26 +247,26 @@ class WatchedRule:
         optimizer: Any = self.inner.open(like, layers)
         apply = optimizer.apply
 
-        def watched_apply(x: Array, direction: Array, t: int) -> None:
+        def traced_apply(x: Array, direction: Array, t: int) -> None:
             apply(x, direction, t)
             self.log.v.append(x.copy())
 
-        optimizer.apply = watched_apply
+        optimizer.apply = traced_apply
         opened: Optimizer = optimizer
         return opened
 
 
-def watched(run: Run) -> tuple[Run, Log]:
+def with_tracing(run: Run) -> tuple[Run, Log]:
     """Return an instrumented copy of `run`, and the log that its workers and server write.
 
     Requires a single bucket and at most one server.
     """
-    log, optimizers = Log(), run.variant.seats  # seats: the inner and outer optimizers
-    variant = replace(run.variant, channel=WatchedChannel(run.variant.channel, log))
+    log, optimizers = Log(), run.variant.seats
+    variant = replace(run.variant, channel=TracedChannel(run.variant.channel, log))
     if run.variant.architecture.servers == 1:
-        outer: Any = WatchedRule(optimizers.outer, log)
+        outer: Any = TracedOptimizer(optimizers.outer, log)
         variant = replace(variant, seats=replace(optimizers, outer=outer))
-    return replace(run, variant=variant, problem=Watched(run.problem, log)), log
+    return replace(run, variant=variant, problem=TracedProblem(run.problem, log)), log
 
 
 class AtMinimum(Wrapped):
@@ -294,8 +279,8 @@ class AtMinimum(Wrapped):
         return self.optimum.astype(self.dtype)
 
 
-class Bent(Wrapped):
-    """A quadratic with heterogeneous curvature: f_i(x) = f(x) + bend c_i |x|^2 / 2 + <s_i, x>.
+class UnequalCurvature(Wrapped):
+    """A quadratic with f_i(x) = f(x) + spread c_i |x|^2 / 2 + <s_i, x>.
 
     The c_i are the coefficients of the shifts s_i = sqrt(zeta2) c_i u. They sum to zero, so f and
     its minimum are unchanged. The model has one layer. See `theory.exact.bias` for the analysis.
@@ -303,12 +288,12 @@ class Bent(Wrapped):
 
     inner: Quadratic
 
-    def __init__(self, inner: Quadratic, bend: float) -> None:
+    def __init__(self, inner: Quadratic, spread: float) -> None:
         super().__init__(inner)
         zero = np.zeros(self.layout.size)
         shifts = [inner.full_gradient(zero, worker) for worker in range(self.workers)]
         scale = np.linalg.norm(shifts) / np.sqrt(self.workers)  # sqrt(zeta2)
-        self.bends = [bend * float(s.sum()) / np.sqrt(s.size) / scale for s in shifts]
+        self.curvatures = [spread * float(s.sum()) / np.sqrt(s.size) / scale for s in shifts]
 
     def batch(self, worker: int, step: int) -> Any:
         """Return noise plus shift (d,), and the worker index."""
@@ -317,13 +302,13 @@ class Bent(Wrapped):
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,)."""
         extra, worker = batch
-        yield NEED, 0  # NEED: a layer of x is about to be read
+        yield NEED, 0
         for _ in self.inner.gradient(x, extra, out):
             pass
-        out += self.bends[worker] * x
+        out += self.curvatures[worker] * x
         yield READY, 0
 
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x) or grad f_i(x), (d,)."""
         grad = self.inner.full_gradient(x, worker)
-        return grad if worker is None else grad + self.bends[worker] * x
+        return grad if worker is None else grad + self.curvatures[worker] * x

@@ -1,6 +1,6 @@
 """The report's twelve cells: four synchronization modes on three architectures.
 
-`WHEN` holds the labels of the modes, and `WHOM` those of the architectures.
+`SYNCHRONIZATIONS` holds the labels of the modes, and `ARCHITECTURES` those of the architectures.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from bench.html.markup import Markup, element, join
 from bench.html.pictures import Axes, Stroke, legend, panel
 from bench.html.tables import scrolling
 from bench.output.numbers import seconds, size
-from bench.output.schema import WHEN, WHOM, CellRecord
+from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS, CellRecord
 
 __all__ = ["panels", "section"]
 
@@ -53,11 +53,11 @@ def _table(cells: Sequence[CellRecord]) -> Markup:
     soonest = min((_or_inf(one.seconds_to_target) for one in best.values()), default=inf)
     fewest = min((_or_inf(one.bytes_to_target) for one in best.values()), default=inf)
     rows = []
-    for sync in WHEN.values():
-        entries = [best.get((sync, architecture)) for architecture in WHOM.values()]
+    for sync in SYNCHRONIZATIONS.values():
+        entries = [best.get((sync, architecture)) for architecture in ARCHITECTURES.values()]
         shown = (_cell(one, soonest, fewest) for one in entries)
         rows.append(element("tr", element("th", sync, scope="row"), *shown))
-    titles = (element("th", architecture, scope="col") for architecture in WHOM.values())
+    titles = (element("th", architecture, scope="col") for architecture in ARCHITECTURES.values())
     head = element("thead", element("tr", element("td", ""), *titles))
     table = element("table", head, element("tbody", *rows), class_="cells")
     return scrolling(table, "table of the twelve cells")
@@ -83,7 +83,7 @@ def _or_inf(value: float | None) -> float:
 
 def panels(cells: Sequence[CellRecord]) -> Iterator[tuple[str, Markup, list[Stroke]]]:
     """Yield each architecture's name, its plot of loss against time, and the plotted lines."""
-    colours = {name: COLOURS[sync] for sync, name in WHEN.items()}
+    colours = {name: COLOURS[sync] for sync, name in SYNCHRONIZATIONS.items()}
     y_label = "loss" if cells[0].f_star is None else "f - f*"
     curves = {id(one): _curve(one) for one in cells}
     flat = np.concatenate([y for _, y in curves.values()])
@@ -97,7 +97,7 @@ def panels(cells: Sequence[CellRecord]) -> Iterator[tuple[str, Markup, list[Stro
         "simulated time", y_label, False, y_range is not None, "seconds",
         x_range=(0.0, float(np.quantile(end_times, 0.75)) if end_times else 1.0), y_range=y_range,
     )  # fmt: skip
-    for architecture in WHOM.values():
+    for architecture in ARCHITECTURES.values():
         records = [
             one for one in cells if one.architecture == architecture and one.outcome != "diverged"
         ]

@@ -13,7 +13,7 @@ from bench.html.markup import Markup, element, join
 from bench.html.pictures import Axes, Stroke, legend, panel
 from bench.html.results import Bench
 from bench.html.tables import badge
-from bench.output.schema import CheckRecord, Row, Series
+from bench.output.schema import CheckRecord, RowRecord, Series
 
 __all__ = ["sections", "unfinished_page"]
 
@@ -44,7 +44,7 @@ def sections(bench: Bench, draws: bool) -> Iterator[tuple[str, str, Markup]]:
             yield f"checks-{number}", f"{problem}: curves against theory", join(figures)
 
 
-def _figure(row: Row, plots: Sequence[Series]) -> Markup:
+def _figure(row: RowRecord, plots: Sequence[Series]) -> Markup:
     title = element("h4", row.name, " ", badge(row.verdict), element("small", row.variant))
     names = [name for name in ALWAYS_SHOWN if name in row.checks]
     for name, check in row.checks.items():
@@ -65,7 +65,7 @@ def _check(name: str, check: CheckRecord) -> Markup:
     return element("li", label, " ", check.detail, meter)
 
 
-def _plot(row: Row, series: Series) -> Markup:
+def _plot(row: RowRecord, series: Series) -> Markup:
     strokes = []
     for line in series.lines:
         y = np.array(line.y, dtype=float)

@@ -19,7 +19,7 @@ from bench.html.markup import Markup, element, join
 from bench.html.pictures import DASHES, Axes, Stroke, legend, panel
 from bench.html.results import Bench
 from bench.output.numbers import scientific
-from bench.output.schema import CurveRecord, Row
+from bench.output.schema import CurveRecord, RowRecord
 from mpiddl.architecture import architectures
 from mpiddl.architecture.neighbours import Neighbours
 from mpiddl.architecture.pairwise import Pairwise
@@ -46,7 +46,7 @@ X_AXES = (
 class Trace:
     """A variant's curve: x values by axis name, mean f - f* and its interval; arrays (m,)."""
 
-    row: Row
+    row: RowRecord
     x: dict[str, Array]
     y: Array
     low: Array
@@ -55,14 +55,14 @@ class Trace:
     @property
     def kind(self) -> tuple[str, bool]:
         """The synchronization mode, and whether messages are uncompressed."""
-        sync = self.row.when.partition(":")[0]  # when: the synchronization
+        sync = self.row.synchronization.partition(":")[0]  # when: the synchronization
         # words: the compressor
-        return "local" if sync in ALSO_LOCAL else sync, self.row.words == "identity"
+        return "local" if sync in ALSO_LOCAL else sync, self.row.compressor == "identity"
 
     @property
     def family(self) -> str:
         """The architecture family, or the stored name if the architecture is not registered."""
-        name = self.row.with_whom.partition(":")[0]  # with_whom: the architecture
+        name = self.row.architecture.partition(":")[0]  # with_whom: the architecture
         if name not in architectures:
             return name
         kind = architectures[name]
@@ -106,7 +106,7 @@ def _traces(bench: Bench, problem: str, f_star: float | None) -> Iterator[Trace]
                 yield _trace(row, runs, f_star or 0.0)
 
 
-def _trace(row: Row, runs: Sequence[CurveRecord], f_star: float) -> Trace:
+def _trace(row: RowRecord, runs: Sequence[CurveRecord], f_star: float) -> Trace:
     length = min(len(run.clock) for run in runs)
     table = {
         name: np.array([getattr(run, name)[:length] for run in runs], dtype=np.float64)

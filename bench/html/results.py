@@ -18,7 +18,7 @@ from bench.output.schema import (
     Machine,
     PlotRecord,
     Replay,
-    Row,
+    RowRecord,
     VerdictRecord,
     build,
 )
@@ -35,7 +35,7 @@ class Bench:
     """The contents of a result folder."""
 
     machine: Machine
-    rows: list[Row]
+    rows: list[RowRecord]
     curves: list[CurveRecord]
     verdicts: list[VerdictRecord]
     replays: list[Replay]
@@ -67,7 +67,7 @@ def read(folder: Path) -> Bench:
     plots = folder / "plots.json"
     return Bench(
         build(Machine, machine, str(folder / "machine.json")),
-        _all(Row, table, folder / "table.json"),
+        _all(RowRecord, table, folder / "table.json"),
         _all(CurveRecord, curves, folder / "curves.json"),
         _all(VerdictRecord, verdicts, folder / "verdicts.json"),
         [build(Replay, _load(path), str(path)) for path in replays],

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from itertools import compress
 
 from bench.html.markup import Markup, Piece, element
-from bench.output.numbers import DASH, interval, plain, scientific, seconds, share, size, symbols
-from bench.output.schema import Row, VerdictRecord
+from bench.output.numbers import DASH, interval, percent, plain, scientific, seconds, size, symbols
+from bench.output.schema import RowRecord, VerdictRecord
 
 __all__ = ["badge", "scrolling", "variants", "verdicts"]
 
@@ -52,7 +52,7 @@ def _small(text: str) -> Markup | None:
     return element("small", text) if text else None
 
 
-def variants(rows: Sequence[Row], problem: str, gap: str) -> Markup:
+def variants(rows: Sequence[RowRecord], problem: str, gap: str) -> Markup:
     """Return the table of one problem's variants, without empty columns; `gap` names the metric."""
     cells = [_cells(row) for row in rows]
     shown = [any(cell != [DASH] for cell in column) for column in zip(*cells, strict=True)]
@@ -79,11 +79,16 @@ def variants(rows: Sequence[Row], problem: str, gap: str) -> Markup:
     return scrolling(table, f"table of variants on {problem}")
 
 
-def _name(row: Row) -> Markup:
+def _name(row: RowRecord) -> Markup:
     star = element("span", "★ ", element("span", "best", class_="unseen"), class_="star")
     schedule = row.variant.split(" / ")[3:4]  # usually "whole"
     # with_whom: the architecture; when: the synchronization; words: the compressor
-    parts = (row.when, row.with_whom, row.words, *(part for part in schedule if part != "whole"))
+    parts = (
+        row.synchronization,
+        row.architecture,
+        row.compressor,
+        *(part for part in schedule if part != "whole"),
+    )
     components = " / ".join(part for part in parts if part)
     unnamed = row.name.count("/") > 0  # the name is already the variant string
     return element(
@@ -96,7 +101,7 @@ def _name(row: Row) -> Markup:
     )
 
 
-def _cells(row: Row) -> list[list[Piece]]:
+def _cells(row: RowRecord) -> list[list[Piece]]:
     formula: Piece = "no formula"
     if row.bytes_formula is not None and row.bytes_per_clock is not None:
         right = row.bytes_formula == row.bytes_per_clock
@@ -110,11 +115,11 @@ def _cells(row: Row) -> list[list[Piece]]:
         [f"{row.n} + {row.servers}" if row.servers else str(row.n)],
         _step(row),
         gap,
-        [share(row.accuracy, 1)],
-        [size(row.total_bytes), element("small", f"{plain(row.clocks)} rounds")],
+        [percent(row.accuracy, 1)],
+        [size(row.total_bytes), element("small", f"{plain(row.rounds)} rounds")],
         [plain(row.bytes_per_clock), element("small", formula)],
         [seconds(row.virtual_seconds)],
-        [share(row.exposed.get("simulator")), _small(_under_mpi(row))],
+        [percent(row.exposed.get("simulator")), _small(_under_mpi(row))],
         [seconds(row.seconds_to_target) if row.seconds_to_target is not None else never or DASH],
         [size(row.bytes_to_target) if row.bytes_to_target is not None else never or DASH],
         [f"{plain(stale.get('mean'), 2)}, {plain(stale.get('max'))}" if stale else DASH],
@@ -122,16 +127,16 @@ def _cells(row: Row) -> list[list[Piece]]:
     ]
 
 
-def _step(row: Row) -> list[Piece]:
+def _step(row: RowRecord) -> list[Piece]:
     edge = " !" if row.edge else ""
     if row.tuned_step_size is None:
         return [plain(row.step_size, 3), edge]
     return [plain(row.step_size, 3), _small(f"tuned {plain(row.tuned_step_size, 3)}{edge}")]
 
 
-def _under_mpi(row: Row) -> str:
+def _under_mpi(row: RowRecord) -> str:
     exposed = row.exposed.get("mpi")
-    return "" if exposed is None else f"under MPI {share(exposed)}"
+    return "" if exposed is None else f"under MPI {percent(exposed)}"
 
 
 def verdicts(records: Sequence[VerdictRecord]) -> Markup:

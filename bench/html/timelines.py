@@ -10,7 +10,7 @@ from itertools import pairwise
 
 from bench.harness.timelines.bars import Bar, Timeline
 from bench.html.markup import Markup, element, join
-from bench.output.numbers import seconds, share
+from bench.output.numbers import percent, seconds
 
 __all__ = ["section"]
 
@@ -66,7 +66,7 @@ def _backend(timelines: Sequence[Timeline]) -> Iterator[Markup]:
     tick = _tick(longest)
     for timeline in timelines:
         summary = (
-            f"{seconds(timeline.step)} per step, {share(timeline.exposed)} of the time waiting"
+            f"{seconds(timeline.step)} per step, {percent(timeline.exposed)} of the time waiting"
         )
         caption = element("figcaption", element("b", timeline.schedule), f" {summary}")
         rows = (

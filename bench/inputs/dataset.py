@@ -21,27 +21,13 @@ LOSSES = ("logistic", "least_squares", "softmax")
 
 @dataclass(frozen=True, eq=False)
 class Dataset:
-    """Samples and the loss to train on them.
+    """Samples and the loss to train on them."""
 
-    Parameters
-    ----------
-    name : str
-        The name of the file, with control characters escaped.
-    features : float64 (m, p)
-        One sample per row, not yet standardised.
-    labels : float64 (m,)
-        Class indices from 0, or the targets of least squares.
-    loss : {"logistic", "least_squares", "softmax"}
-        The model to fit.
-    notices : tuple of str
-        What the reader skipped or assumed, to be shown to the user.
-    """
-
-    name: str
-    features: Array
-    labels: Array
-    loss: str
-    notices: tuple[str, ...] = ()
+    name: str  # of the file, with control characters escaped
+    features: Array  # float64 (m, p), not yet standardised
+    labels: Array  # float64 (m,): class indices from 0, or the targets of least squares
+    loss: str  # one of `LOSSES`
+    notices: tuple[str, ...] = ()  # what the reader skipped or assumed, for the user
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave out the cached rows, which would double the size of a broadcast."""

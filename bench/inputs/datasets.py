@@ -54,21 +54,10 @@ class _Samples:
 
 
 def read(path: Path, label: str | None = None, loss: str | None = None) -> Dataset:
-    """Read a data set.
+    """Read a data set; ConfigurationError if it is malformed, ambiguous or too large.
 
-    Parameters
-    ----------
-    path : Path
-        A LIBSVM, CSV/TSV or .npz file.
-    label : str, optional
-        The label column by name or number (from 1; default: the last), or an array of an .npz.
-    loss : {"logistic", "least_squares", "softmax"}, optional
-        Required unless there are exactly two label values, which give logistic regression.
-
-    Raises
-    ------
-    ConfigurationError
-        If the file is unreadable, malformed, ambiguous or too large, or does not fit the loss.
+    `label` is a column by name or number (from 1; default: the last), or an array of an .npz.
+    `loss` is required unless there are exactly two label values, which give logistic regression.
     """
     if loss is not None and loss not in LOSSES:
         raise ConfigurationError(unknown("loss", loss, LOSSES))

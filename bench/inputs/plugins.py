@@ -39,13 +39,8 @@ def read_source(path: Path | str) -> str:
 def load(path: Path | str, source: str) -> None:
     """Run `source` as a module, unless the same text has been loaded before.
 
-    The module has the same name on every rank, so instances of its classes can be pickled.
-
-    Raises
-    ------
-    ConfigurationError
-        If the plugin does not compile, raises, reuses a name or registers nothing. Its
-        compressors and problems are then unregistered.
+    The module has the same name on every rank, so instances of its classes can be pickled. If it
+    fails, reuses a name or registers nothing, its compressors and problems are unregistered.
     """
     name = f"mpiddl_plugin_{hashlib.sha256(source.encode()).hexdigest()[:16]}"
     if name in sys.modules:

@@ -12,7 +12,7 @@ from bench.mutants.catalogue import MUTANTS
 from bench.mutants.launch import run
 from bench.mutants.mutant import Mutant
 from bench.mutants.results import Result, passed, summary
-from bench.output.files import ready, write
+from bench.output.files import why_unwritable, write
 from mpiddl import launcher
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import unknown
@@ -47,7 +47,7 @@ def _measure(mutants: Sequence[Mutant], timeout: float, out: Path | None) -> int
         raise ConfigurationError(f"--timeout must be positive, got {timeout:g}")
     if (launcher.launched() or ("", 1))[1] > 1:
         raise ConfigurationError("this command starts its own MPI jobs: run it without mpirun")
-    if out is not None and (trouble := ready(out)):
+    if out is not None and (trouble := why_unwritable(out)):
         raise ConfigurationError(trouble)
     results, controls, total = list[Result](), 0, len({mutant.command for mutant in mutants})
     print(f"mutants: {len(mutants)}; control runs without a bug: {total}", flush=True)

@@ -45,7 +45,7 @@ def _ancestors() -> list[tuple[int, str]]:
     return ancestors
 
 
-def outlet() -> str:
+def launcher_stdout() -> str:
     """Return the path of the outermost launcher's standard output.
 
     Falls back to this process's output if there is no launcher, an intermediate shell redirected
@@ -69,7 +69,7 @@ def open_terminal() -> TextIO | None:
     if os.environ.get("TERM", "dumb") == "dumb" or os.environ.get("NO_COLOR"):
         return None
     try:
-        descriptor = os.open(outlet(), os.O_WRONLY | os.O_NOCTTY)
+        descriptor = os.open(launcher_stdout(), os.O_WRONLY | os.O_NOCTTY)
     except OSError:
         return None
     if not os.isatty(descriptor):
@@ -99,13 +99,7 @@ def open_console() -> Console:
 
 
 class Progress:
-    """A progress display: a live bar in a terminal, and plain lines otherwise.
-
-    Parameters
-    ----------
-    console : Console or None
-        The output console; None disables the display.
-    """
+    """A live bar in a terminal, plain lines otherwise, and nothing without a `console`."""
 
     def __init__(self, console: Console | None) -> None:
         self._console = console

@@ -12,29 +12,23 @@ from pathlib import Path
 from typing import Any
 
 
-def plain(value: Any) -> Any:
+def _for_json(value: Any) -> Any:
     """Convert `value` for JSON: NaN and infinity become None, and tuples become lists."""
     if isinstance(value, Mapping):
-        return {str(key): plain(entry) for key, entry in value.items()}
+        return {str(key): _for_json(entry) for key, entry in value.items()}
     if isinstance(value, list | tuple):
-        return [plain(entry) for entry in value]
+        return [_for_json(entry) for entry in value]
     if isinstance(value, float) and not isfinite(value):
         return None
     return value
 
 
 def write(path: Path, value: Any, *, indent: int | None = 1) -> None:
-    """Write `value` to `path` as JSON, atomically.
-
-    Raises
-    ------
-    OSError
-        If the folder cannot be written.
-    """
+    """Write `value` to `path` as JSON, atomically."""
     try:
         text = json.dumps(value, indent=indent, allow_nan=False)
     except (TypeError, ValueError):  # converting first is slow, and most large files need none
-        text = json.dumps(plain(value), indent=indent, allow_nan=False)
+        text = json.dumps(_for_json(value), indent=indent, allow_nan=False)
     write_text(path, text + "\n")
 
 
@@ -65,7 +59,7 @@ def new_folder(parent: Path) -> Path:
             return folder
 
 
-def ready(folder: Path) -> str | None:
+def why_unwritable(folder: Path) -> str | None:
     """Create `folder` and test that it is writable; return an error message or None."""
     try:
         folder.mkdir(parents=True, exist_ok=True)

@@ -93,7 +93,7 @@ def power(value: float) -> str:
     return f"10{raised}" if digits == "1" else f"{digits}·10{raised}"
 
 
-def share(value: float | None, digits: int = 0) -> str:
+def percent(value: float | None, digits: int = 0) -> str:
     """Format a fraction as a percentage."""
     return DASH if value is None else f"{100 * value:.{digits}f} %"
 

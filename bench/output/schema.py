@@ -20,9 +20,17 @@ from mpiddl.errors import ConfigurationError
 T = TypeVar("T")
 Numbers: TypeAlias = Sequence[float | None]
 
+# Fields with the keys under which released versions store them. `build` reads either.
+STORED_KEYS = {
+    "synchronization": "when",
+    "architecture": "with_whom",
+    "compressor": "words",
+    "rounds": "clocks",
+    "event_log": "services",
+}
 # The labels in cells.json.
-WHEN = {"bsp": "BSP", "local": "Local SGD", "ssp": "SSP", "asp": "ASP"}
-WHOM = {"allreduce": "all-reduce", "ps": "parameter server", "gossip": "gossip"}
+SYNCHRONIZATIONS = {"bsp": "BSP", "local": "Local SGD", "ssp": "SSP", "asp": "ASP"}
+ARCHITECTURES = {"allreduce": "all-reduce", "ps": "parameter server", "gossip": "gossip"}
 
 
 @dataclass(frozen=True)
@@ -37,11 +45,8 @@ class CheckRecord:
 
 
 @dataclass(frozen=True)
-class Row:
-    """An entry of table.json: one variant on one problem, written by `bench.commands.run.rows`.
-
-    `when` is the synchronization mode, `with_whom` the architecture, `words` the compressor and
-    `clocks` the number of communication rounds.
+class RowRecord:
+    """An entry of table.json: one variant on one problem.
 
     `gap` is the final f - f*. `edge` marks a step size at the edge of the grid, `exposed` is the
     fraction of time spent waiting, and `same` whether MPI and the simulator agree bitwise.
@@ -54,11 +59,11 @@ class Row:
     problem: str
     name: str
     variant: str
-    when: str
-    with_whom: str
-    words: str
+    synchronization: str
+    architecture: str
+    compressor: str
     n: int
-    clocks: int
+    rounds: int
     gap: float | None = None
     gap_low: float | None = None
     gap_high: float | None = None
@@ -217,15 +222,15 @@ class CellRecord:
 
 @dataclass(frozen=True)
 class Replay:
-    """The event log (`services`) of an asynchronous run."""
+    """The event log of an asynchronous run."""
 
     variant: str
     problem: str
-    services: Mapping[str, Numbers]
+    event_log: Mapping[str, Numbers]
 
     def column(self, name: str) -> Array:
         """Return a column of the event log, without the events that had no reply (-1)."""
-        values = np.array(self.services.get(name, []), dtype=np.float64)
+        values = np.array(self.event_log.get(name, []), dtype=np.float64)
         return values[np.isfinite(values) & (values >= 0)]
 
 
@@ -370,19 +375,14 @@ class SweepRecord:
 def build(kind: type[T], entry: Any, where: str) -> T:
     """Build the dataclass `kind` from the JSON object `entry`, ignoring unknown keys.
 
-    Fields may be numbers, strings, records, or lists and mappings of these.
-
-    Raises
-    ------
-    ConfigurationError
-        If a field is missing or has the wrong type, or columns differ in length. The message
-        starts with `where`, the location of `entry`.
+    Fields may be numbers, strings, records, or lists and mappings of these. A missing field, a
+    wrong type or columns of unequal length raise a ConfigurationError that starts with `where`.
     """
     if not isinstance(entry, Mapping):
         raise ConfigurationError(f"{where} is not a JSON object: run bench again")
     hints, given = get_type_hints(kind), {}
     for part in fields(kind):  # type: ignore[arg-type]
-        value = entry.get(part.name)
+        value = entry.get(part.name, entry.get(STORED_KEYS.get(part.name)))
         if value is not None:
             given[part.name] = _convert(value, hints[part.name], f"{where}, {part.name!r}")
         elif part.default is MISSING and part.default_factory is MISSING:

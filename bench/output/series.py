@@ -9,28 +9,32 @@ import numpy as np
 
 from bench.output.schema import Line, Series
 
-__all__ = ["MOST", "Line", "Series", "line", "measured", "met"]
+__all__ = ["MAX_POINTS", "Line", "Series", "line", "mean_line", "prediction_plot"]
 
-MOST = 60  # maximum points per line
+MAX_POINTS = 60  # maximum points per line
 
 
 def line(label: str, x: Any, y: Any, kind: str = "measured") -> Line:
-    """Return a line through x, y (m,), subsampled to `MOST` points; a scalar y is broadcast."""
+    """Return a subsampled line through x, y (m,); a scalar y is broadcast."""
     positions = np.asarray(x, dtype=np.float64)
     keep = _subsample(len(positions))
     values = np.broadcast_to(np.asarray(y, dtype=np.float64), positions.shape)
     return Line(label, _floats(positions[keep]), _floats(values[keep]), kind)
 
 
-def met(title: str, told: str, label: str, points: Iterable[tuple[float, float]]) -> Series:
-    """Plot (predicted, simulated) times with the diagonal; `told` names the prediction."""
+def prediction_plot(
+    title: str, prediction: str, label: str, points: Iterable[tuple[float, float]]
+) -> Series:
+    """Plot (predicted, simulated) times with the diagonal; `prediction` labels the x-axis."""
     x, y = zip(*sorted(points), strict=True)
     lines = line(label, x, y), line("equal", x, x, "theory")
-    return Series(title, f"{told}, seconds", "simulated, seconds", lines, log_x=True, log_y=True)
+    return Series(
+        title, f"{prediction}, seconds", "simulated, seconds", lines, log_x=True, log_y=True
+    )
 
 
-def measured(label: str, x: Any, samples: Sequence[Any]) -> Line:
-    """Return the mean and interval of samples (S, m) over x (m,), subsampled to `MOST` points."""
+def mean_line(label: str, x: Any, samples: Sequence[Any]) -> Line:
+    """Return the subsampled mean and interval of samples (seeds, m) over x (m,)."""
     from theory.empirical.statistics import mean
 
     positions, rows = np.asarray(x, dtype=np.float64), np.asarray(samples, dtype=np.float64)
@@ -43,8 +47,8 @@ def measured(label: str, x: Any, samples: Sequence[Any]) -> Line:
 
 
 def _subsample(count: int) -> Any:
-    """Return at most `MOST` evenly spaced indices below `count`, including the first and last."""
-    return np.unique(np.linspace(0, count - 1, min(count, MOST)).round().astype(np.intp))
+    """Return at most `MAX_POINTS` evenly spaced indices, including 0 and `count` - 1."""
+    return np.unique(np.linspace(0, count - 1, min(count, MAX_POINTS)).round().astype(np.intp))
 
 
 def _floats(values: Any) -> tuple[float, ...]:

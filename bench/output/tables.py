@@ -26,7 +26,7 @@ def plain_table(*headers: str, narrow: bool = False) -> Table:
     return table
 
 
-def listed(sections: Mapping[str, Iterable[tuple[str, str]]]) -> Group:
+def name_tables(sections: Mapping[str, Iterable[tuple[str, str]]]) -> Group:
     """Return one table of names and descriptions per section."""
     parts: list[Table | Text] = []
     for title, entries in sections.items():

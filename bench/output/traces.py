@@ -27,13 +27,7 @@ SEND, RECEIVE, COMPUTE = 0, 1, 2  # track ids; concurrent computations use 3, 4,
 
 
 def write_trace(path: Path, spans: Sequence[Span], run: Run) -> None:
-    """Write the simulator's `spans` of `run` to the trace file `path`.
-
-    Raises
-    ------
-    ConfigurationError
-        If the file cannot be written.
-    """
+    """Write the simulator's `spans` of `run` to the trace file `path`."""
     content = {
         "displayTimeUnit": "ns",
         "otherData": {"variant": str(run.variant), "problem": run.problem.name},
@@ -101,7 +95,7 @@ def _metadata(what: str, rank: int, tid: int, **args: Any) -> dict[str, Any]:
 def _messages(span: Span, run: Run) -> tuple[str, str]:
     """Return the labels of a transfer on the sender's and the receiver's track."""
     source, dest = span.rank, span.peer
-    if not run.variant.architecture.served:  # served: servers hold the global model
+    if not run.variant.architecture.served:
         return f"message to {dest}", f"message from {source}"
     first = run.ranks - (run.variant.architecture.servers or run.ranks)  # rank of server 0
     if span.label.partition(",")[0] == f"tag {PUSH}":

@@ -4,11 +4,12 @@ A prediction combines a workload (the size and compute time of each layer), a bu
 `mpiddl.schedule`, and a cost function from message size in bytes to seconds:
 
     model = workload("resnet50")
-    plan = schedules.parse("fused:25MB").plan(model.layout, WIDTH)
-    step(model, plan, Costs(lambda size: 1e-4 + size / 1e9)).exposed
+    plan = schedules.parse("fused:25MB").plan(model.layout, ITEMSIZE)
+    predict_step(model, plan, Costs(lambda size: 1e-4 + size / 1e9)).exposed
 
 Cost functions are derived from a description of the cluster (nodes, GPUs, NICs and fabric) or from
 measurements. Every `--network` option accepts the names of the clusters in clusters/.
 
 Reading order: workload.py, models.py, step.py, cluster.py, collectives.py, machine.py.
+The rest ranks whole methods, for `advise`: waiting.py, methods.py, step_counts.py, ranking.py.
 """

@@ -53,27 +53,19 @@ from mpiddl.registry import folded, unknown
 class Fabric(Protocol):
     """An inter-node topology, described by the congestion factor of its busiest link."""
 
-    def swap(self, distance: int, nodes: int) -> float:
+    def pairwise_congestion(self, distance: int, nodes: int) -> float:
         """Return the congestion when each node i exchanges data with node i XOR `distance`."""
 
-    def scatter(self, nodes: int) -> float:
+    def all_to_all_congestion(self, nodes: int) -> float:
         """Return the congestion under uniform all-to-all traffic."""
 
 
 @dataclass(frozen=True)
 class FatTree:
-    """A fat tree whose rack uplinks may be oversubscribed.
+    """A fat tree whose rack uplinks may be oversubscribed."""
 
-    Parameters
-    ----------
-    rack : int
-        Nodes per rack; 0 puts all nodes on one switch.
-    oversubscription : float
-        Total bandwidth of a rack's nodes divided by its uplink bandwidth, at least 1.
-    """
-
-    rack: int = 0
-    oversubscription: float = 1.0
+    rack: int = 0  # nodes per rack; 0 puts all nodes on one switch
+    oversubscription: float = 1.0  # total bandwidth of a rack's nodes / that of its uplink
 
     def __post_init__(self) -> None:
         if self.rack < 0 or not 1 <= self.oversubscription <= max(self.rack, 1):
@@ -83,11 +75,11 @@ class FatTree:
                 "use, for example, rack = 16, oversubscription = 4"
             )
 
-    def swap(self, distance: int, nodes: int) -> float:
+    def pairwise_congestion(self, distance: int, nodes: int) -> float:
         """Return the oversubscription if `distance` leaves the rack, else 1."""
         return self.oversubscription if self.rack and distance >= self.rack else 1.0
 
-    def scatter(self, nodes: int) -> float:
+    def all_to_all_congestion(self, nodes: int) -> float:
         """Return the oversubscription times the inter-rack fraction of traffic, at least 1."""
         leaving = 1 - self.rack / nodes if 0 < self.rack < nodes else 0.0
         return max(1.0, leaving * self.oversubscription)
@@ -109,7 +101,7 @@ class Torus:
         """Return the number of nodes along one dimension."""
         return float(nodes ** (1 / self.dimensions))
 
-    def swap(self, distance: int, nodes: int) -> float:
+    def pairwise_congestion(self, distance: int, nodes: int) -> float:
         """Return the hop count h, since h of 2 h nodes send over the middle link.
 
         Opposite nodes of a ring use both directions, which caps it at a quarter of the side.
@@ -119,7 +111,7 @@ class Torus:
             hops /= side
         return max(1.0, min(hops, side / 4))
 
-    def scatter(self, nodes: int) -> float:
+    def all_to_all_congestion(self, nodes: int) -> float:
         """Return the mean path length (a quarter of the side), split over two directions."""
         return max(1.0, self.side(nodes) / 8)
 
@@ -128,11 +120,11 @@ class Torus:
 class BCube:
     """A topology in which nodes share a switch if their k-digit addresses differ in one digit."""
 
-    def swap(self, distance: int, nodes: int) -> float:
+    def pairwise_congestion(self, distance: int, nodes: int) -> float:
         """Return 1: no link is shared."""
         return 1.0
 
-    def scatter(self, nodes: int) -> float:
+    def all_to_all_congestion(self, nodes: int) -> float:
         """Return 1: no link is shared."""
         return 1.0
 
@@ -153,10 +145,10 @@ class Bus(NamedTuple):
 
 
 class LinkProtocol(NamedTuple):
-    """Latency in seconds, maximum bandwidth in GB/s (`most`), and a description."""
+    """Latency in seconds, maximum bandwidth in GB/s, and a description."""
 
     alpha: float
-    most: float
+    max_bandwidth: float
     meaning: str
 
 
@@ -173,55 +165,31 @@ PROTOCOLS = {
     "roce": LinkProtocol(5e-6, 1e3, "RDMA over Ethernet"),
     "infiniband": LinkProtocol(1.5e-6, 1e3, "RDMA over InfiniBand"),
 }
-HOP = 5e-6  # latency between the GPUs of a node, in seconds
-COMPUTING = 2  # PCIe slowdown during computation
+BUS_LATENCY = 5e-6  # latency between the GPUs of a node, in seconds
+PCIE_SLOWDOWN = 2  # PCIe slowdown during computation
 
 
-def wire(protocol: str, gbit: float, gamma: float) -> Network:
+def link_costs(protocol: str, gbit: float, gamma: float) -> Network:
     """Return the message costs of a link of `gbit` Gbit/s."""
     limits = PROTOCOLS[protocol]
-    return Network(limits.alpha, 1e-9 / min(gbit / 8, limits.most), gamma)
+    return Network(limits.alpha, 1e-9 / min(gbit / 8, limits.max_bandwidth), gamma)
 
 
 @dataclass(frozen=True)
 class Cluster:
-    """A cluster of identical nodes.
-
-    Parameters
-    ----------
-    name : str
-        Display name.
-    link : Network
-        Message costs through one NIC, and the reduction cost per byte.
-    protocol, gbit : str, float
-        Link protocol and nominal Gbit/s; "" and 0 if only the costs are known.
-    nodes : int
-        Number of nodes.
-    gpus : int
-        Workers per node.
-    bus : str
-        Intra-node bus, one of `BUSES`; "" for one worker whose memory the NIC reads directly.
-    nics : int
-        NICs per node.
-    gpudirect : bool
-        Whether NICs read GPU memory directly.
-    fabric : Fabric
-        Inter-node topology.
-    computing : bool
-        Whether the GPUs compute while they send.
-    """
+    """A cluster of identical nodes."""
 
     name: str
-    link: Network
-    protocol: str = ""
+    link: Network  # the costs through one NIC
+    protocol: str = ""  # this and `gbit` are unset if only the costs are known
     gbit: float = 0.0
     nodes: int = 8
-    gpus: int = 1
-    bus: str = ""
-    nics: int = 1
-    gpudirect: bool = False
+    gpus: int = 1  # workers per node
+    bus: str = ""  # one of `BUSES`; "" for one worker whose memory the NIC reads directly
+    nics: int = 1  # per node
+    gpudirect: bool = False  # whether NICs read GPU memory directly
     fabric: Fabric = FatTree()
-    computing: bool = False
+    computing: bool = False  # whether the GPUs compute while they send
 
     def __post_init__(self) -> None:
         if min(self.nodes, self.gpus, self.nics) < 1:
@@ -241,31 +209,31 @@ class Cluster:
         return self.nodes * self.gpus
 
     @property
-    def between(self) -> Network:
+    def inter_node(self) -> Network:
         """Inter-node message costs, with all NICs sending and all GPUs reducing in parallel."""
         beta, gamma = max(self.link.beta, self._pcie), self.link.gamma
         return replace(self.link, beta=beta / self.nics, gamma=gamma / self.gpus)
 
     @property
-    def inside(self) -> Network:
+    def intra_node(self) -> Network:
         """Intra-node message costs."""
         nvlink = BUSES[self.bus].nvlink if self.bus else 0.0
-        return Network(HOP, 1e-9 / nvlink if nvlink else self._pcie, self.link.gamma)
+        return Network(BUS_LATENCY, 1e-9 / nvlink if nvlink else self._pcie, self.link.gamma)
 
     @property
     def _pcie(self) -> float:
         """Seconds per byte leaving a GPU over PCIe."""
-        crossings = (2 - self.gpudirect) * (COMPUTING if self.computing else 1)
+        crossings = (2 - self.gpudirect) * (PCIE_SLOWDOWN if self.computing else 1)
         return crossings * 1e-9 / BUSES[self.bus].pcie if self.bus else 0.0
 
 
 MEASURED = "measured"  # requests a measurement between the running ranks; see machine.py
-GAMMA = 1e-10  # seconds per byte added: 10 GB/s
+CPU_GAMMA = 1e-10  # seconds per byte added: 10 GB/s
 
 
 @dataclass(frozen=True)
 class Preset:
-    """A network with a name and a description (`meaning`)."""
+    """A network with a name and a description."""
 
     network: Network
     name: str
@@ -275,10 +243,14 @@ class Preset:
 NETWORKS = {
     one.name: one
     for one in (
-        Preset(Network(50e-6, 8e-9, GAMMA), "1gbe", "1 Gbit/s Ethernet, 50 us latency"),
-        Preset(Network(20e-6, 0.8e-9, GAMMA), "10gbe", "10 Gbit/s Ethernet, 20 us latency"),
-        Preset(Network(5e-6, 0.08e-9, GAMMA), "100gbe", "100 Gbit/s Ethernet (RDMA), 5 us latency"),
-        Preset(Network(1.5e-6, 0.08e-9, GAMMA), "ib100", "100 Gbit/s InfiniBand, 1.5 us latency"),
+        Preset(Network(50e-6, 8e-9, CPU_GAMMA), "1gbe", "1 Gbit/s Ethernet, 50 us latency"),
+        Preset(Network(20e-6, 0.8e-9, CPU_GAMMA), "10gbe", "10 Gbit/s Ethernet, 20 us latency"),
+        Preset(
+            Network(5e-6, 0.08e-9, CPU_GAMMA), "100gbe", "100 Gbit/s Ethernet (RDMA), 5 us latency"
+        ),
+        Preset(
+            Network(1.5e-6, 0.08e-9, CPU_GAMMA), "ib100", "100 Gbit/s InfiniBand, 1.5 us latency"
+        ),
     )
 }
 
@@ -289,22 +261,16 @@ def is_file(text: str) -> bool:
 
 
 def preset(text: str) -> Preset:
-    """Return the network named `text`, or parse ``ALPHA,BETA`` or ``ALPHA,BETA,GAMMA``.
-
-    Raises
-    ------
-    ConfigurationError
-        If the name is unknown, or a number is negative or not finite.
-    """
+    """Return the network named `text`, or parse ``ALPHA,BETA`` or ``ALPHA,BETA,GAMMA``."""
     if text in NETWORKS:
         return NETWORKS[text]
 
-    clusters = shipped()
+    clusters = bundled_clusters()
     if text in clusters:
         return read_network(clusters[text])
     try:
         alpha, beta, *more = (float(field) for field in text.split(","))
-        (gamma,) = more or [GAMMA]
+        (gamma,) = more or [CPU_GAMMA]
     except ValueError:
         known = [*NETWORKS, *clusters, MEASURED]
         raise ConfigurationError(
@@ -315,21 +281,15 @@ def preset(text: str) -> Preset:
 
 
 def read_network(path: Path) -> Preset:
-    """Return the inter-node network of the cluster file `path`.
-
-    Raises
-    ------
-    ConfigurationError
-        If the file is unreadable or invalid.
-    """
+    """Return the inter-node network of the cluster file `path`."""
     cluster = read(path)
-    return Preset(cluster.between, cluster.name)
+    return Preset(cluster.inter_node, cluster.name)
 
 
 MAX_BYTES = 1_000_000
 FOLDER = Path(__file__).parent / "clusters"
-GPU = 2.5e-12  # seconds per byte added by a GPU: 400 GB/s
-LINK = 'set protocol = "tcp" and gbit = 10, or alpha = SECONDS and beta = SECONDS_PER_BYTE'
+GPU_GAMMA = 2.5e-12  # seconds per byte added by a GPU: 400 GB/s
+LINK_REMEDY = 'set protocol = "tcp" and gbit = 10, or alpha = SECONDS and beta = SECONDS_PER_BYTE'
 KEYS: dict[str, tuple[type, ...]] = {
     **dict.fromkeys(("alpha", "beta", "gamma", "gbit", "oversubscription"), (int, float)),
     **dict.fromkeys(("nodes", "gpus", "nics", "rack", "dimensions"), (int,)),
@@ -339,22 +299,16 @@ KEYS: dict[str, tuple[type, ...]] = {
 TYPE_NAMES = {int: "an integer", float: "a number", str: "a quoted string", bool: "true or false"}
 CHOICES: dict[str, Iterable[str]] = {"protocol": PROTOCOLS, "bus": BUSES, "fabric": FABRICS}
 # The fabric that each of these settings requires.
-OF_FABRIC = {"rack": "fat-tree", "oversubscription": "fat-tree", "dimensions": "torus"}
+REQUIRED_FABRIC = {"rack": "fat-tree", "oversubscription": "fat-tree", "dimensions": "torus"}
 
 
-def shipped() -> dict[str, Path]:
+def bundled_clusters() -> dict[str, Path]:
     """Return the paths of the bundled cluster files by name."""
     return {path.stem: path for path in sorted(FOLDER.glob("*.toml"))}
 
 
 def read(path: Path) -> Cluster:
-    """Read a cluster from the TOML file `path`.
-
-    Raises
-    ------
-    ConfigurationError
-        If the file is unreadable or invalid.
-    """
+    """Read a cluster from the TOML file `path`."""
     import tomllib  # needed on one rank only
 
     from mpiddl.inputs.tables import read_text
@@ -405,26 +359,24 @@ def _config_errors(config: dict[str, Any]) -> Iterator[tuple[str, str]]:
             yield key, f"{key} is too large: check its digits"
         elif key in CHOICES and value not in set(CHOICES[key]):
             yield key, unknown(key, value, CHOICES[key])
-        elif key in OF_FABRIC and config.get("fabric", "fat-tree") != OF_FABRIC[key]:
-            yield (
-                key,
-                f'{key} requires fabric = "{OF_FABRIC[key]}": set that fabric or remove {key}',
-            )
+        elif key in REQUIRED_FABRIC and config.get("fabric", "fat-tree") != REQUIRED_FABRIC[key]:
+            fabric = REQUIRED_FABRIC[key]
+            yield key, f'{key} requires fabric = "{fabric}": set that fabric or remove {key}'
     given = {"alpha", "beta", "protocol", "gbit"} & config.keys()
     if given not in ({"alpha", "beta"}, {"protocol", "gbit"}):
-        yield "", f"invalid link settings (got {', '.join(sorted(given)) or 'none'}): {LINK}"
+        yield "", f"invalid link settings (got {', '.join(sorted(given)) or 'none'}): {LINK_REMEDY}"
     elif not config.get("gbit", 1) > 0:
         yield "gbit", f"gbit = {config['gbit']}: the bandwidth must be positive"
 
 
 def _cluster(stem: str, config: dict[str, Any]) -> Cluster:
     require_at_most(config.get("nodes", 1) * config.get("gpus", 1), MAX_WORKERS, "workers")
-    gamma = float(config.get("gamma", GPU if "bus" in config else GAMMA))
+    gamma = float(config.get("gamma", GPU_GAMMA if "bus" in config else CPU_GAMMA))
     if "gbit" in config:
-        link = wire(config["protocol"], config["gbit"], gamma)
+        link = link_costs(config["protocol"], config["gbit"], gamma)
     else:
         link = Network(float(config["alpha"]), float(config["beta"]), gamma)
-    fabric_options = {key: config[key] for key in OF_FABRIC if key in config}
+    fabric_options = {key: config[key] for key in REQUIRED_FABRIC if key in config}
     fabric = FABRICS[config.get("fabric", "fat-tree")](**fabric_options)
     rest = {key: config[key] for key in config if key in Cluster.__dataclass_fields__}
     name = escaped(config.get("name", stem))

@@ -4,13 +4,10 @@ The workers of a synchronous method are symmetric, so it suffices to model one.
 
 The GPUs of a node first reduce-scatter over a ring, and all-gather at the end. Their slices share
 the node's NICs, so inter-node cost depends on the size of the whole vector. Fabric congestion slows
-transfers between distant nodes (see cluster.py).
+transfers between distant nodes (see cluster.py, which also defines alpha, beta and gamma).
 
 With one GPU per node, no congestion and equal blocks, the times equal those of `theory.cost`. The
 double tree is accurate to one or two pipeline steps.
-
-A `Network` costs alpha seconds per message, beta per byte sent and gamma per byte added. A cluster
-has two: `between` its nodes, and `inside` each.
 """
 
 from __future__ import annotations
@@ -26,74 +23,74 @@ from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
 
 Seconds = Callable[[Array], Array]  # maps vector sizes in bytes to times
-PIECE = 2**18  # maximum chunk size of the double tree, in bytes
+MAX_CHUNK = 2**18  # maximum chunk size of the double tree, in bytes
 
 
 @dataclass(frozen=True)
-class Line:
-    """An affine cost: a latency of `start` seconds plus `slope` seconds per byte."""
+class AffineCost:
+    """A time in seconds that is affine in the vector size."""
 
-    start: float = 0.0
-    slope: float = 0.0
+    latency: float = 0.0
+    per_byte: float = 0.0
 
     def __call__(self, size: Array) -> Array:
         """Return the time in seconds for vectors of `size` bytes."""
-        return self.start + self.slope * size
+        return self.latency + self.per_byte * size
 
-    def __add__(self, other: Line) -> Line:
-        return Line(self.start + other.start, self.slope + other.slope)
+    def __add__(self, other: AffineCost) -> AffineCost:
+        return AffineCost(self.latency + other.latency, self.per_byte + other.per_byte)
 
-    def saying(self, share: float) -> Line:
-        """Return the cost when messages are compressed to the fraction `share` of their size."""
-        return Line(self.start, share * self.slope)
+    def compressed(self, ratio: float) -> AffineCost:
+        """Return the cost when messages are compressed to the fraction `ratio` of their size."""
+        return AffineCost(self.latency, ratio * self.per_byte)
 
 
-def ring(n: int, net: Network) -> Line:
+def ring_cost(n: int, net: Network) -> AffineCost:
     """Return the cost of a ring all-reduce among `n` participants."""
-    return Line(2 * (n - 1) * net.alpha, (n - 1) / n * (2 * net.beta + net.gamma))
+    return AffineCost(2 * (n - 1) * net.alpha, (n - 1) / n * (2 * net.beta + net.gamma))
 
 
-def within(cluster: Cluster) -> Line:
+def intra_node_cost(cluster: Cluster) -> AffineCost:
     """Return the cost of the intra-node ring all-reduce."""
-    return ring(cluster.gpus, cluster.inside)
+    return ring_cost(cluster.gpus, cluster.intra_node)
 
 
-def _halving_doubling(cluster: Cluster) -> Line:
+def _halving_doubling(cluster: Cluster) -> AffineCost:
     """Return the cost of halving-doubling; nodes beyond a power of two add two messages."""
-    n, net = cluster.nodes, cluster.between
+    n, net = cluster.nodes, cluster.inter_node
     levels = n.bit_length() - 1
-    cost = Line(2 * levels * net.alpha)
+    cost = AffineCost(2 * levels * net.alpha)
     for level in range(levels):
-        congestion = cluster.fabric.swap(2**level, n)
-        cost += Line(0.0, (2 * congestion * net.beta + net.gamma) / 2 ** (level + 1))
-    return cost + Line(2 * net.alpha, 2 * net.beta + net.gamma) if n > 2**levels else cost
+        congestion = cluster.fabric.pairwise_congestion(2**level, n)
+        cost += AffineCost(0.0, (2 * congestion * net.beta + net.gamma) / 2 ** (level + 1))
+    return cost + AffineCost(2 * net.alpha, 2 * net.beta + net.gamma) if n > 2**levels else cost
 
 
-def _recursive_doubling(cluster: Cluster) -> Line:
+def _recursive_doubling(cluster: Cluster) -> AffineCost:
     """Return the cost of recursive doubling: few full-size messages, best for short vectors."""
-    n, net = cluster.nodes, cluster.between
+    n, net = cluster.nodes, cluster.inter_node
     levels = n.bit_length() - 1
-    congestion = sum(cluster.fabric.swap(2**level, n) for level in range(levels))
-    cost = Line(levels * net.alpha, congestion * net.beta + levels * net.gamma)
-    return cost + Line(2 * net.alpha, 2 * net.beta + net.gamma) if n > 2**levels else cost
+    congestion = sum(cluster.fabric.pairwise_congestion(2**level, n) for level in range(levels))
+    cost = AffineCost(levels * net.alpha, congestion * net.beta + levels * net.gamma)
+    return cost + AffineCost(2 * net.alpha, 2 * net.beta + net.gamma) if n > 2**levels else cost
 
 
-def _torus(cluster: Cluster) -> Line:
+def _torus(cluster: Cluster) -> AffineCost:
     """Return the cost of ring all-reduces along the rows and columns of a grid."""
-    n, net = cluster.nodes, cluster.between
+    n, net = cluster.nodes, cluster.inter_node
     side = next(one for one in range(isqrt(n), 0, -1) if n % one == 0)
-    column = ring(n // side, net)
-    return ring(side, net) + Line(column.start, column.slope / side)
+    column = ring_cost(n // side, net)
+    return ring_cost(side, net) + AffineCost(column.latency, column.per_byte / side)
 
 
 def _double_tree(cluster: Cluster, ratio: float) -> Seconds:
     """Return the cost of a pipelined double binary tree; each tree carries half the vector."""
-    n, net = cluster.nodes, cluster.between
+    n, net = cluster.nodes, cluster.inter_node
     steps = 4 * n.bit_length() - 9 if n > 2 else 2 * n - 4
 
     def seconds(size: Array) -> Array:
         half = ratio * size / 2
-        chunks = np.maximum(1, np.ceil(half / PIECE))
+        chunks = np.maximum(1, np.ceil(half / MAX_CHUNK))
         chunk_bytes = half / chunks
         return (2 * min(n - 1, 2) * chunks + steps) * (
             net.alpha + (net.beta + net.gamma / 2) * chunk_bytes
@@ -102,52 +99,58 @@ def _double_tree(cluster: Cluster, ratio: float) -> Seconds:
     return seconds
 
 
-def summed(cluster: Cluster, share: float = 1.0) -> dict[str, Seconds]:
+def allreduce_costs(cluster: Cluster, ratio: float = 1.0) -> dict[str, Seconds]:
     """Return the costs of the candidate all-reduce algorithms, keyed by their variant names.
 
-    Inter-node messages are compressed to the fraction `share`. A flat ring over all GPUs is limited
+    Inter-node messages are compressed to the fraction `ratio`. A flat ring over all GPUs is limited
     by its slowest link and ignores node boundaries, so it is offered only without compression.
     """
-    inside, group = within(cluster), cluster.gpus
+    intra_node, group = intra_node_cost(cluster), cluster.gpus
     if cluster.nodes == 1:
-        return {"ring": inside}
-    between = {
+        return {"ring": intra_node}
+    inter_node = {
         "halving_doubling": _halving_doubling(cluster),
-        "ring": ring(cluster.nodes, cluster.between),
+        "ring": ring_cost(cluster.nodes, cluster.inter_node),
         "recursive_doubling": _recursive_doubling(cluster),
         "torus": _torus(cluster),
     }
     if group == 1:
-        costs: dict[str, Seconds] = {name: one.saying(share) for name, one in between.items()}
-        return costs | {"double_tree": _double_tree(cluster, share)}
-    slow = cluster.between if cluster.between.beta > cluster.inside.beta else cluster.inside
-    flat_ring = ring(cluster.workers, replace(slow, gamma=cluster.link.gamma))
+        costs: dict[str, Seconds] = {
+            name: one.compressed(ratio) for name, one in inter_node.items()
+        }
+        return costs | {"double_tree": _double_tree(cluster, ratio)}
+    slow = (
+        cluster.inter_node
+        if cluster.inter_node.beta > cluster.intra_node.beta
+        else cluster.intra_node
+    )
+    flat_ring = ring_cost(cluster.workers, replace(slow, gamma=cluster.link.gamma))
     two_level: dict[str, Seconds] = {
-        f"hierarchical:{group}": inside + between["halving_doubling"].saying(share),
-        f"torus:{group}": inside + between["ring"].saying(share),
+        f"hierarchical:{group}": intra_node + inter_node["halving_doubling"].compressed(ratio),
+        f"torus:{group}": intra_node + inter_node["ring"].compressed(ratio),
     }
-    return two_level | ({"ring": flat_ring} if share == 1 else {})
+    return two_level | ({"ring": flat_ring} if ratio == 1 else {})
 
 
-def gathered(cluster: Cluster) -> Line:
+def allgather_cost(cluster: Cluster) -> AffineCost:
     """Return the cost of an inter-node all-gather as a function of one payload's size."""
-    n, net = cluster.nodes, cluster.between
-    return Line((n - 1).bit_length() * net.alpha, (n - 1) * net.beta)
+    n, net = cluster.nodes, cluster.inter_node
+    return AffineCost((n - 1).bit_length() * net.alpha, (n - 1) * net.beta)
 
 
-def served(cluster: Cluster, servers: int) -> Line:
+def server_cost(cluster: Cluster, servers: int) -> AffineCost:
     """Return the cost of a parameter-server push and pull; `servers` = 0 shards over the workers.
 
     Each server receives from all nodes sequentially, which limits scaling. This is a lower bound:
     with little computation, contention at the servers adds about 25%.
     """
-    n, net = cluster.nodes, cluster.between
+    n, net = cluster.nodes, cluster.inter_node
     senders, shards = (n, servers) if servers else (n - 1, n)
-    congestion = cluster.fabric.scatter(n)
-    return Line(2 * senders * net.alpha, 2 * senders * congestion * net.beta / shards)
+    congestion = cluster.fabric.all_to_all_congestion(n)
+    return AffineCost(2 * senders * net.alpha, 2 * senders * congestion * net.beta / shards)
 
 
-def neighbours(cluster: Cluster, degree: int) -> Line:
+def gossip_cost(cluster: Cluster, degree: int) -> AffineCost:
     """Return the cost of sending to `degree` neighbours sequentially."""
-    net, peers = cluster.between, min(degree, cluster.nodes - 1)
-    return Line(peers * net.alpha, peers * net.beta)
+    net, peers = cluster.inter_node, min(degree, cluster.nodes - 1)
+    return AffineCost(peers * net.alpha, peers * net.beta)

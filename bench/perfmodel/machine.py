@@ -34,9 +34,12 @@ if TYPE_CHECKING:
 
 
 SIZES = (8, 2**18, 2**20)  # bytes
-LONG = 0.05  # minimum seconds of ping-pong per size and repetition
-TURNS = 7  # repetitions; sizes are interleaved so that transient load affects them all
-ADDED, TIMES = 2**23, 8  # bytes, and additions per repetition: enough to span time slices
+MIN_SECONDS = 0.05  # minimum seconds of ping-pong per size and repetition
+REPETITIONS = 7  # repetitions; sizes are interleaved so that transient load affects them all
+ADDITION_BYTES, ADDITIONS = (
+    2**23,
+    8,
+)  # bytes, and additions per repetition: enough to span time slices
 GRADIENTS = 101  # repetitions when timing a gradient
 
 
@@ -52,11 +55,11 @@ class Reading:
         return f"{self.value:.2g} [{self.low:.2g}, {self.high:.2g}]"
 
 
-def reading(turns: Sequence[float]) -> Reading:
-    """Return the median of the repetitions `turns`, with an interval from order statistics."""
+def reading(repetitions: Sequence[float]) -> Reading:
+    """Return the median of `repetitions`, with an interval from order statistics."""
     from scipy.stats import binom  # rank 0 only
 
-    ranked = sorted(turns)
+    ranked = sorted(repetitions)
     # The number of values below the true median is binomial. Fewer than 6 cannot give 95% coverage.
     first = max(0, int(binom.ppf(0.025, len(ranked), 0.5)) - 1)
     return Reading(median(ranked), ranked[first], ranked[-1 - first])
@@ -91,11 +94,6 @@ def message_seconds(comm: MPICommunicator) -> dict[int, list[float]]:
     """Return the one-way message time of each repetition, keyed by size in bytes; collective.
 
     Ranks other than the first and the last return {}.
-
-    Raises
-    ------
-    ConfigurationError
-        If there is only one rank.
     """
     last = comm.size - 1
     if not last:
@@ -111,11 +109,11 @@ def message_seconds(comm: MPICommunicator) -> dict[int, list[float]]:
 def _ping_pong(comm: MPICommunicator, peer: int) -> Task[dict[int, list[float]]]:
     one_way: dict[int, list[float]] = {size: [] for size in SIZES}
     operations = (comm.isend, comm.irecv) if peer else (comm.irecv, comm.isend)
-    for repetition in range(TURNS + 1):
+    for repetition in range(REPETITIONS + 1):
         for size in SIZES:
             vector, times, began = np.zeros(size, np.uint8), list[float](), comm.now()
             while not vector[0]:  # rank 0 sets the first byte to mark the last round trip
-                vector[0] = peer and comm.now() - began > LONG
+                vector[0] = peer and comm.now() - began > MIN_SECONDS
                 sent = comm.now()
                 for operation in operations:
                     yield operation(vector, peer)
@@ -125,32 +123,26 @@ def _ping_pong(comm: MPICommunicator, peer: int) -> Task[dict[int, list[float]]]
     return one_way
 
 
-def together(comm: MPICommunicator) -> None:
+def barrier(comm: MPICommunicator) -> None:
     """Synchronize tightly, so that no rank is still asleep on return; collective."""
     comm.rendezvous()
     comm.native_sum(np.ones(1))
 
 
-def additions() -> list[float]:
+def addition_seconds() -> list[float]:
     """Return this rank's addition time per byte for each repetition."""
-    target, other = np.ones((2, ADDED // 4), np.float32)
+    target, other = np.ones((2, ADDITION_BYTES // 4), np.float32)
     per_byte = []
-    for _ in range(TURNS + 1):
+    for _ in range(REPETITIONS + 1):
         began = time.perf_counter()
-        for _ in range(TIMES):
+        for _ in range(ADDITIONS):
             np.add(target, other, out=target)
-        per_byte.append((time.perf_counter() - began) / (TIMES * ADDED))
+        per_byte.append((time.perf_counter() - began) / (ADDITIONS * ADDITION_BYTES))
     return per_byte[1:]
 
 
-def fitted(seconds: Mapping[int, Sequence[float]], added: Sequence[float]) -> Machine:
-    """Fit the cost model to message times `seconds` (by size) and addition times `added`.
-
-    Raises
-    ------
-    ConfigurationError
-        If the time per byte is not positive.
-    """
+def fit_machine(seconds: Mapping[int, Sequence[float]], additions: Sequence[float]) -> Machine:
+    """Fit the cost model to message times by size, and to addition times per byte."""
     short, medium, longest = sorted(seconds)
     alpha = reading(seconds[short])
     pairs = zip(seconds[medium], seconds[longest], strict=True)
@@ -162,38 +154,38 @@ def fitted(seconds: Mapping[int, Sequence[float]], added: Sequence[float]) -> Ma
             f"the measured time per byte, {beta} s, is not positive: other load disturbed the "
             "timing; measure again when the machine is idle"
         )
-    return Machine(alpha, beta, reading(added), longest)
+    return Machine(alpha, beta, reading(additions), longest)
 
 
 @dataclass(frozen=True)
-class Layers:
-    """Forward (`ahead`) and backward (`behind`) seconds per layer, and the total per gradient."""
+class LayerTimes:
+    """Forward and backward seconds per layer, and the total per gradient."""
 
-    ahead: tuple[Reading, ...]
-    behind: tuple[Reading, ...]
+    forward: tuple[Reading, ...]
+    backward: tuple[Reading, ...]
     gradient: Reading
 
 
-def layers(problem: Problem, repetitions: int = GRADIENTS) -> Layers:
+def time_layers(problem: Problem, repetitions: int = GRADIENTS) -> LayerTimes:
     """Time stochastic gradients, including batch sampling, on this core."""
-    taken = _layer_times(problem, repetitions)
-    forward, backward = (tuple(map(reading, each.T.tolist())) for each in taken.swapaxes(0, 1))
-    return Layers(forward, backward, reading(taken.sum(axis=(1, 2)).tolist()))
+    timings = _layer_times(problem, repetitions)
+    forward, backward = (tuple(map(reading, each.T.tolist())) for each in timings.swapaxes(0, 1))
+    return LayerTimes(forward, backward, reading(timings.sum(axis=(1, 2)).tolist()))
 
 
 def _layer_times(problem: Problem, repetitions: int) -> Array:
     """Return forward and backward seconds after one warm-up, (repetitions, 2, layers)."""
     x = problem.start()
-    out, taken = np.empty_like(x), np.zeros((repetitions + 1, 2, len(problem.layout.names)))
-    for step, row in enumerate(taken):
+    out, timings = np.empty_like(x), np.zeros((repetitions + 1, 2, len(problem.layout.names)))
+    for step, row in enumerate(timings):
         began, current = time.perf_counter(), 0
         for event, layer in problem.gradient(x, problem.batch(0, step), out):
             now = time.perf_counter()
-            ready = event is not NEED  # NEED: a layer of x is about to be read
+            ready = event is not NEED
             row[int(ready), layer if ready else current] += now - began
             current = current if ready else layer
             began = time.perf_counter()
-    return taken[1:]
+    return timings[1:]
 
 
 def gradient_seconds(problem: Problem) -> float:

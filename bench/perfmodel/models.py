@@ -17,34 +17,34 @@ from math import prod
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.perfmodel.workload import WIDTH, Layer, Workload
+from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import folded, unknown
 
-BALANCE = 17.0  # FLOPs per byte of memory traffic on a V100: 15.7e12 / 0.9e12
+FLOP_PER_BYTE = 17.0  # FLOPs per byte of memory traffic on a V100: 15.7e12 / 0.9e12
 
 
-def weights(name: str, shape: tuple[int, ...], times: float) -> Layer:
-    """Return a layer with `times` multiply-adds per parameter and sample."""
-    flop = 2.0 * prod(shape) * times
+def weights(name: str, shape: tuple[int, ...], uses: float) -> Layer:
+    """Return a layer with `uses` multiply-adds per parameter and sample."""
+    flop = 2.0 * prod(shape) * uses
     return Layer(name, shape, flop, flop)
 
 
-def small(name: str, size: int) -> Layer:
-    """Return a layer of `size` parameters with negligible cost, such as a bias."""
+def bias(name: str, size: int) -> Layer:
+    """Return a layer of `size` parameters with negligible cost."""
     return Layer(name, (size,), 0.0)
 
 
-def moved(name: str, size: int, entries: float, flop: float = 0.0) -> Layer:
+def memory_bound(name: str, size: int, entries: float, flop: float = 0.0) -> Layer:
     """Return a layer that costs `entries` memory accesses and `flop` operations per sample."""
-    return Layer(name, (size,), flop + BALANCE * WIDTH * entries, flop)
+    return Layer(name, (size,), flop + FLOP_PER_BYTE * ITEMSIZE * entries, flop)
 
 
 def _conv_batch_norm(name: str, out: int, channels: int, kernel: int, side: int) -> Iterator[Layer]:
     """Yield a convolution with `side` x `side` outputs and its batch norm (5 memory passes)."""
     yield weights(f"{name}.conv", (out, channels, kernel, kernel), side * side)
-    yield moved(f"{name}.scale", out, 5 * out * side * side)
-    yield small(f"{name}.shift", out)
+    yield memory_bound(f"{name}.scale", out, 5 * out * side * side)
+    yield bias(f"{name}.shift", out)
 
 
 def resnet(*blocks: int) -> Iterator[Layer]:
@@ -65,7 +65,7 @@ def resnet(*blocks: int) -> Iterator[Layer]:
                 yield from _conv_batch_norm(f"{name}.shortcut", 4 * width, channels, 1, side)
             channels, input_side = 4 * width, side
     yield weights("classes", (1000, channels), 1)
-    yield small("classes.bias", 1000)
+    yield bias("classes.bias", 1000)
 
 
 def vgg16() -> Iterator[Layer]:
@@ -75,14 +75,14 @@ def vgg16() -> Iterator[Layer]:
         for number in range(count):
             name = f"stage{stage + 1}.{number + 1}"
             yield weights(name, (width, channels, 3, 3), side * side)
-            yield small(f"{name}.bias", width)
+            yield bias(f"{name}.bias", width)
             channels = width
         side //= 2
     for name, out, inner in (("wide", 4096, 512 * 7 * 7), ("narrow", 4096, 4096)):
         yield weights(name, (out, inner), 1)
-        yield small(f"{name}.bias", out)
+        yield bias(f"{name}.bias", out)
     yield weights("classes", (1000, 4096), 1)
-    yield small("classes.bias", 1000)
+    yield bias("classes.bias", 1000)
 
 
 Branch = tuple[tuple[int, int], ...]  # output channels and kernel entries of each convolution
@@ -100,7 +100,7 @@ def _module_35(pooled: int) -> tuple[Branch, ...]:
 
 
 # The branches of the last two Inception modules, for 8 x 8 feature maps.
-LAST: tuple[Branch, ...] = (
+MODULE_8: tuple[Branch, ...] = (
     ((320, 1),),
     ((384, 1), (384, 3), (384, 3)),
     ((448, 1), (384, 9), (384, 3), (384, 3)),
@@ -120,8 +120,8 @@ MODULES: tuple[tuple[int, int, tuple[Branch, ...]], ...] = (  # input channels, 
     *((768, 17, _factorized(seven)) for seven in (128, 160, 160, 192)),
     (768, 17, (((192, 1),), ((192, 1), (192, 7), (192, 7)))),
     (192, 8, (((320, 9),), ((192, 9),))),
-    (1280, 8, LAST),
-    (2048, 8, LAST),
+    (1280, 8, MODULE_8),
+    (2048, 8, MODULE_8),
 )
 
 
@@ -133,58 +133,57 @@ def inception() -> Iterator[Layer]:
             for place, (out, kernel) in enumerate(branch, 1):
                 name = f"module{number}{letter}.{place}"
                 yield weights(f"{name}.conv", (out, inner, kernel), side * side)
-                yield moved(f"{name}.scale", out, 5 * out * side * side)
-                yield small(f"{name}.shift", out)
+                yield memory_bound(f"{name}.scale", out, 5 * out * side * side)
+                yield bias(f"{name}.shift", out)
                 inner = out
     yield weights("classes", (1000, 2048), 1)
-    yield small("classes.bias", 1000)
+    yield bias("classes.bias", 1000)
 
 
-HEADS = 64  # dimension of an attention head
+HEAD_DIM = 64  # dimension of an attention head
 
 
 def _layer_norm(name: str, width: int, tokens: int) -> Iterator[Layer]:
     """Yield a layer norm, including the preceding dropout and residual sum (8 memory passes)."""
-    yield moved(f"{name}.scale", width, 8 * width * tokens)
-    yield small(f"{name}.shift", width)
+    yield memory_bound(f"{name}.scale", width, 8 * width * tokens)
+    yield bias(f"{name}.shift", width)
 
 
-def _block(name: str, width: int, tokens: int, joined: bool = False) -> Iterator[Layer]:
-    """Yield a transformer block; `joined` fuses the query, key and value projections."""
-    for part in ("attention",) if joined else ("query", "key", "value"):
-        out = 3 * width if joined else width
+def _block(name: str, width: int, tokens: int, fused_qkv: bool = False) -> Iterator[Layer]:
+    """Yield a transformer block; `fused_qkv` fuses the query, key and value projections."""
+    for part in ("attention",) if fused_qkv else ("query", "key", "value"):
+        out = 3 * width if fused_qkv else width
         yield weights(f"{name}.{part}", (out, width), tokens)
-        yield small(f"{name}.{part}.bias", out)
+        yield bias(f"{name}.{part}.bias", out)
     yield weights(f"{name}.output", (width, width), tokens)
-    scores = width // HEADS * tokens**2  # scaled, masked, softmax, dropout: 8 passes
-    yield moved(f"{name}.output.bias", width, 8 * scores, 4.0 * tokens**2 * width)
+    scores = width // HEAD_DIM * tokens**2  # scaled, masked, softmax, dropout: 8 passes
+    yield memory_bound(f"{name}.output.bias", width, 8 * scores, 4.0 * tokens**2 * width)
     yield from _layer_norm(f"{name}.attended", width, tokens)
     yield weights(f"{name}.wide", (4 * width, width), tokens)
-    yield moved(f"{name}.wide.bias", 4 * width, 4 * 4 * width * tokens)  # GELU: 4 passes
+    yield memory_bound(f"{name}.wide.bias", 4 * width, 4 * 4 * width * tokens)  # GELU: 4 passes
     yield weights(f"{name}.narrow", (width, 4 * width), tokens)
-    yield small(f"{name}.narrow.bias", width)
+    yield bias(f"{name}.narrow.bias", width)
     yield from _layer_norm(f"{name}.end", width, tokens)
 
 
-def bert(blocks: int, width: int, tokens: int = 64, words: int = 30528) -> Iterator[Layer]:
-    """Yield the layers of BERT with its masked-token and next-sentence pretraining heads.
-
-    `tokens` is the sequence length, and `words` the vocabulary size.
-    """
-    yield Layer("words", (words, width), 0.0)
+def bert(blocks: int, width: int, tokens: int = 64, vocabulary: int = 30528) -> Iterator[Layer]:
+    """Yield the layers of BERT for sequences of `tokens`, with both pretraining heads."""
+    yield Layer("words", (vocabulary, width), 0.0)
     yield Layer("positions", (512, width), 0.0)
     yield Layer("sentences", (2, width), 0.0)
     yield from _layer_norm("embedded", width, tokens)
     for block in range(blocks):
         yield from _block(f"block{block + 1}", width, tokens)
     yield weights("pooled", (width, width), 1)
-    yield small("pooled.bias", width)
+    yield bias("pooled.bias", width)
     yield weights("next", (2, width), 1)
-    yield small("next.bias", 2)
+    yield bias("next.bias", 2)
     yield weights("guess", (width, width), tokens)
-    yield small("guess.bias", width)
+    yield bias("guess.bias", width)
     yield from _layer_norm("guessed", width, tokens)
-    yield moved("decoder.bias", words, 4 * words * tokens, 2.0 * words * width * tokens)
+    yield memory_bound(
+        "decoder.bias", vocabulary, 4 * vocabulary * tokens, 2.0 * vocabulary * width * tokens
+    )
 
 
 def gpt2(blocks: int = 12, width: int = 768, tokens: int = 1024) -> Iterator[Layer]:
@@ -193,9 +192,11 @@ def gpt2(blocks: int = 12, width: int = 768, tokens: int = 1024) -> Iterator[Lay
     yield Layer("words", (vocabulary, width), 0.0)
     yield Layer("positions", (tokens, width), 0.0)
     for block in range(blocks):
-        yield from _block(f"block{block + 1}", width, tokens, joined=True)
-    yield moved("end.scale", width, 4 * vocabulary * tokens, 2.0 * vocabulary * width * tokens)
-    yield small("end.shift", width)
+        yield from _block(f"block{block + 1}", width, tokens, fused_qkv=True)
+    yield memory_bound(
+        "end.scale", width, 4 * vocabulary * tokens, 2.0 * vocabulary * width * tokens
+    )
+    yield bias("end.shift", width)
 
 
 class Model(NamedTuple):
@@ -224,13 +225,7 @@ def is_file(text: str) -> bool:
 
 
 def workload(text: str) -> Workload:
-    """Return the built-in workload named `text`, or read one from the file `text`.
-
-    Raises
-    ------
-    ConfigurationError
-        If the name is unknown or the file cannot be read.
-    """
+    """Return the built-in workload named `text`, or read one from the file `text`."""
     if is_file(text):
         from bench.perfmodel.workload import read  # not needed for built-in models
 

@@ -12,13 +12,15 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from math import isfinite, log
 
-from bench.perfmodel.methods import PLAIN, Method, Pick, Setting, methods
-from bench.perfmodel.step_counts import promise
+from bench.perfmodel.methods import IDENTITY, Candidate, Method, Setting, methods
+from bench.perfmodel.step_counts import guaranteed_steps
 from mpiddl.errors import ConfigurationError
 
-ERROR = 0.05  # relative model error: at least half of the survey's results are predicted this well
-ALIKE = 0.01  # relative resolution at which equally simple methods are compared by time
-WHEN = ("bsp", "local", "ssp", "asp")  # synchronization modes, strictest first
+MODEL_ERROR = (
+    0.05  # relative model error: at least half of the survey's results are predicted this well
+)
+RESOLUTION = 0.01  # relative resolution at which equally simple methods are compared by time
+STRICTEST_FIRST = ("bsp", "local", "ssp", "asp")  # synchronization modes, strictest first
 
 
 @dataclass(frozen=True)
@@ -42,30 +44,23 @@ class Ranked:
     steps: float = float("inf")
 
     @property
-    def plainness(self) -> tuple[int, ...]:
+    def complexity(self) -> tuple[int, ...]:
         """A sort key that puts simpler methods first."""
         method = self.method
-        sync = WHEN.index(method.sync.partition(":")[0])
-        # word: the compressor; PLAIN is the identity
+        sync = STRICTEST_FIRST.index(method.sync.partition(":")[0])
         return (
             not method.exact,
             method.servers > 0,
             sync,
-            method.word != PLAIN,
+            method.compressor != IDENTITY,
             method.kind != "allreduce",
         )
 
 
-def ranked(
-    setting: Setting, goal: Goal | None = None, only: Collection[Pick] | None = None
+def rank_methods(
+    setting: Setting, goal: Goal | None = None, only: Collection[Candidate] | None = None
 ) -> list[Ranked]:
-    """Return the methods, fastest first; with a `goal`, only those covered by a theorem.
-
-    Raises
-    ------
-    ConfigurationError
-        If no method is guaranteed to reach the goal in a practical number of steps.
-    """
+    """Return the methods, fastest first; with a `goal`, only those covered by a theorem."""
     candidates = methods(setting, only)
     if goal is None:
         rows = [Ranked(one, one.seconds) for one in candidates]
@@ -81,18 +76,20 @@ def ranked(
 
 def _time_to_goal(setting: Setting, goal: Goal, method: Method) -> Ranked:
     cluster = setting.cluster
-    theorem, steps = promise(method, cluster.workers, cluster.nodes, goal.epsilon, goal.noise)
+    theorem, steps = guaranteed_steps(
+        method, cluster.workers, cluster.nodes, goal.epsilon, goal.noise
+    )
     return Ranked(method, steps * method.seconds, theorem, steps)
 
 
-def advised(rows: Sequence[Ranked]) -> Ranked:
+def recommend(rows: Sequence[Ranked]) -> Ranked:
     """Return the simplest of the methods that tie with the first row."""
     best = rows[0].seconds
-    ties = [one for one in rows if one.seconds <= (1 + ERROR) * best]
+    ties = [one for one in rows if one.seconds <= (1 + MODEL_ERROR) * best]
 
     def order(one: Ranked) -> tuple[object, ...]:
-        slower = round(log(one.seconds / best) / ALIKE)
-        return one.plainness, slower, one.method.schedule != "whole"
+        slower = round(log(one.seconds / best) / RESOLUTION)
+        return one.complexity, slower, one.method.schedule != "whole"
 
     return min(ties, key=order)
 
@@ -106,7 +103,7 @@ def best_of_kinds(rows: Sequence[Ranked]) -> list[Ranked]:
     fastest: dict[tuple[str, str, bool, bool], Ranked] = {}
     for row in rows:
         method, sync = row.method, row.method.sync.partition(":")[0]
-        kind = sync, method.kind, method.servers > 0, method.word == PLAIN
+        kind = sync, method.kind, method.servers > 0, method.compressor == IDENTITY
         fastest.setdefault(kind, row)
 
     def worth_showing(kind: tuple[str, str, bool, bool]) -> bool:
@@ -114,7 +111,7 @@ def best_of_kinds(rows: Sequence[Ranked]) -> list[Ranked]:
         return (
             kind[3]
             or uncompressed is None
-            or fastest[kind].seconds * (1 + ERROR) < uncompressed.seconds
+            or fastest[kind].seconds * (1 + MODEL_ERROR) < uncompressed.seconds
         )
 
     return [row for kind, row in fastest.items() if worth_showing(kind)]

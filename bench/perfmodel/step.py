@@ -4,9 +4,6 @@ A step runs from the start of one backward pass to the start of the next, so it 
 pass that depends on its messages. Gradients become ready last layer first, and a bucket can be sent
 once all its gradients are ready. Transfers may be slower during the backward pass, which shares the
 buses; a transfer still in flight when that pass ends continues at full speed.
-
-`Costs` sends one bucket at a time. `Served` models remote parameter servers as a four-stage
-pipeline: bus to the NIC, push, pull, and bus again. The bus is half duplex, the NIC full duplex.
 """
 
 from __future__ import annotations
@@ -19,7 +16,7 @@ from typing import Protocol
 
 import numpy as np
 
-from bench.perfmodel.workload import WIDTH, Workload
+from bench.perfmodel.workload import ITEMSIZE, Workload
 from mpiddl.arrays import Array
 from mpiddl.layout import Plan
 
@@ -27,7 +24,7 @@ Operation = Callable[[Array], Array]  # maps bucket sizes in bytes to times in s
 Span = tuple[float, float]
 
 
-class Way(Protocol):
+class CommunicationModel(Protocol):
     """A communication model: when buckets are transferred, and the cost of compressing them."""
 
     @property
@@ -38,43 +35,25 @@ class Way(Protocol):
     def decode(self) -> Operation | None:
         """Decoding time as a function of bucket size, or None if there is no decoding."""
 
-    def spans(self, sizes: Array, ready: Array, over: float, order: Array) -> list[Span]:
+    def spans(self, sizes: Array, ready: Array, backward_end: float, order: Array) -> list[Span]:
         """Return the start and end time of each bucket's transfer.
 
-        Parameters
-        ----------
-        sizes : array (m,)
-            Bucket sizes in bytes.
-        ready : array (m,)
-            Earliest start times, increasing.
-        over : float
-            End time of the backward pass.
-        order : array (m,)
-            Priorities: the waiting bucket with the lowest value is sent first.
+        The buckets have `sizes` in bytes and increasing `ready` times, (m,). Of those that wait,
+        the one with the lowest `order` is sent first.
         """
 
 
 @dataclass(frozen=True)
 class Costs:
-    """A communication model that transfers one bucket at a time.
+    """A communication model that transfers one bucket at a time."""
 
-    Parameters
-    ----------
-    operation : Operation
-        Transfer time.
-    busy : Operation or None
-        Transfer time during the backward pass; defaults to `operation`.
-    encode, decode : Operation or None
-        Compute time before and after the transfer; defaults to zero.
-    """
-
-    operation: Operation
-    busy: Operation | None = None
+    operation: Operation  # the transfer time
+    busy: Operation | None = None  # the same during the backward pass; defaults to `operation`
     encode: Operation | None = None
     decode: Operation | None = None
 
-    def spans(self, sizes: Array, ready: Array, over: float, order: Array) -> list[Span]:
-        """Return the start and end time of each transfer; see `Way.spans`."""
+    def spans(self, sizes: Array, ready: Array, backward_end: float, order: Array) -> list[Span]:
+        """Return the start and end time of each transfer."""
         quick = self.operation(sizes)
         slow = quick if self.busy is None else self.busy(sizes)
         times = list(zip(*(one.tolist() for one in (ready, quick, slow, order)), strict=True))
@@ -88,36 +67,24 @@ class Costs:
                 heappush(waiting, (times[next_ready][3], next_ready))
                 next_ready += 1
             _, index = heappop(waiting)
-            end = finished(now, times[index][1], times[index][2], over)
+            end = transfer_end(now, times[index][1], times[index][2], backward_end)
             spans[index], now = (now, end), end
         return spans
 
 
 @dataclass(frozen=True)
 class Step:
-    """A predicted step.
-
-    Parameters
-    ----------
-    workload : Workload
-        The model being trained.
-    computing : float
-        Seconds spent computing, encoding and decoding.
-    messages : sequence of (range, (float, float))
-        Layers, start time and end time of each message.
-    read : sequence of float
-        Start time of each layer's forward pass.
-    """
+    """A predicted step."""
 
     workload: Workload
-    computing: float
-    messages: Sequence[tuple[range, Span]]
-    read: Sequence[float]
+    computing: float  # seconds spent computing, encoding and decoding
+    messages: Sequence[tuple[range, Span]]  # the layers, start and end of each
+    forward_starts: Sequence[float]  # of each layer
 
     @property
     def seconds(self) -> float:
         """Step time, from the start of one backward pass to the start of the next."""
-        return self.read[-1] + float(self.workload.forward[-1])
+        return self.forward_starts[-1] + float(self.workload.forward[-1])
 
     @property
     def exposed(self) -> float:
@@ -125,48 +92,50 @@ class Step:
         return self.seconds - self.computing
 
 
-def finished(begin: float, quick: float, slow: float, over: float) -> float:
-    """Return the end time of a transfer that starts at `begin` and speeds up at time `over`.
+def transfer_end(begin: float, quick: float, slow: float, backward_end: float) -> float:
+    """Return the end time of a transfer that starts at `begin` and speeds up at `backward_end`.
 
     The whole transfer would take `slow` seconds at the first rate and `quick` at the second.
     """
-    if begin >= over:
+    if begin >= backward_end:
         return begin + quick
     end = begin + slow
-    return end if end <= over else over + quick * (1 - (over - begin) / slow)
+    return (
+        end if end <= backward_end else backward_end + quick * (1 - (backward_end - begin) / slow)
+    )
 
 
-def step(
+def predict_step(
     workload: Workload,
     plan: Plan,
-    way: Way,
+    transport: CommunicationModel,
     *,
     priority: bool = False,
-    crossing: bool = False,
-    patient: bool = False,
+    overlap_forward: bool = False,
+    after_backward: bool = False,
 ) -> Step:
     """Predict one step of a worker that sends the buckets of `plan`.
 
     Buckets are sent in the order they become ready or, with `priority`, earliest layer first. With
-    `crossing`, each layer of the next forward pass waits only for its own buckets instead of all.
-    With `patient`, nothing is sent until the backward pass ends.
+    `overlap_forward`, each layer of the next forward pass waits only for its own buckets instead of
+    all. With `after_backward`, nothing is sent until the backward pass ends.
     """
     buckets = plan.buckets[::-1]
-    sizes = WIDTH * np.array([float(bucket.size) for bucket in buckets])  # in bytes
+    sizes = ITEMSIZE * np.array([float(bucket.size) for bucket in buckets])  # in bytes
     first_layers = np.array([bucket.layers.start for bucket in buckets])
-    encoding, decoding = _seconds(way.encode, sizes), _seconds(way.decode, sizes)
+    encoding, decoding = _seconds(transport.encode, sizes), _seconds(transport.decode, sizes)
     backward_end = float(workload.ready[0] + encoding.sum())
     ready = np.maximum(
-        workload.ready[first_layers] + encoding.cumsum(), backward_end if patient else 0.0
+        workload.ready[first_layers] + encoding.cumsum(), backward_end if after_backward else 0.0
     )
-    spans = way.spans(
+    spans = transport.spans(
         sizes, ready, backward_end, first_layers if priority else np.arange(len(sizes))
     )
     needed: list[list[Span]] = [[] for _ in workload.layers]
     for layer, (_, end), seconds in zip(
         first_layers.tolist(), spans, decoding.tolist(), strict=True
     ):
-        needed[layer if crossing else 0].append((end, seconds))
+        needed[layer if overlap_forward else 0].append((end, seconds))
     return Step(
         workload,
         float(workload.seconds + encoding.sum() + decoding.sum()),
@@ -193,26 +162,19 @@ def _forward_starts(
 
 
 @dataclass(frozen=True)
-class Served:
-    """A communication model that pipelines buckets through remote parameter servers.
+class ServerPipeline:
+    """Remote parameter servers as a pipeline: bus to the NIC, push, pull, and bus again.
 
-    Parameters
-    ----------
-    bus : float
-        Seconds per byte on the bus, in each direction.
-    wire : float
-        Seconds per byte on the network, in each direction.
-    contention : float
-        Relative bus slowdown during the backward pass; 1 halves the speed.
+    The bus is half duplex, the NIC full duplex.
     """
 
-    bus: float
-    wire: float
-    contention: float = 0.0
+    bus: float  # seconds per byte, in each direction
+    wire: float  # the same on the network
+    contention: float = 0.0  # relative bus slowdown during the backward pass; 1 halves the speed
     encode: Operation | None = None
     decode: Operation | None = None
 
-    def spans(self, sizes: Array, ready: Array, over: float, order: Array) -> list[Span]:
+    def spans(self, sizes: Array, ready: Array, backward_end: float, order: Array) -> list[Span]:
         """Return the start and end time of each transfer, in FIFO order; `order` is ignored."""
         arrivals, bus_times = ready.tolist(), (self.bus * sizes).tolist()
         wire_times, slower, count = (self.wire * sizes).tolist(), 1 + self.contention, len(sizes)
@@ -222,14 +184,16 @@ class Served:
         while next_reply < count:
             if next_push < count and arrivals[next_push] <= replied[next_reply]:
                 begins[next_push] = begin = max(now, arrivals[next_push])
-                now = finished(begin, bus_times[next_push], slower * bus_times[next_push], over)
+                now = transfer_end(
+                    begin, bus_times[next_push], slower * bus_times[next_push], backward_end
+                )
                 pushed = max(pushed, now) + wire_times[next_push]
                 replied[next_push] = pulled = max(pulled, pushed) + wire_times[next_push]
                 next_push += 1
             else:
                 begin = max(now, replied[next_reply])
-                ends[next_reply] = now = finished(
-                    begin, bus_times[next_reply], slower * bus_times[next_reply], over
+                ends[next_reply] = now = transfer_end(
+                    begin, bus_times[next_reply], slower * bus_times[next_reply], backward_end
                 )
                 next_reply += 1
         return list(zip(begins, ends, strict=True))

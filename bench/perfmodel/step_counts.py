@@ -4,12 +4,7 @@ Epsilon bounds the mean of |grad f|^2 over the iterates, and `noise` is the vari
 gradient. Both are in units of L (f(x0) - f*), so L = f(x0) - f* = 1 and second moments are at
 most 2 + noise. Workers sample the same distribution. Compression error is that of a Gaussian
 vector, not the worst case. Step counts are upper bounds; methods without a theorem get none.
-
-Notation L: smoothness | mom: momentum | sigma2: gradient variance | zeta2: heterogeneity |
-         Delta = f(x0) - f* | G2: bound on E|g|^2 | lam = 1 - spectral gap | H: local steps |
-         omega: relative variance of an unbiased compressor | delta: contraction of a biased one |
-         Pw: workers of the server | tau: delay | taumax: largest delay | s: staleness bound |
-         tauC: most other gradients in flight
+The theorems' symbols are defined in `theory.symbols`.
 """
 
 from __future__ import annotations
@@ -20,13 +15,14 @@ from math import cos, inf, pi
 from bench.perfmodel.methods import Method
 from theory.wall_clock import steps_to_reach
 
-Promise = tuple[str, float]  # theorem name and step count; ("", inf) if no theorem applies
+StepCount = tuple[str, float]  # theorem name and step count; ("", inf) if no theorem applies
 NONE = ("", inf)
-# clocks: the number of steps after which a theorem guarantees epsilon
 _steps = cache(steps_to_reach)  # many methods share a theorem and its parameters
 
 
-def promise(method: Method, workers: int, nodes: int, epsilon: float, noise: float) -> Promise:
+def guaranteed_steps(
+    method: Method, workers: int, nodes: int, epsilon: float, noise: float
+) -> StepCount:
     """Return the theorem that covers `method`, and the steps per worker to reach `epsilon`."""
     theorem = _theorem(method, workers, nodes)
     if theorem is None:
@@ -44,8 +40,7 @@ def _theorem(method: Method, n: int, nodes: int) -> tuple[str, dict[str, float]]
         return None  # the theorems compress once
     sync, _, number = method.sync.partition(":")
     symbols = {"n": float(n)}
-    # word: the compressor; lost: its relative squared error
-    compressor, error = method.word, method.word.lost
+    compressor, error = method.compressor, method.compressor.error
     if method.kind in ("gossip", "pairwise"):
         lam = _second_eigenvalue(method.architecture, nodes)
         if compressor.text != "identity" or sync not in ("bsp", "local") or lam == 1:
@@ -78,11 +73,11 @@ def _composed(H: float, delta: float = 1.0, tau: float = 0.0, lam: float = 0.0) 
 
 def _server_theorem(method: Method, n: int, s: int) -> tuple[str, dict[str, float]]:
     """Select the theorem for a server that applies stale gradients one at a time."""
-    others, error = float(n - 1), method.word.lost
-    if method.word.text != "identity" and not method.word.unbiased:
+    others, error = float(n - 1), method.compressor.error
+    if method.compressor.text != "identity" and not method.compressor.unbiased:
         delay = others * (2 * s + 1) if s else others
         return "asgd-feedback", {"Pw": float(n), "delta": 1 - error, "tau": delay}
-    if s and method.word.text == "identity":
+    if s and method.compressor.text == "identity":
         return "ssp-nonconvex", {"Pw": float(n), "s": float(s)}
     symbols = {"taumax": others * (2 * s + 1), "tauC": others, "omega": error}
     return "asgd-quant" if error else "asgd-nonconvex", symbols

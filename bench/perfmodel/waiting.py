@@ -2,10 +2,10 @@
 
 Compute times t_i(k) are sampled for all workers at once. Worker i finishes step k at end_i(k):
 
-    together (BSP)    end_i(k) = max_j end_j(k-1) + t_i(k)
-    stale (SSP)       end_i(k) = max(end_i(k-1), max_j end_j(k-1-s)) + t_i(k)
-    beside (gossip)   end_i(k) = max of end_j(k-1) over i and its neighbours + t_i(k)
-    alone (ASP)       no waiting: the workers' mean rates add up
+    BSP      end_i(k) = max_j end_j(k-1) + t_i(k)
+    SSP      end_i(k) = max(end_i(k-1), max_j end_j(k-1-s)) + t_i(k)
+    gossip   end_i(k) = max of end_j(k-1) over i and its neighbours + t_i(k)
+    ASP      no waiting: the workers' mean rates add up
 
 Under SSP and gossip, delays build up gradually, so only the second half of the steps is averaged.
 """
@@ -21,7 +21,7 @@ from mpiddl.stragglers import Constant, Model
 
 STEPS = 32  # at least two rounds of the longest period
 DRAWS = 2**14  # target number of samples, so that rare delays occur
-MOST = 2**17  # maximum number of workers sampled
+MAX_SAMPLED = 2**17  # maximum number of workers sampled
 
 
 @lru_cache(2)
@@ -30,11 +30,11 @@ def _times(model: Model, workers: int) -> Array:
     if isinstance(model, Constant):
         return np.full((STEPS, 1), model.mean)
     rounds = min(32, -(-DRAWS // (STEPS * workers)))
-    return model.table(stream(0, Purpose.PACE), STEPS * rounds, min(workers, MOST))
+    return model.table(stream(0, Purpose.PACE), STEPS * rounds, min(workers, MAX_SAMPLED))
 
 
 @lru_cache
-def together(model: Model, workers: int, period: int = 1) -> float:
+def bsp_step_time(model: Model, workers: int, period: int = 1) -> float:
     """Return the mean step time with a barrier every `period` steps."""
     times = _times(model, workers)
     rounds = times.reshape(len(times) // period, period, -1).sum(axis=1)
@@ -42,13 +42,13 @@ def together(model: Model, workers: int, period: int = 1) -> float:
 
 
 @lru_cache
-def alone(model: Model, workers: int) -> float:
+def asp_step_time(model: Model, workers: int) -> float:
     """Return the step time without waiting: the harmonic mean of the workers' mean times."""
     return float(1 / (1 / _times(model, workers).mean(axis=0)).mean())
 
 
 @lru_cache
-def stale(model: Model, workers: int, staleness: int) -> float:
+def ssp_step_time(model: Model, workers: int, staleness: int) -> float:
     """Return the mean step time if no worker may lead by more than `staleness` steps."""
     times = _times(model, workers)
     ends = np.zeros((len(times) + 1, times.shape[1]))
@@ -59,7 +59,7 @@ def stale(model: Model, workers: int, staleness: int) -> float:
 
 
 @lru_cache
-def beside(model: Model, workers: int, distances: tuple[int, ...]) -> float:
+def gossip_step_time(model: Model, workers: int, distances: tuple[int, ...]) -> float:
     """Return the mean step time if workers wait for neighbours at the ring offsets `distances`."""
     times = _times(model, workers)
     ends = np.zeros((len(times) + 1, times.shape[1]))

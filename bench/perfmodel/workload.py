@@ -25,57 +25,31 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 
-WIDTH = 4  # bytes per parameter
-FORWARD = 1 / 3  # fraction of an iteration: the backward pass costs twice the forward pass
+ITEMSIZE = 4  # bytes per parameter
+FORWARD_FRACTION = 1 / 3  # fraction of an iteration: the backward pass costs twice the forward pass
 
 
 @dataclass(frozen=True)
 class Layer:
-    """One parameter tensor.
-
-    Parameters
-    ----------
-    name : str
-        Layer name.
-    shape : tuple of int
-        Tensor shape.
-    work : float
-        Compute cost, in any unit common to all layers of the model.
-    flop : float
-        Forward floating-point operations per sample; 0 if unknown.
-    """
+    """One parameter tensor."""
 
     name: str
     shape: tuple[int, ...]
-    work: float
-    flop: float = 0.0
+    work: float  # compute cost, in any unit common to all layers of the model
+    flop: float = 0.0  # forward floating-point operations per sample; 0 if unknown
 
 
 @dataclass(frozen=True, eq=False)  # hashed by identity, which makes it a cheap cache key
 class Workload:
     """The computation of one worker in one step.
 
-    Parameters
-    ----------
-    name : str
-        Model name.
-    batch : int
-        Batch size per worker.
-    seconds : float
-        Iteration time on one worker, without communication.
-    layers : tuple of Layer
-        Layers in forward order. A layer used twice, such as a tied embedding, is listed at its
-        first use, which the backward pass reaches last.
-
-    Raises
-    ------
-    ConfigurationError
-        If there are no layers, or a time or size is invalid.
+    `layers` are in forward order. A layer used twice, such as a tied embedding, is listed at its
+    first use, which the backward pass reaches last.
     """
 
     name: str
-    batch: int
-    seconds: float
+    batch: int  # per worker
+    seconds: float  # of an iteration, without communication
     layers: Sequence[Layer]
 
     def __post_init__(self) -> None:
@@ -95,7 +69,7 @@ class Workload:
                 f"{self.name} needs at least one layer with a positive cost and one with parameters"
             )
 
-    def taking(self, seconds: float) -> Workload:
+    def with_seconds(self, seconds: float) -> Workload:
         """Return a copy whose iteration time is `seconds`."""
         return replace(self, seconds=seconds)
 
@@ -114,7 +88,7 @@ class Workload:
     @property
     def bytes(self) -> int:
         """Gradient size in bytes."""
-        return WIDTH * int(self.entries.sum())
+        return ITEMSIZE * int(self.entries.sum())
 
     @property
     def flop(self) -> float:
@@ -122,7 +96,7 @@ class Workload:
         return sum(one.flop for one in self.layers)
 
     @cached_property
-    def share(self) -> Array:
+    def time_fractions(self) -> Array:
         """Each layer's fraction of the compute time."""
         work = np.array([one.work for one in self.layers])
         return np.asarray(work / work.sum())
@@ -130,12 +104,12 @@ class Workload:
     @property
     def forward(self) -> Array:
         """Forward time of each layer, in seconds."""
-        return FORWARD * self.seconds * self.share
+        return FORWARD_FRACTION * self.seconds * self.time_fractions
 
     @property
     def backward(self) -> Array:
         """Backward time of each layer, in seconds."""
-        return (1 - FORWARD) * self.seconds * self.share
+        return (1 - FORWARD_FRACTION) * self.seconds * self.time_fractions
 
     @cached_property
     def ready(self) -> Array:
@@ -144,17 +118,11 @@ class Workload:
 
 
 BATCH = 32  # if the file gives none
-RATE = 6.2e12  # FLOP/s of a V100 training ResNet-50
+FLOP_RATE = 6.2e12  # FLOP/s of a V100 training ResNet-50
 
 
 def read(path: Path) -> Workload:
-    """Read a workload from the JSON or CSV file `path`.
-
-    Raises
-    ------
-    ConfigurationError
-        If the file is unreadable or a layer is invalid.
-    """
+    """Read a workload from the JSON or CSV file `path`."""
     from bench.inputs import layers as files  # needed on one rank only
 
     parsed = files.read(path)
@@ -163,7 +131,7 @@ def read(path: Path) -> Workload:
         for name, shape, work in parsed.layers
     )
     batch, work = parsed.batch or BATCH, sum(layer.work for layer in layers)
-    estimate = work if parsed.timed else 3 * batch * work / RATE
+    estimate = work if parsed.timed else 3 * batch * work / FLOP_RATE
     try:
         return Workload(
             parsed.name, batch, estimate if parsed.seconds is None else parsed.seconds, layers

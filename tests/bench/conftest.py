@@ -6,15 +6,15 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from bench.harness.jobs import Found, Job, Made, Outcome, check
-from bench.harness.runner import simulated as simulate
+from bench.harness.jobs import Execution, Job, Outcome, Outcomes, validate_jobs
+from bench.harness.runner import simulate_job
 
 
-def make(jobs: Sequence[Job], simulate: Callable[[Job], Made] = simulate) -> Found:
-    check(jobs)
+def make(jobs: Sequence[Job], simulate: Callable[[Job], Execution] = simulate_job) -> Outcomes:
+    validate_jobs(jobs)
     return {job.key: Outcome.of(job, simulate(job), None, None) for job in jobs}
 
 
 @pytest.fixture(scope="session")
-def simulated() -> Callable[..., Found]:
+def simulated() -> Callable[..., Outcomes]:
     return make

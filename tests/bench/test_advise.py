@@ -16,14 +16,14 @@ from bench.commands.advise.advice import Advice
 from bench.commands.advise.changes import upgrades
 from bench.commands.advise.table import show
 from bench.commands.survey.results import Figure
-from bench.harness.variants import entry
+from bench.harness.variants import parse_entry
 from bench.perfmodel import methods
-from bench.perfmodel.cluster import Cluster, FatTree, read, shipped
-from bench.perfmodel.collectives import Line
-from bench.perfmodel.methods import Setting, words
+from bench.perfmodel.cluster import Cluster, FatTree, bundled_clusters, read
+from bench.perfmodel.collectives import AffineCost
+from bench.perfmodel.methods import Setting, candidate_compressors
 from bench.perfmodel.models import workload
-from bench.perfmodel.ranking import ERROR, Goal, ranked
-from bench.perfmodel.waiting import alone, beside, stale, together
+from bench.perfmodel.ranking import MODEL_ERROR, Goal, rank_methods
+from bench.perfmodel.waiting import asp_step_time, bsp_step_time, gossip_step_time, ssp_step_time
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
@@ -47,18 +47,20 @@ def advice(
     profile = workload(model)
     pace = parse(stragglers or f"constant:{profile.seconds}", 0).model
     link = Network(alpha, 8e-9 / gbit, GPU)
-    candidates = tuple(words(profile.layout))
-    setting = Setting(profile.taking(pace.mean), Cluster("", link, nodes=nodes), candidates, pace)
+    candidates = tuple(candidate_compressors(profile.layout))
+    setting = Setting(
+        profile.with_seconds(pace.mean), Cluster("", link, nodes=nodes), candidates, pace
+    )
     return Advice(setting, None if epsilon is None else Goal(epsilon))
 
 
 def seconds(result: Advice, start: str) -> float:
-    return next(one.method.seconds for one in result.rows if one.method.line.startswith(start))
+    return next(one.method.seconds for one in result.rows if one.method.text.startswith(start))
 
 
 def test_plain_sgd_is_recommended_on_a_perfect_network():
     result = advice(gbit=1e9, alpha=0.0)
-    assert result.best.method.line.startswith("bsp / allreduce:halving_doubling / identity / whole")
+    assert result.best.method.text.startswith("bsp / allreduce:halving_doubling / identity / whole")
     assert result.best is result.plain
     assert "compression" in printed(result)
     assert "no gain here" in printed(result)
@@ -68,14 +70,14 @@ def test_plain_sgd_is_recommended_on_a_perfect_network():
 def test_compression_is_recommended_on_a_slow_network():
     result = advice(gbit=0.1)
     assert not result.best.method.exact
-    assert result.best.method.word.share < 1
+    assert result.best.method.compressor.ratio < 1
     assert result.plain.seconds > 10 * result.best.seconds
     assert "its iterates differ from plain SGD's" in printed(result)
 
 
 def test_one_worker_does_not_communicate():
     result = advice(nodes=1)
-    assert result.best.method.line.startswith("bsp / allreduce")
+    assert result.best.method.text.startswith("bsp / allreduce")
     assert all(one.method.sending + abs(one.method.waiting) < 1e-9 for one in result.rows)
     assert "messages" not in printed(result)
     assert result.as_dict()["breakeven_gbps"] is None
@@ -92,7 +94,7 @@ def test_an_unreachable_epsilon_is_refused():
 @pytest.mark.parametrize(("nodes", "applies"), [(8, True), (10**9, False)])
 def test_no_theorem_applies_to_a_ring_with_a_vanishing_gap(nodes, applies):
     rows = advice(nodes=nodes, epsilon=1e-2).rows
-    assert any("gossip:ring" in one.method.line for one in rows) is applies
+    assert any("gossip:ring" in one.method.text for one in rows) is applies
 
 
 def test_compression_is_faster_only_below_the_break_even_bandwidth():
@@ -101,13 +103,14 @@ def test_compression_is_faster_only_below_the_break_even_bandwidth():
     assert limit
     for gbit, pays in ((0.8 * limit, True), (1.25 * limit, False)):
         there = advice(gbit=gbit, nodes=16)
-        compressor = result.brief.method.word.text
+        compressor = result.best_compressed.method.compressor.text
         few = min(
             one.seconds
             for one in there.rows
-            if one.method.line.startswith("bsp / allreduce") and one.method.word.text == compressor
+            if one.method.text.startswith("bsp / allreduce")
+            and one.method.compressor.text == compressor
         )
-        assert (there.plain.seconds > (1 + ERROR) * few) is pays
+        assert (there.plain.seconds > (1 + MODEL_ERROR) * few) is pays
 
 
 def test_a_straggler_slows_only_synchronous_methods():
@@ -122,30 +125,30 @@ def test_a_straggler_slows_only_synchronous_methods():
 def test_stricter_synchronization_waits_longer():
     for text in ("lognormal:1,sigma=0.5", "intermittent:1,chance=0.1", "slow:1"):
         model = parse(text, 0).model
-        free, near = alone(model, 64), beside(model, 64, (1, 63))
-        some, all_ = stale(model, 64, 3), together(model, 64)
+        free, near = asp_step_time(model, 64), gossip_step_time(model, 64, (1, 63))
+        some, all_ = ssp_step_time(model, 64, 3), bsp_step_time(model, 64)
         assert free < near * (1 + 1e-9)
         assert free < some <= all_ * (1 + 1e-9)
         assert near <= all_ * (1 + 1e-9)
-        assert beside(model, 64, tuple(range(1, 64))) == pytest.approx(all_, rel=0.1)
-        assert together(model, 64, 16) <= all_ * (1 + 1e-9)
+        assert gossip_step_time(model, 64, tuple(range(1, 64))) == pytest.approx(all_, rel=0.1)
+        assert bsp_step_time(model, 64, 16) <= all_ * (1 + 1e-9)
     even = parse("constant:2", 0).model
-    assert alone(even, 8) == stale(even, 8, 1) == together(even, 8, 4) == 2
+    assert asp_step_time(even, 8) == ssp_step_time(even, 8, 1) == bsp_step_time(even, 8, 4) == 2
 
 
 def test_a_wrong_cost_changes_the_ranking(monkeypatch):
     """If an all-gather cost nothing, sign compression would be best."""
     right = advice(gbit=0.01)
-    assert right.brief.method.word.sums
-    monkeypatch.setattr(methods, "gathered", lambda cluster: Line())
+    assert right.best_compressed.method.compressor.summable
+    monkeypatch.setattr(methods, "allgather_cost", lambda cluster: AffineCost())
     wrong = Advice(right.setting)
     known, broken = (seconds(one, "bsp / allreduce / ef+sign") for one in (right, wrong))
     assert known > 5 * broken
-    assert not wrong.brief.method.word.sums
+    assert not wrong.best_compressed.method.compressor.summable
 
 
 def test_every_method_is_a_valid_variant():
-    lines = {one.method.line for one in advice().rows}
+    lines = {one.method.text for one in advice().rows}
     profile = problem("digits_mlp", workers=8, seed=0)
     for line in lines:
         variant = Variant.parse(f"{line} / sgd:1")
@@ -161,20 +164,20 @@ def test_every_printed_variant_is_accepted_by_the_bench(options):
     text = printed(advice(**options))
     lines = re.findall(r"\S+ / .*", text)
     assert len(lines) > 10
-    assert {one.method.named for one in advice(**options).shown} <= set(lines)
+    assert {one.method.short_name for one in advice(**options).shown} <= set(lines)
     for line in lines:
-        variant = entry(line).plain
+        variant = parse_entry(line).plain
         variant.check(problem("iso", 8, 0), 8 + variant.architecture.servers)
 
 
 def test_shards_are_ranked_above_an_all_gather_and_cost_what_the_formula_gives():
     result = advice(gbit=0.1)
     ending = "/ ef+int8 / whole"
-    rows = (one.method for one in result.rows if one.method.line.startswith("bsp / allreduce"))
-    best, other = (method for method in rows if method.line.endswith(ending))
+    rows = (one.method for one in result.rows if one.method.text.startswith("bsp / allreduce"))
+    best, other = (method for method in rows if method.text.endswith(ending))
     assert (best.scatters, other.architecture) == (True, "allreduce:reduce=gather")
     shard, link = (
-        round(best.word.share * result.setting.workload.bytes / 8),
+        round(best.compressor.ratio * result.setting.workload.bytes / 8),
         result.setting.cluster.link,
     )
     assert best.sending == pytest.approx(
@@ -199,7 +202,7 @@ def test_with_an_epsilon_methods_are_ranked_by_their_bounds():
     theorems = {one.theorem for one in result.rows}
     assert len(theorems) >= 8
     fast = advice(gbit=100)
-    assert fast.rows[0].method.seconds < result.best.method.seconds * (1 + ERROR)
+    assert fast.rows[0].method.seconds < result.best.method.seconds * (1 + MODEL_ERROR)
     assert all(one.steps >= result.best.steps for one in result.rows)
 
 
@@ -213,17 +216,19 @@ def test_upgrades_are_applicable_and_never_slower():
     assert len(result.upgrades) == 6
     for text, plain, best in result.upgrades:
         assert plain.seconds <= result.plain.seconds * 1.01, text
-        assert best.seconds <= result.rows[0].seconds * (1 + ERROR), text
+        assert best.seconds <= result.rows[0].seconds * (1 + MODEL_ERROR), text
     assert len(list(upgrades(setting))) == 2
 
 
 def test_the_allreduce_choice_accounts_for_bus_contention():
     """With GPUDirect another one is the fastest, but not while GPUs compute."""
-    before = read(shipped()["v100-10gbe"])
+    before = read(bundled_clusters()["v100-10gbe"])
     profile = workload("resnet50")
     setting = replace(advice().setting, workload=profile)
     took = [
-        min(one.seconds for one in ranked(replace(setting, cluster=there)) if one.method.exact)
+        min(
+            one.seconds for one in rank_methods(replace(setting, cluster=there)) if one.method.exact
+        )
         for there in (before, replace(before, gpudirect=True))
     ]
     assert took[1] <= took[0]
@@ -242,7 +247,7 @@ def test_advice_for_131072_workers_is_cheap(epsilon):
 def test_the_json_breaks_down_the_step_time():
     result = advice(gbit=1)
     contents = result.as_dict()
-    assert contents["advised"] == result.best.method.line
+    assert contents["advised"] == result.best.method.text
     assert len(contents["methods"]) == len(result.rows)
     for one in contents["methods"]:
         parts = [one[part] for part in ("computing", "encoding", "decoding", "waiting")]

@@ -12,10 +12,10 @@ import pytest
 import mpiddl
 from bench.claims.same_in_both_worlds import SameInBothWorlds
 from bench.commands.replay import differences
-from bench.harness.arithmetic import fingerprint, mixed
+from bench.harness.arithmetic import describe_mismatch, fingerprint
 from bench.harness.jobs import Job, Outcome
-from bench.harness.recordings import Recorded
-from bench.harness.runner import simulated
+from bench.harness.recordings import Recording
+from bench.harness.runner import simulate_job
 from mpiddl.record import COLUMNS, Curve
 from tests.launcher import launch
 
@@ -33,7 +33,7 @@ from tests.launcher import launch
 def test_only_rounding_errors_between_different_cpus_are_allowed(other_cpu, column, error, verdict):
     variant = mpiddl.Variant.parse("bsp / allreduce / identity / whole / sgd:0.1")
     job = Job(0, mpiddl.Run(variant, mpiddl.problem("breast_cancer", 2), 2))
-    made, cpus = simulated(job), frozenset(["other" if other_cpu else fingerprint()])
+    made, cpus = simulate_job(job), frozenset(["other" if other_cpu else fingerprint()])
     rows = np.array(made.curve.rows)
     rows[-1, COLUMNS.index(column)] *= 1 + error
     real = replace(made, curve=Curve(tuple(map(tuple, rows))), arithmetic=cpus)
@@ -41,13 +41,13 @@ def test_only_rounding_errors_between_different_cpus_are_allowed(other_cpu, colu
     assert found.outcome.value == verdict
     assert ("one node type" in found.reason) == (other_cpu and error > 0)
     assert ("1 by more than" in found.reason) == (error > 1e-6)
-    recorded = Recorded("", job.run, None, real.curve.as_dict(), None, cpus)
+    recorded = Recording("", job.run, None, real.curve.as_dict(), None, cpus)
     assert bool(differences(recorded, made.curve)) == (verdict == "FAILS" or error > 1e-6)
 
 
 def test_ranks_that_round_differently_are_named():
-    assert not mixed("aaa")
-    assert mixed("abac").startswith("ranks 1, 3 round differently")
+    assert not describe_mismatch("aaa")
+    assert describe_mismatch("abac").startswith("ranks 1, 3 round differently")
 
 
 @pytest.mark.full

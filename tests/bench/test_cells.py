@@ -14,10 +14,10 @@ from bench.commands.cells.files import picture, save
 from bench.commands.cells.results import Result, Results
 from bench.commands.cells.runs import Cells, Setting
 from bench.harness.jobs import Outcome
-from bench.harness.runner import simulated
+from bench.harness.runner import simulate_job
 from bench.harness.targets import Target
 from bench.html.cells import section
-from bench.output.schema import WHEN, WHOM, CellRecord, build
+from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS, CellRecord, build
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 
@@ -32,21 +32,23 @@ KEYS = {
 def results():
     made, found = Cells(SMALL), {}
     for job in made.trials():
-        found[job.key] = Outcome.of(job, simulated(job), None, None)
+        found[job.key] = Outcome.of(job, simulate_job(job), None, None)
     choice = made.choose(found, None)
     for job in made.finals(choice):
-        found[job.key] = Outcome.of(job, simulated(job), None, None)
+        found[job.key] = Outcome.of(job, simulate_job(job), None, None)
     return Results(made, choice, found, "10gbe")
 
 
 def test_all_twelve_cells_can_run():
-    assert set(CELLS) == {(mode, architecture) for mode in WHEN for architecture in WHOM}
+    assert set(CELLS) == {
+        (mode, architecture) for mode in SYNCHRONIZATIONS for architecture in ARCHITECTURES
+    }
     assert not Cells(Setting(Network(0.0, 0.0))).left_out
 
 
 def test_every_algorithm_belongs_to_its_cell():
-    for algorithm in Cells(SMALL).wanted:
-        (mode, architecture), variant = algorithm.cell, algorithm.entry.plain
+    for algorithm in Cells(SMALL).algorithms:
+        (mode, architecture), variant = algorithm.cell, algorithm.entry.parsed
         sync = variant.sync
         stale = "asp" if sync.staleness == inf else "ssp" if sync.staleness else ""
         assert mode == (stale or ("bsp" if sync.period == 1 else "local"))
@@ -56,7 +58,7 @@ def test_every_algorithm_belongs_to_its_cell():
 
 def test_under_asp_the_straggler_runs_fewer_rounds():
     made = Cells(SMALL)
-    for algorithm in made.wanted:
+    for algorithm in made.algorithms:
         run = made.run(algorithm, 1.0, 0)
         if algorithm.cell[0] == "asp":
             assert run.ends is not None
@@ -67,13 +69,13 @@ def test_under_asp_the_straggler_runs_fewer_rounds():
 
 def test_periods_longer_than_the_run_are_left_out():
     made = Cells(replace(SMALL, steps=3))
-    assert {one.name for one in made.wanted} < {one.name for one in Cells(SMALL).wanted}
-    assert {one.entry.plain.sync.period for one in made.left_out} == {4}
+    assert {one.name for one in made.algorithms} < {one.name for one in Cells(SMALL).algorithms}
+    assert {one.entry.parsed.sync.period for one in made.left_out} == {4}
     assert all("clocks = 0" in why for why in made.left_out.values())
 
 
 def test_the_straggler_must_be_an_existing_worker():
-    assert Cells(replace(SMALL, stragglers="slow:1e-3,worker=3")).wanted
+    assert Cells(replace(SMALL, stragglers="slow:1e-3,worker=3")).algorithms
     with pytest.raises(ConfigurationError, match="choose a worker from 0 to 3"):
         Cells(replace(SMALL, stragglers="slow:1e-3,worker=4"))
 
@@ -111,7 +113,7 @@ def test_json_records_have_the_documented_fields(results):
 def test_divergence_is_reported(results):
     one = results.all[0]
     broken = [replace(run, diverged=True) for run in one.runs]
-    saved = Result(one.algorithm, one.gam, broken, None).as_dict(False, "here")
+    saved = Result(one.algorithm, one.step_size, broken, None).as_dict(False, "here")
     assert (saved["outcome"], saved["final_loss"], saved["seconds_to_target"]) == (
         "diverged",
         None,
@@ -124,14 +126,14 @@ def test_a_run_that_ends_above_the_target_has_not_reached_it(results):
     found = {run.job.key: run for one in results.all for run in one.runs}
     strict = Results(made, replace(choice, target=Target(-1.0, "no")), found, "10gbe")
     assert {one.outcome for one in strict.all} == {"not reached"}
-    assert strict.all[0].took is None
+    assert strict.all[0].cost is None
 
 
 def test_a_target_needs_a_run_that_converges(results):
     made = Cells(replace(SMALL, grid=(0.3,)))
     found = {}
     for job in made.trials()[:1]:
-        found[job.key] = replace(Outcome.of(job, simulated(job), None, None), diverged=True)
+        found[job.key] = replace(Outcome.of(job, simulate_job(job), None, None), diverged=True)
     with pytest.raises(ConfigurationError, match="diverges with every step size"):
         made.choose(found, None)
 
@@ -142,7 +144,7 @@ def test_files_are_built_from_the_records(results, tmp_path):
     saved = json.loads((tmp_path / "cells.json").read_text("utf-8"))
     root = ElementTree.parse(tmp_path / "cells.svg").getroot()
     svg_text = "".join(root.itertext())
-    assert all(architecture in svg_text for architecture in WHOM.values())
+    assert all(architecture in svg_text for architecture in ARCHITECTURES.values())
     records = [build(CellRecord, one, "cells.json") for one in saved]
     ((_, _, html),) = section(records, draws=True)
     for one in records:

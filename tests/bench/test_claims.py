@@ -10,13 +10,13 @@ from hashlib import sha256
 
 import pytest
 
-from bench.claims import Budget, Claim, claims, few_words, speedup_of_cells, verdicts
+from bench.claims import Budget, Claim, claims, compressed_gossip, speedup_of_cells, verdicts
 from bench.claims.advisor_is_right import AdvisorIsRight
 from bench.claims.asynchronous import DelayBound, DelayNoise
 from bench.claims.backup_workers import BackupWorkers
 from bench.claims.bytes_on_the_wire import BytesOnTheWire
 from bench.claims.collective_cost import CollectiveCost, exchanges
-from bench.claims.compressed_gossip import FewWords
+from bench.claims.compressed_gossip import CompressedGossip
 from bench.claims.critical_density import CriticalDensity
 from bench.claims.critical_period import CriticalPeriod
 from bench.claims.critical_staleness import CriticalStaleness
@@ -35,22 +35,22 @@ from bench.claims.majority_vote import CONE, MajorityVote
 from bench.claims.outer_momentum import OuterMomentum
 from bench.claims.overlap import Overlap
 from bench.claims.same_in_both_worlds import SameInBothWorlds
-from bench.claims.spectral_gap import GRAPHS, SpectralGap, gap_of, whole_turn
+from bench.claims.spectral_gap import GRAPHS, SpectralGap, cycle_lam, cycle_product
 from bench.claims.speedup_of_cells import SpeedupOfCells
 from bench.claims.staleness import Staleness, ZeroStaleness
 from bench.claims.staleness_price import StalenessPrice
 from bench.claims.time_to_target import TimeToTarget
-from bench.claims.unbiased_noise import SharedMask, UnbiasedNoise, Words
+from bench.claims.unbiased_noise import CompressedRuns, SharedMask, UnbiasedNoise
 from bench.claims.wall_clock import WallClock
 from bench.claims.worst_case import WorstCase
-from bench.harness.jobs import Job, Made
-from bench.harness.judge import Outcome
-from bench.harness.predict import per_clock
-from bench.harness.runner import simulated as simulate
+from bench.harness.jobs import Execution, Job
+from bench.harness.judge import Decision
+from bench.harness.predict import cost_per_round
+from bench.harness.runner import simulate_job
 from bench.harness.wrappers import SharedNoise
-from bench.output.files import plain
+from bench.output.files import _for_json
 from bench.output.schema import VerdictRecord, build
-from bench.output.series import MOST
+from bench.output.series import MAX_POINTS
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.architecture.gossip_exchange import Mixer
 from mpiddl.architecture.topology import contraction, topologies
@@ -68,17 +68,17 @@ BUDGET = Budget(ranks=8, seeds=4, seed=17, quick=True)
 OF_ALL_RUNS = ("bytes_on_the_wire", "same_in_both_worlds")
 OWN_RUNS = [name for name in claims if name not in OF_ALL_RUNS]
 
-MADE: dict[bytes, Made] = {}
+MADE: dict[bytes, Execution] = {}
 
 
-def cached_simulation(job: Job) -> Made:
+def cached_simulation(job: Job) -> Execution:
     """Simulate `job` with caching: a claim and its negative controls share most runs."""
     try:
-        key = sha256(pickle.dumps((job.run, job.watched, job.network))).digest()
+        key = sha256(pickle.dumps((job.run, job.traced, job.network))).digest()
     except (AttributeError, pickle.PicklingError):  # a lambda or local function
-        return simulate(job)
+        return simulate_job(job)
     if key not in MADE:
-        MADE[key] = simulate(job)
+        MADE[key] = simulate_job(job)
     return MADE[key]
 
 
@@ -124,11 +124,11 @@ def test_a_claim_holds_and_its_plot_data_is_valid(judged, name, monkeypatch):
     evaluated = evaluated_theorems(monkeypatch)
     verdict = judged(claims[name])
     assert {*re.split("[,;] ", verdict.theorem)} & {*THEOREMS} <= evaluated
-    assert verdict.outcome is Outcome.HOLDS, verdict
-    record = build(VerdictRecord, plain(verdict.as_dict()), name)
+    assert verdict.outcome is Decision.HOLDS, verdict
+    record = build(VerdictRecord, _for_json(verdict.as_dict()), name)
     for series in record.series:
         assert series.lines
-        assert all(len(line.x) == len(line.y) <= MOST for line in series.lines)
+        assert all(len(line.x) == len(line.y) <= MAX_POINTS for line in series.lines)
 
 
 def same_noise(workers: int, seed: int) -> SharedNoise:
@@ -140,9 +140,11 @@ CONTROLS = {
     "voters share their noise": MajorityVote(lambda n, seed: SharedNoise(CONE(n, seed))),
     "in all cells workers share their noise": SpeedupOfCells(same_noise),
     "the step does not depend on T": Tuned(power=0.0),
-    "the top-k step does not depend on T": Tuned(power=0.0, words="ef+topk:0.5", first=0.05),
+    "the top-k step does not depend on T": Tuned(
+        power=0.0, compressor="ef+topk:0.5", first_step_size=0.05
+    ),
     "the step does not decrease": Decreasing(rate="0.1"),
-    "the step is a little shorter": WorstCase(gam=0.49),
+    "the step is a little shorter": WorstCase(step_size=0.49),
     "the step of n workers is that of one": LargeBatch(scale=1.0),
     "H = 16 runs, H = 2 is claimed": LocalConsensus(16, 2),
     "workers average after every step": LocalPrice(periods=(1, 1, 1)),
@@ -164,26 +166,28 @@ CONTROLS = {
     "one peer at a time, all are claimed": SpectralGap({"one_peer_exponential": "exponential"}),
     "a ring runs, a hypercube is claimed": GraphConsensus("ring", "hypercube"),
     "one of all graphs is another": GraphConsensus(graphs={"two_level:4": "random_regular:4"}),
-    "fewer entries are sent than claimed": UnbiasedNoise(entries=Words("randk:0.1", 0.2, 1.0)),
-    "the largest entries are sent": UnbiasedNoise(entries=Words("topk:0.25", 0.2, 1.0)),
-    "one level is sent, eight are claimed": UnbiasedNoise(levels=Words("qsgd:1", 0.2, 1.0)),
-    "everyone has a mask of its own": SharedMask(Words("randk:0.25", 0.3)),
-    "top-k lacks error feedback": ErrorFeedback(remembering="topk:0.3"),
-    "the top-k baseline has error feedback": ErrorFeedback(forgetting="ef+topk:0.3"),
+    "fewer entries are sent than claimed": UnbiasedNoise(
+        randk=CompressedRuns("randk:0.1", 0.2, 1.0)
+    ),
+    "the largest entries are sent": UnbiasedNoise(randk=CompressedRuns("topk:0.25", 0.2, 1.0)),
+    "one level is sent, eight are claimed": UnbiasedNoise(qsgd=CompressedRuns("qsgd:1", 0.2, 1.0)),
+    "everyone has a mask of its own": SharedMask(CompressedRuns("randk:0.25", 0.3)),
+    "top-k lacks error feedback": ErrorFeedback(with_feedback="topk:0.3"),
+    "the top-k baseline has error feedback": ErrorFeedback(without_feedback="ef+topk:0.3"),
     "sign lacks error feedback": replace(SIGNS, remembering="sign"),
     "the sign baseline has error feedback": replace(SIGNS, forgetting="ef+sign"),
-    "scalecom lacks error feedback": LossByBytes(few=("ef+sign", "scalecom:0.1")),
-    "bytes are spent on one entry at a time": LossByBytes(few=("ef+topk:0.03",)),
-    "top-k lacks a reference vector": Difference(referring="topk:0.2"),
-    "the baseline has a reference vector": Difference(forgetting="diff+topk:0.2"),
-    "gossip lacks reference vectors": FewWords(referring="qsgd:16"),
-    "the gossip baseline has reference vectors": FewWords(forgetting="diff+qsgd:16"),
-    "neighbours send one level, 16 are claimed": FewWords(referring="diff+qsgd:1"),
+    "scalecom lacks error feedback": LossByBytes(plotted=("ef+sign", "scalecom:0.1")),
+    "bytes are spent on one entry at a time": LossByBytes(plotted=("ef+topk:0.03",)),
+    "top-k lacks a reference vector": Difference(with_reference="topk:0.2"),
+    "the baseline has a reference vector": Difference(without_reference="diff+topk:0.2"),
+    "gossip lacks reference vectors": CompressedGossip(with_reference="qsgd:16"),
+    "the gossip baseline has reference vectors": CompressedGossip(without_reference="diff+qsgd:16"),
+    "neighbours send one level, 16 are claimed": CompressedGossip(with_reference="diff+qsgd:1"),
     "asp runs, ssp:3 is claimed": Staleness("asp"),
     "ssp:1 runs, ssp:3 is claimed": Staleness("ssp:1"),
     "ssp:1 runs, ssp:0 is claimed": ZeroStaleness("ssp:1 / ps"),
     "the prediction ignores delays": DelayNoise(believed=0.0),
-    "the step is twice as long": DelayBound(gam=0.4),
+    "the step is twice as long": DelayBound(step_size=0.4),
     "averages arrive without delay": StalenessPrice(run=(0, 0, 0, 0, 0)),
     "s = 8 runs, s = 0 is claimed": StalenessPrice((8,), (0,)),
     "s = 2 runs, s = 4 is claimed": StalenessPrice((2,), (4,)),
@@ -192,8 +196,8 @@ CONTROLS = {
     "D2 is claimed to stall": Heterogeneity(stalls="d2:ring"),
     "the prediction ignores outer momentum": OuterMomentum(claimed=0.0),
     "there is no outer momentum": OuterMomentum(beta=0.0),
-    "rounds wait for the straggler": BackupWorkers(spare=0),
-    "there are two backup workers": BackupWorkers(spare=2),
+    "rounds wait for the straggler": BackupWorkers(backups=0),
+    "there are two backup workers": BackupWorkers(backups=2),
     "links are assumed to cost nothing": AdvisorIsRight(believed=1e6),
     "a tree costs as a ring": CollectiveCost(
         {"allreduce:tree / identity": "allreduce:ring / identity"}
@@ -205,30 +209,34 @@ CONTROLS = {
     "claim", [grouped(claim, claim, id=what) for what, claim in CONTROLS.items()]
 )
 def test_a_negative_control_fails(judged, claim, monkeypatch):
-    monkeypatch.setattr(speedup_of_cells, "FEW", sweep(quick=(5, 10), full=speedup_of_cells.FEW))
+    monkeypatch.setattr(
+        speedup_of_cells, "QUICK_SIZES", sweep(quick=(5, 10), full=speedup_of_cells.QUICK_SIZES)
+    )
     verdict = judged(claim)
-    assert verdict.outcome is Outcome.FAILS, verdict
+    assert verdict.outcome is Decision.FAILS, verdict
 
 
 @pytest.mark.full
 def test_all_ef_compressors_reach_a_lower_loss_at_equal_bytes(judged):
     verdict = judged(LossByBytes(), replace(BUDGET, quick=False))
-    assert verdict.outcome is Outcome.HOLDS, verdict
+    assert verdict.outcome is Decision.HOLDS, verdict
 
 
 @pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("name", ["speedup_of_cells", "time_to_target_gossip"])
 def test_gossip_that_does_not_mix_fails(simulated, monkeypatch, name):
-    monkeypatch.setattr(speedup_of_cells, "FEW", (5, 10))
+    monkeypatch.setattr(speedup_of_cells, "QUICK_SIZES", (5, 10))
     monkeypatch.setattr(Mixer, "end", lambda self, line, model: model.copy())
     verdict = claims[name].judge(simulated(claims[name].jobs(BUDGET)), BUDGET)
-    assert verdict.outcome is Outcome.FAILS, verdict
+    assert verdict.outcome is Decision.FAILS, verdict
     assert (verdict.predicted, verdict.measured) == pytest.approx((0.5, 1), rel=0.1)
 
 
 def test_compressed_gossip_with_a_slightly_wrong_gamma_fails(judged, monkeypatch):
-    monkeypatch.setattr(few_words, "LINE", few_words.LINE.replace("0.28", "0.26"))
-    assert judged(FewWords()).outcome is Outcome.FAILS
+    monkeypatch.setattr(
+        compressed_gossip, "VARIANT", compressed_gossip.VARIANT.replace("0.28", "0.26")
+    )
+    assert judged(CompressedGossip()).outcome is Decision.FAILS
 
 
 def test_a_ratio_is_shown_beside_its_slack(judged):
@@ -257,7 +265,7 @@ def test_under_mpi_no_claim_needs_more_ranks_than_there_are(name, ranks):
     "name", ["collective_cost", "free_density", "linear_speedup", "spectral_gap"]
 )
 def test_claims_about_n_hold_for_any_number_of_ranks(judged, name, ranks):
-    assert judged(claims[name], Budget(ranks, 4, 0)).outcome is Outcome.HOLDS
+    assert judged(claims[name], Budget(ranks, 4, 0)).outcome is Decision.HOLDS
 
 
 def test_the_spectral_gap_covers_all_graphs_in_closed_form_unless_random():
@@ -269,7 +277,9 @@ def test_the_spectral_gap_covers_all_graphs_in_closed_form_unless_random():
                 lam(text, 8)
         else:
             assert (
-                gap_of(text, 8) == lam(text, 8) == pytest.approx(contraction(whole_turn(text, 8)))
+                cycle_lam(text, 8)
+                == lam(text, 8)
+                == pytest.approx(contraction(cycle_product(text, 8)))
             )
 
 
@@ -280,7 +290,7 @@ def test_with_too_few_ranks_a_claim_is_reported_as_simulated(judged):
 
 
 def test_one_seed_leaves_a_claim_about_noise_undecided(judged):
-    assert judged(ErrorFeedback(), replace(BUDGET, seeds=1)).outcome is Outcome.UNDECIDED
+    assert judged(ErrorFeedback(), replace(BUDGET, seeds=1)).outcome is Decision.UNDECIDED
 
 
 @pytest.mark.sampled(most=1)
@@ -288,7 +298,7 @@ def test_one_seed_leaves_a_claim_about_noise_undecided(judged):
 def test_costs_are_exact_on_every_network(judged, name):
     budget = replace(BUDGET, network=NETWORKS[name].network)
     verdict = judged(CollectiveCost(), budget)
-    assert verdict.outcome is Outcome.HOLDS, verdict
+    assert verdict.outcome is Decision.HOLDS, verdict
     assert verdict.measured == len(exchanges())
 
 
@@ -302,12 +312,12 @@ def some_runs(simulated):
 
 def test_all_bytes_are_as_predicted(some_runs):
     verdict = BytesOnTheWire().judge(some_runs, BUDGET)
-    assert verdict.outcome is Outcome.HOLDS, verdict
+    assert verdict.outcome is Decision.HOLDS, verdict
     assert verdict.predicted == verdict.measured > 0
 
 
 @pytest.mark.parametrize("architecture", ["ps:servers=1", "pairwise:ring"])
-@pytest.mark.parametrize(("wrong", "outcome"), [(0, Outcome.HOLDS), (1, Outcome.FAILS)])
+@pytest.mark.parametrize(("wrong", "outcome"), [(0, Decision.HOLDS), (1, Decision.FAILS)])
 def test_workers_that_end_early_send_less(simulated, architecture, wrong, outcome):
     variant = Variant.parse(f"asp / {architecture} / identity / whole / sgd:0.1")
     run = Run(variant, iso(3, 0), 6, compute=1e-3, ends=(6, 2, 3))
@@ -318,41 +328,41 @@ def test_workers_that_end_early_send_less(simulated, architecture, wrong, outcom
 
 def test_unequal_workers_that_end_early_have_no_byte_formula():
     variant = Variant.parse("asp / ps / identity / whole / sgd:0.1")
-    assert per_clock(Run(variant, iso(3, 0), 6, ends=(6, 2, 3))) is None
+    assert cost_per_round(Run(variant, iso(3, 0), 6, ends=(6, 2, 3))) is None
 
 
 def off_by(run, nbytes=0, messages=0):
-    right = per_clock(run)
+    right = cost_per_round(run)
     return replace(right, bytes=right.bytes + nbytes, messages=right.messages + messages)
 
 
 @pytest.mark.parametrize("wrong", [{"nbytes": 1}, {"nbytes": -1}, {"messages": 1}])
 def test_a_formula_that_is_off_by_one_fails(some_runs, wrong):
     claim = BytesOnTheWire(partial(off_by, **wrong))
-    assert claim.judge(some_runs, BUDGET).outcome is Outcome.FAILS
+    assert claim.judge(some_runs, BUDGET).outcome is Decision.FAILS
 
 
 @pytest.mark.parametrize("lost", ["sent", "received"])
 def test_a_lost_byte_fails(some_runs, lost):
     key, outcome = next(iter(some_runs.items()))
     broken = {**some_runs, key: replace(outcome, **{lost: getattr(outcome, lost) - 1})}
-    assert BytesOnTheWire().judge(broken, BUDGET).outcome is Outcome.FAILS
+    assert BytesOnTheWire().judge(broken, BUDGET).outcome is Decision.FAILS
 
 
 def test_mpi_matches_the_simulator_only_if_every_run_does(some_runs):
     equal = {key: replace(run, same=True) for key, run in some_runs.items()}
     verdict = SameInBothWorlds().judge(equal, BUDGET)
-    assert verdict.outcome is Outcome.HOLDS
+    assert verdict.outcome is Decision.HOLDS
     assert verdict.measured == len(equal)
     key = next(iter(equal))
     equal[key] = replace(equal[key], same=False, differs="the column loss of the curve")
     verdict = SameInBothWorlds().judge(equal, BUDGET)
-    assert verdict.outcome is Outcome.FAILS
+    assert verdict.outcome is Decision.FAILS
     assert "loss" in verdict.reason
 
 
 def test_without_mpi_runs_the_comparison_is_undecided(some_runs):
-    assert SameInBothWorlds().judge(some_runs, BUDGET).outcome is Outcome.UNDECIDED
+    assert SameInBothWorlds().judge(some_runs, BUDGET).outcome is Decision.UNDECIDED
 
 
 def test_verdicts_are_named_after_their_claims(some_runs):

@@ -5,7 +5,15 @@ import pytest
 from bench.cli import COMMANDS, parse
 from bench.commands.run.curves.command import _sources
 from bench.commands.run.curves.tables import default_entries
-from bench.harness.variants import DEFAULT, NAMED, SEEDS, STEPS, entries_of, entry, grid_of
+from bench.harness.variants import (
+    DEFAULT_PROBLEMS,
+    NAMED,
+    SEEDS,
+    STEPS,
+    full_entries,
+    parse_entry,
+    step_size_grid,
+)
 from bench.perfmodel.cluster import NETWORKS, is_file, preset, read_network
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
@@ -17,7 +25,7 @@ def test_the_default_command_is_run_and_full_adds_all_claims():
     assert options == parse(["run"])
     assert options.command == "run"
     assert options.problems == options.entries == ()
-    assert options.claimed == ()
+    assert options.claim_names == ()
     assert not options.full
     assert options.save
     assert options.out is None
@@ -25,7 +33,7 @@ def test_the_default_command_is_run_and_full_adds_all_claims():
     assert full.full
     assert full.problems == full.entries == ()
     assert full.claims is None
-    assert len(full.claimed) >= 6
+    assert len(full.claim_names) >= 6
 
 
 def test_quick_has_smaller_defaults_that_flags_override():
@@ -33,21 +41,23 @@ def test_quick_has_smaller_defaults_that_flags_override():
     assert quick.seeds < full.seeds
     for values in (SEEDS, STEPS):
         assert values[False] > values[True] >= 3
-    for name in DEFAULT:
-        few, all_ = (entries_of(name, quick) for quick in (True, False))
+    for name in DEFAULT_PROBLEMS:
+        few, all_ = (full_entries(name, quick) for quick in (True, False))
         assert 4 <= len(few) < len(all_)
         assert set(few) < set(all_)
         objective = problem(name, 2, 0)
-        assert len(grid_of(objective, quick=True)) < len(grid_of(objective))
+        assert len(step_size_grid(objective, quick=True)) < len(step_size_grid(objective))
     explicit = parse(["--quick", "--clocks", "40", "--seeds", "5", "--grid", "3,1"])
     assert (explicit.steps, explicit.seeds, explicit.grid) == (40, 5, (1.0, 3.0))
 
 
 def test_the_full_tables_cover_modes_architectures_and_compressors():
-    tables = {name: [one.plain for one in entries_of(name, quick=False)] for name in DEFAULT}
+    tables = {
+        name: [one.parsed for one in full_entries(name, quick=False)] for name in DEFAULT_PROBLEMS
+    }
     every = {variant for variants in tables.values() for variant in variants}
     assert len(every) >= 24
-    default = {one.plain for linear in (True, False) for one in default_entries(linear, False)}
+    default = {one.parsed for linear in (True, False) for one in default_entries(linear, False)}
     assert len(every | default) == len(NAMED)  # every named variant is in one of the two runs
     assert all(len(variants) >= 12 for variants in tables.values())
     for architecture in ("AllReduce", "ParameterServer", "Gossip"):
@@ -64,16 +74,16 @@ def test_variants_are_names_recipes_or_strings_and_flags_repeat():
         ["--problem", "iso", "--problem", "nc", *(f"--variant={text}" for text in texts)]
     )
     assert options.problems == ("iso", "nc")
-    assert [each.line for each in options.entries[:2]] == [NAMED["sign"], line]
-    assert [each.fixed for each in options.entries] == [False, True, True]
+    assert [each.text for each in options.entries[:2]] == [NAMED["sign"], line]
+    assert [each.has_optimizer for each in options.entries] == [False, True, True]
     assert [each.name for each in options.entries][0] == "sign"
-    assert "diff+topk" in options.entries[2].line
+    assert "diff+topk" in options.entries[2].text
 
 
 def test_claims_are_all_none_or_named():
     assert parse(["--claims", "all"]).claims is None
-    assert parse(["--claims", "none"]).claimed == ()
-    assert parse(["--claims", "error_feedback, linear_speedup"]).claimed == (
+    assert parse(["--claims", "none"]).claim_names == ()
+    assert parse(["--claims", "error_feedback, linear_speedup"]).claim_names == (
         "error_feedback",
         "linear_speedup",
     )
@@ -190,11 +200,11 @@ def test_an_invalid_network_file_is_named(text, tmp_path):
 
 
 def test_a_variant_string_round_trips_and_takes_a_step_size():
-    found = entry("bsp /allreduce/ ef+topk:0.1 /whole")
+    found = parse_entry("bsp /allreduce/ ef+topk:0.1 /whole")
     assert str(found.variant(0.3)) == "bsp / allreduce / ef+topk:0.1 / whole / sgd:0.3"
     assert str(found.variant(3.0)) == "bsp / allreduce / ef+topk:0.1 / whole / sgd:3"
     assert found.steps((0.1, 0.2)) == (0.1, 0.2)
-    assert entry(f"{found.line} / sgd:1").steps((0.1, 0.2)) == (None,)
+    assert parse_entry(f"{found.text} / sgd:1").steps((0.1, 0.2)) == (None,)
 
 
 @pytest.mark.parametrize(
@@ -202,13 +212,13 @@ def test_a_variant_string_round_trips_and_takes_a_step_size():
 )
 def test_an_invalid_variant_string_is_refused(line):
     with pytest.raises(ConfigurationError):
-        entry(line)
+        parse_entry(line)
 
 
 @pytest.mark.parametrize("name", NAMED)
 def test_named_variants_are_in_canonical_form(name):
-    assert str(entry(name).plain).startswith(NAMED[name])
-    assert entry(name).name == name
+    assert str(parse_entry(name).parsed).startswith(NAMED[name])
+    assert parse_entry(name).name == name
 
 
 @pytest.mark.parametrize(

@@ -11,22 +11,22 @@ import numpy as np
 import pytest
 
 from bench.commands.compressors import output as rows_of
-from bench.commands.compressors.costs import RANKS, Price, travelled
+from bench.commands.compressors.costs import RANKS, AveragingCost, measure_average
 from bench.commands.compressors.guarantees import (
     ENTRIES,
     entropy,
-    formula,
-    heard,
-    kind,
-    measured,
-    stated,
+    guarantee_kind,
+    measured_constant,
+    predicted_bytes,
+    round_trip,
+    stated_constant,
 )
 from bench.commands.compressors.output import advice, save
 from bench.commands.compressors.runs import Runs
-from bench.commands.speed.compressors import here
+from bench.commands.speed.compressors import typical_specs
 from bench.harness.jobs import Outcome
-from bench.harness.runner import simulated
-from bench.harness.variants import DEFAULT
+from bench.harness.runner import simulate_job
+from bench.harness.variants import DEFAULT_PROBLEMS
 from mpiddl.compression import compressors
 from mpiddl.compression.qsgd import QSGD
 from theory import cost as costs
@@ -44,13 +44,13 @@ KEYS = {
 def rows():
     runs, found = Runs(TEXTS, 8, 2), {}
     for job in runs.trials():
-        found[job.key] = Outcome.of(job, simulated(job), None, None)
+        found[job.key] = Outcome.of(job, simulate_job(job), None, None)
     chosen = runs.choose(found)
     for job in runs.finals(chosen):
-        found[job.key] = Outcome.of(job, simulated(job), None, None)
+        found[job.key] = Outcome.of(job, simulate_job(job), None, None)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(rows_of, "ENTRIES", 2**12)
-        return [*rows_of.results(TEXTS, runs.learnt(found, chosen), quick=True)]
+        return [*rows_of.results(TEXTS, runs.curves(found, chosen), quick=True)]
 
 
 def test_a_row_has_the_documented_fields(rows):
@@ -67,8 +67,8 @@ def test_a_row_has_the_documented_fields(rows):
 
 
 def test_the_byte_budget_is_a_quarter_of_the_uncompressed_run(rows):
-    for problem in DEFAULT:
-        plain, sign, _ = (row.learnt[problem] for row in rows)
+    for problem in DEFAULT_PROBLEMS:
+        plain, sign, _ = (row.curves[problem] for row in rows)
         assert sign.bytes[-1] <= plain.bytes[-1]
         assert len(plain.loss) == 3  # rounds 0, 1 and 2 of 8
         assert len(sign.loss) > 3
@@ -77,8 +77,8 @@ def test_the_byte_budget_is_a_quarter_of_the_uncompressed_run(rows):
 @pytest.mark.parametrize("text", ["identity", "topk", "sign", "qsgd:1"])
 def test_worst_case_vectors_attain_the_stated_constant(text):
     compressor = compressors.parse(text)
-    worse, constant = measured(compressor), stated(compressor)
-    if kind(compressor) == "contraction":
+    worse, constant = measured_constant(compressor), stated_constant(compressor)
+    if guarantee_kind(compressor) == "contraction":
         assert constant * (1 - 1e-9) <= worse <= 1.01 * constant
     else:
         assert 0.9 * constant <= worse <= 1.1 * constant
@@ -89,7 +89,7 @@ def test_a_wrong_constant_is_detected(monkeypatch):
     compressor = compressors.parse("qsgd:1")
     other = compressors.parse("qsgd:2").quality(ENTRIES)
     monkeypatch.setattr(QSGD, "quality", lambda self, b: other)
-    assert measured(compressor) > 1.2 * stated(compressor)
+    assert measured_constant(compressor) > 1.2 * stated_constant(compressor)
 
 
 def test_entropies():
@@ -108,12 +108,12 @@ def bytes_of(text):
         compressors.parse(text),
         np.random.default_rng(0).standard_normal(1000, np.float32),
     )
-    decoded, payload = heard(compressor, x)
-    counted = travelled(compressor, x).bytes if compressor.linear else payload.size
-    return formula(compressor, decoded, payload), counted
+    decoded, payload = round_trip(compressor, x)
+    counted = measure_average(compressor, x).bytes if compressor.linear else payload.size
+    return predicted_bytes(compressor, decoded, payload), counted
 
 
-@pytest.mark.parametrize("text", [*here(), *CHOSEN, *RENEWED, "elias:1", "powersgd:2"])
+@pytest.mark.parametrize("text", [*typical_specs(), *CHOSEN, *RENEWED, "elias:1", "powersgd:2"])
 def test_bytes_match_the_formula(text):
     stated, counted = bytes_of(text)
     assert stated == pytest.approx(counted, rel=1e-14)
@@ -123,9 +123,10 @@ def test_bytes_match_the_formula(text):
 def test_bytes_match_the_selected_compressor(text):
     """Negative control: every other candidate has a different size."""
     compressor, x = compressors.parse(text), np.random.default_rng(0).standard_normal(1000)
-    decoded, payload = heard(compressor, x)
+    decoded, payload = round_trip(compressor, x)
     found = {
-        formula(compressor, decoded, np.array([place])) for place in range(len(compressor.words))
+        predicted_bytes(compressor, decoded, np.array([place]))
+        for place in range(len(compressor.words))
     }
     assert len(found) == len(compressor.words)
     assert payload.size in found
@@ -158,35 +159,37 @@ def test_an_extra_byte_in_a_periodic_refresh_is_detected(text, monkeypatch):
 )
 def test_linear_compressors_are_counted_per_collective(text, ways):
     compressor, x = compressors.parse(text), np.ones(1000, np.float32)
-    found = travelled(compressor, x)
-    assert found.ways == pytest.approx(ways)
-    assert found.bytes == pytest.approx(formula(compressor, *heard(compressor, x)))
+    found = measure_average(compressor, x)
+    assert found.pattern_bytes == pytest.approx(ways)
+    assert found.bytes == pytest.approx(predicted_bytes(compressor, *round_trip(compressor, x)))
 
 
 def test_periodic_messages_are_amortized():
     x = np.ones(1024, np.float32)
-    found = travelled(compressors.parse("gradiveq:1,every=4"), x)
+    found = measure_average(compressors.parse("gradiveq:1,every=4"), x)
     assert found.bytes == pytest.approx(x.nbytes / 4 + 3 / 4 * 32 * 4)  # a matrix of 32 rows
-    price = Price(x.nbytes, found.ways, found.seconds, 0)
-    assert all(price.breakeven(n) for n in RANKS)
+    cost = AveragingCost(x.nbytes, found.pattern_bytes, found.seconds, 0)
+    assert all(cost.breakeven(n) for n in RANKS)
 
 
 def test_unscaled_signs_are_run_with_the_sign_optimizer():
-    assert any(" / signs:" in line for line in Runs(["signs"], 8, 1).lines[DEFAULT[0], "signs"])
+    assert any(
+        " / signs:" in line for line in Runs(["signs"], 8, 1).variants[DEFAULT_PROBLEMS[0], "signs"]
+    )
 
 
 def test_unbiased_compressors_run_with_and_without_error_feedback():
-    lines = Runs(["randk"], 8, 1).lines[DEFAULT[0], "randk"]
+    lines = Runs(["randk"], 8, 1).variants[DEFAULT_PROBLEMS[0], "randk"]
     assert len([line for line in lines if "ef+" in line]) * 2 == len(lines)
 
 
 def test_the_break_even_bandwidth_balances_bytes_and_encoding_time():
-    gathered = Price(8000, {"gathered": 250}, encode=1e-6, decode=1e-6)
+    gathered = AveragingCost(8000, {"gathered": 250}, encode=1e-6, decode=1e-6)
     assert gathered.saved(2) == 8000 - 250
     assert gathered.breakeven(2) == pytest.approx(8e-9 * 7750 / 3e-6)
     assert gathered.breakeven(1024) is None  # the all-gather sends more than is saved
     summed, merged = (
-        Price(8000, {way: 250}, encode=1e-6, decode=0) for way in ("summed", "merged")
+        AveragingCost(8000, {way: 250}, encode=1e-6, decode=0) for way in ("summed", "merged")
     )
     assert summed.breakeven(1024) > summed.breakeven(2)
     assert merged.saved(1024) == 2 * 1023 / 1024 * 8000 - 20 * 250  # ten rounds up, ten down
@@ -200,7 +203,7 @@ def test_the_cheaper_form_is_priced_against_float32(rows):
 
 
 def test_compressors_that_save_no_time_are_reported(rows):
-    lines = [*advice([replace(row, price=replace(row.price, sharded={})) for row in rows])]
+    lines = [*advice([replace(row, price=replace(row.cost, sharded={})) for row in rows])]
     assert any(line.startswith("1,024 ranks, any network") and "sign" in line for line in lines)
     assert not any("identity" in line for line in lines)
 
@@ -209,4 +212,4 @@ def test_json_and_svg_are_written(rows, tmp_path):
     assert save(tmp_path, rows) == ["compressors.json", "compressors.svg"]
     assert len(json.loads((tmp_path / "compressors.json").read_text("utf-8"))) == len(TEXTS)
     svg_text = "".join(ElementTree.parse(tmp_path / "compressors.svg").getroot().itertext())
-    assert all(text in svg_text for text in (*DEFAULT, *TEXTS))
+    assert all(text in svg_text for text in (*DEFAULT_PROBLEMS, *TEXTS))

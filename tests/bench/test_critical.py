@@ -7,10 +7,10 @@ from math import inf
 import numpy as np
 import pytest
 
-from bench.claims.critical_staleness import DELTA, HORIZON, step
-from bench.harness.critical import Point, judged, lines
-from bench.harness.judge import Outcome, Subject
-from bench.harness.wrappers import AtMinimum, Bent
+from bench.claims.critical_staleness import DELTA, HORIZON, tuned_step_size
+from bench.harness.critical import Point, judge_points, plot_critical
+from bench.harness.judge import Decision, Subject
+from bench.harness.wrappers import AtMinimum, UnequalCurvature
 from mpiddl.problems.quadratic import iso
 from mpiddl.problems.softplus import Softplus
 from theory.catalogue import THEOREMS
@@ -28,16 +28,16 @@ def seeds(*errors: float, noise: float = 1e-3) -> list[list[float]]:
 @pytest.mark.parametrize(
     ("bound", "exact", "outcome"),
     [
-        ((1.0, 1.2, 1.3, 1.4), None, Outcome.HOLDS),  # the bound allows 2
-        ((1.0, 1.01, 1.02, 1.03), None, Outcome.FAILS),  # the bound allows 8, which costs 2
-        ((1.0, 1.2, inf, inf), RISING, Outcome.HOLDS),
-        ((1.0, 1.2, inf, inf), (1.0, 1.1, 1.3, 2.0), Outcome.HOLDS),  # one step off
-        ((1.0, 1.2, inf, inf), (1.0, 1.5, 1.6, 2.0), Outcome.FAILS),  # two steps off
+        ((1.0, 1.2, 1.3, 1.4), None, Decision.HOLDS),  # the bound allows 2
+        ((1.0, 1.01, 1.02, 1.03), None, Decision.FAILS),  # the bound allows 8, which costs 2
+        ((1.0, 1.2, inf, inf), RISING, Decision.HOLDS),
+        ((1.0, 1.2, inf, inf), (1.0, 1.1, 1.3, 2.0), Decision.HOLDS),  # one step off
+        ((1.0, 1.2, inf, inf), (1.0, 1.5, 1.6, 2.0), Decision.FAILS),  # two steps off
     ],
 )
 def test_the_bound_must_hold_and_the_exact_value_match_within_a_grid_step(bound, exact, outcome):
     point = Point(2, VALUES, seeds(*RISING), bound, exact)
-    assert judged(SUBJECT, [point], "").outcome is outcome
+    assert judge_points(SUBJECT, [point], "").outcome is outcome
 
 
 def test_the_worst_point_determines_the_verdict():
@@ -49,14 +49,14 @@ def test_the_worst_point_determines_the_verdict():
             (0.2, (1.0, 1.2, 1.3, 1.4)),
         )
     )
-    assert judged(SUBJECT, [right, right], "").outcome is Outcome.HOLDS
-    assert judged(SUBJECT, [right, unclear], "").outcome is Outcome.UNDECIDED
-    assert judged(SUBJECT, [right, unclear, wrong], "").outcome is Outcome.FAILS
+    assert judge_points(SUBJECT, [right, right], "").outcome is Decision.HOLDS
+    assert judge_points(SUBJECT, [right, unclear], "").outcome is Decision.UNDECIDED
+    assert judge_points(SUBJECT, [right, unclear, wrong], "").outcome is Decision.FAILS
 
 
 def test_one_seed_is_undecided():
     point = Point(2, VALUES, [list(RISING)], (1.0, 1.2, 1.3, 1.4))
-    assert judged(SUBJECT, [point], "").outcome is Outcome.UNDECIDED
+    assert judge_points(SUBJECT, [point], "").outcome is Decision.UNDECIDED
 
 
 def test_a_diverged_run_exceeds_the_error_limit():
@@ -66,9 +66,9 @@ def test_a_diverged_run_exceeds_the_error_limit():
 
 def test_plots_show_measured_exact_and_bound_values():
     points = [Point(n, VALUES, seeds(*RISING), (1.0, 1.2, 1.3, 2.0), RISING) for n in (2, 4)]
-    found = {one.kind: one.y for one in lines(points)}
+    found = {one.kind: one.y for one in plot_critical(points)}
     assert found == {"measured": (4.0, 4.0), "theory": (4.0, 4.0), "bound": (2.0, 2.0)}
-    assert [one.kind for one in lines([Point(2, VALUES, seeds(*RISING), RISING)])] == [
+    assert [one.kind for one in plot_critical([Point(2, VALUES, seeds(*RISING), RISING)])] == [
         "measured",
         "bound",
     ]
@@ -76,7 +76,7 @@ def test_plots_show_measured_exact_and_bound_values():
 
 @pytest.mark.parametrize("n", [2, 3, 6])
 def test_heterogeneous_curvature_matches_the_theory(n):
-    problem, exact = Bent(iso(n, 0, d=7, zeta2=4.0), 0.4), Exact(n, 0.4, 4.0, 1.0)
+    problem, exact = UnequalCurvature(iso(n, 0, d=7, zeta2=4.0), 0.4), Exact(n, 0.4, 4.0, 1.0)
     assert problem.bends == pytest.approx(0.4 * exact.c)
     x = np.linspace(-1, 1, 7)
     slopes = [problem.full_gradient(x, worker) for worker in range(n)]
@@ -99,4 +99,4 @@ def test_the_step_size_is_the_one_that_the_theorem_recommends(n, sigma2):
     tuned = THEOREMS["bsp-nonconvex"].tuned
     known = {"n": n, "sigma2": sigma2, "L": 1.0, "T": HORIZON, "Delta": DELTA}
     symbols = {symbol: known[str(symbol)] for symbol in tuned.step.free_symbols}
-    assert step(n, sigma2) == pytest.approx(float(tuned.step.subs(symbols)))
+    assert tuned_step_size(n, sigma2) == pytest.approx(float(tuned.step.subs(symbols)))

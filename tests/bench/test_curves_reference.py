@@ -9,7 +9,7 @@ import mpiddl
 from bench.commands.run.curves.checks import Status, reasons
 from bench.commands.run.curves.reference import check_run
 from bench.harness.jobs import Job, Outcome
-from bench.harness.runner import simulated
+from bench.harness.runner import simulate_job
 from bench.harness.variants import NAMED, Entry
 from bench.inputs.dataset import Dataset
 from mpiddl import stragglers
@@ -55,10 +55,10 @@ def outcome_of(text, problem="breast_cancer", n=5, rounds=12, step=0.2):
     if isinstance(problem, str):
         problem = mpiddl.problem(problem, n, 1, **SORTED)
     pace = stragglers.parse("lognormal:1e-3,sigma=1.5", 1)
-    run = mpiddl.Run(entry.variant(None if entry.fixed else step), problem, rounds, 2, pace)
+    run = mpiddl.Run(entry.variant(None if entry.has_optimizer else step), problem, rounds, 2, pace)
     run.check(run.ranks)
     job = Job("row", run, network=Network(1e-4, 1e-9))
-    return Outcome.of(job, simulated(job), None, None)
+    return Outcome.of(job, simulate_job(job), None, None)
 
 
 def assert_holds(outcome):
@@ -90,7 +90,7 @@ def test_the_two_forms_of_a_compressed_all_reduce_are_told_apart():
 
 
 def test_every_registered_architecture_is_compared():
-    compared = {Entry(text).plain.architecture.name for text in (*NAMED.values(), *MORE)}
+    compared = {Entry(text).parsed.architecture.name for text in (*NAMED.values(), *MORE)}
     assert compared == set(architectures)
 
 
@@ -168,13 +168,14 @@ def test_a_log_that_breaks_a_rule_fails(ran, claimed, rule):
 def test_a_lost_event_fails(text):
     outcome = outcome_of(text)
     assert (
-        check_run(replace(outcome, services=outcome.services[1:]))["rules"].status is Status.FAILED
+        check_run(replace(outcome, event_log=outcome.event_log[1:]))["rules"].status
+        is Status.FAILED
     )
 
 
 def test_a_model_that_is_read_before_it_was_sent_fails():
     outcome = outcome_of("async-gossip")
-    outcome.services[outcome.services[:, 0] == 0, FIELDS.index("choice")] = 11
+    outcome.event_log[outcome.event_log[:, 0] == 0, FIELDS.index("choice")] = 11
     assert "before it was sent" in check_run(outcome)["rules"].detail
 
 

@@ -20,11 +20,11 @@ from bench.commands.run.curves.planning import plan_row
 from bench.commands.run.curves.rows import CheckedRow
 from bench.commands.run.curves.study import Sampler, study
 from bench.commands.run.curves.tables import Table, default_entries, problem_options
-from bench.commands.run.rows import Row, excess_warning
+from bench.commands.run.rows import TunedRow, excess_warning
 from bench.harness.jobs import Outcome
-from bench.harness.predict import per_clock
-from bench.harness.runner import simulated
-from bench.harness.variants import entries_of, entry
+from bench.harness.predict import cost_per_round
+from bench.harness.runner import simulate_job
+from bench.harness.variants import full_entries, parse_entry
 from bench.html.pictures import Axes, Stroke, panel
 from bench.inputs.dataset import Dataset
 from mpiddl import stragglers
@@ -59,7 +59,7 @@ def test_default_rows_cover_the_twelve_cells_and_ten_are_predicted():
     table = table_of(ranks=32, steps=128)
     plans = [plan_row(table, one, None)[0] for one in default_entries(True, False)]
     cells = {
-        (p.entry.plain.sync.name, p.algorithm.served, bool(p.algorithm.matrices)) for p in plans
+        (p.entry.parsed.sync.name, p.algorithm.served, bool(p.algorithm.matrices)) for p in plans
     }
     reasons = [obstacle(p.algorithm.with_step(p.step), table.objective(p.entry)) for p in plans]
     assert (len(plans), len(cells), reasons.count("")) == (21, 12, 11)
@@ -112,7 +112,7 @@ def test_least_squares_prediction_is_the_exact_mean_over_all_batches(parts):
 )
 def test_prediction_includes_the_noise_of_compression(name, compressor):
     table = table_of(name)
-    plan, _ = plan_row(table, entry(f"bsp / allreduce / {compressor} / whole"), None)
+    plan, _ = plan_row(table, parse_entry(f"bsp / allreduce / {compressor} / whole"), None)
     sampler, algorithm = Sampler(table, plan), plan.algorithm.with_step(plan.step)
     measured = sampler.gaps([plan.step] * 2000).mean(axis=0)
     for channel, agrees in ((algorithm.up, True), (Channel(), False)):
@@ -122,7 +122,7 @@ def test_prediction_includes_the_noise_of_compression(name, compressor):
 
 def test_a_step_outside_the_range_and_a_large_covariance_are_not_predicted():
     table = table_of("digits", ranks=32)
-    plan, _ = plan_row(table, entry("gossip-ring"), None)
+    plan, _ = plan_row(table, parse_entry("gossip-ring"), None)
     assert "too large" in obstacle(plan.algorithm.with_step(plan.step), table.objective())
     assert "step size" in obstacle(plan.algorithm.with_step(2 * plan.step), table.objective())
 
@@ -149,7 +149,7 @@ def test_a_step_outside_the_range_and_a_large_covariance_are_not_predicted():
 )
 def test_the_theorem_of_a_row_holds(text, theorem, exponent):
     table = table_of("logistic", sharding="replicated" if "servers" in text else None)
-    plan, found = plan_row(table, entry(text), None)
+    plan, found = plan_row(table, parse_entry(text), None)
     assert (found.theorem.name, found.exponent) == (theorem, exponent)
     samples = study(table, plan)
     assert check_bound(samples, found).value < 1
@@ -162,12 +162,12 @@ def test_the_theorem_of_a_row_holds(text, theorem, exponent):
     [("top-k", "biased"), ("asp", "replicated"), ("choco", "conditions"), ("ef21", "exact")],
 )
 def test_no_theorem_is_applied_outside_its_assumptions(text, reason):
-    assert reason in plan_row(table_of(), entry(text), None)[1]
+    assert reason in plan_row(table_of(), parse_entry(text), None)[1]
 
 
 def test_workers_that_never_mix_miss_prediction_rate_and_bound():
     table = table_of("logistic", steps=128, quick=False)
-    plan, found = plan_row(table, entry("gossip-ring"), None)
+    plan, found = plan_row(table, parse_entry("gossip-ring"), None)
     right = study(table, plan)
     alone = replace(plan, algorithm=replace(plan.algorithm, matrices=(np.eye(4),)))
     wrong = replace(study(table, alone), prediction=right.prediction)
@@ -182,7 +182,7 @@ def test_workers_that_never_mix_miss_prediction_rate_and_bound():
 
 def test_top_k_without_feedback_misses_the_rate_that_it_has_with_feedback():
     table = table_of("logistic", steps=128, quick=False)
-    plan, found = plan_row(table, entry("ef-top-k"), None)
+    plan, found = plan_row(table, parse_entry("ef-top-k"), None)
     assert check_rate(study(table, plan), found).status is Status.PASSED
     forgetful = replace(plan.algorithm, up=replace(plan.algorithm.up, memory=""))
     stalled = study(table, replace(plan, algorithm=forgetful))
@@ -193,7 +193,7 @@ def test_top_k_without_feedback_misses_the_rate_that_it_has_with_feedback():
 
 def test_divergence_of_other_seeds_is_undecided_and_fails_at_an_admissible_step_size():
     table = table_of("logistic")
-    plan, found = plan_row(table, entry("local-4"), None)
+    plan, found = plan_row(table, parse_entry("local-4"), None)
     samples = study(table, plan)
     outcome = Outcome.of(table.job(plan.entry, samples.step), samples.simulated, None, None)
 
@@ -211,26 +211,28 @@ def test_divergence_of_other_seeds_is_undecided_and_fails_at_an_admissible_step_
 @pytest.mark.parametrize("ranks", [4, 32])
 def test_no_default_row_sends_more_than_its_uncompressed_twin(ranks):
     def saves(name, row):
-        parts, table = row.line.split(" / "), table_of(name, ranks)
-        twin = entry(" / ".join([*parts[:2], "identity", *parts[3:]]))
-        sent, dense = (per_clock(table.job(one, 1.0).run).bytes for one in (row, twin))
+        parts, table = row.text.split(" / "), table_of(name, ranks)
+        twin = parse_entry(" / ".join([*parts[:2], "identity", *parts[3:]]))
+        sent, dense = (cost_per_round(table.job(one, 1.0).run).bytes for one in (row, twin))
         return sent < dense
 
     for quick in (False, True):
-        network = [*default_entries(False, quick), *entries_of("digits_mlp", quick)]
+        network = [*default_entries(False, quick), *full_entries("digits_mlp", quick)]
         assert all(saves("digits_mlp", row) for row in network if row.compressed)
         assert all(
             saves("breast_cancer", row) for row in default_entries(True, quick) if row.compressed
         )
-    assert saves("digits_mlp", entry("fp16")) is (ranks == 4)
+    assert saves("digits_mlp", parse_entry("fp16")) is (ranks == 4)
 
 
 @pytest.mark.parametrize(
     ("name", "ratio"), [("bsp", 2), ("local-4", 0.5), ("fp16-auto", 0.5), ("fp16", 2.25)]
 )
 def test_rows_state_bytes_against_float32_and_warn_of_a_costly_all_gather(name, ratio):
-    job = table_of("digits_mlp", 9, steps=4).job(entry(name), 0.1)
-    row = Row(entry(name), 0.1, False, [Outcome.of(job, simulated(job), None, None)], None)
+    job = table_of("digits_mlp", 9, steps=4).job(parse_entry(name), 0.1)
+    row = TunedRow(
+        parse_entry(name), 0.1, False, [Outcome.of(job, simulate_job(job), None, None)], None
+    )
     assert row.as_dict()["bytes_over_float32"] == pytest.approx(ratio, rel=0.02)
     assert ("reduce=scatter" in excess_warning(row)) is (name == "fp16")
 
@@ -251,7 +253,7 @@ def test_rows_state_bytes_against_float32_and_warn_of_a_costly_all_gather(name, 
 @pytest.mark.sampled(most=3)
 def test_the_strongly_convex_bound_holds_and_fails_for_gradient_ascent(text, theorem):
     table = table_of("logistic", sharding="replicated" if "servers" in text else None)
-    plan, found = plan_row(table, entry(text), None)
+    plan, found = plan_row(table, parse_entry(text), None)
     convex = found.strongly_convex
     assert convex.theorem.name == theorem
     plan = replace(plan, experiment=None, distance_experiment=convex.experiment)
@@ -263,7 +265,7 @@ def test_the_strongly_convex_bound_holds_and_fails_for_gradient_ascent(text, the
 
 def test_noisy_evidence_is_undecided():
     table = table_of("logistic")
-    plan, found = plan_row(table, entry("local-4"), None)
+    plan, found = plan_row(table, parse_entry("local-4"), None)
     samples, outlier = study(table, plan), np.array([1.0, 1, 1, 1, 1, 1, 1, 100])
     samples.rate[-1].samples[:] *= outlier
     samples.bound.samples[:] *= outlier
@@ -296,7 +298,7 @@ def test_tick_labels_keep_their_digits():
 
 def test_interpolated_gradient_norms_equal_the_mean_over_all_steps():
     table = table_of()
-    plan, model = plan_row(table, entry("local-4"), None)[0], table.objective()
+    plan, model = plan_row(table, parse_entry("local-4"), None)[0], table.objective()
     sampled = measure(plan.algorithm, model, plan.optimum, Experiment(step=0.1), 128, 8, 0).samples
     norms = []
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bench.commands.edges import COLUMNS, B, said
+from bench.commands.edges import COLUMNS, B, classify_error
 from mpiddl.compression import compressors
 from mpiddl.compression.qsgd import QSGD
 
@@ -39,10 +39,10 @@ def test_finite_inputs_stay_finite_and_non_finite_ones_propagate():
     ],
 )
 def test_round_trip_outcomes_are_classified(text, x, outcome):
-    assert said(compressors.parse(text), np.array(x)) == outcome
+    assert classify_error(compressors.parse(text), np.array(x)) == outcome
 
 
 def test_division_by_a_zero_scale_is_detected(monkeypatch):
     """Negative control."""
     monkeypatch.setattr(QSGD, "decode", lambda self, payload, out, key: out.fill(np.nan))
-    assert said(compressors.parse("qsgd"), np.zeros(3)) == "not finite"
+    assert classify_error(compressors.parse("qsgd"), np.zeros(3)) == "not finite"

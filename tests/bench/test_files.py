@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.output.files import ready, write
+from bench.output.files import why_unwritable, write
 
 
 def test_json_round_trips_with_nan_as_null(tmp_path: Path):
@@ -36,11 +36,11 @@ def test_a_failed_rename_leaves_nothing_behind(tmp_path: Path, monkeypatch):
 
 
 def test_ready_creates_an_empty_folder(tmp_path: Path):
-    assert ready(tmp_path / "new" / "folder") is None
+    assert why_unwritable(tmp_path / "new" / "folder") is None
     assert not list((tmp_path / "new" / "folder").iterdir())
 
 
 def test_an_unwritable_folder_is_named(tmp_path: Path):
     (tmp_path / "file").write_text("")
-    assert str(tmp_path / "file") in str(ready(tmp_path / "file"))
-    assert str(tmp_path / "file" / "x") in str(ready(tmp_path / "file" / "x"))
+    assert str(tmp_path / "file") in str(why_unwritable(tmp_path / "file"))
+    assert str(tmp_path / "file" / "x") in str(why_unwritable(tmp_path / "file" / "x"))

@@ -4,19 +4,19 @@ from math import inf
 
 import pytest
 
-from bench.harness.sweep import Table, Terms, gap, round_up
-from bench.harness.variants import NAMED, Entry, entries_of, entry, grid_of
+from bench.harness.sweep import TableSettings, TunedTable, final_gap, round_up
+from bench.harness.variants import NAMED, Entry, full_entries, parse_entry, step_size_grid
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.problems import problem
 
-ENTRIES = tuple(entry(name) for name in ("bsp", "local-4", "top-k", "asp"))
-TERMS = Terms(4, 5, 3, NETWORKS["10gbe"].network, 1e-5)
+ENTRIES = tuple(parse_entry(name) for name in ("bsp", "local-4", "top-k", "asp"))
+TERMS = TableSettings(4, 5, 3, NETWORKS["10gbe"].network, 1e-5)
 GRID = (0.1, 1.0, 3.0)
 
 
 @pytest.fixture(scope="module")
 def found(simulated):
-    table = Table("iso", ENTRIES, 16, GRID, TERMS)
+    table = TunedTable("iso", ENTRIES, 16, GRID, TERMS)
     return table, simulated(table.trials())
 
 
@@ -29,16 +29,16 @@ def test_all_variants_compute_the_same_number_of_gradients(found):
 
 def test_dedicated_servers_are_not_workers(found):
     by_entry = {job.key[2]: job.run for job in found[0].trials()}
-    assert by_entry[entry("bsp")].problem.workers == 4
-    assert by_entry[entry("asp")].problem.workers == 2
+    assert by_entry[parse_entry("bsp")].problem.workers == 4
+    assert by_entry[parse_entry("asp")].problem.workers == 2
     assert {run.ranks for run in by_entry.values()} == {4}
 
 
 def test_the_budget_is_rounded_up_to_a_multiple_of_all_periods():
-    assert round_up(30, [entry(name) for name in NAMED]) == 32
-    assert round_up(32, [entry(name) for name in NAMED]) == 32
-    assert round_up(7, [entry("bsp")]) == 7
-    assert round_up(7, [entry("local:3 / allreduce / identity / whole / sgd:1")]) == 9
+    assert round_up(30, [parse_entry(name) for name in NAMED]) == 32
+    assert round_up(32, [parse_entry(name) for name in NAMED]) == 32
+    assert round_up(7, [parse_entry("bsp")]) == 7
+    assert round_up(7, [parse_entry("local:3 / allreduce / identity / whole / sgd:1")]) == 9
 
 
 def test_the_best_step_size_is_chosen(found):
@@ -51,8 +51,8 @@ def test_the_best_step_size_is_chosen(found):
 
 @pytest.mark.parametrize("steps", [1, 2, 3, 4, 9])
 def test_a_step_size_is_chosen_however_few_snapshots_there_are(simulated, steps):
-    table = Table("iso", [entry("bsp")], steps, GRID, TERMS)
-    assert table.choose(simulated(table.trials()))[entry("bsp")] in GRID[:2]  # 3 diverges
+    table = TunedTable("iso", [parse_entry("bsp")], steps, GRID, TERMS)
+    assert table.choose(simulated(table.trials()))[parse_entry("bsp")] in GRID[:2]  # 3 diverges
 
 
 def test_final_runs_cover_all_seeds_and_one_uses_mpi(found):
@@ -67,51 +67,51 @@ def test_final_runs_cover_all_seeds_and_one_uses_mpi(found):
 
 
 def test_a_run_that_diverges_is_never_the_best(simulated):
-    table = Table("iso", [entry("bsp")], 800, (0.5, 20.0), TERMS)
+    table = TunedTable("iso", [parse_entry("bsp")], 800, (0.5, 20.0), TERMS)
     outcomes = simulated(table.trials())
-    diverged = outcomes[table.key(entry("bsp"), 20.0, TERMS.seed)]
+    diverged = outcomes[table.key(parse_entry("bsp"), 20.0, TERMS.seed)]
     assert diverged.diverged
-    assert gap(diverged) == inf
-    assert table.choose(outcomes)[entry("bsp")] == 0.5
+    assert final_gap(diverged) == inf
+    assert table.choose(outcomes)[parse_entry("bsp")] == 0.5
 
 
 def test_a_variant_with_its_own_step_size_is_run_once(simulated):
-    fixed = entry("bsp / allreduce / identity / whole / sgd:0.25")
-    table = Table("iso", [fixed], 4, GRID, TERMS)
+    fixed = parse_entry("bsp / allreduce / identity / whole / sgd:0.25")
+    table = TunedTable("iso", [fixed], 4, GRID, TERMS)
     assert len(table.trials()) == 1
     assert table.choose(simulated(table.trials())) == {fixed: None}
 
 
 @pytest.mark.parametrize("ranks", [1, 2, 3, 5, 8])
 def test_impossible_variants_get_a_reason_and_all_others_are_valid(ranks):
-    terms = Terms(ranks, 0, 3, TERMS.network, 0.0)
-    cube = entry("bsp / gossip:hypercube / identity / whole")
-    entries = [*entries_of("breast_cancer", quick=False), cube]
-    table = Table("breast_cancer", entries, 16, (1.0,), terms)
-    impossible = dict(table.impossible())
-    assert (entry("ps-2") in impossible) is (ranks <= 2)
+    settings = TableSettings(ranks, 0, 3, TERMS.network, 0.0)
+    cube = parse_entry("bsp / gossip:hypercube / identity / whole")
+    entries = [*full_entries("breast_cancer", quick=False), cube]
+    table = TunedTable("breast_cancer", entries, 16, (1.0,), settings)
+    impossible = dict(table.unsupported())
+    assert (parse_entry("ps-2") in impossible) is (ranks <= 2)
     assert (cube in impossible) is (ranks in (3, 5))
     assert all(impossible.values())
     left = [each for each in entries if each not in impossible]
     assert len(left) > len(entries) / 2
-    for job in Table("breast_cancer", left, 16, (1.0,), terms).trials():
+    for job in TunedTable("breast_cancer", left, 16, (1.0,), settings).trials():
         job.run.check(ranks)
 
 
 def test_a_large_model_has_fewer_snapshots():
-    large = Table("digits_mlp", ENTRIES, 64, GRID, Terms(32, 0, 3, TERMS.network, 0.0))
-    small = Table("breast_cancer", ENTRIES, 64, GRID, TERMS)
+    large = TunedTable("digits_mlp", ENTRIES, 64, GRID, TableSettings(32, 0, 3, TERMS.network, 0.0))
+    small = TunedTable("breast_cancer", ENTRIES, 64, GRID, TERMS)
     for table, most in ((large, 12), (small, 17)):
         for job in table.trials():
             assert 2 <= job.run.clocks / job.run.every + 1 <= most
 
 
 def test_grids_scale_with_the_smoothness():
-    assert grid_of(problem("iso", 2, 0, L=4.0)) == tuple(
-        g / 4 for g in grid_of(problem("iso", 2, 0))
+    assert step_size_grid(problem("iso", 2, 0, L=4.0)) == tuple(
+        g / 4 for g in step_size_grid(problem("iso", 2, 0))
     )
-    assert len(grid_of(problem("breast_cancer", 2, 0))) >= 3
-    assert len(grid_of(problem("digits_mlp", 2, 0))) >= 3
+    assert len(step_size_grid(problem("breast_cancer", 2, 0))) >= 3
+    assert len(step_size_grid(problem("digits_mlp", 2, 0))) >= 3
 
 
 def test_an_unnamed_entry_is_named_after_its_variant():

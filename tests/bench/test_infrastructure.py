@@ -10,19 +10,19 @@ import pytest
 from bench.commands.survey.table import CALIBRATION
 from bench.commands.survey.table import read as calibration
 from bench.perfmodel.cluster import (
+    BUS_LATENCY,
     BUSES,
-    HOP,
     BCube,
     Cluster,
     FatTree,
     Torus,
+    bundled_clusters,
     preset,
     read,
-    shipped,
 )
-from bench.perfmodel.collectives import gathered, served, summed
+from bench.perfmodel.collectives import allgather_cost, allreduce_costs, server_cost
 from bench.perfmodel.models import workload
-from bench.perfmodel.step import Costs, step
+from bench.perfmodel.step import Costs, predict_step
 from mpiddl.comm.collectives import allgathers, collective
 from mpiddl.comm.simulated import Network, World
 from mpiddl.errors import ConfigurationError
@@ -48,22 +48,22 @@ def simulated(name: str, ranks: int, net: Network = NET, entries: int = ENTRIES)
 @pytest.mark.parametrize("ranks", [1, 2, 3, 5, 8, 10])
 def test_collective_times_match_the_simulator(ranks):
     cluster = Cluster("flat", NET, nodes=ranks)
-    for name, seconds in summed(cluster).items():
+    for name, seconds in allreduce_costs(cluster).items():
         known = simulated(name, ranks)
         about = A_STEP if name == "double_tree" else 1e-12
         assert float(seconds(np.array(4.0 * ENTRIES))) == pytest.approx(known, abs=about), name
-    predicted = gathered(cluster)
+    predicted = allgather_cost(cluster)
     slope = (simulated("gathered", ranks) - simulated("gathered", ranks, entries=0)) / ENTRIES / 4
-    assert predicted.slope == pytest.approx(slope)
-    assert predicted.start <= simulated("gathered", ranks, entries=0) + 1e-12
+    assert predicted.per_byte == pytest.approx(slope)
+    assert predicted.latency <= simulated("gathered", ranks, entries=0) + 1e-12
 
 
 def test_hierarchical_times_match_the_simulator():
     """The simulator covers only identical links and one NIC per GPU."""
-    net = Network(HOP, 1e-9 / BUSES["pcie3"].pcie, 1e-10)
+    net = Network(BUS_LATENCY, 1e-9 / BUSES["pcie3"].pcie, 1e-10)
     for nodes in (2, 3, 4):
         cluster = Cluster("", net, nodes=nodes, gpus=4, bus="pcie3", nics=4, gpudirect=True)
-        for name, seconds in summed(cluster).items():
+        for name, seconds in allreduce_costs(cluster).items():
             if ":" in name:
                 known = simulated(name, 4 * nodes, net, 4 * ENTRIES)
                 assert float(seconds(np.array(16.0 * ENTRIES))) == pytest.approx(known), name
@@ -72,22 +72,30 @@ def test_hierarchical_times_match_the_simulator():
 def test_server_times_match_the_theory():
     for servers in (0, 4):
         cost = parameter_server(servers or None).at(n=8, b=ENTRIES, w=4, al=NET.alpha, be=NET.beta)
-        predicted = served(Cluster("", NET), servers)(np.array(4.0 * ENTRIES))
+        predicted = server_cost(Cluster("", NET), servers)(np.array(4.0 * ENTRIES))
         assert float(predicted) == pytest.approx(cost.time)
 
 
 def test_only_distant_nodes_contend_for_the_fabric():
     narrow, torus = FatTree(8, 4), Torus(2)
-    assert [narrow.swap(d, 64) for d in (1, 4, 8, 32)] == [1, 1, 4, 4]
-    assert [torus.swap(d, 256) for d in (1, 2, 4, 8, 16, 128)] == [1, 2, 4, 4, 1, 4]
-    assert (narrow.scatter(8), narrow.scatter(64), torus.scatter(16), torus.scatter(1024)) == (
-        *(1, 3.5, 1, 4),
+    assert [narrow.pairwise_congestion(d, 64) for d in (1, 4, 8, 32)] == [1, 1, 4, 4]
+    assert [torus.pairwise_congestion(d, 256) for d in (1, 2, 4, 8, 16, 128)] == [1, 2, 4, 4, 1, 4]
+    assert (
+        narrow.all_to_all_congestion(8),
+        narrow.all_to_all_congestion(64),
+        torus.all_to_all_congestion(16),
+        torus.all_to_all_congestion(1024),
+    ) == (*(1, 3.5, 1, 4),)
+    assert (
+        BCube().all_to_all_congestion(1024)
+        == FatTree().all_to_all_congestion(1024)
+        == BCube().pairwise_congestion(512, 1024)
+        == 1
     )
-    assert BCube().scatter(1024) == FatTree().scatter(1024) == BCube().swap(512, 1024) == 1
     wide = Cluster("", NET, nodes=64)
     slopes = {
-        name: line.slope / summed(wide)[name].slope
-        for name, line in summed(replace(wide, fabric=narrow)).items()
+        name: line.per_byte / allreduce_costs(wide)[name].per_byte
+        for name, line in allreduce_costs(replace(wide, fabric=narrow)).items()
         if name != "double_tree"
     }
     assert slopes["ring"] == slopes["torus"] == 1 < slopes["halving_doubling"] < 2
@@ -97,23 +105,23 @@ def test_only_distant_nodes_contend_for_the_fabric():
 def test_bandwidth_depends_on_bus_gpudirect_and_nics():
     plain = Cluster("", Network(1e-6, 8e-11), gpus=4, bus="pcie3")
     once = 1e-9 / BUSES["pcie3"].pcie
-    assert plain.between.beta == plain.inside.beta == pytest.approx(2 * once)
+    assert plain.inter_node.beta == plain.intra_node.beta == pytest.approx(2 * once)
     direct = replace(plain, gpudirect=True)
-    assert direct.between.beta == pytest.approx(once)
-    assert replace(direct, nics=2).between.beta == pytest.approx(once / 2)
-    assert replace(direct, computing=True).between.beta == pytest.approx(2 * once)
+    assert direct.inter_node.beta == pytest.approx(once)
+    assert replace(direct, nics=2).inter_node.beta == pytest.approx(once / 2)
+    assert replace(direct, computing=True).inter_node.beta == pytest.approx(2 * once)
     linked = replace(plain, bus="nvlink2")
-    assert linked.inside.beta < once / 10
-    assert replace(linked, computing=True).inside == linked.inside
+    assert linked.intra_node.beta < once / 10
+    assert replace(linked, computing=True).intra_node == linked.intra_node
 
 
 def test_shipped_clusters_are_valid_network_presets():
-    assert len(shipped()) >= 5
-    for name, path in shipped().items():
+    assert len(bundled_clusters()) >= 5
+    for name, path in bundled_clusters().items():
         assert path.read_text().startswith("# "), "the first line is what list prints"
         cluster = read(path)
         assert cluster.name == name
-        assert preset(name).network == cluster.between
+        assert preset(name).network == cluster.inter_node
         assert cluster.workers == cluster.nodes * cluster.gpus
 
 
@@ -151,13 +159,14 @@ def test_the_survey_clusters_match_its_measurements():
         schedule = {"BSP-A2A": "whole", "WFBP-A2A": "layerwise"}.get(row.method)
         if name is None or schedule is None or row.gpus == 1:
             continue
-        cluster = replace(read(shipped()[name]), nodes=row.gpus // 4)
+        cluster = replace(read(bundled_clusters()[name]), nodes=row.gpus // 4)
         idle, busy = (
-            summed(replace(cluster, computing=computing))["ring"] for computing in (False, True)
+            allreduce_costs(replace(cluster, computing=computing))["ring"]
+            for computing in (False, True)
         )
         model = workload(row.model.lower().replace("-5", "5").replace("-", "_"))
         plan = schedules.parse(schedule).plan(model.layout, 4)
-        errors.append(step(model, plan, Costs(idle, busy)).seconds / row.seconds - 1)
+        errors.append(predict_step(model, plan, Costs(idle, busy)).seconds / row.seconds - 1)
     assert len(errors) == 24
     assert np.median(np.abs(errors)) < 0.05
     assert np.max(np.abs(errors)) < 0.15

@@ -7,8 +7,8 @@ import json
 import pandas as pd
 import pytest
 
-from bench.commands.survey.results import compared
-from bench.commands.survey.table import Row
+from bench.commands.survey.results import read_measurements
+from bench.commands.survey.table import Throughput
 from bench.perfmodel import cluster
 from bench.perfmodel.models import workload
 from bench.perfmodel.workload import Layer
@@ -55,9 +55,9 @@ def saved(tmp_path):
 @pytest.mark.parametrize("form", FORMS)
 def test_a_saved_table_gives_the_clean_values(saved, caplog, form):
     assert workload(str(saved(FORMS[form](LAYERS)))).layers == EXPECTED
-    assert list(compared(saved(FORMS[form](SURVEY.lower()))).values()) == [
-        Row("ResNet-50", "10GbE-TCP", "BSP-A2A", 16, 64, 2400.5, 3.5 / 2400.5),
-        Row("ResNet-50", "10GbE-TCP", "MG-WFBP", 32, 64, 4800),
+    assert list(read_measurements(saved(FORMS[form](SURVEY.lower()))).values()) == [
+        Throughput("ResNet-50", "10GbE-TCP", "BSP-A2A", 16, 64, 2400.5, 3.5 / 2400.5),
+        Throughput("ResNet-50", "10GbE-TCP", "MG-WFBP", 32, 64, 4800),
     ]
     assert len(caplog.records) == 2 * (form in ("title", "extra"))
 
@@ -125,7 +125,7 @@ def test_an_ambiguous_layer_list_is_refused(saved, text, message):
 
 def test_a_surplus_survey_cell_is_refused(saved):
     with pytest.raises(ConfigurationError, match="line 2: expected 7 cells, found 8"):
-        compared(saved(SURVEY.replace("2400.5", "2,400.5")))
+        read_measurements(saved(SURVEY.replace("2400.5", "2,400.5")))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])

@@ -7,10 +7,10 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bench.harness.jobs import Job, Outcome, difference
-from bench.harness.runner import dealt, effort, simulated
-from bench.harness.sweep import Table, Terms
-from bench.harness.variants import NAMED, entries_of
+from bench.harness.jobs import Job, Outcome, first_difference
+from bench.harness.runner import assign_to_ranks, estimated_cost, simulate_job
+from bench.harness.sweep import TableSettings, TunedTable
+from bench.harness.variants import NAMED, full_entries
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.event_log import script_of
 from mpiddl.problems import problem
@@ -29,7 +29,7 @@ def job(name="ef-top-k", seed=0, **more) -> Job:
 
 @pytest.fixture(scope="module")
 def made():
-    return simulated(job())
+    return simulate_job(job())
 
 
 def altered(made, column, row=-1, by=1e-16):
@@ -39,10 +39,10 @@ def altered(made, column, row=-1, by=1e-16):
 
 
 def test_the_network_changes_only_the_time(made):
-    assert not difference(made, made, chance=False)
-    elsewhere = simulated(job(network=NETWORK))
+    assert not first_difference(made, made, traffic_lags=False)
+    elsewhere = simulate_job(job(network=NETWORK))
     assert elsewhere.curve["seconds"][-1] > made.curve["seconds"][-1]
-    assert not difference(made, elsewhere, chance=False)
+    assert not first_difference(made, elsewhere, traffic_lags=False)
 
 
 @pytest.mark.parametrize(
@@ -50,82 +50,85 @@ def test_the_network_changes_only_the_time(made):
 )
 def test_a_slightly_different_column_is_named(made, column):
     other = altered(made, column, by=0 if column in ("clock", "step") else 1e-12)
-    assert column in difference(made, other, chance=False)
+    assert column in first_difference(made, other, traffic_lags=False)
 
 
 def test_seed_model_bytes_and_divergence_are_compared(made):
-    assert difference(made, simulated(job(seed=1)), chance=False)
+    assert first_difference(made, simulate_job(job(seed=1)), traffic_lags=False)
     for other, what in (
         (replace(made, digests=(*made.digests[:-1], "")), "rank 3"),
         (replace(made, sent=made.sent + 1), "bytes"),
         (replace(made, received=made.received - 1), "bytes"),
         (replace(made, diverged=True), "diverged"),
     ):
-        assert what in difference(made, other, chance=False)
+        assert what in first_difference(made, other, traffic_lags=False)
 
 
 def test_two_diverged_runs_count_as_equal(made):
     diverged = replace(made, diverged=True)
-    assert not difference(diverged, altered(diverged, "loss"), chance=False)
+    assert not first_difference(diverged, altered(diverged, "loss"), traffic_lags=False)
 
 
 def test_timing_dependent_runs_compare_bytes_only_at_the_end(made):
     early = altered(made, "bytes", row=1, by=8.0)
-    assert difference(made, early, chance=False)
-    assert not difference(made, early, chance=True)
-    assert difference(made, altered(made, "bytes", by=8.0), chance=True)
-    assert difference(made, altered(made, "loss", row=1, by=1e-9), chance=True)
+    assert first_difference(made, early, traffic_lags=False)
+    assert not first_difference(made, early, traffic_lags=True)
+    assert first_difference(made, altered(made, "bytes", by=8.0), traffic_lags=True)
+    assert first_difference(made, altered(made, "loss", row=1, by=1e-9), traffic_lags=True)
 
 
 def test_an_outcome_compares_mpi_with_the_simulator(made):
     alone = Outcome.of(job(), made, None, None)
-    assert alone.same is None
-    assert alone.real is None
+    assert alone.identical is None
+    assert alone.mpi_curve is None
     assert alone.sent == alone.received == made.sent
     both = Outcome.of(job(), made, made, None)
-    assert both.same is True
+    assert both.identical is True
     other = Outcome.of(job(), made, altered(made, "loss"), None)
-    assert other.same is False
-    assert "loss" in other.differs
+    assert other.identical is False
+    assert "loss" in other.difference
 
 
 def test_a_timing_dependent_run_is_compared_with_its_replay():
     """Each of two runs is reproduced by its own arrival order only."""
     paces = (lambda worker, step: 1e-3 * (1 + worker)), (lambda worker, step: 1e-3 * (3 - worker))
     first, second = (
-        simulated(replace(job("asp"), run=replace(job("asp").run, compute=pace))) for pace in paces
+        simulate_job(replace(job("asp"), run=replace(job("asp").run, compute=pace)))
+        for pace in paces
     )
-    assert difference(first, second, chance=True)
+    assert first_difference(first, second, traffic_lags=True)
     outcomes = {}
     for script in (first, second):
-        again = replace(job("asp").run, script=script_of(script.services))
-        replay = simulated(replace(job("asp"), run=again))
-        outcomes[script is second] = Outcome.of(job("asp"), first, second, replay).same
+        again = replace(job("asp").run, script=script_of(script.event_log))
+        replay = simulate_job(replace(job("asp"), run=again))
+        outcomes[script is second] = Outcome.of(job("asp"), first, second, replay).identical
     assert outcomes == {False: False, True: True}
 
 
 def test_jobs_are_assigned_once_and_balanced_over_ranks():
-    table = Table(
+    table = TunedTable(
         "breast_cancer",
-        entries_of("breast_cancer", False),
+        full_entries("breast_cancer", False),
         64,
         (0.3, 1.0),
-        Terms(8, 0, 3, NETWORK, 0.0),
+        TableSettings(8, 0, 3, NETWORK, 0.0),
     )
     jobs = table.trials()
     for ranks in (1, 3, 8, 100):
-        assignments = dealt(jobs, ranks)
+        assignments = assign_to_ranks(jobs, ranks)
         assert sorted(index for assigned in assignments for index in assigned) == list(
             range(len(jobs))
         )
-        loads = [sum(effort(jobs[index].run) for index in assigned) for assigned in assignments]
-        longest = max(effort(one.run) for one in jobs)
+        loads = [
+            sum(estimated_cost(jobs[index].run) for index in assigned) for assigned in assignments
+        ]
+        longest = max(estimated_cost(one.run) for one in jobs)
         assert max(loads) - min(loads) <= longest
-        assert dealt(jobs, ranks) == assignments
+        assert assign_to_ranks(jobs, ranks) == assignments
 
 
 def test_watched_jobs_have_traces_and_the_same_curve(made):
-    seen = simulated(replace(job(), watched=True))
+    seen = simulate_job(replace(job(), watched=True))
     assert len(seen.traces) == 4
     assert np.array_equal(seen.curve["loss"], made.curve["loss"])
     assert seen.digests != made.digests  # digests include the traces

@@ -8,12 +8,11 @@ import numpy as np
 import pytest
 
 from bench.commands.links import allreduce, overlap
-from bench.commands.links import hosts as site
-from bench.commands.links.advised import _asked
-from bench.commands.links.allreduce import CASES, crews, least
+from bench.commands.links.advised import _candidates
+from bench.commands.links.allreduce import CASES, lower_bound, rank_groups
 from bench.commands.links.counters import sent
-from bench.commands.links.hosts import Site
-from bench.commands.links.overlap import LAYERS, SECONDS, schedules, side
+from bench.commands.links.hosts import Placement, find_placement
+from bench.commands.links.overlap import LAYERS, SECONDS, layer_width, schedules
 from bench.perfmodel.machine import Machine, reading
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.errors import ConfigurationError
@@ -33,13 +32,13 @@ def ranks_on(*hosts):
 
 
 def test_hosts_with_equal_rank_counts_are_accepted():
-    assert site.site(ranks_on("a", "a", "b", "b", "c", "c")) == Site(hosts=3, ranks=2)
+    assert find_placement(ranks_on("a", "a", "b", "b", "c", "c")) == Placement(hosts=3, ranks=2)
 
 
 @pytest.mark.parametrize("hosts", ["aa", "aab", "abab", "aaabbc"])
 def test_other_placements_are_refused_with_a_remedy(hosts):
     with pytest.raises(ConfigurationError, match="make cluster"):
-        site.site(ranks_on(*hosts))
+        find_placement(ranks_on(*hosts))
 
 
 def test_all_interfaces_but_the_loopback_are_counted():
@@ -48,15 +47,26 @@ def test_all_interfaces_but_the_loopback_are_counted():
 
 def test_the_lower_bound_counts_the_traffic_of_a_host():
     machine = SimpleNamespace(beta=SimpleNamespace(value=1e-9))
-    assert least(1000, Site(2, 4), machine) == pytest.approx(1e-6)
-    assert least(1000, Site(4, 1), machine) == pytest.approx(1.5e-6)
+    assert lower_bound(1000, Placement(2, 4), machine) == pytest.approx(1e-6)
+    assert lower_bound(1000, Placement(4, 1), machine) == pytest.approx(1.5e-6)
 
 
 def test_groups_are_one_rank_per_host_then_two_hosts_then_all():
-    assert [group.place for group in crews(Site(4, 2))] == [Site(4, 1), Site(2, 2), Site(4, 2)]
-    assert [[*group.ranks] for group in crews(Site(3, 2))] == [[0, 2, 4], [*range(4)], [*range(6)]]
-    assert [group.place for group in crews(Site(2, 3))] == [Site(2, 1), Site(2, 3)]
-    assert [group.place for group in crews(Site(5, 1))] == [Site(5, 1)]
+    assert [group.placement for group in rank_groups(Placement(4, 2))] == [
+        Placement(4, 1),
+        Placement(2, 2),
+        Placement(4, 2),
+    ]
+    assert [[*group.ranks] for group in rank_groups(Placement(3, 2))] == [
+        [0, 2, 4],
+        [*range(4)],
+        [*range(6)],
+    ]
+    assert [group.placement for group in rank_groups(Placement(2, 3))] == [
+        Placement(2, 1),
+        Placement(2, 3),
+    ]
+    assert [group.placement for group in rank_groups(Placement(5, 1))] == [Placement(5, 1)]
 
 
 def judged(monkeypatch, group, case, **times):
@@ -64,17 +74,17 @@ def judged(monkeypatch, group, case, **times):
     machine = Machine(reading([2e-5]), reading([8e-9]), reading([1e-10]), 1 << 20)
 
     def seconds(comm, case, names):
-        floor = least(case.nbytes, group.place, machine) * case.calls
+        floor = lower_bound(case.nbytes, group.placement, machine) * case.calls
         alike = dict.fromkeys([*names], 1.1) | {"blocking": 2.0}
         return {name: np.full(3, floor * much) for name, much in (alike | times).items()}
 
-    monkeypatch.setattr(allreduce, "seconds", seconds)
-    rows = allreduce.taken(None, group, case, machine)
+    monkeypatch.setattr(allreduce, "time_allreduces", seconds)
+    rows = allreduce.time_group(None, group, case, machine)
     return {f"{one.what.partition(',')[0]} {one.unit}": one.holds for one in rows}
 
 
 def test_an_allreduce_is_compared_with_the_lower_bound(monkeypatch):
-    apart, _, crowded = crews(Site(4, 2))
+    apart, _, crowded = rank_groups(Placement(4, 2))
     for case in CASES:
         assert all(judged(monkeypatch, apart, case).values())
         slow = judged(monkeypatch, apart, case, ring=1.3)
@@ -84,16 +94,16 @@ def test_an_allreduce_is_compared_with_the_lower_bound(monkeypatch):
 
 
 def test_an_allreduce_below_the_lower_bound_fails(monkeypatch):
-    apart, *_ = crews(Site(4, 2))
+    apart, *_ = rank_groups(Placement(4, 2))
     assert not judged(monkeypatch, apart, CASES[0], ring=0.8)["the fastest x lower bound"]
 
 
 def test_the_model_is_sized_for_the_links_and_has_valid_schedules():
     machine = Machine(reading([2e-5]), reading([8e-9]), reading([1e-10]), 1 << 20)
-    edge = side(4, machine)
+    edge = layer_width(4, machine)
     assert 1.5 * 4 * LAYERS * edge**2 * 8e-9 == pytest.approx(SECONDS, rel=0.01)
     layers = [Layer(f"{number}", (edge, edge), 1.0) for number in range(LAYERS)]
-    lines = _asked(Workload("still", 1, SECONDS, layers), 4, machine)
+    lines = _candidates(Workload("still", 1, SECONDS, layers), 4, machine)
     assert len(set(lines)) == len(lines) > 2
     assert not any(Variant.parse(f"{line} / sgd:1").architecture.servers for line in lines)
     for text in schedules(4, machine):
@@ -106,7 +116,7 @@ def test_a_planned_schedule_slower_than_whole_fails(monkeypatch, step, holds):
     taken = np.ones((3, 5, 2))
     taken[:, -1, 0] = step
     monkeypatch.setattr(overlap, "SECONDS", 1e-3)
-    monkeypatch.setattr(overlap, "in_runs", lambda *_: machine)
-    monkeypatch.setattr(overlap, "trained", lambda *_: taken)
-    planned, *_ = overlap.overlap(SimpleNamespace(size=4), Site(4, 1), machine)
+    monkeypatch.setattr(overlap, "with_loop_overhead", lambda *_: machine)
+    monkeypatch.setattr(overlap, "time_runs", lambda *_: taken)
+    planned, *_ = overlap.overlap(SimpleNamespace(size=4), Placement(4, 1), machine)
     assert planned.holds == holds

@@ -5,7 +5,14 @@ from __future__ import annotations
 import pytest
 
 from bench.perfmodel.cluster import preset
-from bench.perfmodel.machine import SIZES, additions, fitted, gradient_seconds, layers, reading
+from bench.perfmodel.machine import (
+    SIZES,
+    addition_seconds,
+    fit_machine,
+    gradient_seconds,
+    reading,
+    time_layers,
+)
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
 from tests.cost import FakeTime
@@ -20,7 +27,7 @@ def timings(al, be, many=3):
 
 @pytest.mark.parametrize(("al", "be"), [(5e-5, 8e-9), (1.5e-6, 8e-11)])
 def test_linear_timings_give_exact_parameters_and_a_parsable_name(al, be):
-    machine = fitted(timings(al, be), ADDED)
+    machine = fit_machine(timings(al, be), ADDED)
     found = machine.preset
     assert (found.network.alpha, found.network.beta, found.network.gamma) == (al, be, 1e-10)
     assert found.network == preset(found.name.partition(" ")[0]).network
@@ -34,7 +41,7 @@ def test_one_outlier_changes_the_interval_but_not_the_estimate():
     seconds = timings(2e-5, 8e-10, many=5)
     for size in seconds:
         seconds[size][3] *= 4
-    alpha = fitted(seconds, ADDED).alpha
+    alpha = fit_machine(seconds, ADDED).alpha
     assert alpha.value == pytest.approx(2e-5, rel=0.01)
     assert alpha.high == pytest.approx(8e-5, rel=0.01)
 
@@ -43,12 +50,12 @@ def test_a_fixed_overhead_of_long_messages_does_not_change_the_bandwidth():
     seconds = timings(2e-5, 8e-10)
     for size in sorted(seconds)[1:]:
         seconds[size] = [taken + 1e-3 for taken in seconds[size]]
-    assert fitted(seconds, ADDED).beta.value == pytest.approx(8e-10)
+    assert fit_machine(seconds, ADDED).beta.value == pytest.approx(8e-10)
 
 
 def test_a_negative_time_per_byte_is_refused_with_a_remedy():
     with pytest.raises(ConfigurationError, match="time per byte, -.*measure again"):
-        fitted(timings(1e-5, -1e-12), ADDED)
+        fit_machine(timings(1e-5, -1e-12), ADDED)
 
 
 def test_an_interval_of_many_samples_excludes_outliers():
@@ -61,10 +68,10 @@ def test_an_interval_of_many_samples_excludes_outliers():
 def test_layers_and_additions_are_timed(monkeypatch):
     monkeypatch.setattr("bench.perfmodel.machine.time", FakeTime(tick=1.1e-3))
     objective = problem("digits_mlp", 2, 0)
-    found = layers(objective, 9)
-    assert len(found.ahead) == len(found.behind) == len(objective.layout.names)
-    assert all(0 < one.value < found.gradient.value for one in found.behind)
-    assert sum(one.value for one in found.ahead) > 0
-    assert all(0 < seconds < 1e-6 for seconds in additions())
+    found = time_layers(objective, 9)
+    assert len(found.forward) == len(found.backward) == len(objective.layout.names)
+    assert all(0 < one.value < found.gradient.value for one in found.backward)
+    assert sum(one.value for one in found.forward) > 0
+    assert all(0 < seconds < 1e-6 for seconds in addition_seconds())
     seconds = gradient_seconds(problem("breast_cancer", 2, 0))
     assert 0 < seconds == float(f"{seconds:.0e}") < 1

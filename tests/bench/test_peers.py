@@ -13,7 +13,7 @@ from bench.commands.peers import command, memory
 
 def judged(monkeypatch, ours, ddp, name="MLP", ranks=2):
     """Return the row that compares the given step times."""
-    monkeypatch.setattr(command, "seconds", lambda *_: ours)
+    monkeypatch.setattr(command, "step_seconds", lambda *_: ours)
     pairs = command.Pairs.__new__(command.Pairs)
     peer = SimpleNamespace(seconds=lambda _: ddp)
     comm = SimpleNamespace(size=ranks, library="MPICH")

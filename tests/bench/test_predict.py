@@ -3,9 +3,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from bench.harness.jobs import late
-from bench.harness.predict import per_clock
-from bench.harness.variants import NAMED, entry
+from bench.harness.jobs import traffic_may_lag
+from bench.harness.predict import cost_per_round
+from bench.harness.variants import NAMED, parse_entry
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
@@ -14,7 +14,7 @@ from tests.sampling import sweep
 TIMING_DEPENDENT = [line for line in NAMED.values() if "quorum=" in line or "backup=" in line]
 LINES = [
     *(
-        line if entry(line).fixed else f"{line} / sgd:0.1"
+        line if parse_entry(line).has_optimizer else f"{line} / sgd:0.1"
         for line in NAMED.values()
         if line not in TIMING_DEPENDENT
     ),
@@ -66,8 +66,8 @@ def job(line: str, n: int, **options: object) -> Run:
 def test_the_formula_counts_what_a_run_sends(line):
     for n in (1, 2, 4, 8) if line == HYPERCUBE else sweep(quick=(1, 3), full=(1, 2, 3, 5, 8)):
         run = job(line, n)
-        clock, curve = per_clock(run), simulate(run)[0].curve
-        counted = slice(-1, None) if late(run) else slice(None)
+        clock, curve = cost_per_round(run), simulate(run)[0].curve
+        counted = slice(-1, None) if traffic_may_lag(run) else slice(None)
         assert (curve["bytes"] == clock.bytes * curve["clock"])[counted].all(), n
         assert (curve["messages"] == clock.messages * curve["clock"])[counted].all(), n
 
@@ -86,7 +86,7 @@ def test_a_staged_compressor_costs_as_much_as_its_current_stage(where, staged, c
 
     curve, clocks = (
         simulate(made(staged))[0].curve,
-        [per_clock(made(compressor)) for compressor in compression],
+        [cost_per_round(made(compressor)) for compressor in compression],
     )
     assert np.diff(curve["bytes"]).tolist() == [clock.bytes for clock in clocks]
     assert np.diff(curve["messages"]).tolist() == [clock.messages for clock in clocks]
@@ -105,37 +105,42 @@ def test_a_staged_compressor_costs_as_much_as_its_current_stage(where, staged, c
 def test_bytes_of_layer_aware_compressors(where, compression):
     line = f"bsp / {where.format(compression)} / sgd:1"
     run = Run(Variant.parse(line), problem("digits_mlp", 3), 2, every=1)
-    clock, curve = per_clock(run), simulate(run)[0].curve
+    clock, curve = cost_per_round(run), simulate(run)[0].curve
     assert (curve["bytes"] == clock.bytes * curve["clock"]).all()
     assert (curve["messages"] == clock.messages * curve["clock"]).all()
 
 
 def test_bytes_depend_on_the_dtype():
-    double, single = (per_clock(job(LINES[0], 4, dtype=kind)) for kind in ("float64", "float32"))
+    double, single = (
+        cost_per_round(job(LINES[0], 4, dtype=kind)) for kind in ("float64", "float32")
+    )
     assert double.bytes == 2 * single.bytes
 
 
 def test_worked_examples_for_three_ranks():
     # 31 doubles: ring: 3 blocks, 4 steps of each rank, 2 (3 - 1) 248 bytes in all
-    assert per_clock(job("bsp / allreduce:ring / identity / whole / sgd:1", 3)).bytes == 2 * 2 * 248
+    assert (
+        cost_per_round(job("bsp / allreduce:ring / identity / whole / sgd:1", 3)).bytes
+        == 2 * 2 * 248
+    )
     # top-k: 4 of 31 doubles, 2 low bits of each index, 11 bits for the rest, and the length of all
-    assert per_clock(job(f"{NAMED['top-k']} / sgd:1", 3)).bytes == 3 * 2 * (4 * 8 + 1 + 2 + 4)
+    assert cost_per_round(job(f"{NAMED['top-k']} / sgd:1", 3)).bytes == 3 * 2 * (4 * 8 + 1 + 2 + 4)
     # sign: 4 bytes of signs and a scale, and their length
-    assert per_clock(job(f"{NAMED['sign']} / sgd:1", 3)).bytes == 3 * 2 * (4 + 8 + 4)
+    assert cost_per_round(job(f"{NAMED['sign']} / sgd:1", 3)).bytes == 3 * 2 * (4 + 8 + 4)
     # two servers of 16 and 15 entries: 2 and 2 bytes of signs and a scale up, 31 doubles down
     line = "bsp / ps:servers=2 / sign / whole / sgd:1"
-    assert per_clock(job(line, 3)).bytes == 3 * (2 + 8 + 2 + 8 + 31 * 8)
-    assert per_clock(job(line, 3)).messages == 3 * 2 * 2
+    assert cost_per_round(job(line, 3)).bytes == 3 * (2 + 8 + 2 + 8 + 31 * 8)
+    assert cost_per_round(job(line, 3)).messages == 3 * 2 * 2
     # the same on three ranks that work and serve: two send to each of 11, 10 and 10 entries
     line = "bsp / ps / sign / whole / sgd:1"
-    assert per_clock(job(line, 3)).bytes == 2 * (3 * (2 + 8) + 31 * 8)
+    assert cost_per_round(job(line, 3)).bytes == 2 * (3 * (2 + 8) + 31 * 8)
     # a ring needs no lengths
     line = "bsp / allreduce:gather=ring / sign / whole / sgd:1"
-    assert per_clock(job(line, 3)).bytes == 3 * 2 * (4 + 8)
+    assert cost_per_round(job(line, 3)).bytes == 3 * 2 * (4 + 8)
 
 
 def test_variants_without_a_formula_are_not_predicted():
-    assert per_clock(job("bsp / allreduce:native / identity / whole / sgd:1", 2)) is None
-    assert per_clock(job("bsp / dynamic:0.1 / identity / whole / sgd:1", 2)) is None
+    assert cost_per_round(job("bsp / allreduce:native / identity / whole / sgd:1", 2)) is None
+    assert cost_per_round(job("bsp / dynamic:0.1 / identity / whole / sgd:1", 2)) is None
     assert len(TIMING_DEPENDENT) > 2
-    assert all(per_clock(job(f"{line} / sgd:1", 4)) is None for line in TIMING_DEPENDENT)
+    assert all(cost_per_round(job(f"{line} / sgd:1", 4)) is None for line in TIMING_DEPENDENT)

@@ -9,9 +9,9 @@ import pytest
 
 from bench.cli import parse
 from bench.commands.advise.command import setting_of
-from bench.harness.variants import NAMED, Entry, entry
+from bench.harness.variants import NAMED, Entry, parse_entry
 from bench.options import Options
-from bench.perfmodel.cluster import read, shipped
+from bench.perfmodel.cluster import bundled_clusters, read
 from bench.perfmodel.methods import methods
 from mpiddl.recipes import recipes
 
@@ -19,17 +19,17 @@ from mpiddl.recipes import recipes
 def test_row_names_parse_back():
     lines = [*NAMED.values(), *(str(recipes.parse(name)) for name in recipes)]
     for line in [*lines, "bsp / gossip:graphs/Ours.txt / identity / whole"]:
-        assert entry(line) == entry(Entry(line).name) == Entry(line)
+        assert parse_entry(line) == parse_entry(Entry(line).name) == Entry(line)
     for name in (*NAMED, *recipes):
-        assert entry(f" {name.upper()} ") == entry(name)
+        assert parse_entry(f" {name.upper()} ") == parse_entry(name)
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_advised_methods_parse_back(seed):
     rng = random.Random(seed)
     options = Options("advise", model="vgg16", nodes=rng.randint(2, 64))
-    for method in methods(setting_of(options, read(rng.choice([*shipped().values()])))):
-        full, short = entry(method.line).plain, entry(method.named).plain
+    for method in methods(setting_of(options, read(rng.choice([*bundled_clusters().values()])))):
+        full, short = parse_entry(method.text).plain, parse_entry(method.short_name).plain
         architecture = full.architecture
         if method.kind == "allreduce":  # the short name leaves out the collective and the schedule
             architecture = replace(architecture, collective=short.architecture.collective)

@@ -7,8 +7,8 @@ import json
 import numpy as np
 import pytest
 
-from bench.commands.replay import differences, made_again, trace_path
-from bench.harness.recordings import content, load, load_all
+from bench.commands.replay import differences, replay_recording, trace_path
+from bench.harness.recordings import load, load_all, to_json
 from bench.output.files import write
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.errors import ConfigurationError, Diverged
@@ -33,7 +33,7 @@ def record(folder, name, problem_name="breast_cancer", **options):
     result = simulate(run, NETWORK.network, shuffle=8)[0]
     path = folder / "replays" / f"{name}--{problem_name}.json"
     path.parent.mkdir(exist_ok=True)
-    write(path, content(run, result.curve, result.services, NETWORK, 1e-5))
+    write(path, to_json(run, result.curve, result.services, NETWORK, 1e-5))
     return path
 
 
@@ -44,25 +44,25 @@ def path(tmp_path):
 
 @pytest.mark.parametrize("name", LINES)
 def test_a_replay_is_bitwise_identical(tmp_path, name):
-    again = made_again(load(record(tmp_path, name)))
-    assert not again.wrong
+    again = replay_recording(load(record(tmp_path, name)))
+    assert not again.mismatches
     assert again.network.network == NETWORK.network
-    assert again.same["seconds"][-1] > 0
-    assert again.recorded.service("staleness").max() > 0
+    assert again.recorded_order["seconds"][-1] > 0
+    assert again.recording.column("staleness").max() > 0
 
 
 def test_options_of_the_problem_are_recorded(tmp_path):
     path = record(tmp_path, "asp", sharding="disjoint", sort=True)
     recorded = load(path)
     assert dict(recorded.run.problem.options) == {"sharding": "disjoint", "sort": True}
-    assert not made_again(recorded).wrong
+    assert not replay_recording(recorded).mismatches
 
 
 def test_another_network_changes_the_time_but_not_the_replayed_curve(path):
-    slow, fast = made_again(load(path)), made_again(load(path), NETWORKS["ib100"])
-    assert not fast.wrong
-    assert fast.same["seconds"][-1] < slow.same["seconds"][-1]
-    assert not np.array_equal(slow.free["loss"], slow.same["loss"])
+    slow, fast = replay_recording(load(path)), replay_recording(load(path), NETWORKS["ib100"])
+    assert not fast.mismatches
+    assert fast.recorded_order["seconds"][-1] < slow.recorded_order["seconds"][-1]
+    assert not np.array_equal(slow.own_order["loss"], slow.recorded_order["loss"])
 
 
 def changed(path, change):
@@ -85,24 +85,24 @@ def test_a_changed_arrival_order_is_detected(path):
         rows[at], rows[at + 1] = rows[at + 1], rows[at]
         content["services"] = dict(zip(FIELDS, map(list, zip(*rows, strict=True)), strict=True))
 
-    assert made_again(load(changed(path, swap))).wrong
+    assert replay_recording(load(changed(path, swap))).mismatches
 
 
 @pytest.mark.parametrize("column", ["loss", "distance2", "consensus2", "clock"])
 def test_the_last_bit_of_a_curve_is_compared(path, column):
-    again = made_again(load(path))
-    value = again.recorded.curve[column][1]
+    again = replay_recording(load(path))
+    value = again.recording.curve[column][1]
     changed(path, lambda content: content["curve"][column].__setitem__(1, np.nextafter(value, 9e9)))
-    (message,) = differences(load(path), again.same)
+    (message,) = differences(load(path), again.recorded_order)
     assert message.startswith(f"{column}, row 1: recorded ")
 
 
 def test_bytes_are_compared_at_the_end(path):
-    again = made_again(load(path))
+    again = replay_recording(load(path))
     changed(path, lambda content: content["curve"]["bytes"].__setitem__(1, 1.0))
-    assert not differences(load(path), again.same)
+    assert not differences(load(path), again.recorded_order)
     changed(path, lambda content: content["curve"]["bytes"].__setitem__(-1, 1.0))
-    assert differences(load(path), again.same)
+    assert differences(load(path), again.recorded_order)
 
 
 def test_a_diverged_run_is_replayed(tmp_path):
@@ -112,10 +112,10 @@ def test_a_diverged_run_is_replayed(tmp_path):
         simulate(run, NETWORK.network, shuffle=8)
     result = ended.value.result
     path = tmp_path / "wild.json"
-    write(path, content(run, result.curve, result.services, NETWORK, 0.0))
-    again = made_again(load(path))
-    assert again.recorded.curve["loss"][-1] is None
-    assert not again.wrong
+    write(path, to_json(run, result.curve, result.services, NETWORK, 0.0))
+    again = replay_recording(load(path))
+    assert again.recording.curve["loss"][-1] is None
+    assert not again.mismatches
 
 
 BROKEN = {

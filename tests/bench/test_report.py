@@ -8,19 +8,18 @@ from rich.console import Console
 
 from bench.claims import Budget, claims
 from bench.cli import parse
-from bench.commands.run.report import Made, Report
-from bench.harness.jobs import Outcome as Run
-from bench.harness.jobs import stale
-from bench.harness.judge import Outcome
-from bench.harness.sweep import Table, Terms
-from bench.harness.variants import entry
-from bench.output import rows as bench_rows
+from bench.commands.run import rows as bench_rows
+from bench.commands.run.report import FullRun, Report
+from bench.harness.jobs import Outcome, timing_dependent
+from bench.harness.judge import Decision
+from bench.harness.sweep import TableSettings, TunedTable
+from bench.harness.variants import parse_entry
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.record import COLUMNS
 
 NETWORK = NETWORKS["10gbe"]
 NAMES = ("bsp", "ef-sign", "asp", "top-k")
-LEFT = [(entry("bsp / gossip:hypercube / identity / whole"), "it needs 2^m ranks")]
+LEFT = [(parse_entry("bsp / gossip:hypercube / identity / whole"), "it needs 2^m ranks")]
 CHEAP = ["linear_speedup", "bytes_on_the_wire", "same_in_both_worlds"]
 
 
@@ -28,29 +27,36 @@ CHEAP = ["linear_speedup", "bytes_on_the_wire", "same_in_both_worlds"]
 def material(simulated):
     """Options and results of a small --full run on four ranks, with MPI simulated."""
     options = parse(["--full", f"--claims={','.join(CHEAP)}", "--seeds", "6", "--compute", "1e-5"])
-    terms = Terms(4, 0, 5, NETWORK.network, 1e-5)
-    entries = [entry(name) for name in NAMES]
+    settings = TableSettings(4, 0, 5, NETWORK.network, 1e-5)
+    entries = [parse_entry(name) for name in NAMES]
     tables = [
-        Table("breast_cancer", entries, 8, (0.3, 1.0, 3.0), terms),
-        Table("digits_mlp", entries[:3], 8, (0.3,), terms),
+        TunedTable("breast_cancer", entries, 8, (0.3, 1.0, 3.0), settings),
+        TunedTable("digits_mlp", entries[:3], 8, (0.3,), settings),
     ]
     budget = Budget(4, options.seeds, 0)
     found = dict(simulated([job for table in tables for job in table.trials()]))
     choices = [table.choose(found) for table in tables]
     jobs = [job for t, c in zip(tables, choices, strict=True) for job in t.finals(c)]
-    jobs += [job for name in options.claimed for job in claims[name].jobs(budget)]
+    jobs += [job for name in options.claim_names for job in claims[name].jobs(budget)]
     for key, outcome in simulated(jobs).items():
         real = outcome.curve if outcome.job.mpi else None
         backends = 2 if real else 1
         found[key] = replace(
-            outcome, real=real, same=True if real else None, exposed=outcome.exposed * backends
+            outcome,
+            mpi_curve=real,
+            identical=True if real else None,
+            exposed=outcome.exposed * backends,
         )
-    return options, Made(tables, choices, LEFT, budget, found, {"variants": 1.5})
+    return options, FullRun(tables, choices, LEFT, budget, found, {"variants": 1.5})
 
 
 def make(material, change=None, **options) -> Report:
     given, made = material
-    found = {key: change(outcome) for key, outcome in made.found.items()} if change else made.found
+    found = (
+        {key: change(outcome) for key, outcome in made.outcomes.items()}
+        if change
+        else made.outcomes
+    )
     return Report(replace(given, **options), replace(made, found=found), NETWORK)
 
 
@@ -89,7 +95,7 @@ def test_every_row_prints_its_variant_string(material):
     for row in this.rows:
         line = str(row.first.job.run.variant)
         assert line in text
-        assert entry(line).plain == row.first.job.run.variant
+        assert parse_entry(line).parsed == row.first.job.run.variant
 
 
 def test_rows_have_intervals_accuracy_staleness_and_grid_edges(material):
@@ -98,7 +104,7 @@ def test_rows_have_intervals_accuracy_staleness_and_grid_edges(material):
         assert row.gap.low < row.gap.value < row.gap.high
         assert (row.staleness is not None) is (row.entry.name == "asp")
         assert row.edge is (
-            row.gam in (0.3, 3.0) and row.first.job.run.problem.name != "digits_mlp"
+            row.step_size in (0.3, 3.0) and row.first.job.run.problem.name != "digits_mlp"
         )
     accuracies = {name: [row.accuracy for row in own] for name, (_, own) in this.tables.items()}
     assert all(0.1 < accuracy < 1 for accuracy in accuracies["digits_mlp"])
@@ -114,31 +120,31 @@ def test_waiting_time_is_reported(material):
 
 
 def test_a_byte_mismatch_is_shown_and_exits_with_1(material, monkeypatch):
-    right = bench_rows.per_clock
+    right = bench_rows.cost_per_round
     wrong = lambda run: replace(right(run), bytes=right(run).bytes + 1)  # noqa: E731
-    monkeypatch.setattr(bench_rows, "per_clock", wrong)
+    monkeypatch.setattr(bench_rows, "cost_per_round", wrong)
     this = make(material)
     assert this.code == 1
     assert shown(this).count("DIFFERS") == len(this.rows)
 
 
 def test_an_mpi_mismatch_is_shown_and_exits_with_1(material):
-    def change(outcome: Run) -> Run:
-        wrong = outcome.same and outcome.job.key[2] == entry("asp")
-        return replace(outcome, same=False, differs="the column loss") if wrong else outcome
+    def change(outcome: Outcome) -> Outcome:
+        wrong = outcome.identical and outcome.job.key[2] == parse_entry("asp")
+        return replace(outcome, identical=False, difference="the column loss") if wrong else outcome
 
     this = make(material, change)
     assert this.code == 1
     assert shown(this).count("MPI and simulator differ in the column loss") == 2
     verdict = next(one for one in this.verdicts if one.name == "same_in_both_worlds")
-    assert verdict.outcome is Outcome.FAILS
+    assert verdict.outcome is Decision.FAILS
 
 
 def test_a_failed_claim_exits_with_1(material):
     this = make(material)
-    this.verdicts[0] = replace(this.verdicts[0], outcome=Outcome.FAILS)
+    this.verdicts[0] = replace(this.verdicts[0], outcome=Decision.FAILS)
     assert this.code == 1
-    this.verdicts[0] = replace(this.verdicts[0], outcome=Outcome.UNDECIDED)
+    this.verdicts[0] = replace(this.verdicts[0], outcome=Decision.UNDECIDED)
     assert this.code == 0
 
 
@@ -158,7 +164,7 @@ def folder(material, tmp_path_factory):
 def test_curves_hold_every_run_with_predictions_beside_measurements(material, folder):
     curves, made = load(folder, "curves.json"), material[1]
     simulated = [curve for curve in curves if curve["world"] == "simulator"]
-    keys = {key for key in made.found if key[0] == "table"}
+    keys = {key for key in made.outcomes if key[0] == "table"}
     assert len(simulated) == len(keys)
     assert len(curves) == len(keys) + sum(map(len, (t.entries for t in made.tables)))
     for curve in curves:
@@ -194,7 +200,7 @@ def test_tables_verdicts_and_machine_are_written(folder):
 def test_asynchronous_runs_can_be_replayed_from_their_files(material, folder):
     names = {path.name for path in (folder / "replays").iterdir()}
     assert names == {"asp--breast_cancer.json", "asp--digits_mlp.json"}
-    rows = [row for row in make(material).rows if stale(row.first.job.run)]
+    rows = [row for row in make(material).rows if timing_dependent(row.first.job.run)]
     assert len(names) == len(rows)
     assert (folder / "report.html").exists()
 

@@ -11,7 +11,7 @@ import pytest
 
 from bench.cli import parse
 from bench.commands.run.curves.tables import default_entries
-from bench.harness.variants import entries_of
+from bench.harness.variants import full_entries
 from bench.mutants import launch
 from bench.mutants.__main__ import main
 from bench.mutants.catalogue import MUTANTS
@@ -70,7 +70,7 @@ def test_every_command_belongs_to_the_suite_that_it_names():
         if command.suite == "verify-theory":
             assert options.only[0] in THEOREMS
         elif command.suite == "--full":
-            assert options.entries[0] in entries_of(options.problems[0], quick=False), command
+            assert options.entries[0] in full_entries(options.problems[0], quick=False), command
         elif command.suite == "default bench":
             linear = options.problems[0] == "breast_cancer"
             assert options.entries[0] in default_entries(linear, quick=False), command

@@ -6,13 +6,13 @@ import numpy as np
 import pytest
 
 from bench.commands.speed import compressors
-from bench.commands.speed.measure import Measure, best, of_repetitions
-from bench.commands.speed.simulator import LEAST, messages
+from bench.commands.speed.measure import Measurement, best, summarize
+from bench.commands.speed.simulator import MIN_RATE, message_rate
 from tests.cost import FakeTime
 
 
 def test_median_and_quartiles():
-    measure = of_repetitions("it", "x", [5.0, 1.0, 2.0, 4.0, 3.0], 3.0)
+    measure = summarize("it", "x", [5.0, 1.0, 2.0, 4.0, 3.0], 3.0)
     assert (measure.low, measure.median, measure.high) == (2.0, 3.0, 4.0)
     assert measure.holds
 
@@ -28,12 +28,12 @@ def test_median_and_quartiles():
     ],
 )
 def test_a_limit_applies_to_the_median(limit, at_least, holds):
-    assert Measure("it", "x", 1.0, 0.0, 9.0, limit, at_least).holds is holds
+    assert Measurement("it", "x", 1.0, 0.0, 9.0, limit, at_least).holds is holds
 
 
 def test_the_best_attempt_counts_row_by_row():
     attempts = [
-        [of_repetitions("a", "x", [a], 1.1), of_repetitions("b", "/s", [b], 5.0, at_least=True)]
+        [summarize("a", "x", [a], 1.1), summarize("b", "/s", [b], 5.0, at_least=True)]
         for a, b in ((1.0, 4.0), (2.0, 6.0), (1.5, 5.0))
     ]
     assert [one.median for one in best(attempts)] == [1.0, 6.0]
@@ -43,17 +43,24 @@ def test_the_best_attempt_counts_row_by_row():
 
 
 def test_the_simulator_is_measured_against_its_limit():
-    measure = messages()
-    assert measure.limit == LEAST
-    assert measure.holds == (measure.median >= LEAST)
+    measure = message_rate()
+    assert measure.limit == MIN_RATE
+    assert measure.holds == (measure.median >= MIN_RATE)
 
 
 def test_every_compressor_is_measured_and_some_have_limits(monkeypatch):
-    for name, size in (("ENTRIES", 2**10), ("FAR", 2**11), ("REPETITIONS", 2), ("VECTORS", 2)):
+    for name, size in (
+        ("ENTRIES", 2**10),
+        ("LONG_ENTRIES", 2**11),
+        ("REPETITIONS", 2),
+        ("VECTORS", 2),
+    ):
         monkeypatch.setattr(compressors, name, size)
-    rows = {row.what: row for row in compressors.codes()}
-    assert len(compressors.here()) > 12
-    assert {f"{text} {way}" for text in compressors.here() for way in ("enc", "dec")} <= set(rows)
+    rows = {row.what: row for row in compressors.time_compressors()}
+    assert len(compressors.typical_specs()) > 12
+    assert {
+        f"{text} {way}" for text in compressors.typical_specs() for way in ("enc", "dec")
+    } <= set(rows)
     assert rows["topk enc"].limit == rows["topk enc, 25M"].limit == 10
     assert rows["powersgd:4 summed"].limit == 3.5
     assert rows["powersgd:4 summed, 25M"].limit == 5
@@ -64,5 +71,5 @@ def test_times_are_relative_to_a_memory_copy(monkeypatch):
     clock = FakeTime()
     monkeypatch.setattr(compressors, "time", clock)
     monkeypatch.setattr(compressors, "_copy", lambda *_: clock.sleep(3.0))
-    ratios = compressors.Bench(8, 12).copies(15, lambda *_: clock.sleep(6.0))
+    ratios = compressors.CompressorTimer(8, 12).copies(15, lambda *_: clock.sleep(6.0))
     assert np.array_equal(ratios, np.full((15, 1), 2.0))

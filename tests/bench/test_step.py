@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from bench.perfmodel.models import MODELS, workload
-from bench.perfmodel.step import Costs, finished, step
-from bench.perfmodel.workload import WIDTH, Layer, Workload
+from bench.perfmodel.step import Costs, predict_step, transfer_end
+from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
 from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
 from tests.cost import lines_executed
@@ -31,8 +31,10 @@ SMALL = Workload(
 
 
 def timed_step(model, schedule, operation, priority=False, crossing=False, **more):
-    plan = schedules.parse(schedule).plan(model.layout, WIDTH)
-    return step(model, plan, Costs(operation, **more), priority=priority, crossing=crossing)
+    plan = schedules.parse(schedule).plan(model.layout, ITEMSIZE)
+    return predict_step(
+        model, plan, Costs(operation, **more), priority=priority, overlap_forward=crossing
+    )
 
 
 def test_models_have_their_published_shapes():
@@ -68,9 +70,9 @@ def test_a_layer_of_no_bytes_and_no_time_changes_nothing():
 
 
 def test_bus_contention_lasts_until_the_backward_pass_ends():
-    assert finished(0.0, 1.0, 4.0, 2.0) == 2.5  # half of it in 2 s, the rest in 0.5 s
-    assert finished(0.0, 1.0, 2.0, 2.0) == 2.0
-    assert finished(3.0, 1.0, 4.0, 2.0) == 4.0
+    assert transfer_end(0.0, 1.0, 4.0, 2.0) == 2.5  # half of it in 2 s, the rest in 0.5 s
+    assert transfer_end(0.0, 1.0, 2.0, 2.0) == 2.0
+    assert transfer_end(3.0, 1.0, 4.0, 2.0) == 4.0
     slow = timed_step(SMALL, "layerwise", lambda size: size, busy=lambda size: 2 * size)
     assert slow.messages[0][1] == (1.0, 4 + (1 - 3 / 8) * 4)
     assert timed_step(SMALL, "whole", lambda size: size, busy=lambda size: 9 * size).exposed == 12
@@ -105,7 +107,7 @@ def test_a_file_of_layers_is_a_workload(tmp_path):
     one, other = workload(str(table)), workload(str(page))
     assert one.layout == other.layout
     assert one.seconds == pytest.approx(other.seconds)
-    assert np.allclose(one.share, [2 / 3, 1 / 3])
+    assert np.allclose(one.time_fractions, [2 / 3, 1 / 3])
     assert (one.name, other.batch, other.flop) == ("ours", 8, 2 * 9418)
 
 

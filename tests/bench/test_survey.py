@@ -10,44 +10,46 @@ import numpy as np
 import pytest
 
 from bench.commands.survey import results
-from bench.commands.survey.fit import MODELS, NETWORKS, PARAMETERS, Fit, fit, least
+from bench.commands.survey.fit import MODELS, NETWORKS, PARAMETERS, Fit, fit, robust_least_squares
 from bench.commands.survey.methods import (
     ETHERNET,
     INTERFACE,
     METHODS,
-    Agreement,
-    Site,
-    published,
+    ClusterCosts,
+    Negotiation,
+    mg_wfbp_plan,
     seconds,
     simulate,
 )
-from bench.commands.survey.results import figures, findings, linear, score, unseen
-from bench.commands.survey.table import borrowed, read, vendored
+from bench.commands.survey.results import figures, findings, held_out, linear, score
+from bench.commands.survey.table import calibration_table, find_mislabelled, read
 from bench.perfmodel.models import workload
-from bench.perfmodel.step import Served, step
-from bench.perfmodel.workload import WIDTH, Layer, Workload
+from bench.perfmodel.step import ServerPipeline, predict_step
+from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
 from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
 
-PLAIN = Site(
-    gpus=4, start=0.0, near=0.0, hop=0.0, bus=0.0, served_bus=0.0, wire=0.0,
-    copying=0.0, connection=0.0, framing=1.0, contention=0.0,
+PLAIN = ClusterCosts(
+    gpus=4, start=0.0, local_hop=0.0, hop=0.0, bus=0.0, host_bus=0.0, wire=0.0,
+    kernel_copy=0.0, connection=0.0, framing=1.0, contention=0.0,
 )  # fmt: skip
-FREE = Agreement(0.0, 0.0)
+FREE = Negotiation(0.0, 0.0)
 INITIAL = Fit(
-    {name: one.begin for name, one in PARAMETERS.items()}, {}, borrowed(vendored(), *NETWORKS[:2])
+    {name: one.initial for name, one in PARAMETERS.items()},
+    {},
+    find_mislabelled(calibration_table(), *NETWORKS[:2]),
 )
 BERT = workload("bert_base")
 
 
-def exposed(method: str, site: Site, workers: int, model: Workload = BERT) -> float:
+def exposed(method: str, site: ClusterCosts, workers: int, model: Workload = BERT) -> float:
     return simulate(model, method, site, workers).exposed
 
 
 def test_the_vendored_table_is_complete_and_mislabelled_networks_are_found():
-    rows = vendored()
+    rows = calibration_table()
     assert set(rows) == set(product(MODELS, NETWORKS, METHODS, (1, 4, 8)))
-    assert INITIAL.borrowed == {
+    assert INITIAL.mislabelled == {
         *(("BERT-Large", "BSP-PS"), ("BERT-Large", "WFBP-PS"), ("ResNet-50", "BSP-PS"))
     }
     for model, name in MODELS.items():
@@ -60,26 +62,27 @@ def test_the_vendored_table_is_complete_and_mislabelled_networks_are_found():
 def test_ring_and_server_times_match_their_formulas(workers: int):
     start, hop, byte = 1e-3, 1e-4, 1e-9
     size, passes, far = BERT.bytes, 2 * (workers - 1), workers > 4
-    latency = replace(PLAIN, start=start, near=hop, hop=3 * hop)
+    latency = replace(PLAIN, start=start, local_hop=hop, hop=3 * hop)
     started = start + passes * hop * (3 if far else 1) if passes else 0.0
     assert exposed("BSP-A2A", latency, workers) == pytest.approx(started, abs=1e-12)
     moved = passes / workers * size * byte
     assert exposed("BSP-A2A", replace(PLAIN, bus=byte), workers) == pytest.approx(moved)
-    copied = exposed("BSP-A2A", replace(PLAIN, copying=byte), workers)
+    copied = exposed("BSP-A2A", replace(PLAIN, kernel_copy=byte), workers)
     assert copied == pytest.approx(moved * far)
     for method in METHODS:
         assert exposed(method, PLAIN, workers) < (0.1 if far else 1e-9)  # the interface is left
     interface = 2 * INTERFACE * size * far  # of a host: its bytes cross the bus once more
     assert exposed("BSP-PS", PLAIN, workers) == pytest.approx(interface, abs=1e-9)
-    served = exposed("BSP-PS", replace(PLAIN, served_bus=100 * byte), workers)
+    served = exposed("BSP-PS", replace(PLAIN, host_bus=100 * byte), workers)
     assert served == pytest.approx(200 * size * byte * (workers > 1), rel=1e-3)
 
 
 def test_bus_and_both_link_directions_are_pipelined():
     model = Workload("one", 1, 3.0, (Layer("a", (100,), 1.0),))
-    plan = schedules.parse("partitioned:4B,credit=1GB").plan(model.layout, WIDTH)
+    plan = schedules.parse("partitioned:4B,credit=1GB").plan(model.layout, ITEMSIZE)
     waits = [
-        step(model, plan, Served(*way), patient=True).exposed for way in ((1, 0), (0, 1), (1, 9))
+        predict_step(model, plan, ServerPipeline(*way), after_backward=True).exposed
+        for way in ((1, 0), (0, 1), (1, 9))
     ]
     assert waits[0] == 2 * 400  # push and pull
     assert waits[1] == 400 + 4  # all pushes, then the pull of the last piece
@@ -91,13 +94,13 @@ def test_each_mechanism_affects_the_step_time():
     busy = replace(ring, contention=1.0)
     assert exposed("WFBP-A2A", busy, 8) > 1.2 * exposed("WFBP-A2A", ring, 8)
     assert exposed("BSP-A2A", busy, 8) == exposed("BSP-A2A", ring, 8)
-    kernel = replace(PLAIN, copying=1e-9)  # contention does not slow the network
+    kernel = replace(PLAIN, kernel_copy=1e-9)  # contention does not slow the network
     assert exposed("WFBP-A2A", replace(kernel, contention=1.0), 8) == exposed("WFBP-A2A", kernel, 8)
     starts = [exposed("WFBP-A2A", replace(PLAIN, hop=1e-4), workers) for workers in (8, 32)]
     assert starts[1] > 4 * starts[0]
     crowded = replace(PLAIN, connection=2e-9)
     assert exposed("BSP-PS", crowded, 8) > 3.5 * exposed("BSP-PS", crowded, 32)
-    least = Agreement(1.0, 1e-3)
+    least = Negotiation(1.0, 1e-3)
     floor = 1.0 + len(BERT.layers) * (1e-3 + 2 * 1e-5 * 3)
     slow = seconds(BERT, "ByteScheduler-A2A", replace(PLAIN, hop=1e-5), 8, least)
     assert slow == pytest.approx(floor, rel=1e-3)
@@ -105,7 +108,7 @@ def test_each_mechanism_affects_the_step_time():
     assert seconds(BERT, "ByteScheduler-A2A", PLAIN, 8, FREE) == pytest.approx(BERT.seconds)
     ran = [INITIAL.seconds("BERT-Large", network, "WFBP-PS", 8) for network in NETWORKS[:2]]
     assert ran[0] == ran[1]
-    assert ran[0] > 1.5 * replace(INITIAL, borrowed=()).seconds(
+    assert ran[0] > 1.5 * replace(INITIAL, mislabelled=()).seconds(
         "BERT-Large", NETWORKS[1], "WFBP-PS", 8
     )
 
@@ -113,13 +116,13 @@ def test_each_mechanism_affects_the_step_time():
 def test_the_latency_of_32_gpus_merges_nearly_all_layers():
     for name in MODELS.values():
         model = workload(name)
-        sizes, ready = (WIDTH * model.entries).tolist(), model.ready.tolist()
-        groups = {gpus: published(sizes, ready, *ETHERNET[gpus]) for gpus in ETHERNET}
+        sizes, ready = (ITEMSIZE * model.entries).tolist(), model.ready.tolist()
+        groups = {gpus: mg_wfbp_plan(sizes, ready, *ETHERNET[gpus]) for gpus in ETHERNET}
         assert len(groups[32]) == 1 < len(groups[8]) < len(sizes)
         assert [layer for group in groups[8] for layer in group] == list(range(len(sizes)))
     model = workload("resnet50")  # even if its layers take a fifth longer
     ready = (1.2 * model.ready).tolist()
-    groups = published((WIDTH * model.entries).tolist(), ready, *ETHERNET[32])
+    groups = mg_wfbp_plan((ITEMSIZE * model.entries).tolist(), ready, *ETHERNET[32])
     most = max(model.entries[group.start : group.stop].sum() for group in groups)
     assert most > 0.99 * model.entries.sum()
 
@@ -127,13 +130,13 @@ def test_the_latency_of_32_gpus_merges_nearly_all_layers():
 def test_robust_least_squares_ignores_an_outlier():
     x = np.linspace(0, 1, 20)
     y = np.where(np.arange(20) == 7, 90.0, 2 + 3 * x)
-    found, errors = least(lambda p: (p[0] + p[1] * x - y) / 0.01, np.zeros(2))
+    found, errors = robust_least_squares(lambda p: (p[0] + p[1] * x - y) / 0.01, np.zeros(2))
     assert np.allclose(found, [2, 3], atol=0.01)
     assert np.all(errors < 0.02)
 
 
 def test_the_fit_improves_on_its_initial_values_and_is_deterministic():
-    rows = {key: row for key, row in vendored().items() if key[0] == "ResNet-50"}
+    rows = {key: row for key, row in calibration_table().items() if key[0] == "ResNet-50"}
     some = {key: row for key, row in rows.items() if key[2] in ("BSP-A2A", "BSP-PS", "MG-WFBP")}
     found = fit(some)
     assert found == fit(some)
@@ -151,17 +154,17 @@ def test_scores_match_a_worked_example(tmp_path: Path):
     rows = read(path)
     good = dict(zip(rows, (110.0, 200.0, 300.0, 244.0), strict=True))  # 10, 0, 0, 20 % off
     found = score(rows, good)
-    assert (found.median, found.mean, found.most) == pytest.approx((0.05, 0.075, 0.2))
+    assert (found.median, found.mean, found.max_error) == pytest.approx((0.05, 0.075, 0.2))
     assert found.p90 == pytest.approx(0.17)
-    assert (found.right, found.settings) == (1, 1)  # 300 is within 3 % of 305
-    assert found.order == pytest.approx(0.8)
+    assert (found.correct, found.settings) == (1, 1)  # 300 is within 3 % of 305
+    assert found.rank_correlation == pytest.approx(0.8)
     wrong = score(rows, dict(zip(rows, rates[::-1], strict=True)))
-    assert (wrong.right, wrong.order) == (0, pytest.approx(-1))
-    assert score(rows, dict.fromkeys(rows, 1.0)).order == 0
-    assert unseen({**vendored(), **rows}, vendored()) == rows
-    assert {key[3] for key in unseen(vendored(), vendored())} == {4, 8}
+    assert (wrong.correct, wrong.rank_correlation) == (0, pytest.approx(-1))
+    assert score(rows, dict.fromkeys(rows, 1.0)).rank_correlation == 0
+    assert held_out({**calibration_table(), **rows}, calibration_table()) == rows
+    assert {key[3] for key in held_out(calibration_table(), calibration_table())} == {4, 8}
     key = next(iter(rows))
-    assert linear(vendored(), key) == 2 * vendored()[*key[:3], 8].rate
+    assert linear(calibration_table(), key) == 2 * calibration_table()[*key[:3], 8].rate
 
 
 HEAD = "model,batch_size,network,method,gpus,samples_per_s\n"
@@ -184,7 +187,7 @@ ONE = "ResNet-50,{}, 10GbE-TCP,BSP-A2A,{},253\n"
 def test_an_invalid_table_is_refused(tmp_path: Path, text: str, message: str):
     (tmp_path / "table.csv").write_text(text)
     with pytest.raises(ConfigurationError, match=message):
-        results.compared(tmp_path / "table.csv")
+        results.read_measurements(tmp_path / "table.csv")
 
 
 def test_predictions_have_the_documented_csv_format(monkeypatch: pytest.MonkeyPatch):
@@ -199,7 +202,7 @@ def test_predictions_have_the_documented_csv_format(monkeypatch: pytest.MonkeyPa
     for *names, gpus, predicted, anchored in cells:
         assert float(predicted) > 0
         if gpus == "8":
-            assert float(anchored) == pytest.approx(vendored()[*names, 8].rate, abs=0.01)
+            assert float(anchored) == pytest.approx(calibration_table()[*names, 8].rate, abs=0.01)
     assert made.scores["fitted to them"].mean < 0.03
     assert all(finding.holds for finding in findings(INITIAL))
     assert len(list(figures(INITIAL))) == 14

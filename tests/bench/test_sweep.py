@@ -25,9 +25,9 @@ RUNS = 2 * 3  # two variants: two step sizes, and one more seed
 
 def sweep(folder, *arguments, cases=CASES):
     """Run the command without plots; return its summary and the number of simulations."""
-    jobs, simulated = [], command.simulated
+    jobs, simulated = [], command.simulate_job
     with pytest.MonkeyPatch.context() as patch, single_process():
-        patch.setattr(command, "simulated", lambda job: jobs.append(job) or simulated(job))
+        patch.setattr(command, "simulate_job", lambda job: jobs.append(job) or simulated(job))
         patch.setattr(plots, "can_draw", lambda: False)
         command.sweep(parse(["sweep", *SMALL, *cases, *arguments, "--out", str(folder)]))
     return read(folder), len(jobs)

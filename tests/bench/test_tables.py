@@ -6,7 +6,7 @@ import pytest
 from rich.console import Console
 
 from bench.commands.run.tables import verdicts_table
-from bench.harness.judge import Outcome, Verdict
+from bench.harness.judge import Decision, Verdict
 from bench.output.numbers import number, short
 
 
@@ -37,7 +37,7 @@ def test_values_are_scaled_by_their_unit():
 
 
 @pytest.mark.parametrize("width", [60, 80, 100])
-@pytest.mark.parametrize("outcome", Outcome)
+@pytest.mark.parametrize("outcome", Decision)
 def test_a_verdict_shows_its_outcome_as_text(outcome, width):
     verdict = Verdict("a [claim]", "a theorem", 1.0, 0.5, 0.4, 0.6, outcome, "a reason " * 20)
     console = Console(width=width, file=open("/dev/null", "w"), record=True)

@@ -6,13 +6,13 @@ import numpy as np
 import pytest
 
 from bench.harness.jobs import Job, Outcome
-from bench.harness.targets import agreed_target, reached
-from bench.harness.variants import entry
+from bench.harness.targets import common_target, cost_to_target
+from bench.harness.variants import parse_entry
 from mpiddl.problems import problem
 from mpiddl.record import COLUMNS, Curve
 from mpiddl.train import Run
 
-BSP, OTHER = entry("bsp"), entry("sign")
+BSP, OTHER = parse_entry("bsp"), parse_entry("sign")
 
 
 def outcome(losses, seconds=1.0, nbytes=10.0, name="iso") -> Outcome:
@@ -29,7 +29,7 @@ def outcome(losses, seconds=1.0, nbytes=10.0, name="iso") -> Outcome:
 
 def test_the_target_is_what_bsp_reaches_after_half_of_its_rounds():
     runs = {OTHER: [outcome([9, 1, 1, 1, 1])], BSP: [outcome([9, 8, 7, 6, 5])]}
-    target = agreed_target(None, runs)
+    target = common_target(None, runs)
     assert target.value == 7.0
     assert "bsp" in target.meaning
     assert "round 2 of 4" in target.meaning
@@ -37,22 +37,22 @@ def test_the_target_is_what_bsp_reaches_after_half_of_its_rounds():
 
 def test_without_bsp_the_best_variant_sets_the_target():
     worse, better = outcome([9, 8, 7]), outcome([9, 4, 3])
-    assert agreed_target(None, {OTHER: [worse], entry("top-k"): [better]}).value == 4.0
+    assert common_target(None, {OTHER: [worse], parse_entry("top-k"): [better]}).value == 4.0
 
 
 def test_an_explicit_target_is_used():
-    assert agreed_target(0.5, {BSP: [outcome([9, 1])]}).value == 0.5
+    assert common_target(0.5, {BSP: [outcome([9, 1])]}).value == 0.5
 
 
 def test_where_all_runs_diverge_there_is_no_target():
     diverged = outcome([1.0, float("nan")])
-    assert agreed_target(None, {BSP: [diverged]}) is None
-    assert reached([diverged], None) is None
+    assert common_target(None, {BSP: [diverged]}) is None
+    assert cost_to_target([diverged], None) is None
 
 
 @pytest.mark.parametrize(("target", "clock"), [(9.0, 0), (8.5, 1), (7.0, 2), (5.0, 4), (4.9, None)])
 def test_the_target_is_reached_at_the_first_snapshot_at_or_below_it(target, clock):
-    took = reached([outcome([9, 8, 7, 6, 5])], agreed_target(target, {}))
+    took = cost_to_target([outcome([9, 8, 7, 6, 5])], common_target(target, {}))
     if clock is None:
         assert took is None
     else:
@@ -61,12 +61,12 @@ def test_the_target_is_reached_at_the_first_snapshot_at_or_below_it(target, cloc
 
 def test_seeds_are_judged_by_their_mean():
     both = [outcome([9, 8, 0], seconds=1.0), outcome([9, 8, 4], seconds=3.0)]
-    assert reached(both, agreed_target(2.0, {})).seconds == 4.0
-    assert reached(both, agreed_target(1.9, {})) is None
+    assert cost_to_target(both, common_target(2.0, {})).seconds == 4.0
+    assert cost_to_target(both, common_target(1.9, {})) is None
 
 
 def test_a_run_can_reach_the_target_before_it_diverges():
-    took = reached([outcome([9, 1, float("nan")])], agreed_target(2.0, {}))
+    took = cost_to_target([outcome([9, 1, float("nan")])], common_target(2.0, {}))
     assert took.seconds == 1.0
     assert not isnan(took.bytes)
 
@@ -75,5 +75,5 @@ def test_f_star_is_subtracted():
     objective = problem("breast_cancer", 2, 0)
     f_star = objective.constants.f_star
     runs = [outcome([1.0, f_star + 0.5], name="breast_cancer")]
-    assert reached(runs, agreed_target(0.51, {})).seconds == 1.0
-    assert reached(runs, agreed_target(0.49, {})) is None
+    assert cost_to_target(runs, common_target(0.51, {})).seconds == 1.0
+    assert cost_to_target(runs, common_target(0.49, {})) is None

@@ -10,7 +10,7 @@ import pytest
 
 from bench.harness.timelines import simulated
 from bench.harness.timelines.bars import STEPS, Timeline
-from bench.harness.timelines.model import runs
+from bench.harness.timelines.model import schedule_runs
 from bench.html.timelines import section
 from bench.output.schema import build
 from bench.perfmodel.cluster import NETWORKS
@@ -21,7 +21,7 @@ NETWORK = NETWORKS["10gbe"].network
 
 @pytest.fixture(scope="module")
 def found():
-    return {name: simulated(name, run, NETWORK) for name, run in runs(NETWORK).items()}
+    return {name: simulated(name, run, NETWORK) for name, run in schedule_runs(NETWORK).items()}
 
 
 def faults(one: Timeline) -> set[str]:
@@ -46,7 +46,7 @@ def faults(one: Timeline) -> set[str]:
 
 def test_every_schedule_has_a_consistent_timeline(found):
     assert set(found) == set(schedules)
-    run = runs(NETWORK)["whole"]
+    run = schedule_runs(NETWORK)["whole"]
     for one in found.values():
         assert not faults(one), one.schedule
         assert one.step >= run.compute

@@ -8,7 +8,7 @@ from itertools import pairwise
 
 import pytest
 
-from bench.commands.trace import outcome
+from bench.commands.trace import simulate_curve
 from bench.output.traces import events, write_trace
 from mpiddl.comm.simulated import Network, Span
 from mpiddl.errors import ConfigurationError
@@ -29,7 +29,7 @@ PASSES = {"forward 0", "backward 0"}  # of a layer
 def traced(line, **options):
     run = Run(Variant.parse(LINES[line]), problem("spec", 4), clocks=3, **options)
     spans = []
-    outcome(run, NETWORK, spans)
+    simulate_curve(run, NETWORK, spans)
     return run, spans
 
 

@@ -15,7 +15,7 @@ from bench.commands.verify.report import Entry, report, table
 from bench.commands.verify.runs import arrays, build
 from bench.commands.verify.spec import Spec
 from bench.commands.verify.stacking import separable
-from bench.harness.jobs import Job, stale
+from bench.harness.jobs import Job, timing_dependent
 from mpiddl.compression.direct import DirectLine
 from mpiddl.compression.error_feedback import ErrorFeedback
 from mpiddl.compression.topk import TopK
@@ -63,7 +63,7 @@ CHOSEN = [
 @pytest.mark.parametrize("index", CHOSEN, ids=lambda i: f"{TRIALS[i].theorem}-{i}")
 def test_a_trial_passes_all_stages_and_a_control_fails_its_own(simulated, index):
     spec, _ = SPECS[index]
-    jobs = [Job((index, seed), build(spec, seed), watched=True) for seed in range(SEEDS)]
+    jobs = [Job((index, seed), build(spec, seed), traced=True) for seed in range(SEEDS)]
     (tried,) = _judge({index: (spec, SEEDS)}, simulated(jobs))
     assert tried.ok, tried.stages
 
@@ -81,7 +81,7 @@ def test_a_scaled_gradient_is_detected(simulated, monkeypatch, factor):
         i for i, (s, _) in SPECS.items() if s.problem == "nc" and s.options.get("sigma2") == 0
     )
     spec, _ = SPECS[index]
-    jobs = [Job((index, seed), build(spec, seed), watched=True) for seed in range(SEEDS)]
+    jobs = [Job((index, seed), build(spec, seed), traced=True) for seed in range(SEEDS)]
     monkeypatch.setattr(NonConvex, "_slope", scaled)
     (tried,) = _judge({index: (spec, SEEDS)}, simulated(jobs))
     assert "noise" in [stage.name for stage in tried.stages if not stage.ok]
@@ -180,8 +180,10 @@ def test_every_trial_runs_under_mpi_with_all_seeds_if_timing_dependent():
     jobs = _jobs(SPECS, 0)
     assert {job.key[0] for job in jobs if job.mpi} == set(SPECS)
     for job in jobs:
-        assert job.mpi == (job.key[1] == 0 or (stale(job.run) and job.run.script is None))
-    assert any(stale(job.run) and job.key[1] for job in jobs)
+        assert job.mpi == (
+            job.key[1] == 0 or (timing_dependent(job.run) and job.run.script is None)
+        )
+    assert any(timing_dependent(job.run) and job.key[1] for job in jobs)
 
 
 def test_a_spec_holds_only_plain_values():
@@ -208,7 +210,7 @@ def test_a_decaying_step_size_must_be_applied_before_error_feedback(simulated):
     defects = []
     for variant in (inside, outside):
         run = Run(variant, problem("nc", 4, 0), 20)
-        (outcome,) = simulated([Job(0, run, watched=True)]).values()
+        (outcome,) = simulated([Job(0, run, traced=True)]).values()
         x = np.vstack((outcome.traces[0].y, outcome.traces[0].x))
         g = np.mean([trace.g for trace in outcome.traces], axis=0)
         if variant is inside:
@@ -232,7 +234,7 @@ def test_unknown_components_are_refused():
 def test_arrays_have_the_shapes_of_the_theory_and_start_without_consensus(simulated):
     index = KINDS["gossip-consensus", None]
     spec, _ = SPECS[index]
-    found = simulated([Job(seed, build(spec, seed), watched=True) for seed in range(2)])
+    found = simulated([Job(seed, build(spec, seed), traced=True) for seed in range(2)])
     recorded = arrays(spec, list(found.values()))
     assert recorded.y.shape == recorded.g.shape == (2, spec.T, spec.n, 10)
     assert recorded.v.shape == (2, spec.T + 1, 10)

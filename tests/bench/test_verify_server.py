@@ -22,7 +22,7 @@ SEEDS = 4
 
 
 def make(simulated, spec, seeds=SEEDS):
-    jobs = [Job((0, seed), build(spec, seed), watched=True) for seed in range(seeds)]
+    jobs = [Job((0, seed), build(spec, seed), traced=True) for seed in range(seeds)]
     found = simulated(jobs)
     return [found[0, seed] for seed in range(seeds)]
 
@@ -48,7 +48,7 @@ def test_the_arrival_order_matches_the_theory(simulated, staleness, pace):
     trial = replace(TRIALS[next(iter(SPECS))].executed(), staleness=staleness, speeds=pace, seeds=1)
     spec = replace(SPECS[next(iter(SPECS))], n=trial.n, staleness=staleness, speeds=pace)
     (run,), (plan,) = make(simulated, spec, seeds=1), arrival_schedules(trial)
-    worker, clock, delay = (run.services[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
+    worker, clock, delay = (run.event_log[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
     known = int(np.argmax(clock == clock.max()))
     assert known > spec.T / 10
     np.testing.assert_array_equal(worker[:known], plan.worker[:known])

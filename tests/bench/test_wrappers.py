@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from bench.harness.jobs import Job
-from bench.harness.wrappers import Scattered, Wrapped
+from bench.harness.wrappers import PureAveraging, Wrapped
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
@@ -20,7 +20,7 @@ LINES = [
 @pytest.mark.parametrize("line", LINES)
 def test_tracing_does_not_change_a_run(simulated, line):
     run = Run(Variant.parse(line), problem("nc", 4, 5, zeta2=1.0), 6, every=2)
-    found = simulated([Job("plain", run), Job("watched", run, watched=True)])
+    found = simulated([Job("plain", run), Job("watched", run, traced=True)])
     assert found["plain"].curve == found["watched"].curve
     assert found["plain"].sent == found["watched"].sent
 
@@ -28,7 +28,7 @@ def test_tracing_does_not_change_a_run(simulated, line):
 @pytest.mark.parametrize("line", LINES)
 def test_traced_gradients_reproduce_the_mean_model(simulated, line):
     run = Run(Variant.parse(line), problem("nc", 4, 5, zeta2=1.0), 6)
-    traces = simulated([Job("it", run, watched=True)])["it"].traces
+    traces = simulated([Job("it", run, traced=True)])["it"].traces
     y, g = (np.mean([getattr(t, name) for t in traces], axis=0) for name in ("y", "g"))
     v = np.vstack((y, np.mean([t.x for t in traces], axis=0)))
     if "ef+" in line:
@@ -43,11 +43,11 @@ def test_traced_gradients_reproduce_the_mean_model(simulated, line):
 def test_decompressed_messages_reproduce_the_model(simulated, compressor):
     line = f"bsp / allreduce / {compressor} / whole / sgd:0.1"
     run = Run(Variant.parse(line), problem("nc", 4, 5, zeta2=1.0), 6)
-    found = simulated([Job("plain", run), Job("watched", run, watched=True)])
+    found = simulated([Job("plain", run), Job("watched", run, traced=True)])
     assert found["plain"].curve == found["watched"].curve
     traces = found["watched"].traces
     x = np.vstack((traces[0].y, traces[0].x))
-    decoded = np.mean([t.said for t in traces], axis=0)
+    decoded = np.mean([t.decompressed for t in traces], axis=0)
     assert np.allclose(np.diff(x, axis=0), -0.1 * decoded, atol=1e-14)
     assert not np.allclose(decoded, np.mean([t.g for t in traces], axis=0))
     assert all(t.e is None for t in traces)
@@ -64,7 +64,7 @@ def test_a_wrapper_delegates_to_its_problem():
 
 
 def test_scattered_workers_keep_their_mean_and_approach_consensus():
-    objective = Scattered(problem("iso", 5, 2))
+    objective = PureAveraging(problem("iso", 5, 2))
     variant = Variant.parse("bsp / gossip:ring / identity / whole / sgd:1")
     results = simulate(Run(variant, objective, 30, every=1))
     start = objective.start() - np.mean([objective.batch(i, 0) for i in range(5)], axis=0)

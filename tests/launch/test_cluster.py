@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster import hosts, private
+from bench.cluster import hosts, namespaces
 from bench.cluster.__main__ import SKIPPED, main
-from bench.cluster.launch import launched
+from bench.cluster.launch import mpirun_command
 from bench.cluster.namespaces import obstacle
 from tests.launcher import HANG, ROOT, environment, mpirun
 
@@ -49,7 +49,7 @@ def test_arguments_reach_the_ranks_unchanged(agent, monkeypatch):
     monkeypatch.setattr("bench.cluster.launch._mpich", lambda *_: [])
     monkeypatch.setattr("bench.cluster.launch._openmpi", lambda *_: [])
     monkeypatch.setattr("shutil.which", lambda *_, **__: "true")
-    command = launched(2, 1, [sys.executable, "-c", SHOW, *AWKWARD])
+    command = mpirun_command(2, 1, [sys.executable, "-c", SHOW, *AWKWARD])
     assert subprocess.check_output(command, text=True) == f"{AWKWARD}\n"
 
 
@@ -67,7 +67,7 @@ def test_invalid_cluster_options_are_rejected(argv, capsys):
 
 
 def test_unavailable_namespaces_skip_with_a_reason(monkeypatch, capsys):
-    monkeypatch.setattr(private, "ALONE", ("sh", "-c", "echo not permitted >&2; exit 1"))
+    monkeypatch.setattr(namespaces, "UNSHARE", ("sh", "-c", "echo not permitted >&2; exit 1"))
     assert main([]) == SKIPPED
     assert "skipped" in (output := capsys.readouterr().err)
     assert "not permitted" in output
@@ -92,9 +92,8 @@ def processes_with(mark: str) -> list[str]:
 def test_no_process_outlives_the_command(how, tmp_path):
     mark = str(tmp_path)
     inside = f"(setsid sleep 600 {mark} || sleep 600) & echo begun; wait"
-    program = (
-        f"from bench.cluster.namespaces import *; contained(['sh', '-c', {inside!r}, {mark!r}])"
-    )
+    call = f"run_in_namespaces(['sh', '-c', {inside!r}, {mark!r}])"
+    program = f"from bench.cluster.namespaces import *; {call}"
     command = [sys.executable, "-c", program]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as job:
         assert job.stdout.readline() == "begun\n"
@@ -124,10 +123,10 @@ print("\\n".join(comm.gather(f"{platform.node()} {left}") or []), flush=True)
 def test_two_hosts_communicate_over_their_link():
     program = (
         "import subprocess, sys; from bench.cluster.hosts import *; "
-        "from bench.cluster.launch import launched; build(2); shape(2, '1gbit'); "
-        f"sys.exit(subprocess.call(launched(2, 1, [sys.executable, '-c', {CROSSING!r}])))"
+        "from bench.cluster.launch import mpirun_command; build(2); shape(2, '1gbit'); "
+        f"sys.exit(subprocess.call(mpirun_command(2, 1, [sys.executable, '-c', {CROSSING!r}])))"
     )
-    command = private.alone([sys.executable, "-c", program])
+    command = namespaces.in_namespaces([sys.executable, "-c", program])
     job = subprocess.run(
         command,
         cwd=ROOT,

@@ -8,16 +8,16 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bench.commands.links.hosts import site
+from bench.commands.links.hosts import find_placement
 from bench.commands.verify.decentralized import ForcedGossip
-from bench.harness.jobs import Job, check
-from bench.harness.network import network_of
-from bench.harness.root import from_root, refuse_together
+from bench.harness.jobs import Job, validate_jobs
+from bench.harness.network import resolve_network
+from bench.harness.root import from_root, require_writable
 from bench.harness.runner import JobRunner
-from bench.harness.wrappers import Scattered
+from bench.harness.wrappers import PureAveraging
 from bench.output.console import Progress
 from bench.perfmodel.cluster import preset
-from bench.perfmodel.machine import SIZES, TURNS, message_seconds
+from bench.perfmodel.machine import REPETITIONS, SIZES, message_seconds
 from mpiddl.architecture.gossip import Gossip
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
@@ -45,14 +45,14 @@ def jobs(most, watched=False):
 
 @pytest.mark.parametrize("watched", [False, True])
 def test_jobs_of_every_size_match_the_simulator(comm, watched):
-    found = JobRunner(comm, Progress(None)).make("test", jobs(comm.size, watched))
+    found = JobRunner(comm, Progress(None)).run("test", jobs(comm.size, watched))
     if comm.rank:
         assert not found
         return
     for job in jobs(comm.size):
         outcome, alone = found[job.key], simulate(job.run)
-        assert outcome.same is True, outcome.differs
-        assert np.array_equal(outcome.real["loss"], alone[0].curve["loss"])
+        assert outcome.identical is True, outcome.difference
+        assert np.array_equal(outcome.mpi_curve["loss"], alone[0].curve["loss"])
         assert outcome.sent == outcome.received == alone[0].curve["bytes"][-1]
         assert len(outcome.traces) == (job.size if watched else 0)
         for trace, result in zip(outcome.traces, alone, strict=False):
@@ -62,10 +62,10 @@ def test_jobs_of_every_size_match_the_simulator(comm, watched):
 def test_a_job_that_diverges_does_not_stop_the_others(comm):
     divergent = Variant.parse("bsp / allreduce / identity / whole / sgd:1e200")
     batch = [Job("divergent", Run(divergent, problem("iso", 1, 0), 50), mpi=True), *jobs(comm.size)]
-    found = JobRunner(comm, Progress(None)).make("test", batch)
+    found = JobRunner(comm, Progress(None)).run("test", batch)
     if comm.rank == 0:
         assert found["divergent"].diverged
-        assert found["divergent"].same is True
+        assert found["divergent"].identical is True
         assert not any(found[job.key].diverged for job in batch[1:])
 
 
@@ -83,13 +83,13 @@ def test_an_asynchronous_run_matches_its_replay(comm):
         for line, servers in ASYNCHRONOUS.items()
         if servers < comm.size
     ]
-    check(batch)
+    validate_jobs(batch)
     runner = JobRunner(comm, Progress(None))
-    found = runner.make("test", batch)
+    found = runner.run("test", batch)
     for outcome in found.values():
-        assert outcome.same is True, (outcome.job.key, outcome.differs)
+        assert outcome.identical is True, (outcome.job.key, outcome.difference)
         assert outcome.sent == outcome.received
-        assert len(outcome.services) > 0
+        assert len(outcome.event_log) > 0
     if comm.size > 2:
         assert any("replayed" in stage for stage in runner.seconds)
 
@@ -97,20 +97,20 @@ def test_an_asynchronous_run_matches_its_replay(comm):
 def test_a_cached_job_runs_under_mpi_without_another_simulation(comm, monkeypatch):
     runner = JobRunner(comm, Progress(None))
     alone = [replace(job, mpi=False) for job in jobs(comm.size)]
-    first = runner.make("first", alone)
-    assert not any(outcome.real for outcome in first.values())
-    monkeypatch.setattr("bench.harness.runner.simulated", None)  # any further simulation fails
-    second = runner.make("second", jobs(comm.size))
-    assert all(outcome.same for outcome in second.values())
-    assert set(runner.found) == ({job.key for job in alone} if comm.rank == 0 else set())
+    first = runner.run("first", alone)
+    assert not any(outcome.mpi_curve for outcome in first.values())
+    monkeypatch.setattr("bench.harness.runner.simulate_job", None)  # any further simulation fails
+    second = runner.run("second", jobs(comm.size))
+    assert all(outcome.identical for outcome in second.values())
+    assert set(runner.outcomes) == ({job.key for job in alone} if comm.rank == 0 else set())
 
 
 def test_jobs_larger_than_the_communicator_are_simulated(comm):
     many = problem("nc", 2 * comm.size, 0)
-    found = JobRunner(comm, Progress(None)).make(
+    found = JobRunner(comm, Progress(None)).run(
         "test", [Job("many", Run(Variant.parse(VARIANT), many, 3))]
     )
-    assert [outcome.same for outcome in found.values()] == [None] * (comm.rank == 0)
+    assert [outcome.identical for outcome in found.values()] == [None] * (comm.rank == 0)
 
 
 def test_rank_0_broadcasts_its_result_or_error(comm):
@@ -126,27 +126,27 @@ def test_rank_0_broadcasts_its_result_or_error(comm):
 def test_all_ranks_use_the_network_measured_by_rank_0(comm, monkeypatch):
     if comm.size == 1:
         with pytest.raises(ConfigurationError, match="needs two ranks.*--network 2e-5,8e-10"):
-            network_of(comm, "measured")
+            resolve_network(comm, "measured")
         return
     seconds = message_seconds(comm)
     assert len(seconds) == (len(SIZES) if comm.rank in (0, comm.size - 1) else 0)
-    assert all(len(turns) == TURNS and min(turns) > 0 for turns in seconds.values())
+    assert all(len(turns) == REPETITIONS and min(turns) > 0 for turns in seconds.values())
     assert not comm.traffic.sent.messages
     timings = {size: [1e-5 + 1e-9 * size * (1 + comm.rank)] for size in SIZES}
     monkeypatch.setattr("bench.harness.network.message_seconds", lambda _: timings)
-    monkeypatch.setattr("bench.harness.network.additions", lambda: [2e-10])
-    assert network_of(comm, "measured").network == preset("1e-5,1e-9,2e-10").network
+    monkeypatch.setattr("bench.harness.network.addition_seconds", lambda: [2e-10])
+    assert resolve_network(comm, "measured").network == preset("1e-5,1e-9,2e-10").network
 
 
 def test_links_need_several_hosts(comm):
     with pytest.raises(ConfigurationError, match="make cluster"):
-        site(comm)
+        find_placement(comm)
 
 
 def test_an_invalid_job_is_rejected_on_all_ranks(comm):
     bad = Variant.parse("bsp / gossip:ring / mc+sign / whole / sgd:1")
     with pytest.raises(ConfigurationError, match="keeps a residual"):
-        check([*jobs(comm.size), Job("bad", Run(bad, problem("iso", 1, 0), 5))])
+        validate_jobs([*jobs(comm.size), Job("bad", Run(bad, problem("iso", 1, 0), 5))])
 
 
 def test_a_folder_that_rank_0_cannot_write_is_rejected_on_all_ranks(comm, tmp_path):
@@ -154,11 +154,11 @@ def test_a_folder_that_rank_0_cannot_write_is_rejected_on_all_ranks(comm, tmp_pa
     if comm.rank == 0:
         place.write_text("")
     with pytest.raises(ConfigurationError, match="cannot be written"):
-        refuse_together(comm, place)
+        require_writable(comm, place)
     with pytest.raises(ConfigurationError, match="write the name of a file"):
-        refuse_together(comm, tmp_path, file=True)
-    refuse_together(comm, tmp_path / "new" / "file", file=True)
-    refuse_together(comm, tmp_path if comm.rank == 0 else place)  # only rank 0 checks
+        require_writable(comm, tmp_path, file=True)
+    require_writable(comm, tmp_path / "new" / "file", file=True)
+    require_writable(comm, tmp_path if comm.rank == 0 else place)  # only rank 0 checks
 
 
 def test_a_matrix_that_is_not_doubly_stochastic_moves_the_mean(comm):
@@ -170,8 +170,10 @@ def test_a_matrix_that_is_not_doubly_stochastic_moves_the_mean(comm):
         ("lopsided", ForcedGossip("ring", forced="lopsided")),
     ):
         variant = replace(ring, architecture=architecture)
-        job = Job(topology, Run(variant, Scattered(iso(comm.size, 0)), 5), watched=True, mpi=True)
-        found = JobRunner(comm, Progress(None)).make("test", [job])
+        job = Job(
+            topology, Run(variant, PureAveraging(iso(comm.size, 0)), 5), traced=True, mpi=True
+        )
+        found = JobRunner(comm, Progress(None)).run("test", [job])
         if comm.rank == 0:
             means[topology] = np.mean([trace.y for trace in found[topology].traces], axis=0)[1:]
     if comm.rank == 0:

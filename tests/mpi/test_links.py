@@ -5,11 +5,11 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from bench.commands.links import PARTS, advised, allreduce, compression, counters, overlap
-from bench.commands.links.command import MEASURE
-from bench.commands.links.hosts import Site
+from bench.commands.links import CHECKS, advised, allreduce, compression, counters, overlap
+from bench.commands.links.command import FUNCTIONS
+from bench.commands.links.hosts import Placement
 from bench.commands.speed.collectives import Case
-from bench.harness.timing_model import Still, job, trained
+from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
 from bench.perfmodel.machine import Machine, reading
 from mpiddl.layout import Layout
 
@@ -25,42 +25,42 @@ def three_ranks(comm):
 
 def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
     monkeypatch.setattr(allreduce, "CASES", (Case(1 << 10, np.float32, 1, 2),))
-    monkeypatch.setattr(allreduce, "_model", lambda *_: 1.0)  # sympy takes a second
+    monkeypatch.setattr(allreduce, "_predicted", lambda *_: 1.0)  # sympy takes a second
     for module in (allreduce, compression):
-        monkeypatch.setattr(module, "machine_of", lambda _: FAST)
+        monkeypatch.setattr(module, "measure_machine", lambda _: FAST)
     monkeypatch.setattr(counters, "ENTRIES", 1 << 12)
     for module in (overlap, advised):
         monkeypatch.setattr(module, "SECONDS", 1e-3)
         monkeypatch.setattr(module, "REPETITIONS", 1)
-    monkeypatch.setattr(advised, "GRADIENTS", (1e-3,))
+    monkeypatch.setattr(advised, "GRADIENT_SECONDS", (1e-3,))
     monkeypatch.setattr(advised, "KINDS", 1)
     monkeypatch.setattr(compression, "COMPRESSORS", ("sign",))
     monkeypatch.setattr(compression, "REPETITIONS", 1)
     monkeypatch.setattr(counters, "EXCHANGES", counters.EXCHANGES[:2])
     monkeypatch.setattr(compression, "ENTRIES", 1 << 12)
-    found = {name: [*MEASURE[name](comm, Site(3, 1), FAST)] for name in PARTS}
+    found = {name: [*FUNCTIONS[name](comm, Placement(3, 1), FAST)] for name in CHECKS}
     if comm.rank:
         assert not any(found.values())
         return
     # no traffic leaves this machine, so the interface counter checks must fail
     assert len(found["bytes"]) == len(counters.EXCHANGES)
     assert all(one.median > 90 and not one.holds for one in found["bytes"])
-    assert {one.what.partition(",")[0] for one in found["sums"]} == {
+    assert {one.what.partition(",")[0] for one in found["fixed"]} == {
         "the fastest",
         "ring",
         "halving_doubling",
     }
     assert found["overlap"][0].limit == overlap.SLACK
     if len(found["overlap"]) > 2:  # else the machine is so busy that nothing can be hidden
-        assert [one.limit for one in found["overlap"]][-2:] == [None, overlap.SHARE]
+        assert [one.limit for one in found["overlap"]][-2:] == [None, overlap.MIN_OVERLAP]
     assert [one.median >= 1 for one in found["advice"]] == [True]
-    assert [one.what.partition(",")[2] for one in found["words"]] == [" between hosts"]
+    assert [one.what.partition(",")[2] for one in found["compression"]] == [" between hosts"]
 
 
 def test_step_time_is_compute_plus_exposed_communication(comm):
-    model = Still(comm.size, Layout(("a", "b"), ((8, 8), (8, 8))))
+    model = ConstantGradient(comm.size, Layout(("a", "b"), ((8, 8), (8, 8))))
     lines = ("bsp / allreduce / identity / whole", "local:16 / allreduce / identity / whole")
-    taken = trained(comm, [job(model, line, 2e-3) for line in lines], 2)
+    taken = time_runs(comm, [timing_run(model, line, 2e-3) for line in lines], 2)
     if comm.rank == 0:
         assert taken.shape == (2, 2, 2)
         steps, exposed = taken[..., 0], taken[..., 1]

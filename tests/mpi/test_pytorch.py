@@ -55,14 +55,14 @@ def test_training_matches_distributed_data_parallel(comm):
     if comm.size != 2:
         pytest.skip("two ranks cover this test")
     from bench.commands.peers.models import MODELS
-    from bench.commands.peers.ours import value
-    from bench.commands.peers.theirs import Theirs, gloo
+    from bench.commands.peers.ours import final_loss
+    from bench.commands.peers.theirs import DDPTrainer, gloo
 
     with gloo(comm):
         for model in MODELS:
             problem = model.problem(comm.size)
-            theirs = Theirs(model, problem, comm.rank)
-            start, ours = theirs.value(), value(comm, problem, 4)
+            theirs = DDPTrainer(model, problem, comm.rank)
+            start, ours = theirs.value(), final_loss(comm, problem, 4)
             theirs.steps(3)
             early = theirs.value()
             theirs.steps(1)

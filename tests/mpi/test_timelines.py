@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.harness.timelines.bars import Noted
+from bench.harness.timelines.bars import TracingCommunicator
 from mpiddl.comm.engine import Engine
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run, program
@@ -18,7 +18,7 @@ def test_all_messages_and_layers_are_recorded_with_their_times(comm):
     problem, clocks, seconds = iso(comm.size, 0, d=60, layers=3), 3, 3e-3
     variant = Variant.parse("bsp / allreduce / identity / layerwise / sgd:0.1")
     run = Run(variant, problem, clocks, every=clocks, compute=seconds)
-    recorder, sent, began = Noted(comm), comm.traffic.sent.bytes, comm.now()
+    recorder, sent, began = TracingCommunicator(comm), comm.traffic.sent.bytes, comm.now()
     engine = Engine(recorder)
     result = engine.run(program(run, recorder, engine))
     recorder.progress()
@@ -39,7 +39,7 @@ def overlapped_messages(comm, schedule):
     variant = Variant.parse(f"bsp / allreduce / identity / {schedule} / sgd:0.1")
     seconds = max(0.03, duration(comm, Run(variant, problem, clocks)))
     run = Run(variant, problem, clocks, every=clocks, compute=seconds)
-    recorder = Noted(comm)
+    recorder = TracingCommunicator(comm)
     engine = Engine(recorder)
     engine.run(program(run, recorder, engine))
     backward = [s for s in recorder.spans if s.label.startswith("backward")]

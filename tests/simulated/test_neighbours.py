@@ -8,7 +8,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from bench.harness.predict import per_clock
+from bench.harness.predict import cost_per_round
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import Diverged
@@ -93,7 +93,7 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
 def test_traffic_matches_the_cost_model(line, n):
     problem = problems["breast_cancer"](n, seed=0)
     run = Run(Variant.parse(f"{line} / sgd:0.1"), problem, 6, every=1)
-    clock, curve = per_clock(run), simulate(run)[0].curve
+    clock, curve = cost_per_round(run), simulate(run)[0].curve
     assert (curve["bytes"] == clock.bytes * curve["clock"]).all()
     assert (curve["messages"] == clock.messages * curve["clock"]).all()
 
@@ -108,15 +108,15 @@ def test_explicit_traffic_counts_for_five_ranks():
     }
     for text, (messages, nbytes) in counts.items():
         line = f"bsp / {text} / identity / whole / sgd:0.1"
-        clock = per_clock(Run(Variant.parse(line), problem, 2))
+        clock = cost_per_round(Run(Variant.parse(line), problem, 2))
         assert (clock.messages, clock.bytes) == (messages, messages * nbytes)
     topk = "bsp / push_sum:ring / topk:0.1 / whole / sgd:0.1"  # 4 of 31, 3 index bytes, weight
-    assert per_clock(Run(Variant.parse(topk), problem, 2)).bytes == 10 * (4 * 8 + 3 + 8)
+    assert cost_per_round(Run(Variant.parse(topk), problem, 2)).bytes == 10 * (4 * 8 + 3 + 8)
 
 
 def test_graph_with_unequal_rounds_has_no_per_round_cost():
     line = "bsp / gossip:one_peer_exponential,weights=metropolis / identity / whole / sgd:0.1"
-    assert per_clock(Run(Variant.parse(line), problems["breast_cancer"](8, 0), 2)) is None
+    assert cost_per_round(Run(Variant.parse(line), problems["breast_cancer"](8, 0), 2)) is None
 
 
 @pytest.mark.sampled(most=2)

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.harness.predict import per_clock
+from bench.harness.predict import cost_per_round
 from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.architecture.means import Means
 from mpiddl.architecture.scatter import ScatteredMean
@@ -50,9 +50,9 @@ def finish(run, **options):
 def test_bytes_against_dense_float32(channel, n):
     run = job(channel, n, rounds=1, d=10**5, dtype="float32")
     limit = LIMITS[channel] * 2 * (n - 1) * 4 * 10**5
-    assert finish(run)[1] == per_clock(run).bytes <= limit
+    assert finish(run)[1] == cost_per_round(run).bytes <= limit
     assert (
-        per_clock(replace(run, variant=job(channel, n, "allreduce").variant)).bytes > limit
+        cost_per_round(replace(run, variant=job(channel, n, "allreduce").variant)).bytes > limit
         or n == 4
     )
 
@@ -177,7 +177,7 @@ def test_auto_takes_the_form_that_sends_less(channel, n, d):
     assert finish(job(channel, n, "allreduce:auto", rounds=1, d=d, layers=3)) == finish(runs[2])
     *forms, auto = found = [finish(run) for run in runs]
     assert auto == min(forms, key=lambda result: result[1])
-    assert [sent for _, sent in found] == [per_clock(run).bytes for run in runs]
+    assert [sent for _, sent in found] == [cost_per_round(run).bytes for run in runs]
 
 
 @pytest.mark.parametrize(

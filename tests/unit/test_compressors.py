@@ -7,7 +7,7 @@ from itertools import chain, cycle, product
 import numpy as np
 import pytest
 
-from bench.harness.predict import numbers_of, words_of
+from bench.harness.predict import formula_parameters, payload_size
 from mpiddl.arrays import lengths
 from mpiddl.compression import Contractive, Key, compressors
 from mpiddl.compression.channels import parse_channel
@@ -213,8 +213,8 @@ OF_THEORY = [
 def formula(compressor, decoded, v):
     """Return the predicted payload size of `v` (b,), which decompresses to `decoded`."""
     if compressor.name in PAYLOAD:
-        return words_of(compressor, decoded.itemsize)(decoded.size)
-    numbers = numbers_of(compressor, decoded.itemsize)
+        return payload_size(compressor, decoded.itemsize)(decoded.size)
+    numbers = formula_parameters(compressor, decoded.itemsize)
     if compressor.name == "elias" and v.any():
         units = lengths(v, compressor.size(v.size)) / compressor.levels
         units = np.repeat(units, compressor.size(v.size))[: v.size]

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from bench.commands.survey.methods import published
+from bench.commands.survey.methods import mg_wfbp_plan
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.schedule import schedules
@@ -52,7 +52,7 @@ def check(case):
     )
     assert finish_time(case, found) == finish_time(case, best)
     assert len(found) == len(best)
-    assert finish_time(case, best) <= finish_time(case, published(*case))
+    assert finish_time(case, best) <= finish_time(case, mg_wfbp_plan(*case))
 
 
 @given(cases(7))
@@ -69,7 +69,7 @@ def test_merge_matches_exhaustive_search_up_to_twelve_layers(case):
 
 def test_published_heuristic_can_be_suboptimal():
     case = [1, 2, 6], [3.5, 1.5, 0.0], 2.0, 0.25
-    assert finish_time(case, merge(*case)) == 6.25 < finish_time(case, published(*case)) == 7.75
+    assert finish_time(case, merge(*case)) == 6.25 < finish_time(case, mg_wfbp_plan(*case)) == 7.75
 
 
 LAYERS = Layout(("a", "b", "c"), ((1000,), (10,), (1000,)))

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.harness.predict import per_clock
+from bench.harness.predict import cost_per_round
 from mpiddl.compression import Key, compressors
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
@@ -48,7 +48,7 @@ def test_per_layer_payload_size_matches_the_formula():
     problem = mpiddl.problem("digits_mlp", workers=2, seed=0)
     variant = mpiddl.Variant.parse("bsp / allreduce / each*terngrad / whole / sgd:1")
     run = mpiddl.Run(variant, problem, clocks=2)
-    curve, formula = mpiddl.simulate(run)[0].curve, per_clock(run)
+    curve, formula = mpiddl.simulate(run)[0].curve, cost_per_round(run)
     assert formula is not None
     assert curve["bytes"][-1] == 2 * formula.bytes
 

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping
 
 from bench.commands.survey.fit import fit
 from bench.commands.survey.results import Figure, figures
-from bench.commands.survey.table import vendored
+from bench.commands.survey.table import calibration_table
 
 
-def error_ranges(found: Iterable[Figure]) -> dict[str, tuple[float, float]]:
+def error_ranges(published: Iterable[Figure]) -> dict[str, tuple[float, float]]:
     """Return the lowest and highest value of predicted / published - 1, by system."""
     errors: dict[str, list[float]] = {}
-    for figure in found:
+    for figure in published:
         system = figure.what.partition(",")[0]
         errors.setdefault(system, []).append(figure.predicted / figure.published - 1)
     return {system: (min(values), max(values)) for system, values in errors.items()}
@@ -20,7 +20,7 @@ def error_ranges(found: Iterable[Figure]) -> dict[str, tuple[float, float]]:
 
 def public_errors() -> dict[str, tuple[float, float]]:
     """Fit the model to the calibration table and return its errors on the public figures."""
-    return error_ranges(figures(fit(vendored())))
+    return error_ranges(figures(fit(calibration_table())))
 
 
 def describe(errors: Mapping[str, tuple[float, float]]) -> str:

@@ -9,25 +9,24 @@ from typing import Any
 import numpy as np
 
 from bench.commands.advise.changes import Change, breakeven, changes, sensitivity, upgrades
-from bench.perfmodel.collectives import summed
-from bench.perfmodel.methods import PLAIN, Pick, Setting
-from bench.perfmodel.ranking import ERROR, Goal, Ranked, advised, best_of_kinds, ranked
-from bench.perfmodel.waiting import together
+from bench.perfmodel.collectives import allreduce_costs
+from bench.perfmodel.methods import IDENTITY, Candidate, Setting
+from bench.perfmodel.ranking import (
+    MODEL_ERROR,
+    Goal,
+    Ranked,
+    best_of_kinds,
+    rank_methods,
+    recommend,
+)
+from bench.perfmodel.waiting import bsp_step_time
 
 FINALISTS = 4  # kinds of methods re-evaluated in the what-if analysis
 
 
 @dataclass(frozen=True)
 class Advice:
-    """The recommended method and the reasons for it.
-
-    Parameters
-    ----------
-    setting : Setting
-        The model, the cluster and the workers.
-    goal : Goal or None
-        The target epsilon; with None, methods are ranked by step time.
-    """
+    """The recommended method and the reasons for it; without a goal, by time per step."""
 
     setting: Setting
     goal: Goal | None = None
@@ -35,66 +34,74 @@ class Advice:
     @cached_property
     def rows(self) -> list[Ranked]:
         """All methods, fastest first."""
-        return ranked(self.setting, self.goal)
+        return rank_methods(self.setting, self.goal)
 
     @cached_property
     def shown(self) -> list[Ranked]:
         """The recommendation and the best of each kind; compressed methods only if faster."""
         others = best_of_kinds(self.rows)
-        return [self.best, *(one for one in others if one.method.named != self.best.method.named)]
+        return [
+            self.best,
+            *(one for one in others if one.method.short_name != self.best.method.short_name),
+        ]
 
     @cached_property
     def best(self) -> Ranked:
         """The recommended method."""
-        return advised(self.rows)
+        return recommend(self.rows)
 
     @cached_property
     def plain(self) -> Ranked:
         """The best method that is equivalent to plain SGD and needs no extra machines."""
-        return advised([one for one in self.rows if one.method.exact and not one.method.servers])
+        return recommend([one for one in self.rows if one.method.exact and not one.method.servers])
 
     @cached_property
-    def brief(self) -> Ranked:
+    def best_compressed(self) -> Ranked:
         """The best method that only adds compression to plain SGD, or `plain` if there is none."""
         for row in self.rows:
             method = row.method
             same_architecture = method.kind in ("allreduce", "ps") and not method.servers
-            # word: the compressor; PLAIN is the identity
-            if same_architecture and method.sync == "bsp" and method.word != PLAIN:
+            if same_architecture and method.sync == "bsp" and method.compressor != IDENTITY:
                 return row
         return self.plain
 
     @property
     def ties(self) -> list[Ranked]:
         """The shown methods that are within the model's error of the fastest."""
-        return [one for one in self.shown if one.seconds <= (1 + ERROR) * self.rows[0].seconds]
+        return [
+            one for one in self.shown if one.seconds <= (1 + MODEL_ERROR) * self.rows[0].seconds
+        ]
 
     @property
-    def picks(self) -> set[Pick]:
+    def finalists(self) -> set[Candidate]:
         """The architecture and compressor pairs re-evaluated in the what-if analysis."""
-        # brief: the best method that only adds compression
-        finalists = (*best_of_kinds(self.rows)[:FINALISTS], self.best, self.plain, self.brief)
-        return {(row.method.kind, row.method.word.text) for row in finalists}
+        finalists = (
+            *best_of_kinds(self.rows)[:FINALISTS],
+            self.best,
+            self.plain,
+            self.best_compressed,
+        )
+        return {(row.method.kind, row.method.compressor.text) for row in finalists}
 
     @cached_property
     def changes(self) -> list[Change]:
         """Changes to the setting that alter the recommendation."""
-        return list(changes(self.setting, self.goal, self.best, self.picks))
+        return list(changes(self.setting, self.goal, self.best, self.finalists))
 
     @cached_property
     def upgrades(self) -> list[tuple[str, Ranked, Ranked]]:
         """Hardware upgrades, each with the resulting best plain method and recommendation."""
         found = []
         for text, setting in upgrades(self.setting):
-            rows = ranked(setting, self.goal, self.picks)
+            rows = rank_methods(setting, self.goal, self.finalists)
             plain = next(one for one in rows if one.method.exact and not one.method.servers)
-            found.append((text, plain, advised(rows)))
+            found.append((text, plain, recommend(rows)))
         return found
 
     @cached_property
     def breakeven(self) -> float | None:
         """The link Gbit/s below which compression saves time; inf if always, None if never."""
-        return breakeven(self.setting, self.goal, self.brief)
+        return breakeven(self.setting, self.goal, self.best_compressed)
 
     @cached_property
     def sensitivity(self) -> tuple[str, float]:
@@ -104,8 +111,7 @@ class Advice:
     @property
     def slowest(self) -> float:
         """The expected iteration time of the slowest worker."""
-        # together: the mean step time with a barrier
-        return together(self.setting.model, self.setting.cluster.workers)
+        return bsp_step_time(self.setting.stragglers, self.setting.cluster.workers)
 
     @property
     def intensity(self) -> tuple[float, float]:
@@ -120,7 +126,9 @@ class Advice:
         # The fastest all-reduce algorithm, without its latency (the time for 0 bytes).
         transfer_seconds = min(
             float(times[1] - times[0])
-            for times in (seconds(sizes) for seconds in summed(self.setting.cluster).values())
+            for times in (
+                seconds(sizes) for seconds in allreduce_costs(self.setting.cluster).values()
+            )
         )
         rate, bandwidth = (
             work / workload.seconds,
@@ -136,22 +144,22 @@ class Advice:
             "cluster": cluster.name,
             "nodes": cluster.nodes,
             "workers": cluster.workers,
-            "stragglers": str(self.setting.model),
+            "stragglers": str(self.setting.stragglers),
             "epsilon": self.goal and self.goal.epsilon,
             "noise": self.goal and self.goal.noise,
-            "advised": self.best.method.line,  # line: the variant string
-            "plain": self.plain.method.line,
-            "ties": [one.method.line for one in self.ties],
+            "advised": self.best.method.text,
+            "plain": self.plain.method.text,
+            "ties": [one.method.text for one in self.ties],
             "intensity": self.intensity[0],
             "threshold": self.intensity[1],
             "breakeven_gbps": self.breakeven,
             "most_sensitive": self.sensitivity[0],
             "exponent": self.sensitivity[1],
-            "changes": {one.text: one.best.method.line for one in self.changes},
+            "changes": {one.text: one.best.method.text for one in self.changes},
             "upgrades": {
                 text: {
                     "plain_seconds": plain.seconds,
-                    "advised": best.method.line,
+                    "advised": best.method.text,
                     "seconds": best.seconds,
                 }
                 for text, plain, best in self.upgrades
@@ -162,7 +170,7 @@ class Advice:
     def _row(self, row: Ranked) -> dict[str, Any]:
         workload, cluster, method = self.setting.workload, self.setting.cluster, row.method
         return {
-            "method": method.line,
+            "method": method.text,
             "step_seconds": method.seconds,
             "samples_per_second": cluster.workers * workload.batch / method.seconds,
             "efficiency": workload.seconds / method.seconds,

@@ -1,9 +1,4 @@
-"""What-if analysis: sensitivity, break-even bandwidth and hardware upgrades.
-
-A link costs alpha seconds per message, beta per byte sent and gamma per byte added. `now` is the
-current recommendation, `picks` the (architecture, compressor) pairs to re-evaluate, and `ERROR` the
-relative difference in time below which methods tie.
-"""
+"""What-if analysis: sensitivity, break-even bandwidth and hardware upgrades."""
 
 from __future__ import annotations
 
@@ -12,9 +7,9 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from math import log
 
-from bench.perfmodel.cluster import BUSES, FatTree, wire
-from bench.perfmodel.methods import Pick, Setting
-from bench.perfmodel.ranking import ERROR, Goal, Ranked, advised, ranked
+from bench.perfmodel.cluster import BUSES, FatTree, link_costs
+from bench.perfmodel.methods import Candidate, Setting
+from bench.perfmodel.ranking import MODEL_ERROR, Goal, Ranked, rank_methods, recommend
 from bench.perfmodel.workload import Layer
 
 FACTORS = (4, 16, 64)  # factors by which each parameter is scaled up and down
@@ -38,13 +33,12 @@ def _scale_latency(setting: Setting, factor: float) -> Setting:
 
 
 def _scale_worker_speed(setting: Setting, factor: float) -> Setting:
-    link, mean = setting.cluster.link, setting.model.mean / factor
-    # taking: a copy with this iteration time
+    link, mean = setting.cluster.link, setting.stragglers.mean / factor
     return replace(
         setting,
-        workload=setting.workload.taking(setting.workload.seconds / factor),
+        workload=setting.workload.with_seconds(setting.workload.seconds / factor),
         cluster=replace(setting.cluster, link=replace(link, gamma=link.gamma / factor)),
-        model=replace(setting.model, mean=mean),  # type: ignore[type-var]
+        stragglers=replace(setting.stragglers, mean=mean),  # type: ignore[type-var]
     )
 
 
@@ -55,7 +49,7 @@ def _scale_nodes(setting: Setting, factor: float) -> Setting:
 
 Scaling = Callable[[Setting, float], Setting]
 # parameter -> (its scaling function, the text for an increase, the text for a decrease)
-KNOBS: dict[str, tuple[Scaling, str, str]] = {
+SCALINGS: dict[str, tuple[Scaling, str, str]] = {
     "the speed of links": (_scale_bandwidth, "links {} times as fast", "links {} times slower"),
     "latency": (_scale_latency, "latencies {} times as long", "latencies {} times shorter"),
     "the speed of workers": (
@@ -98,16 +92,16 @@ class Change:
 
 
 def changes(
-    setting: Setting, goal: Goal | None, now: Ranked, picks: Collection[Pick]
+    setting: Setting, goal: Goal | None, current: Ranked, finalists: Collection[Candidate]
 ) -> Iterator[Change]:
     """Yield, per parameter and direction, the smallest of `FACTORS` that changes the advice."""
     setting = coarse(setting)
 
     def changed_advice(scale: Scaling, factor: float) -> Ranked | None:
-        rows = ranked(scale(setting, factor), goal, picks)
-        return None if _still_good(rows, now) else advised(rows)
+        rows = rank_methods(scale(setting, factor), goal, finalists)
+        return None if _still_good(rows, current) else recommend(rows)
 
-    for scale, more, less in KNOBS.values():
+    for scale, more, less in SCALINGS.values():
         for text, sign in ((more, 1), (less, -1)):
             at_largest_factor = changed_advice(scale, FACTORS[-1] ** sign)
             if at_largest_factor is not None:  # otherwise smaller factors have no effect either
@@ -119,47 +113,53 @@ def changes(
 
 
 def _kind(one: Ranked) -> tuple[str, str, str]:
-    return one.method.sync, one.method.kind, one.method.word.text  # word: the compressor
+    return one.method.sync, one.method.kind, one.method.compressor.text
 
 
 def _differ(one: Ranked, other: Ranked) -> bool:
     return _kind(one) != _kind(other)
 
 
-def _still_good(rows: list[Ranked], now: Ranked) -> bool:
-    """Return whether the current recommendation `now` still ties with the fastest method."""
+def _still_good(rows: list[Ranked], current: Ranked) -> bool:
+    """Return whether the current recommendation still ties with the fastest method."""
     return any(
-        not _differ(one, now) for one in rows if one.seconds <= (1 + ERROR) * rows[0].seconds
+        not _differ(one, current)
+        for one in rows
+        if one.seconds <= (1 + MODEL_ERROR) * rows[0].seconds
     )
 
 
-def sensitivity(setting: Setting, goal: Goal | None, now: Ranked) -> tuple[str, float]:
+def sensitivity(setting: Setting, goal: Goal | None, current: Ranked) -> tuple[str, float]:
     """Return the parameter with the largest |d log(time) / d log(parameter)|, and that slope."""
-    setting, only = coarse(setting), {(now.method.kind, now.method.word.text)}
+    setting, only = coarse(setting), {(current.method.kind, current.method.compressor.text)}
 
     def seconds(altered: Setting) -> float:
-        rows = ranked(altered, goal, only)
-        return min(one.seconds for one in rows if not _differ(one, now))
+        rows = rank_methods(altered, goal, only)
+        return min(one.seconds for one in rows if not _differ(one, current))
 
     before = seconds(setting)
     slopes = {
         name: log(seconds(scale(setting, SENSITIVITY_FACTOR)) / before) / log(SENSITIVITY_FACTOR)
-        for name, (scale, _, _) in KNOBS.items()
+        for name, (scale, _, _) in SCALINGS.items()
     }
     return max(slopes.items(), key=lambda item: abs(item[1]))
 
 
-def breakeven(setting: Setting, goal: Goal | None, few: Ranked) -> float | None:
-    """Return the link Gbit/s below which the compressed method `few` beats plain SGD.
+def breakeven(setting: Setting, goal: Goal | None, compressed: Ranked) -> float | None:
+    """Return the link Gbit/s below which the method `compressed` beats plain SGD.
 
     The gain must exceed the model's error. Return inf if it always does and None if it never does.
     """
-    setting, kind = coarse(setting), (few.method.kind, few.method.word.text)
+    setting, kind = coarse(setting), (compressed.method.kind, compressed.method.compressor.text)
 
     def saves_time(factor: float) -> bool:
-        rows = ranked(_scale_bandwidth(setting, factor), goal, {kind, ("allreduce", "identity")})
+        rows = rank_methods(
+            _scale_bandwidth(setting, factor), goal, {kind, ("allreduce", "identity")}
+        )
         plain = next(one.seconds for one in rows if one.method.exact)
-        return (1 + ERROR) * next(one.seconds for one in rows if _kind(one) == _kind(few)) < plain
+        return (1 + MODEL_ERROR) * next(
+            one.seconds for one in rows if _kind(one) == _kind(compressed)
+        ) < plain
 
     if setting.cluster.workers == 1:
         return None
@@ -179,10 +179,10 @@ def upgrades(setting: Setting) -> Iterator[tuple[str, Setting]]:
     old = setting.cluster
     link = replace(old.link, beta=old.link.beta / 4)
     if old.protocol:
-        link = wire(old.protocol, 4 * old.gbit, old.link.gamma)
+        link = link_costs(old.protocol, 4 * old.gbit, old.link.gamma)
     better = {"links 4 times as fast": replace(old, link=link, gbit=4 * old.gbit)}
     if old.protocol == "tcp":
-        rdma = wire("roce", old.gbit, old.link.gamma)
+        rdma = link_costs("roce", old.gbit, old.link.gamma)
         better["RDMA in place of TCP"] = replace(old, link=rdma, protocol="roce")
     if old.bus and not old.gpudirect:
         better["GPUDirect"] = replace(old, gpudirect=True)

@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from bench.commands.advise.advice import Advice
-from bench.harness.header import opening
-from bench.harness.network import network_of
-from bench.harness.root import communicator, from_root, refuse_together
+from bench.harness.header import print_header
+from bench.harness.network import resolve_network
+from bench.harness.root import communicator, from_root, require_writable
 from bench.options import Options
-from bench.perfmodel.cluster import GAMMA, GPU, MEASURED, Cluster, read, shipped
+from bench.perfmodel.cluster import CPU_GAMMA, GPU_GAMMA, MEASURED, Cluster, bundled_clusters, read
 from bench.perfmodel.cluster import is_file as is_network
-from bench.perfmodel.methods import Setting, words
+from bench.perfmodel.methods import Setting, candidate_compressors
 from bench.perfmodel.models import is_file, workload
 from bench.perfmodel.ranking import Goal
 from mpiddl.stragglers import parse
@@ -23,19 +23,12 @@ if TYPE_CHECKING:
 
 
 def advise(options: Options) -> None:
-    """Print the recommendation on rank 0; other ranks only help to measure the network.
-
-    Raises
-    ------
-    ConfigurationError
-        On all ranks, if the model, the cluster or the straggler model is invalid.
-    """
+    """Print the recommendation on rank 0; other ranks only help to measure the network."""
     with communicator() as comm:
-        refuse_together(comm, options.out)  # raises on all ranks if --out is unusable
+        require_writable(comm, options.out)
         cluster = _cluster(comm, options.network)
-        # told: compute on rank 0 and broadcast
         setting = from_root(comm, lambda: setting_of(options, cluster))
-        console, _ = opening(comm)  # prints the header; console is None except on rank 0
+        console, _ = print_header(comm)
     if console is None:
         return
     from bench.commands.advise.accuracy import describe, public_errors
@@ -55,10 +48,10 @@ def advise(options: Options) -> None:
 
 def _cluster(comm: MPICommunicator, text: str) -> Cluster:
     """Return the cluster named by `text`; a plain network gets one worker per node."""
-    path = Path(text) if is_network(text) else shipped().get(text)
+    path = Path(text) if is_network(text) else bundled_clusters().get(text)
     if path is not None:
         return from_root(comm, lambda: read(path))
-    network = network_of(comm, text)
+    network = resolve_network(comm, text)
     nodes = comm.size if text == MEASURED else Cluster.nodes
     return Cluster(network.name, network.network, nodes=nodes)
 
@@ -66,12 +59,13 @@ def _cluster(comm: MPICommunicator, text: str) -> Cluster:
 def setting_of(options: Options, cluster: Cluster) -> Setting:
     """Build the setting; built-in models run on GPUs and default to their reduction speed."""
     model, link = workload(options.model), cluster.link
-    # gamma: seconds per byte added; GAMMA and GPU are its defaults for a CPU core and for a GPU
-    if link.gamma == GAMMA and not is_file(options.model):
-        link = replace(link, gamma=GPU)
+    if link.gamma == CPU_GAMMA and not is_file(options.model):
+        link = replace(link, gamma=GPU_GAMMA)
     cluster = replace(cluster, link=link, nodes=options.nodes or cluster.nodes)
     compute_times = parse(options.stragglers or f"constant:{model.seconds!r}", 0).model
-    # words: the candidate compressors; taking: a copy with this iteration time
     return Setting(
-        model.taking(compute_times.mean), cluster, tuple(words(model.layout)), compute_times
+        model.with_seconds(compute_times.mean),
+        cluster,
+        tuple(candidate_compressors(model.layout)),
+        compute_times,
     )

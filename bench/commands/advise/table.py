@@ -15,14 +15,14 @@ from bench.commands.advise.advice import Advice
 from bench.output.numbers import seconds as duration
 from bench.output.numbers import short
 from bench.output.tables import plain_table
-from bench.perfmodel.ranking import ERROR
+from bench.perfmodel.ranking import MODEL_ERROR
 
-ABOUT = f"""\
-* recommended: the simplest of the methods (=) within {ERROR:.0%} of the fastest
+LEGEND = f"""\
+* recommended: the simplest of the methods (=) within {MODEL_ERROR:.0%} of the fastest
 {{}}: step time; enc, send, dec: encoding, sending and decoding time, overlapped or not;
 idle: waiting time. Compressed methods are shown only if they are faster.
 Each method is a valid --variant; its time is for its best collective and schedule (see --out)"""
-LABEL = 13  # columns of the labels of the reasons
+LABEL_WIDTH = 13  # columns of the labels of the reasons
 UNITS = (("ms", 1e-3), ("us", 1e-6))
 SHORT = 5e-3  # iterations shorter than this many seconds are shown in microseconds
 
@@ -35,23 +35,25 @@ def show(console: Console, advice: Advice) -> None:
         f"\n{workload.name}: {workload.bytes / 1e6:,.1f} MB of gradients, {workload.batch} samples "
         f"in {duration(workload.seconds)} on each of {cluster.workers:,} workers\n"
         f"{cluster.name}: {cluster.nodes:,} nodes of {cluster.gpus}; inter-node "
-        f"{1e-9 / cluster.between.beta if cluster.between.beta else float('inf'):.3g} GB/s, "
-        f"{cluster.between.alpha * 1e6:.3g} us latency\n",
+        f"{1e-9 / cluster.inter_node.beta if cluster.inter_node.beta else float('inf'):.3g} GB/s, "
+        f"{cluster.inter_node.alpha * 1e6:.3g} us latency\n",
         markup=False,
     )
     _with_variants(console, _methods(advice), "method", _marked(advice))
-    console.print(ABOUT.format(_unit(advice)[0]), markup=False)
+    console.print(LEGEND.format(_unit(advice)[0]), markup=False)
     console.print()
     for label, line in reasons(advice):
         prose, variant = (line, "") if " / " not in line else line.rpartition(": ")[::2]
-        *first, last = wrap(prose, max(20, console.width - LABEL)) or [""]
+        *first, last = wrap(prose, max(20, console.width - LABEL_WIDTH)) or [""]
         for part in first:
-            console.print(Text.assemble((label.ljust(LABEL), "bold"), part))
+            console.print(Text.assemble((label.ljust(LABEL_WIDTH), "bold"), part))
             label = ""
-        start = Text.assemble((label.ljust(LABEL), "bold"), last, ": " if last and variant else "")
+        start = Text.assemble(
+            (label.ljust(LABEL_WIDTH), "bold"), last, ": " if last and variant else ""
+        )
         _with_variant(console, start, Text(variant))
     console.print()
-    names = [Text(best.method.named) for _, _, best in advice.upgrades]
+    names = [Text(best.method.short_name) for _, _, best in advice.upgrades]
     _with_variants(console, _upgrades(advice), "recommended", names)
 
 
@@ -77,8 +79,8 @@ def _with_variants(console: Console, table: Table, title: str, variants: list[Te
 def _marked(advice: Advice) -> list[Text]:
     """Return the names of the shown methods, marked as recommended or tied."""
     best, *others = advice.shown
-    names = (f"{'=' if one in advice.ties else ' '} {one.method.named}" for one in others)
-    return [Text(f"* {best.method.named}", "bold"), *map(Text, names)]
+    names = (f"{'=' if one in advice.ties else ' '} {one.method.short_name}" for one in others)
+    return [Text(f"* {best.method.short_name}", "bold"), *map(Text, names)]
 
 
 def _unit(advice: Advice) -> tuple[str, float]:
@@ -117,14 +119,14 @@ def _tenths(value: float) -> str:
 def reasons(advice: Advice) -> Iterator[tuple[str, str]]:
     """Yield labelled lines with the recommendation, its reasons and the alternatives."""
     best, plain = advice.best, advice.plain
-    yield "do", best.method.line  # line: the variant string
+    yield "do", best.method.text
     if not best.method.exact:
         gain = short(plain.seconds / best.seconds)
         worth = "" if advice.goal else f"; a net gain if it needs under {gain} times the steps"
         yield "but", f"its iterates differ from plain SGD's: {gain} times as fast{worth}"
-        yield "plain", plain.method.line
+        yield "plain", plain.method.text
     workload, cluster = advice.setting.workload, advice.setting.cluster
-    if advice.slowest > (1 + ERROR) * workload.seconds:
+    if advice.slowest > (1 + MODEL_ERROR) * workload.seconds:
         slowest = f"the slowest of {cluster.workers:,} takes {duration(advice.slowest)}"
         yield "workers", f"{slowest} on average, a single worker {duration(workload.seconds)}"
     if plain.method.sending:
@@ -133,7 +135,7 @@ def reasons(advice: Advice) -> Iterator[tuple[str, str]]:
     name, exponent = advice.sensitivity
     yield "depends on", f"{name} most: a 1% increase changes the time by {exponent:+.2f}%"
     for change in advice.changes:
-        yield "otherwise", f"with {change.text}: {change.best.method.named}"
+        yield "otherwise", f"with {change.text}: {change.best.method.short_name}"
 
 
 def _overlap_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
@@ -148,10 +150,9 @@ def _overlap_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
 
 
 def _compression_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
-    # brief: the best method that only adds compression
-    compressed, plain, breakeven_gbps = advice.brief, advice.plain, advice.breakeven
+    compressed, plain, breakeven_gbps = advice.best_compressed, advice.plain, advice.breakeven
     gain = plain.seconds / compressed.seconds
-    benefit = f"{short(gain)} times as fast" if gain > 1 + ERROR else "no gain here"
+    benefit = f"{short(gain)} times as fast" if gain > 1 + MODEL_ERROR else "no gain here"
     with_, without = (
         f"{short(one.seconds, 3600)} h" if advice.goal else duration(one.seconds)
         for one in (compressed, plain)

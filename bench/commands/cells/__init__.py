@@ -1,8 +1,7 @@
-"""The twelve cells: published algorithms for each synchronization scheme and architecture.
+"""The twelve cells: published algorithms for four synchronizations on three architectures.
 
-`WHEN` lists the synchronization schemes, `WHOM` the architectures, and `CELLS` the algorithms of
-each pair. runs.py simulates them on a common problem, network and straggler model; results.py ranks
-them; table.py and files.py print and save the results.
+runs.py simulates them on a common problem, network and straggler model; results.py ranks them;
+table.py and files.py print and save the results.
 """
 
 from __future__ import annotations

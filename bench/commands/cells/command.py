@@ -1,20 +1,17 @@
-"""The `cells` command: compare the twelve cells in simulated time.
-
-A cell is one of four synchronization modes on one of three architectures.
-"""
+"""The `cells` command: compare the twelve cells in simulated time."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
 from bench.commands.cells.runs import Cells, Setting
-from bench.harness.header import opening
-from bench.harness.jobs import check
-from bench.harness.network import network_of
-from bench.harness.root import communicator, from_root, refuse_together
+from bench.harness.header import print_header
+from bench.harness.jobs import validate_jobs
+from bench.harness.network import resolve_network
+from bench.harness.root import communicator, from_root, require_writable
 from bench.harness.runner import JobRunner
-from bench.harness.sweep import learnt
-from bench.harness.variants import grid_of
+from bench.harness.sweep import cached_problem
+from bench.harness.variants import step_size_grid
 from bench.options import Options
 from bench.output.console import Progress
 from mpiddl.comm.simulated import Network
@@ -22,27 +19,20 @@ from mpiddl.stragglers import parse
 
 
 def cells(options: Options) -> None:
-    """Run the comparison on all ranks and print the table on rank 0; collective.
-
-    Raises
-    ------
-    ConfigurationError
-        On all ranks, before the first run, if an option is invalid.
-    """
+    """Run the comparison on all ranks and print the table on rank 0; collective."""
     parse(options.stragglers, options.seed)  # validate before starting MPI
     with communicator() as comm:
-        refuse_together(comm, options.out)  # raises on all ranks if --out is unusable
-        network = network_of(comm, options.network)
+        require_writable(comm, options.out)
+        network = resolve_network(comm, options.network)
         setting = _setting(options, network.network)
         runs = Cells(setting)
-        check(runs.trials())
-        console, _ = opening(comm)  # prints the header; console is None except on rank 0
+        validate_jobs(runs.trials())
+        console, _ = print_header(comm)
         with Progress(console) as progress:
             runner = JobRunner(comm, progress)
-            outcomes = runner.make("step sizes of cells", runs.trials())
-            # told: compute on rank 0 and broadcast
+            outcomes = runner.run("step sizes of cells", runs.trials())
             choice = from_root(comm, lambda: runs.choose(outcomes, options.target))
-            outcomes = runner.make("cells", runs.finals(choice))
+            outcomes = runner.run("cells", runs.finals(choice))
         if console is None:
             return
         from bench.commands.cells.results import Results  # rank 0 only
@@ -61,8 +51,7 @@ def _setting(options: Options, network: Network) -> Setting:
     """Return the setting given by the command-line options."""
     default = Setting(network)
     problem = (options.problems or (default.problem,))[0]
-    # learnt: the named problem, cached
-    grid = options.grid or grid_of(learnt(problem, options.workers, options.seed))
+    grid = options.grid or step_size_grid(cached_problem(problem, options.workers, options.seed))
     return replace(
         default,
         problem=problem,

@@ -1,7 +1,4 @@
-"""The result of each algorithm, and the best algorithm of each cell; used on rank 0 only.
-
-A cell is one synchronization mode (labelled in `WHEN`) on one architecture (in `WHOM`).
-"""
+"""The result of each algorithm, and the best algorithm of each cell; used on rank 0 only."""
 
 from __future__ import annotations
 
@@ -14,38 +11,26 @@ import numpy as np
 
 from bench.commands.cells import Cell
 from bench.commands.cells.runs import Algorithm, Cells, Choice
-from bench.harness.jobs import Found, Outcome
-from bench.harness.targets import Reached, Target, reached
-from bench.output.schema import WHEN, WHOM, CellCurve, CellRecord
+from bench.harness.jobs import Outcome, Outcomes
+from bench.harness.targets import Target, TargetCost, cost_to_target
+from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS, CellCurve, CellRecord
 
 
 @dataclass(frozen=True)
 class Result:
-    """One algorithm with its best step size.
-
-    Parameters
-    ----------
-    algorithm : Algorithm
-        The algorithm and its cell.
-    gam : float
-        The step size.
-    runs : sequence of Outcome
-        One per seed.
-    took : Reached or None
-        Simulated seconds and bytes until the mean curve reaches the target; None if it does not.
-    """
+    """One algorithm with its best step size."""
 
     algorithm: Algorithm
-    gam: float  # the step size
-    runs: Sequence[Outcome]
-    took: Reached | None
+    step_size: float
+    runs: Sequence[Outcome]  # one per seed
+    cost: TargetCost | None  # None if the mean curve does not reach the target
 
     @property
     def outcome(self) -> str:
         """The status: "reached", "not reached" or "diverged"."""
         if any(run.diverged for run in self.runs):
             return "diverged"
-        return "reached" if self.took else "not reached"
+        return "reached" if self.cost else "not reached"
 
     @property
     def loss(self) -> float:
@@ -66,7 +51,7 @@ class Result:
     @property
     def rank(self) -> tuple[float, float]:
         """The sort key: time to target, then final loss."""
-        return self.took.seconds if self.took else inf, self.loss if isfinite(self.loss) else inf
+        return self.cost.seconds if self.cost else inf, self.loss if isfinite(self.loss) else inf
 
     def as_dict(self, best: bool, setting: str) -> dict[str, Any]:
         """Return the record for cells.json.
@@ -75,12 +60,12 @@ class Result:
         """
         (sync, architecture), diverged = self.algorithm.cell, self.outcome == "diverged"
         record = CellRecord(
-            synchronization=WHEN[sync],
-            architecture=WHOM[architecture],
+            synchronization=SYNCHRONIZATIONS[sync],
+            architecture=ARCHITECTURES[architecture],
             algorithm=self.algorithm.name,
-            variant=str(self.algorithm.entry.variant(self.gam)),
-            seconds_to_target=self.took.seconds if self.took else None,
-            bytes_to_target=self.took.bytes if self.took else None,
+            variant=str(self.algorithm.entry.variant(self.step_size)),
+            seconds_to_target=self.cost.seconds if self.cost else None,
+            bytes_to_target=self.cost.bytes if self.cost else None,
             final_loss=None if diverged else self.loss,
             outcome=self.outcome,
             best_of_cell=best,
@@ -97,25 +82,13 @@ class Result:
 
 
 class Results:
-    """The results of all cells.
+    """The results of all cells, on the network named `network`."""
 
-    Parameters
-    ----------
-    cells : Cells
-        The runs.
-    choice : Choice
-        Target and step sizes.
-    found : Found
-        Outcomes of the runs.
-    network : str
-        The name of the network.
-    """
-
-    def __init__(self, cells: Cells, choice: Choice, found: Found, network: str) -> None:
+    def __init__(self, cells: Cells, choice: Choice, outcomes: Outcomes, network: str) -> None:
         self.cells, self.choice, self.network = cells, choice, network
         self.all = [
-            Result(one, choice.steps[one], runs, _cost_to_target(runs, choice.target))
-            for one, runs in cells.outcomes(choice, found).items()
+            Result(one, choice.step_sizes[one], runs, _cost_to_target(runs, choice.target))
+            for one, runs in cells.outcomes(choice, outcomes).items()
         ]
 
     @property
@@ -142,5 +115,5 @@ class Results:
         return [result.as_dict(id(result) in best, self.setting) for result in self.all]
 
 
-def _cost_to_target(runs: Sequence[Outcome], target: Target) -> Reached | None:
-    return None if any(run.diverged for run in runs) else reached(runs, target)
+def _cost_to_target(runs: Sequence[Outcome], target: Target) -> TargetCost | None:
+    return None if any(run.diverged for run in runs) else cost_to_target(runs, target)

@@ -1,8 +1,4 @@
-"""Terminal tables of the twelve cells; imported on rank 0 only.
-
-A cell is one synchronization mode (labelled in `WHEN`) on one architecture (in `WHOM`). A result's
-`took` is its time and bytes to the target loss, or None if it never gets there.
-"""
+"""Terminal tables of the twelve cells; imported on rank 0 only."""
 
 from __future__ import annotations
 
@@ -12,7 +8,7 @@ from rich.text import Text
 
 from bench.commands.cells.results import Result, Results
 from bench.output.numbers import seconds, size
-from bench.output.schema import WHEN, WHOM
+from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS
 
 
 def show(console: Console, results: Results) -> None:
@@ -36,14 +32,17 @@ def _cells(results: Results) -> Table:
     shortest time and the fewest bytes in the table.
     """
     best = results.best
-    reached = [result.took for result in best.values() if result.took]
-    fastest = min((took.seconds for took in reached), default=0.0)
-    fewest = min((took.bytes for took in reached), default=0.0)
+    reached = [result.cost for result in best.values() if result.cost]
+    fastest = min((cost.seconds for cost in reached), default=0.0)
+    fewest = min((cost.bytes for cost in reached), default=0.0)
     table = Table(box=None, pad_edge=False, padding=(0, 3, 1, 0))
-    for name in ("", *WHOM.values()):
+    for name in ("", *ARCHITECTURES.values()):
         table.add_column(name)
-    for sync, name in WHEN.items():
-        cells = [_shown(best.get((sync, architecture)), fastest, fewest) for architecture in WHOM]
+    for sync, name in SYNCHRONIZATIONS.items():
+        cells = [
+            _shown(best.get((sync, architecture)), fastest, fewest)
+            for architecture in ARCHITECTURES
+        ]
         table.add_row(Text(name, style="bold"), *cells)
     return table
 
@@ -52,12 +51,12 @@ def _shown(result: Result | None, fastest: float, fewest: float) -> Text:
     """Return the text of one cell."""
     if result is None:
         return Text("left out", style="dim")
-    text, took = Text(result.algorithm.name), result.took
-    if took is None:
+    text, cost = Text(result.algorithm.name), result.cost
+    if cost is None:
         return text.append(f"\n{result.outcome}", style="dim")
     for value, is_best in (
-        (seconds(took.seconds), took.seconds == fastest),
-        (size(took.bytes), took.bytes == fewest),
+        (seconds(cost.seconds), cost.seconds == fastest),
+        (size(cost.bytes), cost.bytes == fewest),
     ):
         text.append(f"\n{value}{' *' * is_best}", style="bold green" if is_best else "")
     return text
@@ -72,14 +71,15 @@ def _algorithms(results: Results) -> Table:
     for name in ("time", "bytes", "f - f*"):
         table.add_column(name, justify="right")
     for result in results.all:
-        took = result.took
-        # gam: the step size
+        cost = result.cost
         table.add_row(
             "*" if id(result) in best else "",
             result.algorithm.name,
-            str(result.algorithm.entry.variant(result.gam)).replace(" / identity / whole", ""),
-            seconds(took.seconds) if took else result.outcome,
-            size(took.bytes) if took else "",
+            str(result.algorithm.entry.variant(result.step_size)).replace(
+                " / identity / whole", ""
+            ),
+            seconds(cost.seconds) if cost else result.outcome,
+            size(cost.bytes) if cost else "",
             "" if result.outcome == "diverged" else f"{result.gap:.2e}",
         )
     return table

@@ -1,9 +1,9 @@
 """The communication cost of a compressor, and its break-even bandwidth.
 
 Uncompressed vectors are averaged by an all-reduce. Linear compressors use an all-reduce too, or
-their own sequence of collectives, which `travelled` measures. Other messages are all-gathered, so
-each rank decodes n payloads, or averaged by shards if that sends less. Compression saves time when
-sending the saved bytes would take longer than encoding and decoding.
+their own sequence of collectives, which is measured. Other messages are all-gathered, so each rank
+decodes n payloads, or averaged by shards if that sends less. Compression saves time when sending
+the saved bytes would take longer than encoding and decoding.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from mpiddl.compression.direct import opened
 from mpiddl.compression.oktopk import PERIOD
 
 RANKS = (2, 8, 32, 1024)
-WAYS: dict[str, Callable[[int], float]] = {
+PATTERNS: dict[str, Callable[[int], float]] = {
     "summed": lambda n: 2 * (n - 1) / n,
     "gathered": lambda n: n - 1,
     "shared": lambda n: (n - 1) / n,  # all-to-all, or all-gather of one of n parts per rank
@@ -37,45 +37,37 @@ WAYS: dict[str, Callable[[int], float]] = {
 
 
 @dataclass(frozen=True)
-class Price:
+class AveragingCost:
     """The cost of averaging one vector.
 
-    Parameters
-    ----------
-    plain : int
-        Bytes of the uncompressed vector.
-    said : mapping
-        Compressed bytes, by communication pattern (the keys of `WAYS`).
-    encode, decode : float
-        Seconds for a rank to encode its message, and to decode each received payload.
-    sharded : mapping
-        By number of ranks, the total bytes of the shards' payloads, where `reduce=auto` shards.
+    `sharded` gives the total payload bytes of the shards, for each number of ranks at which
+    `reduce=auto` shards.
     """
 
-    plain: int
-    said: Mapping[str, float]
-    encode: float
-    decode: float
+    dense_bytes: int
+    payload_bytes: Mapping[str, float]  # by the keys of `PATTERNS`
+    encode: float  # seconds for a rank's message
+    decode: float  # seconds for each received payload
     sharded: Mapping[int, float] = field(default_factory=dict)
 
     @property
-    def sums(self) -> bool:
+    def summable(self) -> bool:
         """Whether messages are reduced, so that each rank receives one vector instead of n."""
-        return "gathered" not in self.said
+        return "gathered" not in self.payload_bytes
 
     def sent(self, n: int) -> float:
         """Return the bytes on the critical path."""
         if n in self.sharded:
-            return WAYS["summed"](n) * self.sharded[n]
-        return sum(WAYS[pattern](n) * nbytes for pattern, nbytes in self.said.items())
+            return PATTERNS["summed"](n) * self.sharded[n]
+        return sum(PATTERNS[pattern](n) * nbytes for pattern, nbytes in self.payload_bytes.items())
 
     def ratio(self, n: int) -> float:
         """Return `sent` as a fraction of that of an uncompressed all-reduce."""
-        return self.sent(n) / (WAYS["summed"](n) * self.plain)
+        return self.sent(n) / (PATTERNS["summed"](n) * self.dense_bytes)
 
     def saved(self, n: int) -> float:
         """Return the bytes saved on the critical path, relative to an uncompressed all-reduce."""
-        return WAYS["summed"](n) * self.plain - self.sent(n)
+        return PATTERNS["summed"](n) * self.dense_bytes - self.sent(n)
 
     def seconds(self, n: int) -> float:
         """Return each rank's seconds of encoding and decoding, taken as linear in the length."""
@@ -89,37 +81,32 @@ class Price:
         return 8e-9 * saved / self.seconds(n) if saved > 0 else None
 
 
-SPEAKERS, MESSAGES = 4, 4  # simulated ranks, and averages that they compute
+SIMULATED_RANKS, MESSAGES = 4, 4  # simulated ranks, and averages that they compute
 # The pattern of each collective that a compressor can request; any other is an all-reduce.
-KINDS = {Merge: "merged", Gather: "shared", Broadcast: "told", AllToAll: "shared"}
+REQUEST_PATTERNS = {Merge: "merged", Gather: "shared", Broadcast: "told", AllToAll: "shared"}
 
 
 @dataclass(frozen=True)
-class Travelled:
-    """The measured cost of one average.
+class MeasuredAverage:
+    """The measured cost of one average."""
 
-    `bytes` is the equivalent all-reduce size (see `alike`), and `ways` the bytes by communication
-    pattern. `seconds` sums the slowest rank's compute time over all phases, excluding reductions
-    inside collectives.
-    """
-
-    bytes: float
-    ways: dict[str, float]
-    seconds: float
+    bytes: float  # of a vector whose all-reduce causes the same traffic
+    pattern_bytes: dict[str, float]
+    seconds: float  # the slowest rank's compute time, summed over phases; without reductions
 
 
-def alike(total: float) -> float:
+def as_allreduce_size(total: float) -> float:
     """Return the bytes of the vector whose all-reduce sends `total` bytes over all ranks."""
-    return total / (2 * (SPEAKERS - 1))
+    return total / (2 * (SIMULATED_RANKS - 1))
 
 
-def lasting(word: Any, first: float, later: float) -> float:
+def amortized(compressor: Any, first: float, later: float) -> float:
     """Return the amortized cost, if periodic refreshes cost `first` and other messages `later`."""
-    return later + (first - later) / getattr(word, "every", PERIOD)
+    return later + (first - later) / getattr(compressor, "every", PERIOD)
 
 
-def travelled(word: Compressor, like: Any) -> Travelled:
-    """Simulate averaging `like` (b,) with the linear compressor `word`, and measure the cost.
+def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
+    """Simulate averaging `like` (b,) with a linear `compressor`, and measure the cost.
 
     A periodic refresh (a dense message or a new selection) falls on the first message. Later
     messages have equal cost, and the fastest of their times is used.
@@ -130,8 +117,7 @@ def travelled(word: Compressor, like: Any) -> Travelled:
 
     def program(comm: SimulatedCommunicator, _: Engine) -> Task[None]:
         execute = Answers(comm, allreduces["halving_doubling"], allgathers["bruck"])
-        # speakers: the number of senders; opened: the state of a direct channel
-        state = opened(word, like, Key(0, comm.rank, 0, speakers=SPEAKERS))
+        state = opened(compressor, like, Key(0, comm.rank, 0, speakers=SIMULATED_RANKS))
         for message in range(MESSAGES):
             # `rounds` yields the collectives of one average, and is sent their results.
             before, rounds, reply = comm.traffic.sent.bytes, state.rounds(like), None
@@ -142,20 +128,24 @@ def travelled(word: Compressor, like: Any) -> Travelled:
                 slowest[message][phase] = max(slowest[message][phase], took)
                 if request is None:
                     break
-                parts = 1 if isinstance(request, Gather) else SPEAKERS  # gathered parts add up
-                pattern_bytes[message][KINDS.get(type(request), "summed")] += request.nbytes / parts
+                parts = (
+                    1 if isinstance(request, Gather) else SIMULATED_RANKS
+                )  # gathered parts add up
+                pattern_bytes[message][REQUEST_PATTERNS.get(type(request), "summed")] += (
+                    request.nbytes / parts
+                )
                 reply = yield from execute(request, 0)
             sent[message] += comm.traffic.sent.bytes - before
 
-    World(SPEAKERS).run(program)
+    World(SIMULATED_RANKS).run(program)
     seconds = [sum(rounds.values()) for rounds in slowest]
-    return Travelled(
-        alike(lasting(word, *sent[:2])),
+    return MeasuredAverage(
+        as_allreduce_size(amortized(compressor, *sent[:2])),
         {
-            pattern: lasting(word, pattern_bytes[0][pattern], pattern_bytes[1][pattern])
+            pattern: amortized(compressor, pattern_bytes[0][pattern], pattern_bytes[1][pattern])
             for pattern in pattern_bytes[0]
         },
-        lasting(word, seconds[0], min(seconds[1:])),
+        amortized(compressor, seconds[0], min(seconds[1:])),
     )
 
 

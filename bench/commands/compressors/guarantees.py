@@ -1,10 +1,8 @@
 """A compressor's stated error constant and message size, checked against measurements.
 
 Constants are compared with the worst error on adversarial vectors, and sizes with the formulas of
-`theory` and an entropy lower bound. The parameter `word` is a compressor.
-
-The error constant bounds E|C(v) - v|^2 / |v|^2: by omega if the compressor C is unbiased, and by
-1 - delta if it is a contraction.
+`theory` and an entropy lower bound. The error constant bounds E|C(v) - v|^2 / |v|^2: by omega if
+the compressor C is unbiased, and by 1 - delta if it is a contraction.
 """
 
 from __future__ import annotations
@@ -14,8 +12,8 @@ from typing import Any
 
 import numpy as np
 
-from bench.commands.compressors.costs import SPEAKERS, alike, lasting
-from bench.harness.predict import mean_of, numbers_of, words_of
+from bench.commands.compressors.costs import SIMULATED_RANKS, amortized, as_allreduce_size
+from bench.harness.predict import averaging_cost, formula_parameters, payload_size
 from mpiddl.compression import Compressor, Contractive, Key, Unbiased
 from mpiddl.compression.wrappers import Chooser, Staged
 from mpiddl.errors import ConfigurationError
@@ -25,8 +23,8 @@ from theory.wire import DATA_DEPENDENT, PAYLOAD
 
 ENTRIES = 100  # length of the test vectors
 # The largest relative standard error that is accepted, and the sample sizes tried to reach it.
-SURE, DRAWS = 0.05, (20, 400)
-LATE = 10**6  # a message index beyond any compressor's warm-up
+MAX_STANDARD_ERROR, DRAWS = 0.05, (20, 400)
+AFTER_WARM_UP = 10**6  # a message index beyond any compressor's warm-up
 KINDS = {Unbiased: "unbiased", Contractive: "contraction"}
 
 
@@ -37,27 +35,27 @@ def _quality(compressor: Compressor) -> Unbiased | Contractive | None:
         return None
 
 
-def kind(word: Compressor) -> str:
+def guarantee_kind(compressor: Compressor) -> str:
     """Return "unbiased", "contraction" or "neither"."""
-    return KINDS.get(type(_quality(word)), "neither")
+    return KINDS.get(type(_quality(compressor)), "neither")
 
 
-def stated(word: Compressor) -> float | None:
+def stated_constant(compressor: Compressor) -> float | None:
     """Return omega for an unbiased compressor, delta for a contraction, and otherwise None."""
-    quality = _quality(word)
+    quality = _quality(compressor)
     return quality.omega if isinstance(quality, Unbiased) else getattr(quality, "delta", None)
 
 
-def heard(word: Compressor, x: Any, turn: int = 0) -> tuple[Any, Any]:
+def round_trip(compressor: Compressor, x: Any, draw: int = 0) -> tuple[Any, Any]:
     """Round-trip `x` (b,); return the decoded vector and the payload, uint8 (used,)."""
-    payload, out = np.zeros(word.wire(x.size, x.dtype).nbytes, np.uint8), np.empty_like(x)
-    key = Key(0, 0, 0, LATE + turn)
-    used = word.encode(x, payload, key)
-    word.decode(payload[:used], out, key)
+    payload, out = np.zeros(compressor.wire(x.size, x.dtype).nbytes, np.uint8), np.empty_like(x)
+    key = Key(0, 0, 0, AFTER_WARM_UP + draw)
+    used = compressor.encode(x, payload, key)
+    compressor.decode(payload[:used], out, key)
     return out, payload[:used]
 
 
-def measured(word: Compressor) -> float:
+def measured_constant(compressor: Compressor) -> float:
     """Return the largest omega or smallest delta observed on adversarial vectors.
 
     The relative squared error is averaged over messages. A vector counts only if the standard error
@@ -68,56 +66,59 @@ def measured(word: Compressor) -> float:
         errors: list[float] = []
         for draws in DRAWS:
             more = range(len(errors), draws)
-            errors += [((heard(word, x, draw)[0] - x) ** 2).sum() for draw in more]
+            errors += [((round_trip(compressor, x, draw)[0] - x) ** 2).sum() for draw in more]
             mean = np.mean(errors)
-            if np.std(errors) <= SURE * mean * np.sqrt(draws):
+            if np.std(errors) <= MAX_STANDARD_ERROR * mean * np.sqrt(draws):
                 relative.append(float(mean / (x**2).sum()))
                 break
     worst = max(relative, default=nan)
-    return 1 - worst if kind(word) == "contraction" else worst
+    return 1 - worst if guarantee_kind(compressor) == "contraction" else worst
 
 
 COLLECTIVES = ALLREDUCE["halving_doubling"], "bruck"  # as used by `travelled`
 
 
-def formula(word: Any, heard: Any, payload: Any) -> float | None:
-    """Return the predicted bytes for the decoded vector `heard` (b,), or None without a formula.
+def predicted_bytes(compressor: Any, decoded: Any, payload: Any) -> float | None:
+    """Return the predicted bytes for the vector `decoded` (b,), or None without a formula.
 
-    For a linear compressor this is the traffic of one average, as in `Travelled`. An adaptive
+    For a linear compressor this is the traffic of one average, as in `MeasuredAverage`. An adaptive
     compressor records its choice in the last byte of `payload` (used,).
     """
-    while isinstance(word, Staged):  # use its final stage
-        word = word.inner
-    if isinstance(word, Chooser):
-        # words: the compressors that a wrapper chooses from
-        chosen = formula(word.words[payload[-1]], heard, payload[:-1])
+    while isinstance(compressor, Staged):  # use its final stage
+        compressor = compressor.inner
+    if isinstance(compressor, Chooser):
+        chosen = predicted_bytes(compressor.words[payload[-1]], decoded, payload[:-1])
         return None if chosen is None else chosen + 1
-    if word.name in RENEWED:  # compressors with a periodic, more expensive refresh
-        parameters = numbers_of(word, heard.itemsize)
-        means = RENEWED[word.name](*COLLECTIVES, SPEAKERS, heard, heard.itemsize, **parameters)
-        # lasting: amortized over the refreshes; alike: the size of an equivalent all-reduce
-        return alike(lasting(word, *(mean.bytes for mean in means)))
-    if word.linear:
-        cost = mean_of(word, heard.size, heard.itemsize, SPEAKERS)
-        return None if cost is None else alike(cost.bytes)
-    if word.name in PAYLOAD:  # the size depends only on the length
-        # words_of: payload bytes as a function of the entries
-        return words_of(word, heard.itemsize)(heard.size)
-    if word.name not in DATA_DEPENDENT:  # COUNTED: the size depends on the values
+    if compressor.name in RENEWED:  # compressors with a periodic, more expensive refresh
+        parameters = formula_parameters(compressor, decoded.itemsize)
+        means = RENEWED[compressor.name](
+            *COLLECTIVES, SIMULATED_RANKS, decoded, decoded.itemsize, **parameters
+        )
+        return as_allreduce_size(amortized(compressor, *(mean.bytes for mean in means)))
+    if compressor.linear:
+        cost = averaging_cost(compressor, decoded.size, decoded.itemsize, SIMULATED_RANKS)
+        return None if cost is None else as_allreduce_size(cost.bytes)
+    if compressor.name in PAYLOAD:  # the size depends only on the length
+        return payload_size(compressor, decoded.itemsize)(decoded.size)
+    if compressor.name not in DATA_DEPENDENT:  # COUNTED: the size depends on the values
         return None
-    if word.name == "elias":  # the formula takes integer levels; the smallest nonzero one is 1
-        heard = np.rint(heard / np.abs(heard[heard != 0]).min())
-    return DATA_DEPENDENT[word.name](heard, heard.itemsize, **numbers_of(word, heard.itemsize))
+    if (
+        compressor.name == "elias"
+    ):  # the formula takes integer levels; the smallest nonzero one is 1
+        decoded = np.rint(decoded / np.abs(decoded[decoded != 0]).min())
+    return DATA_DEPENDENT[compressor.name](
+        decoded, decoded.itemsize, **formula_parameters(compressor, decoded.itemsize)
+    )
 
 
-def entropy(heard: Any, used: float) -> float | None:
-    """Return a lower bound on the bits per entry needed to encode the vector `heard` (b,).
+def entropy(decoded: Any, used: float) -> float | None:
+    """Return a lower bound on the bits per entry needed to encode the vector `round_trip` (b,).
 
     The positions of k nonzero entries take log2 C(b, k) bits. Their values take their empirical
     entropy, or their full width if few repeat. Returns None if the actual size, `used` bytes, is
     smaller, which means that the receiver has side information.
     """
-    b, nonzero = heard.size, heard[heard != 0]
+    b, nonzero = decoded.size, decoded[decoded != 0]
     indices = (lgamma(b + 1) - lgamma(nonzero.size + 1) - lgamma(b - nonzero.size + 1)) / log(2)
     _, counts = np.unique(nonzero, return_counts=True)
     if counts.size > nonzero.size / 8:

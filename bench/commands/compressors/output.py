@@ -1,10 +1,7 @@
 """Results of the `compressors` command, one row per compressor; imported on rank 0 only.
 
 `results` measures the rows, `show` prints two tables and a recommendation, and `save` writes
-compressors.json and a plot of loss against bytes.
-
-The legend `ABOUT` defines the measured quantities. `PLAIN` is the identity compressor, and
-`DEFAULT` names the training problems.
+compressors.json and a plot of loss against bytes. `LEGENDS` defines the measured quantities.
 """
 
 from __future__ import annotations
@@ -18,11 +15,18 @@ import numpy as np
 from rich.console import Console
 from rich.text import Text
 
-from bench.commands.compressors.costs import RANKS, Price, travelled
-from bench.commands.compressors.guarantees import entropy, formula, heard, kind, measured, stated
-from bench.commands.compressors.runs import PLAIN, WORKERS, Learnt
-from bench.commands.speed.compressors import Bench
-from bench.harness.variants import DEFAULT
+from bench.commands.compressors.costs import RANKS, AveragingCost, measure_average
+from bench.commands.compressors.guarantees import (
+    entropy,
+    guarantee_kind,
+    measured_constant,
+    predicted_bytes,
+    round_trip,
+    stated_constant,
+)
+from bench.commands.compressors.runs import IDENTITY, WORKERS, TrainingCurve
+from bench.commands.speed.compressors import CompressorTimer
+from bench.harness.variants import DEFAULT_PROBLEMS
 from bench.html.markup import Markup
 from bench.html.pictures import Axes, Stroke, can_draw, panel, sheet
 from bench.output.files import write, write_text
@@ -38,11 +42,7 @@ REPETITIONS = 9, 5  # by default and in quick mode
 
 @dataclass(frozen=True)
 class Result:
-    """The measurements of one compressor.
-
-    Bits are per entry, times are multiples of the time to copy the vector, and `learnt` holds the
-    training curve for each problem.
-    """
+    """The measurements of one compressor; bits are per entry, and curves by problem."""
 
     text: str
     kind: str
@@ -53,41 +53,41 @@ class Result:
     entropy_bits: float | None
     encode_copies: float
     decode_copies: float
-    price: Price
-    learnt: Mapping[str, Learnt | None]
+    cost: AveragingCost
+    curves: Mapping[str, TrainingCurve | None]
 
     def as_dict(self) -> dict[str, Any]:
         """Return the record for compressors.json."""
-        own = {name: value for name, value in vars(self).items() if name not in ("price", "learnt")}
+        own = {name: value for name, value in vars(self).items() if name not in ("cost", "curves")}
+        curves = {name: one and vars(one) for name, one in self.curves.items()}
         return own | {
             "name": compressors.parse(self.text).name,
-            "sums": self.price.sums,
-            "scatters": {str(n): n in self.price.sharded for n in RANKS},
-            "bytes_over_float32": {str(n): self.price.ratio(n) for n in RANKS},
-            "breakeven_gbps": {str(n): self.price.breakeven(n) for n in RANKS},
+            "sums": self.cost.summable,
+            "scatters": {str(n): n in self.cost.sharded for n in RANKS},
+            "bytes_over_float32": {str(n): self.cost.ratio(n) for n in RANKS},
+            "breakeven_gbps": {str(n): self.cost.breakeven(n) for n in RANKS},
             "loss_at_equal_bytes": {
-                name: one and one.loss[-1] for name, one in self.learnt.items()
+                name: one and one.loss[-1] for name, one in self.curves.items()
             },
-            "learnt": {name: one and vars(one) for name, one in self.learnt.items()},
+            "curves": curves,
+            "learnt": curves,  # the released key
         }
 
 
 def results(
-    texts: Sequence[str], learnt: Mapping[tuple[str, str], Learnt], quick: bool
+    texts: Sequence[str], curves: Mapping[tuple[str, str], TrainingCurve], quick: bool
 ) -> Iterator[Result]:
     """Measure each compressor in turn, on this rank only."""
-    bench = Bench(ENTRIES, VECTORS)
-    copy_seconds = bench.seconds(5 * VECTORS)
-    vector = bench.vectors[0]
+    timer = CompressorTimer(ENTRIES, VECTORS)
+    copy_seconds = timer.seconds(5 * VECTORS)
+    vector = timer.vectors[0]
     for text in texts:
         compressor = compressors.parse(text)
-        # heard: encode and decode; returns (vector, payload)
-        decoded, payload = heard(compressor, vector)
-        predicted, payload_bytes = formula(compressor, decoded, payload), payload.size
-        # word: time a compressor
-        encode, decode = np.median(bench.word(text, REPETITIONS[quick]), axis=0).tolist()
+        decoded, payload = round_trip(compressor, vector)
+        predicted, payload_bytes = predicted_bytes(compressor, decoded, payload), payload.size
+        encode, decode = np.median(timer.time_compressor(text, REPETITIONS[quick]), axis=0).tolist()
         sent: float = payload_bytes
-        price = Price(
+        cost = AveragingCost(
             vector.nbytes,
             {"gathered": payload_bytes},
             encode * copy_seconds,
@@ -95,30 +95,30 @@ def results(
             _sharded(compressor, vector),
         )
         if compressor.linear:
-            averaging = travelled(compressor, vector)  # the simulated cost of one averaging
-            sent, price = (
+            averaging = measure_average(compressor, vector)  # the simulated cost of one averaging
+            sent, cost = (
                 averaging.bytes,
-                Price(vector.nbytes, averaging.ways, averaging.seconds, 0),
+                AveragingCost(vector.nbytes, averaging.pattern_bytes, averaging.seconds, 0),
             )
         yield Result(
             text,
-            kind(compressor),
-            stated(compressor),
-            measured(compressor),
+            guarantee_kind(compressor),
+            stated_constant(compressor),
+            measured_constant(compressor),
             None if predicted is None else 8 * predicted / vector.size,
             8 * sent / vector.size,
             entropy(decoded, sent),
             encode,
             decode,
-            price,
-            {problem: learnt.get((problem, text)) for problem in DEFAULT},
+            cost,
+            {problem: curves.get((problem, text)) for problem in DEFAULT_PROBLEMS},
         )
 
 
 def _sharded(compressor: Compressor, vector: Array) -> dict[int, float]:
     """Return the payload bytes of all shards, from the first, for each n at which `auto` shards."""
     return {
-        n: n * heard(compressor, vector[: vector.size // n])[1].size
+        n: n * round_trip(compressor, vector[: vector.size // n])[1].size
         for n in RANKS
         if scatters("auto", compressor, (), vector.size, vector.dtype, n)
     }
@@ -145,12 +145,12 @@ def picture(rows: Sequence[Result]) -> str:
 
 
 def _panels(rows: Sequence[Result]) -> Iterator[tuple[str, Markup, list[Stroke]]]:
-    for problem in DEFAULT:
-        curves = {row.text: one for row in rows if (one := row.learnt[problem])}
+    for problem in DEFAULT_PROBLEMS:
+        curves = {row.text: one for row in rows if (one := row.curves[problem])}
         ranked = sorted(
-            (name for name in curves if name != PLAIN), key=lambda x: curves[x].loss[-1]
+            (name for name in curves if name != IDENTITY), key=lambda x: curves[x].loss[-1]
         )
-        named = {PLAIN: "ink", **dict(zip(ranked[:BEST], COLOURS, strict=False))}
+        named = {IDENTITY: "ink", **dict(zip(ranked[:BEST], COLOURS, strict=False))}
         strokes = [
             Stroke("", curves[name].bytes, curves[name].loss, "muted", thin=True)
             for name in ranked[BEST:]
@@ -159,15 +159,15 @@ def _panels(rows: Sequence[Result]) -> Iterator[tuple[str, Markup, list[Stroke]]
             Stroke(name, curves[name].bytes, curves[name].loss, colour, number=number)
             for number, (name, colour) in enumerate(named.items(), 1)
         ]
-        y_label = "f - f*" if problem == DEFAULT[0] else "loss"
+        y_label = "f - f*" if problem == DEFAULT_PROBLEMS[0] else "loss"
         axes = Axes("bytes sent, all ranks", y_label, False, True, "bytes")
         alt = f"{problem}: loss against bytes; lowest loss: {ranked[0]}"
         yield problem, panel(strokes, axes, alt), strokes
 
 
-NETWORK = 10.0  # bandwidth in Gbit/s that the recommendation assumes
+BANDWIDTH = 10.0  # bandwidth in Gbit/s that the recommendation assumes
 NEVER = "never"
-ABOUT = (
+LEGENDS = (
     """
 constant: omega (unbiased) or delta (contraction) of one rank's message, for 100 entries
 measured: the worst value over adversarial vectors
@@ -200,48 +200,49 @@ def show(console: Console, rows: Sequence[Result]) -> None:
         )
     console.print()
     console.print(table)
-    console.print(ABOUT[0])
+    console.print(LEGENDS[0])
     second = plain_table(
-        *("compressor", "messages", "bytes", *(f"n={n:,}" for n in RANKS)), *map(str, DEFAULT)
+        *("compressor", "messages", "bytes", *(f"n={n:,}" for n in RANKS)),
+        *map(str, DEFAULT_PROBLEMS),
     )
-    best = {name: min(_loss(row, name) for row in rows) for name in DEFAULT}
+    best = {name: min(_loss(row, name) for row in rows) for name in DEFAULT_PROBLEMS}
     for row in rows:
-        losses = (_loss(row, name) for name in DEFAULT)
+        losses = (_loss(row, name) for name in DEFAULT_PROBLEMS)
         second.add_row(
             Text(row.text),
-            "summed" if row.price.sums else "sharded" if 32 in row.price.sharded else "gathered",
-            short(row.price.ratio(32)),
+            "summed" if row.cost.summable else "sharded" if 32 in row.cost.sharded else "gathered",
+            short(row.cost.ratio(32)),
             *(_breakeven(row, n) for n in RANKS),
             *(
                 "-" if loss == float("inf") else f"{'* ' if loss == best[name] else ''}{loss:.2e}"
-                for name, loss in zip(DEFAULT, losses, strict=True)
+                for name, loss in zip(DEFAULT_PROBLEMS, losses, strict=True)
             ),
         )
     console.print(second)
-    console.print(ABOUT[1])
+    console.print(LEGENDS[1])
     for line in advice(rows):
         console.print(line, markup=False)
 
 
 def _breakeven(row: Result, n: int) -> str:
-    gbps = row.price.breakeven(n)
+    gbps = row.cost.breakeven(n)
     return NEVER if gbps is None else short(gbps)
 
 
 def _loss(row: Result, problem: str) -> float:
-    curve = row.learnt[problem]
+    curve = row.curves[problem]
     return curve.loss[-1] if curve else float("inf")
 
 
 def advice(rows: Sequence[Result]) -> Iterator[str]:
     """Yield, for each number of ranks, which compressors save time and which never do."""
     for n in RANKS:
-        breakeven = {row.text: row.price.breakeven(n) or 0.0 for row in rows if row.text != PLAIN}
+        breakeven = {row.text: row.cost.breakeven(n) or 0.0 for row in rows if row.text != IDENTITY}
         ranked = sorted(breakeven, key=lambda name: -breakeven[name])
-        faster = [name for name in ranked if breakeven[name] > NETWORK]
+        faster = [name for name in ranked if breakeven[name] > BANDWIDTH]
         never = [name for name in breakeven if not breakeven[name]]
         yield (
-            f"{n:,} ranks, {NETWORK:g} Gbit/s: compress with {', '.join(faster) or 'nothing'}; "
+            f"{n:,} ranks, {BANDWIDTH:g} Gbit/s: compress with {', '.join(faster) or 'nothing'}; "
             "all others are slower than no compression"
         )
         if never:

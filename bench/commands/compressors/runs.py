@@ -13,25 +13,25 @@ from math import inf
 
 import numpy as np
 
-from bench.commands.compressors.guarantees import kind
-from bench.harness.jobs import Found, Job, Outcome
-from bench.harness.sweep import Sweep, learnt
-from bench.harness.variants import DEFAULT, GRIDS
+from bench.commands.compressors.guarantees import guarantee_kind
+from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.harness.sweep import Sweep, cached_problem
+from bench.harness.variants import DEFAULT_PROBLEMS, GRIDS
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
 WORKERS, SNAPSHOTS = 4, 32
-PLAIN = "identity"
-LENGTH = 0.01  # step size of sign descent, relative to that of SGD
+IDENTITY = "identity"
+SIGN_STEP = 0.01  # step size of sign descent, relative to that of SGD
 
 Case = tuple[str, str]  # problem and compressor
 Chosen = Mapping[Case, str]  # the best variant string of each case
 
 
 @dataclass(frozen=True)
-class Learnt:
+class TrainingCurve:
     """A compressor's best variant on a problem, and its mean curve of loss against bytes."""
 
     variant: str
@@ -39,49 +39,35 @@ class Learnt:
     loss: tuple[float, ...]
 
 
-def ways(text: str, gam: float) -> Iterator[str]:
-    """Yield the variant strings to try for the compressor `text` at step size `gam`."""
-    guarantee = kind(compressors.parse(text))
+def candidate_variants(text: str, step_size: float) -> Iterator[str]:
+    """Yield the variant strings to try for the compressor `text`."""
+    guarantee = guarantee_kind(compressors.parse(text))
     if guarantee != "contraction":
-        yield f"bsp / allreduce:reduce=auto / {text} / whole / sgd:{gam:g}"
-    if guarantee != "neither" and text != PLAIN:
-        yield f"bsp / allreduce:reduce=auto / ef+{text} / whole / sgd:{gam:g}"
+        yield f"bsp / allreduce:reduce=auto / {text} / whole / sgd:{step_size:g}"
+    if guarantee != "neither" and text != IDENTITY:
+        yield f"bsp / allreduce:reduce=auto / ef+{text} / whole / sgd:{step_size:g}"
     if guarantee == "neither":
-        yield f"bsp / allreduce:reduce=auto / {text} / whole / signs:{LENGTH * gam:g}"
+        yield f"bsp / allreduce:reduce=auto / {text} / whole / signs:{SIGN_STEP * step_size:g}"
 
 
 class Runs:
-    """The training runs of all compressors.
+    """The training runs of the compressors `texts`, with at most `steps` rounds each.
 
-    In the methods, `found` maps job keys to the outcomes of finished runs.
-
-    Parameters
-    ----------
-    texts : sequence of str
-        The compressors.
-    steps : int
-        Maximum number of rounds per run.
-    seeds : int
-        Number of seeds to average over; the first is used for tuning.
-
-    Attributes
-    ----------
-    lines : dict
-        The candidate variant strings, by problem and compressor.
+    Results are averaged over `seeds` seeds, and the first is used for tuning.
     """
 
     def __init__(self, texts: Sequence[str], steps: int, seeds: int) -> None:
         self.steps, self.seeds = steps, seeds
-        self.lines = {
-            (problem, text): found
-            for problem in DEFAULT
-            for text in dict.fromkeys((PLAIN, *texts))
-            if (found := [*self._possible(problem, text)])
+        self.variants = {
+            (problem, text): finished
+            for problem in DEFAULT_PROBLEMS
+            for text in dict.fromkeys((IDENTITY, *texts))
+            if (finished := [*self._possible(problem, text)])
         }
 
     def _possible(self, problem: str, text: str) -> Iterator[str]:
         for step_size in GRIDS[problem]:
-            for variant in ways(text, step_size):
+            for variant in candidate_variants(text, step_size):
                 try:
                     self._run((problem, text), variant, 0).check(WORKERS)
                 except ConfigurationError:  # incompatible compressor and optimizer
@@ -90,9 +76,11 @@ class Runs:
 
     def _run(self, case: Case, variant: str, seed: int) -> Run:
         snapshot_period = max(1, self.steps // SNAPSHOTS)
-        # learnt: the named problem, cached
         return Run(
-            Variant.parse(variant), learnt(case[0], WORKERS, seed), self.steps, snapshot_period
+            Variant.parse(variant),
+            cached_problem(case[0], WORKERS, seed),
+            self.steps,
+            snapshot_period,
         )
 
     def _key(self, case: Case, variant: str, seed: int) -> Hashable:
@@ -100,43 +88,47 @@ class Runs:
 
     @property
     def _sweep(self) -> Sweep[Case, str]:
-        return Sweep(self.lines, self.lines.__getitem__, range(self.seeds), self._key, self._run)
+        return Sweep(
+            self.variants, self.variants.__getitem__, range(self.seeds), self._key, self._run
+        )
 
     def trials(self) -> list[Job]:
         """Return the tuning runs: every candidate variant with the first seed."""
         return self._sweep.trials()
 
-    def choose(self, found: Found) -> Chosen:
+    def choose(self, finished: Outcomes) -> Chosen:
         """Return the variant with the lowest loss, by problem and compressor."""
 
         def final_loss(case: Case, outcome: Outcome) -> float:
-            loss = self._within(found, case[0], outcome)[1][-1]
+            loss = self._within(finished, case[0], outcome)[1][-1]
             return loss if np.isfinite(loss) else inf
 
-        return self._sweep.choose(found, final_loss)
+        return self._sweep.choose(finished, final_loss)
 
     def finals(self, chosen: Chosen) -> list[Job]:
         """Return the final runs: the best variants with every seed."""
         return self._sweep.finals(chosen)
 
-    def learnt(self, found: Found, chosen: Chosen) -> dict[tuple[str, str], Learnt]:
+    def curves(self, finished: Outcomes, chosen: Chosen) -> dict[tuple[str, str], TrainingCurve]:
         """Return the mean training curves, by problem and compressor."""
         result = {}
-        for (problem, text), outcomes in self._sweep.outcomes(chosen, found).items():
+        for (problem, text), outcomes in self._sweep.outcomes(chosen, finished).items():
             variant = chosen[problem, text]
-            curves = [self._within(found, problem, outcome) for outcome in outcomes]
+            curves = [self._within(finished, problem, outcome) for outcome in outcomes]
             length = min(len(loss) for _, loss in curves)
             loss = np.mean([loss[:length] for _, loss in curves], axis=0)
-            result[problem, text] = Learnt(
+            result[problem, text] = TrainingCurve(
                 variant, tuple(curves[0][0][:length]), tuple(loss.tolist())
             )
         return result
 
     def _within(
-        self, found: Found, problem: str, outcome: Outcome
+        self, finished: Outcomes, problem: str, outcome: Outcome
     ) -> tuple[list[float], list[float]]:
         """Return the bytes and f - f* of `outcome` at the snapshots within the byte budget."""
-        uncompressed = found[self._key((problem, PLAIN), self.lines[problem, PLAIN][0], 0)].curve
+        uncompressed = finished[
+            self._key((problem, IDENTITY), self.variants[problem, IDENTITY][0], 0)
+        ].curve
         in_budget = outcome.curve["bytes"] <= uncompressed["bytes"][-1] / 4
         f_star = outcome.job.run.problem.constants.f_star or 0.0
         sent, loss = (outcome.curve[name][in_budget] for name in ("bytes", "loss"))

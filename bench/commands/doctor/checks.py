@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from bench.commands.doctor.probe import Rank
-from bench.harness.arithmetic import REMEDY, mixed
+from bench.harness.arithmetic import REMEDY, describe_mismatch
 from bench.output.numbers import count, size
 from mpiddl.comm.out_of_band import format_ranks
 
@@ -40,7 +40,7 @@ def findings(ranks: Sequence[Rank]) -> Iterator[Finding]:
     for check in (_cores, _blas_threads, _shared_memory):
         yield from map(check, nodes.values())
     if len(ranks) > 1:
-        differing = mixed([rank.arithmetic for rank in ranks])
+        differing = describe_mismatch([rank.arithmetic for rank in ranks])
         yield _check("arithmetic", differing or "all ranks round alike", differing, REMEDY)
     yield from _gpus(ranks)
     yield _cuda_aware(ranks)

@@ -18,7 +18,7 @@ from tempfile import TemporaryFile
 from typing import cast
 
 from bench.harness.arithmetic import fingerprint
-from bench.harness.header import blas_threads, place
+from bench.harness.header import blas_threads, host_and_cores
 from mpiddl import devices, launcher
 from mpiddl.errors import ConfigurationError
 
@@ -53,7 +53,7 @@ class Rank:
 def this_process() -> Rank:
     """Return the facts that need no MPI."""
     free = shutil.disk_usage("/dev/shm").free if os.path.isdir("/dev/shm") else None
-    facts = Rank(*place(), blas_threads(), fingerprint(), free)
+    facts = Rank(*host_and_cores(), blas_threads(), fingerprint(), free)
     try:
         gpu = cast(devices.Cuda, devices.select("cuda"))
         visible = dict(enumerate(os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")))

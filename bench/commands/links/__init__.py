@@ -1,15 +1,11 @@
 """`links`: measure communication between hosts and compare it with predictions.
 
-    make cluster                                      # on an emulated cluster
-    mpirun -hosts a,b,c,d python -m mpiddl.bench links      # on a real cluster
-
-`machine` measures the message, addition and layer times that the schedules take as parameters.
-
-Reading order: layers.py, hosts.py, allreduce.py, counters.py, compression.py, timing_model.py,
-overlap.py, advised.py, command.py.
+Run it with `make cluster` on an emulated cluster, or with `mpirun -hosts a,b,c,d` on a real one.
+hosts.py finds the placement of the ranks, command.py runs the checks, and each other file is one
+check.
 """
 
 from __future__ import annotations
 
-# sums: the fixed all-reduces; words: compression
-PARTS = ("bytes", "sums", "auto", "overlap", "advice", "words")
+CHECKS = ("bytes", "fixed", "auto", "overlap", "advice", "compression")
+FORMER_CHECKS = {"sums": "fixed", "words": "compression"}  # still accepted by --only

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from bench.commands.advise.advice import Advice
-from bench.commands.links.hosts import Site
-from bench.commands.links.overlap import LAYERS, SECONDS, side
-from bench.commands.speed.measure import Measure, of_repetitions
+from bench.commands.links.hosts import Placement
+from bench.commands.links.overlap import LAYERS, SECONDS, layer_width
+from bench.commands.speed.measure import Measurement, summarize
 from bench.harness.root import from_root
-from bench.harness.timing_model import Still, job, trained
+from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
 from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.machine import Machine
-from bench.perfmodel.methods import Setting, words
+from bench.perfmodel.methods import Setting, candidate_compressors
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.stragglers import parse
 
@@ -29,38 +29,46 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-SLOWER = 1.05  # limit on the step time, relative to the fastest method
-GRADIENTS = (2 * SECONDS, SECONDS / 4)  # compute times; an all-reduce of the model takes SECONDS
+LIMIT = 1.05  # limit on the step time, relative to the fastest method
+GRADIENT_SECONDS = (
+    2 * SECONDS,
+    SECONDS / 4,
+)  # compute times; an all-reduce of the model takes SECONDS
 KINDS, REPETITIONS = 3, 3
 
 
-def advised(group: MPICommunicator, place: Site, machine: Machine) -> Iterator[Measure]:
+def time_advice(
+    group: MPICommunicator, placement: Placement, machine: Machine
+) -> Iterator[Measurement]:
     """Yield, on rank 0, the recommended method's step time relative to the fastest; collective."""
-    edge = side(group.size, machine)  # the width of a square layer
-    layers = [Layer(f"layer {number}", (edge, edge), 1.0) for number in range(LAYERS)]
-    for seconds in GRADIENTS:
+    width = layer_width(group.size, machine)  # the width of a square layer
+    layers = [Layer(f"layer {number}", (width, width), 1.0) for number in range(LAYERS)]
+    for seconds in GRADIENT_SECONDS:
         workload = Workload("still", 1, seconds, layers)
-        # told: compute on rank 0 and broadcast
-        lines = from_root(group, lambda: _asked(workload, group.size, machine))  # noqa: B023
-        model = Still(group.size, workload.layout)  # Still: a problem with a constant gradient
+        variants = from_root(group, lambda: _candidates(workload, group.size, machine))  # noqa: B023
+        model = ConstantGradient(group.size, workload.layout)
         # seconds per step and seconds waited, (repetitions, methods, 2); None except on rank 0
-        taken = trained(group, [job(model, line, seconds) for line in lines], REPETITIONS)
-        if taken is None:
+        timings = time_runs(
+            group, [timing_run(model, variant, seconds) for variant in variants], REPETITIONS
+        )
+        if timings is None:
             continue
-        steps = taken[:, :, 0]
+        steps = timings[:, :, 0]
         best = int(np.median(steps, axis=0).argmin())
-        what = f"advised: {lines[0].rpartition(' / ')[0]}"
+        what = f"advised: {variants[0].rpartition(' / ')[0]}"
         if best:
-            what += f"; fastest: {lines[best].rpartition(' / ')[0]}"
-        yield of_repetitions(what, "x the fastest", steps[:, 0] / steps[:, best], SLOWER)
+            what += f"; fastest: {variants[best].rpartition(' / ')[0]}"
+        yield summarize(what, "x the fastest", steps[:, 0] / steps[:, best], LIMIT)
 
 
-def _asked(workload: Workload, nodes: int, machine: Machine) -> list[str]:
+def _candidates(workload: Workload, nodes: int, machine: Machine) -> list[str]:
     """Return the variant strings of the recommendation, then of the best of other kinds."""
     cluster = Cluster("links", machine.preset.network, nodes=nodes)
-    pace = parse(f"constant:{workload.seconds!r}", 0).model  # gradient times, without stragglers
-    # words: the candidate compressors
-    advice = Advice(Setting(workload, cluster, tuple(words(workload.layout)), pace))
-    # line: the variant string
-    lines = [one.method.line for one in advice.shown if not one.method.servers]
-    return [advice.best.method.line, *lines[1 : 1 + KINDS]]
+    compute_times = parse(
+        f"constant:{workload.seconds!r}", 0
+    ).model  # gradient times, without stragglers
+    advice = Advice(
+        Setting(workload, cluster, tuple(candidate_compressors(workload.layout)), compute_times)
+    )
+    variants = [one.method.text for one in advice.shown if not one.method.servers]
+    return [advice.best.method.text, *variants[1 : 1 + KINDS]]

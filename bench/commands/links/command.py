@@ -4,69 +4,61 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from bench.commands.links import PARTS
-from bench.commands.links.advised import advised
-from bench.commands.links.allreduce import FAR, automatic, sums
-from bench.commands.links.compression import words
-from bench.commands.links.counters import certified
-from bench.commands.links.hosts import Site, site
+from bench.commands.links import CHECKS
+from bench.commands.links.advised import time_advice
+from bench.commands.links.allreduce import EXTRAPOLATED, time_auto, time_fixed
+from bench.commands.links.compression import time_compression
+from bench.commands.links.counters import compare_byte_counts
+from bench.commands.links.hosts import Placement, find_placement
 from bench.commands.links.overlap import overlap
-from bench.commands.speed.command import conclude
-from bench.commands.speed.measure import Measure
-from bench.harness.header import opening
-from bench.harness.network import machine_of
-from bench.harness.root import refuse_together
+from bench.commands.speed.command import report_measurements
+from bench.commands.speed.measure import Measurement
+from bench.harness.header import print_header
+from bench.harness.network import measure_machine
+from bench.harness.root import require_writable
 from bench.options import Options
 from bench.perfmodel.machine import Machine
 from mpiddl.comm.mpi import MPICommunicator
 
-Part = Callable[[MPICommunicator, Site, Machine], Iterator[Measure]]
+Check = Callable[[MPICommunicator, Placement, Machine], Iterator[Measurement]]
 
 
-def _one_rank_per_host(part: Part) -> Part:
-    """Wrap `part` to run on one rank per host after remeasuring the network; the others sleep."""
+def _one_rank_per_host(check: Check) -> Check:
+    """Wrap `check` to run on one rank per host after remeasuring the network; the others sleep."""
 
-    def measure(comm: MPICommunicator, place: Site, _: Machine) -> Iterator[Measure]:
-        with comm.split(comm.rank % place.ranks) as group:
-            if comm.rank % place.ranks == 0:
-                yield from part(group, place, machine_of(group))
+    def measure(comm: MPICommunicator, placement: Placement, _: Machine) -> Iterator[Measurement]:
+        with comm.split(comm.rank % placement.ranks) as group:
+            if comm.rank % placement.ranks == 0:
+                yield from check(group, placement, measure_machine(group))
         comm.rendezvous()
 
     return measure
 
 
-MEASURE: dict[str, Part] = {
-    "bytes": lambda comm, place, _: certified(comm, place),
-    "sums": sums,
-    "auto": automatic,
+FUNCTIONS: dict[str, Check] = {
+    "bytes": lambda comm, placement, _: compare_byte_counts(comm, placement),
+    "fixed": time_fixed,
+    "auto": time_auto,
     "overlap": _one_rank_per_host(overlap),
-    "advice": _one_rank_per_host(advised),
-    "words": lambda comm, place, _: words(comm, place),
+    "advice": _one_rank_per_host(time_advice),
+    "compression": lambda comm, placement, _: time_compression(comm, placement),
 }
 
 
 def links(options: Options) -> None:
-    """Benchmark the links between hosts; collective.
-
-    Raises
-    ------
-    ConfigurationError
-        On all ranks, if there is only one host or the output file cannot be written.
-    SystemExit
-        With code 1 on rank 0, if a check fails.
-    """
+    """Benchmark the links between hosts; rank 0 exits with code 1 if a check fails; collective."""
     with MPICommunicator() as comm:
-        refuse_together(comm, options.out, file=True)
-        place = site(comm)
-        console, environment = opening(comm)  # prints the header; console is None except on rank 0
-        machine, parts = machine_of(comm), options.only or PARTS
-        measures = [one for name in parts for one in MEASURE[name](comm, place, machine)]
+        require_writable(comm, options.out, file=True)
+        placement = find_placement(comm)
+        console, environment = print_header(comm)
+        machine, checks = measure_machine(comm), options.only or CHECKS
+        measurements = [one for name in checks for one in FUNCTIONS[name](comm, placement, machine)]
     if console is None:
         return
-    each = f"{place.hosts} hosts with {place.ranks} rank{'s' * (place.ranks > 1)} each"
+    each = f"{placement.hosts} hosts with {placement.ranks} rank{'s' * (placement.ranks > 1)} each"
     console.print(f"\n{each}; {machine}", markup=False)
-    if any(one.unit.endswith(FAR) for one in measures):
+    if any(one.unit.endswith(EXTRAPOLATED) for one in measurements):
         console.print("~ extrapolated beyond the largest message timed", markup=False)
-    if {"sums", "auto"} & {*parts}:
+    if {"fixed", "auto"} & {*checks}:
         console.print("A x B: all-reduce over A hosts with B ranks each", markup=False)
-    conclude(console, environment, comm.size, measures, 1, options.out)
+    report_measurements(console, environment, comm.size, measurements, 1, options.out)

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from bench.commands.compressors.costs import Price
-from bench.commands.links.hosts import Site
-from bench.commands.speed.bucket import Exchange
-from bench.commands.speed.compressors import Bench
-from bench.commands.speed.measure import Measure, of_repetitions
-from bench.harness.network import machine_of
+from bench.commands.compressors.costs import AveragingCost
+from bench.commands.links.hosts import Placement
+from bench.commands.speed.bucket import BucketExchange
+from bench.commands.speed.compressors import CompressorTimer
+from bench.commands.speed.measure import Measurement, summarize
+from bench.harness.network import measure_machine
 from bench.harness.root import from_root
 from mpiddl.compression import compressors
 
@@ -27,59 +27,57 @@ if TYPE_CHECKING:
 
 
 COMPRESSORS = ("sign", "topk:0.01")
-PLAIN = "identity"
+IDENTITY = "identity"
 ENTRIES, VECTORS, REPETITIONS = 1 << 20, 4, 5
 MARGIN = 2.0
 
 
-def words(comm: MPICommunicator, place: Site) -> Iterator[Measure]:
+def time_compression(comm: MPICommunicator, placement: Placement) -> Iterator[Measurement]:
     """Yield, on rank 0, the ratio of compressed to uncompressed averaging time; collective."""
-    host, index = divmod(comm.rank, place.ranks)
-    # told: compute on rank 0 and broadcast
-    prices = from_root(comm, lambda: {text: price(text) for text in COMPRESSORS})
+    host, index = divmod(comm.rank, placement.ranks)
+    costs = from_root(comm, lambda: {text: gather_cost(text) for text in COMPRESSORS})
     for where, colour in (("between hosts", index), ("inside a host", host)):
         with comm.split(colour) as group:
             if colour == 0 and group.size > 1:
-                yield from _measure_group(group, where, prices)
+                yield from _measure_group(group, where, costs)
         comm.rendezvous()
 
 
-def price(text: str) -> Price:
+def gather_cost(text: str) -> AveragingCost:
     """Return the message size and single-core coding times of the compressor `text`."""
-    bench = Bench(ENTRIES, VECTORS)
-    like, copy, compressor = bench.vectors[0], bench.seconds(5 * VECTORS), compressors.parse(text)
-    # word: time a compressor
-    encode, decode = np.median(bench.word(text, REPETITIONS), axis=0).tolist()
+    timer = CompressorTimer(ENTRIES, VECTORS)
+    like, copy, compressor = timer.vectors[0], timer.seconds(5 * VECTORS), compressors.parse(text)
+    encode, decode = np.median(timer.time_compressor(text, REPETITIONS), axis=0).tolist()
     nbytes = compressor.wire(like.size, like.dtype).nbytes
-    return Price(like.nbytes, {"gathered": nbytes}, encode * copy, decode * copy)
+    return AveragingCost(like.nbytes, {"gathered": nbytes}, encode * copy, decode * copy)
 
 
 def _measure_group(
-    group: MPICommunicator, where: str, prices: dict[str, Price]
-) -> Iterator[Measure]:
-    bandwidth = 8e-9 / machine_of(group).beta.value  # Gbit/s
+    group: MPICommunicator, where: str, costs: dict[str, AveragingCost]
+) -> Iterator[Measurement]:
+    bandwidth = 8e-9 / measure_machine(group).beta.value  # Gbit/s
     step = np.random.default_rng(group.rank).standard_normal(ENTRIES, np.float32)
-    texts = (PLAIN, *COMPRESSORS)
+    texts = (IDENTITY, *COMPRESSORS)
     total = REPETITIONS + 1
-    exchanges = [Exchange(group, f"allreduce / {text}", step, total) for text in texts]
-    taken = np.empty((total, len(texts)))
-    for row in taken:
+    exchanges = [BucketExchange(group, f"allreduce / {text}", step, total) for text in texts]
+    timings = np.empty((total, len(texts)))
+    for row in timings:
         for column, exchange in enumerate(exchanges):
             group.rendezvous()
             began = time.perf_counter()
-            exchange.clocks(1)  # run this many rounds
+            exchange.run_rounds(1)
             row[column] = time.perf_counter() - began
-    per_rank = group.gather(taken[1:])  # drop the warm-up
+    per_rank = group.gather(timings[1:])  # drop the warm-up
     if per_rank is None:
         return
     slowest = np.max(per_rank, axis=0)
     for column, text in enumerate(COMPRESSORS, 1):
-        most = prices[text].breakeven(group.size) or 0.0
-        clear = not 1 / MARGIN < bandwidth / (most or MARGIN * bandwidth) < MARGIN
-        yield of_repetitions(
+        breakeven = costs[text].breakeven(group.size) or 0.0
+        clear = not 1 / MARGIN < bandwidth / (breakeven or MARGIN * bandwidth) < MARGIN
+        yield summarize(
             f"{text}, {where}",
             "x uncompressed",
             slowest[:, column] / slowest[:, 0],
             1.0 if clear else None,
-            at_least=bandwidth > most,
+            at_least=bandwidth > breakeven,
         )

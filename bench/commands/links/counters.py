@@ -12,17 +12,17 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
-from bench.commands.links.hosts import Site
-from bench.commands.speed.bucket import Exchange
-from bench.commands.speed.measure import Measure, of_repetitions
+from bench.commands.links.hosts import Placement
+from bench.commands.speed.bucket import BucketExchange
+from bench.commands.speed.measure import Measurement, summarize
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
 HEADERS = 66  # bytes: Ethernet 14, IP 20, TCP 32
-APART = 5.0  # maximum deviation on any host, in percent
-ENTRIES, CLOCKS = 1 << 20, 2
+MAX_DEVIATION = 5.0  # maximum deviation on any host, in percent
+ENTRIES, ROUNDS = 1 << 20, 2
 EXCHANGES = (
     "allreduce:ring / identity",
     "allreduce / topk:0.01",
@@ -50,28 +50,28 @@ def _now() -> Sent:
     return sent(Path("/proc/self/net/dev").read_text("utf-8"))
 
 
-def certified(comm: MPICommunicator, place: Site) -> Iterator[Measure]:
+def compare_byte_counts(comm: MPICommunicator, placement: Placement) -> Iterator[Measurement]:
     """Yield, on rank 0, the deviation between kernel and library byte counts; collective."""
     step = np.random.default_rng(comm.rank).standard_normal(ENTRIES, np.float32)
-    host = comm.rank // place.ranks
+    host = comm.rank // placement.ranks
     for text in EXCHANGES:
-        exchange = Exchange(comm, text, step, CLOCKS)
+        exchange = BucketExchange(comm, text, step, ROUNDS)
         comm.rendezvous()
-        before, counted = _now(), -_remote_bytes(comm, host, place)
+        before, counted = _now(), -_remote_bytes(comm, host, placement)
         comm.rendezvous()
-        exchange.clocks(CLOCKS)  # run this many rounds
+        exchange.run_rounds(ROUNDS)
         comm.rendezvous()
-        after, counted = _now(), counted + _remote_bytes(comm, host, place)
+        after, counted = _now(), counted + _remote_bytes(comm, host, placement)
         exchange.close()
         payload = after.bytes - before.bytes - HEADERS * (after.packets - before.packets)
         per_rank = comm.gather((payload, counted))
         if per_rank is not None:
-            payloads, ours = np.array(per_rank).reshape(place.hosts, place.ranks, 2).T
+            payloads, ours = np.array(per_rank).reshape(placement.hosts, placement.ranks, 2).T
             deviation = 100 * np.abs(payloads[0] / ours.sum(axis=0) - 1)
-            yield of_repetitions(f"bytes: {text}", "% off counters", [deviation.max()], APART)
+            yield summarize(f"bytes: {text}", "% off counters", [deviation.max()], MAX_DEVIATION)
 
 
-def _remote_bytes(comm: MPICommunicator, host: int, place: Site) -> int:
+def _remote_bytes(comm: MPICommunicator, host: int, placement: Placement) -> int:
     """Return the bytes that this rank has sent to other hosts so far."""
     peers = comm.traffic.to.items()
-    return sum(count.bytes for peer, count in peers if peer // place.ranks != host)
+    return sum(count.bytes for peer, count in peers if peer // placement.ranks != host)

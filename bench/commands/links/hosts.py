@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-class Site(NamedTuple):
+class Placement(NamedTuple):
     """The number of hosts and of consecutive ranks per host."""
 
     hosts: int
@@ -21,14 +21,8 @@ class Site(NamedTuple):
         return f"{self.hosts} x {self.ranks}"
 
 
-def site(comm: MPICommunicator) -> Site:
-    """Return the placement of the ranks of `comm`; collective.
-
-    Raises
-    ------
-    ConfigurationError
-        On all ranks, if there is only one host or ranks are not placed in equal blocks.
-    """
+def find_placement(comm: MPICommunicator) -> Placement:
+    """Return the placement, which must be in equal blocks on two hosts or more; collective."""
     names = comm.allgather(platform.node())
     hosts = list(dict.fromkeys(names))
     ranks = len(names) // len(hosts)
@@ -37,4 +31,4 @@ def site(comm: MPICommunicator) -> Site:
             "links needs two hosts or more, each with the same number of consecutive ranks; got "
             f"{', '.join(names)}: run make cluster, or pass a host list to mpirun"
         )
-    return Site(len(hosts), ranks)
+    return Placement(len(hosts), ranks)

@@ -11,14 +11,14 @@ import numpy as np
 from bench.commands.peers.language_model import language_model
 from bench.commands.peers.memory import memory
 from bench.commands.peers.models import MODELS, Model
-from bench.commands.peers.ours import MESSAGES, adapted, seconds, value
+from bench.commands.peers.ours import ALLREDUCE, final_loss, step_seconds, torch_problem
 from bench.commands.peers.own_loop import setup_time, step_time
-from bench.commands.peers.theirs import Theirs, gloo
+from bench.commands.peers.theirs import DDPTrainer, gloo
 from bench.commands.peers.time_to_target import time_to_target
-from bench.commands.speed.command import conclude
-from bench.commands.speed.measure import Measure, judged, of_repetitions
-from bench.harness.header import opening
-from bench.harness.root import refuse_together
+from bench.commands.speed.command import report_measurements
+from bench.commands.speed.measure import Measurement, limits_apply, summarize
+from bench.harness.header import print_header
+from bench.harness.root import require_writable
 from bench.options import Options
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
@@ -26,36 +26,28 @@ from mpiddl.registry import unknown
 
 RANKS = 2, 4  # numbers of ranks at which the limit applies
 LIMIT = {"MLP": 1.8}  # minimum speedup over DistributedDataParallel with default options
-APART = 1e-3  # relative loss difference allowed for rounding after `STEPS` steps
+MAX_LOSS_DIFFERENCE = 1e-3  # relative loss difference allowed for rounding after `STEPS` steps
 STEPS, PAIRS = 10, 9
 FASTER = "x as fast"
 
 
 def peers(options: Options) -> None:
-    """Compare on all ranks; rank 0 prints.
-
-    Raises
-    ------
-    ConfigurationError
-        If there is only one rank.
-    SystemExit
-        With code 1, if a limit is exceeded.
-    """
+    """Compare on all ranks; rank 0 prints, and exits with code 1 if a limit is exceeded."""
     with MPICommunicator() as comm:
         if comm.size == 1:
             raise ConfigurationError(
                 "peers needs at least two ranks: mpirun -np 2 python -m mpiddl.bench peers"
             )
         parts = _parts(comm, options.only)
-        refuse_together(comm, options.out, file=True)
-        console, machine = opening(comm)  # prints the header; console is None except on rank 0
+        require_writable(comm, options.out, file=True)
+        console, machine = print_header(comm)
         with gloo(comm):
-            measures = [row for name in parts for row in PARTS[name](comm)]
+            measurements = [row for name in parts for row in PARTS[name](comm)]
     if console is not None:
-        conclude(console, machine, comm.size, measures, 1, options.out)
+        report_measurements(console, machine, comm.size, measurements, 1, options.out)
 
 
-def _numpy_models(comm: MPICommunicator) -> Iterator[Measure]:
+def _numpy_models(comm: MPICommunicator) -> Iterator[Measurement]:
     for pairs in [Pairs(comm, model) for model in MODELS]:
         yield from pairs.measures()
 
@@ -85,30 +77,32 @@ class Pairs:
     def __init__(self, comm: MPICommunicator, model: Model) -> None:
         self.comm, self.name = comm, model.name
         self.problem = model.problem(comm.size)
-        self.adapted = adapted(model, self.problem)
-        self.usual = Theirs(model, self.problem, comm.rank)
-        self.fastest = Theirs(model, self.problem, comm.rank, fastest=True)
-        ours = value(comm, self.problem, STEPS)
-        self.usual.steps(STEPS)
-        self.apart = abs(self.usual.value() / ours - 1)
+        self.torch_problem = torch_problem(model, self.problem)
+        self.default_ddp = DDPTrainer(model, self.problem, comm.rank)
+        self.fastest = DDPTrainer(model, self.problem, comm.rank, fastest=True)
+        ours = final_loss(comm, self.problem, STEPS)
+        self.default_ddp.steps(STEPS)
+        self.loss_difference = abs(self.default_ddp.current_loss() / ours - 1)
 
-    def measures(self) -> Iterator[Measure]:
+    def measures(self) -> Iterator[Measurement]:
         """Yield the results, which are valid on rank 0 only; collective."""
-        taken: Any = np.empty((PAIRS, 5))
-        for row in taken:
-            row[0] = seconds(self.comm, self.problem, STEPS)
-            row[1] = self.usual.seconds(STEPS)
+        timings: Any = np.empty((PAIRS, 5))
+        for row in timings:
+            row[0] = step_seconds(self.comm, self.problem, STEPS)
+            row[1] = self.default_ddp.seconds(STEPS)
             row[2] = self.fastest.seconds(STEPS)
-            row[3] = seconds(self.comm, self.adapted, STEPS)
-            row[4] = seconds(self.comm, self.problem, STEPS, MESSAGES)
-        ours, usual, fastest, module, sent = taken.T
-        held = any(judged(self.comm, ranks) for ranks in RANKS)
-        limit = LIMIT.get(self.name) if held else None
+            row[3] = step_seconds(self.comm, self.torch_problem, STEPS)
+            row[4] = step_seconds(self.comm, self.problem, STEPS, ALLREDUCE)
+        ours, default_ddp, fastest, module, sent = timings.T
+        limited = any(limits_apply(self.comm, ranks) for ranks in RANKS)
+        limit = LIMIT.get(self.name) if limited else None
         name = self.name
-        yield of_repetitions(f"{name}: loss difference", "relative", [self.apart], APART)
-        yield of_repetitions(f"{name} vs DDP", FASTER, usual / ours, limit, at_least=True)
-        yield of_repetitions(f"{name} allreduce vs DDP", FASTER, usual / sent, at_least=True)
-        yield of_repetitions(f"{name} vs tuned DDP", FASTER, fastest / ours, at_least=True)
-        yield of_repetitions(f"{name} TorchProblem vs DDP", FASTER, usual / module, at_least=True)
-        yield of_repetitions(f"{name}, mpiddl step", "ms", ours * 1e3)
-        yield of_repetitions(f"{name}, DDP step", "ms", usual * 1e3)
+        yield summarize(
+            f"{name}: loss difference", "relative", [self.loss_difference], MAX_LOSS_DIFFERENCE
+        )
+        yield summarize(f"{name} vs DDP", FASTER, default_ddp / ours, limit, at_least=True)
+        yield summarize(f"{name} allreduce vs DDP", FASTER, default_ddp / sent, at_least=True)
+        yield summarize(f"{name} vs tuned DDP", FASTER, fastest / ours, at_least=True)
+        yield summarize(f"{name} TorchProblem vs DDP", FASTER, default_ddp / module, at_least=True)
+        yield summarize(f"{name}, mpiddl step", "ms", ours * 1e3)
+        yield summarize(f"{name}, DDP step", "ms", default_ddp * 1e3)

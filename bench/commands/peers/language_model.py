@@ -11,15 +11,15 @@ from typing import Any
 import torch
 
 from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed
-from bench.commands.peers.memory import OF_DDP, peak
-from bench.commands.speed.measure import Measure, alternate, of_repetitions
+from bench.commands.peers.memory import MAX_OVER_DDP, peak_memory
+from bench.commands.speed.measure import Measurement, alternate, summarize
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
 
 BLOCKS, BLOCK, PAIRS = 3, 4, 7  # a block of steps is one round of DiLoCo
 
 
-def language_model(comm: MPICommunicator) -> Iterator[Measure]:
+def language_model(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield the results of each method, then paired step times; collective."""
     if find_spec("transformers") is None:
         raise ConfigurationError("the gpt2 part needs transformers: pip install transformers")
@@ -27,7 +27,7 @@ def language_model(comm: MPICommunicator) -> Iterator[Measure]:
 
     pretrained, rows = example.load(example.MODEL)
     initial = example.held_out_loss(pretrained, rows)
-    yield of_repetitions("distilgpt2, pretrained", "held-out loss", [initial])
+    yield summarize("distilgpt2, pretrained", "held-out loss", [initial])
     workload = Workload(
         partial(deepcopy, pretrained),
         partial(torch.optim.AdamW, lr=example.RATE),
@@ -45,19 +45,17 @@ def language_model(comm: MPICommunicator) -> Iterator[Measure]:
     methods |= {name: distributed(**options) for name, options in example.METHODS.items()}
     peaks = {}
     for name, method in methods.items():
-        what, peaks[name] = f"distilgpt2, {name}", peak(comm, partial(train, method))
+        what, peaks[name] = f"distilgpt2, {name}", peak_memory(comm, partial(train, method))
         loss = example.held_out_loss(last.pop("module"), rows)
-        yield of_repetitions(f"{what}: loss", "held-out loss", [loss])
-        yield of_repetitions(f"{what}: step", "s", last["seconds"])
-        yield of_repetitions(f"{what}: memory", "MB", [peaks[name] / 1e6])
+        yield summarize(f"{what}: loss", "held-out loss", [loss])
+        yield summarize(f"{what}: step", "s", last["seconds"])
+        yield summarize(f"{what}: memory", "MB", [peaks[name] / 1e6])
         if last["bytes"] is not None:
-            yield of_repetitions(
-                f"{what}: sent", "MB per step", [last["bytes"] / BLOCKS / BLOCK / 1e6]
-            )
-    yield of_repetitions("distilgpt2: memory", "x DDP", [peaks["bsp"] / peaks["DDP"]], OF_DDP)
+            yield summarize(f"{what}: sent", "MB per step", [last["bytes"] / BLOCKS / BLOCK / 1e6])
+    yield summarize("distilgpt2: memory", "x DDP", [peaks["bsp"] / peaks["DDP"]], MAX_OVER_DDP)
     with Loop(workload, ddp) as theirs, Loop(workload, methods["bsp"]) as ours:
         theirs.train(1)  # DDP rebuilds its buckets in the second step
-        ways = {"DDP": partial(theirs.train, 1), "ours": partial(ours.train, 1)}
-        if taken := alternate(comm, ways, PAIRS):
-            ratios, limit = taken["DDP"] / taken["ours"], 1.0 if comm.size == 2 else None
-            yield of_repetitions("distilgpt2 vs DDP", "x as fast", ratios, limit, at_least=True)
+        contenders = {"DDP": partial(theirs.train, 1), "ours": partial(ours.train, 1)}
+        if timings := alternate(comm, contenders, PAIRS):
+            ratios, limit = timings["DDP"] / timings["ours"], 1.0 if comm.size == 2 else None
+            yield summarize("distilgpt2 vs DDP", "x as fast", ratios, limit, at_least=True)

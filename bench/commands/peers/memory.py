@@ -19,7 +19,7 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed
-from bench.commands.speed.measure import Measure, of_repetitions
+from bench.commands.speed.measure import Measurement, summarize
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.pytorch import TorchProblem
 from mpiddl.snapshots import release_free_memory
@@ -28,7 +28,7 @@ from mpiddl.variant import Variant
 
 WIDTH, SAMPLES, REPETITIONS = 1024, 16, 3
 MODEL_BYTES = 2 * 4 * WIDTH * (WIDTH + 1)  # 8.4 MB
-OF_DDP, MODELS_IN_RUN, GROWTH = 1.25, 16, 1.05  # limits
+MAX_OVER_DDP, MODELS_IN_RUN, GROWTH = 1.25, 16, 1.05  # limits
 LIBC = ctypes.CDLL(None)
 
 
@@ -37,7 +37,7 @@ def _status(field: str) -> int:
     return next(int(line.split()[1]) * 1024 for line in lines if line.startswith(field))
 
 
-def peak(comm: MPICommunicator, work: Callable[[], object]) -> int:
+def peak_memory(comm: MPICommunicator, work: Callable[[], object]) -> int:
     """Return the most bytes by which `work` raises the resident memory of a rank; collective."""
     gc.collect()
     release_free_memory()
@@ -73,7 +73,7 @@ def _module() -> Any:
     return nn.Sequential(nn.Linear(WIDTH, WIDTH), nn.ReLU(), nn.Linear(WIDTH, WIDTH))
 
 
-def memory(comm: MPICommunicator) -> Iterator[Measure]:
+def memory(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield the peaks for an 8.4 MB model with Adam; collective."""
     torch.manual_seed(0)
     inputs, targets = torch.randn(2, SAMPLES, WIDTH)
@@ -95,22 +95,22 @@ def memory(comm: MPICommunicator) -> Iterator[Measure]:
 
     def models(work: Callable[[int], None], steps: int) -> Any:
         work(1)  # imports and caches are not counted
-        peaks = [peak(comm, partial(work, steps)) for _ in range(REPETITIONS)]
+        peaks = [peak_memory(comm, partial(work, steps)) for _ in range(REPETITIONS)]
         return np.array(peaks) / MODEL_BYTES
 
     theirs = models(partial(own_loop, ddp), 10)
-    yield of_repetitions("memory, DDP", "models", theirs)
+    yield summarize("memory, DDP", "models", theirs)
     for architecture in ("allreduce", "allreduce:auto"):
         work = partial(own_loop, distributed(f"bsp / {architecture}"))
         ours = models(work, 10)
-        yield of_repetitions(f"memory, {architecture}", "x DDP", ours / theirs, OF_DDP)
-    yield of_repetitions("memory, 10x the steps", "x", models(work, 100) / ours, GROWTH)
+        yield summarize(f"memory, {architecture}", "x DDP", ours / theirs, MAX_OVER_DDP)
+    yield summarize("memory, 10x the steps", "x", models(work, 100) / ours, GROWTH)
     short, long = models(with_curve, 5), models(with_curve, 50)
-    yield of_repetitions("memory, run with curve", "models", long, MODELS_IN_RUN)
-    yield of_repetitions("memory, run, 10x the rounds", "x", long / short, GROWTH)
+    yield summarize("memory, run with curve", "models", long, MODELS_IN_RUN)
+    yield summarize("memory, run, 10x the rounds", "x", long / short, GROWTH)
     longer = models(partial(own_loop, ddp), 100)
-    yield of_repetitions("memory, DDP, 10x the steps", "x", longer / theirs)
+    yield summarize("memory, DDP, 10x the steps", "x", longer / theirs)
     if all(comm.allgather(_allocated())):
-        yield of_repetitions("allocated, 10x the steps", "x", [_growth(comm, work, 100)], GROWTH)
+        yield summarize("allocated, 10x the steps", "x", [_growth(comm, work, 100)], GROWTH)
         growth = _growth(comm, with_curve, 50)
-        yield of_repetitions("allocated, run, 10x the rounds", "x", [growth], GROWTH)
+        yield summarize("allocated, run, 10x the rounds", "x", [growth], GROWTH)

@@ -22,24 +22,12 @@ SIDE, CLASSES, SAMPLES, BATCH = 28, 10, 256, 64
 
 
 class Model(NamedTuple):
-    """A model implemented in both libraries.
-
-    Parameters
-    ----------
-    name : str
-        Display name.
-    part : callable
-        Builds the mpiddl model.
-    module : callable
-        Builds the PyTorch module.
-    sides : tuple of int
-        For each weight matrix, the side of the image patch it acts on; 1 for non-spatial inputs.
-    """
+    """A model implemented in both libraries."""
 
     name: str
-    part: Callable[[], Part]
-    module: Callable[[], Any]
-    sides: tuple[int, ...]
+    part: Callable[[], Part]  # builds the mpiddl model
+    module: Callable[[], Any]  # builds the PyTorch module
+    sides: tuple[int, ...]  # of the image patch that each weight matrix acts on; 1 if not spatial
 
     def problem(self, workers: int) -> Network:
         """Return the model as a float32 problem."""
@@ -57,7 +45,7 @@ def images() -> Array:
     return np.column_stack([(patterns[classes] + 3 * noise) / 4, classes])
 
 
-def arranged(problem: Network, x: Array, sides: Sequence[int]) -> list[Array]:
+def to_torch_layout(problem: Network, x: Array, sides: Sequence[int]) -> list[Array]:
     """Convert `x` (d,), alternating weights and biases, to PyTorch's parameter layout."""
     found, layout = [], problem.layout
     layers = [x[layout.span(k)].reshape(shape) for k, shape in enumerate(layout.shapes)]

@@ -10,7 +10,7 @@ from torch.nn import CrossEntropyLoss
 from torch.utils.data import DataLoader, TensorDataset
 
 from bench.commands.peers.models import BATCH, Model
-from bench.commands.peers.theirs import RATE, started, tensors
+from bench.commands.peers.theirs import RATE, initialized_module, tensors
 from mpiddl.arrays import Array
 from mpiddl.problems import Problem
 from mpiddl.problems.network import Network
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-MEMORY, MESSAGES = (
+SHARED, ALLREDUCE = (
     Variant.parse(f"bsp / {architecture} / identity / whole / sgd:{RATE}")
     for architecture in ("shared", "allreduce")
 )
@@ -35,10 +35,12 @@ class Images(TensorDataset):  # type: ignore[misc]
         return self[rows]
 
 
-def adapted(model: Model, problem: Network) -> TorchProblem:
+def torch_problem(model: Model, problem: Network) -> TorchProblem:
     """Wrap the PyTorch module of `model` as an mpiddl problem."""
     loader = DataLoader(Images(*tensors()), BATCH, collate_fn=lambda batch: batch)
-    return TorchProblem(started(model, problem), CrossEntropyLoss(), loader, problem.workers)
+    return TorchProblem(
+        initialized_module(model, problem), CrossEntropyLoss(), loader, problem.workers
+    )
 
 
 class Unmeasured:
@@ -59,14 +61,16 @@ class Unmeasured:
         return np.zeros(1)
 
 
-def value(comm: MPICommunicator, problem: Problem, many: int) -> float:
-    """Return the loss after `many` steps on rank 0, and NaN elsewhere; collective."""
-    curve = run(Run(MEMORY, problem, many, every=many), comm).curve
+def final_loss(comm: MPICommunicator, problem: Problem, steps: int) -> float:
+    """Return the loss after `steps` steps on rank 0, and NaN elsewhere; collective."""
+    curve = run(Run(SHARED, problem, steps, every=steps), comm).curve
     return nan if curve is None else float(curve["loss"][-1])
 
 
-def seconds(comm: MPICommunicator, problem: Any, many: int, variant: Variant = MEMORY) -> float:
-    """Return, on rank 0, the mean time of `many` steps after an equal warm-up; collective."""
-    job = Run(variant, Unmeasured(problem), 2 * many, every=many)
+def step_seconds(
+    comm: MPICommunicator, problem: Any, steps: int, variant: Variant = SHARED
+) -> float:
+    """Return, on rank 0, the mean time of `steps` steps after an equal warm-up; collective."""
+    job = Run(variant, Unmeasured(problem), 2 * steps, every=steps)
     curve = run(job, comm).curve
-    return nan if curve is None else float(curve["seconds"][2] - curve["seconds"][1]) / many
+    return nan if curve is None else float(curve["seconds"][2] - curve["seconds"][1]) / steps

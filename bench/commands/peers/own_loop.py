@@ -10,8 +10,8 @@ import torch
 
 from bench.commands.peers.loops import Loop, Workload, ddp, distributed
 from bench.commands.peers.models import MODELS
-from bench.commands.peers.theirs import RATE, started, tensors
-from bench.commands.speed.measure import Measure, alternate, of_repetitions
+from bench.commands.peers.theirs import RATE, initialized_module, tensors
+from bench.commands.speed.measure import Measurement, alternate, summarize
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.trainer import Trainer
 
@@ -21,7 +21,7 @@ STEPS, PAIRS = 20, 11
 LAYERS, PER_LAYER = 200, 1.5  # ten times the layers may take this factor longer per layer
 
 
-def step_time(comm: MPICommunicator) -> Iterator[Measure]:
+def step_time(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield, on rank 0, the speedups over DDP in alternating blocks of steps; collective."""
     problem, (inputs, targets) = MODELS[0].problem(comm.size), tensors()
 
@@ -29,25 +29,27 @@ def step_time(comm: MPICommunicator) -> Iterator[Measure]:
         rows = problem.batch(comm.rank, step).rows
         return torch.nn.functional.cross_entropy(module(inputs[rows]), targets[rows])
 
-    mlp = Workload(partial(started, MODELS[0], problem), partial(torch.optim.SGD, lr=RATE), loss)
+    mlp = Workload(
+        partial(initialized_module, MODELS[0], problem), partial(torch.optim.SGD, lr=RATE), loss
+    )
     for architecture, limit in LIMITS.items():
         with Loop(mlp, ddp) as theirs, Loop(mlp, distributed(f"bsp / {architecture}")) as ours:
-            ways = {"DDP": partial(theirs.train, STEPS), "ours": partial(ours.train, STEPS)}
-            taken = alternate(comm, ways, PAIRS)
-        if taken is not None:
-            what, ratios = f"PyTorch MLP, {architecture} vs DDP", taken["DDP"] / taken["ours"]
+            contenders = {"DDP": partial(theirs.train, STEPS), "ours": partial(ours.train, STEPS)}
+            timings = alternate(comm, contenders, PAIRS)
+        if timings is not None:
+            what, ratios = f"PyTorch MLP, {architecture} vs DDP", timings["DDP"] / timings["ours"]
             applied = limit if comm.size in RANKS else None
-            yield of_repetitions(what, "x as fast", ratios, applied, at_least=True)
+            yield summarize(what, "x as fast", ratios, applied, at_least=True)
 
 
-def setup_time(comm: MPICommunicator) -> Iterator[Measure]:
+def setup_time(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield, on rank 0, how the set-up time per layer grows with the layers; collective."""
 
     def set_up(layers: int) -> None:
         params = {str(layer): np.zeros(8) for layer in range(layers)}
         Trainer(params, "bsp / allreduce / identity / layerwise", comm).close()
 
-    ways = {"few": partial(set_up, LAYERS), "many": partial(set_up, 10 * LAYERS)}
-    if taken := alternate(comm, ways, 5):
-        ratios = taken["many"] / taken["few"] / 10
-        yield of_repetitions("set-up, 10x the layers", "x per layer", ratios, PER_LAYER)
+    contenders = {"few": partial(set_up, LAYERS), "many": partial(set_up, 10 * LAYERS)}
+    if timings := alternate(comm, contenders, 5):
+        ratios = timings["many"] / timings["few"] / 10
+        yield summarize("set-up, 10x the layers", "x per layer", ratios, PER_LAYER)

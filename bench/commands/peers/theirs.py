@@ -15,7 +15,7 @@ import torch
 from torch import distributed
 from torch.nn.parallel import DistributedDataParallel
 
-from bench.commands.peers.models import Model, arranged, images
+from bench.commands.peers.models import Model, images, to_torch_layout
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.network import Network
 
@@ -50,10 +50,10 @@ def gloo(comm: MPICommunicator) -> Iterator[None]:
             comm.rendezvous()  # rank 0 must keep its folder until all ranks are done
 
 
-def started(model: Model, problem: Network) -> Any:
+def initialized_module(model: Model, problem: Network) -> Any:
     """Return the PyTorch module of `model` with the initial parameters of `problem`."""
     module = model.module()
-    layers = arranged(problem, problem.start(), model.sides)
+    layers = to_torch_layout(problem, problem.start(), model.sides)
     with torch.no_grad():
         for one, layer in zip(module.parameters(), layers, strict=True):
             one.copy_(torch.from_numpy(layer).view_as(one))
@@ -66,48 +66,39 @@ def tensors() -> tuple[Any, Any]:
     return rows[:, :-1].float(), rows[:, -1].long()
 
 
-class Theirs:
-    """One rank of DistributedDataParallel training.
+class DDPTrainer:
+    """One rank of DistributedDataParallel training, with the default or the `fastest` options.
 
-    Parameters
-    ----------
-    model : Model
-        The model to train.
-    problem : Network
-        The equivalent mpiddl problem, which supplies initial parameters and batch indices.
-    worker : int
-        This rank.
-    fastest : bool
-        Whether to use the fastest options instead of the defaults.
+    `problem`, the equivalent mpiddl problem, supplies initial parameters and batch indices.
     """
 
     def __init__(
         self, model: Model, problem: Network, worker: int, *, fastest: bool = False
     ) -> None:
-        module, self.problem, self.worker = started(model, problem), problem, worker
+        module, self.problem, self.worker = initialized_module(model, problem), problem, worker
         self.inputs, self.targets = tensors()
         self.module = DistributedDataParallel(module, **(FASTEST if fastest else DEFAULTS))
         self.optimizer = torch.optim.SGD(module.parameters(), lr=RATE, fused=fastest)
         self.loss = torch.nn.CrossEntropyLoss()
         self.step = 0
 
-    def steps(self, many: int) -> None:
-        """Run `many` training steps."""
-        for step in range(self.step, self.step + many):
+    def steps(self, count: int) -> None:
+        """Run `count` training steps."""
+        for step in range(self.step, self.step + count):
             rows = self.problem.batch(self.worker, step).rows
             self.optimizer.zero_grad()
             self.loss(self.module(self.inputs[rows]), self.targets[rows]).backward()
             self.optimizer.step()
-        self.step += many
+        self.step += count
 
-    def seconds(self, many: int) -> float:
-        """Return the mean time of `many` steps after an equal warm-up."""
-        self.steps(many)
+    def seconds(self, count: int) -> float:
+        """Return the mean time of `count` steps after an equal warm-up."""
+        self.steps(count)
         began = time.perf_counter()
-        self.steps(many)
-        return (time.perf_counter() - began) / many
+        self.steps(count)
+        return (time.perf_counter() - began) / count
 
-    def value(self) -> float:
+    def current_loss(self) -> float:
         """Return the loss on all images."""
         with torch.no_grad():
             return float(self.loss(self.module(self.inputs), self.targets))

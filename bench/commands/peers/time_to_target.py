@@ -24,12 +24,12 @@ from torch.nn.functional import cross_entropy, interpolate
 
 from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed
 from bench.commands.peers.models import BATCH, MODELS, SIDE
-from bench.commands.speed.measure import Measure, of_repetitions
-from bench.perfmodel.machine import together
+from bench.commands.speed.measure import Measurement, summarize
+from bench.perfmodel.machine import barrier
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.problems.datasets import load
 
-TARGET, PERIOD, MOST_STEPS, SEEDS = 0.1, 8, 400, 3
+TARGET, PERIOD, MAX_STEPS, SEEDS = 0.1, 8, 400, 3
 OVER_DDP, OVER_HOOKS = 3.0, 1.2  # minimum speedups
 VARIANTS = (
     "bsp / allreduce:auto / ef+powersgd:2",
@@ -67,7 +67,7 @@ def _seconds(comm: MPICommunicator, method: Method, seed: int) -> float:
     features, labels = map(torch.from_numpy, load("digits")[:2])
     images = interpolate(features.float().view(-1, 1, 8, 8), SIDE, mode="bilinear").flatten(1)
     images, labels = (images - images.mean(0)) / images.std(), labels.long()
-    rows = np.random.default_rng([seed, comm.rank]).integers(len(images), size=(MOST_STEPS, BATCH))
+    rows = np.random.default_rng([seed, comm.rank]).integers(len(images), size=(MAX_STEPS, BATCH))
     workload = Workload(
         MODELS[0].module,
         partial(torch.optim.SGD, lr=0.02, momentum=0.9),
@@ -76,8 +76,8 @@ def _seconds(comm: MPICommunicator, method: Method, seed: int) -> float:
     torch.manual_seed(seed)
     seconds = 0.0
     with Loop(workload, method) as loop:
-        while loop.step < MOST_STEPS:
-            together(comm)  # a barrier
+        while loop.step < MAX_STEPS:
+            barrier(comm)
             seconds += float(max(comm.allgather(loop.train(PERIOD))))
             with torch.no_grad():
                 if comm.allgather(float(cross_entropy(loop.module(images), labels)))[0] <= TARGET:
@@ -85,19 +85,19 @@ def _seconds(comm: MPICommunicator, method: Method, seed: int) -> float:
     return np.inf
 
 
-def time_to_target(comm: MPICommunicator) -> Iterator[Measure]:
+def time_to_target(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield each method's time, and the speedups of the best variant; collective."""
     hooks: dict[str, Method] = {f"DDP, {name}": partial(_hooked, name) for name in HOOKS}
     methods: dict[str, Method] = {"DDP": ddp, **hooks}
     methods |= {variant: distributed(variant) for variant in VARIANTS}
     runs = [[_seconds(comm, method, seed) for method in methods.values()] for seed in range(SEEDS)]
-    taken = dict(zip(methods, np.array(runs).T, strict=True))
-    for name, seconds in taken.items():
+    timings = dict(zip(methods, np.array(runs).T, strict=True))
+    for name, seconds in timings.items():
         if missed := int(np.isinf(seconds).sum()):
-            yield of_repetitions(name, "seeds missed", [missed])
+            yield summarize(name, "seeds missed", [missed])
         else:
-            yield of_repetitions(name, f"s to loss {TARGET}", seconds)
-    ours, hook = (min((taken[one] for one in side), key=np.median) for side in (VARIANTS, hooks))
-    for name, theirs, limit in (("DDP", taken["DDP"], OVER_DDP), ("best hook", hook, OVER_HOOKS)):
+            yield summarize(name, f"s to loss {TARGET}", seconds)
+    ours, hook = (min((timings[one] for one in side), key=np.median) for side in (VARIANTS, hooks))
+    for name, theirs, limit in (("DDP", timings["DDP"], OVER_DDP), ("best hook", hook, OVER_HOOKS)):
         what = f"best variant vs {name}"
-        yield of_repetitions(what, "x as fast", theirs / ours, limit, at_least=True)
+        yield summarize(what, "x as fast", theirs / ours, limit, at_least=True)

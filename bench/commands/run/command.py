@@ -1,7 +1,6 @@
-"""The command `run`: curves checked against theory, or with --full the tables and all claims.
+"""The `run` command: curves checked against theory, or with --full the tables and all claims.
 
-A table is one problem, with a row per variant. A claim is a prediction with the runs that test it
-(`bench.claims`). The twelve cells are four synchronization modes on three architectures.
+A table is one problem, with a row per variant.
 """
 
 from __future__ import annotations
@@ -17,23 +16,23 @@ from typing import TYPE_CHECKING, Any
 from bench.claims import Budget, claims, verdicts
 from bench.commands.run.curves.command import select_rows, train_rows
 from bench.harness.device import require_device
-from bench.harness.header import opening, peak
-from bench.harness.jobs import Found, Job, check
-from bench.harness.network import network_of
-from bench.harness.root import communicator, from_root, refuse_together
+from bench.harness.header import peak_memory_mb, print_header
+from bench.harness.jobs import Job, Outcomes, validate_jobs
+from bench.harness.network import resolve_network
+from bench.harness.root import communicator, from_root, require_writable
 from bench.harness.runner import JobRunner
-from bench.harness.sweep import Choice, Table, Terms, learnt, round_up
+from bench.harness.sweep import StepSizes, TableSettings, TunedTable, cached_problem, round_up
 from bench.harness.timelines import timelines
 from bench.harness.timelines.bars import Timeline
 from bench.harness.variants import (
-    DEFAULT,
+    DEFAULT_PROBLEMS,
     SEEDS,
     STEPS,
     Entry,
-    entries_of,
-    freed,
-    grid_of,
+    full_entries,
+    resolve_free_density,
     shared_entry_files,
+    step_size_grid,
 )
 from bench.options import Options
 from bench.output.console import Progress
@@ -44,43 +43,43 @@ from bench.perfmodel.machine import (
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
-    from bench.commands.cells.runs import Cells
-    from bench.commands.cells.runs import Choice as Chosen
+    from bench.commands.cells.runs import Cells, Choice
     from mpiddl.comm.mpi import MPICommunicator
 
 
 def _tables(
     comm: MPICommunicator, options: Options, network: Preset
-) -> tuple[list[Table], list[tuple[Entry, str]]]:
+) -> tuple[list[TunedTable], list[tuple[Entry, str]]]:
     """Return the tables, and the default variants that cannot be run here; collective."""
-    tables, left_out = list[Table](), dict[Entry, str]()
-    for name in options.problems or DEFAULT:
-        instance = learnt(name, comm.size, options.seed)  # learnt: the named problem, cached
+    tables, left_out = list[TunedTable](), dict[Entry, str]()
+    for name in options.problems or DEFAULT_PROBLEMS:
+        instance = cached_problem(name, comm.size, options.seed)
         require_device(comm, options.device, instance)
         compute = options.compute
         if compute is None:
             compute = from_root(comm, partial(gradient_seconds, instance))
-        terms = Terms(comm.size, options.seed, SEEDS[options.quick], network.network, compute)
-        grid = options.grid or grid_of(instance, options.quick)
-        # freed: resolve the density of `topk:free`
-        requested = from_root(
-            comm, partial(freed, options.entries, instance, compute, network.network)
+        settings = TableSettings(
+            comm.size, options.seed, SEEDS[options.quick], network.network, compute
         )
-        candidates = requested or entries_of(name, options.quick)
-        reasons = dict(Table(name, candidates, 1, grid, terms).impossible())
+        grid = options.grid or step_size_grid(instance, options.quick)
+        requested = from_root(
+            comm, partial(resolve_free_density, options.entries, instance, compute, network.network)
+        )
+        candidates = requested or full_entries(name, options.quick)
+        reasons = dict(TunedTable(name, candidates, 1, grid, settings).unsupported())
         for entry, reason in reasons.items():
             if entry in requested:
                 raise ConfigurationError(reason)
         left_out |= reasons
         entries = [entry for entry in candidates if entry not in reasons]
         steps = round_up(options.steps or STEPS[options.quick], entries)
-        tables.append(Table(name, entries, steps, grid, terms))
+        tables.append(TunedTable(name, entries, steps, grid, settings))
     return tables, list(left_out.items())
 
 
 def _memory(comm: MPICommunicator) -> dict[str, Any]:
     """Return on rank 0 its peak memory and the largest of the other ranks; collective."""
-    peaks = comm.gather(peak())
+    peaks = comm.gather(peak_memory_mb())
     if peaks is None:
         return {}
     return {"peak_mb": {"rank 0": peaks[0], "others": max(peaks[1:], default=0.0)}}
@@ -104,8 +103,8 @@ def _timelines(
 
 
 def _tuned_step_sizes(
-    comm: MPICommunicator, outcomes: Found, tables: Sequence[Table], cell_runs: Cells | None
-) -> tuple[list[Choice], tuple[Cells, Chosen] | None]:
+    comm: MPICommunicator, outcomes: Outcomes, tables: Sequence[TunedTable], cell_runs: Cells | None
+) -> tuple[list[StepSizes], tuple[Cells, Choice] | None]:
     """Return the step sizes of the tables, and of the cells, if there are any; collective."""
     choices = from_root(comm, lambda: [table.choose(outcomes) for table in tables])
     if cell_runs is None:
@@ -138,7 +137,7 @@ def _curves(
 ) -> int:
     """Check every row's curve against theory; return the exit code on rank 0."""
     rows, notices = select_rows(comm, options, network)
-    console, machine = opening(comm, options.device)
+    console, machine = print_header(comm, options.device)
     options, results, began = _with_folder(comm, options, console), None, perf_counter()
     if console is not None:
         from bench.commands.run.curves.results import Results
@@ -152,11 +151,11 @@ def _curves(
         runner = JobRunner(comm, progress)
         train_rows(runner, rows, results)
         runner.seconds["rows"] = perf_counter() - began
-        runner.make("claims", claim_jobs)
+        runner.run("claims", claim_jobs)
     schedules, memory = timelines(comm, network.network) if options.out else [], _memory(comm)
     if results is None:
         return 0
-    claim_verdicts = [*verdicts(options.claimed, runner.found, budget)]
+    claim_verdicts = [*verdicts(options.claim_names, runner.outcomes, budget)]
     return results.finish(claim_verdicts, schedules, stages=runner.seconds, **memory)
 
 
@@ -170,25 +169,27 @@ def _full(
         *chain(*(table.trials() for table in tables)),
         *(cell_runs.trials() if cell_runs else ()),
     ]
-    check(trials)
+    validate_jobs(trials)
     on_device = partial(replace, device=options.device)
-    console, machine = opening(comm, options.device)
+    console, machine = print_header(comm, options.device)
     options = _with_folder(comm, options, console)
     with Progress(console) as progress:
         runner = JobRunner(comm, progress)
-        outcomes = runner.make("claims and step sizes", [*claim_jobs, *map(on_device, trials)])
+        outcomes = runner.run("claims and step sizes", [*claim_jobs, *map(on_device, trials)])
         choices, cells = _tuned_step_sizes(comm, outcomes, tables, cell_runs)
         finals = [one.finals(steps) for one, steps in zip(tables, choices, strict=True)]
         jobs = chain(*finals, cells[0].finals(cells[1]) if cells else ())
-        runner.make("variants", [*map(on_device, jobs)])
+        runner.run("variants", [*map(on_device, jobs)])
         schedules = _timelines(comm, options, network, progress)
         machine |= _memory(comm)
         if console is None:
             return 0
-        from bench.commands.run.report import Made, Report
+        from bench.commands.run.report import FullRun, Report
 
-        made = Made(tables, choices, left_out, budget, runner.found, runner.seconds, cells)
-        report = Report(options, made, network)
+        full_run = FullRun(
+            tables, choices, left_out, budget, runner.outcomes, runner.seconds, cells
+        )
+        report = Report(options, full_run, network)
         report.save(machine, schedules)
     report.show(console)
     return report.code
@@ -197,20 +198,16 @@ def _full(
 def run(options: Options) -> None:
     """Run the variants and the claims; collective.
 
-    Raises
-    ------
-    ConfigurationError
-        On all ranks, before training, if a file or folder is unusable or a variant cannot run.
-    SystemExit
-        With code 1, on rank 0, if a row or a claim fails.
+    Invalid input raises on all ranks before training. Rank 0 exits with code 1 if a row or a claim
+    fails.
     """
     with communicator() as comm, shared_entry_files(comm, options.entries):
         require_device(comm, options.device)
-        refuse_together(comm, options.out)
-        network = network_of(comm, options.network)
+        require_writable(comm, options.out)
+        network = resolve_network(comm, options.network)
         budget = Budget(comm.size, options.seeds, options.seed, network.network, options.quick)
-        claim_jobs = [job for name in options.claimed for job in claims[name].jobs(budget)]
-        check(claim_jobs)
+        claim_jobs = [job for name in options.claim_names for job in claims[name].jobs(budget)]
+        validate_jobs(claim_jobs)
         code = (_full if options.full else _curves)(comm, options, network, budget, claim_jobs)
     if code:
         raise SystemExit(code)

@@ -1,8 +1,4 @@
-"""The results of `run --full` on rank 0: tables, verdicts, exit code and files.
-
-A table is one problem, and a row is one variant on it. The twelve cells are four synchronization
-modes on three architectures.
-"""
+"""The results of `run --full` on rank 0: tables, verdicts, exit code and files."""
 
 from __future__ import annotations
 
@@ -16,16 +12,15 @@ from rich.console import Console
 
 from bench.claims import Budget, verdicts
 from bench.commands.cells.results import Results
-from bench.commands.cells.runs import Cells
-from bench.commands.cells.runs import Choice as Chosen
+from bench.commands.cells.runs import Cells, Choice
 from bench.commands.cells.table import show
 from bench.commands.run.curves import checks
-from bench.commands.run.rows import Row, rows
+from bench.commands.run.rows import TunedRow, build_rows
 from bench.commands.run.saved import contents
 from bench.commands.run.tables import variants_table, verdicts_table
-from bench.harness.jobs import Found
-from bench.harness.judge import Outcome, Verdict
-from bench.harness.sweep import Choice, Table
+from bench.harness.jobs import Outcomes
+from bench.harness.judge import Decision, Verdict
+from bench.harness.sweep import StepSizes, TunedTable
 from bench.harness.timelines.bars import Timeline
 from bench.harness.variants import SEEDS, Entry
 from bench.options import Options
@@ -33,70 +28,44 @@ from bench.perfmodel.cluster import Preset
 
 
 @dataclass(frozen=True)
-class Made:
-    """The settings and outcomes of all jobs of a `--full` run.
+class FullRun:
+    """The settings and outcomes of all jobs of a `--full` run."""
 
-    Parameters
-    ----------
-    tables : sequence of Table
-        The step-size sweep of each problem.
-    choices : sequence of Choice
-        The chosen step sizes of each table.
-    left_out : sequence of (Entry, str)
-        Skipped variants, each with the reason.
-    budget : Budget
-        The ranks, seeds and network available to the claims.
-    found : Found
-        Outcomes of all runs, claims included.
-    seconds : mapping
-        Wall-clock seconds per stage.
-    cells : (Cells, Choice) or None
-        The twelve cells and their tuned settings; None if they were not run.
-    """
-
-    tables: Sequence[Table]
-    choices: Sequence[Choice]
-    left_out: Sequence[tuple[Entry, str]]
+    tables: Sequence[TunedTable]
+    choices: Sequence[StepSizes]  # one per table
+    left_out: Sequence[tuple[Entry, str]]  # skipped variants, each with the reason
     budget: Budget
-    found: Found
-    seconds: Mapping[str, float]
-    cells: tuple[Cells, Chosen] | None = None
+    outcomes: Outcomes  # claims included
+    seconds: Mapping[str, float]  # wall-clock time per stage
+    cells: tuple[Cells, Choice] | None = None  # None if they were not run
 
 
 class Report:
-    """Evaluates, prints and saves the results of a `--full` run.
+    """Evaluates, prints and saves the results of a `--full` run."""
 
-    Parameters
-    ----------
-    options : Options
-        The command line.
-    made : Made
-        The outcomes to report.
-    network : Preset
-        The simulated network.
-    """
-
-    def __init__(self, options: Options, made: Made, network: Preset) -> None:
-        self.options, self.made, self.network = options, made, network
-        self.tables: dict[str, tuple[Table, list[Row]]] = {
-            table.name: (table, rows(table, choice, made.found, options.target))
-            for table, choice in zip(made.tables, made.choices, strict=True)
+    def __init__(self, options: Options, full_run: FullRun, network: Preset) -> None:
+        self.options, self.full_run, self.network = options, full_run, network
+        self.tables: dict[str, tuple[TunedTable, list[TunedRow]]] = {
+            table.name: (table, build_rows(table, choice, full_run.outcomes, options.target))
+            for table, choice in zip(full_run.tables, full_run.choices, strict=True)
         }
-        self.cells = made.cells and Results(*made.cells, made.found, network.name)
-        self.verdicts: list[Verdict] = list(verdicts(options.claimed, made.found, made.budget))
+        self.cells = full_run.cells and Results(*full_run.cells, full_run.outcomes, network.name)
+        self.verdicts: list[Verdict] = list(
+            verdicts(options.claim_names, full_run.outcomes, full_run.budget)
+        )
 
     @cached_property
-    def rows(self) -> list[Row]:
+    def rows(self) -> list[TunedRow]:
         """The rows of all tables."""
         return [row for _, table_rows in self.tables.values() for row in table_rows]
 
     @property
     def code(self) -> int:
         """The exit code: 1 if a claim or check fails or MPI and the simulator differ, else 0."""
-        failed = any(verdict.outcome is Outcome.FAILS for verdict in self.verdicts)
-        failed |= any(checks.verdict(row.checks.values()) is Outcome.FAILS for row in self.rows)
-        differ = any(outcome.same is False for outcome in self.made.found.values())
-        return int(failed or differ or not all(row.exact for row in self.rows))
+        failed = any(verdict.outcome is Decision.FAILS for verdict in self.verdicts)
+        failed |= any(checks.verdict(row.checks.values()) is Decision.FAILS for row in self.rows)
+        differ = any(outcome.identical is False for outcome in self.full_run.outcomes.values())
+        return int(failed or differ or not all(row.traffic_matches for row in self.rows))
 
     def show(self, console: Console) -> None:
         """Print the tables, their legend and the location of the result files."""
@@ -116,7 +85,7 @@ class Report:
             where = f"written to {self.options.out}: JSON and report.html"
         console.print(f"\n{where}", markup=False, soft_wrap=True)
 
-    def _about(self, table: Table, table_rows: Sequence[Row]) -> Iterator[str]:
+    def _about(self, table: TunedTable, table_rows: Sequence[TunedRow]) -> Iterator[str]:
         """Yield the lines above a table: problem, step sizes, target and gradient time."""
         problem, asked = table.problem(), self.options.steps
         f_star = problem.constants.f_star
@@ -126,13 +95,13 @@ class Report:
             f"{table.name}: d = {problem.layout.size}, n = {problem.workers}{known}, "
             f"{table.steps} gradients per worker{rounded}"
         )
-        if not all(entry.fixed for entry in table.entries):
-            grid = ", ".join(f"{gam:g}" for gam in table.grid)  # gam: the step size
-            yield f"step sizes tried with seed {table.terms.seed}: {grid}"
+        if not all(entry.has_optimizer for entry in table.entries):
+            grid = ", ".join(f"{step_size:g}" for step_size in table.grid)
+            yield f"step sizes tried with seed {table.settings.seed}: {grid}"
         target = table_rows[0].target if table_rows else None
         if target is not None:
             yield f"target: {target.value:.3g}, {target.meaning}"
-        seconds = f"{table.terms.compute:.1g} s"
+        seconds = f"{table.settings.compute:.1g} s"
         yield f"a gradient takes {seconds}{' (measured)' if self.options.compute is None else ''}"
 
     def _notes(self) -> Iterator[str]:
@@ -144,9 +113,9 @@ class Report:
         yield "= the bytes at every snapshot match theory.cost and theory.wire"
         if any(row.formula is None for row in self.rows):
             yield "- no formula: the traffic depends on timing or on the values sent"
-        if any(row.gam is None for row in self.rows):
+        if any(row.step_size is None for row in self.rows):
             yield "own: the step size given in the variant string"
-        if any(row.heavy for row in self.rows):
+        if any(row.exceeds_dense for row in self.rows):
             yield (
                 "^ more than an uncompressed all-reduce: the messages need an all-gather; "
                 "use allreduce:auto"
@@ -157,7 +126,7 @@ class Report:
             yield "stale: rounds of the slowest worker that a pull missed under MPI, mean/max"
             yield "       these runs are timing-dependent; replay DIR reproduces them"
         yield "wait time: fraction of simulated time that workers wait for communication"
-        exposed = [row.first.exposed[1] for row in self.rows if row.first.real]
+        exposed = [row.first.exposed[1] for row in self.rows if row.first.mpi_curve]
         if exposed:
             yield f"           ({mean(exposed):.0%} under MPI, where ranks may wait for a core too)"
         yield (
@@ -171,8 +140,8 @@ class Report:
             if why := checks.reasons(row.checks):
                 where = f"{row.entry.name} on {row.first.job.run.problem.name}"
                 yield f"{checks.verdict(row.checks.values()).value}  {where}: {why}"
-        for reason in dict.fromkeys(reason for _, reason in self.made.left_out):
-            names = ", ".join(entry.name for entry, why in self.made.left_out if why == reason)
+        for reason in dict.fromkeys(reason for _, reason in self.full_run.left_out):
+            names = ", ".join(entry.name for entry, why in self.full_run.left_out if why == reason)
             yield f"left out: {names}: {reason}"
 
     def save(self, machine: Mapping[str, Any], timelines: Sequence[Timeline] = ()) -> None:
@@ -183,13 +152,13 @@ class Report:
         from bench.html import write_report
         from bench.output.files import write
 
-        made, out = self.made, self.options.out
+        full_run, out = self.full_run, self.options.out
         (out / "replays").mkdir(exist_ok=True)
         for old in (out / "replays").glob("*.json"):
             old.unlink()
-        header = {**machine, "stages": dict(made.seconds)}
+        header = {**machine, "stages": dict(full_run.seconds)}
         for name, content in contents(
-            self.options, header, self.network, self.tables, self.verdicts, made.found
+            self.options, header, self.network, self.tables, self.verdicts, full_run.outcomes
         ):
             write(out / name, content)
         write(out / "timelines.json", [asdict(one) for one in timelines])

@@ -10,13 +10,13 @@ from typing import Any
 
 import numpy as np
 
-from bench.claims.bytes_on_the_wire import agrees
+from bench.claims.bytes_on_the_wire import traffic_matches
 from bench.commands.run.curves.checks import Check, summary
 from bench.commands.run.curves.reference import check_run
-from bench.harness.jobs import Found, Outcome, stale
-from bench.harness.predict import dense, per_clock
-from bench.harness.sweep import Choice, Table, gap
-from bench.harness.targets import Reached, Target, agreed_target, reached
+from bench.harness.jobs import Outcome, Outcomes, timing_dependent
+from bench.harness.predict import cost_per_round, dense_bytes
+from bench.harness.sweep import StepSizes, TunedTable, final_gap
+from bench.harness.targets import Target, TargetCost, common_target, cost_to_target
 from bench.harness.variants import Entry
 from bench.output import schema
 from mpiddl.architecture.allreduce import AllReduce
@@ -29,31 +29,15 @@ COVERAGE = 0.95
 
 
 @dataclass(frozen=True)
-class Row:
-    """One variant at its chosen step size.
-
-    Parameters
-    ----------
-    entry : Entry
-        The variant.
-    gam : float or None
-        The chosen step size; None if the variant string specifies one.
-    edge : bool
-        Whether `gam` is the first or last of the grid.
-    outcomes : sequence of Outcome
-        One per seed; the first was run under MPI too.
-    target : Target or None
-        The loss to reach.
-    best : bool
-        Whether no other row of the table has a lower mean f - f*.
-    """
+class TunedRow:
+    """One variant at its chosen step size."""
 
     entry: Entry
-    gam: float | None  # the step size
-    edge: bool
-    outcomes: Sequence[Outcome]
+    step_size: float | None  # None if the variant string specifies one
+    edge: bool  # whether the step size is the first or last of the grid
+    outcomes: Sequence[Outcome]  # one per seed; the first was run under MPI too
     target: Target | None
-    best: bool = False
+    best: bool = False  # whether no other row of the table has a lower mean f - f*
 
     @property
     def first(self) -> Outcome:
@@ -63,7 +47,7 @@ class Row:
     @cached_property
     def gap(self) -> Estimate:
         """The final f(xbar) - f*, with its confidence interval over seeds; inf on divergence."""
-        gaps = [gap(outcome) for outcome in self.outcomes]
+        gaps = [final_gap(outcome) for outcome in self.outcomes]
         return mean(gaps, COVERAGE) if all(map(isfinite, gaps)) else Estimate(inf, inf, inf)
 
     @property
@@ -74,21 +58,22 @@ class Row:
     @cached_property
     def formula(self) -> Evaluated | None:
         """The predicted messages and bytes per round, or None if there is no formula."""
-        return per_clock(self.first.job.run)
+        return cost_per_round(self.first.job.run)
 
     @property
-    def exact(self) -> bool:
+    def traffic_matches(self) -> bool:
         """Whether the traffic of every run matches the formula; True if there is no formula."""
         cost = self.formula
-        return cost is None or all(agrees(one, cost.messages, cost.bytes) for one in self.outcomes)
+        return cost is None or all(
+            traffic_matches(one, cost.messages, cost.bytes) for one in self.outcomes
+        )
 
     @property
-    def heavy(self) -> bool:
+    def exceeds_dense(self) -> bool:
         """Whether the variant compresses but sends more than an uncompressed all-reduce."""
         run = self.first.job.run
-        # clocks: communication rounds
         per_worker = self.first.sent / (run.problem.workers * run.clocks)
-        return self.entry.compressed and per_worker > dense(run)
+        return self.entry.compressed and per_worker > dense_bytes(run)
 
     @property
     def over_float32(self) -> float | None:
@@ -100,17 +85,17 @@ class Row:
         )
 
     @cached_property
-    def reached(self) -> Reached | None:
+    def target_cost(self) -> TargetCost | None:
         """The time and bytes needed to reach the target, or None."""
-        return reached(self.outcomes, self.target)
+        return cost_to_target(self.outcomes, self.target)
 
     @property
     def staleness(self) -> Mapping[str, float] | None:
         """The mean and maximum staleness of reads under MPI, in rounds; None if synchronous."""
-        services = self.first.services  # the event log
-        if services is None or not stale(self.first.job.run):
+        event_log = self.first.event_log
+        if event_log is None or not timing_dependent(self.first.job.run):
             return None
-        missing = services[:, FIELDS.index("staleness")]
+        missing = event_log[:, FIELDS.index("staleness")]
         missing = missing[missing >= 0]  # -1 marks events without a read
         return {"mean": float(missing.mean()), "max": int(missing.max())} if missing.size else None
 
@@ -122,20 +107,20 @@ class Row:
     def as_dict(self) -> dict[str, Any]:
         """Return the row of table.json."""
         run, first = self.first.job.run, self.first
-        variant, curve = run.variant, first.real or first.curve  # under MPI, or else simulated
-        to_target = self.reached or Reached(nan, nan)
-        record = schema.Row(
+        variant, curve = run.variant, first.mpi_curve or first.curve  # under MPI, or else simulated
+        to_target = self.target_cost or TargetCost(nan, nan)
+        record = schema.RowRecord(
             problem=run.problem.name,
             name=self.entry.name,
             variant=str(variant),
-            when=str(variant.sync),
-            with_whom=str(variant.architecture),
-            words=str(variant.channel),
-            step_size=self.gam,
+            synchronization=str(variant.sync),
+            architecture=str(variant.architecture),
+            compressor=str(variant.channel),
+            step_size=self.step_size,
             edge=self.edge,
             n=run.problem.workers,
             servers=variant.architecture.servers,
-            clocks=run.clocks,
+            rounds=run.clocks,
             gap=self.gap.value,
             gap_low=self.gap.low,
             gap_high=self.gap.high,
@@ -151,20 +136,22 @@ class Row:
             target=self.target.value if self.target else None,
             seconds_to_target=to_target.seconds,
             bytes_to_target=to_target.bytes,
-            repeatable=not stale(run),
+            repeatable=not timing_dependent(run),
             staleness=self.staleness,
-            same=first.same,
+            same=first.identical,
             best=self.best,
         )
-        return asdict(record) | summary(self.checks)
+        fields = asdict(record)
+        stored = {key: fields[name] for name, key in schema.STORED_KEYS.items() if name in fields}
+        return fields | stored | summary(self.checks)
 
 
-def excess_warning(row: Row) -> str:
+def excess_warning(row: TunedRow) -> str:
     """Return the warning for an all-gather that sends more than no compression, or ""."""
     run, architecture = row.first.job.run, row.first.job.run.variant.architecture
     compressor, problem = run.variant.channel.compressor, run.problem
     by_default = isinstance(architecture, AllReduce) and not architecture.reduce
-    if not (by_default and row.heavy) or compressor.linear:
+    if not (by_default and row.exceeds_dense) or compressor.linear:
         return ""
     remedy = "compress more, or use identity"
     shards = scatters("auto", compressor, (), problem.layout.size, problem.dtype, problem.workers)
@@ -173,20 +160,24 @@ def excess_warning(row: Row) -> str:
     return f"sends more than a dense all-reduce: {remedy}"
 
 
-def rows(table: Table, choice: Choice, found: Found, given: float | None) -> list[Row]:
+def build_rows(
+    table: TunedTable, choice: StepSizes, finished: Outcomes, given: float | None
+) -> list[TunedRow]:
     """Return the rows of `table`; `given` is the value of --target, or None."""
     runs = {
-        entry: [found[table.key(entry, choice[entry], seed)] for seed in table.seeds]
+        entry: [finished[table.key(entry, choice[entry], seed)] for seed in table.seeds]
         for entry in table.entries
     }
-    target = agreed_target(given, runs)
+    target = common_target(given, runs)
     unranked = []
     for entry, outcomes in runs.items():
-        tried, gam = entry.steps(table.grid), choice[entry]
-        edge = len(tried) > 1 and gam in (tried[0], tried[-1])
-        unranked.append(Row(entry, gam, edge, outcomes, target))
+        tried, step_size = entry.step_sizes(table.grid), choice[entry]
+        edge = len(tried) > 1 and step_size in (tried[0], tried[-1])
+        unranked.append(TunedRow(entry, step_size, edge, outcomes, target))
     best = min((row.gap.value for row in unranked), default=inf)
     return [
-        Row(row.entry, row.gam, row.edge, row.outcomes, target, row.gap.value == best < inf)
+        TunedRow(
+            row.entry, row.step_size, row.edge, row.outcomes, target, row.gap.value == best < inf
+        )
         for row in unranked
     ]

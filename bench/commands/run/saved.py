@@ -18,12 +18,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
-from bench.commands.run.rows import Row
+from bench.commands.run.rows import TunedRow
 from bench.harness import recordings
-from bench.harness.jobs import Found, Outcome, stale
+from bench.harness.jobs import Outcome, Outcomes, timing_dependent
 from bench.harness.judge import Verdict
-from bench.harness.predict import per_clock
-from bench.harness.sweep import Table
+from bench.harness.predict import cost_per_round
+from bench.harness.sweep import TunedTable
 from bench.harness.variants import Entry
 from bench.options import Options
 from bench.output.schema import CurveRecord, Facts
@@ -35,9 +35,9 @@ def contents(
     options: Options,
     machine: Mapping[str, Any],
     network: Preset,
-    tables: Mapping[str, tuple[Table, Sequence[Row]]],
+    tables: Mapping[str, tuple[TunedTable, Sequence[TunedRow]]],
     verdicts: Sequence[Verdict],
-    found: Found,
+    finished: Outcomes,
 ) -> Iterator[tuple[str, Any]]:
     """Yield the relative path and content of the result files of a `--full` run.
 
@@ -48,16 +48,16 @@ def contents(
         "seed": options.seed,
         "seeds": options.seeds,
         "network": {"name": network.name, **asdict(network.network)},
-        "gradient_seconds": {name: each[0].terms.compute for name, each in tables.items()},
+        "gradient_seconds": {name: each[0].settings.compute for name, each in tables.items()},
     }
     yield "machine.json", {**machine, "run": run}
     all_rows = [(table, row) for table, rows in tables.values() for row in rows]
-    yield "curves.json", [curve for each in all_rows for curve in _curves(*each, found)]
+    yield "curves.json", [curve for each in all_rows for curve in _curves(*each, finished)]
     yield "table.json", [row.as_dict() for _, row in all_rows]
     yield "verdicts.json", [verdict.as_dict() for verdict in verdicts]
     for table, row in all_rows:
         # The first seed ran under MPI, and its result depends on timing.
-        if row.first.real is not None and stale(row.first.job.run):
+        if row.first.mpi_curve is not None and timing_dependent(row.first.job.run):
             yield f"replays/{replay_name(row.entry, table.name)}", _replay(table, row, network)
 
 
@@ -66,7 +66,7 @@ def replay_name(entry: Entry, problem: str) -> str:
     return re.sub(r"[^\w.,=+-]+", "-", f"{entry.name}--{problem}.json")
 
 
-def _problem(table: Table, rows: Sequence[Row]) -> dict[str, Any]:
+def _problem(table: TunedTable, rows: Sequence[TunedRow]) -> dict[str, Any]:
     problem, target = table.problem(), rows[0].target if rows else None
     facts = Facts(
         d=problem.layout.size,
@@ -80,22 +80,22 @@ def _problem(table: Table, rows: Sequence[Row]) -> dict[str, Any]:
     return asdict(facts)
 
 
-def _curves(table: Table, row: Row, found: Found) -> Iterator[dict[str, Any]]:
+def _curves(table: TunedTable, row: TunedRow, finished: Outcomes) -> Iterator[dict[str, Any]]:
     """Yield all runs of one variant: every step size, further seeds, and the one under MPI."""
-    # gam: the step size
     trials = [
-        found[table.key(row.entry, gam, table.terms.seed)] for gam in row.entry.steps(table.grid)
+        finished[table.key(row.entry, step_size, table.settings.seed)]
+        for step_size in row.entry.step_sizes(table.grid)
     ]
     trials.extend(row.outcomes[1:])
     for outcome in trials:
         yield curve_record(row, outcome, outcome.curve, "simulator")
-        if outcome.real is not None:
-            yield curve_record(row, outcome, outcome.real, "mpi")
+        if outcome.mpi_curve is not None:
+            yield curve_record(row, outcome, outcome.mpi_curve, "mpi")
 
 
-def curve_record(row: Row, outcome: Outcome, curve: Curve, world: str) -> dict[str, Any]:
+def curve_record(row: TunedRow, outcome: Outcome, curve: Curve, world: str) -> dict[str, Any]:
     """Return one entry of curves.json; `world` is "simulator" or "mpi"."""
-    run, cost = outcome.job.run, per_clock(outcome.job.run)
+    run, cost = outcome.job.run, cost_per_round(outcome.job.run)
     columns: dict[str, Any] = curve.as_dict()
     record = CurveRecord(
         variant=str(run.variant),
@@ -105,7 +105,7 @@ def curve_record(row: Row, outcome: Outcome, curve: Curve, world: str) -> dict[s
         servers=run.variant.architecture.servers,
         seed=run.problem.seed,
         world=world,
-        step_size=None if row.gam is None else outcome.job.key[3],  # type: ignore[index]
+        step_size=None if row.step_size is None else outcome.job.key[3],  # type: ignore[index]
         chosen=str(run.variant) == str(row.first.job.run.variant),
         diverged=outcome.diverged,
         **columns,
@@ -114,10 +114,10 @@ def curve_record(row: Row, outcome: Outcome, curve: Curve, world: str) -> dict[s
     return dict(vars(record))  # asdict would copy every number
 
 
-def _replay(table: Table, row: Row, network: Preset) -> dict[str, Any]:
-    services, curve = row.first.services, row.first.real  # services: the event log
-    assert services is not None
+def _replay(table: TunedTable, row: TunedRow, network: Preset) -> dict[str, Any]:
+    event_log, curve = row.first.event_log, row.first.mpi_curve
+    assert event_log is not None
     assert curve is not None
-    return recordings.content(
-        row.first.job.run, curve, services, network, table.terms.compute, row.first.arithmetic
+    return recordings.to_json(
+        row.first.job.run, curve, event_log, network, table.settings.compute, row.first.arithmetic
     )

@@ -14,13 +14,13 @@ from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
-from bench.harness.judge import Outcome, Verdict, written
+from bench.harness.judge import Decision, Verdict, format_prediction
 from bench.output.numbers import number, short
 
 if TYPE_CHECKING:
-    from bench.commands.run.rows import Row  # imports the cost formulas, which is slow
+    from bench.commands.run.rows import TunedRow  # imports the cost formulas, which is slow
 
-STYLES = {Outcome.HOLDS: "green", Outcome.FAILS: "bold red", Outcome.UNDECIDED: "yellow"}
+STYLES = {Decision.HOLDS: "green", Decision.FAILS: "bold red", Decision.UNDECIDED: "yellow"}
 WIDE = 92  # terminal width from which columns are two spaces apart
 HEADERS = (
     *("\nvariant", "step\nsize ", "\n{f}", "\n95 %", "test\nacc.", "{B}\nsent ", "\n"),
@@ -29,17 +29,10 @@ HEADERS = (
 NAME_WIDTH = 21  # characters shown of a variant's name
 
 
-def variants_table(rows: Sequence[Row], measure: str, width: int) -> Text:
-    """Return the table of variants, two lines each.
+def variants_table(rows: Sequence[TunedRow], measure: str, width: int) -> Text:
+    """Return the table of variants, two lines each; `measure` is ``f - f*`` or ``f``.
 
-    Parameters
-    ----------
-    rows : sequence of Row
-        The variants of one problem.
-    measure : str
-        The name of the metric: ``f - f*`` or ``f``.
-    width : int
-        The terminal width. With narrow spacing the table fits in 80 columns.
+    In a terminal narrower than `WIDE`, the table fits in 80 columns.
     """
     unit, unit_name = (1e6, "MB") if max(row.first.sent for row in rows) >= 1e6 else (1e3, "kB")
     head = [title.format(f=measure, B=unit_name) for title in HEADERS]
@@ -59,10 +52,10 @@ def variants_table(rows: Sequence[Row], measure: str, width: int) -> Text:
     for row, line in zip(rows, lines, strict=True):
         text.append(f"{_joined(line, widths, gap)}\n", "bold" if row.best else "")
         text.append(f"    {_variant_string(row)}\n", "dim")
-        if not row.exact:
+        if not row.traffic_matches:
             text.append("    the bytes differ from their formula\n", "bold red")
-        if row.first.differs:
-            text.append(f"    MPI and simulator differ in {row.first.differs}\n", "bold red")
+        if row.first.difference:
+            text.append(f"    MPI and simulator differ in {row.first.difference}\n", "bold red")
     text.rstrip()
     return text
 
@@ -73,27 +66,26 @@ def _joined(cells: Sequence[str], widths: Sequence[int], gap: int) -> str:
     return (" " * gap).join(parts).rstrip()
 
 
-def _variant_string(row: Row) -> str:
+def _variant_string(row: TunedRow) -> str:
     run = row.first.job.run
     servers = run.variant.architecture.servers
     return f"{run.variant}" + (f"   (n = {run.problem.workers})" if servers else "")
 
 
-def _cells(row: Row, unit: float) -> list[str]:
+def _cells(row: TunedRow, unit: float) -> list[str]:
     """Return the cells of one row; bytes in units of `unit`."""
-    gap, to_target = row.gap, row.reached
+    gap, to_target = row.gap, row.target_cost
     half_width = (gap.high - gap.low) / 2 / gap.value if gap.value else 0.0
     staleness, name = row.staleness, row.entry.name
     name = name if len(name) <= NAME_WIDTH else f"{name[: NAME_WIDTH - 2]}.."
-    # gam: the step size
     return [
         f"{'*' if row.best else ' '} {name}",
-        ("own" if row.gam is None else f"{row.gam:g}") + ("!" if row.edge else " "),
+        ("own" if row.step_size is None else f"{row.step_size:g}") + ("!" if row.edge else " "),
         _gap(row),
         f"±{half_width:.0%}" if isfinite(gap.value) and len(row.outcomes) > 1 else "",
         f"{row.accuracy:.1%}" if isfinite(row.accuracy) else "",
-        short(row.first.sent, unit) + ("^" if row.heavy else " "),
-        "-" if row.formula is None else "=" if row.exact else "DIFFERS",
+        short(row.first.sent, unit) + ("^" if row.exceeds_dense else " "),
+        "-" if row.formula is None else "=" if row.traffic_matches else "DIFFERS",
         f"{row.first.exposed[0]:.0%}",
         short(to_target.seconds if to_target else None, 1e-3),
         short(to_target.bytes if to_target else None, unit),
@@ -101,7 +93,7 @@ def _cells(row: Row, unit: float) -> list[str]:
     ]
 
 
-def _gap(row: Row) -> str:
+def _gap(row: TunedRow) -> str:
     value = row.gap.value
     if not isfinite(value):
         return "diverged"
@@ -118,9 +110,8 @@ def verdicts_table(verdicts: Sequence[Verdict]) -> Table:
         interval = f" [{number(verdict.low)}, {number(verdict.high)}]"
         if isnan(verdict.low) or verdict.low == verdict.high:
             interval = ""
-        numbers = (
-            f"predicted {written(verdict, number)}, measured {number(verdict.measured)}{interval}"
-        )
+        predicted = format_prediction(verdict, number)
+        numbers = f"predicted {predicted}, measured {number(verdict.measured)}{interval}"
         below = Text(f"{verdict.theorem}: {verdict.reason}", "dim")
         outcome = Text(verdict.outcome.value, STYLES[verdict.outcome])
         table.add_row(outcome, Group(Text(verdict.claim, "bold"), Text(numbers), below))

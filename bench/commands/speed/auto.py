@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from bench.commands.speed.collectives import BLOCKING, Case
-from bench.commands.speed.measure import Measure, alternate, of_repetitions
+from bench.commands.speed.measure import Measurement, alternate, summarize
 from mpiddl.comm.collectives import allreduces
 from mpiddl.errors import ProtocolError
 from mpiddl.reduction import SharedGradient, allreduce
@@ -32,41 +32,43 @@ CASES = {  # the least speed-up over MPI_Allreduce
     Case(64 << 20, np.float32, 1, 5): 1.5,
 }
 LONG, ZERO_COPY = 16 << 20, 4.0  # from this size, the least speed-up of the zero-copy form
-FIXED = 1.15  # limit on the time relative to the fastest fixed algorithm
-MEMORY = 512 << 20  # sizes are skipped if all ranks' vectors together are larger
+MAX_OVER_FIXED = 1.15  # limit on the time relative to the fastest fixed algorithm
+MAX_MEMORY = 512 << 20  # sizes are skipped if all ranks' vectors together are larger
 UNIT = "x as fast as MPI"
 
 
-def automatic(comm: MPICommunicator) -> list[Measure]:
+def time_auto(comm: MPICommunicator) -> list[Measurement]:
     """Return the results on rank 0, and [] elsewhere; collective over COMM_WORLD."""
-    cases = [case for case in CASES if case.nbytes * comm.size <= MEMORY]
+    cases = [case for case in CASES if case.nbytes * comm.size <= MAX_MEMORY]
     return [measure for case in cases for measure in _measured(comm, case)]
 
 
-def _measured(comm: MPICommunicator, case: Case) -> Iterator[Measure]:
+def _measured(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
     from mpi4py.MPI import COMM_WORLD
 
     x = np.full(case.nbytes // np.dtype(case.dtype).itemsize, comm.rank, case.dtype)
     y, shared = np.empty_like(x), SharedGradient(x.shape, x.dtype)
     shared.array = x
     names = [*allreduces] if comm.size <= max(RANKS) else ["auto"]  # the others would take minutes
-    ways: dict[str, Callable[[], object]] = {
+    contenders: dict[str, Callable[[], object]] = {
         name: partial(allreduce, x, COMM_WORLD, out=y, collective=name) for name in names
     }
-    ways |= {BLOCKING: partial(COMM_WORLD.Allreduce, x, y), "zero-copy": shared.allreduce}
+    contenders |= {BLOCKING: partial(COMM_WORLD.Allreduce, x, y), "zero-copy": shared.allreduce}
     for name in ("auto", "zero-copy"):
-        if not np.all(ways[name]() == (comm.size - 1) / 2):
+        if not np.all(contenders[name]() == (comm.size - 1) / 2):
             raise ProtocolError(f"{name} computed a wrong mean of {case}")
-    taken = alternate(comm, ways, case.repetitions, case.calls)
-    if taken is None:
+    timings = alternate(comm, contenders, case.repetitions, case.calls)
+    if timings is None:
         return
-    held = comm.size in RANKS
+    limited = comm.size in RANKS
     limits = {"auto": CASES[case], "zero-copy": ZERO_COPY if case.nbytes >= LONG else None}
     for name, limit in limits.items():
-        ratios, what = taken[BLOCKING] / taken[name], f"{name}, {case}"
+        ratios, what = timings[BLOCKING] / timings[name], f"{name}, {case}"
         what += " (no shared memory)" * (name == "zero-copy" and not shared.zero_copy)
-        yield of_repetitions(what, UNIT, ratios, limit if held else None, at_least=True)
+        yield summarize(what, UNIT, ratios, limit if limited else None, at_least=True)
     if fixed := {*names} - {"auto"}:
-        best = min(fixed, key=lambda name: np.median(taken[name]))
-        ratios = taken["auto"] / taken[best]
-        yield of_repetitions(f"auto / best, {case}", f"x {best}", ratios, FIXED if held else None)
+        best = min(fixed, key=lambda name: np.median(timings[name]))
+        ratios = timings["auto"] / timings[best]
+        yield summarize(
+            f"auto / best, {case}", f"x {best}", ratios, MAX_OVER_FIXED if limited else None
+        )

@@ -19,19 +19,11 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-class Exchange:
-    """One rank's side of the exchange of one bucket; collective.
+class BucketExchange:
+    """One rank's side of the exchange of one bucket, for at most `total` rounds; collective.
 
-    Parameters
-    ----------
-    comm : MPICommunicator
-        The communicator; every rank is a worker.
-    text : str
-        Architecture and channel in variant syntax, such as ``gossip:ring / identity``.
-    step : float32 (b,)
-        The update subtracted from the model before each round.
-    total : int
-        Maximum number of communication rounds.
+    `text` is an architecture and a channel, such as ``gossip:ring / identity``. The update `step`,
+    float32 (b,), is subtracted from the model before each round. Every rank is a worker.
     """
 
     def __init__(self, comm: MPICommunicator, text: str, step: Array, total: int) -> None:
@@ -39,33 +31,30 @@ class Exchange:
         layout = Layout(("x",), (step.shape,))
         (bucket,) = variant.schedule.plan(layout, step.itemsize).buckets
         replica = Replica(np.zeros_like(step), accumulate=True)
-        # lane: the bucket's state; seats: the inner and outer optimizers
         self.lane, self.step = (
             BucketState(replica, bucket, (slice(0, step.size),), variant.seats, True),
             step,
         )
-        # served: servers hold the global model
         recorder = Recorder(total, (total,) * comm.size, comm.rank, variant.architecture.served)
-        # speakers: the number of senders
         self.engine, key = Engine(comm), Key(0, comm.rank, 0, speakers=comm.size)
         self.lane.exchange = variant.architecture.open(
             ExchangeContext(
                 comm.lane(0), self.engine, self.lane, variant.channel, key, variant.sync, recorder
             )
         )
-        self.clock = 0
+        self.round = 0
 
-    def clocks(self, many: int) -> None:
-        """Run `many` communication rounds."""
-        self._run(self._clocks(many))
+    def run_rounds(self, count: int) -> None:
+        """Run `count` communication rounds."""
+        self._run(self._rounds(count))
 
-    def _clocks(self, many: int) -> Task[None]:
+    def _rounds(self, count: int) -> Task[None]:
         state = self.lane
-        for _ in range(many):
+        for _ in range(count):
             state.x -= self.step
-            state.push(self.clock)
-            yield from state.pull(self.clock, self.clock)
-            self.clock += 1
+            state.push(self.round)
+            yield from state.pull(self.round, self.round)
+            self.round += 1
 
     def _run(self, task: Task[None]) -> None:
         # Wait for this task only: server tasks stay alive between measurements.

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from bench.commands.speed.measure import Measure, alternate, judged, of_repetitions
+from bench.commands.speed.measure import Measurement, alternate, limits_apply, summarize
 from mpiddl.comm.collectives import Allreduce, collective
 from mpiddl.comm.engine import Engine
 
@@ -54,24 +54,26 @@ CASES = (
 )
 
 
-def allreduces(comm: MPICommunicator) -> list[Measure]:
+def time_fixed(comm: MPICommunicator) -> list[Measurement]:
     """Return all-reduce times relative to MPI's on rank 0, and [] elsewhere; collective."""
     return [measure for case in CASES for measure in _measured(comm, case)]
 
 
-def _measured(comm: MPICommunicator, case: Case) -> Iterator[Measure]:
-    taken = seconds(comm, case, (*OURS, "native"))
-    if taken is None:
+def _measured(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
+    timings = time_allreduces(comm, case, (*OURS, "native"))
+    if timings is None:
         return
     for name in OURS:
         what = f"{name}, {case}"
-        held = case.judged and name == JUDGED and judged(comm, RANKS)
-        limit = LIMIT if held else None
-        for unit, other, most in zip(UNITS, (BLOCKING, "native"), (limit, None), strict=True):
-            yield of_repetitions(what, unit, taken[name] / taken[other], most)
+        limited = case.judged and name == JUDGED and limits_apply(comm, RANKS)
+        limit = LIMIT if limited else None
+        for unit, other, max_ratio in zip(UNITS, (BLOCKING, "native"), (limit, None), strict=True):
+            yield summarize(what, unit, timings[name] / timings[other], max_ratio)
 
 
-def seconds(comm: MPICommunicator, case: Case, names: Sequence[str]) -> dict[str, Any] | None:
+def time_allreduces(
+    comm: MPICommunicator, case: Case, names: Sequence[str]
+) -> dict[str, Any] | None:
     """Return the slowest rank's time in each repetition, by algorithm; collective.
 
     The algorithms alternate, and `BLOCKING` is MPI_Allreduce. Ranks other than 0 return None.
@@ -82,7 +84,7 @@ def seconds(comm: MPICommunicator, case: Case, names: Sequence[str]) -> dict[str
     def run(algorithm: Allreduce) -> None:
         engine.run(algorithm(comm, x))
 
-    ways = {name: partial(run, collective(name, comm.size)) for name in names}
-    ways[BLOCKING] = partial(comm.native_sum, x)
+    contenders = {name: partial(run, collective(name, comm.size)) for name in names}
+    contenders[BLOCKING] = partial(comm.native_sum, x)
     reset = partial(x.fill, 1)  # repeated sums would overflow
-    return alternate(comm, ways, case.repetitions, case.calls, reset)
+    return alternate(comm, contenders, case.repetitions, case.calls, reset)

@@ -13,15 +13,15 @@ from typing import Any
 
 import numpy as np
 
-from bench.commands.speed.measure import Measure, of_repetitions
+from bench.commands.speed.measure import Measurement, summarize
 from mpiddl.arrays import blocks
 from mpiddl.compression import Key, compressors
 from mpiddl.compression.coding import write_signs
 from mpiddl.compression.direct import opened
 
 ENTRIES, VECTORS, REPETITIONS = 2**20, 12, 11
-FAR, FAR_REPETITIONS = 25 * 2**20, 3  # entries of a vector far larger than the cache
-LATE = Key(0, 0, 0, turn=10**6)  # a round after any compressor's warm-up phase
+LONG_ENTRIES, LONG_REPETITIONS = 25 * 2**20, 3  # entries of a vector far larger than the cache
+LATE_KEY = Key(0, 0, 0, turn=10**6)  # a round after any compressor's warm-up phase
 LIMITS: dict[str, tuple[float | None, float | None]] = {  # encode, decode; in memory copies
     "sign": (None, 1.2),
     "threshold:2.6": (4, None),
@@ -30,10 +30,13 @@ LIMITS: dict[str, tuple[float | None, float | None]] = {  # encode, decode; in m
     "qsgd:127,dither=recycled": (2.5, None),
 }
 UNIT = "x memory copy"
-PACKED = 1.2  # limit for packing the sign bits alone
-ENOUGH = 0.2  # time budget in seconds: slow compressors get fewer repetitions
+PACK_LIMIT = 1.2  # limit for packing the sign bits alone
+TIME_BUDGET = 0.2  # time budget in seconds: slow compressors get fewer repetitions
 SUMMED = "powersgd:4"  # timed on one rank: both projections and the reconstruction
-SUMS, FAR_SUMS = 3.5, 5  # limits; two reads and a write of a long vector take almost 3 copies
+SUMMED_LIMIT, LONG_SUMMED_LIMIT = (
+    3.5,
+    5,
+)  # limits; two reads and a write of a long vector take almost 3 copies
 TYPICAL = {  # settings for compressors whose defaults do not compress
     "after": "after:10*sign",
     "clip": "clip*terngrad",
@@ -42,67 +45,60 @@ TYPICAL = {  # settings for compressors whose defaults do not compress
 }
 
 
-def names() -> list[str]:
+def builtin_names() -> list[str]:
     """Return the names of the built-in compressors, excluding examples."""
-    # room: the package that the registry scans
     return [name for name in compressors if compressors.room in compressors[name].__module__]
 
 
-def here() -> list[str]:
+def typical_specs() -> list[str]:
     """Return a typical specification of each built-in compressor."""
-    return [TYPICAL.get(name, name) for name in names()]
+    return [TYPICAL.get(name, name) for name in builtin_names()]
 
 
-class Bench:
-    """Gaussian input vectors and matching output buffers (`room`).
-
-    Parameters
-    ----------
-    entries, vectors : int
-        Length and number of the vectors.
-    """
+class CompressorTimer:
+    """Times work on `vectors` Gaussian vectors of `entries`, each with an output buffer."""
 
     def __init__(self, entries: int, vectors: int) -> None:
         rng = np.random.default_rng(0)
         self.vectors = np.empty((vectors, entries), np.float32)
         for vector in self.vectors:
             rng.standard_normal(out=vector, dtype=np.float32)
-        self.room = np.zeros_like(self.vectors)
+        self.outputs = np.zeros_like(self.vectors)
 
     def copies(self, repetitions: int, *work: Callable[[Any, Any], object]) -> Any:
         """Return the time of each `work` relative to a memory copy, (repetitions, len(work))."""
-        taken = np.empty((repetitions + 1, len(work) + 1))
-        turn = 0
-        for row in taken:
+        timings = np.empty((repetitions + 1, len(work) + 1))
+        index = 0
+        for row in timings:
             for column, task in enumerate((_copy, *work)):
-                turn = (turn + 1) % len(self.vectors)
+                index = (index + 1) % len(self.vectors)
                 began = time.thread_time()
-                task(self.vectors[turn], self.room[turn])
+                task(self.vectors[index], self.outputs[index])
                 row[column] = time.thread_time() - began
-        return taken[1:, 1:] / taken[1:, :1]  # drop the warm-up
+        return timings[1:, 1:] / timings[1:, :1]  # drop the warm-up
 
     def seconds(self, repetitions: int) -> float:
         """Return the median time of a copy."""
-        taken = []
-        for turn in range(repetitions):
-            vector, out = (one[turn % len(one)] for one in (self.vectors, self.room))
+        timings = []
+        for index in range(repetitions):
+            vector, out = (one[index % len(one)] for one in (self.vectors, self.outputs))
             began = time.thread_time()
             _copy(vector, out)
-            taken.append(time.thread_time() - began)
-        return float(np.median(taken))
+            timings.append(time.thread_time() - began)
+        return float(np.median(timings))
 
-    def word(self, text: str, repetitions: int) -> Any:
+    def time_compressor(self, text: str, repetitions: int) -> Any:
         """Time the compressor `text` in memory copies: (<= repetitions, 2), encode and decode."""
         compressor, first = compressors.parse(text), self.vectors[0]
         payload = np.empty(compressor.wire(first.size, first.dtype).nbytes, np.uint8)
         began = time.thread_time()
-        used = compressor.encode(first, payload, LATE)
+        used = compressor.encode(first, payload, LATE_KEY)
         took, message = time.thread_time() - began, payload[:used].copy()
-        repetitions = min(repetitions, max(2, int(ENOUGH / took)))
+        repetitions = min(repetitions, max(2, int(TIME_BUDGET / took)))
         return self.copies(
             repetitions,
-            lambda v, out: compressor.encode(v, payload, LATE),
-            lambda v, out: compressor.decode(message, out, LATE),
+            lambda v, out: compressor.encode(v, payload, LATE_KEY),
+            lambda v, out: compressor.decode(message, out, LATE_KEY),
         )
 
 
@@ -112,7 +108,7 @@ def _copy(v: Any, out: Any) -> None:
 
 def _summing(text: str, like: Any) -> Callable[[Any, Any], object]:
     """Return a function that runs the all-reduce rounds of compressor `text` on a single rank."""
-    channel = opened(compressors.parse(text), like, LATE)  # opened: the state of a direct channel
+    channel = opened(compressors.parse(text), like, LATE_KEY)
 
     def compress(v: Any, out: Any) -> None:
         rounds = channel.rounds(v)
@@ -130,31 +126,32 @@ def _pack(v: Any, out: Any) -> None:
         write_signs(np.signbit(block), part, packed)
 
 
-def codes() -> list[Measure]:
+def time_compressors() -> list[Measurement]:
     """Time all compressors in memory copies, and those with a limit also on long vectors."""
-    near = Bench(ENTRIES, VECTORS)
+    timer = CompressorTimer(ENTRIES, VECTORS)
     rows = [
-        of_repetitions("signs packed", UNIT, near.copies(REPETITIONS, _pack), PACKED),
-        _sums(near, REPETITIONS, "", SUMS),
-        *_rows(near, dict.fromkeys([*LIMITS, *here()]), REPETITIONS, ""),
+        summarize("signs packed", UNIT, timer.copies(REPETITIONS, _pack), PACK_LIMIT),
+        _summed_row(timer, REPETITIONS, "", SUMMED_LIMIT),
+        *_rows(timer, dict.fromkeys([*LIMITS, *typical_specs()]), REPETITIONS, ""),
     ]
-    del near
-    far = Bench(FAR, 1)
+    del timer
+    long_timer = CompressorTimer(LONG_ENTRIES, 1)
     return [
         *rows,
-        _sums(far, FAR_REPETITIONS, ", 25M", FAR_SUMS),
-        *_rows(far, LIMITS, FAR_REPETITIONS, ", 25M"),
+        _summed_row(long_timer, LONG_REPETITIONS, ", 25M", LONG_SUMMED_LIMIT),
+        *_rows(long_timer, LIMITS, LONG_REPETITIONS, ", 25M"),
     ]
 
 
-def _sums(bench: Bench, repetitions: int, suffix: str, limit: float) -> Measure:
-    ratios = bench.copies(repetitions, _summing(SUMMED, bench.vectors[0]))
-    return of_repetitions(f"{SUMMED} summed{suffix}", UNIT, ratios, limit)
+def _summed_row(timer: CompressorTimer, repetitions: int, suffix: str, limit: float) -> Measurement:
+    ratios = timer.copies(repetitions, _summing(SUMMED, timer.vectors[0]))
+    return summarize(f"{SUMMED} summed{suffix}", UNIT, ratios, limit)
 
 
-def _rows(bench: Bench, texts: Iterable[str], repetitions: int, suffix: str) -> Iterator[Measure]:
+def _rows(
+    timer: CompressorTimer, texts: Iterable[str], repetitions: int, suffix: str
+) -> Iterator[Measurement]:
     for text in texts:
-        # word: time a compressor
-        both = zip(("enc", "dec"), bench.word(text, repetitions).T, strict=True)
+        both = zip(("enc", "dec"), timer.time_compressor(text, repetitions).T, strict=True)
         for (what, ratios), limit in zip(both, LIMITS.get(text, (None, None)), strict=True):
-            yield of_repetitions(f"{text} {what}{suffix}", UNIT, ratios, limit)
+            yield summarize(f"{text} {what}{suffix}", UNIT, ratios, limit)

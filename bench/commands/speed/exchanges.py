@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from bench.commands.speed.bucket import Exchange
-from bench.commands.speed.measure import Measure, judged, of_repetitions
+from bench.commands.speed.bucket import BucketExchange
+from bench.commands.speed.measure import Measurement, limits_apply, summarize
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -24,38 +24,38 @@ if TYPE_CHECKING:
 WORKERS = 8  # number of ranks at which the limit applies, with MPICH
 LIMIT = 1.3  # relative to the plain mpi4py loop
 SIZES = (64 << 10, 256 << 10)  # entries of a model, float32
-CLOCKS, REPETITIONS = 4, 15
-LINES = {"gossip:ring": "gossip round", "ps": "parameter server round"}
+ROUNDS, REPETITIONS = 4, 15
+LABELS = {"gossip:ring": "gossip round", "ps": "parameter server round"}
 
 
-def exchanges(comm: MPICommunicator) -> list[Measure]:
+def time_exchanges(comm: MPICommunicator) -> list[Measurement]:
     """Return round times relative to plain mpi4py on rank 0, and [] elsewhere; collective."""
     return [
         measure
-        for architecture in LINES
+        for architecture in LABELS
         for entries in SIZES
         for measure in _measured(comm, architecture, entries)
     ]
 
 
-def _measured(comm: MPICommunicator, architecture: str, entries: int) -> Iterator[Measure]:
-    total = CLOCKS * (REPETITIONS + 1)
-    ours = Exchange(comm, f"{architecture} / identity", np.full(entries, STEP), total)
+def _measured(comm: MPICommunicator, architecture: str, entries: int) -> Iterator[Measurement]:
+    total = ROUNDS * (REPETITIONS + 1)
+    ours = BucketExchange(comm, f"{architecture} / identity", np.full(entries, STEP), total)
     bare = BARE[architecture](comm, entries)
-    taken = np.empty((REPETITIONS + 1, 2))
-    for row in taken:
-        for column, clocks in enumerate((ours.clocks, bare.clocks)):
+    timings = np.empty((REPETITIONS + 1, 2))
+    for row in timings:
+        for column, run_rounds in enumerate((ours.run_rounds, bare.run_rounds)):
             comm.rendezvous()
             began = time.perf_counter()
-            clocks(CLOCKS)
+            run_rounds(ROUNDS)
             row[column] = time.perf_counter() - began
     ours.close()
-    per_rank = comm.gather(taken[1:])  # drop the warm-up
+    per_rank = comm.gather(timings[1:])  # drop the warm-up
     if per_rank is not None:
         slowest = np.max(per_rank, axis=0)
-        what = f"{LINES[architecture]}, {entries * 4 >> 10} KB"
-        limit = LIMIT if judged(comm, WORKERS) else None
-        yield of_repetitions(what, "x bare loop", slowest[:, 0] / slowest[:, 1], limit)
+        what = f"{LABELS[architecture]}, {entries * 4 >> 10} KB"
+        limit = LIMIT if limits_apply(comm, WORKERS) else None
+        yield summarize(what, "x bare loop", slowest[:, 0] / slowest[:, 1], limit)
 
 
 STEP = np.float32(1e-3)
@@ -69,30 +69,30 @@ class BareGossip:
 
         self.wait, self.raw = MPI.Request.Waitall, MPI.COMM_WORLD
         n, me = comm.size, comm.rank
-        self.near = sorted({(me + 1) % n, (me - 1) % n} - {me})
+        self.neighbours = sorted({(me + 1) % n, (me - 1) % n} - {me})
         self.x, self.anchor, self.delta, self.payload, self.mixed, self.part, self.decoded = (
             np.zeros(entries, np.float32) for _ in range(7)
         )
-        self.buffers = {source: np.empty(entries, np.float32) for source in self.near}
-        self.weight = np.float32(1 / (len(self.near) + 1))
+        self.buffers = {source: np.empty(entries, np.float32) for source in self.neighbours}
+        self.weight = np.float32(1 / (len(self.neighbours) + 1))
         self.me = me
 
-    def clocks(self, many: int) -> None:
-        """Run `many` communication rounds."""
-        for _ in range(many):
-            self._clock()
+    def run_rounds(self, count: int) -> None:
+        """Run `count` communication rounds."""
+        for _ in range(count):
+            self._round()
 
-    def _clock(self) -> None:
+    def _round(self) -> None:
         x, anchor, mixed, part, decoded = self.x, self.anchor, self.mixed, self.part, self.decoded
         x -= STEP
         np.subtract(anchor, x, out=self.delta)
         np.isfinite(self.delta.sum())
         self.payload[...] = x
         requests = [self.raw.Irecv(buffer, source, 1) for source, buffer in self.buffers.items()]
-        requests += [self.raw.Isend(self.payload, dest, 1) for dest in self.near]
+        requests += [self.raw.Isend(self.payload, dest, 1) for dest in self.neighbours]
         self.wait(requests)
         mixed[...] = 0
-        for source in sorted([self.me, *self.near]):
+        for source in sorted([self.me, *self.neighbours]):
             decoded[...] = self.payload if source == self.me else self.buffers[source]
             np.multiply(decoded, self.weight, out=part)
             mixed += part
@@ -121,25 +121,25 @@ class BareServers:
             np.zeros(entries, np.float32) for _ in range(4)
         )
         own = self.shards[self.me]
-        self.served, self.mean, self.reply, self.decoded = (
+        self.server_shard, self.mean, self.reply, self.decoded = (
             np.zeros(own.stop - own.start, np.float32) for _ in range(4)
         )
-        self.pushed = {source: np.empty_like(self.served) for source in self.others}
-        self.answers = np.empty(entries, np.float32)
+        self.pushed = {source: np.empty_like(self.server_shard) for source in self.others}
+        self.replies = np.empty(entries, np.float32)
 
-    def clocks(self, many: int) -> None:
-        """Run `many` communication rounds."""
-        for _ in range(many):
-            self._clock()
+    def run_rounds(self, count: int) -> None:
+        """Run `count` communication rounds."""
+        for _ in range(count):
+            self._round()
 
-    def _clock(self) -> None:
+    def _round(self) -> None:
         raw, mean, shards = self.raw, self.mean, self.shards
         self.x -= STEP
         np.subtract(self.anchor, self.x, out=self.delta)
         np.isfinite(self.delta.sum())
         self.payload[...] = self.delta
         pushes = [raw.Irecv(buffer, source, 1) for source, buffer in self.pushed.items()]
-        pulls = [raw.Irecv(self.answers[shards[other]], other, 2) for other in self.others]
+        pulls = [raw.Irecv(self.replies[shards[other]], other, 2) for other in self.others]
         sends = [raw.Isend(self.payload[shards[other]], other, 1) for other in self.others]
         self.wait(pushes)
         mean[...] = 0
@@ -148,15 +148,15 @@ class BareServers:
             self.decoded[...] = self.payload[shards[self.me]] if own else self.pushed[source]
             mean += self.decoded
         mean /= len(shards)
-        self.served -= mean
-        np.isfinite(self.served.sum())
-        self.reply[...] = self.served
+        self.server_shard -= mean
+        np.isfinite(self.server_shard.sum())
+        self.reply[...] = self.server_shard
         sends += [raw.Isend(self.reply, other, 2) for other in self.others]
         self.wait([*pulls, *sends])
-        self.answers[shards[self.me]] = self.reply
+        self.replies[shards[self.me]] = self.reply
         self.decoded[...] = self.reply
         for shard in shards:
-            self.payload[shard] = self.answers[shard]  # stands in for decoding
+            self.payload[shard] = self.replies[shard]  # stands in for decoding
             self.anchor[shard] = self.payload[shard]
         self.x[...] = self.anchor
 

@@ -9,37 +9,23 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from bench.perfmodel.machine import together
+from bench.perfmodel.machine import barrier
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
 @dataclass(frozen=True)
-class Measure:
-    """One benchmark result.
-
-    Parameters
-    ----------
-    what : str
-        Name of the benchmark.
-    unit : str
-        Unit or baseline, printed after the value.
-    median, low, high : float
-        The median of the repetitions, and their quartiles.
-    limit : float or None
-        Bound on the median; None if the result is informational.
-    at_least : bool
-        Whether higher is better, which makes `limit` a lower bound.
-    """
+class Measurement:
+    """One benchmark result: the median and the quartiles of its repetitions."""
 
     what: str
-    unit: str
+    unit: str  # or the baseline, printed after the value
     median: float
     low: float
     high: float
-    limit: float | None = None
-    at_least: bool = False
+    limit: float | None = None  # on the median; None if the result is not judged
+    at_least: bool = False  # whether higher is better, which makes `limit` a lower bound
 
     @property
     def holds(self) -> bool:
@@ -49,51 +35,51 @@ class Measure:
         return self.median >= self.limit if self.at_least else self.median <= self.limit
 
 
-def of_repetitions(
+def summarize(
     what: str,
     unit: str,
     values: Sequence[float],
     limit: float | None = None,
     *,
     at_least: bool = False,
-) -> Measure:
+) -> Measurement:
     """Summarize `values`, one per repetition, by their median and quartiles."""
     low, median, high = (float(one) for one in np.quantile(values, (0.25, 0.5, 0.75)))
-    return Measure(what, unit, median, low, high, limit, at_least)
+    return Measurement(what, unit, median, low, high, limit, at_least)
 
 
 def alternate(
     comm: MPICommunicator,
-    ways: Mapping[str, Callable[[], object]],
+    contenders: Mapping[str, Callable[[], object]],
     repetitions: int,
     calls: int = 1,
     reset: Callable[[], object] = lambda: None,
 ) -> dict[str, Any] | None:
-    """Time `calls` calls of each of `ways` in turn, after an untimed `reset`; collective.
+    """Time `calls` calls of each contender in turn, after an untimed `reset`; collective.
 
     Rank 0 returns the slowest rank's seconds (repetitions,) by name, and the others None.
     """
-    taken = np.empty((repetitions + 1, len(ways)))
-    for row in taken:
-        for column, way in enumerate(ways.values()):
+    timings = np.empty((repetitions + 1, len(contenders)))
+    for row in timings:
+        for column, contender in enumerate(contenders.values()):
             reset()
-            together(comm)  # a barrier
+            barrier(comm)
             began = time.perf_counter()
             for _ in range(calls):
-                way()
+                contender()
             row[column] = time.perf_counter() - began
-    per_rank = comm.gather(taken[1:])  # drop the warm-up
+    per_rank = comm.gather(timings[1:])  # drop the warm-up
     if per_rank is None:
         return None
-    return dict(zip(ways, np.max(per_rank, axis=0).T, strict=True))
+    return dict(zip(contenders, np.max(per_rank, axis=0).T, strict=True))
 
 
-def judged(comm: MPICommunicator, ranks: int) -> bool:
+def limits_apply(comm: MPICommunicator, ranks: int) -> bool:
     """Return whether limits apply: they assume `ranks` ranks and MPICH."""
     return comm.size == ranks and comm.library.startswith("MPICH")
 
 
-def best(attempts: Sequence[Sequence[Measure]]) -> list[Measure]:
+def best(attempts: Sequence[Sequence[Measurement]]) -> list[Measurement]:
     """Return the best attempt for each row; kept for compatibility, and used by no command."""
     return [
         (max if same[0].at_least else min)(same, key=lambda one: one.median)

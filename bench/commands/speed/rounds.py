@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 import mpiddl
-from bench.commands.speed.measure import Measure, of_repetitions
-from bench.perfmodel.machine import together
+from bench.commands.speed.measure import Measurement, summarize
+from bench.perfmodel.machine import barrier
 from mpiddl.arrays import Array
 from mpiddl.errors import ProtocolError
 from mpiddl.problems import Problem
@@ -28,23 +28,23 @@ PROBLEMS = ("breast_cancer", "digits_mlp")
 ROUNDS, REPETITIONS, RATE = 100, 7, 0.05
 
 
-def rounds(comm: MPICommunicator) -> Iterator[Measure]:
+def time_rounds(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield the results on rank 0; collective over COMM_WORLD."""
     variant = mpiddl.Variant.parse(f"bsp / allreduce:auto / identity / whole / sgd:{RATE}")
     for name in PROBLEMS:
         problem = mpiddl.problem(name, workers=comm.size, seed=0)
-        job, taken = mpiddl.Run(variant, problem, ROUNDS, every=ROUNDS), []
+        job, timings = mpiddl.Run(variant, problem, ROUNDS, every=ROUNDS), []
         for _ in range(REPETITIONS + 1):
             result = mpiddl.run(job, comm)
-            together(comm)
+            barrier(comm)
             x, seconds = _bare(problem)
-            taken.append((result.worked, seconds))
+            timings.append((result.worked, seconds))
         if not np.allclose(result.x, x, atol=1e-5):
             raise ProtocolError(f"the bare loop and {variant} trained different models of {name}")
-        if per_rank := comm.gather(taken[1:]):  # drop the warm-up
+        if per_rank := comm.gather(timings[1:]):  # drop the warm-up
             ours, bare = np.max(per_rank, axis=0).T
             limit = LIMIT if comm.size == RANKS else None
-            yield of_repetitions(f"BSP round, {name}", "x bare loop", ours / bare, limit)
+            yield summarize(f"BSP round, {name}", "x bare loop", ours / bare, limit)
 
 
 def _bare(problem: Problem) -> tuple[Array, float]:

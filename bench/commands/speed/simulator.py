@@ -6,16 +6,16 @@ import time
 
 import numpy as np
 
-from bench.commands.speed.measure import Measure, of_repetitions
+from bench.commands.speed.measure import Measurement, summarize
 from mpiddl.comm.collectives import ring
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.simulated import SimulatedCommunicator, World
 
 RANKS, ENTRIES, REPETITIONS = 64, 1024, 5
-LEAST = 20_000  # minimum messages per second
+MIN_RATE = 20_000  # minimum messages per second
 
 
-def messages() -> Measure:
+def message_rate() -> Measurement:
     """Return the messages per CPU second in a simulated ring all-reduce."""
     rates = []
     for _ in range(REPETITIONS):
@@ -25,7 +25,7 @@ def messages() -> Measure:
         took = time.process_time() - began
         rates.append(sum(comm.traffic.sent.messages for comm in world.communicators) / took)
     what = f"simulated ring, n = {RANKS}"
-    return of_repetitions(what, "messages/s", rates, LEAST, at_least=True)
+    return summarize(what, "messages/s", rates, MIN_RATE, at_least=True)
 
 
 def _reduce(comm: SimulatedCommunicator, engine: Engine) -> Task[None]:

@@ -2,26 +2,18 @@
 
 from __future__ import annotations
 
-from bench.commands.survey.results import Results, compared
-from bench.harness.header import opening
-from bench.harness.root import communicator, from_root, refuse_together
+from bench.commands.survey.results import Results, read_measurements
+from bench.harness.header import print_header
+from bench.harness.root import communicator, from_root, require_writable
 from bench.options import Options
 
 
 def survey(options: Options) -> None:
-    """Predict the survey's table.
-
-    Raises
-    ------
-    ConfigurationError
-        On all ranks, if the `--table` file is invalid.
-    """
+    """Predict the survey's table."""
     with communicator() as comm:
-        refuse_together(comm, options.out)  # raises on all ranks if --out is unusable
-        table = from_root(
-            comm, lambda: compared(options.table)
-        )  # told: compute on rank 0 and broadcast
-        console, _ = opening(comm)  # prints the header; console is None except on rank 0
+        require_writable(comm, options.out)
+        table = from_root(comm, lambda: read_measurements(options.table))
+        console, _ = print_header(comm)
     if console is None:
         return
     from bench.commands.survey.show import show  # rank 0 only

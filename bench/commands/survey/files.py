@@ -26,7 +26,7 @@ def save(folder: Path, results: Results) -> list[str]:
 
 
 COLOURS = ("blue", "green", "orange", "red", "purple", "muted", "ink")
-BELOW = "solid: predicted, dotted: measured"  # the caption
+CAPTION = "solid: predicted, dotted: measured"  # the caption
 
 
 def pictures(results: Results) -> Iterator[tuple[str, str]]:
@@ -36,7 +36,7 @@ def pictures(results: Results) -> Iterator[tuple[str, str]]:
         y_max = 1.05 * max(_percent(results, key, results.fit.rate(key)) for key in keys)
         axes = Axes("GPUs", "percent of linear speedup", log_x=True, y_range=(0.0, y_max))
         panels = [(network, *_panel(results, model, network, axes)) for network in NETWORKS]
-        yield f"survey-{model.lower()}.svg", sheet(panels, f"{model}; {BELOW}")
+        yield f"survey-{model.lower()}.svg", sheet(panels, f"{model}; {CAPTION}")
 
 
 def _percent(results: Results, key: Key, rate: float) -> float:

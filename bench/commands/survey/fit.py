@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from bench.commands.survey.methods import Agreement, Site, seconds
-from bench.commands.survey.table import Key, Row, borrowed
+from bench.commands.survey.methods import ClusterCosts, Negotiation, seconds
+from bench.commands.survey.table import Key, Throughput, find_mislabelled
 from bench.perfmodel.models import workload
 from bench.perfmodel.workload import Workload
 from mpiddl.arrays import Array
@@ -29,15 +29,10 @@ TOLERANCE = 1e-4  # relative decrease of the loss at which the fit stops
 STEP = 1e-2  # finite-difference step: spans the small jumps where messages change order
 
 
-def least(residuals: Callable[[Array], Array], x: Array) -> tuple[Array, Array]:
-    """Return the robust least-squares estimate (d,) and its standard errors (d,).
+def robust_least_squares(residuals: Callable[[Array], Array], x: Array) -> tuple[Array, Array]:
+    """Return the estimate (d,) and its standard errors (d,), from the initial guess `x`.
 
-    Parameters
-    ----------
-    residuals : callable
-        Maps parameters of order 1 to residuals (m,), in units of their standard deviation.
-    x : array (d,)
-        Initial guess.
+    `residuals` maps parameters of order 1 to residuals (m,), in units of their standard deviation.
     """
     from scipy.optimize import approx_fprime, least_squares  # rank 0 only
 
@@ -56,10 +51,10 @@ GPUS = 4  # per host
 
 
 class Parameter(NamedTuple):
-    """A parameter's initial value and prior (`begin`), and the prior's log-scale std (`wrong`)."""
+    """A parameter's initial value and prior mean, and the prior's std on a log scale."""
 
-    begin: float
-    wrong: float
+    initial: float
+    log_std: float
     unit: str
     meaning: str
 
@@ -80,42 +75,34 @@ PARAMETERS = {
     "agreement": Parameter(0.2, 1.0, "ms", "negotiation time per step, ByteScheduler-A2A"),
     "per_layer": Parameter(1e-3, 1.0, "ms", "negotiation time per layer, ByteScheduler-A2A"),
 }
-GUESS = np.log([one.begin for one in PARAMETERS.values()])  # prior means of the log parameters
-WRONG = np.array([one.wrong for one in PARAMETERS.values()])  # their standard deviations
+PRIOR_MEAN = np.log(
+    [one.initial for one in PARAMETERS.values()]
+)  # prior means of the log parameters
+PRIOR_STD = np.array([one.log_std for one in PARAMETERS.values()])  # their standard deviations
 NOISE = 0.03  # expected relative error of a prediction; larger errors are down-weighted
 
 
 @dataclass(frozen=True)
 class Fit:
-    """Host and network parameters fitted to a table of results.
+    """Host and network parameters fitted to a table of results."""
 
-    Parameters
-    ----------
-    values : mapping of str to float
-        The estimate of each of `PARAMETERS`.
-    errors : mapping of str to float
-        Relative standard errors.
-    borrowed : set of (str, str)
-        Models and methods whose 100GbE rows appear to have been measured on 10GbE.
-    """
+    values: Mapping[str, float]  # the estimate of each of `PARAMETERS`
+    errors: Mapping[str, float]  # relative standard errors
+    mislabelled: Collection[tuple[str, str]]  # (model, method): 100GbE rows that look like 10GbE
 
-    values: Mapping[str, float]
-    errors: Mapping[str, float]
-    borrowed: Collection[tuple[str, str]]
-
-    def site(self, network: str) -> Site:
+    def cluster_costs(self, network: str) -> ClusterCosts:
         """Return the communication costs on one of `NETWORKS`."""
         values, tcp = self.values, network.endswith("TCP")
         speed = "10g" if network == NETWORKS[0] else "100g"
-        return Site(
+        return ClusterCosts(
             gpus=GPUS,
             start=values["start"],
-            near=values["hop_rdma"],
+            local_hop=values["hop_rdma"],
             hop=values["hop_tcp" if tcp else "hop_rdma"],
             bus=1 / values["bus"],
-            served_bus=1 / values["served_bus"],
+            host_bus=1 / values["served_bus"],
             wire=8e-10 if speed == "10g" else 8e-11,
-            copying=1 / values[f"copying_{speed}"] if tcp else 0.0,
+            kernel_copy=1 / values[f"copying_{speed}"] if tcp else 0.0,
             connection=1 / values["connection"] if tcp else 0.0,
             framing=values["framing"],
             contention=values["contention"],
@@ -123,10 +110,10 @@ class Fit:
 
     def seconds(self, model: str, network: str, method: str, gpus: int) -> float:
         """Return the predicted step time; the arguments use the table's names."""
-        ran_on_10gbe = network == NETWORKS[1] and (model, method) in self.borrowed
-        site = self.site(NETWORKS[0] if ran_on_10gbe else network)
-        negotiation = Agreement(self.values["agreement"], self.values["per_layer"])
-        return seconds(_workload(model), method, site, gpus, negotiation)
+        ran_on_10gbe = network == NETWORKS[1] and (model, method) in self.mislabelled
+        cluster = self.cluster_costs(NETWORKS[0] if ran_on_10gbe else network)
+        negotiation = Negotiation(self.values["agreement"], self.values["per_layer"])
+        return seconds(_workload(model), method, cluster, gpus, negotiation)
 
     def rate(self, key: Key) -> float:
         """Return the predicted samples per second for `key` = (model, network, method, GPUs)."""
@@ -138,9 +125,9 @@ def _workload(model: str) -> Workload:
     return workload(MODELS[model])
 
 
-def fit(rows: Mapping[Key, Row]) -> Fit:
+def fit(rows: Mapping[Key, Throughput]) -> Fit:
     """Fit the parameters to `rows`; the result is deterministic."""
-    mislabelled = borrowed(rows, *NETWORKS[:2])
+    mislabelled = find_mislabelled(rows, *NETWORKS[:2])
     keys, measured, weights = _measured(rows.values())
 
     def residuals(log_values: Array) -> Array:
@@ -148,9 +135,11 @@ def fit(rows: Mapping[Key, Row]) -> Fit:
             dict(zip(PARAMETERS, np.exp(log_values).tolist(), strict=True)), {}, mislabelled
         )
         predicted = np.log([candidate.seconds(*key) for key in keys])
-        return np.append(weights * (predicted - measured) / NOISE, (log_values - GUESS) / WRONG)
+        return np.append(
+            weights * (predicted - measured) / NOISE, (log_values - PRIOR_MEAN) / PRIOR_STD
+        )
 
-    log_values, standard_errors = least(residuals, GUESS)
+    log_values, standard_errors = robust_least_squares(residuals, PRIOR_MEAN)
     values, errors = (
         dict(zip(PARAMETERS, one.tolist(), strict=True))
         for one in (np.exp(log_values), standard_errors)
@@ -158,12 +147,12 @@ def fit(rows: Mapping[Key, Row]) -> Fit:
     return Fit(values, errors, mislabelled)
 
 
-def _measured(rows: Iterable[Row]) -> tuple[list[Key], Array, Array]:
+def _measured(rows: Iterable[Throughput]) -> tuple[list[Key], Array, Array]:
     """Return the keys, log step times and weights; noisy measurements get less weight.
 
     Single-host rows do not depend on the network and are averaged over networks.
     """
-    groups: dict[Key, list[Row]] = {}
+    groups: dict[Key, list[Throughput]] = {}
     for row in rows:
         if row.gpus > 1:
             network = row.network if row.gpus > GPUS else NETWORKS[0]

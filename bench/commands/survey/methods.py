@@ -47,9 +47,9 @@ from functools import lru_cache
 from math import log2
 from typing import NamedTuple
 
-from bench.perfmodel.collectives import ring
-from bench.perfmodel.step import Costs, Served, Step, step
-from bench.perfmodel.workload import WIDTH, Workload
+from bench.perfmodel.collectives import ring_cost
+from bench.perfmodel.step import Costs, ServerPipeline, Step, predict_step
+from bench.perfmodel.workload import ITEMSIZE, Workload
 from mpiddl.comm.simulated import Network
 from mpiddl.layout import Plan
 from mpiddl.schedule import schedules
@@ -70,7 +70,7 @@ INFINIBAND: Times = {
 }
 
 
-def published(
+def mg_wfbp_plan(
     nbytes: Sequence[float], ready: Sequence[float], alpha: float, beta: float
 ) -> tuple[range, ...]:
     """Return the layers of each message under the published MG-WFBP rule, in forward order.
@@ -102,7 +102,7 @@ class Ring(NamedTuple):
 
     @property
     def costs(self) -> Costs:
-        """These times as a communication model for `step`."""
+        """These times as a communication model for `predict_step`."""
         return Costs(
             lambda size: self.start + self.byte * size,
             lambda size: self.busy_start + self.busy_byte * size,
@@ -110,42 +110,20 @@ class Ring(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Site:
-    """The communication costs of identical hosts on one network, in seconds.
+class ClusterCosts:
+    """The communication costs of identical hosts on one network, in seconds."""
 
-    Parameters
-    ----------
-    gpus : int
-        GPUs per host.
-    start : float
-        Startup time of an all-reduce.
-    near, hop : float
-        Hop latency within a host, and mean hop latency of a multi-host ring.
-    bus, served_bus : float
-        Bus time per byte: in a ring of GPUs, and to or from host memory.
-    wire : float
-        Link time per byte.
-    copying : float
-        Kernel copy time per byte; 0 with RDMA.
-    connection : float
-        Time per byte on a single TCP connection; 0 with RDMA.
-    framing : float
-        Server transfer time, including headers and waiting, relative to the payload's link time.
-    contention : float
-        Relative slowdown of buses and startup during the backward pass.
-    """
-
-    gpus: int
-    start: float
-    near: float
-    hop: float
-    bus: float
-    served_bus: float
-    wire: float
-    copying: float
-    connection: float
-    framing: float
-    contention: float
+    gpus: int  # per host
+    start: float  # startup time of an all-reduce
+    local_hop: float  # latency within a host
+    hop: float  # mean latency in a ring of several hosts
+    bus: float  # per byte, in a ring of GPUs
+    host_bus: float  # per byte, to or from host memory
+    wire: float  # per byte on the link
+    kernel_copy: float  # per byte; 0 with RDMA
+    connection: float  # per byte on a single TCP connection; 0 with RDMA
+    framing: float  # server transfer time, with headers and waiting / the payload's link time
+    contention: float  # relative slowdown of buses and startup during the backward pass
 
     def hosts(self, workers: int) -> int:
         """Return the number of hosts needed for `workers` GPUs."""
@@ -153,42 +131,38 @@ class Site:
 
     def latency(self, workers: int) -> float:
         """Return the mean latency of a hop."""
-        return self.hop if self.hosts(workers) > 1 else self.near
+        return self.hop if self.hosts(workers) > 1 else self.local_hop
 
     def ring(self, workers: int) -> Ring:
         """Return the cost of a ring all-reduce."""
         multi_host = self.hosts(workers) > 1
         latency, slower = self.latency(workers), 1 + self.contention
-        network = max(self.wire, self.copying) if multi_host else 0.0
+        network = max(self.wire, self.kernel_copy) if multi_host else 0.0
         idle, busy = (
-            ring(workers, Network(latency, max(network, bus), 0.0))
+            ring_cost(workers, Network(latency, max(network, bus), 0.0))
             for bus in (self.bus, slower * self.bus)
         )
-        start = self.start + idle.start if workers > 1 else 0.0
-        return Ring(start, idle.slope, slower * start, busy.slope)
+        start = self.start + idle.latency if workers > 1 else 0.0
+        return Ring(start, idle.per_byte, slower * start, busy.per_byte)
 
-    def servers(self, workers: int) -> Served:
+    def servers(self, workers: int) -> ServerPipeline:
         """Return the parameter-server costs, with one server per worker host."""
         hosts = self.hosts(workers)
         if hosts == 1:  # a single host needs no server
-            return Served(self.served_bus if workers > 1 else 0.0, 0.0, self.contention)
-        wire = max(self.framing * self.wire, self.connection / hosts) + self.copying
-        return Served(self.served_bus + INTERFACE, wire, self.contention)
+            return ServerPipeline(self.host_bus if workers > 1 else 0.0, 0.0, self.contention)
+        wire = max(self.framing * self.wire, self.connection / hosts) + self.kernel_copy
+        return ServerPipeline(self.host_bus + INTERFACE, wire, self.contention)
 
 
 SHARPNESS = 6  # order of the p-norm used as a smooth maximum of two bottlenecks
 # Schedules of ByteScheduler-A2A (4 M entries per partition) and, below, of the server methods.
-# WIDTH is the bytes per entry, and `credit` limits the bytes in flight.
-PIECES = f"partitioned:{WIDTH * 4_000_000}B,credit={WIDTH * 16_000_000}B"
-PARTS = "partitioned:4096000B,credit=1GB"
+# `credit` limits the bytes in flight.
+RING_PARTITIONS = f"partitioned:{ITEMSIZE * 4_000_000}B,credit={ITEMSIZE * 16_000_000}B"
+SERVER_PARTITIONS = "partitioned:4096000B,credit=1GB"
 
 
 class Method(NamedTuple):
-    """A schedule (None for MG-WFBP), whether servers are used, and options for `step`.
-
-    `priority` sends early layers first, `crossing` lets transfers overlap the next forward pass,
-    and `patient` sends nothing until the backward pass ends.
-    """
+    """A schedule (None for MG-WFBP), whether servers are used, and options for `predict_step`."""
 
     schedule: str | None
     served: bool = False
@@ -199,14 +173,16 @@ METHODS = {
     "BSP-A2A": Method("whole"),
     "WFBP-A2A": Method("layerwise"),
     "MG-WFBP": Method(None),
-    "ByteScheduler-A2A": Method(PIECES, options={"priority": True, "crossing": True}),
-    "BSP-PS": Method(PARTS, True, {"patient": True}),
-    "WFBP-PS": Method(PARTS, True),
-    "ByteScheduler-PS": Method(PARTS, True),
+    "ByteScheduler-A2A": Method(
+        RING_PARTITIONS, options={"priority": True, "overlap_forward": True}
+    ),
+    "BSP-PS": Method(SERVER_PARTITIONS, True, {"after_backward": True}),
+    "WFBP-PS": Method(SERVER_PARTITIONS, True),
+    "ByteScheduler-PS": Method(SERVER_PARTITIONS, True),
 }
 
 
-class Agreement(NamedTuple):
+class Negotiation(NamedTuple):
     """Minimum negotiation time between hosts, in seconds per step and per layer."""
 
     step: float
@@ -217,41 +193,41 @@ class Agreement(NamedTuple):
 def _plan(workload: Workload, method: str, times: tuple[float, float]) -> Plan:
     schedule, layout = METHODS[method].schedule, workload.layout
     if schedule is not None:
-        plan: Plan = schedules.parse(schedule).plan(layout, WIDTH)
+        plan: Plan = schedules.parse(schedule).plan(layout, ITEMSIZE)
         return plan
-    sizes = (WIDTH * workload.entries).tolist()
-    return Plan.of(layout, published(sizes, workload.ready.tolist(), *times))
+    sizes = (ITEMSIZE * workload.entries).tolist()
+    return Plan.of(layout, mg_wfbp_plan(sizes, workload.ready.tolist(), *times))
 
 
 @lru_cache(maxsize=4096)
 def _simulated(
-    workload: Workload, method: str, times: tuple[float, float], transport: Ring | Served
+    workload: Workload, method: str, times: tuple[float, float], transport: Ring | ServerPipeline
 ) -> Step:
     """Predict a step; cached because the fit repeats most evaluations."""
     plan, options = _plan(workload, method, times), METHODS[method].options
-    return step(
+    return predict_step(
         workload, plan, transport.costs if isinstance(transport, Ring) else transport, **options
     )
 
 
-def simulate(workload: Workload, method: str, site: Site, workers: int) -> Step:
+def simulate(workload: Workload, method: str, cluster: ClusterCosts, workers: int) -> Step:
     """Predict a step of one of `METHODS` on `workers` GPUs, excluding negotiation."""
-    planned = ETHERNET if site.wire > 1e-10 else INFINIBAND
+    planned = ETHERNET if cluster.wire > 1e-10 else INFINIBAND
     count = min(planned, key=lambda known: abs(known - workers))
     times = planned[count] if METHODS[method].schedule is None else (0.0, 0.0)
-    transport = site.servers(workers) if METHODS[method].served else site.ring(workers)
+    transport = cluster.servers(workers) if METHODS[method].served else cluster.ring(workers)
     return _simulated(workload, method, times, transport)
 
 
 def seconds(
-    workload: Workload, method: str, site: Site, workers: int, agreement: Agreement
+    workload: Workload, method: str, cluster: ClusterCosts, workers: int, overhead: Negotiation
 ) -> float:
     """Return the step time, including negotiation."""
-    step_time = simulate(workload, method, site, workers).seconds
+    step_time = simulate(workload, method, cluster, workers).seconds
     if method != "ByteScheduler-A2A" or workers == 1:
         return step_time
-    per_layer = agreement.layer + 2 * site.latency(workers) * log2(workers)
-    negotiation = agreement.step + per_layer * len(workload.layers)
+    per_layer = overhead.layer + 2 * cluster.latency(workers) * log2(workers)
+    negotiation = overhead.step + per_layer * len(workload.layers)
     larger = max(step_time, negotiation)
     return float(
         larger

@@ -4,9 +4,6 @@
 survey's conclusions from the predictions for 32 GPUs. `figures` predicts published Horovod and
 BytePS results with the same fitted parameters, as follows.
 
-A `Key` is (model, network, method, GPUs), a `rate` is in samples per second, and a `Site` holds the
-communication costs on one network.
-
 Sources  Sergeev & Del Balso, "Horovod", 2018 (arXiv:1802.05799); the benchmarks in Horovod's
          documentation; the performance and gradient compression pages of BytePS's documentation.
 Devices  A P100 trains Inception V3, ResNet-101 and VGG-16 at 142, 132 and 154 samples/s. NVLink
@@ -26,11 +23,11 @@ from pathlib import Path
 import numpy as np
 
 from bench.commands.survey.fit import MODELS, NETWORKS, Fit, fit
-from bench.commands.survey.methods import METHODS, Site, simulate
-from bench.commands.survey.table import TWO_HOSTS, Key, Row, read, vendored
-from bench.perfmodel.models import moved, small, weights, workload
-from bench.perfmodel.step import step
-from bench.perfmodel.workload import WIDTH, Layer, Workload
+from bench.commands.survey.methods import METHODS, ClusterCosts, simulate
+from bench.commands.survey.table import TWO_HOSTS, Key, Throughput, calibration_table, read
+from bench.perfmodel.models import bias, memory_bound, weights, workload
+from bench.perfmodel.step import predict_step
+from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
@@ -42,46 +39,39 @@ CLOSE = 0.97  # fraction of the best throughput that still counts as best
 class Score:
     """Prediction accuracy; the error of a row is |predicted / measured - 1|.
 
-    Parameters
-    ----------
-    median, mean, p90, most : float
-        Median, mean, 90th percentile and maximum of the errors.
-    right, settings : int
-        Number of settings (model, network, GPU count) in which the method predicted to be fastest
-        is within 3% of the fastest measured, and the total number of settings.
-    order : float
-        Spearman correlation of predicted and measured throughput, averaged over settings.
+    A setting is a model, a network and a GPU count. It counts as `correct` if the method predicted
+    to be fastest is within 3% of the fastest measured.
     """
 
     median: float
     mean: float
     p90: float
-    most: float
-    right: int
+    max_error: float
+    correct: int
     settings: int
-    order: float
+    rank_correlation: float  # Spearman's, of predicted and measured throughput; mean over settings
 
 
-def score(measured: Mapping[Key, Row], predicted: Mapping[Key, float]) -> Score:
+def score(measured: Mapping[Key, Throughput], predicted: Mapping[Key, float]) -> Score:
     """Score the `predicted` throughputs against all `measured` rows."""
     errors = np.array([abs(predicted[key] / row.rate - 1) for key, row in measured.items()])
     settings: dict[tuple[str, str, int], list[Key]] = {}
     for key in measured:
         settings.setdefault((key[0], key[1], key[3]), []).append(key)
-    right, correlations = 0, []
+    correct, correlations = 0, []
     for keys in settings.values():
         rates = np.array([measured[key].rate for key in keys])
         predictions = np.array([predicted[key] for key in keys])
-        right += bool(rates[predictions.argmax()] >= CLOSE * rates.max())
+        correct += bool(rates[predictions.argmax()] >= CLOSE * rates.max())
         correlations.append(_spearman(rates, predictions))
     return Score(
         median=float(np.median(errors)),
         mean=float(errors.mean()),
         p90=float(np.percentile(errors, 90)),
-        most=float(errors.max()),
-        right=right,
+        max_error=float(errors.max()),
+        correct=correct,
         settings=len(settings),
-        order=float(np.mean(correlations)),
+        rank_correlation=float(np.mean(correlations)),
     )
 
 
@@ -92,12 +82,14 @@ def _spearman(x: Array, y: Array) -> float:
     return float(spearmanr(x, y).statistic) if np.ptp(x) and np.ptp(y) else 0.0
 
 
-def linear(rows: Mapping[Key, Row], key: Key) -> float:
+def linear(rows: Mapping[Key, Throughput], key: Key) -> float:
     """Return the baseline prediction: throughput scaled linearly from 8 GPUs."""
     return rows[*key[:3], TWO_HOSTS].rate * key[3] / TWO_HOSTS
 
 
-def unseen(rows: Mapping[Key, Row], fitted: Mapping[Key, Row]) -> dict[Key, Row]:
+def held_out(
+    rows: Mapping[Key, Throughput], fitted: Mapping[Key, Throughput]
+) -> dict[Key, Throughput]:
     """Return the `rows` not in `fitted` or, if there are none, all multi-GPU rows."""
     new = {key: row for key, row in rows.items() if key not in fitted}
     return new or {key: row for key, row in rows.items() if key[3] > 1}
@@ -106,14 +98,8 @@ def unseen(rows: Mapping[Key, Row], fitted: Mapping[Key, Row]) -> dict[Key, Row]
 GPUS = (4, 8, 16, 32)
 
 
-def compared(path: Path | None) -> Mapping[Key, Row]:
-    """Read the measurements to score against from `path`; None gives an empty table.
-
-    Raises
-    ------
-    ConfigurationError
-        If the file is unreadable or its settings are not those of the survey.
-    """
+def read_measurements(path: Path | None) -> Mapping[Key, Throughput]:
+    """Read the measurements to score against from `path`; None gives an empty table."""
     if path is None:
         return {}
     rows = read(path, {"model": MODELS, "network": NETWORKS, "method": METHODS})
@@ -130,18 +116,12 @@ def compared(path: Path | None) -> Mapping[Key, Row]:
 
 
 class Results:
-    """The fit, its predictions and their scores.
+    """The fit, its predictions and their scores against `table`, or else the calibration table."""
 
-    Parameters
-    ----------
-    table : mapping of Key to Row
-        Measurements to score against; if empty, the calibration table.
-    """
-
-    def __init__(self, table: Mapping[Key, Row]) -> None:
-        self.fitted = vendored()
+    def __init__(self, table: Mapping[Key, Throughput]) -> None:
+        self.fitted = calibration_table()
         self.measured = {**self.fitted, **table}
-        self.scored = unseen(table or self.fitted, self.fitted)
+        self.scored = held_out(table or self.fitted, self.fitted)
         self.fit: Fit = fit(self.fitted)
 
     @property
@@ -174,7 +154,7 @@ class Results:
         predictions: dict[Key, float] = {}
         for model in MODELS:
             others = fit({key: row for key, row in self.fitted.items() if key[0] != model})
-            others = replace(others, borrowed=self.fit.borrowed)  # a property of the data
+            others = replace(others, mislabelled=self.fit.mislabelled)  # a property of the data
             predictions |= {key: others.rate(key) for key in self.fitted if key[0] == model}
         return predictions
 
@@ -191,9 +171,12 @@ class Results:
             yield ",".join([*map(str, key), *(f"{rate:.2f}" for rate in rates)])
 
 
-MOST_GPUS = 32
-SCALES, WASTES = 0.9, 0.8  # fractions of linear speedup that count as good and as poor scaling
-DECIDES = 1.1  # speedup from a single design choice that counts as significant
+MAX_GPUS = 32
+GOOD_SCALING, POOR_SCALING = (
+    0.9,
+    0.8,
+)  # fractions of linear speedup that count as good and as poor scaling
+SIGNIFICANT_GAIN = 1.1  # speedup from a single design choice that counts as significant
 
 
 @dataclass(frozen=True)
@@ -211,7 +194,7 @@ def intensity(fit: Fit, model: str) -> float:
     Below 1, no schedule can hide the all-reduce.
     """
     model_workload = workload(MODELS[model])
-    ring = fit.site(NETWORKS[2]).ring(MOST_GPUS)
+    ring = fit.cluster_costs(NETWORKS[2]).ring(MAX_GPUS)
     return float(model_workload.ready[0]) / (
         ring.busy_start + ring.busy_byte * model_workload.bytes
     )
@@ -221,7 +204,7 @@ def findings(fit: Fit) -> Iterator[Finding]:
     """Yield the survey's two main conclusions, checked against the predictions."""
     efficiency = {
         (model, network, method): fit.seconds(model, network, method, 1)
-        / fit.seconds(model, network, method, MOST_GPUS)
+        / fit.seconds(model, network, method, MAX_GPUS)
         for model in MODELS
         for network in NETWORKS
         for method in METHODS
@@ -235,7 +218,10 @@ def findings(fit: Fit) -> Iterator[Finding]:
         ", ".join(f"{one} {best[one]:.0%}" for one in MODELS)
         + "; backward time / all-reduce time: "
         + ", ".join(f"{intensities[one]:.2g}" for one in MODELS),
-        all(best[one] > SCALES if intensities[one] > 1 else best[one] < WASTES for one in MODELS),
+        all(
+            best[one] > GOOD_SCALING if intensities[one] > 1 else best[one] < POOR_SCALING
+            for one in MODELS
+        ),
     )
     server_methods = [method for method in METHODS if method.endswith("-PS")]
     ring_methods = [method for method in METHODS if method not in server_methods]
@@ -253,7 +239,7 @@ def findings(fit: Fit) -> Iterator[Finding]:
         "both the architecture and the schedule affect scaling",
         f"speedup of up to {architecture_gain:.1f}x from the architecture alone, "
         f"{schedule_gain:.1f}x from the schedule alone",
-        min(architecture_gain, schedule_gain) > DECIDES,
+        min(architecture_gain, schedule_gain) > SIGNIFICANT_GAIN,
     )
 
 
@@ -279,7 +265,7 @@ class Figure:
 
 def figures(fit: Fit) -> Iterator[Figure]:
     """Yield the published Horovod and BytePS results with their predictions."""
-    rdma, tcp = fit.site(NETWORKS[2]), fit.site(NETWORKS[1])
+    rdma, tcp = fit.cluster_costs(NETWORKS[2]), fit.cluster_costs(NETWORKS[1])
     yield from _horovod(replace(rdma, wire=GBIT / 25))
     yield from _byteps_against_horovod(
         replace(_with_nvlink(tcp), wire=GBIT / 20), "20 Gbit/s TCP", (144.0, 200.0)
@@ -288,36 +274,35 @@ def figures(fit: Fit) -> Iterator[Figure]:
     yield from _compressed(replace(_with_nvlink(tcp), wire=GBIT / 25))
 
 
-def _with_nvlink(site: Site) -> Site:
-    """Return `site` with 8 NVLink-connected GPUs per host."""
-    return replace(site, gpus=8, bus=0.0)
+def _with_nvlink(cluster: ClusterCosts) -> ClusterCosts:
+    """Return `cluster` with 8 NVLink-connected GPUs per host."""
+    return replace(cluster, gpus=8, bus=0.0)
 
 
-def _fused(model: Workload, site: Site, workers: int) -> float:
+def _fused(model: Workload, cluster: ClusterCosts, workers: int) -> float:
     """Return the step time with Horovod's tensor fusion."""
-    plan = schedules.parse("fused:64MB").plan(model.layout, WIDTH)
-    return step(model, plan, site.ring(workers).costs).seconds
+    plan = schedules.parse("fused:64MB").plan(model.layout, ITEMSIZE)
+    return predict_step(model, plan, cluster.ring(workers).costs).seconds
 
 
-def _horovod(site: Site) -> Iterator[Figure]:
+def _horovod(cluster: ClusterCosts) -> Iterator[Figure]:
     for name, published in PUBLISHED.items():
-        # taking: a copy with this iteration time
-        model = workload(name).taking(workload(name).batch / P100[name])
+        model = workload(name).with_seconds(workload(name).batch / P100[name])
         for gpus, percent in published.items():
-            share = 100 * model.seconds / _fused(model, site, gpus)
+            share = 100 * model.seconds / _fused(model, cluster, gpus)
             yield Figure(
                 f"Horovod, 25 Gbit/s RoCE, {name}, {gpus} GPUs", "% of linear", percent, share
             )
 
 
 def _byteps_against_horovod(
-    site: Site, network: str, published: tuple[float, float]
+    cluster: ClusterCosts, network: str, published: tuple[float, float]
 ) -> Iterator[Figure]:
-    workers = HOSTS * site.gpus
+    workers = HOSTS * cluster.gpus
     for name, percent in zip(("resnet50", "vgg16"), published, strict=True):
         model = workload(name)
-        served = simulate(model, "WFBP-PS", site, workers).seconds
-        speed = 100 * _fused(model, site, workers) / served
+        served = simulate(model, "WFBP-PS", cluster, workers).seconds
+        speed = 100 * _fused(model, cluster, workers) / served
         yield Figure(f"BytePS, {network}, {name}", "% of Horovod", percent, speed)
 
 
@@ -329,19 +314,19 @@ def _resnet18() -> Iterator[Layer]:
         width, side = 64 << stage, 32 >> stage
         for number in range(4):
             name = f"stage{stage + 1}.{number + 1}"
-            yield moved(f"{name}.scale", channels, 5 * channels * side * side)
-            yield small(f"{name}.shift", channels)
+            yield memory_bound(f"{name}.scale", channels, 5 * channels * side * side)
+            yield bias(f"{name}.shift", channels)
             yield weights(f"{name}.conv", (width, channels, 3, 3), side * side)
             channels = width
     yield weights("classes", (100, channels), 1)
 
 
-def _compressed(site: Site) -> Iterator[Figure]:
+def _compressed(cluster: ClusterCosts) -> Iterator[Figure]:
     """Yield the time of 200 epochs on 32 GPUs, with and without compression."""
     steps, layers = 200 * 50_000 / (32 * 32), tuple(_resnet18())
     rate = 6.2e12 / sum(3 * one.work for one in layers)  # as ResNet-50
     model = Workload("resnet18", 32, 32 / rate, layers)
-    exposed = steps * simulate(model, "WFBP-PS", site, 32).exposed
+    exposed = steps * simulate(model, "WFBP-PS", cluster, 32).exposed
     what, baseline = "BytePS, 25 Gbit/s, ResNet-18, 200 epochs", 703.2
     yield Figure(what, "s", baseline, steps * model.seconds + exposed)
     for compressor, seconds in (("one-bit", 629.4), ("random-k", 502.0), ("top-k", 507.9)):

@@ -33,8 +33,9 @@ def _parts(results: Results) -> Iterator[Table | Text]:
         f"fitted to {len(results.fitted)} results of 1, 4 and 8 GPUs; the rest is extrapolated",
     )
     yield _rates(results)
-    # borrowed: 100GbE rows that appear to be measured on 10GbE
-    mislabelled = ", ".join(sorted(f"{model} {method}" for model, method in results.fit.borrowed))
+    mislabelled = ", ".join(
+        sorted(f"{model} {method}" for model, method in results.fit.mislabelled)
+    )
     yield Text(f"these 100GbE results appear to have been measured on 10GbE:\n{mislabelled}", "dim")
     yield _scores(results)
     yield Text(
@@ -81,9 +82,9 @@ def _scores(results: Results) -> Table:
 
 
 def _cells(score: Score) -> Sequence[str]:
-    errors = (score.median, score.mean, score.p90, score.most)
-    right = f"{score.right}/{score.settings}"
-    return [*(f"{100 * error:.1f}" for error in errors), right, f"{score.order:.2f}"]
+    errors = (score.median, score.mean, score.p90, score.max_error)
+    correct = f"{score.correct}/{score.settings}"
+    return [*(f"{100 * error:.1f}" for error in errors), correct, f"{score.rank_correlation:.2f}"]
 
 
 def _parameters(results: Results) -> Table:

@@ -31,33 +31,23 @@ FIELDS = {
 }
 MAX_ROWS, MAX_BYTES = 100_000, 50_000_000
 TWO_HOSTS = 8  # GPUs
-SAME = 0.03  # relative difference below which two rows count as measured on the same network
+SAME_NETWORK = (
+    0.03  # relative difference below which two rows count as measured on the same network
+)
 Key = tuple[str, str, str, int]  # model, network, method, GPUs
 
 
 @dataclass(frozen=True)
-class Row:
-    """One throughput measurement.
-
-    Parameters
-    ----------
-    model, network, method : str
-        Names used in the table.
-    gpus, batch : int
-        Number of GPUs, and batch size per GPU.
-    rate : float
-        Total samples per second.
-    spread : float
-        Standard deviation of the repetitions divided by their mean; 0 if not given.
-    """
+class Throughput:
+    """One throughput measurement."""
 
     model: str
     network: str
     method: str
     gpus: int
-    batch: int
-    rate: float
-    spread: float = 0.0
+    batch: int  # per GPU
+    rate: float  # total samples per second
+    spread: float = 0.0  # standard deviation of the repetitions / their mean; 0 if not given
 
     @property
     def key(self) -> Key:
@@ -70,15 +60,10 @@ class Row:
         return self.batch * self.gpus / self.rate
 
 
-def read(path: Path, known: Mapping[str, Collection[str]] | None = None) -> dict[Key, Row]:
+def read(path: Path, known: Mapping[str, Collection[str]] | None = None) -> dict[Key, Throughput]:
     """Return the rows of the CSV file `path`, in file order.
 
     `known` restricts the columns model, network and method to given names, in any letter case.
-
-    Raises
-    ------
-    ConfigurationError
-        If the file is unreadable or not formatted like calibration.csv.
     """
     remedy = f"Use the columns {','.join(COLUMNS)} and optionally std"
     text, keys = tables.read_text(path, MAX_BYTES), {*map(field_key, FIELDS)}
@@ -100,10 +85,10 @@ def read(path: Path, known: Mapping[str, Collection[str]] | None = None) -> dict
         _names(table, columns[kind], kind, (known or {}).get(kind))
         for kind in ("model", "network", "method")
     )
-    rows: dict[Key, Row] = {}
+    rows: dict[Key, Throughput] = {}
     for k, line in enumerate(table.lines):
         spread = abs(float(deviations[k])) / rates[k]
-        row = Row(
+        row = Throughput(
             models[k], networks[k], methods[k], int(gpus[k]), int(batches[k]), rates[k], spread
         )
         if rows.setdefault(row.key, row) is not row:
@@ -137,12 +122,12 @@ def _names(table: tables.Table, column: int, kind: str, known: Collection[str] |
 
 
 @cache
-def vendored() -> Mapping[Key, Row]:
+def calibration_table() -> Mapping[Key, Throughput]:
     """Return the bundled calibration table."""
     return read(CALIBRATION)
 
 
-def borrowed(rows: Mapping[Key, Row], slow: str, fast: str) -> set[tuple[str, str]]:
+def find_mislabelled(rows: Mapping[Key, Throughput], slow: str, fast: str) -> set[tuple[str, str]]:
     """Return the (model, PS method) pairs whose `fast` rows appear to be measured on `slow`.
 
     Communication adds more than 10% to their step time, yet that time is the same on both networks.
@@ -161,6 +146,6 @@ def borrowed(rows: Mapping[Key, Row], slow: str, fast: str) -> set[tuple[str, st
             and single_gpu
         ):
             waits = row.seconds > 1.1 * single_gpu.seconds
-            if waits and abs(row.seconds / on_slow.seconds - 1) < SAME:
+            if waits and abs(row.seconds / on_slow.seconds - 1) < SAME_NETWORK:
                 pairs.add((model, method))
     return pairs

@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING
 from bench.commands.sweep.options import SweepOptions
 from bench.commands.sweep.runs import Experiment
 from bench.commands.sweep.store import Store
-from bench.harness.header import opening
-from bench.harness.jobs import Job, Made, Outcome
-from bench.harness.network import network_of
-from bench.harness.root import communicator, from_root, refuse_together
-from bench.harness.runner import effort, simulated
-from bench.harness.sweep import gap
+from bench.harness.header import print_header
+from bench.harness.jobs import Execution, Job, Outcome
+from bench.harness.network import resolve_network
+from bench.harness.root import communicator, from_root, require_writable
+from bench.harness.runner import estimated_cost, simulate_job
+from bench.harness.sweep import final_gap
 from bench.harness.variants import shared_entry_files
 from bench.output.console import Progress
 from bench.output.numbers import count
@@ -47,14 +47,14 @@ def _writing(folder: Path) -> Iterator[None]:
 
 
 class _ResumableRunner:
-    """Simulates the jobs that `store` lacks, one per rank at a time; `found` is on rank 0."""
+    """Simulates the jobs that `store` lacks, one per rank at a time; rank 0 has the outcomes."""
 
     def __init__(
         self, comm: MPICommunicator, store: Store, progress: Progress, seconds: float
     ) -> None:
         self.comm, self.store, self.progress = comm, store, progress
         self.deadline = monotonic() + seconds
-        self.found: dict[Hashable, Outcome] = {}
+        self.outcomes: dict[Hashable, Outcome] = {}
         self.expired = False
         gc.freeze()  # exclude existing objects from the collection after each job
 
@@ -62,7 +62,7 @@ class _ResumableRunner:
         """Run `jobs` until the deadline; return whether all have finished; collective."""
         comm = self.comm
         missing = [jobs[index] for index in from_root(comm, partial(self._load, jobs))]
-        missing.sort(key=lambda job: effort(job.run))  # concurrent jobs take similar times
+        missing.sort(key=lambda job: estimated_cost(job.run))  # concurrent jobs take similar times
         waves = [missing[k : k + comm.size] for k in range(0, len(missing), comm.size)]
         Random(0).shuffle(waves)  # so that the remaining time can be extrapolated
         saved = f"{len(jobs) - len(missing)} of {len(jobs)} runs reused"
@@ -71,7 +71,7 @@ class _ResumableRunner:
             if self.expired:
                 return False
             mine = wave[comm.rank : comm.rank + 1]
-            results = comm.gather([replace(simulated(job), services=None) for job in mine])
+            results = comm.gather([replace(simulate_job(job), event_log=None) for job in mine])
             self.expired = from_root(comm, partial(self._save, wave, [*chain(*results or ())]))
             self.progress.advance(len(wave))
             self.progress.estimate()
@@ -79,51 +79,48 @@ class _ResumableRunner:
 
     def _load(self, jobs: Sequence[Job]) -> list[int]:
         """Load the saved jobs, and return the indices of the others."""
-        self.found |= {job.key: outcome for job in jobs if (outcome := self.store.load(job))}
-        return [index for index, job in enumerate(jobs) if job.key not in self.found]
+        self.outcomes |= {job.key: outcome for job in jobs if (outcome := self.store.load(job))}
+        return [index for index, job in enumerate(jobs) if job.key not in self.outcomes]
 
-    def _save(self, jobs: Sequence[Job], results: Sequence[Made]) -> bool:
+    def _save(self, jobs: Sequence[Job], results: Sequence[Execution]) -> bool:
         """Save finished jobs, and return whether the deadline has passed."""
         with _writing(self.store.folder):
-            for job, made in zip(jobs, results, strict=True):
-                self.store.save(job, made)
-                self.found[job.key] = Outcome.of(job, made, None, None)
+            for job, execution in zip(jobs, results, strict=True):
+                self.store.save(job, execution)
+                self.outcomes[job.key] = Outcome.of(job, execution, None, None)
         return monotonic() > self.deadline
 
 
 def sweep(options: SweepOptions) -> None:
     """Run or resume the sweep, then print and write its results on rank 0; collective.
 
-    Raises
-    ------
-    ConfigurationError
-        On all ranks, if an option is invalid or the folder cannot be written.
-    SystemExit
-        With code 3 if the time limit left runs unfinished.
+    Exits with code 3 if the time limit left runs unfinished.
     """
     out = options.out
     assert out is not None
     with communicator() as comm, shared_entry_files(comm, options.entries):
-        experiment = Experiment(options, network_of(comm, options.network).network)
+        experiment = Experiment(options, resolve_network(comm, options.network).network)
         search = experiment.sweep
-        refuse_together(comm, out / "runs")
+        require_writable(comm, out / "runs")
         store = from_root(comm, lambda: Store(out / "runs", options.plugin or ()))
-        console, machine = opening(comm)
+        console, machine = print_header(comm)
         with Progress(console) as progress:
             runner = _ResumableRunner(comm, store, progress, options.time_limit or inf)
             if finished := runner.complete("step sizes", search.trials()):
-                choose = partial(search.choose, runner.found, lambda _, outcome: gap(outcome))
+                choose = partial(
+                    search.choose, runner.outcomes, lambda _, outcome: final_gap(outcome)
+                )
                 choice = from_root(comm, choose)
                 finished = runner.complete("seeds", search.finals(choice))
     if console is None:
         return
     if not finished:
-        saved = f"{count(len(runner.found), 'run')} saved in {out}"
+        saved = f"{count(len(runner.outcomes), 'run')} saved in {out}"
         console.print(f"time limit: {saved}; repeat the command to resume", markup=False)
         raise SystemExit(UNFINISHED)
     from bench.commands.sweep import plots, results, tables  # rank 0 only
 
-    summary = results.summarize(experiment, choice, runner.found, machine)
+    summary = results.summarize(experiment, choice, runner.outcomes, machine)
     tables.show(console, summary)
     with _writing(out):
         names, pictures = tables.save(out, summary), plots.save(out, summary)

@@ -10,8 +10,8 @@ from typing import Any
 import numpy as np
 
 from bench.commands.sweep.runs import Case, Experiment
-from bench.harness.jobs import Found, Outcome
-from bench.harness.sweep import gap
+from bench.harness.jobs import Outcome, Outcomes
+from bench.harness.sweep import final_gap
 from bench.output.schema import (
     Machine,
     Network,
@@ -28,14 +28,14 @@ FRACTION = 0.85  # the default target, relative to the first variant's best fina
 def summarize(
     experiment: Experiment,
     choice: Mapping[Case, float | None],
-    found: Found,
+    finished: Outcomes,
     machine: Mapping[str, Any],
 ) -> SweepRecord:
     """Return the contents of sweep.json."""
     options, seeds = experiment.options, list(experiment.sweep.seeds)
     rows = [
-        _row(experiment, case, choice[case], outcomes, found)
-        for case, outcomes in experiment.sweep.outcomes(choice, found).items()
+        _row(experiment, case, choice[case], outcomes, finished)
+        for case, outcomes in experiment.sweep.outcomes(choice, finished).items()
     ]
     targets = {name: options.target or _target(rows, name) for name in experiment.samples}
     return SweepRecord(
@@ -51,7 +51,7 @@ def summarize(
 
 
 def _trial(step_size: float | None, outcome: Outcome) -> SweepTrial:
-    if gap(outcome) == inf:
+    if final_gap(outcome) == inf:
         return SweepTrial(step_size)
     return SweepTrial(step_size, *(float(outcome.curve[name][-1]) for name in ("loss", "accuracy")))
 
@@ -61,7 +61,7 @@ def _row(
     case: Case,
     step_size: float | None,
     outcomes: Sequence[Outcome],
-    found: Found,
+    finished: Outcomes,
 ) -> SweepRow:
     search, run = experiment.sweep, outcomes[0].job.run
     grid = search.candidates(case)
@@ -76,8 +76,8 @@ def _row(
         epochs=epochs[-1],
         step_size=step_size,
         edge=len(grid) > 1 and step_size in (grid[0], grid[-1]),
-        diverged=any(gap(outcome) == inf for outcome in outcomes),
-        trials=[_trial(one, found[search.key(case, one, search.seeds.start)]) for one in grid],
+        diverged=any(final_gap(outcome) == inf for outcome in outcomes),
+        trials=[_trial(one, finished[search.key(case, one, search.seeds.start)]) for one in grid],
     )
     if row.diverged:
         return row

@@ -16,7 +16,13 @@ import numpy as np
 
 from bench.commands.sweep.options import PROBLEMS, VARIANTS, SweepOptions
 from bench.harness.sweep import Sweep, require_stragglers, round_up
-from bench.harness.variants import Entry, entry, freed, grid_of, with_all
+from bench.harness.variants import (
+    Entry,
+    parsable_text,
+    parse_entry,
+    resolve_free_density,
+    step_size_grid,
+)
 from bench.options import MAX_STEPS
 from mpiddl import stragglers
 from mpiddl.arrays import Array
@@ -76,19 +82,10 @@ def _samples(name: str) -> int:
 
 
 class Experiment:
-    """The cases that `options` ask for.
+    """The cases that `options` ask for, and their step-size search `sweep`.
 
-    Attributes
-    ----------
-    sweep : Sweep
-        Their step-size search.
-    left_out : list of str
-        The cases that cannot run with their number of workers, each with the reason.
-
-    Raises
-    ------
-    ConfigurationError
-        If a problem or the straggler model is unsuitable, or a requested variant can never run.
+    Cases that cannot run with their number of workers are in `left_out`, with the reason. A
+    requested variant that can never run is an error.
     """
 
     def __init__(self, options: SweepOptions, network: Network) -> None:
@@ -96,10 +93,10 @@ class Experiment:
         self.epochs = options.epochs or (1 if quick else 5)
         self.samples = {name: _samples(name) for name in options.problems or PROBLEMS}
         self.grids = {
-            name: options.grid or GRIDS.get(name) or grid_of(problem(name, 1))
+            name: options.grid or GRIDS.get(name) or step_size_grid(problem(name, 1))
             for name in self.samples
         }
-        defaults = {entry(text): name for name, text in VARIANTS.items()}
+        defaults = {parse_entry(text): name for name, text in VARIANTS.items()}
         self.names = {one: one.name for one in options.entries} or defaults
         counts = options.worker_counts or ((4, 8) if quick else (4, 8, 16, 32))
         require_stragglers(options.stragglers, min(counts))
@@ -118,7 +115,7 @@ class Experiment:
         self.sweep = Sweep(cases, self._step_sizes, seeds, lambda *key: key, self._run, network)
 
     def _step_sizes(self, case: Case) -> tuple[float | None, ...]:
-        return case.entry.steps(self.grids[case.problem])
+        return case.entry.step_sizes(self.grids[case.problem])
 
     def _case(self, name: str, sharding: str, workers: int, given: Entry) -> Case:
         """Return a validated case."""
@@ -134,8 +131,8 @@ class Experiment:
             )
         instance = _problem(name, sharding, workers, options.batch, options.seed)
         seconds = stragglers.parse(options.stragglers, options.seed).model.mean
-        (resolved,) = freed([given], instance, seconds, self.network)
-        periodic = [Entry(with_all(split(one.line))) for one in self.names]
+        (resolved,) = resolve_free_density([given], instance, seconds, self.network)
+        periodic = [Entry(parsable_text(split(one.text))) for one in self.names]
         steps = round_up(ceil(gradients), periodic)
         case = Case(name, sharding, workers, self.names[given], resolved, steps)
         run = self._run(case, self._step_sizes(case)[0], options.seed)
@@ -146,5 +143,5 @@ class Experiment:
         variant = case.entry.variant(step_size)
         instance = _problem(case.problem, case.sharding, case.workers, self.options.batch, seed)
         rounds = clocks_of(variant.sync, case.steps)
-        pace = stragglers.parse(self.options.stragglers, seed)
-        return Run(variant, instance, rounds, ceil(rounds / SNAPSHOTS), pace)
+        compute_times = stragglers.parse(self.options.stragglers, seed)
+        return Run(variant, instance, rounds, ceil(rounds / SNAPSHOTS), compute_times)

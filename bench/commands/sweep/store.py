@@ -15,7 +15,7 @@ from pathlib import Path
 import numpy as np
 
 import mpiddl
-from bench.harness.jobs import Job, Made, Outcome
+from bench.harness.jobs import Execution, Job, Outcome
 from bench.output.files import write
 from bench.output.schema import StoredRun, build
 from mpiddl.errors import ConfigurationError
@@ -64,8 +64,10 @@ class Store:
             return None
         return Outcome(job, curve, saved.diverged, saved.sent, saved.received)
 
-    def save(self, job: Job, made: Made) -> None:
+    def save(self, job: Job, execution: Execution) -> None:
         """Write the result of `job` atomically; raise OSError if that fails."""
-        curve = made.curve.as_dict()
-        record = StoredRun(self._settings(job), curve, made.diverged, made.sent, made.received)
+        curve = execution.curve.as_dict()
+        record = StoredRun(
+            self._settings(job), curve, execution.diverged, execution.sent, execution.received
+        )
         write(self._path(job), asdict(record), indent=None)

@@ -13,7 +13,7 @@ from rich.text import Text
 
 from bench.commands.sweep.options import SHARDINGS
 from bench.output.files import write, write_text
-from bench.output.numbers import count, plain, seconds, share, size
+from bench.output.numbers import count, percent, plain, seconds, size
 from bench.output.schema import SweepRecord, SweepRow
 from bench.output.tables import plain_table
 from mpiddl.inputs.errors import csv_text
@@ -45,7 +45,9 @@ def show(console: Console, summary: SweepRecord) -> None:
         table = plain_table(*HEAD)
         for row in rows:
             table.add_row(*map(Text, _cells(row)))
-        console.print(Text(f"\n{title}; target accuracy {share(rows[0].target, 1)}", "bold"), table)
+        console.print(
+            Text(f"\n{title}; target accuracy {percent(rows[0].target, 1)}", "bold"), table
+        )
     network, most = summary.network, max(row.epochs for row in summary.rows)
     legend = (
         f"\n{count(summary.epochs, 'epoch')} (up to {most:.3g} in whole rounds), "

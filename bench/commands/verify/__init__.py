@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 from bench.commands.verify.execution import LoggedProgress, Plan, TrialRunner
 from bench.commands.verify.runs import arrays, build
 from bench.commands.verify.spec import Spec
-from bench.harness.jobs import Found, Job, check, stale
+from bench.harness.jobs import Job, Outcomes, timing_dependent, validate_jobs
 from bench.options import Options
 from mpiddl.errors import ConfigurationError
 
@@ -45,14 +45,14 @@ def verify(options: Options) -> None:
         With status 1 on rank 0, if a check fails.
     """
     # These imports initialize MPI, which importing a submodule of this package must not do.
-    from bench.harness.header import opening
-    from bench.harness.root import refuse_together
+    from bench.harness.header import print_header
+    from bench.harness.root import require_writable
     from mpiddl.comm.mpi import MPICommunicator
 
     assert options.theory is not None
     code = 0
     with MPICommunicator() as comm:
-        refuse_together(comm, options.out)  # raises on all ranks if --out is unusable
+        require_writable(comm, options.out)  # raises on all ranks if --out is unusable
         theory, error = _read(options.theory) if comm.rank == 0 else (None, None)
         from_rank_0 = (_specs(options.only, options.quick), error) if comm.rank == 0 else None
         specs, error = comm.allgather(from_rank_0)[0]
@@ -60,11 +60,11 @@ def verify(options: Options) -> None:
             raise ConfigurationError(error)
         _validate(specs, options.only, comm.size)
         plan = Plan(specs, _jobs(specs, options.seed))
-        check(plan.jobs)
-        console, machine = opening(comm)  # prints the header; console is None except on rank 0
+        validate_jobs(plan.jobs)
+        console, machine = print_header(comm)  # prints the header; console is None except on rank 0
         with LoggedProgress(console) as progress:
             runner = TrialRunner(comm, progress)
-            found = runner.make("trials", plan.jobs)
+            found = runner.run("trials", plan.jobs)
         if console is not None:
             from bench.commands.verify.report import report
 
@@ -75,7 +75,7 @@ def verify(options: Options) -> None:
             skipped = len(_specs(options.only)) - len(specs)
             code = report(console, options.out, machine, theory, tried, options.only, skipped)
             console.print("\n".join(_compared(found)), markup=False)
-            code = code or int(any(outcome.same is False for outcome in found.values()))
+            code = code or int(any(outcome.identical is False for outcome in found.values()))
     if code:
         raise SystemExit(code)
 
@@ -131,26 +131,26 @@ def _jobs(specs: Mapping[int, tuple[Spec, int]], first: int) -> list[Job]:
     for index, (spec, seeds) in specs.items():
         for seed in range(seeds):
             run = build(spec, first + seed)
-            timing_dependent = stale(run) and run.script is None
+            asynchronous = timing_dependent(run) and run.script is None
             # watched: record iterates, gradients and messages
-            jobs.append(Job((index, seed), run, watched=True, mpi=seed == 0 or timing_dependent))
+            jobs.append(Job((index, seed), run, traced=True, mpi=seed == 0 or asynchronous))
     return jobs
 
 
-def _compared(found: Found) -> list[str]:
+def _compared(found: Outcomes) -> list[str]:
     """Return a summary of the MPI-simulator comparison and one line per mismatch."""
-    compared = [outcome for outcome in found.values() if outcome.same is not None]
-    wrong = [outcome for outcome in compared if not outcome.same]
+    compared = [outcome for outcome in found.values() if outcome.identical is not None]
+    wrong = [outcome for outcome in compared if not outcome.identical]
     right = len(compared) - len(wrong)
     lines = [f"{right} of {len(compared)} MPI runs are bitwise identical to the simulator"]
-    if rounded := sum(outcome.rounded for outcome in found.values()):
+    if rounded := sum(outcome.rounding_only for outcome in found.values()):
         lines += [f"{rounded} MPI runs differ from the simulator on ranks that round differently"]
     if simulated := len(found) - len(compared) - rounded:
         lines += [f"{simulated} runs with additional seeds were only simulated"]
-    return lines + [f"{one.job.run.variant}: MPI differs: {one.differs}" for one in wrong]
+    return lines + [f"{one.job.run.variant}: MPI differs: {one.difference}" for one in wrong]
 
 
-def _judge(specs: dict[int, tuple[Spec, int]], found: Found) -> list[TrialResult]:
+def _judge(specs: dict[int, tuple[Spec, int]], found: Outcomes) -> list[TrialResult]:
     """Evaluate the stages of each theorem on the recorded runs. Call on rank 0."""
     from theory.empirical.measured import Stage, Trajectory
     from theory.empirical.stages import evaluate

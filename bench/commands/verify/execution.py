@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, cast
 from bench.commands.verify.caching import decoding_once
 from bench.commands.verify.spec import Spec
 from bench.commands.verify.stacking import separable, stacked, unstacked
-from bench.harness.jobs import Found, Job, Made, Outcome, digest, stale
-from bench.harness.runner import JobRunner, Part, _quiet, dealt, simulated
-from bench.harness.wrappers import watched
+from bench.harness.jobs import Execution, Job, Outcome, Outcomes, digest, timing_dependent
+from bench.harness.runner import JobRunner, RankResult, _quiet, assign_to_ranks, simulate_job
+from bench.harness.wrappers import with_tracing
 from bench.output.console import Progress
 from mpiddl.comm import Traffic
 from mpiddl.comm.engine import Engine, Task
@@ -50,7 +50,7 @@ class Plan:
         self._stacks = [[*stack.values()] for stack in stacks.values()]
         self.jobs = [stacked([equal[0] for equal in stack]) for stack in self._stacks]
 
-    def outcomes(self, found: Found) -> Found:
+    def outcomes(self, found: Outcomes) -> Outcomes:
         """Return the outcomes of the original jobs, given those of `self.jobs`."""
         return {
             job.key: replace(outcome, job=job)
@@ -63,7 +63,7 @@ class Plan:
 class TrialRunner(JobRunner):
     """A runner that simulates a timing-dependent job only in the arrival order of its MPI run."""
 
-    def make(self, title: str, jobs: Sequence[Job]) -> Found:
+    def run(self, title: str, jobs: Sequence[Job]) -> Outcomes:
         """Run `jobs`; return their outcomes on rank 0; collective."""
         mpi_results, arrival_orders = self._under_mpi(
             f"{title}, under MPI", [job for job in jobs if job.mpi]
@@ -78,21 +78,23 @@ class TrialRunner(JobRunner):
             for job in (jobs if simulations else ())
         }
 
-    def _simulate(self, title: str, jobs: Sequence[Job]) -> Mapping[Hashable, Made]:
+    def _simulate(self, title: str, jobs: Sequence[Job]) -> Mapping[Hashable, Execution]:
         """Simulate on just enough ranks to keep the cores busy, since each fills its own caches."""
         self._begin(title, len(jobs))
         comm, results = self.comm, []
         stride = max(1, int(min(comm.allgather(comm.crowding))) - 1)  # crowding: ranks per core
         ranks = range(0, comm.size, stride)
-        my_jobs = dealt(jobs, len(ranks))[ranks.index(comm.rank)] if comm.rank in ranks else []
+        my_jobs = (
+            assign_to_ranks(jobs, len(ranks))[ranks.index(comm.rank)] if comm.rank in ranks else []
+        )
         for index in sorted(my_jobs):
-            results.append((jobs[index].key, simulated(jobs[index])))
+            results.append((jobs[index].key, simulate_job(jobs[index])))
             self.progress.advance(len(ranks))
         return {key: one for part in self._gather(title, results) or () for key, one in part}
 
     def _one_by_one(
         self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
-    ) -> list[tuple[Job, Part]]:
+    ) -> list[tuple[Job, RankResult]]:
         """Run `jobs` in up to `CONCURRENT` queues, each with its own tags and traffic counters."""
         paced = any(callable(job.run.compute) for job in jobs)
         queues = [list[Job]() for _ in jobs[: CONCURRENT_TIMED if paced else CONCURRENT]]
@@ -137,22 +139,22 @@ def _view(comm: MPICommunicator, index: int) -> MPICommunicator:
     return view
 
 
-def _part(job: Job, comm: MPICommunicator, engine: Engine, stretch: float) -> Task[Part]:
+def _part(job: Job, comm: MPICommunicator, engine: Engine, stretch: float) -> Task[RankResult]:
     """Run `job` on this rank, with its compute times multiplied by `stretch`."""
-    (run, log), pace, traffic = watched(job.run), job.run.compute, comm.traffic
+    (run, log), pace, traffic = with_tracing(job.run), job.run.compute, comm.traffic
     if callable(pace):
         run = replace(run, compute=lambda worker, step: stretch * pace(worker, step))
     sent, received = traffic.sent.bytes, traffic.received.bytes
     result = yield from program(run, comm, engine)
     trace = None if result.diverged else log.trace(comm.rank, result.x)
-    return Part(
+    return RankResult(
         result.curve,
         result.diverged is not None,
         traffic.sent.bytes - sent,
         traffic.received.bytes - received,
         digest(result.x, trace),
         trace,
-        result.services if stale(run) else None,
+        result.services if timing_dependent(run) else None,
         (result.exposed, result.worked),
     )
 

@@ -22,7 +22,7 @@ from bench.commands.verify.caching import drawing_once
 from bench.commands.verify.server import observed_views
 from bench.commands.verify.spec import Spec
 from bench.harness.jobs import Outcome
-from bench.harness.wrappers import FrozenNoise, Scattered, SharedNoise
+from bench.harness.wrappers import FrozenNoise, PureAveraging, SharedNoise
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.tracking import Tracking
 from mpiddl.arrays import Array
@@ -54,7 +54,7 @@ def build(spec: Spec, seed: int) -> Run:
     objective = drawing_once(problem(spec.problem, spec.n, seed, **spec.options))
     apart = spec.start == "apart"  # pure averaging: distinct starting points, then no gradients
     if apart:
-        objective = Scattered(objective)
+        objective = PureAveraging(objective)
     elif spec.noise == "shared":
         objective = SharedNoise(objective)
     elif spec.noise == "frozen":  # the same noise at every step
@@ -157,7 +157,7 @@ def _compressed(spec: Spec, outcomes: Sequence[Outcome], y: Array, g: Array, v: 
         inputs[:, last] += spec.feedback * e[:, :-1] / spec.gam
         e = e[:, np.arange(spec.T + 1) // spec.H]  # the residual is constant within a round
         return Arrays(y, g, v - e.mean(axis=2), e, inputs=inputs)
-    decoded = _stacked([[trace.said for trace in run.traces] for run in outcomes])
+    decoded = _stacked([[trace.decompressed for trace in run.traces] for run in outcomes])
     if spec.H == 1:
         # news: the gradients minus the reference vectors
         return Arrays(y, g, v, decompressed=decoded, inputs=components.news(spec, g, decoded))

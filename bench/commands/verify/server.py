@@ -86,12 +86,16 @@ def observed(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
 
 
 def _in_order(run: Outcome) -> tuple[Array, ...]:
-    assert run.services is not None  # services: the event log
+    assert run.event_log is not None  # services: the event log
     *workers, server = run.traces
-    worker, clock, delays = (run.services[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
+    worker, clock, delays = (
+        run.event_log[:, FIELDS.index(x)] for x in ("worker", "clock", "delay")
+    )
     y, g = (np.stack([getattr(trace, name) for trace in workers]) for name in ("y", "g"))
     # said: the decompressed gradients
-    decoded = np.stack([trace.g if trace.said is None else trace.said for trace in workers])
+    decoded = np.stack(
+        [trace.g if trace.decompressed is None else trace.decompressed for trace in workers]
+    )
     assert server.v is not None
     x = np.vstack((y[0, :1], server.v))
     residual_changes = [
@@ -107,11 +111,11 @@ class Falling(Wrapped):
 
     def __init__(self, inner: Problem, first: float, workers: int) -> None:
         super().__init__(inner)
-        self.first, self.taking = first, workers
+        self.first, self.with_seconds = first, workers
 
     def batch(self, worker: int, step: int) -> Any:
         """Return the inner batch and the step size of this gradient."""
-        return self.inner.batch(worker, step), _step(self.first, step * self.taking + worker)
+        return self.inner.batch(worker, step), _step(self.first, step * self.with_seconds + worker)
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Compute the gradient of `inner` and multiply it by the step size."""
@@ -149,8 +153,8 @@ def observed_views(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, Arra
 
 def _seen(spec: Spec, run: Outcome) -> Array:
     """Return how many updates of each worker every view includes, (T, n)."""
-    assert run.services is not None
-    worker, clock, delay = (run.services[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
+    assert run.event_log is not None
+    worker, clock, delay = (run.event_log[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
     pushed = np.cumsum(np.eye(spec.n, dtype=np.int64)[worker], axis=0)
     before = np.vstack((np.zeros((1, spec.n), dtype=np.int64), pushed))
     seen = np.empty_like(pushed)

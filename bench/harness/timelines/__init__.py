@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
-from bench.harness.jobs import exposed
-from bench.harness.timelines.bars import Noted, Timeline, timeline
-from bench.harness.timelines.model import WORKERS, runs
+from bench.harness.jobs import exposed_fraction
+from bench.harness.timelines.bars import Timeline, TracingCommunicator, timeline
+from bench.harness.timelines.model import WORKERS, schedule_runs
 from mpiddl.comm.engine import Engine
 from mpiddl.comm.simulated import Network, Span, World
 from mpiddl.train import Run, program
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 # The MPI runs are sized for a link slower than shared memory, which keeps the vectors short and
 # the memory use of their two ranks low.
-NODE = Network(1e-4, 2e-8)
+SLOW_LINK = Network(1e-4, 2e-8)
 
 
 def timelines(comm: MPICommunicator, network: Network) -> list[Timeline]:
@@ -33,13 +33,15 @@ def timelines(comm: MPICommunicator, network: Network) -> list[Timeline]:
     """
     results: list[Timeline] = []
     if comm.rank == 0:
-        results += (simulated(name, run, network) for name, run in runs(network).items())
+        results += (simulated(name, run, network) for name, run in schedule_runs(network).items())
     if comm.size < WORKERS:
         return results
     comm.rendezvous()
     with comm.split(int(comm.rank >= WORKERS)) as group:
         if comm.rank < WORKERS:
-            results += (one for each in runs(NODE).items() for one in _measured(*each, group))
+            results += (
+                one for each in schedule_runs(SLOW_LINK).items() for one in _measured(*each, group)
+            )
     comm.rendezvous()
     return results
 
@@ -49,16 +51,20 @@ def simulated(name: str, run: Run, network: Network) -> Timeline:
     spans: list[Span] = []
     results = World(run.ranks, network, trace=spans).run(partial(program, run))
     return timeline(
-        name, run, "simulator", spans, exposed((one.exposed, one.worked) for one in results)
+        name,
+        run,
+        "simulator",
+        spans,
+        exposed_fraction((one.exposed, one.worked) for one in results),
     )
 
 
 def _measured(name: str, run: Run, comm: MPICommunicator) -> Iterator[Timeline]:
     """Run under MPI; yield the timeline on rank 0."""
-    traced = Noted(comm)
+    traced = TracingCommunicator(comm)
     engine = Engine(traced)
     result = engine.run(program(run, traced, engine))
     gathered = comm.gather((traced.spans, (result.exposed, result.worked)))
     if gathered is not None:
         spans = [span for rank_spans, _ in gathered for span in rank_spans]
-        yield timeline(name, run, "mpi", spans, exposed(times for _, times in gathered))
+        yield timeline(name, run, "mpi", spans, exposed_fraction(times for _, times in gathered))

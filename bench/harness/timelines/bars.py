@@ -1,6 +1,6 @@
 """Record computations and sends, and convert two typical steps to timeline bars.
 
-`Noted` wraps an MPI communicator and records the same spans as the simulator. It notes when each
+`TracingCommunicator` records the same spans under MPI as the simulator does. It notes when each
 operation starts and, as the engine's transport, checks for completion after every poll. A send
 completes when MPI releases its buffer.
 
@@ -22,7 +22,7 @@ from mpiddl.layout import Plan
 from mpiddl.train import Run
 
 STEPS = 2  # number of steps shown
-NEAR = 0.02  # fraction of a step; closer sends of one bucket are merged
+MERGE_GAP = 0.02  # fraction of a step; closer sends of one bucket are merged
 
 
 @dataclass(frozen=True)
@@ -38,31 +38,15 @@ class Bar:
 
 @dataclass(frozen=True)
 class Timeline:
-    """The activity of all workers under one schedule.
+    """The activity of all workers under one schedule; an entry of timelines.json."""
 
-    Parameters
-    ----------
-    schedule, line : str
-        The schedule's name, and its full specification with parameters.
-    world : str
-        "simulator" or "mpi".
-    step : float
-        Seconds per step.
-    exposed : float
-        Fraction of the time that workers spent waiting for communication.
-    sizes : list of int
-        Number of entries in each layer.
-    workers : list of list of Bar
-        Each worker's bars, in seconds from the start of its first step shown.
-    """
-
-    schedule: str
-    line: str
-    world: str
-    step: float
-    exposed: float
-    sizes: list[int]
-    workers: list[list[Bar]]
+    schedule: str  # its name
+    line: str  # its specification, with parameters
+    world: str  # "simulator" or "mpi"
+    step: float  # seconds
+    exposed: float  # fraction of the time that workers waited for communication
+    sizes: list[int]  # entries per layer
+    workers: list[list[Bar]]  # in seconds from the start of each worker's first step shown
 
 
 def timeline(name: str, run: Run, world: str, spans: Sequence[Span], exposed: float) -> Timeline:
@@ -71,12 +55,14 @@ def timeline(name: str, run: Run, world: str, spans: Sequence[Span], exposed: fl
     ordered = sorted(spans, key=lambda span: span.start)
     rows = [[span for span in ordered if span.rank == worker] for worker in range(run.ranks)]
     starts = [[span.start for span in row if span.label == "forward 0"] for row in rows]
-    first = _typical(starts[0])
+    first = _typical_step(starts[0])
     seconds = (starts[0][first + STEPS] - starts[0][first]) / STEPS
     shown = [
         list(
-            _within(
-                [*_computed(row), *_sent(row, plan, seconds * NEAR)], step_starts[first], seconds
+            _clipped(
+                [*_compute_bars(row), *_message_bars(row, plan, seconds * MERGE_GAP)],
+                step_starts[first],
+                seconds,
             )
         )
         for row, step_starts in zip(rows, starts, strict=True)
@@ -85,22 +71,22 @@ def timeline(name: str, run: Run, world: str, spans: Sequence[Span], exposed: fl
     return Timeline(name, str(run.variant.schedule), world, seconds, exposed, sizes, shown)
 
 
-def _typical(starts: Sequence[float]) -> int:
+def _typical_step(starts: Sequence[float]) -> int:
     """Return the first index of the `STEPS` consecutive steps with median total duration."""
     lengths = [b - a for a, b in zip(starts, starts[STEPS:], strict=False)]
     ranked = sorted(range(1, len(lengths)), key=lambda step: lengths[step])  # step 0 is warm-up
     return ranked[(len(ranked) - 1) // 2]
 
 
-def _computed(row: Sequence[Span]) -> Iterator[Bar]:
+def _compute_bars(row: Sequence[Span]) -> Iterator[Bar]:
     for span in row:
         what, _, layer = span.label.partition(" ")
         if what in ("forward", "backward"):
             yield Bar(what, int(layer), int(layer), span.start, span.end)
 
 
-def _sent(row: Sequence[Span], plan: Plan, near: float) -> Iterator[Bar]:
-    """Yield one worker's messages, merging those of a bucket less than `near` seconds apart."""
+def _message_bars(row: Sequence[Span], plan: Plan, merge_gap: float) -> Iterator[Bar]:
+    """Yield one worker's messages, merging a bucket's that are under `merge_gap` seconds apart."""
     current, previous = None, -1
     for span in sorted((s for s in row if s.kind == "transfer"), key=lambda span: span.end):
         match = re.fullmatch(r"tag \d+, lane (\d+)", span.label)
@@ -109,7 +95,7 @@ def _sent(row: Sequence[Span], plan: Plan, near: float) -> Iterator[Bar]:
         begin, bucket = span.start, plan.buckets[int(match[1])]
         if current is not None:
             begin = max(begin, current.end)
-            if bucket.index == previous and begin - current.end < near:
+            if bucket.index == previous and begin - current.end < merge_gap:
                 current = replace(current, end=span.end)
                 continue
             yield current
@@ -121,7 +107,7 @@ def _sent(row: Sequence[Span], plan: Plan, near: float) -> Iterator[Bar]:
         yield current
 
 
-def _within(bars: Sequence[Bar], start: float, seconds: float) -> Iterator[Bar]:
+def _clipped(bars: Sequence[Bar], start: float, seconds: float) -> Iterator[Bar]:
     """Yield `bars` clipped to the steps shown, in seconds from `start`."""
     for bar in bars:
         begin, end = max(bar.begin - start, 0.0), min(bar.end - start, STEPS * seconds)
@@ -129,19 +115,17 @@ def _within(bars: Sequence[Bar], start: float, seconds: float) -> Iterator[Bar]:
             yield replace(bar, begin=begin, end=end)
 
 
-class Noted:
+class TracingCommunicator:
     """A wrapper that traces the sends and computations of the communicator `inner`.
 
-    A lane is the communicator of one bucket. Its wrapper appends `where` to its labels, and shares
-    the records of the wrapper `first`.
-
-    Attributes
-    ----------
-    spans : list of Span
-        The completed operations in order of completion, timed by `inner.now()`.
+    `spans` lists the completed operations in order of completion, timed by `inner.now()`. The
+    wrapper of a bucket's communicator appends `where` to its labels and shares the records of
+    `first`.
     """
 
-    def __init__(self, inner: Any, where: str = "", first: Noted | None = None) -> None:
+    def __init__(
+        self, inner: Any, where: str = "", first: TracingCommunicator | None = None
+    ) -> None:
         self.inner, self.where = inner, where
         self.spans: list[Span] = first.spans if first else []
         self._pending: list[tuple[Request, Span]] = first._pending if first else []
@@ -153,17 +137,19 @@ class Noted:
         """Start a send and record it."""
         label, began = f"tag {tag}{self.where}", self.inner.now()
         request: Request = self.inner.isend(buf, dest, tag)
-        return self._note(request, Span("transfer", self.rank, dest, buf.nbytes, label, began, 0.0))
+        return self._track(
+            request, Span("transfer", self.rank, dest, buf.nbytes, label, began, 0.0)
+        )
 
     def spend(self, seconds: float, what: str = "computation") -> Request:
         """Start a computation of `seconds` and record it."""
         began = self.inner.now()
         request: Request = self.inner.spend(seconds, what)
-        return self._note(request, Span("computation", self.rank, self.rank, 0, what, began, 0.0))
+        return self._track(request, Span("computation", self.rank, self.rank, 0, what, began, 0.0))
 
-    def lane(self, index: int) -> Noted:
+    def lane(self, index: int) -> TracingCommunicator:
         """Return the traced communicator of bucket `index`."""
-        return Noted(self.inner.lane(index), f", lane {index}", self)
+        return TracingCommunicator(self.inner.lane(index), f", lane {index}", self)
 
     def progress(self) -> None:
         """Advance pending operations and record those that completed."""
@@ -175,7 +161,7 @@ class Noted:
         self.inner.idle()
         self._poll()
 
-    def _note(self, request: Request, span: Span) -> Request:
+    def _track(self, request: Request, span: Span) -> Request:
         self._pending.append((request, span))
         return request
 

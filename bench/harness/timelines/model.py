@@ -25,10 +25,10 @@ from mpiddl.variant import Variant
 SIZES = (1, 2, 3, 4, 6, 8, 10, 12, 36, 14, 4)  # layer sizes, in percent
 SHORTEST, LONGEST = 10**4, 4 * 10**6  # entries
 LATENCIES = 3  # transfer time divided by the total latency of all layers
-WORKERS, CLOCKS = 2, 6  # CLOCKS: communication rounds per run
+WORKERS, ROUNDS = 2, 6
 
 
-class Outline(Wrapped):
+class ZeroGradient(Wrapped):
     """A synthetic problem with the given layer sizes and zero gradients.
 
     Its only compute time is that set by `Run.compute`.
@@ -45,26 +45,27 @@ class Outline(Wrapped):
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Yield the layer events, leaving the zero-initialized `out` (d,) unchanged."""
         layers = range(len(self.layout.names))
-        yield from ((NEED, layer) for layer in layers)  # NEED: a layer of x is about to be read
-        # READY: a layer's gradient is final
+        yield from ((NEED, layer) for layer in layers)
         yield from ((READY, layer) for layer in reversed(layers))
 
 
-def exchange(network: Network) -> tuple[float, float]:
+def two_worker_costs(network: Network) -> tuple[float, float]:
     """Return the latency and the seconds per byte of an all-reduce between two workers."""
     return 2 * network.alpha, network.beta  # reduce-scatter and all-gather, half the bytes each
 
 
-def runs(network: Network, latencies: float = LATENCIES, work: float = 1.0) -> Mapping[str, Run]:
+def schedule_runs(
+    network: Network, latencies: float = LATENCIES, work: float = 1.0
+) -> Mapping[str, Run]:
     """Return a two-worker run for each schedule name, sized for `network`.
 
     The transfer time is `latencies` times the total latency of all layers. A gradient takes `work`
     times as long as one all-reduce of the whole vector.
     """
-    alpha, beta = exchange(network)
+    alpha, beta = two_worker_costs(network)
     wanted = latencies * len(SIZES) * alpha / (4 * beta) if beta else SHORTEST
     unit = int(np.clip(wanted, SHORTEST, LONGEST)) // sum(SIZES)
-    problem = Outline(
+    problem = ZeroGradient(
         iso(WORKERS, 0, d=unit * sum(SIZES), dtype=np.float32),
         tuple(unit * size for size in SIZES),
     )
@@ -84,8 +85,8 @@ def runs(network: Network, latencies: float = LATENCIES, work: float = 1.0) -> M
         name: Run(
             Variant.parse(f"bsp / allreduce / identity / {texts[name]} / sgd:0.1"),
             problem,
-            CLOCKS,
-            every=CLOCKS,
+            ROUNDS,
+            every=ROUNDS,
             compute=seconds,
         )
         for name in schedules

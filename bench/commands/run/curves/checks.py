@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 from enum import Enum
 from typing import Any
 
-from bench.harness.judge import Outcome
+from bench.harness.judge import Decision
 
 __all__ = ["Check", "Status", "passed_if", "reasons", "summary", "verdict"]
 
@@ -37,12 +37,12 @@ def passed_if(condition: object) -> Status:
     return Status.PASSED if condition else Status.FAILED
 
 
-def verdict(checks: Iterable[Check]) -> Outcome:
+def verdict(checks: Iterable[Check]) -> Decision:
     """Return FAILS if any check failed, and HOLDS only if every applicable one passed."""
     statuses = {check.status for check in checks} - {Status.NOT_APPLICABLE}
     if Status.FAILED in statuses:
-        return Outcome.FAILS
-    return Outcome.HOLDS if statuses == {Status.PASSED} else Outcome.UNDECIDED
+        return Decision.FAILS
+    return Decision.HOLDS if statuses == {Status.PASSED} else Decision.UNDECIDED
 
 
 def reasons(checks: Mapping[str, Check]) -> str:

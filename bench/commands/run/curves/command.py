@@ -19,11 +19,11 @@ from typing import TYPE_CHECKING
 from bench.commands.run.curves.study import Plan, Study, study
 from bench.commands.run.curves.tables import Table, default_entries, default_steps, problem_options
 from bench.harness.device import require_device
-from bench.harness.jobs import Job, Made
+from bench.harness.jobs import Execution, Job
 from bench.harness.root import from_root
 from bench.harness.runner import JobRunner
 from bench.harness.sweep import round_up
-from bench.harness.variants import DEFAULT, Entry, freed
+from bench.harness.variants import DEFAULT_PROBLEMS, Entry, resolve_free_density
 from bench.inputs.dataset import Dataset
 from bench.options import Options
 from bench.perfmodel.cluster import Preset
@@ -47,7 +47,7 @@ def _sources(options: Options) -> list[str | Dataset]:
     from bench.inputs.datasets import read
 
     sources: dict[str, str | Dataset] = {}
-    for text in options.problems or DEFAULT:
+    for text in options.problems or DEFAULT_PROBLEMS:
         if text in problems:
             sources[text] = text
             continue
@@ -71,7 +71,9 @@ def select_rows(
         On all ranks, if a file cannot be read or a requested variant cannot run.
     """
     seconds = GRADIENT_SECONDS if options.compute is None else options.compute
-    compute_times = stragglers.parse(options.pace or f"lognormal:{seconds!r},sigma=1", options.seed)
+    compute_times = stragglers.parse(
+        options.run_stragglers or f"lognormal:{seconds!r},sigma=1", options.seed
+    )
     rows, notices, omitted = list[tuple[Table, Entry]](), list[str](), dict[str, list[str]]()
     for source in from_root(comm, partial(_sources, options)):
         notices += getattr(source, "notices", ())
@@ -91,7 +93,11 @@ def select_rows(
         table.device = options.device
         require_device(comm, table.device, table.problem())
         resolve_free_topk = partial(
-            freed, options.entries, table.problem(), compute_times.model.mean, network.network
+            resolve_free_density,
+            options.entries,
+            table.problem(),
+            compute_times.model.mean,
+            network.network,
         )
         requested, entries = from_root(comm, resolve_free_topk), []
         for entry in requested or default_entries(table.linear, options.quick):
@@ -122,7 +128,7 @@ def train_rows(
         rows[:first_wave_size],
         *(rows[k : k + wave_size] for k in range(first_wave_size, len(rows), wave_size)),
     ]
-    trained: list[tuple[Table, Plan, Study, Job, Made]] = []
+    trained: list[tuple[Table, Plan, Study, Job, Execution]] = []
 
     def plan_wave(wave: Sequence[tuple[Table, Entry]]) -> list[Plan]:
         assert results is not None
@@ -132,7 +138,7 @@ def train_rows(
         while results is not None and trained:
             progress.clear()
             outcome = results.add(*trained.pop(0))
-            runner.found[outcome.job.key] = outcome
+            runner.outcomes[outcome.job.key] = outcome
             progress.advance()
         progress.estimate()
 

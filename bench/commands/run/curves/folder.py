@@ -39,7 +39,7 @@ class Folder:
     def add(self, row: CheckedRow) -> None:
         """Write a finished row."""
         path, table, outcome = self.path, row.table, row.outcome
-        assert outcome.real is not None  # the curve under MPI; `outcome.curve` is simulated
+        assert outcome.mpi_curve is not None  # the curve under MPI; `outcome.curve` is simulated
         if not self.rows:
             (path / "replays").mkdir(exist_ok=True)
             for old in (*path.glob("replays/*.json"), path / "cells.json", path / "timelines.json"):
@@ -47,9 +47,9 @@ class Folder:
             write(path / "verdicts.json", [])
         if table.name not in self.machine["run"]["problems"]:
             self._describe(row)
-        if outcome.services is not None:  # the event log of an asynchronous run
-            recorded = outcome.job.run, outcome.real, outcome.services
-            replay = recordings.content(
+        if outcome.event_log is not None:  # the event log of an asynchronous run
+            recorded = outcome.job.run, outcome.mpi_curve, outcome.event_log
+            replay = recordings.to_json(
                 *recorded, self.network, table.pace.model.mean, outcome.arithmetic
             )
             if not isinstance(table.source, str):
@@ -57,7 +57,7 @@ class Folder:
                 table.source.save(path / "replays" / replay["dataset"])
             replay["stragglers"] = str(table.pace)
             write(path / "replays" / replay_name(row.plan.entry, table.name), replay, indent=None)
-        for curve, world in ((outcome.curve, "simulator"), (outcome.real, "mpi")):
+        for curve, world in ((outcome.curve, "simulator"), (outcome.mpi_curve, "mpi")):
             self.curves.append(curve_record(row.traffic, outcome, curve, world))
         series = [asdict(one) for one in plots(row)]
         self.plots.append({"problem": table.name, "name": row.name, "series": series})

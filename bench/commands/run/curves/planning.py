@@ -16,9 +16,9 @@ from bench.commands.run.curves.adapters import order_of
 from bench.commands.run.curves.study import BOUND_STEPS, Plan, Sampler
 from bench.commands.run.curves.tables import Table
 from bench.commands.run.curves.translate import algorithm_of, missing_reference
-from bench.harness.runner import simulated
+from bench.harness.runner import simulate_job
 from bench.harness.targets import Target
-from bench.harness.variants import GRIDS, NAMED, Entry, grid_of
+from bench.harness.variants import GRIDS, NAMED, Entry, step_size_grid
 from theory.curves.guarantees import Guarantee, NoTheorem, guarantee
 from theory.curves.objective import LinearModel
 from theory.curves.orders import Order, RuleViolation
@@ -34,7 +34,7 @@ def default_grid(table: Table) -> tuple[float, ...]:
     """Return the step sizes to tune: for a linear model 1, 3, 10, ... from about 0.1 / L."""
     model = table.objective()
     if not isinstance(model, LinearModel):
-        return grid_of(table.problem(), table.quick)
+        return step_size_grid(table.problem(), table.quick)
     first = floor(-2 * log10(model.smoothness + model.row_smoothness / model.batch)) - 2
     return tuple(float(f"{10 ** (k / 2):.0e}") for k in range(first, first + 8))
 
@@ -42,7 +42,7 @@ def default_grid(table: Table) -> tuple[float, ...]:
 def _plan(table: Table, entry: Entry, grid: tuple[float, ...] | None) -> Plan:
     run, model, default = table.job(entry, 1.0).run, table.objective(entry), default_grid(table)
     algorithm, step = algorithm_of(run), None
-    if entry.fixed:  # the variant sets its own step size
+    if entry.has_optimizer:  # the variant sets its own step size
         step = float(algorithm.optimizer.rate)
         grid = (step,)
         default = default if algorithm.plain_sgd else grid
@@ -66,7 +66,7 @@ def plan_row(
     def order() -> Order:
         """Return the order in which updates arrive in a simulated run."""
         job = table.job(entry, plan.step or plan.grid[0])
-        found = order_of(plan.algorithm, simulated(job).services, job.run.clocks)
+        found = order_of(plan.algorithm, simulate_job(job).event_log, job.run.clocks)
         assert found is not None
         return found
 

@@ -20,7 +20,7 @@ __all__ = ["plots"]
 
 def plots(row: CheckedRow) -> Iterator[Series]:
     """Yield the loss curve and, where it was measured, the rate."""
-    study, curve = row.study, row.outcome.real or row.outcome.curve  # MPI, or else simulated
+    study, curve = row.study, row.outcome.mpi_curve or row.outcome.curve  # MPI, or else simulated
     steps = curve["step"]
     lines = [line("MPI run", steps, curve["loss"] - row.plan.f_star)]
     if study.prediction is not None:

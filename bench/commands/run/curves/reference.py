@@ -39,12 +39,12 @@ PERTURBATION = 1e-14  # relative, of gradients, to find where rounding errors ta
 @np.errstate(all="ignore")
 def check_run(outcome: Outcome) -> dict[str, Check]:
     """Return the checks "rules", "reference", "divergence", "bytes" and "simulator" of a run."""
-    run, curve = outcome.job.run, outcome.real or outcome.curve
+    run, curve = outcome.job.run, outcome.mpi_curve or outcome.curve
     algorithm, missing, expected = algorithm_of(run), missing_reference(run), None
     rules = Check(Status.NOT_APPLICABLE, "the result does not depend on the arrival order")
     try:
         _require_placement(algorithm)
-        order = order_of(algorithm, outcome.services, run.clocks)
+        order = order_of(algorithm, outcome.event_log, run.clocks)
         if order is not None:
             rules = Check(
                 Status.PASSED, "the log keeps the rules of staleness, quorum and delivery"
@@ -62,13 +62,13 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
         if expected is not None and _diverged(expected, f_star):
             divergence = Check(Status.UNDECIDED, "diverges, as the recursion does: lower the step")
     simulator = Check(Status.NOT_APPLICABLE, "the run was not repeated in the simulator")
-    if outcome.rounded and outcome.differs:
-        simulator = Check(Status.UNDECIDED, f"differs in {outcome.differs}")
-    elif outcome.rounded:
+    if outcome.rounding_only and outcome.difference:
+        simulator = Check(Status.UNDECIDED, f"differs in {outcome.difference}")
+    elif outcome.rounding_only:
         simulator = Check(Status.PASSED, "equal up to rounding: the ranks' CPUs or kernels differ")
-    elif outcome.same is not None:
-        detail = f"differs in {outcome.differs}" if outcome.differs else "bitwise identical"
-        simulator = Check(passed_if(outcome.same), detail)
+    elif outcome.identical is not None:
+        detail = f"differs in {outcome.difference}" if outcome.difference else "bitwise identical"
+        simulator = Check(passed_if(outcome.identical), detail)
     checks = {
         "rules": rules,
         "reference": reference,
@@ -114,7 +114,7 @@ class _Perturbed:
 
 def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tuple[Check, Array]:
     """Return the reference check, and the recursion's losses."""
-    run, curve = outcome.job.run, outcome.real or outcome.curve
+    run, curve = outcome.job.run, outcome.mpi_curve or outcome.curve
     objective, points = objective_of(run.problem), curve["clock"].astype(int).tolist()
 
     def follow(objective: Objective, draws: RunDraws) -> tuple[Array, Array]:
@@ -135,7 +135,9 @@ def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tup
     if errors(measured, *unguided).max() > TOLERANCE and not algorithm.up.lossless:
         # Rounding may have broken a tie in the compressor differently. Repeat, guided by the run's
         # own compressor inputs.
-        draws = RunDraws(draws.seed, compressor_inputs(outcome.job.placed, outcome.services))
+        draws = RunDraws(
+            draws.seed, compressor_inputs(outcome.job.run_on_device, outcome.event_log)
+        )
         expected, scale = follow(objective, draws)
     differences = errors(measured, expected, scale)
     error = float(differences.max())

@@ -1,7 +1,6 @@
 """Rank 0's side of the default run: it plans rows, judges them, prints and saves them.
 
-A row is one variant (`Entry`) on one problem (`Table`). `Made` is the result of one execution, and
-the one named `real` ran under MPI.
+A row is one variant (`Entry`) on one problem (`Table`).
 """
 
 from __future__ import annotations
@@ -21,9 +20,9 @@ from bench.commands.run.curves.study import Plan, Study
 from bench.commands.run.curves.tables import Table
 from bench.commands.run.curves.terminal import Printer
 from bench.commands.run.tables import verdicts_table
-from bench.harness.jobs import Job, Made, Outcome
+from bench.harness.jobs import Execution, Job, Outcome
 from bench.harness.judge import Verdict
-from bench.harness.runner import simulated
+from bench.harness.runner import simulate_job
 from bench.harness.targets import Target
 from bench.harness.timelines.bars import Timeline
 from bench.harness.variants import Entry
@@ -37,19 +36,19 @@ from theory.curves.guarantees import Guarantee
 __all__ = ["Results"]
 
 
-def _outcome(job: Job, simulation: Made, real: Made, replayed: bool) -> Outcome:
+def _outcome(job: Job, simulation: Execution, real: Execution, replayed: bool) -> Outcome:
     """Compare an MPI run with the simulator; an asynchronous one only if it is `replayed`."""
     outcome = replace(Outcome.of(job, simulation, real, None), diverged=real.diverged)
-    if real.services is None:  # no event log: the arrival order does not matter
+    if real.event_log is None:  # no event log: the arrival order does not matter
         return outcome
     if not replayed:
-        return replace(outcome, same=None, differs="")
+        return replace(outcome, identical=None, difference="")
     try:
-        in_logged_order = replace(job.run, script=script_of(real.services))
-        replay = simulated(Job(job.key, in_logged_order, device=job.device))
+        in_logged_order = replace(job.run, script=script_of(real.event_log))
+        replay = simulate_job(Job(job.key, in_logged_order, device=job.device))
     except (MpiddlError, LookupError) as error:  # the log of a faulty library: the row fails
         differs = f"its log, which cannot be replayed ({error!r:.80})"
-        return replace(outcome, same=False, differs=differs)
+        return replace(outcome, identical=False, difference=differs)
     return replace(Outcome.of(job, simulation, real, replay), diverged=real.diverged)
 
 
@@ -78,12 +77,12 @@ class Results:
             plans.append(plan if target is None else replace(plan, target=target.value))
         return plans
 
-    def add(self, table: Table, plan: Plan, study: Study, job: Job, real: Made) -> Outcome:
+    def add(self, table: Table, plan: Plan, study: Study, job: Job, real: Execution) -> Outcome:
         """Judge, save and print a row whose MPI run has ended."""
         if not self.rows or self.rows[-1].table is not table:
             self.printer.heading(table, self._targets[table])
         outcome = _outcome(
-            job, study.simulated, real, "same_in_both_worlds" in self.options.claimed
+            job, study.simulated, real, "same_in_both_worlds" in self.options.claim_names
         )
         guarantee = self._guarantees[table, plan.entry]
         self.rows.append(CheckedRow(table, plan, guarantee, study, outcome, self._targets[table]))

@@ -19,9 +19,9 @@ from bench.commands.run.curves.convergence import (
 )
 from bench.commands.run.curves.study import Plan, Study
 from bench.commands.run.curves.tables import Table
-from bench.commands.run.rows import Row
+from bench.commands.run.rows import TunedRow
 from bench.harness.jobs import Outcome
-from bench.harness.targets import Reached, Target
+from bench.harness.targets import Target, TargetCost
 from theory.curves.guarantees import Guarantee
 from theory.empirical.statistics import Estimate, mean
 
@@ -88,27 +88,31 @@ class CheckedRow:
         """
         final = self.study.gaps[:, -1]
         if any(self.checks[name].status is Status.FAILED for name in ("reference", "rules")):
-            final = (self.outcome.real or self.outcome.curve)["loss"][-1:] - self.plan.f_star
+            final = (self.outcome.mpi_curve or self.outcome.curve)["loss"][-1:] - self.plan.f_star
         return mean(final, 0.95) if (final < 1e100).all() else Estimate(inf, inf, inf)
 
     @property
-    def reached(self) -> Reached:
+    def reached(self) -> TargetCost:
         """Simulated seconds and bytes until the target at the tuned step size; NaN for never."""
         target = self.target.value if self.target else nan
         # The default target is a point of BSP's own curve, computed on another rank.
         below = np.flatnonzero(self.study.tuned_gaps <= target + 1e-9 * abs(target))
         if not below.size:
-            return Reached(nan, nan)
+            return TargetCost(nan, nan)
         curve = self.study.tuned_curve
-        return Reached(float(curve["seconds"][below[0]]), float(curve["bytes"][below[0]]))
+        return TargetCost(float(curve["seconds"][below[0]]), float(curve["bytes"][below[0]]))
 
     @cached_property
-    def traffic(self) -> Row:
+    def traffic(self) -> TunedRow:
         """The run's bytes, times, staleness and own checks, as in the tables of --full."""
         entry, grid, study = self.plan.entry, self.plan.grid, self.study
         at_grid_edge = len(grid) > 1 and study.tuned in (grid[0], grid[-1])
-        return Row(
-            entry, None if entry.fixed else study.step, at_grid_edge, [self.outcome], self.target
+        return TunedRow(
+            entry,
+            None if entry.has_optimizer else study.step,
+            at_grid_edge,
+            [self.outcome],
+            self.target,
         )
 
     @cached_property
@@ -122,8 +126,8 @@ class CheckedRow:
             "gap_low": self.gap.low,
             "gap_high": self.gap.high,
             "runs": len(study.gaps),
-            "accuracy": float((self.outcome.real or self.outcome.curve)["accuracy"][-1]),
-            "tuned_step_size": None if self.plan.entry.fixed else study.tuned,
+            "accuracy": float((self.outcome.mpi_curve or self.outcome.curve)["accuracy"][-1]),
+            "tuned_step_size": None if self.plan.entry.has_optimizer else study.tuned,
             "seconds_to_target": self.reached.seconds,
             "bytes_to_target": self.reached.bytes,
             "predicted_gap": None if study.prediction is None else float(study.prediction[-1]),

@@ -19,8 +19,8 @@ import numpy as np
 
 from bench.commands.run.curves.adapters import order_of
 from bench.commands.run.curves.tables import Table
-from bench.harness.jobs import Made
-from bench.harness.runner import simulated
+from bench.harness.jobs import Execution
+from bench.harness.runner import simulate_job
 from bench.harness.variants import Entry
 from mpiddl.arrays import Array
 from mpiddl.record import Curve, due_clocks
@@ -86,7 +86,7 @@ class Study:
     """
 
     step: float
-    simulated: Made
+    simulated: Execution
     gaps: Array
     tuned: float
     tuned_gaps: Array
@@ -120,7 +120,9 @@ class Sampler:
         for group, draws in groups(algorithm, len(steps), table.seed, self._calls):
             if plan.missing:
                 pairs = zip(steps[group], draws.seeds, strict=True)
-                losses[group] = [simulated(table.job(plan.entry, *p)).curve["loss"] for p in pairs]
+                losses[group] = [
+                    simulate_job(table.job(plan.entry, *p)).curve["loss"] for p in pairs
+                ]
                 continue
             with_step_sizes = algorithm.with_step(
                 np.array(steps[group])[:, None], algorithm.optimizer.schedule
@@ -166,10 +168,10 @@ def study(table: Table, plan: Plan) -> Study:
     """Return the samples of a row."""
     first_step_size = plan.step or plan.grid[0]
     job = table.job(plan.entry, first_step_size)
-    runs = {first_step_size: simulated(job)}
+    runs = {first_step_size: simulate_job(job)}
     try:
         # `services` is the run's event log, and `clocks` its number of rounds.
-        order = order_of(plan.algorithm, runs[first_step_size].services, job.run.clocks)
+        order = order_of(plan.algorithm, runs[first_step_size].event_log, job.run.clocks)
         return _study(Sampler(table, plan, order), runs)
     except RuleViolation as violation:
         simulation = runs[first_step_size]
@@ -185,15 +187,15 @@ def study(table: Table, plan: Plan) -> Study:
         )
 
 
-def _study(sampler: Sampler, runs: dict[float, Made]) -> Study:
+def _study(sampler: Sampler, runs: dict[float, Execution]) -> Study:
     table, plan, model = sampler.table, sampler.plan, sampler.objective
     tuned, tuned_gaps = sampler.tune(plan.grid, plan.target)
     step = plan.step or sampler.tune(plan.grid)[0]
     # Simulated time and bytes depend on the step size only if the traffic depends on the values.
-    fixed_size = plan.entry.plain.channel.compressor.sized
+    fixed_size = plan.entry.parsed.channel.compressor.sized
     timed_step = step if fixed_size and plan.algorithm.architecture != "dynamic" else tuned
     for step_size in {step, timed_step} - runs.keys():
-        runs[step_size] = simulated(table.job(plan.entry, step_size))
+        runs[step_size] = simulate_job(table.job(plan.entry, step_size))
     result = Study(
         step, runs[step], sampler.ensemble(step), tuned, tuned_gaps, runs[timed_step].curve
     )

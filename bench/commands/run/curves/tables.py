@@ -121,7 +121,7 @@ class Table:
 
     def problem(self, entry: Entry | None = None) -> Problem:
         """Return the problem divided among the workers of a row, or among all ranks."""
-        workers = self.ranks - (entry.plain.architecture.servers if entry else 0)
+        workers = self.ranks - (entry.parsed.architecture.servers if entry else 0)
         if workers < 1:
             raise ConfigurationError(
                 f"{self.ranks - workers} servers leave no rank for a worker: start more ranks, or "
@@ -143,7 +143,10 @@ class Table:
 
     def job(self, entry: Entry, step: float, seed: int | None = None) -> Job:
         """Return a row's run at step size `step`, which a variant with an optimizer ignores."""
-        variant, instance = entry.variant(None if entry.fixed else step), self.problem(entry)
+        variant, instance = (
+            entry.variant(None if entry.has_optimizer else step),
+            self.problem(entry),
+        )
         if seed is not None:
             instance = _build(self.source, instance.workers, seed, **self.options)
         rounds = max(1, clocks_of(variant.sync, self.steps))

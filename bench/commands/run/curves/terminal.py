@@ -94,7 +94,11 @@ class Printer:
         if row.table.linear:
             middle = [reference, *self._theory(row)]
         mark = {Status.PASSED: "=", Status.FAILED: "!"}.get(row.checks["bytes"].status, "?")
-        tuned = "-" if row.plan.entry.fixed else compact(row.study.tuned) + "^" * row.traffic.edge
+        tuned = (
+            "-"
+            if row.plan.entry.has_optimizer
+            else compact(row.study.tuned) + "^" * row.traffic.edge
+        )
         cost = ["-", "-"]
         if isfinite(reached.seconds):
             cost = [compact(1e3 * reached.seconds, 3), compact_size(reached.bytes)]

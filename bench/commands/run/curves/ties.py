@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any, TypeAlias
 
 from bench.harness.jobs import Job
-from bench.harness.runner import simulated
+from bench.harness.runner import simulate_job
 from mpiddl.arrays import Array, on_host
 from mpiddl.compression import Key
 from mpiddl.compression.direct import opened
@@ -35,7 +35,7 @@ def compressor_inputs(run: Run, services: Array | None) -> Inputs:
     channel: Any = run.variant.channel
     channel = replace(channel, compressor=_RecordingCompressor(channel.compressor, inputs))
     arrival_order = None if services is None else script_of(services)
-    simulated(
+    simulate_job(
         Job(
             "ties",
             replace(run, variant=replace(run.variant, channel=channel), script=arrival_order),

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from bench.claims.bytes_on_the_wire import agrees
+from bench.claims.bytes_on_the_wire import traffic_matches
 from bench.commands.run.curves.checks import Check, Status, passed_if
 from bench.harness.jobs import Outcome
-from bench.harness.predict import per_clock
+from bench.harness.predict import cost_per_round
 from mpiddl.architecture.allreduce import AllReduce
 from theory.curves.algorithm import Algorithm
 
@@ -19,7 +19,7 @@ def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
     run, sent = outcome.job.run, outcome.sent
     if sent != outcome.received:
         return Check(Status.FAILED, f"{sent:,} bytes were sent and {outcome.received:,} received")
-    round_cost = per_clock(run)  # a clock is a communication round
+    round_cost = cost_per_round(run)  # a clock is a communication round
     expected = (
         _from_log(outcome, algorithm) if round_cost is None else round_cost.bytes * run.clocks
     )
@@ -28,7 +28,7 @@ def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
     if (
         sent == expected
         and round_cost is not None
-        and not agrees(outcome, round_cost.messages, round_cost.bytes)
+        and not traffic_matches(outcome, round_cost.messages, round_cost.bytes)
     ):
         return Check(Status.FAILED, "the messages or bytes of some rounds differ from the formula")
     detail = f"{sent:,} bytes sent and received; the formula gives {expected:,}"
@@ -38,13 +38,13 @@ def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
 def _from_log(outcome: Outcome, algorithm: Algorithm) -> int | None:
     """Return the bytes of eager all-reduce or backup workers, given the logged exchanges."""
     run, architecture = outcome.job.run, outcome.job.run.variant.architecture
-    if outcome.services is None:  # no event log
+    if outcome.event_log is None:  # no event log
         return None
     # Columns of the log: `place` is the server or rank, and `sender` is meaningful on servers only.
-    bucket, place, sender = outcome.services.T[:3]
+    bucket, place, sender = outcome.event_log.T[:3]
     if isinstance(architecture, AllReduce) and len(algorithm.blocks) == 1:
         variant = replace(run.variant, architecture=replace(architecture, quorum="all"))
-        cost, n = per_clock(replace(run, variant=variant)), algorithm.n
+        cost, n = cost_per_round(replace(run, variant=variant)), algorithm.n
         announcement = (n - 1) * 8 * n  # n counters, broadcast before each all-reduce
         rounds = int(((bucket == 0) & (place == 0)).sum())
         return None if cost is None else rounds * (cost.bytes + announcement)
