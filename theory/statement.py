@@ -148,6 +148,10 @@ class Assumption(Enum):
     QUADRATIC = "f is quadratic, with curvatures above 0 and at most L"
     SHARED_MASK = "C is linear and shared by all workers: mean_i C(x_i) = C(mean_i x_i)"
     SMOOTH_ON_AVERAGE = "(1/n) sum_i ||grad f_i(x) - grad f_i(y)||^2 <= Ltil^2 ||x - y||^2"
+    LEAD = (
+        "the model read for round t has all updates of rounds < t - s and none of rounds > t + s; "
+        "the arrival order is independent of the noise"
+    )
 
 
 INDEPENDENT_NOISE = frozenset({Assumption.UNBIASED, Assumption.INDEPENDENT, Assumption.VARIANCE})

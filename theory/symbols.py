@@ -65,7 +65,7 @@ G0 = _define(
 lam = _define("lam", "||W - J||_2, J = 11'/n; the spectral gap is 1 - lam")
 nu = _define("nu", "||E W'W - J||_2 where W is drawn at random")
 bW = _define("bW", "||I - W||_2")
-gc = _define("gc", "consensus step size of compressed gossip")
+gc = _define("gc", "consensus step size of compressed gossip, or EASGD's moving rate")
 neg = _define("neg", "max(0, -smallest eigenvalue of W)")
 skew = _define("skew", "sqrt(max / min) of w_i^2 / phi_i; 1 if P is doubly stochastic")
 omega = _define("omega", "unbiased compressor: E||Q(x) - x||^2 <= omega ||x||^2")

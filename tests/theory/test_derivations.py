@@ -84,6 +84,12 @@ NAMES = {
     "asgd-sc",
     "qsgd-sc",
     "qsgd-sc-shared",
+    "ssp-shards",
+    "ssp-shards-convex",
+    "easgd",
+    "composition-convex",
+    "choco-convex",
+    "asgd-feedback-convex",
 }
 
 # A point in the domain of every theorem.
@@ -159,6 +165,16 @@ def test_theorem_uses_only_declared_symbols(name):
     assert symbols <= set(LOCALS.values())
     again = sp.sympify(str(theorem.bound), locals=LOCALS)
     assert same(theorem.expand(again), theorem.expand(theorem.bound))
+
+
+def test_easgd_is_at_least_as_good_as_gossip_on_the_workers_and_the_centre():
+    """Scaling the f_i by c makes f the mean over n + 1 nodes, of which the centre has f = 0."""
+    c, G2, gossip = (n + 1) / n, symbol("G2"), THEOREMS["composition-G"]
+    nodes = {n: n + 1, gam: gam / c, L: c * L, sigma2: c**2 * sigma2, G2: c * G2}
+    nodes |= {lam: 1 - symbol("gc") / n, delta: 1, symbol("mom"): 0, symbol("tau"): 0}
+    excess = gossip.expand(gossip.bound).subs(nodes, simultaneous=True) - THEOREMS["easgd"].bound
+    assert Domain().nonnegative(excess)
+    assert not Domain().nonnegative(-excess)
 
 
 def test_ranges_refer_to_declared_symbols():

@@ -190,11 +190,37 @@ def test_invalid_recursion_is_rejected(derive, why):
         ("cooperative-sgd", "local-sgd-convex-iid"),
         ("asgd-quant", "asgd-nonconvex"),
         ("sign-majority", "sign-sgd"),
+        ("ssp-shards", "pr-sgd"),
+        ("easgd", "pr-sgd"),
+        ("choco-convex", "composition-convex"),
     ],
 )
 def test_proof_for_another_algorithm_is_rejected(name, proof):
     other = THEOREMS[proof]
     assert "side condition" in problems(name, other.derive, conditions=other.conditions)
+
+
+def test_under_ssp_the_noise_is_orthogonal_only_to_old_iterates():
+    """A slow worker may compute its gradient of round t - 1 after reading one of round t."""
+
+    def orthogonal_to(vector):
+        def derive(proof):
+            proof.axiom("martingale_orthogonal", vector, xi)
+            return THEOREMS["ssp-shards"].derive(proof)
+
+        return problems("ssp-shards", derive)
+
+    assert orthogonal_to(Vector.mean("h_old")) == ""
+    for name in ("h", "h_mid", "zv", "gy"):
+        assert "fixed before" in orthogonal_to(Vector.mean(name))
+
+
+@pytest.mark.parametrize("name", ["asgd-sc", "asgd-feedback"])
+def test_a_server_with_one_objective_must_assume_it(name):
+    theorem = replace(
+        THEOREMS[name], assumes=THEOREMS[name].assumes - {Assumption.IDENTICAL_OBJECTIVES}
+    )
+    assert "IDENTICAL_OBJECTIVES" in " ".join(check(theorem, mutants=False).problems)
 
 
 def test_statement_must_match_the_proof():
@@ -254,6 +280,8 @@ def test_trials_run_the_recursion_of_their_proof():
             "topology",
             "compressor",
             "reference_step",
+            "lead",
+            "elastic",
         ):
             default = getattr(type(trial), field)  # a mechanism that is off is a special case
             assert getattr(proved, field) != default or getattr(trial, field) == default, trial

@@ -56,8 +56,15 @@ def test_iterations_before_linear_speedup(table, setting, theorem, after):
     assert (result.theorem, str(sum(result.speedup_after))) == (theorem, after)
 
 
-def test_the_regret_bound_shows_no_speedup(table):
-    assert table[Setting("PS", "SSP", "none")].convex[-1].speedup_after is None
+def test_the_regret_bound_shows_no_speedup():
+    (result,) = (result for row in rows([THEOREMS["ssp-regret"]]) for result in row.convex)
+    assert (result.speedup_after, result.remarks) == (None, ("regret",))
+
+
+def test_only_stale_gossip_is_open(table):
+    empty = [key for key, row in table.items() for cell in (row.convex, row.nonconvex) if not cell]
+    assert len(empty) == 11
+    assert {key[:2] for key in empty} == {("gossip", "SSP"), ("gossip", "ASP")}
 
 
 def test_bytes_per_round(table):
@@ -98,7 +105,7 @@ def test_every_format_has_the_rates_and_the_measured_exponents(table, tmp_path):
     report.write_text(json.dumps([as_json(verify("bsp-convex"))]))
     exponents = read_exponents(report)
     assert [one.value for one in exponents] == pytest.approx([-0.5, -0.5], abs=0.15)
-    some = [table[Setting(CENTRAL, "BSP", "none")], table[Setting("all-reduce", "ASP", "none")]]
+    some = [table[Setting(CENTRAL, "BSP", "none")], table[Setting("gossip", "SSP", "none")]]
     texts = {name: write(some, exponents) for name, write in FORMATS.items()}
     first, second = json.loads(texts.pop("json"))["rows"]
     assert first["nonconvex"][0]["rate"] == "O(sigma/sqrt(T*n) + 1/T)"

@@ -13,6 +13,7 @@ from theory.axioms import (
     neighbours,
     norms,  # noqa: F401 - registers its axioms
     pairwise,
+    perturbed,  # noqa: F401
     regret,
     sampling,
     signs,

@@ -153,8 +153,8 @@ def consensus(proof: Proof) -> sp.Expr:
     return proof.expand(proof.isolate(claim, x_bound))
 
 
-def nonconvex(proof: Proof) -> sp.Expr:
-    """Apply the descent lemma at the mean model, substituting the consensus radius R0 last."""
+def sgd_mechanisms(proof: Proof) -> Mechanisms:
+    """Bound the consensus distance at the start of a round by R0 gam sqrt(G2)."""
     g, g_bound = bounds.gradient_bound(proof)
     _, d_bound = bounds.round_update(proof, gam * g, g_bound)
     x_bound, _ = coupled_fixed_point(proof, exchange(proof), d_bound)
@@ -162,10 +162,12 @@ def nonconvex(proof: Proof) -> sp.Expr:
     after, start = norm(Vector.deviation("x'")), norm(Vector.deviation("s"))
     proof.abbreviate_bound(R0, after, x_bound, per_step)
     transfer(proof, after, R0 * per_step, start)
-    # apart: the consensus distance at the start of a round.
-    return bounds.descent_with_bounded_gradients(
-        proof, Mechanisms(consensus_distance=R0 * per_step), R0
-    )
+    return Mechanisms(consensus_distance=R0 * per_step)
+
+
+def nonconvex(proof: Proof) -> sp.Expr:
+    """Apply the descent lemma at the mean model, substituting the consensus radius R0 last."""
+    return bounds.descent_with_bounded_gradients(proof, sgd_mechanisms(proof), R0)
 
 
 RELATIVE_ERROR = sp.sqrt(1 - delta)

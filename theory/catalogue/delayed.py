@@ -358,7 +358,7 @@ DELAY_THEOREMS = (
 )
 
 
-def with_feedback(proof: Proof) -> sp.Expr:
+def feedback_perturbation(proof: Proof) -> Claim:
     """Bound |y - v| by the Pw residuals plus the change of v during the delay; n = 1.
 
     Each residual satisfies |e| <= phi gam sqrt(G2).
@@ -378,9 +378,14 @@ def with_feedback(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, bounds.delay_drift(proof, gam, g_bound), norm(w))
     radius = proof.isolate(claim, norm(r))
     proof.perturbation = radius**2
-    # perturbed: the descent proof for gradients computed at a bounded distance from v.
-    bound = lemmas.perturbed_descent(proof, proof.bounded(sq(r), radius**2, "for all t"), sq(r))
-    return bound.subs(n, ONE)
+    return proof.bounded(sq(r), radius**2, "for all t")
+
+
+def with_feedback(proof: Proof) -> sp.Expr:
+    """Apply the descent lemma at v, with the perturbation of `feedback_perturbation`."""
+    return lemmas.perturbed_descent(proof, feedback_perturbation(proof), sq(whole_stack("r"))).subs(
+        n, ONE
+    )
 
 
 STICH = Source(
@@ -403,7 +408,7 @@ FEEDBACK_THEOREMS = (
         "x_{t+1} = x_t - C(p), e_i <- p - C(p), i one of Pw workers, tau_t <= tau. Initially e_i "
         "= 0. v = x - sum_i e_i.",
         assumes=bounds.BOUNDED_GRADIENTS
-        | {Assumption.CONTRACTION, Assumption.BOUNDED_DELAY},  # LATE: delays are at most tau
+        | {Assumption.IDENTICAL_OBJECTIVES, Assumption.CONTRACTION, Assumption.BOUNDED_DELAY},
         conditions=(gam * L <= 1,),
         bound=bounds.leading_terms(gam, UNAVERAGED_VARIANCE) + gam**2 * L**2 * G2 * RADIUS**2,
         derive=with_feedback,

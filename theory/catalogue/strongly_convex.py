@@ -313,6 +313,7 @@ THEOREMS = (
         "each is a stochastic gradient of f. tau_t <= tau; SSP has tau = (2 s + 1)(Pw - 1).",
         Assumption.SECOND_MOMENT,
         Assumption.BOUNDED_DELAY,
+        Assumption.IDENTICAL_OBJECTIVES,
         radius2=G2 * tau**2,
         noise=n * sigma2,
         derive=asynchronous,

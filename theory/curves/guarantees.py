@@ -6,13 +6,6 @@ common model by the mean update, and `mixes` means synchronous gossip, after the
 or before it (cta). The virtual sequence v moves by the uncompressed, undelayed mean gradient.
 
 Constants are keyed by their names in `theory.symbols`.
-
-Notation  gam: step size; H: local steps; mom: momentum; Tp: warm-up steps;
-          a: shift in gam_t = 1 / (mu (t + a)); Delta = f(x0) - f*; R2 = |x0 - x*|^2;
-          zs: heterogeneity at x*; omega, 1 - delta: bounds on the relative compression error;
-          lam = 1 - spectral gap of W; bW = |I - W|_2; neg = max(0, -least eigenvalue of W);
-          gc: consensus step size; tau: delay; Pw: workers of the server;
-          tauC: other gradients in flight
 """
 
 from __future__ import annotations
@@ -29,13 +22,22 @@ from theory.curves.measures import Experiment, constants_at
 from theory.curves.objective import LinearModel
 from theory.curves.orders import Order
 from theory.mixing import distance_from_identity, measured_lam
-from theory.statement import Measure
+from theory.statement import Assumption, Measure
 from theory.theorem import Theorem
 
 __all__ = ["Guarantee", "NoTheorem", "guarantee"]
 
 # Theorems whose sequence v is not the workers' mean model.
-VIRTUAL = ("composition-G", "qsparse-local-sgd", "composition-sc", "ef-sgd-sc")
+VIRTUAL = (
+    "composition-G",
+    "qsparse-local-sgd",
+    "composition-sc",
+    "ef-sgd-sc",
+    "local-momentum-G",
+    "asgd-feedback",
+    "ssp-shards",
+    "easgd",
+)
 STRONGLY_CONVEX = {  # the theorem for the same algorithm on strongly convex losses
     "local-sgd-nonconvex": "local-sgd-sc",
     "qsgd-nonconvex": "qsgd-sc",
@@ -60,7 +62,7 @@ class Guarantee:
     """A theorem with the constants of one algorithm and data set.
 
     `experiment` has an admissible step size, and `initial` is the bounded quantity at x_0. The
-    theorem counts `updates` steps for each step of all workers: n on an asynchronous server.
+    theorem counts `updates` steps for each step of all workers: n if it counts single gradients.
     `strongly_convex` is a second theorem, which bounds the distance to the optimum.
     """
 
@@ -92,7 +94,11 @@ class Guarantee:
 
     def bound(self, step: float, steps: int, **constants: float) -> float:
         """Return the bound after `steps` steps; `constants` replace those at x_0."""
-        return self.theorem.at(**(self._values(step, steps) | constants))
+        values = self._values(step, steps) | constants
+        if Assumption.LEAD in self.theorem.assumes:  # its stochastic gradients are the messages
+            error = values["omega"] * values["G2"]
+            values |= {"sigma2": values["sigma2"] + error, "G2": values["G2"] + error}
+        return self.theorem.at(**values)
 
 
 def guarantee(
@@ -124,15 +130,18 @@ def guarantee(
     distance = {Measure.DIST: "distance", Measure.DIST_X: "worker_distance"}.get(theorem.measure)
     quantity = distance or ("virtual" if name in VIRTUAL else "gradient")
     initial = values["R2"] if distance else float((model.gradient(x0) ** 2).sum())
-    updates = algorithm.n if algorithm.asynchronous else 1
-    found = Guarantee(theorem, values, Experiment(quantity), initial, updates)
+    by_arrival = "Pw" in specific
+    found = Guarantee(
+        theorem, values, Experiment(quantity), initial, algorithm.n if by_arrival else 1
+    )
     if a := specific.get("a"):
         return replace(found, experiment=Experiment(quantity, 1 / (model.ridge * a), a, a))
     best = _best_step(found, steps)
     if best is None:
         raise NoTheorem(f"no step size meets the conditions of {name}")
     mixing_steps = algorithm.period / ((1 - specific.get("lam", 0)) * values.get("delta", 1))
-    experiment = Experiment(quantity, best, transient=4 * mixing_steps)
+    gain = algorithm.n / (algorithm.n + (name == "easgd")) / (1 - specific.get("mom", 0))
+    experiment = Experiment(quantity, best, 0.0, 4 * mixing_steps, gain, by_arrival)
     return replace(found, experiment=experiment, strongly_convex=_strongly_convex(found, steps))
 
 
@@ -146,7 +155,7 @@ def _best_step(found: Guarantee, steps: int) -> float | None:
 def _strongly_convex(nonconvex: Guarantee, steps: int) -> Guarantee | None:
     """Return the counterpart of a nonconvex theorem, if it has one and the model has a penalty."""
     name, values = STRONGLY_CONVEX.get(nonconvex.theorem.name), nonconvex.values
-    if name is None or not values["mu"]:
+    if name is None or not values["mu"] or values.get("mom"):
         return None
     found = replace(nonconvex, theorem=catalogue.THEOREMS[name], initial=values["R2"])
     step, quantity = _best_step(found, steps), "virtual_distance" if name in VIRTUAL else "distance"
@@ -157,11 +166,9 @@ def _select(
     algorithm: Algorithm, model: LinearModel, order: Callable[[], Order]
 ) -> tuple[str, dict[str, float]]:
     """Return the theorem's name, and the values of the symbols that are particular to it."""
-    up, optimizer = algorithm.up, algorithm.optimizer
-    every_step = algorithm.averages and algorithm.period == 1 and not algorithm.staleness
-    if every_step and up.lossless and algorithm.inner is None and optimizer.name == "momentum":
-        if optimizer.schedule is None and not optimizer.options["nesterov"]:
-            return "momentum-nonconvex", {"mom": optimizer.options["beta"]}
+    up = algorithm.up
+    if algorithm.optimizer.name == "momentum":
+        return _momentum(algorithm)
     accumulates = algorithm.period > 1 and algorithm.inner is None
     if not algorithm.plain_sgd or algorithm.doubling or accumulates:
         raise NoTheorem(UNCOVERED)
@@ -175,7 +182,31 @@ def _select(
         if algorithm.averages and up.lossless:
             return "post-local-sgd", {"Tp": algorithm.warmup}
         raise NoTheorem(UNCOVERED)
+    if algorithm.architecture == "easgd" and up.lossless and algorithm.down.lossless:
+        beta = algorithm.options["beta"]
+        return "easgd", {"gc": beta, "lam": 1 - beta / algorithm.n}
     return _averaging(algorithm, model) if algorithm.averages else _decentralized(algorithm)
+
+
+def _momentum(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
+    """Cover heavy-ball momentum on the mean gradient, or on each worker with plain averaging."""
+    optimizer, constants = algorithm.optimizer, {"mom": algorithm.optimizer.options["beta"]}
+    heavy_ball = optimizer.schedule is None and not optimizer.options["nesterov"]
+    if not heavy_ball or not algorithm.up.lossless or algorithm.staleness:
+        raise NoTheorem(UNCOVERED)
+    if algorithm.inner is None:
+        if algorithm.averages and algorithm.period == 1:
+            return "momentum-nonconvex", constants
+    elif algorithm.outer.passthrough and not (algorithm.warmup or algorithm.doubling):
+        if algorithm.averages:
+            return "local-momentum-G", constants
+        if (
+            algorithm.mixes
+            and len(algorithm.mixing) == 1
+            and algorithm.options.get("order") != "cta"
+        ):
+            return "composition-G", {"lam": measured_lam(*algorithm.mixing), "tau": 0, **constants}
+    raise NoTheorem(UNCOVERED)
 
 
 def _independent(algorithm: Algorithm) -> bool:
@@ -183,11 +214,15 @@ def _independent(algorithm: Algorithm) -> bool:
     return "omega" in algorithm.compression() and algorithm.up.options.get("mask") != "shared"
 
 
+def _error_feedback(algorithm: Algorithm) -> bool:
+    """Return whether a contraction keeps its whole residual; ef equals efg at a constant step."""
+    up, contractive = algorithm.up, "delta" in algorithm.compression()
+    return contractive and up.memory in ("ef", "efg") and up.memory_options.get("decay", 1) == 1
+
+
 def _averaging(algorithm: Algorithm, model: LinearModel) -> tuple[str, dict[str, float]]:
     up, local = algorithm.up, algorithm.period > 1
-    contractive = "delta" in algorithm.compression()
-    feedback = contractive and up.memory in ("ef", "efg")  # equivalent at a constant step size
-    feedback = feedback and up.memory_options.get("decay", 1) == 1
+    feedback = _error_feedback(algorithm)
     if algorithm.staleness:
         if not local and (up.lossless or feedback):
             return "composition-G", {"tau": algorithm.staleness, "lam": 0, "mom": 0}
@@ -241,15 +276,38 @@ def _asynchronous(
     up, n = algorithm.up, algorithm.n
     if algorithm.architecture == "pairwise":
         raise NoTheorem("adpsgd-sync assumes that one random worker steps at a time")
-    plain = algorithm.architecture == "ps" and algorithm.period == 1 and algorithm.down.lossless
-    if not plain or not algorithm.staleness or up.memory:
+    plain = (
+        algorithm.period == 1 and algorithm.down.lossless and not algorithm.options.get("backup")
+    )
+    if not plain or algorithm.architecture not in ("ps", "allreduce"):
         raise NoTheorem(UNCOVERED)
-    if not model.replicated or len(algorithm.blocks) > 1:
-        raise NoTheorem("the SSP and ASP theorems assume replicated data and one server")
-    if up.lossless and isfinite(algorithm.staleness):
-        s = algorithm.staleness
+    s, feedback = algorithm.staleness, _error_feedback(algorithm) and not up.lossless
+    if up.memory and not feedback:
+        raise NoTheorem(UNCOVERED)
+    if not (algorithm.served and model.replicated and len(algorithm.blocks) == 1):
+        if feedback or not _independent(algorithm):
+            raise NoTheorem(
+                "with error feedback or a shared mask, the SSP and ASP theorems assume replicated "
+                "data and one server"
+            )
+        return "ssp-shards", {"s": s if isfinite(s) else _largest_lead(algorithm, order())}
+    if up.lossless and isfinite(s):
         return "ssp-nonconvex", {"Pw": n, "s": s, "tau": (2 * s + 1) * (n - 1)}
     pushes = np.array(order().events[0] * 2)  # a long run repeats the order
-    longest = max(np.diff(np.flatnonzero(pushes == i)).max() - 1 for i in range(n))
-    delays = {"tau": float(longest), "taumax": float(longest), "tauavg": n - 1, "tauC": n - 1}
-    return "asgd-nonconvex" if up.lossless else "asgd-quant", delays
+    longest = float(max(np.diff(np.flatnonzero(pushes == i)).max() - 1 for i in range(n)))
+    delays = {"Pw": n, "tau": longest, "taumax": longest, "tauavg": n - 1, "tauC": n - 1}
+    name = "asgd-feedback" if feedback else "asgd-nonconvex" if up.lossless else "asgd-quant"
+    return name, delays
+
+
+def _largest_lead(algorithm: Algorithm, order: Order) -> int:
+    """Return the least s for which the read for round t has all rounds < t - s and none > t + s."""
+    lead = 0
+    for events in order.events:
+        counts = np.zeros(algorithm.n, int)
+        for event in events:
+            senders, readers = ([event], [event]) if algorithm.served else event
+            counts[senders] += 1
+            for t in counts[readers]:
+                lead = max(lead, t - counts.min(), counts.max() - 1 - t)
+    return int(lead)

@@ -39,12 +39,18 @@ class Experiment:
         If positive, the step size at step t is `step * shift / (shift + t)`.
     transient : float
         The number of steps below which the asymptotic rate cannot be expected.
+    gain : float
+        The step size of v, as a multiple of gam.
+    by_arrival : bool
+        Whether v takes asynchronous gradients in the order of arrival, instead of round by round.
     """
 
     quantity: str = "gradient"
     step: float = 0.0
     shift: float = 0.0
     transient: float = 0.0
+    gain: float = 1.0
+    by_arrival: bool = False
 
 
 class Measurement(NamedTuple):
@@ -73,6 +79,32 @@ def _sample_times(total: int, density: int) -> list[int]:
     while times[-1] < total - 1:
         times.append(min(times[-1] + (times[-1] // density | 1), total - 1))
     return times
+
+
+class _Recorded:
+    """An objective that adds up the gradients of an asynchronous run, and keeps some of the reads.
+
+    The gradient of worker i's round t counts for the step `steps[t, i]` of v.
+    """
+
+    def __init__(self, model: LinearModel, steps: Array, runs: int, kept: set[int]) -> None:
+        self.model, self.steps, self.x0, self.loss = model, steps, model.x0, model.loss
+        self.sums = np.zeros((len(steps) + 1, runs, model.d))
+        self.reads = {t: np.empty((model.n, runs, model.d)) for t in kept}
+
+    def stochastic(self, x: Array, workers: Array, steps: Array, draws: Draws) -> Array:
+        g = self.model.stochastic(x, workers, steps, draws)
+        for i, t, read, gradient in zip(workers.tolist(), steps.tolist(), x, g, strict=True):
+            self.sums[self.steps[t, i] + 1] += gradient
+            if t in self.reads:
+                self.reads[t][i] = read
+        return g
+
+
+def _steps_of_v(order: Order, rounds: int, n: int, by_arrival: bool) -> Array:
+    """Return the step (rounds, n) at which v takes each gradient; a step has n of them."""
+    senders = order.events[0] * (rounds // order.rounds) if by_arrival else [*range(n)] * rounds
+    return np.argsort(senders, kind="stable").reshape(n, rounds).T // n
 
 
 def measure(
@@ -109,10 +141,19 @@ def measure(
             if averaged and t in gradients_due:
                 visited[t] = virtual.copy() if experiment.quantity == "virtual" else x.mean(axis=0)
             if experiment.quantity.startswith("virtual"):
-                virtual[...] -= experiment.step * g.mean(axis=0)
+                virtual[...] -= experiment.gain * experiment.step * g.mean(axis=0)
 
         if order is None:
             result = iterate(algorithm, model, draws, [rounds], observer=observe)
+        elif experiment.quantity == "virtual":
+            steps_of_v = _steps_of_v(order, rounds, algorithm.n, experiment.by_arrival)
+            recorded = _Recorded(
+                model, steps_of_v, draws.runs, constants_due if with_constants else set()
+            )
+            result = iterate(algorithm, recorded, draws, [rounds], replace(order, shown=None))
+            path = model.x0 - experiment.step / algorithm.n * recorded.sums.cumsum(axis=0)
+            visited = {t: path[t] for t in sorted(gradients_due)}
+            constants.extend(constants_at(model, x) for x in recorded.reads.values())
         else:  # workers have no common step, so the model is observed between rounds
             points = [*_sample_times(rounds, 16), rounds]
             result = iterate(algorithm, model, draws, points, replace(order, shown=None))

@@ -51,7 +51,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from theory.dynamics import compressed, delayed, graph_constants, views
+from theory.dynamics import compressed, delayed, graph_constants, servers, views
 from theory.dynamics.compressed import compress, compressor_draws, skewed
 from theory.dynamics.decentralized import run_compressed_gossip, run_push_sum, run_tracking
 from theory.dynamics.events import activation_probabilities
@@ -187,6 +187,10 @@ def simulate(trial: Trial) -> Trajectory:
     if executed.staleness is not None:
         return delayed.run(executed, oracle, draw(replace(executed, n=1), oracle))
     xi = draw(executed, oracle)
+    if executed.lead is not None:
+        return servers.run_ssp(executed, oracle, xi)
+    if executed.elastic:
+        return servers.run_easgd(executed, oracle, xi)
     if executed.gossip in CORRECTED_GOSSIP:
         return run_tracking(executed, oracle, xi)
     if executed.gossip == "pairs":

@@ -120,6 +120,10 @@ class Trial:
         The injected fault, if this is a negative control.
     second_moment : float or None
         The G2 claimed for the run, if the problem's gradients are unbounded.
+    lead : int or None
+        If given, SSP with this staleness bound and an objective per worker; T counts rounds.
+    elastic : float
+        If nonzero, EASGD with this moving rate of the centre.
     """
 
     theorem: str
@@ -151,6 +155,8 @@ class Trial:
     seeds: int = 12
     control: Control | None = None
     second_moment: float | None = None
+    lead: int | None = None
+    elastic: float = 0.0
 
     def executed(self) -> Trial:
         """Return the configuration to execute, with the negative control's overrides applied."""
@@ -198,6 +204,8 @@ class Trial:
             error_ratio = 1 - values["delta"]
             values |= {"Ltil": oracle.L, "G0": error_ratio * float((first**2).sum() / self.n)}
         values |= self._delays()
+        values |= {} if self.lead is None else {"s": self.lead}
+        values |= {"gc": self.elastic} if self.elastic else {}
         if self.sqrt_schedule is not None:  # the distance bound Fd that implies this step size
             worst = 2 * values["G2"] * (values["s"] + 1) * values["Pw"]
             values["Fd"] = self.sqrt_schedule * float(np.sqrt(worst))

@@ -125,6 +125,8 @@ def has_exact_moments(trial: Trial) -> bool:
     # "apart": pure averaging from distinct models; order: the gossip algorithm.
     if trial.start == "apart" or trial.gossip in (*CORRECTED_GOSSIP, *COMPRESSED_GOSSIP):
         return False
+    if trial.lead is not None or trial.elastic:
+        return False
     w = cycle(trial.topology, trial.n)[0]
     # TURNS: time-varying graphs; after: synchronous steps before local steps begin.
     plain = trial.topology not in TIME_VARYING and not (trial.warmup or trial.delay)

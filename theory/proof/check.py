@@ -28,7 +28,7 @@ from theory.proof.algebra import same
 from theory.proof.basis import Basis, basis
 from theory.proof.derivation import Mutation, Proof, Refused
 from theory.proof.positivity import Domain
-from theory.proof.soundness import soundness_problems
+from theory.proof.soundness import setting_of, soundness_problems
 from theory.proof.tuning import counterexample, rates
 from theory.statement import Step
 from theory.theorem import Case, Limit, Theorem
@@ -251,7 +251,9 @@ def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Proof], bool]:
         unsound = soundness_problems(theorem, proof, bound)
         problems += unsound
         sound = sound and not unsound
-        mismatched = sorted(x.name for x in proof.used ^ theorem.assumes)
+        setting = setting_of(theorem)
+        used = proof.used | (setting.assumes if setting else set())
+        mismatched = sorted(x.name for x in used ^ theorem.assumes)
         if mismatched:
             problems.append(
                 f"used but not assumed, or assumed but not used: {', '.join(mismatched)}"

@@ -524,8 +524,9 @@ def _delays(w: Witness, delay: Scalar, concurrency: Scalar) -> bool:
 
 
 def _sums(w: Witness, total: Vector, squares: Scalar, each: Array) -> bool:
-    return w.equal(total, w.run.window_sum(each)) and w.equal(
-        squares, w.run.window_sum(square(each))
+    return any(
+        w.equal(total, w.run.window_sum(u)) and w.equal(squares, w.run.window_sum(square(u)))
+        for u in (each, mean(each))
     )
 
 
@@ -587,6 +588,28 @@ def _misplaced_steps(w: Witness, steps: Scalar, step: Scalar, times: sp.Expr) ->
 @_condition("mean_sqrt_schedule", "{0} is {1} / sqrt(t + 1)")
 def _sqrt_schedule(w: Witness, step: Scalar, first: sp.Expr) -> bool:
     return not first.has(t, k) and w.equal(step, first / sp.sqrt(t + 1))
+
+
+# --- Gradients at points other than v ---
+
+
+@_condition("three_point", "{1} is the mean gradient at v + {3}, and {2} leads from x* to v at {0}")
+def _three_point(w: Witness, gap: Scalar, gradient: Vector, offset: Vector, errors: Vector) -> bool:
+    r = w.run
+    at_v = w.equal(w.point(gap), r.v) and _offset(w, gap, offset)
+    return at_v and w.equal(gradient, mean(r.exact)) and w.equal(errors, r.y - r.v)
+
+
+@_condition("largest_lead", "{0} is the number of earlier rounds that a read may lack")
+def _largest_lead(w: Witness, rounds: Scalar) -> bool:
+    r = w.run
+    counts = (r.delays, r.delays.max())
+    return r.trial.lead is not None and any(w.equal(rounds, r.scalar(x)) for x in counts)
+
+
+@_condition("masked_mean", "{1} is the part of the mean of {0} in only one of y and v")
+def _masked_mean(w: Witness, stack: Vector, masked: Vector) -> bool:
+    return w.equal(stack, w.run.nearby_gradients) and w.equal(masked, w.run.read_errors)
 
 
 # --- Linear stability ---

@@ -28,10 +28,12 @@ from theory.dynamics.graph_constants import (
     perron,
     push_sum_matrix,
 )
+from theory.dynamics.servers import visible_updates
 from theory.dynamics.views import views_of
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
 from theory.mixing import TIME_VARYING, cycle
+from theory.proof.facts import Refused
 from theory.testbed import Base
 
 __all__ = ["Array", "Run", "deviation", "dot", "earlier", "later", "mean", "square"]
@@ -260,7 +262,7 @@ class Run:
     @cached_property
     def delays(self) -> Array:
         """The delay of each step's gradient, (steps,)."""
-        return self._recorded("delays", np.minimum(self.t, self.trial.delay))
+        return self._recorded("delays", np.minimum(self.t, self.trial.lead or self.trial.delay))
 
     @cached_property
     def concurrency(self) -> int:
@@ -285,6 +287,27 @@ class Run:
         """Whether worker j sends the server's message of a step, (workers, steps, 1, 1)."""
         worker = arrival_schedules(self.trial)[0].worker
         return np.stack([self.scalar(worker == j) for j in range(self.trial.n)])
+
+    @cached_property
+    def nearby_rounds(self) -> Array:
+        """The rounds t - s .. t + s, in which an SSP read can differ from v; (2 s + 1, steps)."""
+        if self.trial.lead is None:
+            raise Refused("the recursion has no rounds with a bounded lead")
+        return np.asarray(self.t + np.arange(-self.trial.lead, self.trial.lead + 1)[:, None])
+
+    @cached_property
+    def nearby_gradients(self) -> Array:
+        """The stochastic gradients of `nearby_rounds`; 0 before the run began."""
+        rounds = self.nearby_rounds
+        return np.where(rounds[..., None, None] < 0, 0, self.sampled[rounds % self.trial.T])
+
+    @cached_property
+    def read_errors(self) -> Array:
+        """The part of the mean of `nearby_gradients` that a worker has read, less that in v."""
+        rounds, (_, n, d) = self.nearby_rounds[..., None, None, None], self.y.shape
+        in_read = rounds < visible_updates(self.trial, 0, d)[1].reshape(-1, n, n, d)
+        masks = in_read.astype(int) - (rounds < self.t[:, None, None, None])
+        return np.asarray((masks * self.nearby_gradients[:, :, None]).mean(axis=3))
 
     @cached_property
     def misplaced(self) -> Array:

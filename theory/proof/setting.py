@@ -21,6 +21,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from theory.proof.runs import Array, Run, deviation, later, mean, square
+from theory.statement import Assumption
 
 __all__ = ["GOSSIP", "NAMES", "SGD"]
 __all__ += ["TOP_K", "Meaning", "Setting", "gap_at", "partial_sums"]
@@ -53,7 +54,7 @@ class Setting:
         The fields of `Trial` that select the recursion; none for synchronous SGD.
     parameters : tuple of str
         The symbols besides n and gam that the recursion depends on: sigma2 (gradient noise), H, Tp,
-        mom, tau, a, omega (DIANA's shifts), gc, m, Pw (a server) and Fd (stale views).
+        mom, tau, a, omega (DIANA's shifts), gc, m, s (SSP), Pw (a server) and Fd (stale views).
     points : tuple of callable
         Auxiliary points at which the proof takes gradients.
     """
@@ -67,6 +68,12 @@ class Setting:
     def recursion(self) -> tuple[object, ...]:
         """What identifies the recursion, with or without noise."""
         return dict(self.fields), set(self.parameters) - {"sigma2"}
+
+    @property
+    def assumes(self) -> set[Assumption]:
+        """What the recursion presupposes: a server that counts single gradients has one f."""
+        one_objective = "Pw" in self.parameters and "Fd" not in self.parameters
+        return {Assumption.IDENTICAL_OBJECTIVES} if one_objective else set()
 
     def extended(
         self, *parameters: str, names: Mapping[str, Meaning] | None = None, **fields: Any

@@ -138,7 +138,14 @@ def _run(
     values |= {name: chosen[name] for name in ("n", "gam", *free) if name in chosen}
     if "m" in free:
         values["n"] = 2 ** values["m"]
-    field_of_symbol = {"H": "H", "Tp": "warmup", "tau": "delay", "mom": "mom", "a": "offset"}
+    field_of_symbol = {
+        "H": "H",
+        "Tp": "warmup",
+        "tau": "delay",
+        "mom": "mom",
+        "a": "offset",
+        "s": "lead",
+    }
     fields = {
         field_of_symbol[name]: values[name] for name in free if name in field_of_symbol
     } | dict(setting.fields)
@@ -153,7 +160,9 @@ def _run(
     steps = values["T"] + (3 + chosen["tau"] // period) * period
     if "omega" in free:  # DIANA: the step size of its reference vectors
         fields["reference_step"] = 1 / (1 + values["omega"])
-    if "gc" in free:  # compressed gossip: the consensus step size
+    if "elastic" in fields:
+        fields["elastic"] = values["gc"]
+    elif "gc" in free:  # compressed gossip: the consensus step size
         fields["topology"] += f",gamma={values['gc']}"
     if "Pw" in free:  # a server that applies one gradient per step
         s = fields["staleness"] = chosen["s"]
@@ -310,14 +319,15 @@ class Witness:
         steps = r.t[self.steps - r.trial.H : self.steps]
         for t in steps:
             at = int(r.last[t]) if event == "compression" else int(t)
+            at -= r.trial.lead or 0  # under SSP, a read of s rounds earlier may come later in time
             # Steps from the event until each record depends on it: gradient points, virtual model,
             # residuals, decompressed gradients, then gradients and compressor inputs.
-            unknown = {"y": 1, "v": 1, "e": 1, "decompressed": 0}
+            unknown = {"y": int(not r.trial.lead), "v": 1, "e": 1, "decompressed": 0}
             unknown |= dict.fromkeys(("g", "inputs"), int(event == "compression"))
             hidden = {x: _nan_from(getattr(r.record, x), at + wait) for x, wait in unknown.items()}
             past = replace(r, record=replace(r.record, **hidden))
             if event == "noise":  # the draws may be indices, so change them instead
-                past = replace(past, draws=np.concatenate((r.draws[:t], r.draws[t - 1 : -1])))
+                past = replace(past, draws=np.concatenate((r.draws[:at], r.draws[at - 1 : -1])))
             if not self.equal(vector, Witness(self.setting, self.facts, past)(vector), r.t == t):
                 return False
         return True

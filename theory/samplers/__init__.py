@@ -37,6 +37,7 @@ from theory.samplers.instances import (
     points,
     two_points,
 )
+from theory.samplers.perturbed import PERTURBED_SAMPLERS
 
 __all__ = ["SAMPLERS", "sample"]
 
@@ -166,6 +167,7 @@ SAMPLERS |= {
     **NORM_SAMPLERS,
     **NEIGHBOUR_SAMPLERS,
     **PAIRWISE_SAMPLERS,
+    **PERTURBED_SAMPLERS,
     **SIGN_SAMPLERS,
     **STABILITY_SAMPLERS,
     **VIEW_SAMPLERS,

@@ -27,7 +27,8 @@ TITLE = "Convergence rates by architecture, synchronization and compression"
 LEGEND = (
     "The layout follows the taxonomy of the survey arXiv:2003.06307. The entries are derived from "
     "this package's theorems and are not a quotation of the survey's table.",
-    "open: the catalogue has no theorem for the cell; the literature may have one.",
+    "open: the catalogue has no theorem for the cell; the literature may have one. Under SSP and "
+    "ASP, gossip mixes stale models, and all-reduce is pipelined (SSP) or partial (ASP).",
     "Rates are at the tuned step size. They bound the squared distance (strongly convex), the mean "
     "optimality gap (convex) or the mean squared gradient norm (non-convex). O hides L, mu and the "
     "initial error; a tilde also hides logarithms. An entry without O is the untuned bound.",

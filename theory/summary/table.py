@@ -6,6 +6,7 @@ others it covers as a special case, such as H = 1. A cell shows the most direct 
 `at` is the substitution that gives the special case. The assumptions `A` that identify a setting:
 
 GATE, VIEWS               an SSP server
+LEAD                      servers or a partial all-reduce, with a bounded lead
 DELAYS, LATE              delayed gradients
 MIXING, SYMMETRIC, TURNS  gossip on a fixed or (TURNS) time-varying graph
 SHARING, PULLING          push-sum; compressed gossip
@@ -38,6 +39,7 @@ __all__ = ["Result", "Row", "Setting", "rows"]
 
 n, T, H, s, b, w, gam = (symbol(x) for x in ("n", "T", "H", "s", "b", "w", "gam"))
 lam, delta, omega, tau = (symbol(x) for x in ("lam", "delta", "omega", "tau"))
+sigma2, G2 = symbol("sigma2"), symbol("G2")
 FULL, COMPRESSED, DEGREE = sp.symbols("B C k", positive=True)
 
 CENTRAL, SERVER, ALLREDUCE, GOSSIP = "PS / all-reduce", "PS", "all-reduce", "gossip"
@@ -58,6 +60,7 @@ RESTRICTIONS = {
     A.FINITE_TIME_CONSENSUS: "exponential graph",
     A.UNIFORM_WORKER: "one random worker at a time",
     A.QUADRATIC: "quadratic",
+    A.STALE_VIEWS: "regret",
 }
 
 Substitution = dict[sp.Symbol, sp.Expr]
@@ -131,7 +134,11 @@ def _on_server(theorem: Theorem) -> bool:
 def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
     """Yield the architectures and synchronizations that a theorem covers."""
     assumes, symbols = theorem.assumes, _symbols(theorem)
-    if assumes & {A.BOUNDED_STALENESS, A.STALE_VIEWS}:
+    if theorem.setting and "elastic" in theorem.setting.fields:
+        return  # EASGD has no row in this taxonomy
+    if A.LEAD in assumes:
+        yield from ((SERVER, SSP, {}), (SERVER, ASP, {}), (ALLREDUCE, ASP, {}))
+    elif assumes & {A.BOUNDED_STALENESS, A.STALE_VIEWS}:
         yield SERVER, SSP, {}
     elif _on_server(theorem):
         yield SERVER, ASP, {}
@@ -155,16 +162,22 @@ def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
             yield architecture, BSP, at | every_step | no_delay
             if every_step:
                 yield architecture, LOCAL, at | no_delay
-            if no_delay:
-                yield architecture.replace(CENTRAL, ALLREDUCE), SSP, at | every_step
+            if no_delay and architecture == CENTRAL:  # stale gossip delays models, not gradients
+                yield ALLREDUCE, SSP, at | every_step
 
 
-def _compressions(theorem: Theorem) -> dict[str, Substitution]:
+def _compressions(theorem: Theorem, architecture: str) -> dict[str, Substitution]:
+    if A.LEAD in theorem.assumes:  # an unbiased message is just a noisier stochastic gradient
+        variances = {UNBIASED: omega, SPARSE: 1 / delta - 1}
+        noisier = {x: {sigma2: sigma2 + v * G2, G2: (1 + v) * G2} for x, v in variances.items()}
+        return {NONE: {}, **noisier}
     uncompressed = (
         A.GOSSIP_UPDATE_NORM not in theorem.assumes
     )  # else it does not reduce to plain gossip
     if A.CONTRACTION in theorem.assumes:  # an unbiased compressor over 1 + omega is a contraction
         exact = {NONE: {delta: 1}} if uncompressed else {}
+        if architecture == GOSSIP and uncompressed:  # it compresses updates, but sends full models
+            return exact
         return {SPARSE: {}, BIASED: {}, UNBIASED: {delta: 1 / (1 + omega)}, **exact}
     if A.SHARED_MASK in theorem.assumes:
         return {SPARSE: {}}
@@ -178,7 +191,9 @@ def _coverage(theorem: Theorem) -> Iterator[tuple[Setting, Substitution]]:
     if "mom" in _symbols(theorem):
         momenta = {True: {}, False: {symbol("mom"): 0}}
     for architecture, synchronization, at in _systems(theorem):
-        for (kind, compressed), momentum in product(_compressions(theorem).items(), momenta):
+        for (kind, compressed), momentum in product(
+            _compressions(theorem, architecture).items(), momenta
+        ):
             setting = Setting(architecture, synchronization, kind, momentum)
             yield setting, at | compressed | momenta[momentum]
 
@@ -197,18 +212,14 @@ def _preference(theorem: Theorem, at: Substitution) -> tuple[int | str, ...]:
     return exact, untuned, directness, restrictions, _rate(theorem).has(sp.log), theorem.name
 
 
-def _result(theorem: Theorem, at: Substitution, others: Iterable[str]) -> Result:
+def _result(setting: Setting, theorem: Theorem, at: Substitution, others: Iterable[str]) -> Result:
     remarks = [text for assumption, text in RESTRICTIONS.items() if assumption in theorem.assumes]
     remarks += ["exact gradients"] * (A.UNBIASED not in theorem.assumes)
     if A.BOUNDED_DELAY in theorem.assumes and not _on_server(theorem) and tau not in at:
         remarks.append("fixed delay")
-    mixes = (
-        A.MIXING in theorem.assumes
-        and A.GOSSIP_UPDATE_NORM not in theorem.assumes
-        and lam not in at
-    )
-    if mixes and A.CONTRACTION in theorem.assumes and at.get(delta) != 1:
-        remarks.append("compresses updates but mixes full models")
+    if A.LEAD in theorem.assumes:
+        remarks += ["no worker is over s rounds ahead"] * (setting.synchronization == ASP)
+        remarks += ["random-k without error feedback"] * (setting.compression == SPARSE)
     remarks += [f"{name}={value}".replace(" ", "") for name, value in at.items()]
     common = {"Pw": n, "tauC": n - 1, "tauavg": n - 1, "taumax": tau, "gc": (1 - lam) * delta / 16}
     if _on_server(theorem) or A.UNIFORM_WORKER in theorem.assumes:  # these count single gradients
@@ -273,6 +284,6 @@ def rows(theorems: Iterable[Theorem] | None = None) -> list[Row]:
             if candidates := covering.get((setting, objective)):
                 best, *rest = sorted(candidates, key=lambda pair: _preference(*pair))
                 cell = row.nonconvex if objective == NONCONVEX else row.convex
-                cell.append(_result(*best, (other.name for other, at in rest if not at)))
+                cell.append(_result(setting, *best, (other.name for other, at in rest if not at)))
         table.append(row)
     return table

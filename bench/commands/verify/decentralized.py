@@ -27,6 +27,7 @@ from mpiddl.architecture import Architecture
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.d2 import D2
 from mpiddl.architecture.dcd import DCD
+from mpiddl.architecture.easgd import ElasticAveraging
 from mpiddl.architecture.gossip import Gossip
 from mpiddl.architecture.push_sum import PushSum
 from mpiddl.architecture.topology import Matrix, cycle, find, matrices_of
@@ -177,7 +178,9 @@ class ForcedPushSum(Forced, PushSum):
 
 
 def architecture(spec: Spec, seed: int = 0) -> Architecture:
-    """Return the architecture of a trial without a server. `seed` determines random pairs."""
+    """Return the architecture of a synchronous trial. `seed` determines random pairs."""
+    if spec.elastic:
+        return ElasticAveraging(servers=1, beta=spec.elastic)
     if spec.gossip == "pairs":
         return meetings(spec, seed)
     if spec.topology == "complete" and spec.gossip == "atc":

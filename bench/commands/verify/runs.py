@@ -67,6 +67,9 @@ def build(spec: Spec, seed: int) -> Run:
         spec = replace(spec, gam=1.0)
     if spec.staleness is not None:
         return server.build(spec, objective, spec.staleness, seed)
+    if spec.lead is not None:  # T counts the gradients of one worker
+        per_gradient = replace(spec, T=spec.n * spec.T, gam=spec.gam / spec.n)
+        return server.build(per_gradient, objective, spec.lead, seed)
     if spec.gossip == "pairs":
         return pairwise.build(spec, objective)
     rate = 1.0 if apart else _rate(spec, objective)
@@ -129,6 +132,8 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
         if components.displaces(spec):
             return Arrays(y, g, x - e[:, :, 0], e, delays=delays)
         return Arrays(y, g, x, decompressed=decoded, delays=delays)
+    if spec.lead is not None or spec.elastic:
+        return Arrays(*server.by_worker(spec, outcomes))
     if spec.gossip == "pairs":
         return Arrays(*pairwise.observed(spec, outcomes))
     if decentralized.of_models(spec):

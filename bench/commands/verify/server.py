@@ -106,6 +106,23 @@ def _in_order(run: Outcome) -> tuple[Array, ...]:
     return y[worker, clock], g[worker, clock], decoded[worker, clock], e, x, delays
 
 
+def by_worker(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
+    """Return y, g (S, T, n, d) and v (S, T + 1, d) of SSP by rounds, or of EASGD."""
+    return tuple(map(np.stack, zip(*(_by_worker(spec, run) for run in outcomes), strict=True)))
+
+
+def _by_worker(spec: Spec, run: Outcome) -> tuple[Array, Array, Array]:
+    *workers, server = run.traces
+    y, g = (np.stack([getattr(trace, name) for trace in workers], axis=1) for name in ("y", "g"))
+    assert server.v is not None
+    if not spec.elastic:  # the server holds v only at the end, when every gradient has arrived
+        v = y[0, 0] - spec.gam * np.cumsum(g.mean(axis=1), axis=0)
+        return y, g, np.vstack((y[0, 0], v[:-1], server.v[-1]))
+    centres = np.vstack((y[0, 0], server.v))[np.arange(spec.T + 1) // spec.H]
+    totals = np.vstack((y.sum(axis=1), sum(trace.x for trace in workers)))
+    return y, g, (totals + centres) / (spec.n + 1)
+
+
 class Falling(Wrapped):
     """A problem whose gradients are multiplied by first / sqrt(t + 1)."""
 

@@ -40,8 +40,10 @@ class Spec:
     start: str  # "common", or "apart": distinct starting points and no gradients
     staleness: float | None  # the bound of a parameter server; None without a server
     speeds: str  # the workers' speed profile
+    lead: int | None = None  # the staleness bound of SSP with an objective per worker
+    elastic: float = 0.0  # EASGD's moving rate
 
     @property
     def ranks(self) -> int:
         """The number of ranks required: the workers and the server, if any."""
-        return self.n + (self.staleness is not None)
+        return self.n + (self.staleness is not None or self.lead is not None or self.elastic > 0)

@@ -26,7 +26,7 @@ __all__ = ["separable", "stacked", "unstacked"]
 def separable(spec: Spec) -> bool:
     """Whether no norm or selection couples the coordinates, and all seeds have the same order."""
     elementwise = spec.compressor in ("identity", "signs") and spec.rule in ("sgd", "signs")
-    return elementwise and spec.staleness is None and spec.gossip != "pairs"
+    return elementwise and spec.ranks == spec.n and spec.gossip != "pairs"
 
 
 class Stacked(Wrapped):

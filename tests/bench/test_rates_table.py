@@ -1,0 +1,166 @@
+"""Every entry of the table of rates is about a variant that the library runs."""
+
+from dataclasses import replace
+from functools import cache
+
+import numpy as np
+import pytest
+
+from bench.curves.adapters import order_of
+from bench.curves.planning import plan_row
+from bench.harness.runner import simulated
+from bench.harness.variants import entry
+from tests.bench.test_curves_theory import table_of
+from theory.catalogue import THEOREMS
+from theory.curves.algorithm import Algorithm
+from theory.curves.guarantees import _largest_lead
+from theory.curves.measures import measure
+from theory.curves.orders import Order
+from theory.summary.table import Setting, rows
+
+ENTRIES = {
+    (row.setting, result.objective): result
+    for row in rows()
+    for result in (*row.convex, *row.nonconvex)
+}
+# The parameter that selects each mechanism of a recursion, and the value that turns it off.
+OFF = {"H": 1, "tau": 0, "mom": 0, "lam": 0, "delta": 1, "omega": 0}
+
+
+def variants(setting, result):
+    """Yield the variants that an entry describes, with the mechanisms that its theorem names."""
+    fields = THEOREMS[result.theorem].setting.fields
+    synchronization = {"BSP": "bsp", "SSP": "ssp:2", "ASP": "asp", "local SGD": "local:2"}
+    graph = "ring,gamma=0.05" if fields.get("gossip") == "choco" else "ring"
+    asynchronous = setting.synchronization == "ASP"
+    architectures = {
+        "PS": "ps:servers=1" if "IID data" in result.remarks else "ps:servers=2",
+        "all-reduce": "allreduce:quorum=majority" if asynchronous else "allreduce",
+        "gossip": "pairwise:ring" if asynchronous else f"gossip:{graph}",
+    }
+    channel = {
+        "quantization": "qsgd:64",
+        "biased quantization": "sign",
+        "sparsification": "topk:0.5",
+    }
+    channel = channel.get(setting.compression, "identity")
+    if "random-k without error feedback" in result.remarks:
+        channel = "randk:0.5"
+    elif fields.get("gossip") == "choco":
+        channel = f"diff+{channel}"
+    elif result.theorem == "diana":
+        channel = f"diana+{channel}"
+    elif channel != "identity" and fields.get("compressor") == "topk":
+        channel = f"ef+{channel}"
+    for name in setting.architecture.split(" / "):
+        parts = [synchronization[setting.synchronization], architectures[name], channel, "whole"]
+        yield " / ".join(parts + ["momentum:0.01"] * setting.momentum)
+
+
+@cache
+def planned(text, iid=False):
+    table = table_of("logistic", ranks=5, sharding="replicated" if iid else None)
+    return table, *plan_row(table, entry(text), None)
+
+
+def mechanisms(theorem, off):
+    """Return what distinguishes a theorem's recursion from synchronous SGD, but for those `off`."""
+    fields, found = theorem.setting.fields, set(theorem.setting.parameters) - {"sigma2", "a"}
+    compressor = {"topk": "delta", "qsgd": "unbiased"}.get(fields.get("compressor"))
+    return found - off | {
+        compressor,
+        fields.get("topology") and "lam",
+        fields.get("gossip"),
+    } - off - {None}
+
+
+def mismatch(setting, result):
+    """Return why the bench would not apply the entry's recursion to its variants, if so."""
+    for text in variants(setting, result):
+        _, plan, found = planned(text, "IID data" in result.remarks)
+        if isinstance(found, str):
+            return f"{text}: {found}"
+        if plan.algorithm.up.lossless != (setting.compression == "none"):
+            return f"{text}: the bytes are those of another channel"
+        listed = {name for name, value in OFF.items() if f"{name}={value}" in result.remarks}
+        selected = {name for name, value in OFF.items() if found.values.get(name) == value}
+        if mechanisms(THEOREMS[result.theorem], listed) != mechanisms(found.theorem, selected):
+            return f"{text}: the bench selects {found.theorem.name}"
+    return ""
+
+
+@pytest.mark.parametrize(("setting", "objective"), ENTRIES, ids=str)
+def test_the_bench_selects_a_theorem_about_the_recursion_of_each_entry(setting, objective):
+    result = ENTRIES[setting, objective]
+    if "one random worker at a time" in result.remarks:  # the library only runs this in a replay
+        assert "one random worker" in mismatch(setting, result)
+    else:
+        assert mismatch(setting, result) == ""
+
+
+@pytest.mark.parametrize(
+    ("setting", "theorem", "remarks", "why"),
+    [
+        (("gossip", "SSP", "none"), "composition-G", ("H=1", "delta=1", "mom=0"), "has none"),
+        (("gossip", "BSP", "sparsification"), "composition-sc", ("H=1", "tau=0"), "has none"),
+        (("PS", "ASP", "sparsification"), "asgd-feedback", (), "replicated"),
+        (("PS", "ASP", "none"), "asgd-sc", (), "selects ssp-shards"),
+        (("all-reduce", "SSP", "none"), "pr-sgd", ("H=1",), "selects composition-G"),
+    ],
+)
+def test_a_misplaced_entry_is_detected(setting, theorem, remarks, why):
+    result = replace(next(iter(ENTRIES.values())), theorem=theorem, remarks=remarks)
+    assert why in mismatch(Setting(*setting), result)
+
+
+def measured(text, step_factor=1.0):
+    """Return the guarantee of a variant, and a measurement of the quantity that it bounds."""
+    table, plan, found = planned(text, "servers=1" in text)
+    job = table.job(plan.entry, plan.step or plan.grid[0])
+    order = order_of(plan.algorithm, simulated(job).services, job.run.clocks)
+    experiment = replace(found.experiment, step=step_factor * found.experiment.step)
+    rounds, model = plan.algorithm.rounds_for(256), table.objective(plan.entry)
+    return found, measure(
+        plan.algorithm, model, plan.optimum, experiment, rounds, 4, 0, order, True
+    )
+
+
+@pytest.mark.parametrize(
+    ("text", "theorem"),
+    [
+        ("ssp-3", "ssp-shards"),
+        ("asp", "ssp-shards"),
+        ("asp-qsgd", "ssp-shards"),
+        ("eager-majority", "ssp-shards"),
+        ("easgd-4", "easgd"),
+        ("ssp:1 / ps:servers=1 / ef+topk:0.8 / whole", "asgd-feedback"),
+        ("local:2 / allreduce / identity / whole / momentum:0.01", "local-momentum-G"),
+        ("local:2 / gossip:ring / identity / whole / momentum:0.01", "composition-G"),
+    ],
+)
+def test_the_bound_holds_and_fails_for_gradient_ascent(text, theorem):
+    for sign in (1, -1):
+        found, (steps, samples, _, constants) = measured(text, sign)
+        initial_constants = constants if sign > 0 else {}
+        bound = found.bound(found.experiment.step, steps, **initial_constants)
+        assert (found.theorem.name, samples.mean() < min(bound, found.initial)) == (
+            theorem,
+            sign > 0,
+        )
+
+
+def test_compression_enlarges_the_bound_on_shards():
+    found = planned("asp-qsgd")[2]
+    lossless = replace(found, values={**found.values, "omega": 0})
+    assert found.bound(1e-3, 64) > lossless.bound(1e-3, 64)
+
+
+@pytest.mark.parametrize(
+    ("pushes", "lead"), [([0, 1, 0, 1], 1), ([0, 0, 0, 1, 1, 1], 3), ([0, 1, 1, 1, 0, 0], 2)]
+)
+def test_the_lead_of_an_order(pushes, lead):
+    served = Algorithm(2, (), "ps", staleness=np.inf)
+    assert _largest_lead(served, Order(len(pushes) // 2, [pushes], None)) == lead
+    rounds = [(np.array([i]), np.array([i])) for i in pushes]
+    eager = replace(served, architecture="allreduce")
+    assert _largest_lead(eager, Order(len(pushes) // 2, [rounds], None)) == lead

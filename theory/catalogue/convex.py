@@ -1,0 +1,193 @@
+"""Convex counterparts of the theorems for bounded gradients.
+
+Let every f_i be convex, and let v move by -eta times the mean gradient, with eta L <= 1. If the
+gradients are computed at mean squared distance P from v, then
+
+    avg E f(v_t) - f* <= R2 / (2 eta T) + eta sigma2 / (2 n) + L P / 2.
+
+This is the nonconvex bound divided by 2 L, with L R2 / 2 for Delta. Each algorithm contributes the
+bound on P from its nonconvex proof.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import sympy as sp
+
+from theory.catalogue import choco, delayed, second_moment
+from theory.empirical.faults import (
+    LONGER_ROUNDS,
+    NO_AVERAGING,
+    RESIDUAL_DROPPED,
+    SHARED_NOISE,
+    STEP_TOO_LARGE,
+)
+from theory.empirical.grids import Rates
+from theory.empirical.inequalities import Entry, Values, average_gap, time_average
+from theory.empirical.measured import Measured
+from theory.empirical.trial import Trial, with_controls
+from theory.proof import lemmas
+from theory.proof.bounds import Mechanisms, perturbation_radius, whole_stack
+from theory.proof.derivation import Proof
+from theory.proof.forms import Claim, Scalar, Vector, inner
+from theory.proof.lemmas import NOISE, F, sq
+from theory.proof.rules import round_average_square, telescope
+from theory.proof.setting import SGD
+from theory.statement import Assumption, Measure
+from theory.symbols import symbol
+from theory.testbed import Floats
+from theory.theorem import Limit, Theorem
+
+n, H, gam, L, Delta, R2, G2, R0 = map(symbol, ("n", "H", "gam", "L", "Delta", "R2", "G2", "R0"))
+lam, delta, tau, mom, gc = map(symbol, ("lam", "delta", "tau", "mom", "gc"))
+ZERO, ONE = sp.S.Zero, sp.S.One
+
+NAMES = {"gy": SGD.names["g"]}
+
+# --- Theorems and proofs ---
+
+
+def _lemma(proof: Proof, step: sp.Expr, perturbation: Claim) -> sp.Expr:
+    """Bound the average gap at v, given a bound on the average of |r|^2, r = y - v."""
+    z, g, r, after = Vector.mean("zv"), Vector.mean("gy"), whole_stack("r"), Scalar("X'")
+    claim = proof.define(after, z - step * (g + NOISE.part("mean")))
+    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
+    claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), *inner(g, z).terms)
+    claim = telescope(proof, proof.absorb(claim, sq(g), at={step: 1 / L}), sq(z), after, R2)
+    return proof.expand(proof.isolate(proof.substitute(claim, perturbation, sq(r)), F))
+
+
+def _in_rounds(proof: Proof, mechanisms: Mechanisms, start: sp.Expr) -> sp.Expr:
+    """Apply the lemma; a round starts with |r| at most `start` times the length of a step."""
+    step = mechanisms.step(proof)
+    (r, bound), length = perturbation_radius(proof, mechanisms, step), step * sp.sqrt(G2)
+    claim, mean = round_average_square(proof, sq(r), bound, length * start, length)
+    proof.perturbation = proof.expand(mean)
+    return _lemma(proof, step, claim)
+
+
+def composition(proof: Proof) -> sp.Expr:
+    """Combine local steps, momentum, gossip, error feedback and delays."""
+    everything = Mechanisms(momentum=True, gossip=True, feedback=True, delay=True)
+    return _in_rounds(proof, everything, second_moment.START_RADIUS)
+
+
+def compressed_gossip(proof: Proof) -> sp.Expr:
+    """Start each round from the consensus distance of CHOCO."""
+    return _in_rounds(proof, choco.sgd_mechanisms(proof), R0)
+
+
+def server(proof: Proof) -> sp.Expr:
+    """Bound |y - v| by the residuals and the change of v during the delay; n = 1."""
+    return _lemma(proof, gam, delayed.feedback_perturbation(proof)).subs(n, ONE)
+
+
+def counterpart(
+    nonconvex: Theorem, name: str, derive: Callable[[Proof], sp.Expr], limit: Limit
+) -> Theorem:
+    """Return the statement for convex f_i that corresponds to a nonconvex theorem."""
+    tuned, setting, start = nonconvex.tuned, nonconvex.setting, {Delta: L * R2 / 2}
+    assert tuned is not None
+    assert setting is not None
+    number = nonconvex.source.reference.partition(";")[0]
+    return replace(
+        nonconvex,
+        name=name,
+        source=replace(nonconvex.source, reference=f"{number}; the convex case is derived here"),
+        measure=Measure.GAP,
+        assumes=nonconvex.assumes - {Assumption.SMOOTH} | {Assumption.EACH_CONVEX},
+        bound=_scaled(nonconvex.bound),
+        derive=derive,
+        setting=setting.extended(names=NAMES),
+        tuned=replace(
+            tuned,
+            step=sp.Min(*(x.xreplace(start) for x in tuned.step.args), evaluate=False),
+            value=_scaled(tuned.value),
+        ),
+        limits=(limit,),
+    )
+
+
+def _scaled(bound: sp.Expr) -> sp.Expr:
+    return sp.Add(*(term.xreplace({Delta: L * R2 / 2}) / (2 * L) for term in bound.args))
+
+
+_SYNCHRONOUS = {H: ONE, lam: ZERO, delta: ONE, tau: ZERO, mom: ZERO, gc: ONE}
+_BY_NAME = {x.name: x for family in (choco, delayed, second_moment) for x in family.THEOREMS}
+THEOREMS = tuple(
+    counterpart(_BY_NAME[nonconvex], name, derive, Limit("bsp-convex", _SYNCHRONOUS, target=target))
+    for nonconvex, name, derive, target in (
+        ("composition-G", "composition-convex", composition, {}),
+        ("choco-sgd", "choco-convex", compressed_gossip, {}),
+        ("asgd-feedback", "asgd-feedback-convex", server, {n: ONE}),
+    )
+)
+
+# --- Per-step inequalities ---
+
+
+def entry(nonconvex: Entry, adjusted: Callable[[Values], Values] = dict) -> Entry:
+    """Return the checks of the nonconvex theorem, with the lemma in place of its descent stage."""
+
+    def lemma(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+        step, error = nonconvex.step_sizes(values)[0], measured.distance2
+        progress = (error[:, 0] - error[:, -1]) / (step * values["T"])
+        noise = step * adjusted(values)["sigma2"] / values["n"]
+        return 2 * average_gap(measured), progress + noise + values["L"] * time_average(
+            measured.perturbation
+        )
+
+    return replace(nonconvex, stages={**nonconvex.stages, "descent": lemma}, quantity=average_gap)
+
+
+ENTRIES = {
+    "composition-convex": entry(second_moment.ENTRIES["composition-G"]),
+    "choco-convex": entry(choco.ENTRIES["choco-sgd"]),
+    "asgd-feedback-convex": entry(delayed.ENTRIES["asgd-feedback"]),
+}
+
+# --- Trials and rates ---
+
+FLAT = {"zeta2": 25.0, "sigma2": 0.5, "spectrum": (0.1, 0.5)}  # heterogeneity dominates |g|
+
+
+def trials() -> list[Trial]:
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
+    local = Trial("composition-convex", "pseudo_huber", 4, 200, 0.01, FLAT, H=4, seeds=8)
+    sparse = replace(local, compressor="topk", k=1)
+    gossip = replace(
+        sparse, theorem="choco-convex", T=128, gossip="choco", reference_step=1.0, feedback=0
+    )
+    gossip = replace(gossip, options={**FLAT, "spectrum": (0.1,) * 10}, k=9)
+    served = replace(sparse, theorem="asgd-feedback-convex", options={}, H=1, staleness=1)
+    return [
+        *with_controls(replace(local, mom=0.5), NO_AVERAGING, SHARED_NOISE),
+        *with_controls(replace(local, mom=0.5), STEP_TOO_LARGE, gam=1.5)[1:],
+        replace(local, topology="ring", mom=0.5),
+        replace(local, H=1, delay=2),
+        *with_controls(sparse, RESIDUAL_DROPPED),
+        *with_controls(
+            replace(gossip, topology=choco.tuned_topology("complete", 9)),
+            LONGER_ROUNDS,
+            SHARED_NOISE,
+        ),
+        *with_controls(served, RESIDUAL_DROPPED),
+    ]
+
+
+def convex_rates(nonconvex: Rates, name: str) -> Any:
+    """Return the grids of `name`, moved from "nc" to a convex problem with no larger gradients."""
+    trial, *grids = nonconvex[name]
+    options = {**trial.options, "spectrum": (1.0,) * trial.options["d"], "c": 0.3}
+    del options["d"]
+    return replace(trial, problem="pseudo_huber", options=options), *grids
+
+
+RATES: Rates = {
+    "composition-convex": convex_rates(second_moment.RATES, "composition-G"),
+    "choco-convex": convex_rates(choco.RATES, "choco-sgd"),
+    "asgd-feedback-convex": convex_rates(delayed.RATES, "asgd-feedback"),
+}

@@ -1,0 +1,159 @@
+"""Synchronous EASGD, as local SGD with gossip on a star.
+
+The n workers are the leaves, every edge has the weight gc / n, and the centre c is a node without
+gradients. Gossip keeps the mean v of all n + 1 nodes, which therefore moves with the step size
+gam n / (n + 1). It multiplies the deviations of x_i - c by 1 - gc / n and their mean by
+1 - gc (n + 1) / n. The spectral gap is only gc / n, so the perturbation grows with n^2.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import sympy as sp
+
+from theory.catalogue.second_moment import HETEROGENEOUS, bounded_gradient_entry
+from theory.empirical.faults import NO_AVERAGING, SHARED_NOISE, STEP_TOO_LARGE
+from theory.empirical.grids import RATE_NONCONVEX, Rates
+from theory.empirical.inequalities import Values, constant_steps, summed_descent
+from theory.empirical.trial import Control, Trial, with_controls
+from theory.proof import lemmas
+from theory.proof.bounds import (
+    BOUNDED_GRADIENTS,
+    H_DIVIDES_T,
+    gradient_bound,
+    leading_terms,
+    mean_square_radius,
+    norm,
+    triangle_inequality,
+    tuned_step,
+    whole_stack,
+)
+from theory.proof.derivation import Proof
+from theory.proof.forms import Claim, Form, Vector
+from theory.proof.lemmas import sq
+from theory.proof.rules import add_over_round, round_average_square, unroll
+from theory.proof.runs import Array, Run, later, mean
+from theory.proof.setting import SGD, STOCHASTIC_NAMES, Meaning
+from theory.statement import Kind, Measure, Source
+from theory.symbols import symbol
+from theory.theorem import Limit, Theorem
+
+n, H, k, gam, L, G2, gc, rho = map(symbol, ("n", "H", "k", "gam", "L", "G2", "gc", "rho"))
+
+
+def _centre(run: Run) -> Array:
+    centre: Array = run.v + run.trial.n * (run.v - mean(run.x))
+    return centre
+
+
+NAMES = STOCHASTIC_NAMES | {
+    "z": Meaning("x_i - c", lambda r: r.x - _centre(r)),
+    "z_0": Meaning("z at the start of the round", lambda r: r.start(r.x - _centre(r))),
+    "z_H": Meaning("z before the exchange", lambda r: r.end(r.local - _centre(r))),
+    "z_1": Meaning("z after the exchange", lambda r: r.end(later(r.x - _centre(r)))),
+}
+
+# --- Theorem and proof ---
+
+STEP = gam * n / (n + 1)
+START_RADIUS = H * (n / gc - 1)
+
+
+def _scaled(proof: Proof, name: str, of: str, deviations: sp.Expr, mean_factor: sp.Expr) -> Claim:
+    """Return |name|^2 <= deviations^2 |of|^2, where `name` scales the two parts of `of`."""
+    deviation, average = Vector.deviation(of), Vector.mean(of)
+    claim = proof.identify(whole_stack(name), deviations * deviation + mean_factor * average)
+    claim = proof.substitute(
+        claim, proof.identify(whole_stack(of), deviation + average), sq(deviation)
+    )
+    return proof.absorb(claim, sq(average))
+
+
+def nonconvex(proof: Proof) -> sp.Expr:
+    """Bound the distance from the centre, which exceeds that from v; apply the descent lemma."""
+    (g, g_bound), length = gradient_bound(proof), gam * sp.sqrt(G2)
+    z, after, first, last, mixed, r = map(whole_stack, ("z", "z'", "z_0", "z_H", "z_1", "r"))
+    one_step = triangle_inequality(proof, after, z - gam * g, g_bound)
+    exchange = _scaled(proof, "z_1", "z_H", 1 - gc / n, 1 - gc / n - gc)
+    proof.abbreviate(rho, 1 - gc / n, rho < 1)
+    exchange = proof.restate(exchange, Form({sq(last): rho**2, sq(mixed): sp.S.NegativeOne}))
+    one_round = add_over_round(proof, one_step, norm(z), norm(after), norm(last), norm(first))
+    claim = proof.substitute(proof.root(exchange), one_round, norm(last))
+    start = unroll(proof, claim, norm(first), norm(mixed), sp.S.Zero, forever=True)
+    distance = unroll(proof, one_step, norm(z), norm(after), start, steps=k)
+    claim = proof.root(_scaled(proof, "r", "z", sp.S.One, 1 / (n + 1)))
+    claim = proof.substitute(claim, proof.bounded(norm(z), distance, "in a round"), norm(z))
+    radius = proof.isolate(claim, norm(r))
+    claim, average = round_average_square(
+        proof, sq(r), radius, length * H * rho / (1 - rho), length
+    )
+    proof.perturbation = proof.expand(average)
+    return proof.expand(
+        lemmas.perturbed_descent(proof, claim, sq(r), lambda gradient: -STEP * gradient)
+    )
+
+
+THEOREMS = (
+    Theorem(
+        name="easgd",
+        source=Source(
+            "Zhang, Choromanska, LeCun",
+            2015,
+            "Deep learning with elastic averaging SGD",
+            "arXiv:1412.6651; the algorithm, with beta = gc; the bound is derived here",
+        ),
+        measure=Measure.GRADSQ,
+        statement="x_i <- x_i - gam g_i(x_i); every H steps e_i = (gc / n)(x_i - c), x_i <- x_i - "
+        "e_i, c <- c + sum_i e_i. Common initial model and centre c. The f_i may differ. v = (c + "
+        "sum_i x_i) / (n + 1); the bound is not on the centre.",
+        assumes=BOUNDED_GRADIENTS,
+        conditions=(gam * L * n <= n + 1, gc * (n + 2) <= 2 * n, H_DIVIDES_T),
+        bound=leading_terms(STEP) + gam**2 * L**2 * G2 * mean_square_radius(START_RADIUS),
+        derive=nonconvex,
+        setting=SGD.extended("H", "gc", names=NAMES, elastic=True),
+        perturbation=gam**2 * G2 * mean_square_radius(START_RADIUS),
+        tuned=tuned_step((gam / STEP) ** 2 * mean_square_radius(START_RADIUS), gam / STEP),
+        limits=(Limit("bsp-nonconvex", {H: sp.S.One}, Kind.IMPLIED_BY, target={gam: STEP}),),
+    ),
+)
+
+# --- Per-step inequalities ---
+
+
+def _of_mean(values: Values) -> Values:
+    """Return the values with the step size of v."""
+    return {**values, "gam": values["gam"] * values["n"] / (values["n"] + 1)}
+
+
+_PLAIN = bounded_gradient_entry("easgd")
+ENTRIES = {
+    "easgd": replace(
+        _PLAIN,
+        stages={
+            **_PLAIN.stages,
+            "descent": lambda run, values: summed_descent(run, _of_mean(values)),
+        },
+        step_sizes=lambda values: constant_steps(_of_mean(values)),
+    )
+}
+
+# --- Trials and rates ---
+
+WEAK_COUPLING = Control("the moving rate is 0.05 instead of 0.6", "perturbation", {"elastic": 0.05})
+
+
+def trials() -> list[Trial]:
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
+    base = Trial("easgd", "nc", n=4, T=200, gam=0.01, options=HETEROGENEOUS, H=2, elastic=0.6)
+    return [
+        *with_controls(base, NO_AVERAGING, SHARED_NOISE, WEAK_COUPLING),
+        *with_controls(base, STEP_TOO_LARGE, gam=1.5)[1:],
+        replace(base, n=2, H=1),
+    ]
+
+
+# Noise dominates the perturbation only for few workers and long runs.
+_RATE = replace(RATE_NONCONVEX, n=3, T=16000, H=1, elastic=0.9)
+_RATE = replace(_RATE, options={**_RATE.options, "sigma2": 20.0})
+RATES: Rates = {"easgd": (_RATE, (4000, 8000, 16000), (2, 3, 4))}

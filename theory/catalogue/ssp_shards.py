@@ -1,0 +1,240 @@
+"""SSP on heterogeneous data, with any number of servers or a partial all-reduce.
+
+The sequence v moves by one gradient of every worker per round, whenever it arrives. A read for
+round t differs from v_t only in the rounds t - s .. t + s, which bounds the perturbation. The noise
+of round t may already be in v_t, through a slow worker that has read it, but not in v_{t-s}.
+Young's inequality bounds the difference, at the price of a factor 1 + sqrt(s) on the variance.
+
+ASP is covered with s the largest lead that occurs. Independent unbiased compressors are covered
+too: C(g) is a stochastic gradient with sigma2 + omega G2 and (1 + omega) G2.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import numpy as np
+import sympy as sp
+
+from theory.catalogue import convex
+from theory.catalogue.delayed import HO
+from theory.catalogue.second_moment import bounded_gradient_entry
+from theory.empirical.faults import SHARED_NOISE, STEP_TOO_LARGE
+from theory.empirical.grids import N_GRID, RATE_NONCONVEX, Rates
+from theory.empirical.inequalities import Values, time_average
+from theory.empirical.measured import Measured
+from theory.empirical.trial import Control, Trial, with_controls
+from theory.proof import lemmas
+from theory.proof.bounds import (
+    BOUNDED_GRADIENTS,
+    DELAY,
+    gradient_bound,
+    leading_terms,
+    norm,
+    triangle_inequality,
+    whole_stack,
+)
+from theory.proof.derivation import Proof
+from theory.proof.forms import ONE, Claim, Scalar, Vector, inner
+from theory.proof.lemmas import F_NEXT, NOISE, F, sq
+from theory.proof.rules import sum_over_delay, telescope, transfer, unroll
+from theory.proof.runs import Array, Run, mean, square
+from theory.proof.setting import DELAY_NAMES, SGD, STOCHASTIC_NAMES, Meaning, partial_sums
+from theory.proof.tuning import tune_power_step
+from theory.statement import Assumption, Kind, Measure
+from theory.symbols import symbol
+from theory.testbed import Floats
+from theory.theorem import Limit, Theorem, Tuned
+
+n, T, s, gam, L = map(symbol, ("n", "T", "s", "gam", "L"))
+Delta, R2, sigma2, G2 = map(symbol, ("Delta", "R2", "sigma2", "G2"))
+
+# --- Notation of the proofs ---
+
+
+def _old(run: Run) -> Array:
+    return run.read(run.v)
+
+
+def _middle(run: Run) -> Array:
+    return _old(run) - run.gam * run.window_sum(mean(run.noise))
+
+
+def _sums(name: str, terms: Callable[[Run], Array]) -> dict[str, Meaning]:
+    text = "summed over the last s rounds"
+    return {
+        f"sum {name}": Meaning(f"mean {name}, {text}", lambda r: r.window_sum(mean(terms(r)))),
+        f"sum|{name}|^2": Meaning(
+            f"|mean {name}|^2, {text}", lambda r: r.window_sum(square(mean(terms(r))))
+        ),
+    }
+
+
+NAMES = {
+    **STOCHASTIC_NAMES,
+    **DELAY_NAMES,
+    **convex.NAMES,
+    **_sums("gy", lambda r: r.exact),
+    **_sums("xi", lambda r: r.noise),
+    **partial_sums("r", "y_i - v", lambda r: -r.gam * r.read_errors),
+    "r": SGD.names["r"],
+    "g_j": Meaning("the stochastic gradients of round t - s + j", lambda r: r.nearby_gradients),
+    "d_j": Meaning("the part of mean g_j in y_i, less that in v", lambda r: r.read_errors),
+    "zv_old": Meaning("v_{t-s} - x*", lambda r: _old(r) - r.star),
+    "zv_mid": Meaning("v_{t-s} - gam sum xi - x*", lambda r: _middle(r) - r.star),
+    "h_old": Meaning("grad f(v_{t-s})", lambda r: r.gradient(_old(r))),
+    "h_mid": Meaning("grad f(v_{t-s} - gam sum xi)", lambda r: r.gradient(_middle(r))),
+}
+SETTING = replace(SGD.extended("s", names=NAMES), points=(_old, _middle))
+
+# --- Theorems and proofs ---
+
+g, xi, r = Vector.mean("gy"), NOISE.part("mean"), whole_stack("r")
+LEAD, X_NEXT = Scalar("max tau"), Scalar("X'")
+
+
+def _perturbation(proof: Proof, lead: sp.Expr) -> Claim:
+    """Bound |y - v|^2 by adding up the 2 s + 1 rounds in which the two can differ."""
+    (stack, stack_bound), g_j, d_j = gradient_bound(proof), whole_stack("g_j"), whole_stack("d_j")
+    each = transfer(proof, norm(stack), proof.isolate(stack_bound, norm(stack)), norm(g_j))
+    masked = proof.root(proof.axiom("masked_mean", g_j, d_j))
+    partial, after = whole_stack("r_j"), whole_stack("r_j'")
+    claim = triangle_inequality(proof, after, partial - gam * d_j, masked, each)
+    radius = unroll(proof, claim, norm(partial), norm(after), sp.S.Zero, steps=2 * lead + 1)
+    transfer(proof, norm(after), radius, norm(r))
+    proof.perturbation = radius**2
+    return proof.bounded(sq(r), radius**2, "for all t")
+
+
+def _bound_noise(
+    proof: Proof, claim: Claim, name: str, scale: sp.Expr, change: Callable[[Vector, Vector], Claim]
+) -> Claim:
+    """Remove the noise from `claim`, where it meets the function `name` of v; bound |y - v|^2.
+
+    `change(a, b)` gives |a| <= `scale` gam |b| for the change a of that function along -gam b.
+    """
+    now, middle, old = (Vector.mean(name + suffix) for suffix in ("", "_mid", "_old"))
+    gradients, noise = Vector.mean("sum gy"), Vector.mean("sum xi")
+    gradient_squares, noise_squares = Scalar("sum|gy|^2"), Scalar("sum|xi|^2")
+    lead = proof.isolate(proof.axiom("largest_lead", LEAD), LEAD)
+    claim = proof.substitute(claim, proof.axiom("young", g, xi, sp.S.One), *inner(g, xi).terms)
+    for end, start, total, weight in (
+        (now, middle, gradients, 1 / (2 * L * scale * gam**2 * s**2)),
+        (middle, old, noise, 1 / (scale * gam * sp.sqrt(s))),
+    ):
+        young = proof.axiom("young", start - end, xi, weight)
+        claim = proof.substitute(claim, young, *inner(end, xi).terms)
+        claim = proof.substitute(claim, change(start - end, total), *inner(start, end).terms)
+    claim = lemmas.drop_noise(proof, claim)
+    each = lemmas.mean_noise(proof, proof.define(Scalar("Var"), xi))
+    for fact, atom in (
+        (proof.axiom("orthogonal_sum", noise, noise_squares), sq(noise)),
+        (sum_over_delay(proof, each, {Scalar("Var"): noise_squares, ONE: DELAY}), noise_squares),
+        (proof.axiom("largest_lead", DELAY), DELAY),
+        (proof.axiom("cauchy_schwarz", gradients, gradient_squares, lead), sq(gradients)),
+        (proof.axiom("exchange_window_sums", gradient_squares, g, lead), gradient_squares),
+        (_perturbation(proof, lead), sq(r)),
+    ):
+        claim = proof.substitute(claim, fact, atom)
+    return proof.absorb(lemmas.mean_noise(proof, claim), sq(g), at={gam: 1 / (4 * L)})
+
+
+def nonconvex(proof: Proof) -> sp.Expr:
+    """Apply the descent lemma at v."""
+    h, u = Vector.mean("h"), whole_stack("u")
+    claim = proof.axiom("descent", F, F_NEXT, h, -gam * (g + xi))
+    claim = proof.substitute(claim, proof.axiom("projection", u, g - h), *inner(g, h).terms)
+    claim = proof.substitute(claim, proof.axiom("smooth", u, r), sq(u))
+    claim = _bound_noise(proof, claim, "h", L, lambda a, b: proof.axiom("smooth", a, gam * b))
+    return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), sq(h))
+
+
+def convex_gap(proof: Proof) -> sp.Expr:
+    """Expand |v - x*|^2, and bound the gap by the three-point inequality."""
+    z = Vector.mean("zv")
+    claim = proof.define(X_NEXT, z - gam * (g + xi))
+    claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), *inner(g, z).terms)
+    claim = _bound_noise(proof, claim, "zv", sp.S.One, lambda a, b: proof.identify(b, 1 / gam * a))
+    return proof.isolate(telescope(proof, claim, sq(z), X_NEXT, R2), F)
+
+
+VARIANCE = 2 * (1 + sp.sqrt(s)) * sigma2
+DRIFT = L**2 * ((2 * s + 1) ** 2 * G2 + 2 * s**2 * sigma2 / n)
+
+NONCONVEX = Theorem(
+    name="ssp-shards",
+    source=replace(HO, reference="the algorithm; the bound is derived here"),
+    measure=Measure.GRADSQ,
+    statement="For round t, worker i reads y_i = x_0 - (gam / n) (the gradients applied so far) "
+    "and sends g_i(y_i). Each entry may have a server and an arrival order of its own. The f_i may "
+    "differ. v_{t+1} = v_t - gam mean_i g_i, with the gradients of round t.",
+    assumes=BOUNDED_GRADIENTS | {Assumption.LEAD},
+    conditions=(4 * gam * L <= 1,),
+    bound=leading_terms(gam, VARIANCE) + gam**2 * DRIFT,
+    derive=nonconvex,
+    setting=SETTING,
+    perturbation=gam**2 * G2 * (2 * s + 1) ** 2,
+    tuned=Tuned(
+        step=sp.Min(
+            1 / (4 * L),
+            sp.sqrt(2 * Delta * n / (L * T * VARIANCE)),
+            sp.cbrt(2 * Delta / (DRIFT * T)),
+            evaluate=False,
+        ),
+        value=8 * Delta * L / T
+        + 2 * sp.sqrt(2 * L * Delta * VARIANCE / (n * T))
+        + 2 * sp.cbrt(DRIFT) * sp.cbrt(2 * Delta / T) ** 2,
+        rate_T=-sp.S.Half,
+        rate_n=-sp.S.Half,
+        compute=tune_power_step(1 / (4 * L)),
+    ),
+    limits=(Limit("bsp-nonconvex", {s: sp.S.Zero}, Kind.IMPLIED_BY),),
+)
+_SYNCHRONOUS = Limit("bsp-convex", {s: sp.S.Zero}, Kind.IMPLIED_BY)
+THEOREMS = (NONCONVEX, convex.counterpart(NONCONVEX, "ssp-shards-convex", convex_gap, _SYNCHRONOUS))
+
+# --- Per-step inequalities ---
+
+
+def _inflated(values: Values) -> Values:
+    """Return the values with the variance that stale noise adds."""
+    factor = 1 + np.sqrt(values["s"]) + values["gam"] * values["L"] * values["s"] ** 2
+    return {**values, "sigma2": 2 * factor * values["sigma2"]}
+
+
+def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+    step, decrease = values["gam"], measured.loss[:, 0] - measured.loss[:, -1]
+    noise = step * values["L"] * _inflated(values)["sigma2"] / values["n"]
+    right = 2 * decrease / (step * values["T"]) + noise + time_average(measured.gradient_error2)
+    return time_average(measured.gradient2), right
+
+
+_PLAIN = bounded_gradient_entry("ssp-shards")
+ENTRIES = {
+    "ssp-shards": replace(_PLAIN, stages={**_PLAIN.stages, "descent": _descent}),
+    "ssp-shards-convex": convex.entry(bounded_gradient_entry("ssp-shards-convex"), _inflated),
+}
+
+# --- Trials and rates ---
+
+UNBOUNDED_LEAD = Control("the staleness bound is not enforced", "perturbation", {"lead": 900})
+
+
+def trials() -> list[Trial]:
+    """Return runs that must pass the checks, and copies with one fault each that must fail."""
+    options = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
+    base = Trial("ssp-shards", "nc", n=4, T=64, gam=0.02, options=options, lead=1, seeds=8)
+    flat = replace(base, theorem="ssp-shards-convex", problem="pseudo_huber", options=convex.FLAT)
+    return [
+        *with_controls(replace(base, lead=3), SHARED_NOISE),
+        *with_controls(base, STEP_TOO_LARGE, gam=0.3)[1:],
+        *with_controls(replace(base, n=2, speeds="slow"), UNBOUNDED_LEAD),
+        *with_controls(replace(flat, lead=3), SHARED_NOISE),
+        *with_controls(replace(flat, n=2, speeds="slow"), UNBOUNDED_LEAD),
+    ]
+
+
+_RATE = replace(RATE_NONCONVEX, n=2, T=8000, H=1, lead=1, speeds="even")
+RATES: Rates = {"ssp-shards": (_RATE, (4000, 8000, 16000), N_GRID[:3])}
+RATES["ssp-shards-convex"] = convex.convex_rates(RATES, "ssp-shards")

@@ -1,0 +1,60 @@
+"""Parameter servers whose workers have different objectives: SSP by rounds, and EASGD.
+
+Both record every worker's point y_i and gradient g_i at its own step t.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from theory.dynamics.events import Ints
+from theory.dynamics.views import server_views, stalest_views
+from theory.empirical.measured import Trajectory
+from theory.empirical.trial import Trial
+from theory.testbed import Base
+
+
+def visible_updates(trial: Trial, seed: int, d: int) -> tuple[Ints, Ints]:
+    """Return the order of the reads t n + i, and the updates (T n, n, d) of each worker in each.
+
+    Even entries come from a server that applies updates on arrival. Odd entries stand for a second
+    server, and are as stale as the lead allows.
+    """
+    assert trial.lead is not None
+    order, first = server_views(trial.n, trial.T, trial.lead, trial.speeds, seed)
+    second = stalest_views(trial.n, trial.T, trial.lead).seen
+    return order, np.where(np.arange(d) % 2, second[..., None], first[..., None])
+
+
+def run_ssp(trial: Trial, oracle: Base, draws: NDArray[Any]) -> Trajectory:
+    """Run y_i = x_0 - (gam / n) (the visible gradients); v has all those of earlier rounds."""
+    n, d, seeds = trial.n, oracle.d, np.arange(trial.seeds)
+    reads = [visible_updates(trial, seed, d) for seed in range(trial.seeds)]
+    order, visible = map(np.stack, zip(*reads, strict=True))
+    y, g = np.empty((2, trial.seeds, trial.T, n, d))
+    sums = np.zeros((trial.seeds, trial.T + 1, n, d))
+    for read in order.T:
+        t, i = np.divmod(read, n)
+        included = np.take_along_axis(sums, visible[seeds, read][:, None], axis=1)
+        y[seeds, t, i] = oracle.x0 - trial.gam * included[:, 0].mean(axis=1)
+        g[seeds, t, i] = oracle.stochastic(y[seeds, t, i][:, None], draws[seeds, t])[seeds, i]
+        sums[seeds, t + 1, i] = sums[seeds, t, i] + g[seeds, t, i]
+    return Trajectory(y, g, oracle.x0 - trial.gam * sums.mean(axis=2))
+
+
+def run_easgd(trial: Trial, oracle: Base, draws: NDArray[Any]) -> Trajectory:
+    """Run synchronous EASGD; v is the mean of the n models and the centre."""
+    y, g = np.empty((2, trial.seeds, trial.T, trial.n, oracle.d))
+    v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
+    x, centre = np.tile(oracle.x0, (trial.seeds, trial.n, 1)), v[:, :1].copy()
+    for t in range(trial.T):
+        y[:, t], g[:, t] = x, oracle.stochastic(x, draws[:, t])
+        x = x - trial.gam * g[:, t]
+        if (t + 1) % trial.H == 0:
+            elastic = trial.elastic / trial.n * (x - centre)
+            x, centre = x - elastic, centre + elastic.sum(axis=1, keepdims=True)
+        v[:, t + 1] = np.hstack((x, centre)).mean(axis=1)
+    return Trajectory(y, g, v)
