@@ -252,6 +252,7 @@ class _Proxy(ModuleType):
     def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
         """A snapshot of the attributes, from which patching tools take the value to restore."""
         home, renamed = self.__row__
+        renamed = _rows.get(home, {}).get("", {}) | renamed
         names = [name for name in (*vars(import_module(home)), *renamed) if name[:2] != "__"]
         return super().__dict__ | {name: getattr(self, name) for name in names}
 

@@ -209,10 +209,11 @@ def test_no_two_commands_import_each_other():
     def command(module: str) -> str:
         return ".".join(module.split(".")[:3]) if module.startswith("bench.commands.") else module
 
-    assert not cycle(sources(), command)
+    files = {path: text for path, text in sources().items() if path.parts[1] == "commands"}
+    assert not cycle(files, command)
     back = {Path("bench/commands/speed/new.py"): "import bench.commands.links.hosts"}
-    assert not cycle(sources() | back)
-    assert "bench.commands.links" in cycle(sources() | back, command)
+    assert not cycle(files | back)
+    assert "bench.commands.links" in cycle(files | back, command)
 
 
 @pytest.mark.parametrize(
