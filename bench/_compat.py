@@ -335,6 +335,7 @@ RENAMED: Renames = {
     "bench.harness.targets": {"Reached": "TargetCost", "agreed_target": "common_target",
         "reached": "cost_to_target"},
     "bench.harness.timelines.bars": {"Noted": "TracingCommunicator"},
+    "bench.harness.timelines.bars:TracingCommunicator": {"lane": "for_bucket"},
     "bench.harness.timelines.model": {"CLOCKS": "ROUNDS", "exchange": "two_worker_costs",
         "runs": "schedule_runs"},
     "bench.harness.timing_model": {"Still": "ConstantGradient", "job": "timing_run",

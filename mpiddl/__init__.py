@@ -59,6 +59,7 @@ __all__ = [
     "TrafficWarning",
     "Trainer",
     "Variant",
+    "__version__",
     "allreduce",
     "guard",
     "has_checkpoint",
@@ -66,7 +67,6 @@ __all__ = [
     "problem",
     "run",
     "simulate",
-    "__version__",
 ]
 
 

@@ -28,8 +28,8 @@ Classes
     Pass objects that may implement a protocol without inheriting from it through `adopt`.
 Keywords
     The function is wrapped, and `inspect.signature` reports the released parameter names. This
-    costs one call, so rename a method on a hot path together with its keywords: then only its
-    former spelling is wrapped. A method's row covers its overrides, except for `__init__`.
+    costs one call. On a hot path, rename the method too, since then only its former spelling is
+    wrapped, or make the parameters positional-only. A method's row covers its overrides.
 """
 
 from __future__ import annotations
@@ -50,6 +50,7 @@ Renames = dict[str, Names]
 T = TypeVar("T")
 
 MOVED: Table = {
+    "mpiddl.agreement": ("mpiddl.runtime.agreement", {}),
     "mpiddl.architecture.agreed": ("mpiddl.architecture.eager", {}),
     "mpiddl.architecture.answers": ("mpiddl.architecture.means", {}),
     "mpiddl.architecture.arrivals": ("mpiddl.architecture.server", {"Arrivals": "AsyncServer"}),
@@ -80,6 +81,7 @@ MOVED: Table = {
     "mpiddl.architecture.pipelined": ("mpiddl.architecture.allreduce", {}),
     "mpiddl.architecture.quorums": ("mpiddl.architecture.allreduce", {}),
     "mpiddl.architecture.rounds": ("mpiddl.architecture.server", {"Rounds": "SyncServer"}),
+    "mpiddl.architecture.scripts": ("mpiddl.architecture.replay", {}),
     "mpiddl.architecture.served": ("mpiddl.architecture.parameter_server", {}),
     "mpiddl.architecture.shards": ("mpiddl.architecture.server", {}),
     "mpiddl.architecture.sharing": ("mpiddl.architecture.push_sum", {}),
@@ -117,12 +119,14 @@ MOVED: Table = {
         "mpiddl.compression.base",
         {"Memory": "mpiddl.compression:Memory", "Word": "BaseCompressor"},
     ),
+    "mpiddl.coordinator": ("mpiddl.runtime.coordinator", {}),
     "mpiddl.credit": ("mpiddl.replica", {}),
-    "mpiddl.curve": ("mpiddl.record", {}),
+    "mpiddl.curve": ("mpiddl.runtime.record", {}),
     "mpiddl.divergence": ("mpiddl.train", {}),
+    "mpiddl.driver": ("mpiddl.runtime.driver", {}),
     "mpiddl.exposed": ("mpiddl.train", {}),
     "mpiddl.ledger": ("mpiddl.event_log", {"Ledger": "EventLog", "Service": "EventRecord"}),
-    "mpiddl.marks": ("mpiddl.record", {}),
+    "mpiddl.marks": ("mpiddl.runtime.record", {}),
     "mpiddl.optim.alone": ("mpiddl.optim.single_worker", {}),
     "mpiddl.optim.factors": ("mpiddl.optim.rates", {}),
     "mpiddl.optim.trust": ("mpiddl.optim.lars", {}),
@@ -147,7 +151,12 @@ MOVED: Table = {
     "mpiddl.recipes.neighbours": ("mpiddl.recipes.decentralized", {}),
     "mpiddl.recipes.remembering": ("mpiddl.recipes.error_feedback", {}),
     "mpiddl.recipes.served": ("mpiddl.recipes.parameter_server", {}),
+    "mpiddl.record": ("mpiddl.runtime.record", {}),
+    "mpiddl.resume": ("mpiddl.runtime.resume", {}),
     "mpiddl.schedule.merging": ("mpiddl.schedule.merged", {}),
+    "mpiddl.session": ("mpiddl.runtime.session", {}),
+    "mpiddl.shared_files": ("mpiddl.runtime.shared_files", {}),
+    "mpiddl.snapshots": ("mpiddl.runtime.snapshots", {}),
     "mpiddl.stragglers.constant": ("mpiddl.stragglers", {}),
     "mpiddl.stragglers.intermittent": ("mpiddl.stragglers", {}),
     "mpiddl.stragglers.lognormal": ("mpiddl.stragglers", {}),
@@ -155,7 +164,485 @@ MOVED: Table = {
     "mpiddl.warmup": ("mpiddl.variant", {}),
 }
 
-RENAMED: Renames = {}
+# Rows that a protocol shares with classes that do not inherit from it.
+_ARCHITECTURE = {
+    "gradients": "sends_gradients",
+    "served": "has_servers",
+    "one_mean": "global_mean",
+    "sees": "shares_memory",
+    "chance": "timing_dependent",
+    "check_script": "check_replay",
+    "agreed": "fingerprint",
+}
+_COMPRESSOR = {
+    "at_once": "single_phase",
+    "sized": "fixed_size",
+    "alone": "standalone",
+    "fitted": "for_shapes",
+    "of_largest": "delta_after_topk",
+}
+_CHANNEL = {"remembers": "has_residual", "refers": "has_reference"}
+_STATE = {
+    "direct": "memoryless",
+    "at_once": "single_phase",
+    "said": "decompressed",
+    "rounds": "average",
+}
+
+RENAMED: Renames = {
+    "mpiddl.architecture": {"Peers": "ServerlessArchitecture", "Station": "ExchangeContext"},
+    "mpiddl.architecture:Architecture": _ARCHITECTURE,
+    "mpiddl.architecture:Architecture.check": {"seats": "optimizers"},
+    "mpiddl.architecture:Architecture.check_replay": {"script": "replay_order"},
+    "mpiddl.architecture:Architecture.open": {"station": "context"},
+    "mpiddl.architecture:ExchangeContext": {"lane": "bucket", "line": "open_channel"},
+    "mpiddl.architecture:ServerlessArchitecture": _ARCHITECTURE,
+    "mpiddl.architecture:ServerlessArchitecture.check": {"seats": "optimizers"},
+    "mpiddl.architecture:ServerlessArchitecture.check_replay": {"script": "replay_order"},
+    "mpiddl.architecture:ServerlessArchitecture.open": {"station": "context"},
+    "mpiddl.architecture.allreduce": {"need": "quorum_size"},
+    "mpiddl.architecture.allreduce:Pipelined": {
+        "lane": "bucket",
+        "under_way": "in_flight",
+        "settled": "drained",
+    },
+    "mpiddl.architecture.allreduce:require_eager": {"seats": "optimizers", "whom": "architecture"},
+    "mpiddl.architecture.backup": {"Backup": "BackupServer", "Latecomer": "BackupClient"},
+    "mpiddl.architecture.backup:BackupClient": {"asks": "awaits_reply"},
+    "mpiddl.architecture.backup:BackupServer": {
+        "spare": "backups",
+        "letters": "reply_buffers",
+        "news": "local_header",
+    },
+    "mpiddl.architecture.backup:BackupServer.__init__": {"spare": "backups"},
+    "mpiddl.architecture.backup:can_be_followed": {"spare": "backups"},
+    "mpiddl.architecture.backup:require_rounds": {"spare": "backups", "script": "replay_order"},
+    "mpiddl.architecture.checks": {
+        "require_answers": "require_downlink",
+        "require_as_it_is": "require_identity_outer",
+    },
+    "mpiddl.architecture.checks:require_gradients": {"seats": "optimizers"},
+    "mpiddl.architecture.checks:require_identity_outer": {"seats": "optimizers"},
+    "mpiddl.architecture.checks:require_models": {"seats": "optimizers"},
+    "mpiddl.architecture.eager": {"Agreed": "GlobalModel", "Calls": "RoundStarter"},
+    "mpiddl.architecture.eager:EagerExchange": {
+        "lane": "bucket",
+        "ledger": "event_log",
+        "says": "push_place",
+        "reads": "pull_place",
+        "news": "pending",
+        "known": "pending_finite",
+        "nothing": "zeros",
+        "agreed": "global_model",
+        "calls": "starter",
+    },
+    "mpiddl.architecture.eager:GlobalModel": {"early": "queued", "go_to": "advance_to"},
+    "mpiddl.architecture.eager:GlobalModel.__init__": {"lane": "bucket"},
+    "mpiddl.architecture.eager:RoundStarter": {"script": "replay_order"},
+    "mpiddl.architecture.eager:RoundStarter.__init__": {"script": "replay_order"},
+    "mpiddl.architecture.eager:require_rounds": {"lanes": "buckets", "script": "replay_order"},
+    "mpiddl.architecture.easgd": {
+        "ElasticArrivals": "ElasticAsyncServer",
+        "ElasticEnd": "ElasticClient",
+        "ElasticRounds": "ElasticSyncServer",
+    },
+    "mpiddl.architecture.easgd:ElasticAsyncServer": {
+        "spring": "elastic_term",
+        "told_by": "worker_models",
+    },
+    "mpiddl.architecture.easgd:ElasticAveraging.alpha": {"station": "context"},
+    "mpiddl.architecture.easgd:ElasticClient": {"spring": "elastic_term"},
+    "mpiddl.architecture.easgd:ElasticSyncServer": {"spring": "elastic_term"},
+    "mpiddl.architecture.excess:monitor_of": {"station": "context"},
+    "mpiddl.architecture.gossip_exchange:GossipExchange": {
+        "lane": "bucket",
+        "part": "scratch",
+        "model": "vector_to_mix",
+        "move": "apply_mixed",
+    },
+    "mpiddl.architecture.gossip_exchange:Mixer": {
+        "lines": "states",
+        "line": "state",
+        "boxes": "recv_buffers",
+        "part": "scratch",
+        "begin": "reset",
+        "add": "accumulate",
+        "end": "combine",
+    },
+    "mpiddl.architecture.gossip_exchange:Mixer.__init__": {"station": "context"},
+    "mpiddl.architecture.gossip_exchange:Mixer.accumulate": {"said": "decoded"},
+    "mpiddl.architecture.gossip_exchange:Mixer.combine": {"line": "state"},
+    "mpiddl.architecture.means": {"Answers": "CollectiveRunner"},
+    "mpiddl.architecture.means:Mean": {"travel": "communicate", "take": "decode"},
+    "mpiddl.architecture.means:Means": {
+        "answer": "run_collective",
+        "line": "state",
+        "say": "encode",
+        "own": "stable_copy",
+        "room": "buffers",
+    },
+    "mpiddl.architecture.means:Means.__init__": {"station": "context"},
+    "mpiddl.architecture.neighbours:Neighbours": {"require_all": "require_synchronous"},
+    "mpiddl.architecture.pairwise": {
+        "Gate": "ReplayGate",
+        "require_meetings": "require_replayable",
+    },
+    "mpiddl.architecture.pairwise:PairwiseExchange": {
+        "lane": "bucket",
+        "ledger": "event_log",
+        "part": "scratch",
+        "box": "recv_buffer",
+        "asked": "own_partners",
+        "served": "answered_until",
+        "met": "replies_sent",
+        "met_when_read": "replies_at_read",
+        "answers": "reply_tasks",
+    },
+    "mpiddl.architecture.pairwise:PairwiseExchange.__init__": {"asked": "all_partners"},
+    "mpiddl.architecture.pairwise:ReplayGate": {"over": "advance"},
+    "mpiddl.architecture.pairwise:require_replayable": {
+        "asked": "all_partners",
+        "script": "replay_order",
+    },
+    "mpiddl.architecture.parameter_server": {"Served": "ServerArchitecture"},
+    "mpiddl.architecture.parameter_server:ServerArchitecture": _ARCHITECTURE
+    | {"serve": "make_server", "work": "make_client"},
+    "mpiddl.architecture.parameter_server:ServerArchitecture.check": {"seats": "optimizers"},
+    "mpiddl.architecture.parameter_server:ServerArchitecture.check_replay": {
+        "script": "replay_order"
+    },
+    "mpiddl.architecture.parameter_server:ServerArchitecture.make_client": {
+        "station": "context",
+        "near": "local_server",
+    },
+    "mpiddl.architecture.parameter_server:ServerArchitecture.make_server": {"station": "context"},
+    "mpiddl.architecture.parameter_server:ServerArchitecture.open": {"station": "context"},
+    "mpiddl.architecture.push_sum": {
+        "check_sharing": "check_push_sum_weights",
+        "WeightedLine": "WeightedState",
+    },
+    "mpiddl.architecture.push_sum:Weighted": _CHANNEL | {"words": "inner"},
+    "mpiddl.architecture.push_sum:WeightedState": _STATE
+    | {"meant": "sent_vector", "heard": "received_vector"},
+    "mpiddl.architecture.replay:require_choices": {"script": "replay_order"},
+    "mpiddl.architecture.replay:require_orders": {"script": "replay_order"},
+    "mpiddl.architecture.scatter:ScatteredMean": {"travel": "communicate", "take": "decode"},
+    "mpiddl.architecture.scatter:ShardedChannel.__init__": {"station": "context"},
+    "mpiddl.architecture.server": {
+        "Arrivals": "AsyncServer",
+        "Rounds": "SyncServer",
+        "Turns": "SequentialServer",
+        "down_line": "open_downlink",
+        "up_line": "open_uplink",
+    },
+    "mpiddl.architecture.server:AsyncServer": {"heard_of": "push_counts", "move": "apply_push"},
+    "mpiddl.architecture.server:SequentialServer": {
+        "lines": "states",
+        "come": "pending",
+        "take": "process",
+    },
+    "mpiddl.architecture.server:Server": {
+        "models": "exchanges_models",
+        "station": "context",
+        "told": "local_reply",
+        "boxes": "recv_buffers",
+        "mine": "local_state",
+        "answered": "local_replied",
+        "taken": "pushes",
+        "line": "open_downlink",
+        "push": "push_local",
+        "hear_own": "on_local_push",
+        "heard": "decode_push",
+        "take_in": "record_push",
+        "say": "encode_model",
+        "answer": "send_reply",
+        "hold": "record_shard",
+    },
+    "mpiddl.architecture.server:Server.__init__": {"station": "context"},
+    "mpiddl.architecture.server:Server.encode_model": {"line": "state"},
+    "mpiddl.architecture.server:Server.push_local": {"line": "state"},
+    "mpiddl.architecture.server:Server.send_reply": {"line": "state"},
+    "mpiddl.architecture.server:SyncServer": {"spoken": "local_push", "agree": "aggregate"},
+    "mpiddl.architecture.server:SyncServer.aggregate": {"line": "state"},
+    "mpiddl.architecture.server:open_downlink": {"station": "context"},
+    "mpiddl.architecture.server:open_uplink": {"station": "context"},
+    "mpiddl.architecture.stale_gossip": {"Heard": "ReceivedModels"},
+    "mpiddl.architecture.stale_gossip:StaleGossipExchange": {
+        "turn": "neighbours",
+        "heard": "received",
+        "line": "state",
+        "spoken": "last_model",
+    },
+    "mpiddl.architecture.stale_gossip:require_versions": {
+        "lanes": "buckets",
+        "script": "replay_order",
+    },
+    "mpiddl.architecture.weights": {"links": "adjacency", "shares": "column_stochastic"},
+    "mpiddl.architecture.worker": {"End": "ShardClient", "ServedExchange": "ServerExchange"},
+    "mpiddl.architecture.worker:ServerExchange": {"ends": "clients"},
+    "mpiddl.architecture.worker:ServerExchange.__init__": {"ends": "clients"},
+    "mpiddl.architecture.worker:ShardClient": {
+        "models": "exchanges_models",
+        "head": "header_bytes",
+        "near": "local_server",
+        "spoken": "last_state",
+        "box": "recv_buffer",
+        "answer": "reply",
+        "say": "send",
+        "hear": "receive",
+    },
+    "mpiddl.architecture.worker:ShardClient.__init__": {
+        "station": "context",
+        "near": "local_server",
+    },
+    "mpiddl.arrays": {
+        "greatest": "max_abs",
+        "length": "l2_norm",
+        "lengths": "l2_norms",
+        "parts": "block_slices",
+        "parts_of": "block_slices_of",
+        "reaching": "indices_at_least",
+    },
+    "mpiddl.comm:Communicator": {"lane": "for_bucket"},
+    "mpiddl.comm:Traffic": {"to": "sent_to", "heard": "received_from"},
+    "mpiddl.comm.batched": {"Gathering": "BatchedCollectives"},
+    "mpiddl.comm.collectives.auto:PersistentMean": {"take": "decode"},
+    "mpiddl.comm.engine:Engine": {"polite": "yielded", "watching": "conditional"},
+    "mpiddl.comm.fabric": {"Line": "Envelope", "book": "reserve"},
+    "mpiddl.comm.fabric:Fabric": {"happen": "process_next", "unanswered": "unmatched"},
+    "mpiddl.comm.fabric:Fabric.post": {"line": "envelope"},
+    "mpiddl.comm.mpi:MPICommunicator": {"lane": "for_bucket"},
+    "mpiddl.comm.out_of_band": {"Aside": "OutOfBand", "patient": "wait_with_backoff"},
+    "mpiddl.comm.simulated:SimulatedCommunicator": {
+        "together": "join_batched",
+        "lane": "for_bucket",
+    },
+    "mpiddl.comm.simulated:SimulatedCommunicator.__init__": {
+        "at_once": "batched",
+        "gathering": "collectives",
+    },
+    "mpiddl.comm.simulated:World.__init__": {"together": "batched"},
+    "mpiddl.comm.transfers": {"Line": "Envelope"},
+    "mpiddl.comm.transfers:Incoming": {"line": "envelope"},
+    "mpiddl.comm.transfers:Incoming.__init__": {"line": "envelope"},
+    "mpiddl.compression": {
+        "Line": "ChannelState",
+        "Talker": "StatefulCompressor",
+        "Word": "BaseCompressor",
+    },
+    "mpiddl.compression:Channel": _CHANNEL,
+    "mpiddl.compression:ChannelState": _STATE,
+    "mpiddl.compression:Compressor": _COMPRESSOR,
+    "mpiddl.compression:Memory": _CHANNEL,
+    "mpiddl.compression:StatefulCompressor.open": {"contracts": "contractive"},
+    "mpiddl.compression.base": {"Asked": "CollectiveRequest", "Word": "BaseCompressor"},
+    "mpiddl.compression.base:BaseCompressor": _COMPRESSOR,
+    "mpiddl.compression.base:BaseCompressor.open": {"contracts": "contractive"},
+    "mpiddl.compression.base:Broadcast": {"speaker": "root"},
+    "mpiddl.compression.base:Key": {
+        "speaker": "sender",
+        "turn": "sequence",
+        "speakers": "senders",
+        "held": "nested",
+        "private": "sender_rng",
+        "shared": "shared_rng",
+    },
+    "mpiddl.compression.base:Key.at": {"turn": "sequence"},
+    "mpiddl.compression.clip:_State": {"direct": "memoryless", "rounds": "average"},
+    "mpiddl.compression.coding": {
+        "kind": "uint_dtype",
+        "powers": "round_to_powers",
+        "read": "read_indices",
+        "room": "unpacked_buffer",
+        "rows": "padded_rows",
+        "whole": "round_stochastically",
+        "write": "write_indices",
+    },
+    "mpiddl.compression.diana": {"DianaLine": "DianaState"},
+    "mpiddl.compression.diana:DianaState": {"share": "step_size"},
+    "mpiddl.compression.diana:DianaState.__init__": {"share": "step_size"},
+    "mpiddl.compression.difference": {"DifferenceLine": "DifferenceState"},
+    "mpiddl.compression.difference:DifferenceState": _STATE
+    | {
+        "speaker": "sender",
+        "mine": "own_reference",
+        "spoken": "estimate",
+        "theirs": "references",
+        "by_sums": "was_summed",
+        "gap": "difference",
+    },
+    "mpiddl.compression.difference:DifferenceState.__init__": {"speaker": "sender"},
+    "mpiddl.compression.direct": {
+        "DirectLine": "DirectState",
+        "opened": "open_compressor",
+        "summed": "average_and_update",
+    },
+    "mpiddl.compression.direct:DirectState": _STATE
+    | {"turns": "message_counts", "meant": "sent_vector", "heard": "received_vector"},
+    "mpiddl.compression.direct:average_and_update": {"line": "state", "settle": "update"},
+    "mpiddl.compression.direct:open_compressor": {"contracts": "contractive"},
+    "mpiddl.compression.error_feedback": {"ErrorFeedbackLine": "ErrorFeedbackState"},
+    "mpiddl.compression.error_feedback:ErrorFeedbackState": _STATE | {"memory": "residual"},
+    "mpiddl.compression.joint": {
+        "Joint": "GlobalSparsifier",
+        "JointLine": "GlobalSparsifierState",
+        "packed": "pack_sparse",
+        "unpacked": "unpack_sparse",
+    },
+    "mpiddl.compression.joint:GlobalSparsifierState": {"spread": "scatter", "note": "record_sent"},
+    "mpiddl.compression.joint:GlobalSparsifierState.__init__": {"word": "compressor"},
+    "mpiddl.compression.joint:GlobalSparsifierState.record_sent": {"places": "indices"},
+    "mpiddl.compression.joint:GlobalSparsifierState.scatter": {"places": "indices"},
+    "mpiddl.compression.joint:pack_sparse": {"places": "indices"},
+    "mpiddl.compression.levels": {"OfLevels": "LevelQuantizer"},
+    "mpiddl.compression.levels:LevelQuantizer": {"most": "max_levels"},
+    "mpiddl.compression.low_pass": {"LowPassLine": "LowPassState"},
+    "mpiddl.compression.low_rank": {"Factored": "LowRankFactors", "OfRank": "LowRankCompressor"},
+    "mpiddl.compression.low_rank:LowRankCompressor": {"sides": "min_dims"},
+    "mpiddl.compression.low_rank:LowRankFactors": {
+        "left": "all_p",
+        "second": "all_q",
+        "first": "plain_and_p",
+        "thin": "matrices",
+        "project": "compute_p",
+        "begin": "normalize_q",
+        "straighten": "orthonormalize",
+        "learn": "fit_q",
+        "answer": "compute_q",
+    },
+    "mpiddl.compression.low_rank:LowRankFactors.__init__": {"word": "compressor"},
+    "mpiddl.compression.momentum_correction": {"MomentumLine": "MomentumCorrectionState"},
+    "mpiddl.compression.momentum_correction:MomentumCorrectionState": {
+        "rule": "config",
+        "most": "clip_norm",
+        "pull": "velocity",
+    },
+    "mpiddl.compression.momentum_correction:MomentumCorrectionState.__init__": {
+        "most": "clip_norm",
+        "rule": "config",
+    },
+    "mpiddl.compression.randk:RandK": {"rarity": "inverse_probability"},
+    "mpiddl.compression.sparse": {
+        "Counted": "VariableSparsifier",
+        "Entries": "IndexedSparsifier",
+        "OfShare": "Sparsifier",
+        "Valued": "WithValueCompressor",
+        "alarm": "nan_unless_finite",
+        "finish": "append_count",
+        "number": "read_count",
+    },
+    "mpiddl.compression.sparse:IndexedSparsifier": {
+        "record": "wire_for",
+        "say": "encode_entries",
+        "hear": "decode_entries",
+    },
+    "mpiddl.compression.sparse:VariableSparsifier": {"chosen": "select", "tell": "encode_counted"},
+    "mpiddl.compression.terngrad": {"SharedScaleLine": "SharedScaleState"},
+    "mpiddl.compression.terngrad:SharedScaleState": {"word": "quantizer"},
+    "mpiddl.compression.terngrad:SharedScaleState.__init__": {"word": "compressor"},
+    "mpiddl.compression.terngrad:TernGrad": {"say": "encode_with_scale"},
+    "mpiddl.compression.wrappers": {
+        "Chooser": "AdaptiveWrapper",
+        "Holder": "CompressorWrapper",
+        "InTurn": "StagedState",
+        "Staged": "StagedWrapper",
+        "finer": "scale_parameter",
+    },
+    "mpiddl.compression.wrappers:AdaptiveWrapper": {"say": "encode_with"},
+    "mpiddl.compression.wrappers:CompressorWrapper": {"words": "delegates"},
+    "mpiddl.compression.wrappers:StagedState": _STATE
+    | {"speaker": "sender", "turns": "message_counts", "lines": "states"},
+    "mpiddl.compression.wrappers:require_number": {"word": "compressor"},
+    "mpiddl.compression.wrappers:scale_parameter": {"word": "compressor"},
+    "mpiddl.core:Core": {"lanes": "buckets"},
+    "mpiddl.core:Core.open": {"lane": "bucket"},
+    "mpiddl.event_log": {
+        "SHOWN": "SNAPSHOT_LOG",
+        "Ledger": "EventLog",
+        "Script": "ReplayOrder",
+        "Service": "EventRecord",
+        "Witness": "RecorderProtocol",
+        "script_of": "replay_order_of",
+    },
+    "mpiddl.event_log:EventLog": {"take_in": "record", "answer": "record_reply"},
+    "mpiddl.event_log:EventLog.record": {"lane": "bucket"},
+    "mpiddl.event_log:NoRecorder": {
+        "script": "replay_order",
+        "ledger": "event_log",
+        "hold": "record_shard",
+    },
+    "mpiddl.event_log:RecorderProtocol": {
+        "script": "replay_order",
+        "ledger": "event_log",
+        "hold": "record_shard",
+    },
+    "mpiddl.event_log:replay_order_of": {"services": "events"},
+    "mpiddl.job:Result": {"services": "events"},
+    "mpiddl.job:Run": {"script": "replay_order"},
+    "mpiddl.optim": {"Rule": "OptimizerConfig", "Seats": "Optimizers"},
+    "mpiddl.optim.adam:Moments": {"rule": "config", "follow": "update_first"},
+    "mpiddl.optim.adam:Moments.__init__": {"rule": "config"},
+    "mpiddl.optim.options": {"Stepping": "BaseOptimizerConfig"},
+    "mpiddl.optim.options:BaseOptimizerConfig": {"as_it_is": "is_identity"},
+    "mpiddl.optim.single_worker": {"Alone": "SingleWorker"},
+    "mpiddl.optim.single_worker:SingleWorker": {"way": "update"},
+    "mpiddl.optim.weight_decay:WeightDecay": {"penalized": "with_weight_decay"},
+    "mpiddl.problems.base": {"number": "require_number", "whole": "require_integer"},
+    "mpiddl.problems.logistic": {"refusals": "error_probabilities"},
+    "mpiddl.problems.parts": {"Part": "Layer"},
+    "mpiddl.problems.parts:Layer": {
+        "begin": "initialize",
+        "ahead": "__call__",
+        "behind": "backpropagate",
+    },
+    "mpiddl.pytorch.backward": {"learnt": "trainable_parameters"},
+    "mpiddl.pytorch.backward:Copy": {"lie_in": "bind"},
+    "mpiddl.registry": {"told": "format_spec"},
+    "mpiddl.registry:Registry": {"room": "package"},
+    "mpiddl.registry:Registry.__init__": {"room": "package"},
+    "mpiddl.replica": {"Lane": "BucketState", "Lanes": "BucketStates"},
+    "mpiddl.replica:BucketState": {
+        "seats": "optimizers",
+        "said": "updates",
+        "absorb": "take_gradient",
+    },
+    "mpiddl.replica:BucketState.__init__": {"seats": "optimizers"},
+    "mpiddl.replica:BucketStates.__init__": {"lanes": "buckets"},
+    "mpiddl.replica:Credit": {
+        "pieces": "count",
+        "spent": "in_flight",
+        "back": "completed",
+        "over": "wrap",
+        "ask": "acquire",
+        "give_back": "release",
+    },
+    "mpiddl.replica:Credit.__init__": {"pieces": "count"},
+    "mpiddl.replica:Credit.acquire": {"piece": "index"},
+    "mpiddl.replica:Credit.release": {"piece": "index"},
+    "mpiddl.replica:Credit.wrap": {"lane": "bucket"},
+    "mpiddl.replica:Exchange": {
+        "early": "pulls_early",
+        "arrive": "wait_for_push",
+        "settle": "drain",
+    },
+    "mpiddl.replica:Exchange.__init__": {"station": "context"},
+    "mpiddl.replica:Replica": {"said": "updates"},
+    "mpiddl.replica:Replica.__init__": {"moves": "local_steps", "near": "shared_comm"},
+    "mpiddl.runtime.record:Recorder": {
+        "served": "has_servers",
+        "script": "replay_order",
+        "ledger": "event_log",
+        "hold": "record_shard",
+    },
+    "mpiddl.runtime.record:Recorder.__init__": {"served": "has_servers", "script": "replay_order"},
+    "mpiddl.runtime.record:Recorder.evaluate": {"apart": "asynchronous"},
+    "mpiddl.synchronization": {"Steady": "FixedPeriod"},
+    "mpiddl.train:first_divergence": {"heard": "from_peer"},
+    "mpiddl.variant": {"natural_seats": "default_optimizers"},
+    "mpiddl.variant:Variant": {"seats": "optimizers", "left_to_chance": "timing_dependent"},
+    "mpiddl.variant:check_warmup": {"rule": "optimizer"},
+    "mpiddl.variant:default_optimizers": {"rule": "optimizer"},
+}
 
 _tables: dict[str, Table] = {}  # by top-level package
 _rows: dict[str, Renames] = {}  # by module, then by the path inside it
@@ -178,6 +665,8 @@ def install(table: Table, renamed: Renames | None = None) -> None:
 def adopt(instance: T, protocol: type) -> T:
     """Give a duck-typed `instance` the current names of the members of `protocol`."""
     cls = type(instance)
+    if cls.__module__.startswith("mpiddl."):
+        return instance
 
     def defines(name: str) -> bool:  # ignores __getattr__, with which wrappers delegate
         return name in getattr(instance, "__dict__", ()) or _definer(cls, name) is not None
@@ -326,7 +815,7 @@ def _apply_rows(module: ModuleType) -> None:
             _add_module_names(module, names)
         elif not isinstance(owner := getattr(module, name), type):
             setattr(module, name, _accepting(owner, names))
-        elif method in ("__init__", "__new__"):
+        elif method == "__new__":
             setattr(owner, method, _accepting(vars(owner)[method], names))
         elif method:
             classes[owner] = None
@@ -363,6 +852,15 @@ def _accepting(function: Any, names: Names) -> Any:
 
     if isinstance(function, staticmethod | classmethod):
         return type(function)(_accepting(function.__func__, names))
+    code = getattr(function, "__code__", None)
+    if code and {*names.values()} <= {*code.co_varnames[: code.co_posonlyargcount]}:
+        released = {new: old for old, new in names.items()}  # no caller passes the new keywords
+        function.__code__ = code.replace(
+            co_posonlyargcount=0,
+            co_varnames=tuple(released.get(name, name) for name in code.co_varnames),
+            co_cellvars=tuple(released.get(name, name) for name in code.co_cellvars),
+        )
+        return function
 
     @wraps(function)
     def wrapper(*args: Any, **kwargs: Any) -> Any:
@@ -375,7 +873,7 @@ def _accepting(function: Any, names: Names) -> Any:
     signature = inspect.signature(function)
     former = {new: old for old, new in reversed(names.items()) if old not in signature.parameters}
     parameters = [p.replace(name=former.get(p.name, p.name)) for p in signature.parameters.values()]
-    vars(wrapper)["__signature__"] = signature.replace(parameters=parameters)
+    vars(wrapper).update(__signature__=signature.replace(parameters=parameters), _plain=function)
     return wrapper
 
 
@@ -449,7 +947,10 @@ def _add_members(root: Any) -> None:
 def _align(cls: type) -> None:
     """Move what `cls` defines under former names to the current ones, and forward the former."""
     members = _inherited(cls)
-    keywords = {m: names for base in cls.__mro__ for m, names in _keywords.get(base, {}).items()}
+    keywords: Renames = {}
+    for base in cls.__mro__:
+        for method, names in _keywords.get(base, {}).items():
+            keywords[method] = names | keywords.get(method, {})
     for former, current in members.items():
         definer = _definer(cls, former, current)
         defined = vars(definer) if definer else {}
@@ -462,16 +963,22 @@ def _align(cls: type) -> None:
         setattr(cls, former, _FormerMember(cls, former, current, keywords.get(current)))
     for method, names in keywords.items():
         function = vars(cls).get(method)
+        function = getattr(function, "_plain", function)  # a base class's row may have wrapped it
         parameters = _parameters(function)
         if outdated := {new: old for old, new in names.items() if old in parameters}:
-            setattr(cls, method, _accepting(function, outdated))
+            wrapper = _accepting(function, outdated)
+            vars(getattr(wrapper, "__func__", wrapper)).pop("__signature__")  # has the former names
+            setattr(cls, method, wrapper)
         elif method not in members.values() and {*names.values()} & {*parameters}:
             setattr(cls, method, _accepting(function, names))
 
 
 def _await_decorator(cls: Any) -> None:
     """Prepare a new subclass of a dataclass, whose `__init__` may not be generated yet."""
-    members = _inherited(cls)
+    fields = cls.__dataclass_fields__
+    members = {old: new for old, new in _inherited(cls).items() if new in fields}
+    if not members:
+        return
     cls.__annotations__ = {members.get(name, name): a for name, a in cls.__annotations__.items()}
     if cls.__module__.partition(".")[0] in _tables and cls.__module__ in sys.modules:
         _undecorated.append(cls)
@@ -490,7 +997,7 @@ def _accept_former_fields(cls: Any) -> None:
     names = {old: new for old, new in _inherited(cls).items() if new in fields}
     for method in ("__new__", "_replace") if issubclass(cls, tuple) else ("__init__",):
         function = vars(cls).get(method)
-        if names and function and not hasattr(function, "__signature__"):
+        if names and function and not hasattr(function, "_plain"):
             setattr(cls, method, _accepting(function, names))
 
 

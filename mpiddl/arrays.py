@@ -25,16 +25,16 @@ __all__ = [
     "ENTRIES",
     "Array",
     "Purpose",
+    "block_slices",
+    "block_slices_of",
     "blocks",
     "finite",
-    "greatest",
-    "length",
-    "lengths",
+    "indices_at_least",
+    "l2_norm",
+    "l2_norms",
+    "max_abs",
     "namespace",
     "on_host",
-    "parts",
-    "parts_of",
-    "reaching",
     "stream",
 ]
 
@@ -90,8 +90,6 @@ def stream(seed: int, purpose: Purpose, *key: int) -> np.random.Generator:
     ----------
     seed : int
         Seed of the run, nonnegative.
-    purpose : Purpose
-        Purpose of the stream.
     *key : int
         Nonnegative integers that identify the stream, such as worker, step and bucket.
     """
@@ -102,16 +100,16 @@ def stream(seed: int, purpose: Purpose, *key: int) -> np.random.Generator:
 ENTRIES = 2**17  # 512 KB of float32
 
 
-def parts(b: int, of: int = 1) -> Iterator[slice]:
+def block_slices(b: int, of: int = 1) -> Iterator[slice]:
     """Return consecutive block slices of `b` entries, aligned to multiples of `of`."""
     size = max(ENTRIES // of, 1) * of
     return (slice(start, min(start + size, b)) for start in range(0, b, size))
 
 
-def parts_of(v: Array, of: int = 1) -> Iterator[slice]:
-    """Return the block slices of `v` (b,): `parts` on the host, a single one on a device."""
+def block_slices_of(v: Array, of: int = 1) -> Iterator[slice]:
+    """Return the block slices of `v` (b,): `block_slices` on the host, a single one on a device."""
     if v.size > ENTRIES - of and device_of(v) is None:
-        return parts(v.size, of)
+        return block_slices(v.size, of)
     return iter((slice(0, v.size),) if v.size else ())
 
 
@@ -122,14 +120,14 @@ def blocks(v: Array, dtype: Any = None) -> Iterator[tuple[slice, Array, Array]]:
     """
     xp = namespace(v)
     scratch = xp.empty(min(v.size, ENTRIES) if xp is np else v.size, dtype or v.dtype)
-    for part in parts_of(v):
+    for part in block_slices_of(v):
         yield part, v[part], scratch[: part.stop - part.start]
 
 
-def greatest(v: Array) -> Array:
+def max_abs(v: Array) -> Array:
     """Return max |v_j| of `v` (b,), b > 0, or NaN if non-finite, without a device transfer."""
     xp, found = namespace(v), 0
-    for part in parts_of(v):
+    for part in block_slices_of(v):
         found = _larger(xp, v[part].max(), v[part].min(), found)
     return _finite_or_nan(xp, found).astype(v.dtype, copy=False)
 
@@ -144,16 +142,16 @@ def _finite_or_nan(xp: Any, x: Array) -> Array:
     return xp.where(xp.isfinite(x), x, np.nan)
 
 
-def length(v: Array) -> Array:
+def l2_norm(v: Array) -> Array:
     """Return the 2-norm of `v` (b,), b > 0, avoiding overflow; NaN if `v` is non-finite."""
     xp, least = namespace(v), v.size * np.finfo(v.dtype).tiny
     with np.errstate(all="ignore"):
         # Strides would change the summation order.
-        total = _sum_of_squares(xp.ascontiguousarray(v[part]) for part in parts_of(v))
+        total = _sum_of_squares(xp.ascontiguousarray(v[part]) for part in block_slices_of(v))
         if xp is np and _in_range(total, least):  # a device computes both branches: no transfer
             return np.sqrt(total)
-        top = greatest(v)
-        scaled = _sum_of_squares(_normalized(xp, v[part], top) for part in parts_of(v))
+        top = max_abs(v)
+        scaled = _sum_of_squares(_normalized(xp, v[part], top) for part in block_slices_of(v))
         return _root(xp, total, least, top, scaled)
 
 
@@ -179,22 +177,22 @@ def _root(xp: Any, total: Array, least: Any, top: Array, scaled: Array) -> Array
     return xp.where(_in_range(total, least), xp.sqrt(total), top * xp.sqrt(scaled))
 
 
-def lengths(v: Array, size: int) -> Array:
-    """Return the 2-norm of each chunk of `size` entries of `v` (b,), b > 0; see `length`."""
+def l2_norms(v: Array, size: int) -> Array:
+    """Return the 2-norm of each chunk of `size` entries of `v` (b,), b > 0; see `l2_norm`."""
     xp, found = namespace(v), []
     whole = v.size // size * size if size < v.size else 0
-    for part in parts_of(v[:whole], size):
+    for part in block_slices_of(v[:whole], size):
         table = v[part].reshape(-1, size)
         top = xp.abs(table).max(axis=1, keepdims=True)
         with np.errstate(invalid="ignore"):  # a chunk may contain inf
             normalized = _normalized(xp, table, top)
             found.append(top[:, 0] * xp.sqrt((normalized * normalized).sum(axis=1)))
     if whole < v.size:
-        found.append(length(v[whole:]).reshape(1))
+        found.append(l2_norm(v[whole:]).reshape(1))
     return found[0] if len(found) == 1 else xp.concatenate(found)
 
 
-def reaching(v: Array, least: Array) -> Array:
+def indices_at_least(v: Array, least: Array) -> Array:
     """Return the ascending indices of the entries of `v` (b,) with |v_j| >= least or NaN."""
     xp = namespace(v)
     below = xp.empty(v.size, bool)

@@ -10,23 +10,24 @@ Each takes a step like this:
 `ready` applies or accumulates a bucket's gradient and, in the last step of a round, starts sending
 the update. Methods that wait are generators, so the same code runs under MPI and in the simulator.
 
-Notation `lane` a bucket's state | `anchor` the last synchronized model | `clock` round index |
-        `seats` the inner and outer optimizers
+`clock` is the index of the current communication round, as in SSP. A round of all-reduce continues
+in replica.py, architecture/allreduce.py and means.py, compression/ and comm/collectives/.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
+from mpiddl._compat import adopt
 from mpiddl.architecture import ExchangeContext
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import total
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.compression import Key
-from mpiddl.event_log import Witness
+from mpiddl.event_log import RecorderProtocol
 from mpiddl.layout import Layout, Plan
-from mpiddl.replica import BucketState, Credit, Lanes, Replica
+from mpiddl.replica import BucketState, BucketStates, Credit, Exchange, Replica
 from mpiddl.variant import Variant
 
 __all__ = ["Core", "replica_for"]
@@ -34,10 +35,11 @@ __all__ = ["Core", "replica_for"]
 
 def replica_for(variant: Variant, x0: Array, comm: Communicator) -> Replica:
     """Return the vectors that `variant` needs, with the initial model `x0` (d,); collective."""
-    local_updates = variant.seats.inner is not None
+    local_updates = variant.optimizers.inner is not None
     accumulate = local_updates or variant.sync.period > 1
-    # sees: ranks read each other's updates from shared memory
-    return Replica(x0, accumulate, local_updates, comm if variant.architecture.sees else None)
+    return Replica(
+        x0, accumulate, local_updates, comm if variant.architecture.shares_memory else None
+    )
 
 
 class Core:
@@ -45,15 +47,7 @@ class Core:
 
     Parameters
     ----------
-    variant : Variant
-        The algorithm, already validated.
-    layout, plan : Layout, Plan
-        The layers and the buckets of the flat vector.
-    replica : Replica
-        The model and the gradient.
-    comm, engine : Communicator, Engine
-        This rank's transport and task scheduler.
-    recorder : Witness
+    recorder : RecorderProtocol
         Knows the planned rounds of each worker, and records events.
     seed : int
         Seed of the compressors and the gossip partners.
@@ -67,7 +61,7 @@ class Core:
         replica: Replica,
         comm: Communicator,
         engine: Engine,
-        recorder: Witness,
+        recorder: RecorderProtocol,
         seed: int,
     ) -> None:
         self.variant, self.sync, self.layout, self.replica = variant, variant.sync, layout, replica
@@ -78,34 +72,33 @@ class Core:
         self.begun = 0  # rounds in which a bucket has been pushed
         self.finite = True  # whether all updates so far were finite
         accumulate = replica.g is not replica.delta
-        self.lanes = Lanes(
+        self.buckets = BucketStates(
             plan,
             (
-                BucketState(replica, bucket, layout.within(bucket.span), variant.seats, accumulate)
-                for bucket in plan.buckets
+                BucketState(replica, spec, layout.within(spec.span), variant.optimizers, accumulate)
+                for spec in plan.buckets
             ),
         )
         self._order: dict[int, BucketState] = {}  # in send order: MPI collectives match by order
         self._credit = None
         if plan.credit is not None:
             self._credit = Credit(engine, plan.credit, len(plan.buckets))
-        self._comms = [comm.lane(bucket.index) for bucket in plan.buckets]
-        for lane in self.lanes:
-            self.open(lane)
+        adopt(comm, Communicator)
+        self._comms = [comm.for_bucket(bucket.index) for bucket in plan.buckets]
+        for bucket in self.buckets:
+            self.open(bucket)
 
-    def open(self, lane: BucketState) -> None:
-        """Give the bucket `lane` a new exchange, with initial compressor state."""
-        index, shapes = lane.bucket.index, self.layout.whole(lane.bucket.span)
-        # speakers: the number of senders
-        key = Key(self.seed, self.comm.rank, index, speakers=self.workers, shapes=shapes)
+    def open(self, bucket: BucketState) -> None:
+        """Give `bucket` a new exchange, with initial compressor state."""
+        index, shapes = bucket.index, self.layout.whole(bucket.span)
+        key = Key(self.seed, self.comm.rank, index, senders=self.workers, shapes=shapes)
         comm, channel = self._comms[index], self.variant.channel
-        lane.exchange = self.variant.architecture.open(
-            ExchangeContext(
-                comm, self.engine, lane, channel, key, self.sync, self.recorder, self.limits
-            )
+        context = ExchangeContext(
+            comm, self.engine, bucket, channel, key, self.sync, self.recorder, self.limits
         )
+        bucket.exchange = adopt(self.variant.architecture.open(context), Exchange)
         if self._credit:
-            lane.exchange = self._credit.over(lane)
+            bucket.exchange = self._credit.wrap(bucket)
 
     @property
     def step(self) -> int:
@@ -125,18 +118,18 @@ class Core:
         last = self.clock - 1
         if at_least is None:
             at_least = self.sync.at_least(last)
-        for lane in self.lanes.all if layer is None else self.lanes.touching(layer):
-            yield from lane.pull(last, at_least)
+        for bucket in self.buckets.all if layer is None else self.buckets.touching(layer):
+            yield from bucket.pull(last, at_least)
 
     def ready(self, layer: int) -> None:
         """Process the buckets that the gradient of `layer` completes."""
-        for lane in self.lanes.completed_by(layer):
+        for bucket in self.buckets.completed_by(layer):
             steps = self.sync.steps(self.clock)
-            lane.absorb(self.step, self.local_step, steps)
-            self._order[lane.bucket.index] = lane
+            bucket.take_gradient(self.step, self.local_step, steps)
+            self._order[bucket.index] = bucket
             if self.local_step == steps - 1:
                 self.begun = self.clock + 1
-                self.finite &= lane.push(self.clock)
+                self.finite &= bucket.push(self.clock)
 
     def end_step(self) -> bool:
         """Count a step and return whether it completed a round."""
@@ -147,18 +140,18 @@ class Core:
 
     def end_round(self, lost: bool = False) -> None:
         """Send the update of the steps taken so far in this round, or NaN if `lost`."""
-        for lane in self._order.values() or reversed(self.lanes.all):
-            self.finite &= lane.push(self.clock, lost)
+        for bucket in self._order.values() or reversed(self.buckets.all):
+            self.finite &= bucket.push(self.clock, lost)
         self.begun = self.clock = self.clock + 1
         self.local_step = 0
 
     def skip_if_closed(self) -> bool:
         """Skip the current round if it closed without this worker; return whether it did."""
-        for lane in self.lanes.all:
-            if not lane.exchange.closed(self.clock):
+        for bucket in self.buckets.all:
+            if not bucket.exchange.closed(self.clock):
                 return False
-        for lane in self.lanes:
-            lane.skip(self.clock)
+        for bucket in self.buckets:
+            bucket.skip(self.clock)
         self.begun = self.clock = self.clock + 1
         return True
 
@@ -180,27 +173,27 @@ class Core:
         if self.local_step:
             self.end_round()
         yield from self.pull()
-        for lane in self.lanes:
-            yield from lane.exchange.flush()
+        for bucket in self.buckets:
+            yield from bucket.exchange.flush()
 
     def close(self) -> Task[None]:
         """Complete the communication that peers still expect."""
-        for lane in self.lanes:
-            yield from lane.exchange.close()
+        for bucket in self.buckets:
+            yield from bucket.exchange.close()
 
     def read_servers(self, out: Array) -> Task[None]:
         """Assemble the servers' global model in `out` (d,) on every rank; collective."""
         out[...] = 0
-        for lane in self.lanes:
-            exchange: Any = getattr(lane.exchange, "exchange", lane.exchange)  # under a credit
+        for bucket in self.buckets:
+            exchange: Any = getattr(bucket.exchange, "exchange", bucket.exchange)  # under a credit
             for server in exchange.servers:
                 out[server.span] = server.x
         yield from total(self.comm.uncounted(), out)
 
     def release(self) -> None:
         """Free the buffers of exchanges and optimizers without waiting for garbage collection."""
-        for lane in self.lanes:
-            del lane.exchange, lane.inner, lane.outer
+        for bucket in self.buckets:
+            del bucket.exchange, bucket.inner, bucket.outer
 
     def state(self) -> dict[str, Any]:
         """Return the objects that a checkpoint saves and restores in place, except the model x."""
@@ -210,7 +203,7 @@ class Core:
             state["anchor"] = replica.anchor
         elif replica.delta is not replica.g:
             state["accumulated"] = replica.delta
-        return state | {"buckets": self.lanes.all}
+        return state | {"buckets": self.buckets.all}
 
     def resume(self, state: dict[str, Any]) -> None:
         """Continue from the position in a restored `state`."""

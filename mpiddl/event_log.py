@@ -2,7 +2,7 @@
 
 Some decisions in an asynchronous run depend on timing rather than on the seed, such as the order in
 which a server applies updates. Each is logged as an integer `choice`. Passing these back as a
-replay script (`Run.script`) reproduces the run.
+replay order (`Run.replay_order`) reproduces the run.
 """
 
 from __future__ import annotations
@@ -20,22 +20,20 @@ from mpiddl.comm.engine import Task
 
 __all__ = [
     "FIELDS",
-    "SHOWN",
+    "SNAPSHOT_LOG",
     "UNBOUNDED",
     "EventLog",
     "EventRecord",
-    "Ledger",
     "NoRecorder",
-    "Script",
-    "Service",
-    "Witness",
-    "script_of",
+    "RecorderProtocol",
+    "ReplayOrder",
+    "replay_order_of",
 ]
 
-SHOWN = -1  # special bucket index: logs which snapshots of a worker are used in the curve
+SNAPSHOT_LOG = -1  # special bucket index: logs which snapshots of a worker are used in the curve
 UNBOUNDED = 1 << 60  # the number of rounds of a worker that does not know it in advance
 
-Script: TypeAlias = Mapping[tuple[int, int], Sequence[int]]
+ReplayOrder: TypeAlias = Mapping[tuple[int, int], Sequence[int]]
 
 
 class EventRecord(NamedTuple):
@@ -44,8 +42,8 @@ class EventRecord(NamedTuple):
     Parameters
     ----------
     lane, place : int
-        The bucket index (or `SHOWN`) and the location of the event: the server index, the rank if
-        there are no servers, or an architecture-specific index.
+        The bucket index (or `SNAPSHOT_LOG`) and the location of the event: the server index, the
+        rank if there are no servers, or an architecture-specific index.
     choice : int
         The timing-dependent decision; on a server, the worker whose push was applied.
     worker, clock : int
@@ -70,7 +68,7 @@ class EventRecord(NamedTuple):
     down_bytes: int
 
 
-FIELDS = EventRecord._fields
+FIELDS = EventRecord._fields  # also the column names in stored results
 
 
 class EventLog:
@@ -79,9 +77,9 @@ class EventLog:
     def __init__(self) -> None:
         self.rows: list[list[int]] = []
 
-    def take_in(
+    def record(
         self,
-        lane: int,
+        bucket: int,
         place: int,
         choice: int,
         worker: int,
@@ -89,11 +87,11 @@ class EventLog:
         delay: int = 0,
         up_bytes: int = 0,
     ) -> list[int]:
-        """Log an event and return its row, to be completed by `answer`."""
-        self.rows.append([lane, place, choice, worker, clock, delay, -1, up_bytes, 0])
+        """Log an event and return its row, to be completed by `record_reply`."""
+        self.rows.append([bucket, place, choice, worker, clock, delay, -1, up_bytes, 0])
         return self.rows[-1]
 
-    def answer(self, row: list[int], staleness: int, down_bytes: int) -> None:
+    def record_reply(self, row: list[int], staleness: int, down_bytes: int) -> None:
         """Record the staleness and size of the reply."""
         row[6], row[8] = staleness, down_bytes
 
@@ -115,23 +113,22 @@ class EventLog:
         return np.concatenate(parts).reshape(-1, len(FIELDS))
 
 
-class Witness(Protocol):
+class RecorderProtocol(Protocol):
     """Recorder protocol through which an exchange reports events and server shards.
 
-    `clocks` is the number of rounds per worker, `script` the replay script or None, and `ledger`
-    the event log.
+    `clocks` is the number of rounds per worker, and `replay_order` is None outside a replay.
     """
 
     clocks: tuple[int, ...]
-    script: Script | None
-    ledger: EventLog
+    replay_order: ReplayOrder | None
+    event_log: EventLog
 
-    def hold(self, pushes: int, span: slice, x: Array, comm: Communicator) -> None:
+    def record_shard(self, pushes: int, span: slice, x: Array, comm: Communicator) -> None:
         """Record the shard x (b,) at `span` of the global model after `pushes` pushes."""
 
 
 class _DiscardingLog(EventLog):
-    def take_in(self, *fields: int, **named: int) -> list[int]:
+    def record(self, *fields: int, **named: int) -> list[int]:
         return [0] * len(FIELDS)
 
 
@@ -140,20 +137,16 @@ class NoRecorder:
 
     def __init__(self, workers: int) -> None:
         self.clocks = (UNBOUNDED,) * workers
-        self.script: Script | None = None
-        self.ledger: EventLog = _DiscardingLog()
+        self.replay_order: ReplayOrder | None = None
+        self.event_log: EventLog = _DiscardingLog()
 
-    def hold(self, pushes: int, span: slice, x: Array, comm: Communicator) -> None:
+    def record_shard(self, pushes: int, span: slice, x: Array, comm: Communicator) -> None:
         """Ignore a server's shard."""
 
 
-def script_of(services: np.ndarray[Any, np.dtype[np.int64]]) -> Script:
-    """Return the replay script of an event log: the ordered choices by (bucket, location)."""
-    script: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
-    for bucket, place, choice in services[:, :3].tolist():
-        script[bucket, place].append(choice)
-    return dict(script)
-
-
-Ledger = EventLog  # former name
-Service = EventRecord  # former name
+def replay_order_of(events: np.ndarray[Any, np.dtype[np.int64]]) -> ReplayOrder:
+    """Return the replay order of an event log: the ordered choices by (bucket, location)."""
+    replay_order: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
+    for bucket, place, choice in events[:, :3].tolist():
+        replay_order[bucket, place].append(choice)
+    return dict(replay_order)

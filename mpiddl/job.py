@@ -12,16 +12,16 @@ from typing import NamedTuple
 
 import numpy as np
 
-from mpiddl.agreement import comparable
-from mpiddl.architecture.scripts import REMEDY, require_choices
+from mpiddl.architecture.replay import REMEDY, require_choices
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
-from mpiddl.event_log import SHOWN, Script
+from mpiddl.event_log import SNAPSHOT_LOG, ReplayOrder
 from mpiddl.layout import Plan
 from mpiddl.limits import MAX_ROUNDS, require_at_most
 from mpiddl.problems import Problem
-from mpiddl.problems.base import number, whole
-from mpiddl.record import Curve, due_clocks
+from mpiddl.problems.base import require_integer, require_number
+from mpiddl.runtime.agreement import comparable
+from mpiddl.runtime.record import Curve, due_clocks
 from mpiddl.variant import Variant
 
 __all__ = ["Progress", "Result", "Run"]
@@ -52,7 +52,7 @@ class Result:
     `x` (d,) is the final model, or the initial one on a dedicated server. `curve` is None except on
     rank 0. `diverged` is the (rank, round) of the first non-finite value, or None.
 
-    `services` is the event log, with columns `mpiddl.event_log.FIELDS`. It is available on rank 0
+    `events` is the event log, with columns `mpiddl.event_log.FIELDS`. It is available on rank 0
     if the run has servers or is timing-dependent, and None otherwise.
 
     `worked` is the training time in wall-clock or simulated seconds, and `exposed` the part of it
@@ -62,7 +62,7 @@ class Result:
     x: Array
     curve: Curve | None
     diverged: tuple[int, int] | None
-    services: Array | None = None
+    events: Array | None = None
     exposed: float = 0.0
     worked: float = 0.0
 
@@ -84,8 +84,8 @@ class Run:
     compute : float or callable
         Additional seconds per gradient (simulated, or real under MPI): a number, or a function of
         worker and step such as a `mpiddl.stragglers.Pace`.
-    script : mapping or None
-        Replay script: the event order of an earlier run, from `mpiddl.event_log.script_of`. If
+    replay_order : mapping or None
+        Replay order: the event order of an earlier run, from `mpiddl.event_log.replay_order_of`. If
         None, events are processed in arrival order.
     ends : tuple of int or None
         Number of rounds per worker, at most `clocks`, if some workers finish early. Requires a
@@ -101,7 +101,7 @@ class Run:
     clocks: int
     every: int | None = None
     compute: float | Callable[[int, int], float] = 0.0
-    script: Script | None = None
+    replay_order: ReplayOrder | None = None
     ends: tuple[int, ...] | None = None
     shares: tuple[float, ...] | None = None
     curve: bool = True
@@ -110,7 +110,12 @@ class Run:
         """Check types early, since ranks compare these fields before `check` runs."""
         for name, value, kind, remedy in (
             ("variant", self.variant, Variant, "use Variant.parse(...)"),
-            ("script", self.script, Mapping | None, "use mpiddl.event_log.script_of(...)"),
+            (
+                "replay_order",
+                self.replay_order,
+                Mapping | None,
+                "use mpiddl.event_log.replay_order_of(...)",
+            ),
             ("ends", self.ends, tuple | list | None, "write a tuple with one number per worker"),
             ("shares", self.shares, tuple | list | None, "write a tuple with one number per layer"),
             ("curve", self.curve, bool, "write True or False"),
@@ -140,54 +145,55 @@ class Run:
 
     def check(self, size: int) -> None:
         """Raise ConfigurationError if the run is invalid on `size` ranks; no side effects."""
-        require_at_most(whole("clocks", self.clocks, 1), MAX_ROUNDS, "rounds")
+        require_at_most(require_integer("clocks", self.clocks, 1), MAX_ROUNDS, "rounds")
         if not callable(self.compute):
-            number("compute", self.compute)
+            require_number("compute", self.compute)
         if self.shares is not None:
             self._check_shares(self.shares)
         if self.ends is not None:
             self._check_ends(self.ends)
-        if self.script is not None:
-            self._check_script(self.script)
+        if self.replay_order is not None:
+            self._check_replay(self.replay_order)
         if self.every is not None:
-            whole("every", self.every, 1)
+            require_integer("every", self.every, 1)
         if (dtype := np.dtype(self.problem.dtype)) not in (np.dtype("f4"), np.dtype("f8")):
             raise ConfigurationError(
                 f"problem {self.problem.name} has unsupported dtype {dtype}: use float32 or float64"
             )
         self.variant.check(self.problem, size)
 
-    def _check_script(self, script: Script) -> None:
+    def _check_replay(self, replay_order: ReplayOrder) -> None:
         variant, problem = self.variant, self.problem
-        if not variant.left_to_chance:  # left_to_chance: results depend on message timing
+        if not variant.timing_dependent:
             raise ConfigurationError(
-                f"{variant} is deterministic, so it takes no replay script: omit script"
+                f"{variant} is deterministic, so it takes no replay order: omit replay_order"
             )
-        odd = {one for order in script.values() for one in order if not isinstance(one, Integral)}
+        odd = {
+            one for order in replay_order.values() for one in order if not isinstance(one, Integral)
+        }
         if odd:
             raise ConfigurationError(
-                f"replay script entries must be integers, got {odd.pop()!r}: {REMEDY}"
+                f"replay order entries must be integers, got {odd.pop()!r}: {REMEDY}"
             )
         spans = [bucket.span for bucket in self.plan.buckets]
-        own = {at: choices for at, choices in script.items() if at[0] != SHOWN}
-        variant.architecture.check_script(own, spans, self.ranks, self.all_clocks, variant.sync)
+        own = {at: choices for at, choices in replay_order.items() if at[0] != SNAPSHOT_LOG}
+        variant.architecture.check_replay(own, spans, self.ranks, self.all_clocks, variant.sync)
         if not self.curve:
             return
-        shown = {at: choices for at, choices in script.items() if at[0] == SHOWN}
+        shown = {at: choices for at, choices in replay_order.items() if at[0] == SNAPSHOT_LOG}
         due = due_clocks(self.snapshots, self.clocks)
-        # served: servers hold the global model
-        workers = range(0 if variant.architecture.served else problem.workers)
-        require_choices(shown, {(SHOWN, worker): len(due) for worker in workers})
+        workers = range(0 if variant.architecture.has_servers else problem.workers)
+        require_choices(shown, {(SNAPSHOT_LOG, worker): len(due) for worker in workers})
         for (_, worker), clocks in shown.items():
             if not {*clocks} <= {*due, self.all_clocks[worker]}:
                 raise ConfigurationError(
-                    f"the replay script refers to rounds in which worker {worker} has no snapshot: "
+                    f"the replay order refers to rounds in which worker {worker} has no snapshot: "
                     f"{REMEDY}"
                 )
 
     def _check_shares(self, shares: tuple[float, ...]) -> None:
         layers = len(self.problem.layout.names)
-        found = [number("shares", share) for share in shares]
+        found = [require_number("shares", share) for share in shares]
         if len(found) != layers or not 0 < sum(found) < inf:
             raise ConfigurationError(
                 f"shares must give the relative compute time of each of the {layers} layers, got "
@@ -196,12 +202,12 @@ class Run:
 
     def _check_ends(self, ends: tuple[int, ...]) -> None:
         variant = self.variant
-        if not variant.architecture.served and not variant.left_to_chance:
+        if not variant.architecture.has_servers and not variant.timing_dependent:
             raise ConfigurationError(
                 f"{variant.sync} / {variant.architecture} waits for all workers, so none can "
                 "finish early: use ps or asp"
             )
-        found = [whole("ends", end, 1) for end in ends]
+        found = [require_integer("ends", end, 1) for end in ends]
         if len(found) != self.problem.workers or max(found) != self.clocks:
             raise ConfigurationError(
                 f"ends must give each of the {self.problem.workers} workers 1 to {self.clocks} "
@@ -228,11 +234,12 @@ class Run:
             ),
             "the layers": f"{len(layout.names)} of {layout.size} {dtype}, {_digest(layout.shapes)}",
             f"the plan{MADE}": f"{len(ends)} buckets, {_digest(ends)}",
-            # agreed: external state that must match on all ranks
-            f"the graph{MADE}": self.variant.architecture.agreed(self.ranks),
+            f"the graph{MADE}": self.variant.architecture.fingerprint(self.ranks),
             "the clocks": self.all_clocks,
             "the snapshots": self.every if self.curve else "none",
-            "the script": hash(frozenset((at, *one) for at, one in (self.script or {}).items())),
+            "the replay order": hash(
+                frozenset((at, *one) for at, one in (self.replay_order or {}).items())
+            ),
         }
 
 

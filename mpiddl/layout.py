@@ -26,8 +26,6 @@ class Layout:
 
     Parameters
     ----------
-    names : tuple of str
-        One name per layer.
     shapes : tuple of tuple of int
         The shape of each layer; their sizes add up to d.
     """
@@ -83,10 +81,6 @@ class Bucket:
 
     Parameters
     ----------
-    index : int
-        Position in the plan.
-    span : slice
-        The slice of the flat vector.
     layers : range
         The layers that overlap the bucket.
     """

@@ -21,7 +21,7 @@ from mpiddl.comm.collectives import collective as chosen
 from mpiddl.comm.collectives.blocks import blocks
 from mpiddl.comm.engine import Engine
 from mpiddl.comm.node import PROPOSAL
-from mpiddl.comm.out_of_band import Aside
+from mpiddl.comm.out_of_band import OutOfBand
 from mpiddl.comm.summation import divide, sum_in_one_pass
 from mpiddl.devices import device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError
@@ -72,7 +72,7 @@ def allreduce(
     ConfigurationError
         On all ranks, if they disagree on shape, dtype, `op` or `collective`, or one is unknown.
     """
-    attached = None if isinstance(comm, Aside) else _attached()(comm)
+    attached = None if isinstance(comm, OutOfBand) else _attached()(comm)
     ours = attached.comm if attached else comm
     try:
         if collective == "auto" and (op == "mean" or op == "sum") and _are_plain(x, out):
@@ -265,7 +265,7 @@ class SharedGradient:
     """
 
     def __init__(self, shape: Any, dtype: Any = np.float32, comm: Any = None) -> None:
-        ours: Any = comm if isinstance(comm, Aside) else _attached()(comm).comm
+        ours: Any = comm if isinstance(comm, OutOfBand) else _attached()(comm).comm
         try:
             like = _as_array(np.broadcast_to(np.zeros((), dtype), shape))
         except (TypeError, ValueError) as error:

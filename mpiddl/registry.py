@@ -19,7 +19,15 @@ from typing import Any, Generic, TypeVar
 
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["Described", "Registry", "folded", "is_number", "split_unquoted", "told", "unknown"]
+__all__ = [
+    "Described",
+    "Registry",
+    "folded",
+    "format_spec",
+    "is_number",
+    "split_unquoted",
+    "unknown",
+]
 
 T = TypeVar("T")
 
@@ -49,10 +57,10 @@ class Described:
     def __str__(self) -> str:
         own = [field for field in fields(self) if field.name != "inner"]  # type: ignore[arg-type]
         inner = getattr(self, "inner", None)
-        return told(self, own) + ("" if inner is None else f"*{inner}")
+        return format_spec(self, own) + ("" if inner is None else f"*{inner}")
 
 
-def told(described: Described, own: Iterable[Field[Any]]) -> str:
+def format_spec(described: Described, own: Iterable[Field[Any]]) -> str:
     """Format `described` as its name followed by the non-default fields among `own`."""
     options = []
     known = sorted(own, key=lambda field: bool(field.kw_only))
@@ -152,7 +160,7 @@ class Registry(Generic[T]):
 
     Parameters
     ----------
-    room : str
+    package : str
         Import path of the package whose modules register here.
     kind : str
         The kind of component, for error messages: "compressor", "topology".
@@ -160,8 +168,8 @@ class Registry(Generic[T]):
         Whether components can be nested with an asterisk: ``topk:0.01*qsgd:4``.
     """
 
-    def __init__(self, room: str, kind: str, *, nests: bool = False) -> None:
-        self.room, self.kind, self.nests = room, kind, nests
+    def __init__(self, package: str, kind: str, *, nests: bool = False) -> None:
+        self.package, self.kind, self.nests = package, kind, nests
         self._found: dict[str, T] = {}
         self._scanned = False
 
@@ -206,7 +214,7 @@ class Registry(Generic[T]):
         if name is None or not arguments.strip():
             return name or text
         parameters = self.parameters(name)
-        built_in = getattr(self._found[name], "__module__", "").startswith(f"{self.room}.")
+        built_in = getattr(self._found[name], "__module__", "").startswith(f"{self.package}.")
         positional, options = iter(list(parameters)[given:]), []
         for typed_key, value in _split_arguments(arguments):
             key = typed_key and (_resolve(typed_key, parameters) or typed_key)
@@ -278,13 +286,13 @@ class Registry(Generic[T]):
             import pkgutil  # lazy import: most lookups need no scan
 
             self._scanned = True
-            package = importlib.import_module(self.room)
+            package = importlib.import_module(self.package)
             for module in pkgutil.iter_modules(package.__path__):
-                importlib.import_module(f"{self.room}.{module.name}")
+                importlib.import_module(f"{self.package}.{module.name}")
 
     def _look(self, name: str) -> None:
         """Import the module `name`, then the whole subpackage if `name` is still unregistered."""
-        home = f"{self.room}.{name}"
+        home = f"{self.package}.{name}"
         if name not in self._found and name.isidentifier():
             try:
                 importlib.import_module(home)

@@ -7,8 +7,8 @@
 
 With an inner optimizer, the worker updates x locally and delta = anchor - x. Otherwise delta is the
 mean gradient of the round, and with one step per round it is the same array as g. A `BucketState`
-(`lane` in the API) holds one bucket of each vector and all related state, so every algorithm is
-written for a single flat vector.
+holds one bucket of each vector and all related state, so every algorithm is written for a single
+flat vector.
 
 `Credit` limits the bytes in flight and sends buckets in priority order:
 
@@ -19,9 +19,7 @@ Paper   send the ready bucket of the earliest layer while at most `credit` bytes
         because the next forward pass needs the earliest layers first
 Notation
         credit: `limit`
-        bytes in flight: `spent`
-        `clock`: round index
-        inner, outer optimizer: applied at each local step, and to a round's aggregated update
+        bytes in flight: `in_flight`
 Safety  Ranks schedule independently, so one could block in bucket 3 and another in bucket 1, each
         without credit for the other's bucket. Therefore a bucket whose predecessors are all
         complete needs no credit. Let k be the first bucket that is incomplete on some rank. Every
@@ -44,20 +42,20 @@ from mpiddl.errors import ProtocolError
 from mpiddl.layout import Bucket, Plan
 from mpiddl.optim import Optimizers
 
-__all__ = ["BucketState", "Credit", "Exchange", "Lane", "Lanes", "Replica"]
+__all__ = ["BucketState", "BucketStates", "Credit", "Exchange", "Replica"]
 
 
 class Exchange(Protocol):
     """The communication of one bucket on one rank, as implemented by an architecture.
 
-    If `early` is set, the pull happens before a round starts rather than when a layer is needed,
+    With `pulls_early`, the pull happens before a round starts rather than when a layer is needed,
     because the reply may show that this round is already closed.
 
     Checkpoints save an exchange's attributes (see `mpiddl.checkpoint.state`), so its background
     tasks must keep no state in local variables while they wait for the next message.
     """
 
-    early: bool = False
+    pulls_early: bool = False
 
     def push(self, clock: int, finite: bool) -> None:
         """Start sending this round's update; a non-finite one bypasses the channel's state."""
@@ -66,7 +64,7 @@ class Exchange(Protocol):
         """Return whether round `clock` has closed without this rank, which may then skip it."""
         return False
 
-    def arrive(self) -> Generator[Wait, None, None]:
+    def wait_for_push(self) -> Generator[Wait, None, None]:
         """Wait for the last push to complete; only called if the plan has a credit limit."""
         yield from ()
 
@@ -85,7 +83,7 @@ class Exchange(Protocol):
         """Stop waiting for the workers that have reached their `ExchangeContext.limits`."""
         return
 
-    def settle(self) -> Generator[Wait, None, None]:
+    def drain(self) -> Generator[Wait, None, None]:
         """Receive what is still in flight once all workers have stopped, without changing x."""
         yield from ()
 
@@ -100,30 +98,37 @@ class Exchange(Protocol):
 class Replica:
     """The four vectors of one worker, with the dtype and device of the initial model `x0` (d,).
 
-    With `accumulate`, delta is separate from the gradient. `moves` is true if the worker takes
-    local steps; otherwise x and anchor are the same array, which saves a copy. If `near` is given,
-    its ranks share the anchor and each other's updates `said` in memory, and delta is this rank's
-    row.
+    With `accumulate`, delta is separate from the gradient. Without `local_steps`, x and anchor are
+    the same array, which saves a copy. The ranks of `shared_comm`, if given, share the anchor and
+    each other's `updates` in memory, and delta is this rank's row.
     """
 
     def __init__(
-        self, x0: Array, accumulate: bool, moves: bool = True, near: Communicator | None = None
+        self,
+        x0: Array,
+        accumulate: bool,
+        local_steps: bool = True,
+        shared_comm: Communicator | None = None,
     ) -> None:
         zeros = namespace(x0).zeros_like
-        rows, rank = ([zeros(x0), zeros(x0)], 0) if near is None else (near.shared(x0), near.rank)
-        self.said, self.anchor = rows[:-1], rows[-1]
+        rows, rank = (
+            ([zeros(x0), zeros(x0)], 0)
+            if shared_comm is None
+            else (shared_comm.shared(x0), shared_comm.rank)
+        )
+        self.updates, self.anchor = rows[:-1], rows[-1]
         self.anchor[...] = x0  # in shared memory, all ranks write the same values
-        self.x = x0.copy() if moves else self.anchor
-        self.delta = self.said[rank]
+        self.x = x0.copy() if local_steps else self.anchor
+        self.delta = self.updates[rank]
         self.g = zeros(x0) if accumulate else self.delta
-        self._shares = near is not None
+        self._shares = shared_comm is not None
 
     @classmethod
     def of_gradient(cls, g: Array) -> Replica:
         """Return a replica whose four vectors are all `g` (d,), for averaging it in place."""
-        replica = cls(g[:0], accumulate=False, moves=False)
+        replica = cls(g[:0], accumulate=False, local_steps=False)
         replica.x = replica.anchor = replica.g = replica.delta = g
-        replica.said = [g]
+        replica.updates = [g]
         return replica
 
     def model(self) -> Array:
@@ -134,20 +139,11 @@ class Replica:
 class BucketState:
     """The state of one bucket on one rank; its vectors (b,) are views into the replica.
 
-    `layers` are the slices of the layers within the bucket, `seats` the inner and outer optimizer,
-    and `said` the updates of all ranks that share memory.
+    `bucket` is its place in the plan, `layers` are the slices of the layers within it, and
+    `updates` those of all ranks that share memory.
     """
 
-    # not in checkpoints
-    transient: ClassVar[tuple[str, ...]] = (
-        "x",
-        "anchor",
-        "g",
-        "delta",
-        "said",
-        "layers",
-        "checks_finite",
-    )
+    transient = ("index", "span", "x", "anchor", "g", "delta", "updates", "layers", "checks_finite")
     checks_finite = True  # False where the caller handles a non-finite mean
 
     def __init__(
@@ -155,20 +151,21 @@ class BucketState:
         replica: Replica,
         bucket: Bucket,
         layers: tuple[slice, ...],
-        seats: Optimizers,
+        optimizers: Optimizers,
         accumulates: bool,
     ) -> None:
-        span = bucket.span
-        self.bucket, self.layers, self.seats = bucket, layers, seats
+        span = self.span = bucket.span
+        self.index = bucket.index
+        self.bucket, self.layers, self.optimizers = bucket, layers, optimizers
         self.accumulates = accumulates
         self.x, self.anchor = replica.x[span], replica.anchor[span]
         self.g, self.delta = replica.g[span], replica.delta[span]
-        self.said = [delta[span] for delta in replica.said]
-        self.inner, self.outer = seats.open(self.x, layers)
+        self.updates = [delta[span] for delta in replica.updates]
+        self.inner, self.outer = optimizers.open(self.x, layers)
         self.exchange: Exchange  # set later, since the exchange is built from this object
         self.pushed = self.pulled = -1  # the last rounds sent and applied
 
-    def absorb(self, step: int, h: int, steps: int) -> None:
+    def take_gradient(self, step: int, h: int, steps: int) -> None:
         """Apply or accumulate the gradient of `step`, local step `h` of `steps` in its round."""
         if self.inner is not None:
             self.inner.apply(self.x, self.g, step)
@@ -203,15 +200,16 @@ class BucketState:
             yield from self.exchange.pull(at_least)
 
 
-class Lanes:
+class BucketStates:
     """The bucket states of a plan, indexed by layer."""
 
-    def __init__(self, plan: Plan, lanes: Iterable[BucketState]) -> None:
-        self.all, self.credit = tuple(lanes), plan.credit
+    def __init__(self, plan: Plan, buckets: Iterable[BucketState]) -> None:
+        self.all, self.credit = tuple(buckets), plan.credit
         layers = range(max(bucket.layers.stop for bucket in plan.buckets))
         self._touching = tuple(
             tuple(self.all[bucket.index] for bucket in plan.touching(layer)) for layer in layers
         )
+        self._layers = [len(bucket.layers) for bucket in plan.buckets]
         self._missing = [0] * len(self.all)
 
     def __iter__(self) -> Iterator[BucketState]:
@@ -223,11 +221,11 @@ class Lanes:
 
     def completed_by(self, layer: int) -> Iterator[BucketState]:
         """Mark `layer` as ready and yield the buckets that this completes."""
-        for lane in self._touching[layer]:
-            index = lane.bucket.index  # a count of 0 means a new step, with all layers pending
-            self._missing[index] = (self._missing[index] or len(lane.bucket.layers)) - 1
+        for bucket in self._touching[layer]:
+            index = bucket.index  # a count of 0 means a new step, with all layers pending
+            self._missing[index] = (self._missing[index] or self._layers[index]) - 1
             if self._missing[index] == 0:
-                yield lane
+                yield bucket
 
 
 class Credit:
@@ -235,72 +233,68 @@ class Credit:
 
     Parameters
     ----------
-    engine : Engine
-        Runs the tasks of this rank.
-    limit : int
-        Maximum number of bytes in flight.
-    pieces : int
+    count : int
         Number of buckets; each is sent once per round and completes before the next round's sends.
     """
 
-    def __init__(self, engine: Engine, limit: int, pieces: int) -> None:
-        self.engine, self.limit, self.pieces = engine, limit, pieces
-        self.spent = 0
+    def __init__(self, engine: Engine, limit: int, count: int) -> None:
+        self.engine, self.limit, self.count = engine, limit, count
+        self.in_flight = 0
         self.ready: list[tuple[int, int, Request]] = []  # heap of (bucket, bytes, start request)
-        self.back: set[int] = set()  # buckets completed in this round
+        self.completed: set[int] = set()  # buckets completed in this round
         self.first = 0  # the first incomplete bucket
 
-    def over(self, lane: BucketState) -> Exchange:
-        """Wrap the exchange of bucket `lane` so that its pushes wait for credit."""
-        return _CreditLimited(self, lane)
+    def wrap(self, bucket: BucketState) -> Exchange:
+        """Wrap the exchange of `bucket` so that its pushes wait for credit."""
+        return _CreditLimited(self, bucket)
 
-    def ask(self, piece: int, nbytes: int) -> Request:
-        """Return a request that completes when bucket `piece` may be sent."""
-        turn = Request(f"credit for bucket {piece}")
-        heappush(self.ready, (piece, nbytes, turn))
-        self._let()
-        return turn
+    def acquire(self, index: int, nbytes: int) -> Request:
+        """Return a request that completes when bucket `index` may be sent."""
+        granted = Request(f"credit for bucket {index}")
+        heappush(self.ready, (index, nbytes, granted))
+        self._start_waiting()
+        return granted
 
-    def give_back(self, piece: int, nbytes: int) -> None:
-        """Release the credit of the completed bucket `piece` and start waiting buckets."""
-        self.spent -= nbytes
-        self.back.add(piece)
-        while self.first in self.back:
+    def release(self, index: int, nbytes: int) -> None:
+        """Release the credit of the completed bucket `index` and start waiting buckets."""
+        self.in_flight -= nbytes
+        self.completed.add(index)
+        while self.first in self.completed:
             self.first += 1
-        if self.first == self.pieces:
+        if self.first == self.count:
             self.first = 0
-            self.back.clear()
-        self._let()
+            self.completed.clear()
+        self._start_waiting()
 
-    def _let(self) -> None:
+    def _start_waiting(self) -> None:
         """Start the waiting buckets in priority order, as far as the credit allows."""
         while self.ready:
-            piece, nbytes, turn = self.ready[0]
-            if self.spent + nbytes > self.limit and piece != self.first:
+            index, nbytes, granted = self.ready[0]
+            if self.in_flight + nbytes > self.limit and index != self.first:
                 return
             heappop(self.ready)
-            self.spent += nbytes
-            turn.finish()
+            self.in_flight += nbytes
+            granted.finish()
 
 
 class _CreditLimited(Exchange):
     transient: ClassVar[tuple[str, ...]] = ("credit",)
 
-    def __init__(self, credit: Credit, lane: BucketState) -> None:
-        self.credit, self.exchange = credit, lane.exchange
-        self.piece, self.nbytes = lane.bucket.index, int(lane.x.nbytes)
-        self.early = lane.exchange.early
+    def __init__(self, credit: Credit, bucket: BucketState) -> None:
+        self.credit, self.exchange = credit, bucket.exchange
+        self.index, self.nbytes = bucket.index, int(bucket.x.nbytes)
+        self.pulls_early = bucket.exchange.pulls_early
         self.transfer: Request = Request(done=True)
 
     def push(self, clock: int, finite: bool) -> None:
-        name = f"bucket {self.piece} of round {clock}"
+        name = f"bucket {self.index} of round {clock}"
         self.transfer = self.credit.engine.start(self._transfer(clock, finite), name)
 
     def _transfer(self, clock: int, finite: bool) -> Task[None]:
-        yield self.credit.ask(self.piece, self.nbytes)
+        yield self.credit.acquire(self.index, self.nbytes)
         self.exchange.push(clock, finite)
-        yield from self.exchange.arrive()
-        self.credit.give_back(self.piece, self.nbytes)
+        yield from self.exchange.wait_for_push()
+        self.credit.release(self.index, self.nbytes)
 
     def closed(self, clock: int) -> bool:
         return self.exchange.closed(clock)
@@ -315,11 +309,8 @@ class _CreditLimited(Exchange):
     def limits_changed(self) -> None:
         self.exchange.limits_changed()
 
-    def settle(self) -> Generator[Wait, None, None]:
-        yield from self.exchange.settle()
+    def drain(self) -> Generator[Wait, None, None]:
+        yield from self.exchange.drain()
 
     def close(self) -> Generator[Wait, None, None]:
         yield from self.exchange.close()
-
-
-Lane = BucketState  # former name

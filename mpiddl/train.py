@@ -13,8 +13,6 @@ Exposed communication is the time the loop spends suspended at `yield`, minus em
 measuring it costs two timer reads per `yield`. A step takes its compute time plus the exposed time,
 which schedules aim to reduce. If ranks share cores, communication cannot overlap computation, and
 the exposed time includes other ranks' computation.
-
-Notation `lane` a bucket's state | `anchor` the last synchronized model | `clock` round index
 """
 
 from __future__ import annotations
@@ -27,7 +25,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
 
-from mpiddl.agreement import check_problem
 from mpiddl.arrays import finite
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import total
@@ -38,27 +35,28 @@ from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.job import Progress, Result, Run
 from mpiddl.limits import MAX_SIMULATED_RANKS, require_at_most
 from mpiddl.problems import NEED
-from mpiddl.record import Recorder
-from mpiddl.shared_files import shared_files
+from mpiddl.runtime.agreement import check_problem
+from mpiddl.runtime.record import Recorder
+from mpiddl.runtime.shared_files import shared_files
 
 if TYPE_CHECKING:
     from mpiddl.comm.simulated import Network, Span
-    from mpiddl.resume import Checkpoints
+    from mpiddl.runtime.resume import Checkpoints
 
 __all__ = ["Result", "Run", "first_divergence", "refuse_divergence", "run", "simulate", "timed"]
 
 
 def first_divergence(
-    comm: Communicator, lost: int | None, heard: bool
+    comm: Communicator, lost: int | None, from_peer: bool
 ) -> Task[tuple[int, int] | None]:
     """Return the (rank, round) that first sent a non-finite update, or None; collective.
 
-    `lost` is that round on this rank, and `heard` is true if the value came from another rank. An
-    asynchronous receiver can be in an earlier round than the sender, so receivers are reported only
-    if no rank originated the value.
+    `lost` is that round on this rank, and `from_peer` is true if the value came from another rank.
+    An asynchronous receiver can be in an earlier round than the sender, so receivers are reported
+    only if no rank originated the value.
     """
     clocks = np.zeros((2, comm.size))  # row 0: originators; row 1: receivers
-    clocks[int(heard), comm.rank] = 0 if lost is None else lost + 1
+    clocks[int(from_peer), comm.rank] = 0 if lost is None else lost + 1
     yield from total(comm, clocks.reshape(-1))
     for found in clocks:
         if found.any():
@@ -104,14 +102,18 @@ def program(
 ) -> Task[Result]:
     """Run one rank: set up buckets and exchanges, train or serve, then evaluate the curve."""
     variant, problem = job.variant, job.problem
-    # served: servers hold the global model
-    served, timing_dependent = variant.architecture.served, variant.left_to_chance
-    asynchronous = timing_dependent and not served
+    has_servers, timing_dependent = variant.architecture.has_servers, variant.timing_dependent
+    asynchronous = timing_dependent and not has_servers
     replica = replica_for(variant, problem.start(), comm)
     snapshots = checkpoints.snapshots(comm.rank) if checkpoints else None
-    # script: the event order to replay, if any
     recorder = Recorder(
-        job.snapshots, job.all_clocks, comm.rank, served, job.script, snapshots, job.curve
+        job.snapshots,
+        job.all_clocks,
+        comm.rank,
+        has_servers,
+        job.replay_order,
+        snapshots,
+        job.curve,
     )
     core = Core(variant, problem.layout, job.plan, replica, comm, engine, recorder, problem.seed)
     if core.is_worker and hasattr(problem, "begin"):
@@ -136,10 +138,9 @@ def program(
     engine.watchdog = None  # rank 0 may take long to evaluate
     if job.curve:
         curve = yield from recorder.evaluate(problem, uncounted, variant.sync.start, asynchronous)
-    logged = served or timing_dependent
-    # ledger: the event log
-    services = (yield from recorder.ledger.collect(uncounted)) if logged else None
-    return Result(x, curve, diverged, services, exposed, worked)
+    logged = has_servers or timing_dependent
+    events = (yield from recorder.event_log.collect(uncounted)) if logged else None
+    return Result(x, curve, diverged, events, exposed, worked)
 
 
 def work(
@@ -160,7 +161,7 @@ def work(
     began, sent_before = comm.now(), comm.traffic.sent.bytes
     diverged_at: int | None = None
     from_peer = False
-    early = callback is not None or any(lane.exchange.early for lane in core.lanes)
+    early = callback is not None or any(bucket.exchange.pulls_early for bucket in core.buckets)
     for clock in range(first, clocks + 1):
         if checkpoints:
             yield from checkpoints.after_round(save=clock > first)
@@ -195,18 +196,18 @@ def _step(job: Run, core: Core) -> Task[None]:
     batch = problem.batch(comm.rank, step)
     forward, backward = job.passes(comm.rank, step) if job.compute else ([], [])
     for event, layer in problem.gradient(replica.x, batch, replica.g):
-        if event is NEED:  # NEED: a layer of x is about to be read
+        if event is NEED:
             yield from core.pull(layer)
             if forward and forward[layer]:
                 yield comm.spend(forward[layer], f"forward {layer}")
                 forward[layer] = 0.0  # NEED may be yielded again for this layer
-            if core.lanes.all[-1].pulled < core.clock - 1:
+            if core.buckets.all[-1].pulled < core.clock - 1:
                 yield None  # progress the transfers of later layers
             continue
         if backward and backward[layer]:
             yield comm.spend(backward[layer], f"backward {layer}")
         core.ready(layer)
-        pull_follows = core.begun > core.clock and len(core.lanes.all) == 1
+        pull_follows = core.begun > core.clock and len(core.buckets.all) == 1
         if not pull_follows or core.sync.staleness or len(core.engine.alive) > 1:
             yield None  # progress pending communication
     core.end_step()
@@ -323,7 +324,7 @@ def run(
         with ExitStack() as stack, np.errstate(over="ignore", invalid="ignore"):
             checkpoints = None
             if checkpoint is not None or checkpoint_every is not None:
-                from mpiddl.resume import Checkpoints
+                from mpiddl.runtime.resume import Checkpoints
 
                 checkpoints = stack.enter_context(Checkpoints(job, checkpoint, checkpoint_every))
                 # closing a private communicator cancels the receives that stay posted

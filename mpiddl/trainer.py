@@ -13,7 +13,7 @@ from mpiddl.core import replica_for
 from mpiddl.devices import common_device
 from mpiddl.errors import BufferMismatch, ConfigurationError, Diverged
 from mpiddl.layout import Layout
-from mpiddl.session import Session
+from mpiddl.runtime.session import Session
 from mpiddl.variant import Variant
 
 __all__ = ["Trainer"]
@@ -77,7 +77,7 @@ class Trainer(Session):
             {name: v[layout.span(k)].reshape(layout.shapes[k]) for k, name in enumerate(named)}
             for v in (replica.x, replica.g)
         )
-        elsewhere = self.variant.architecture.served or self.variant.left_to_chance
+        elsewhere = self.variant.architecture.has_servers or self.variant.timing_dependent
         if elsewhere and replica.x is replica.anchor and isinstance(x0, np.ndarray):
             for array in self._params.values():
                 array.flags.writeable = False  # the next pull would undo a change

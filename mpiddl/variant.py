@@ -17,15 +17,17 @@ from typing import Any
 
 import numpy as np
 
+from mpiddl._compat import adopt
 from mpiddl.architecture import Architecture, architectures
 from mpiddl.comm.collectives.native import require_tags
-from mpiddl.compression import Channel
+from mpiddl.compression import Channel, adopt_compressor
 from mpiddl.compression.after import After
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Plan
-from mpiddl.optim import Optimizers, Pair, Rule, optimizers
+from mpiddl.optim import OptimizerConfig, Optimizers, Pair, optimizers
+from mpiddl.optim.options import BaseOptimizerConfig
 from mpiddl.optim.sgd import SGD
 from mpiddl.schedule import Schedule, schedules
 from mpiddl.spelling import DEFAULT_PARTS, normalized_parts, split
@@ -35,18 +37,21 @@ __all__ = ["Variant", "check_warmup", "parse_channel", "split"]
 
 
 def check_warmup(
-    rule: object, clocks: int, sync: Synchronization, architecture: Architecture, channel: Channel
+    optimizer: object,
+    clocks: int,
+    sync: Synchronization,
+    architecture: Architecture,
+    channel: Channel,
 ) -> None:
     """Raise ConfigurationError unless all `clocks` warm-up rounds give the exact mean gradient."""
-    # one_mean: whether all ranks compute the same mean
-    if sync.staleness or not (architecture.one_mean and architecture.gradients):
+    if sync.staleness or not (architecture.global_mean and architecture.sends_gradients):
         raise ConfigurationError(
-            f"{rule} requires a synchronous global mean during warm-up, which {sync} / "
+            f"{optimizer} requires a synchronous global mean during warm-up, which {sync} / "
             f"{architecture} does not compute: use bsp / allreduce"
         )
     if any(sync.steps(clock) != 1 for clock in range(clocks)):
         raise ConfigurationError(
-            f"{rule} requires {clocks} warm-up rounds of one step each, but {sync} takes "
+            f"{optimizer} requires {clocks} warm-up rounds of one step each, but {sync} takes "
             f"several steps per round: use post_local:{sync.period},after={clocks}"
         )
     compressor = channel.compressor
@@ -59,7 +64,7 @@ def check_warmup(
     later = compressor.inner if isinstance(compressor, After) else compressor
     wanted = str(channel).replace(str(compressor), f"after:{clocks}*{later}")
     raise ConfigurationError(
-        f"{rule} requires exactly {clocks} uncompressed warm-up messages, which {channel} "
+        f"{optimizer} requires exactly {clocks} uncompressed warm-up messages, which {channel} "
         f"does not send: use {wanted}"
     )
 
@@ -71,13 +76,17 @@ DEFAULTS = (*DEFAULT_PARTS[:4], "sgd:0.1")
 
 @dataclass(frozen=True)
 class Variant:
-    """A distributed SGD algorithm, identical on all ranks; `seats` holds its optimizers."""
+    """A distributed SGD algorithm, identical on all ranks."""
 
     sync: Synchronization
     architecture: Architecture
     channel: Channel
     schedule: Schedule
-    seats: Optimizers
+    optimizers: Optimizers
+
+    def __post_init__(self) -> None:
+        _adopt(self.architecture, self.channel)
+        adopt(getattr(self.optimizers, "outer", None), BaseOptimizerConfig)
 
     @classmethod
     def parse(cls, text: str) -> Variant:
@@ -106,13 +115,13 @@ class Variant:
                 optimizers.parse(outer),
             )
         else:
-            pair = natural_seats(sync, architecture, channel, optimizers.parse(outer))
+            pair = default_optimizers(sync, architecture, channel, optimizers.parse(outer))
         return cls(sync, architecture, channel, schedule, pair)
 
     def __str__(self) -> str:
-        pair: object = self.seats
-        for optimizer in (self.seats.inner, self.seats.outer):
-            if optimizer and self.seats == natural_seats(
+        pair: object = self.optimizers
+        for optimizer in (self.optimizers.inner, self.optimizers.outer):
+            if optimizer and self.optimizers == default_optimizers(
                 self.sync, self.architecture, self.channel, optimizer
             ):
                 pair = optimizer
@@ -120,19 +129,12 @@ class Variant:
         return " / ".join(str(part) for part in parts)
 
     @property
-    def left_to_chance(self) -> bool:
+    def timing_dependent(self) -> bool:
         """Whether results depend on message timing as well as on the seed."""
-        return self.architecture.chance(self.sync)
+        return self.architecture.timing_dependent(self.sync)
 
     def check(self, problem: Any, size: int) -> None:
         """Validate the variant without communicating; all ranks raise the same error.
-
-        Parameters
-        ----------
-        problem : Problem
-            The training problem.
-        size : int
-            Number of ranks.
 
         Raises
         ------
@@ -153,21 +155,21 @@ class Variant:
                 f"workers={workers}"
             )
         self._check_feedback()
-        if clocks := getattr(self.seats.outer, "warmup", 0):
-            check_warmup(self.seats.outer, clocks, self.sync, self.architecture, self.channel)
+        if clocks := getattr(self.optimizers.outer, "warmup", 0):
+            check_warmup(self.optimizers.outer, clocks, self.sync, self.architecture, self.channel)
         self._check_compressor()
         self._check_optimizers(problem)
-        self.architecture.check(self.channel, self.seats, self.sync, size)
+        self.architecture.check(self.channel, self.optimizers, self.sync, size)
         if self.plan(problem).credit is not None:
             self._check_credit()
 
     def _check_feedback(self) -> None:
-        channel, inner = self.channel, self.seats.inner
+        channel, inner = self.channel, self.optimizers.inner
         if _accumulates_updates(channel) and inner is None:
             raise ConfigurationError(
                 f"{channel} requires an inner optimizer, because error feedback accumulates "
-                f"model updates: use {self.seats.outer}>sgd:1, or efg+{channel.compressor} for "
-                "feedback on gradients"
+                f"model updates: use {self.optimizers.outer}>sgd:1, or efg+{channel.compressor} "
+                "for feedback on gradients"
             )
         if getattr(channel, "on_gradients", False) and inner is not None:
             raise ConfigurationError(
@@ -177,26 +179,24 @@ class Variant:
 
     def _check_compressor(self) -> None:
         compressor, waits = self.channel.compressor, not self.sync.staleness
-        if getattr(self.seats.outer, "as_it_is", False):
+        if getattr(self.optimizers.outer, "is_identity", False):
             compressor.quality(1)  # rejects compressors without an error bound
-        # at_once: whether averaging takes a single exchange
-        together = self.architecture.one_mean and waits and not compressor.at_once
-        # alone: the compressor's form outside a synchronous all-reduce
-        if compressor != compressor.alone and not together:
+        together = self.architecture.global_mean and waits and not compressor.single_phase
+        if compressor != compressor.standalone and not together:
             raise ConfigurationError(
                 f"{compressor} requires all ranks to compress jointly, but with {self.sync} / "
-                f"{self.architecture} each compresses independently: use {compressor.alone}, or "
-                "bsp / allreduce with no wrapper other than error feedback, clip or after"
+                f"{self.architecture} each compresses independently: use {compressor.standalone}, "
+                "or bsp / allreduce with no wrapper other than error feedback, clip or after"
             )
 
     def _check_optimizers(self, problem: Any) -> None:
-        # served: servers hold the global model
-        if isinstance(self.seats.outer, Pair) and self.architecture.served:
+        if isinstance(self.optimizers.outer, Pair) and self.architecture.has_servers:
             raise ConfigurationError(
-                f"{self.seats.outer} needs both a worker's local steps and the aggregated updates, "
-                f"but {self.architecture} aggregates on its servers: use allreduce or gossip"
+                f"{self.optimizers.outer} needs both a worker's local steps and the aggregated "
+                f"updates, but {self.architecture} aggregates on its servers: use allreduce or "
+                "gossip"
             )
-        for optimizer in (self.seats.inner, self.seats.outer):
+        for optimizer in (self.optimizers.inner, self.optimizers.outer):
             if getattr(optimizer, "whole_model", False) and len(self.plan(problem).buckets) > 1:
                 raise ConfigurationError(
                     f"{optimizer} requires the whole model, but {self.schedule} splits it: use "
@@ -214,8 +214,8 @@ class Variant:
                 )
 
     def _check_credit(self) -> None:
-        waits = self.architecture.one_mean and not self.sync.staleness
-        if not waits and not self.architecture.served:
+        waits = self.architecture.global_mean and not self.sync.staleness
+        if not waits and not self.architecture.has_servers:
             raise ConfigurationError(
                 f"{self.schedule} limits the bytes in flight, but {self.sync} / "
                 f"{self.architecture} does not wait for transfers to complete: use bsp / "
@@ -234,19 +234,28 @@ class Variant:
         return self.schedule.plan(problem.layout, np.dtype(problem.dtype).itemsize)
 
 
+def _adopt(architecture: Architecture, channel: Channel) -> None:
+    """Let components be duck-typed with former method names."""
+    adopt(architecture, Architecture)
+    adopt_compressor(getattr(adopt(channel, Channel), "compressor", None))
+
+
 def _accumulates_updates(channel: Channel) -> bool:
     """Return whether `channel` keeps a residual of model updates rather than of gradients."""
-    return channel.remembers and not getattr(channel, "on_gradients", False)
+    return channel.has_residual and not getattr(channel, "on_gradients", False)
 
 
-def natural_seats(
-    sync: Synchronization, architecture: Architecture, channel: Channel, rule: Rule
+def default_optimizers(
+    sync: Synchronization, architecture: Architecture, channel: Channel, optimizer: OptimizerConfig
 ) -> Optimizers:
-    """Use `rule` as the outer optimizer if gradients are exchanged, otherwise as the inner one.
+    """Make `optimizer` the outer one if gradients are exchanged, otherwise the inner one.
 
     A `Pair` is used as both.
     """
-    if isinstance(rule, Pair):
-        return Optimizers(rule, rule)
-    gradients = sync.period == 1 and architecture.gradients and not _accumulates_updates(channel)
-    return Optimizers(None, rule) if gradients else Optimizers(rule, SGD(1))
+    _adopt(architecture, channel)
+    if isinstance(optimizer, Pair):
+        return Optimizers(optimizer, optimizer)
+    gradients = (
+        sync.period == 1 and architecture.sends_gradients and not _accumulates_updates(channel)
+    )
+    return Optimizers(None, optimizer) if gradients else Optimizers(optimizer, SGD(1))

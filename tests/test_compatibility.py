@@ -31,6 +31,9 @@ import mpiddl
 import mpiddl._compat
 import theory._compat
 from mpiddl import stragglers
+from mpiddl.architecture import architectures
+from mpiddl.compression import compressors
+from mpiddl.errors import ConfigurationError
 from mpiddl.problems.parts import Chain, finished
 from mpiddl.problems.parts.tanh import Tanh
 from tests.launcher import ROOT, environment
@@ -38,6 +41,7 @@ from tests.launcher import ROOT, environment
 RELEASE = Path(__file__).parent / "released" / "0.1.0"
 API = json.loads((RELEASE / "api.json").read_text("utf-8"))
 MOVED = mpiddl._compat.MOVED | theory._compat.MOVED | bench._compat.MOVED
+PACKAGES = ("mpiddl.", "theory.", "bench.")
 RENAMED = mpiddl._compat.RENAMED | theory._compat.RENAMED | bench._compat.RENAMED
 
 
@@ -165,23 +169,25 @@ def test_every_former_path_imports_and_hides_no_file():
 
 
 def test_every_former_name_leads_to_a_current_one_and_hides_none():
+    assert [*architectures, *compressors]  # imports the subclasses that rows of a base class cover
     wrong = []
     for path, names in RENAMED.items():
+        module, _, inner = path.partition(":")
+        name, _, method = inner.partition(".")
         try:
-            owner = pkgutil.resolve_name(path if ":" in path else f"{path}:")
-        except ImportError:
+            owner = pkgutil.resolve_name(f"{module}:{name}")
+        except (ImportError, ConfigurationError):
             assert "torch" in path or "peers" in path
             continue
         if inspect.ismodule(owner):
             known = {old for old in names if hasattr(owner, old) and old not in vars(owner)}
-        elif inspect.isclass(owner):
-            sources = [inspect.getsource(c) for c in owner.__mro__ if c.__module__ != "builtins"]
-            used = set(re.findall(r"\w+", "".join(sources)))
-            forwarded = [old for old in names if hasattr(vars(owner).get(old), "target")]
-            known = {old for old in forwarded if names[old] in used}
         else:
-            parameters = inspect.signature(inspect.unwrap(owner)).parameters
-            known = {old for old in names if names[old] in parameters and old not in parameters}
+            related = [*owner.__mro__, *owner.__subclasses__()] if inspect.isclass(owner) else []
+            sources = [owner, *(cls for cls in related if cls.__module__.startswith(PACKAGES))]
+            used = set(re.findall(r"\w+", "".join(map(inspect.getsource, sources))))
+            known = {old for old in names if names[old] in used}
+            if inspect.isclass(owner) and not method:
+                known = {old for old in known if hasattr(vars(owner).get(old), "target")}
         wrong += [f"{path}: {old}" for old in names if old not in known]
     assert wrong == []
 

@@ -58,7 +58,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl.comm.collectives": TRANSPORT,
     # components do not import each other; only architectures communicate
     "mpiddl.synchronization": (*CORE, "numpy", "mpiddl.synchronization.*"),
-    "mpiddl.compression": (*CORE, "numpy", "mpiddl.compression.*"),
+    "mpiddl.compression": (*CORE, "mpiddl._compat", "numpy", "mpiddl.compression.*"),
     "mpiddl.schedule": (*CORE, "numpy", "mpiddl.schedule.*"),
     "mpiddl.optim": (*CORE, "numpy", "mpiddl.optim.*"),
     "mpiddl.problems": (*CORE, "numpy", "mpiddl.devices", "mpiddl.problems.*"),
@@ -67,6 +67,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl.replica": (*TRANSPORT, "mpiddl.optim"),
     "mpiddl.architecture": (
         *TRANSPORT,
+        "mpiddl._compat",
         "mpiddl.architecture.*",
         "mpiddl.compression",
         "mpiddl.compression.channels",

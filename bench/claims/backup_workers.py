@@ -35,7 +35,7 @@ from bench.output.series import Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
 from mpiddl.problems.quadratic import iso
-from mpiddl.record import Curve
+from mpiddl.runtime.record import Curve
 from mpiddl.stragglers import parse
 from mpiddl.train import Run
 from mpiddl.variant import Variant

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, ClassVar
 from bench.claims import Budget, claims
 from bench.harness.jobs import Job, Outcome, Outcomes, traffic_may_lag
 from bench.harness.judge import Decision, Subject, Verdict, undecided
-from mpiddl.record import Curve
+from mpiddl.runtime.record import Curve
 from mpiddl.train import Run
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Line, Series, line
 from mpiddl.event_log import FIELDS
 from mpiddl.problems.quadratic import iso
-from mpiddl.record import COLUMNS
+from mpiddl.runtime.record import COLUMNS
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 from theory.dynamics.events import SPEED_MODELS, Durations, Ints

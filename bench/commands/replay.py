@@ -25,7 +25,7 @@ from bench.output.traces import (
 )
 from bench.perfmodel.cluster import Preset
 from mpiddl.compression.draws import device_draws
-from mpiddl.record import COLUMNS, Curve
+from mpiddl.runtime.record import COLUMNS, Curve
 
 if TYPE_CHECKING:
     from mpiddl.comm.simulated import Span

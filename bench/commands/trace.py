@@ -12,7 +12,7 @@ from bench.output.traces import (
 )
 from bench.perfmodel.cluster import Preset
 from mpiddl.errors import Diverged
-from mpiddl.record import Curve
+from mpiddl.runtime.record import Curve
 from mpiddl.train import Run, simulate
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from bench.harness.wrappers import Trace
 from mpiddl.arrays import Array, on_host
 from mpiddl.comm.simulated import Network
 from mpiddl.problems import to_device
-from mpiddl.record import COLUMNS, Curve
+from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
 
 TIME_COLUMNS = ("seconds",)  # columns that necessarily differ between the simulator and MPI
@@ -140,7 +140,7 @@ def validate_jobs(jobs: Iterable[Job]) -> None:
 
 def timing_dependent(run: Run) -> bool:
     """Return whether `run` is timing-dependent, so that only a replay reproduces an MPI run."""
-    return run.variant.left_to_chance
+    return run.variant.timing_dependent
 
 
 def traffic_may_lag(run: Run) -> bool:

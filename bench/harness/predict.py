@@ -18,7 +18,7 @@ import numpy as np
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.neighbours import Neighbours
 from mpiddl.architecture.pairwise import Pairwise
-from mpiddl.architecture.parameter_server import Served
+from mpiddl.architecture.parameter_server import ServerArchitecture
 from mpiddl.architecture.scatter import reduction, scatters
 from mpiddl.architecture.shared import Shared
 from mpiddl.compression import Shapes
@@ -84,7 +84,7 @@ def averaging_cost(compressor: Any, b: int, w: int, n: int, reduce: str = "") ->
 def _uniform_cost(architecture: Any) -> bool:
     """Return whether a round costs the same for every worker, even after others have stopped."""
     return isinstance(architecture, Pairwise) or (
-        isinstance(architecture, Served) and architecture.servers > 0
+        isinstance(architecture, ServerArchitecture) and architecture.servers > 0
     )
 
 
@@ -113,10 +113,10 @@ def _fixed_size(compressor: Any, w: int, b: int, shapes: Shapes) -> PayloadSize 
     """
     current = compressor
     while current is not None:  # check wrapped compressors too
-        if not current.sized or current.name not in PAYLOAD:
+        if not current.fixed_size or current.name not in PAYLOAD:
             return None
         current = getattr(current, "inner", None)
-    return lambda size: payload_size(compressor.fitted(shapes * (size // b)), w)(size)
+    return lambda size: payload_size(compressor.for_shapes(shapes * (size // b)), w)(size)
 
 
 @cache
@@ -133,7 +133,7 @@ def _bucket_cost(
         return SHARED.at(n=n, b=b, w=w)
     if isinstance(architecture, Neighbours | Pairwise):
         return _gossip_cost(architecture, size_of, b, w, n)
-    if isinstance(architecture, Served) and not getattr(architecture, "backup", 0):
+    if isinstance(architecture, ServerArchitecture) and not getattr(architecture, "backup", 0):
         down = _fixed_size(parse_channel(architecture.down).compressor, w, b, shapes)
         return None if down is None else served(architecture.servers or None, n, b, size_of, down)
     if isinstance(architecture, AllReduce) and architecture.quorum == "all":
@@ -144,12 +144,12 @@ def _bucket_cost(
             if form == "gather" or not scatters("scatter", compressor, shapes, b, f"f{w}", n):
                 return gathered
             shards = shards_of(b, n, shapes)
-            sizes = [payload_size(compressor.fitted(one.shapes), w)(one.size) for one in shards]
+            sizes = [payload_size(compressor.for_shapes(one.shapes), w)(one.size) for one in shards]
             sharded = scattered(architecture.gather, n, sizes)
             return sharded if form == "scatter" or sharded.bytes < gathered.bytes else gathered
         cost = allreduce(architecture.collective)
         if cost is not None and compressor.name in JOINT:  # workers compress together
-            parameters = formula_parameters(compressor.fitted(shapes), w)
+            parameters = formula_parameters(compressor.for_shapes(shapes), w)
             return JOINT[compressor.name](cost, gather, n, b, w, **parameters)
         return None if cost is None else cost.at(n=n, b=size_of(b) // w, w=w)
     return None

@@ -20,9 +20,9 @@ from bench.perfmodel.cluster import Preset
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, MpiddlError
-from mpiddl.event_log import FIELDS, EventRecord, script_of
+from mpiddl.event_log import FIELDS, EventRecord, replay_order_of
 from mpiddl.problems import Problem, problem
-from mpiddl.record import COLUMNS, Curve
+from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
@@ -49,7 +49,7 @@ class Recording:
     @property
     def without_order(self) -> Run:
         """The same run without the recorded arrival order."""
-        return replace(self.run, script=None)
+        return replace(self.run, replay_order=None)
 
     def column(self, name: str) -> np.ndarray[Any, np.dtype[np.int64]]:
         """Return a column of the event log, of shape (pushes,)."""
@@ -173,7 +173,7 @@ def _run(saved: _Content, event_log: Any, folder: Path) -> Run:
         stragglers.parse(saved.stragglers, saved.seed)
         if saved.stragglers
         else saved.gradient_seconds,
-        script_of(event_log),
+        replay_order_of(event_log),
     )
     if run.variant.architecture.servers != saved.servers:
         raise ConfigurationError(

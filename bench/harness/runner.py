@@ -39,8 +39,8 @@ from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.arrays import Array
 from mpiddl.comm.engine import Engine
 from mpiddl.comm.simulated import Network, World
-from mpiddl.event_log import Script, script_of
-from mpiddl.record import Curve
+from mpiddl.event_log import ReplayOrder, replay_order_of
+from mpiddl.runtime.record import Curve
 from mpiddl.train import Run, program
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ def compact_order(
     event_log: Array,
 ) -> Mapping[tuple[int, int], np.ndarray[Any, np.dtype[np.int16]]]:
     """Return the replay order of an event log as compact int16 arrays."""
-    return {place: np.array(order, np.int16) for place, order in script_of(event_log).items()}
+    return {place: np.array(order, np.int16) for place, order in replay_order_of(event_log).items()}
 
 
 def combine_ranks(results: Sequence[RankResult]) -> Execution:
@@ -127,7 +127,7 @@ def simulate_job(job: Job) -> Execution:
         sum(one.received.bytes for one in traffic),
         tuple(digest(result.x, trace) for result, trace in zip(results, traces, strict=True)),
         tuple(trace for trace in traces if trace is not None),
-        results[0].services
+        results[0].events
         if timing_dependent(job.run)
         else None,  # large, and only needed for stale runs
         exposed_fraction((result.exposed, result.worked) for result in results),
@@ -148,9 +148,9 @@ def estimated_cost(run: Run) -> float:
     variant, size, architecture = run.variant, run.ranks, run.variant.architecture
     buckets = len(variant.plan(run.problem).buckets)
     exchange = float(MESSAGE_COST * TYPICAL_MESSAGES)
-    if architecture.served:
+    if architecture.has_servers:
         exchange = SERVER_COST * (architecture.servers or size)
-    elif architecture.gradients and not variant.channel.compressor.linear:
+    elif architecture.sends_gradients and not variant.channel.compressor.linear:
         exchange += DECODE_COST * size
     steps = variant.sync.period * (GRADIENT_COST + ENTRY_COST * run.problem.layout.size)
     return run.clocks * size * (buckets * exchange + steps)
@@ -193,7 +193,12 @@ class JobRunner:
         mpi_jobs = [job for job in jobs if job.mpi]
         mpi_results, scripts = self._under_mpi(f"{title}, under MPI", mpi_jobs)
         replay_jobs = [
-            Job(job.key, replace(job.run, script=scripts[job.key]), job.traced, device=job.device)
+            Job(
+                job.key,
+                replace(job.run, replay_order=scripts[job.key]),
+                job.traced,
+                device=job.device,
+            )
             for job in mpi_jobs
             if job.key in scripts
         ]
@@ -237,7 +242,7 @@ class JobRunner:
 
     def _under_mpi(
         self, title: str, jobs: Sequence[Job]
-    ) -> tuple[Mapping[Hashable, Execution], Mapping[Hashable, Script]]:
+    ) -> tuple[Mapping[Hashable, Execution], Mapping[Hashable, ReplayOrder]]:
         """Run `jobs` under MPI; return the results on rank 0 and the replay orders on all ranks."""
         if not jobs:
             return {}, {}
@@ -310,7 +315,7 @@ class JobRunner:
             comm.traffic.received.bytes - received,
             digest(result.x, trace),
             trace,
-            result.services if timing_dependent(job.run) else None,
+            result.events if timing_dependent(job.run) else None,
             (result.exposed, result.worked),
         )
 

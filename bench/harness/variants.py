@@ -28,7 +28,7 @@ from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem
 from mpiddl.registry import folded, unknown
-from mpiddl.shared_files import shared_files
+from mpiddl.runtime.shared_files import shared_files
 from mpiddl.spelling import DEFAULT_PARTS, normalized_parts, part_position, split
 from mpiddl.variant import Variant
 

@@ -19,7 +19,7 @@ from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.compression import Channel, ChannelState, Compressor, Key
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
-from mpiddl.optim import Optimizer, Rule
+from mpiddl.optim import Optimizer, OptimizerConfig
 from mpiddl.problems import NEED, READY, Constants, Event, Problem
 from mpiddl.problems.quadratic import Quadratic
 from mpiddl.train import Run
@@ -196,28 +196,28 @@ class TracedChannel:
         return self.inner.compressor
 
     @property
-    def remembers(self) -> bool:
+    def has_residual(self) -> bool:
         """Whether the channel keeps a residual."""
-        return self.inner.remembers
+        return self.inner.has_residual
 
     def __str__(self) -> str:
         return str(self.inner)
 
     @property
-    def refers(self) -> bool:
+    def has_reference(self) -> bool:
         """Whether sender and receivers keep a reference vector."""
-        return self.inner.refers
+        return self.inner.has_reference
 
     def open(self, like: Array, key: Key, start: Array | None = None) -> ChannelState:
         """Return the channel state of `inner`, with logging added to `send`."""
         state: Any = self.inner.open(like, key, start)
-        send, log, sender, has_residual = state.send, self.log, key.speaker, self.remembers
+        send, log, sender, has_residual = state.send, self.log, key.sender, self.has_residual
 
         def traced_send(v: Array) -> Array:
             payload: Array = send(v)
             log.inputs[sender].append(v.copy())
             (log.e if has_residual else log.decompressed)[sender].append(
-                (state.memory if has_residual else state.said()).copy()
+                (state.residual if has_residual else state.decompressed()).copy()
             )
             return payload
 
@@ -231,7 +231,7 @@ class TracedChannel:
 class TracedOptimizer:
     """An optimizer rule that logs the model after every update."""
 
-    inner: Rule
+    inner: OptimizerConfig
     log: Log = field(compare=False)
 
     @property
@@ -261,11 +261,11 @@ def with_tracing(run: Run) -> tuple[Run, Log]:
 
     Requires a single bucket and at most one server.
     """
-    log, optimizers = Log(), run.variant.seats
+    log, optimizers = Log(), run.variant.optimizers
     variant = replace(run.variant, channel=TracedChannel(run.variant.channel, log))
     if run.variant.architecture.servers == 1:
         outer: Any = TracedOptimizer(optimizers.outer, log)
-        variant = replace(variant, seats=replace(optimizers, outer=outer))
+        variant = replace(variant, optimizers=replace(optimizers, outer=outer))
     return replace(run, variant=variant, problem=TracedProblem(run.problem, log)), log
 
 

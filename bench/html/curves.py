@@ -23,7 +23,7 @@ from bench.output.schema import CurveRecord, RowRecord
 from mpiddl.architecture import architectures
 from mpiddl.architecture.neighbours import Neighbours
 from mpiddl.architecture.pairwise import Pairwise
-from mpiddl.architecture.parameter_server import Served
+from mpiddl.architecture.parameter_server import ServerArchitecture
 from mpiddl.arrays import Array
 from theory.empirical.statistics import mean
 
@@ -66,7 +66,7 @@ class Trace:
         if name not in architectures:
             return name
         kind = architectures[name]
-        if issubclass(kind, Served):
+        if issubclass(kind, ServerArchitecture):
             return "Parameter server"
         return "Gossip" if issubclass(kind, Neighbours | Pairwise) else "All-reduce"
 

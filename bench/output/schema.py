@@ -304,7 +304,7 @@ class Machine:
 
 @dataclass(frozen=True)
 class StoredRun:
-    """A file in a sweep's runs/: one simulation, with the columns `mpiddl.record.COLUMNS`."""
+    """A file in a sweep's runs/: one simulation, with the columns of a `Curve`."""
 
     settings: Mapping[str, str]
     curve: Mapping[str, Numbers]

@@ -95,7 +95,7 @@ def _metadata(what: str, rank: int, tid: int, **args: Any) -> dict[str, Any]:
 def _messages(span: Span, run: Run) -> tuple[str, str]:
     """Return the labels of a transfer on the sender's and the receiver's track."""
     source, dest = span.rank, span.peer
-    if not run.variant.architecture.served:
+    if not run.variant.architecture.has_servers:
         return f"message to {dest}", f"message from {source}"
     first = run.ranks - (run.variant.architecture.servers or run.ranks)  # rank of server 0
     if span.label.partition(",")[0] == f"tag {PUSH}":
@@ -107,7 +107,7 @@ def _rank_name(rank: int, run: Run) -> str:
     workers, architecture = run.problem.workers, run.variant.architecture
     if rank >= workers:
         return f"server {rank - workers}"
-    both = architecture.served and not architecture.servers
+    both = architecture.has_servers and not architecture.servers
     return f"worker and server {rank}" if both else f"worker {rank}"
 
 

@@ -96,7 +96,7 @@ class CompressorCost:
         """The compression error |C(x) - x|^2 / |x|^2 for a Gaussian vector x."""
         compressor: Any = parse_channel(self.text).compressor
         side = isqrt(ENTRIES)
-        compressor = compressor.fitted(((side, side),))
+        compressor = compressor.for_shapes(((side, side),))
         x = stream(0, Purpose.COMPRESSION).standard_normal(ENTRIES, dtype=np.float32)
         payload, out = np.zeros(compressor.wire(x.size, x.dtype).nbytes, np.uint8), np.empty_like(x)
         key = Key(0, 0, 0)
@@ -117,7 +117,7 @@ def candidate_compressors(layout: Layout) -> list[CompressorCost]:
     candidates = [IDENTITY]
     for text, copies in COPIES.items():
         compressor: Any = parse_channel(text).compressor
-        nbytes = compressor.fitted(layout.shapes).wire(layout.size, np.dtype(np.float32)).nbytes
+        nbytes = compressor.for_shapes(layout.shapes).wire(layout.size, np.dtype(np.float32)).nbytes
         candidates.append(
             CompressorCost(text, nbytes / (4 * layout.size), compressor.linear, *copies)
         )

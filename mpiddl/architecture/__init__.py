@@ -20,7 +20,10 @@
 | `push_sum:GRAPH`       | PushSum          | none           | mixed on a digraph and de-biased |
 
 An architecture opens one `Exchange` per bucket and rank from an `ExchangeContext`. It uses channels
-and optimizers only through their protocols. `clock` is the index of a worker's communication round.
+and optimizers only through their protocols. A worker *pushes* its update and *pulls* the result;
+`clock` is the index of its communication round. In formulas, n is the number of workers, b the
+number of entries of a bucket and gam the step size. Invalid options raise ConfigurationError.
+
 Reading order:
 
 - All-reduce: allreduce.py, means.py, scatter.py, excess.py; shared.py, eager.py, dynamic.py.
@@ -28,18 +31,7 @@ Reading order:
   dc_asgd.py, easgd.py.
 - Decentralized: topology.py, weights.py, graphs/, neighbours.py, gossip.py, gossip_exchange.py;
   d2.py, dcd.py, ecd.py, tracking.py, push_sum.py, stale_gossip.py, pairwise.py.
-- Validation: checks.py, scripts.py.
-
-Notation
-        `station`: an `ExchangeContext`
-        `lane`: a bucket's state
-        `line`: channel state
-        `seats`: the inner and outer optimizers
-        `chance`: whether results depend on timing
-        b: entries of a bucket
-        bucket: a slice of the flat model that is communicated as a unit
-        push, pull: a worker sends its update, and applies the aggregated result
-        `script`: the order of timing-dependent events in an earlier run, to replay
+- Validation: checks.py, replay.py.
 """
 
 from __future__ import annotations
@@ -48,18 +40,19 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol
 
-from mpiddl.architecture.scripts import require_choices
+from mpiddl._compat import adopt
+from mpiddl.architecture.replay import require_choices
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.engine import Engine
-from mpiddl.compression import Channel, ChannelState, Key
-from mpiddl.event_log import Script, Witness
+from mpiddl.compression import Channel, ChannelState, Key, open_state
+from mpiddl.event_log import RecorderProtocol, ReplayOrder
 from mpiddl.optim import Optimizers
 from mpiddl.registry import Described, Registry
 from mpiddl.replica import BucketState, Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["Architecture", "ExchangeContext", "Peers", "Station", "architectures"]
+__all__ = ["Architecture", "ExchangeContext", "ServerlessArchitecture", "architectures"]
 
 
 @dataclass(frozen=True)
@@ -68,11 +61,7 @@ class ExchangeContext:
 
     Parameters
     ----------
-    comm : Communicator
-        The bucket's communicator.
-    engine : Engine
-        Runs the tasks of this rank.
-    lane : BucketState
+    bucket : BucketState
         The bucket's vectors (b,) and optimizers.
     channel : Channel
         The compression applied to workers' messages.
@@ -80,34 +69,35 @@ class ExchangeContext:
         Seed, rank, bucket and layer shapes of the messages sent here.
     sync : Synchronization
         The communication period and the staleness bound.
-    recorder : Witness
+    recorder : RecorderProtocol
         Records server shards and events.
     limits : sequence of int
         The rounds of each worker that others may wait for; by default `recorder.clocks`. An entry
-        is lowered in place while that worker has stopped; see `mpiddl.coordinator`.
+        is lowered in place while that worker has stopped; see `mpiddl.runtime.coordinator`.
     """
 
     comm: Communicator
     engine: Engine
-    lane: BucketState
+    bucket: BucketState
     channel: Channel
     key: Key
     sync: Synchronization
-    recorder: Witness  # the protocol of `mpiddl.record.Recorder`
+    recorder: RecorderProtocol
     limits: Sequence[int] = ()
 
     def __post_init__(self) -> None:
+        adopt(self.recorder, RecorderProtocol)
         if not self.limits:
             object.__setattr__(self, "limits", getattr(self.recorder, "clocks", ()))
 
-    def line(self, like: Array, start: Array | None = None, shard: int = 0) -> ChannelState:
+    def open_channel(self, like: Array, start: Array | None = None, shard: int = 0) -> ChannelState:
         """Return channel state for vectors like `like` (b,), with initial reference `start`."""
-        size = self.lane.x.size or 1  # a layer may be empty
+        size = self.bucket.x.size or 1  # a layer may be empty
         copies, extra = divmod(like.size, size)  # a tracker or a weight may be appended
         shapes = self.key.shapes * copies
         if shapes and extra:
             shapes += ((extra,),)
-        return self.channel.open(like, self.key._replace(shard=shard, shapes=shapes), start)
+        return open_state(self.channel, like, self.key._replace(shard=shard, shapes=shapes), start)
 
 
 class Architecture(Protocol):
@@ -118,87 +108,80 @@ class Architecture(Protocol):
         """Number of dedicated servers: the last ranks of a job, which hold no data."""
 
     @property
-    def gradients(self) -> bool:
+    def sends_gradients(self) -> bool:
         """Whether gradients or updates are exchanged, rather than models."""
 
     @property
-    def served(self) -> bool:
+    def has_servers(self) -> bool:
         """Whether servers hold the global model."""
 
     @property
-    def one_mean(self) -> bool:
+    def global_mean(self) -> bool:
         """Whether all ranks compute the same global mean of their updates."""
 
     @property
-    def sees(self) -> bool:
+    def shares_memory(self) -> bool:
         """Whether ranks read each other's updates from shared memory; see `Replica`."""
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Raise ConfigurationError for an unsupported combination, identically on all ranks."""
 
-    def chance(self, sync: Synchronization) -> bool:
+    def timing_dependent(self, sync: Synchronization) -> bool:
         """Return whether results depend on message timing."""
 
-    def check_script(
+    def check_replay(
         self,
-        script: Script,
+        replay_order: ReplayOrder,
         spans: Sequence[slice],
         size: int,
         clocks: Sequence[int],
         sync: Synchronization,
     ) -> None:
-        """Raise ConfigurationError if a timing-dependent run cannot replay `script`.
+        """Raise ConfigurationError if a timing-dependent run cannot replay `replay_order`.
 
         Parameters
         ----------
-        script : mapping
+        replay_order : mapping
             The ordered choices by (bucket, location).
-        spans : sequence of slice
-            The buckets' slices of the flat vector.
-        size : int
-            Number of ranks.
-        clocks : sequence of int
-            Number of rounds per worker.
-        sync : Synchronization
-            The synchronization scheme.
         """
 
-    def agreed(self, size: int) -> str:
+    def fingerprint(self, size: int) -> str:
         """Return external state that must match on all ranks, such as the digest of a file."""
 
-    def open(self, station: ExchangeContext) -> Exchange:
+    def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket on one rank."""
 
 
-class Peers(Described):
+class ServerlessArchitecture(Described):
     """Base class for architectures without servers."""
 
     servers: ClassVar[int] = 0
-    served: ClassVar[bool] = False
-    one_mean: ClassVar[bool] = False
-    sees: ClassVar[bool] = False  # whether ranks read each other's updates from shared memory
+    has_servers: ClassVar[bool] = False
+    global_mean: ClassVar[bool] = False
+    shares_memory: ClassVar[bool] = (
+        False  # whether ranks read each other's updates from shared memory
+    )
 
-    def chance(self, sync: Synchronization) -> bool:
+    def timing_dependent(self, sync: Synchronization) -> bool:
         """Return whether results depend on timing, which they do if staleness is allowed."""
         return sync.staleness > 0
 
-    def check_script(
+    def check_replay(
         self,
-        script: Script,
+        replay_order: ReplayOrder,
         spans: Sequence[slice],
         size: int,
         clocks: Sequence[int],
         sync: Synchronization,
     ) -> None:
-        """Require an empty replay script, since a synchronous run is deterministic."""
-        require_choices(script, {})
+        """Require an empty replay order, since a synchronous run is deterministic."""
+        require_choices(replay_order, {})
 
-    def agreed(self, size: int) -> str:
+    def fingerprint(self, size: int) -> str:
         """Return an empty string: there is no external state."""
         return ""
 
 
 architectures: Registry[Any] = Registry("mpiddl.architecture", "architecture")
-
-
-Station = ExchangeContext  # former name

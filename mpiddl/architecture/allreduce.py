@@ -3,9 +3,9 @@
 Source  Patarasuk & Yuan, "Bandwidth optimal all-reduce algorithms for clusters of workstations",
         J. Parallel Distrib. Comput., 2009 (as the architecture of S-SGD)
 Paper   D_i = update of worker i in round t;   mean = (1/n) sum_j D_j;   x <- outer(x, mean)
-Notation D_i `lane.delta`, compressed | x `lane.anchor`, then copied to `lane.x` | gam step size |
-        `station` the exchange's context | `lane` the bucket's state |
-        `seats` the inner and outer optimizers
+Notation
+        D_i: `bucket.delta`, compressed
+        x: `bucket.anchor`, then copied to `bucket.x`
 Cost    one all-reduce for summable payloads; otherwise one all-gather, decoded on every rank, or
         a reduce-scatter and an all-gather of shards (scatter.py)
 Differs from the paper: gathered payloads are summed in rank order, so replicas are bitwise
@@ -17,7 +17,9 @@ and is applied s rounds later (`Pipelined`):
 Source  Li, Yu, Li, Avestimehr, Kim & Schwing, "Pipe-SGD: a decentralized pipelined SGD framework
         for distributed deep net training", NeurIPS 2018;  s = 0 is S-SGD
 Paper   x_{t+1} = x_t - gam mean_j g_j(x_{t-s});   pipeline width K = s + 1
-Notation t `clock` | g_j `lane.delta`, compressed
+Notation
+        t: `clock`
+        g_j: `bucket.delta`, compressed
 Cost    one collective per round; s + 1 are in flight, each with its own buffers
 Quality Every gradient is delayed by exactly s rounds, so the run is deterministic and replicas are
         bitwise identical. On one worker this is SGD with a constant delay of s steps.
@@ -32,7 +34,7 @@ from dataclasses import dataclass, field
 from math import isfinite
 from typing import ClassVar, NamedTuple
 
-from mpiddl.architecture import ExchangeContext, Peers, architectures
+from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
 from mpiddl.architecture.eager import EagerExchange, require_rounds
 from mpiddl.architecture.means import Mean, Means
 from mpiddl.architecture.scatter import reduction, require_scatter
@@ -44,18 +46,18 @@ from mpiddl.comm.collectives.native import require_tags
 from mpiddl.comm.engine import Wait
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
-from mpiddl.event_log import Script
+from mpiddl.event_log import ReplayOrder
 from mpiddl.optim import Optimizers, Pair
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["AllReduce", "Pipelined", "need", "require_eager"]
+__all__ = ["AllReduce", "Pipelined", "quorum_size", "require_eager"]
 
 
 class _Round(NamedTuple):
     clock: int
-    mean: Mean | PersistentMean
-    travelled: Request
+    pending: Mean | PersistentMean
+    request: Request
 
 
 class Pipelined(Exchange):
@@ -63,70 +65,59 @@ class Pipelined(Exchange):
 
     Parameters
     ----------
-    station : ExchangeContext
-        The context of this bucket and rank.
     means : Means
         Computes up to s + 1 means concurrently. Collectives start in the same order of rounds and
         buckets on all ranks, as MPI's native ones require.
-    dense : PersistentMean or None
-        Replaces `means` for uncompressed, synchronous rounds in shared memory.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("dense",)  # not checkpointed
-
     def __init__(
-        self, station: ExchangeContext, means: Means, dense: PersistentMean | None = None
+        self, context: ExchangeContext, means: Means, dense: PersistentMean | None = None
     ) -> None:
-        self.dense = dense
-        self.lane, self.engine, self.means = station.lane, station.engine, means
-        self.under_way: deque[_Round] = deque()
-        # earlier rounds, completed by `settle`: the round, its mean and the reference after it
-        self.settled: deque[tuple[int, Array, Array]] = deque()
+        means.persistent = dense or means.persistent
+        self.bucket, self.engine, self.means = context.bucket, context.engine, means
+        self.in_flight: deque[_Round] = deque()
+        # earlier rounds, completed by `drain`: the round, its mean and the reference after it
+        self.drained: deque[tuple[int, Array, Array]] = deque()
 
     def push(self, clock: int, finite: bool) -> None:
         """Start the all-reduce of this round."""
-        if self.dense:
-            self.under_way.append(_Round(clock, self.dense, self.dense.start(self.lane.delta)))
-            return
-        mean = self.means.say(self.lane.delta, finite)  # say: encode, and return the pending mean
-        # travel: run the collective
-        travelled = self.engine.start(mean.travel(), f"all-reduce of round {clock}")
-        self.under_way.append(_Round(clock, mean, travelled))
+        pending, request = self.means.start(self.bucket.delta, finite, self.engine, clock)
+        self.in_flight.append(_Round(clock, pending, request))
 
-    def arrive(self) -> Generator[Wait, None, None]:
+    def wait_for_push(self) -> Generator[Wait, None, None]:
         """Wait for the last all-reduce."""
-        yield self.under_way[-1].travelled
+        yield self.in_flight[-1].request
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         """Wait for and apply exactly the all-reduces of rounds <= `at_least`."""
-        while self.settled and self.settled[0][0] <= at_least:
-            clock, direction, reference = self.settled.popleft()
+        while self.drained and self.drained[0][0] <= at_least:
+            clock, direction, reference = self.drained.popleft()
             self._reference()[...] = reference
-            self.lane.outer.apply(self.lane.anchor, direction, clock)
-        while self.under_way and self.under_way[0].clock <= at_least:
-            clock, mean, travelled = self.under_way.popleft()
-            yield travelled
-            direction = yield from mean.take()
-            self.lane.outer.apply(self.lane.anchor, direction, clock)
-        self.lane.x[...] = self.lane.anchor
+            self.bucket.outer.apply(self.bucket.anchor, direction, clock)
+        while self.in_flight and self.in_flight[0].clock <= at_least:
+            clock, pending, request = self.in_flight.popleft()
+            yield request
+            direction = yield from pending.decode()
+            self.bucket.outer.apply(self.bucket.anchor, direction, clock)
+        self.bucket.x[...] = self.bucket.anchor
 
     def flush(self) -> Generator[Wait, None, None]:
         """Drain the pipeline."""
-        if self.settled or self.under_way:
-            yield from self.pull(self.lane.pushed)
+        if self.drained or self.in_flight:
+            yield from self.pull(self.bucket.pushed)
 
-    def settle(self) -> Generator[Wait, None, None]:
+    def drain(self) -> Generator[Wait, None, None]:
         """Complete the all-reduces in flight and keep their means until they are due."""
-        if not self.under_way:
+        if not self.in_flight:
             return
         current = self._reference().copy()
-        if self.settled:
-            self._reference()[...] = self.settled[-1][2]
-        while self.under_way:
-            clock, mean, travelled = self.under_way.popleft()
-            yield travelled
-            direction = yield from mean.take()
-            self.settled.append((clock, direction.copy(), self._reference().copy()))
+        if self.drained:
+            self._reference()[...] = self.drained[-1][2]
+        while self.in_flight:
+            clock, pending, request = self.in_flight.popleft()
+            yield request
+            direction = yield from pending.decode()
+            self.drained.append((clock, direction.copy(), self._reference().copy()))
         self._reference()[...] = current
 
     def _reference(self) -> Array:
@@ -134,10 +125,10 @@ class Pipelined(Exchange):
 
         Taking a mean moves it and a later push may read it, so it must not move before it is due.
         """
-        return getattr(getattr(self.means, "line", None), "mean", self.lane.x[:0])
+        return getattr(getattr(self.means, "state", None), "mean", self.bucket.x[:0])
 
 
-def need(quorum: str | int, size: int) -> int:
+def quorum_size(quorum: str | int, size: int) -> int:
     """Return the number of ranks in `quorum` out of `size`; ConfigurationError if invalid."""
     names = {"all": size, "majority": size // 2 + 1, "solo": 1}
     if isinstance(quorum, str) and quorum in names:
@@ -150,45 +141,41 @@ def need(quorum: str | int, size: int) -> int:
     return quorum
 
 
-def require_eager(whom: object, seats: Optimizers, sync: Synchronization, size: int) -> None:
+def require_eager(
+    architecture: object, optimizers: Optimizers, sync: Synchronization, size: int
+) -> None:
     """Raise ConfigurationError if the configuration does not support a partial quorum.
 
     Parameters
     ----------
-    whom : object
+    architecture : object
         The architecture, with its `collective` and `quorum`.
-    seats : Optimizers
-        The inner and outer optimizer.
-    sync : Synchronization
-        The synchronization scheme.
-    size : int
-        Number of ranks.
     """
-    quorum = getattr(whom, "quorum", "all")
+    quorum = getattr(architecture, "quorum", "all")
     if not sync.staleness:
         raise ConfigurationError(
             f"{sync} allows no staleness, so every round waits for all ranks: omit "
             f"quorum={quorum}, or use ssp:2"
         )
-    if need(quorum, size) > size:
+    if quorum_size(quorum, size) > size:
         raise ConfigurationError(
             f"a quorum of {quorum} cannot be reached with {size} ranks: use a quorum of at most "
             f"{size}"
         )
-    require_tags(getattr(whom, "collective", ""))
-    if isinstance(seats.outer, Pair):
+    require_tags(getattr(architecture, "collective", ""))
+    if isinstance(optimizers.outer, Pair):
         raise ConfigurationError(
-            f"{seats.outer} requires local steps and synchronizations to alternate, but with a "
-            "partial quorum rounds complete at any time: use quorum=all"
+            f"{optimizers.outer} requires local steps and synchronizations to alternate, but with "
+            "a partial quorum rounds complete at any time: use quorum=all"
         )
 
 
-MOST = 4095  # maximum staleness: each of the s + 1 collectives in flight needs a tag
+MAX_STALENESS = 4095  # maximum staleness: each of the s + 1 collectives in flight needs a tag
 
 
 @architectures.register("allreduce")
 @dataclass(frozen=True)
-class AllReduce(Peers):
+class AllReduce(ServerlessArchitecture):
     """Average updates with a collective operation.
 
     Parameters
@@ -208,11 +195,6 @@ class AllReduce(Peers):
         not grow with n. ``auto`` takes the form that sends less, for each bucket. The default is
         ``auto`` with the collective ``auto``; otherwise it is ``gather``, with a `TrafficWarning`
         if that sends more than no compression.
-
-    Raises
-    ------
-    ConfigurationError
-        If there is no such all-reduce, all-gather, quorum or form.
     """
 
     collective: str = "halving_doubling"
@@ -220,65 +202,64 @@ class AllReduce(Peers):
     quorum: str | int = field(default="all", kw_only=True)
     reduce: str = field(default="", kw_only=True)
 
-    gradients: ClassVar[bool] = True
-    one_mean: ClassVar[bool] = True  # whether all ranks compute the same mean
+    sends_gradients: ClassVar[bool] = True
+    global_mean: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         collective(str(self.collective))  # raises for an unknown name
         allgathers[str(self.gather)]
-        need(self.quorum, 1)
+        quorum_size(self.quorum, 1)
         reduction(self.reduce, self.collective)
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Validate the group size, and the quorum and compressor against `sync`."""
         collective(self.collective, size)
         if self.reduce == "scatter":
             require_scatter(channel.compressor)
         if self.quorum != "all":
-            require_eager(self, seats, sync, size)
+            require_eager(self, optimizers, sync, size)
         elif not isfinite(sync.staleness):
             raise ConfigurationError(
                 f"a full all-reduce waits for all ranks, but {sync} never waits: use "
                 "allreduce:quorum=solo, or ssp:2 with allreduce"
             )
-        # at_once: whether averaging takes a single exchange
-        elif sync.staleness and not channel.compressor.at_once:
+        elif sync.staleness and not channel.compressor.single_phase:
             raise ConfigurationError(
                 f"{channel.compressor} needs several collectives per update, but {sync} starts a "
                 "round before the previous one completes: use bsp or local:H"
             )
-        elif sync.staleness > MOST:
+        elif sync.staleness > MAX_STALENESS:
             raise ConfigurationError(
-                f"{sync} has more all-reduces in flight than there are tags: use ssp:{MOST} at most"
+                f"{sync} has more all-reduces in flight than there are tags: use "
+                f"ssp:{MAX_STALENESS} at most"
             )
 
-    def chance(self, sync: Synchronization) -> bool:
+    def timing_dependent(self, sync: Synchronization) -> bool:
         """Return whether results depend on timing, which they do only with a partial quorum."""
         return self.quorum != "all"
 
-    def check_script(
+    def check_replay(
         self,
-        script: Script,
+        replay_order: ReplayOrder,
         spans: Sequence[slice],
         size: int,
         clocks: Sequence[int],
         sync: Synchronization,
     ) -> None:
-        """Check that the rounds and pulls of the replay script are feasible."""
-        require_rounds(script, len(spans), clocks, sync.at_least)
+        """Check that the rounds and pulls of the replay order are feasible."""
+        require_rounds(replay_order, len(spans), clocks, sync.at_least)
 
-    def open(self, station: ExchangeContext) -> Exchange:
+    def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        depth = 1 + int(station.sync.staleness) if self.quorum == "all" else 1
-        prepare(self.collective, station.comm)
+        depth = 1 + int(context.sync.staleness) if self.quorum == "all" else 1
+        prepare(self.collective, context.comm)
         collectives = collective(self.collective), allgathers[self.gather]
         form = reduction(self.reduce, self.collective)
-        means = Means(station, *collectives, depth, form, warn=not self.reduce)
+        means = Means(context, *collectives, depth, form, warn=not self.reduce)
         if self.quorum == "all":
-            plain = self.collective == "auto" and depth == 1 and str(station.channel) == "identity"
-            in_place = getattr(station.channel.compressor, "in_place", False)  # saves a copy
-            dense = plain and not in_place and means.sharded is None
-            if dense and PersistentMean.supports(station.comm, means.like):
-                return Pipelined(station, means, PersistentMean(station.comm, means.like))
-            return Pipelined(station, means)
-        return EagerExchange(station, means, need(self.quorum, station.comm.size))
+            if self.collective == "auto":
+                means.persist(context.channel)
+            return Pipelined(context, means)
+        return EagerExchange(context, means, quorum_size(self.quorum, context.comm.size))

@@ -1,10 +1,4 @@
-"""Compatibility checks between architectures and the other components of a variant.
-
-Notation
-        `seats`: the inner and outer optimizers
-        `quality(b)`: a compressor's bound on E|C(v) - v|^2 / |v|^2 for b entries; it is omega if
-            `Unbiased`, and 1 - delta if `Contractive`
-"""
+"""Compatibility checks between architectures and the other components of a variant."""
 
 from __future__ import annotations
 
@@ -15,10 +9,10 @@ from mpiddl.optim import Optimizers
 from mpiddl.synchronization import Synchronization
 
 __all__ = [
-    "require_answers",
-    "require_as_it_is",
+    "require_downlink",
     "require_exact",
     "require_gradients",
+    "require_identity_outer",
     "require_models",
     "require_stale",
 ]
@@ -29,61 +23,53 @@ LOSSLESS_TOLERANCE = (
 
 
 def require_models(
-    architecture: object, channel: Channel, seats: Optimizers, *, feedback: bool = False
+    architecture: object, channel: Channel, optimizers: Optimizers, *, feedback: bool = False
 ) -> None:
     """Raise ConfigurationError unless the optimizers and the channel support exchanging models.
 
     Parameters
     ----------
-    architecture : object
-        The architecture, for error messages.
-    channel : Channel
-        The compression channel.
-    seats : Optimizers
-        The inner and outer optimizer.
     feedback : bool
         Whether error feedback on models is allowed.
     """
     channel.compressor.quality(1)  # rejects compressors without an error bound
-    if seats.inner is None:
+    if optimizers.inner is None:
         raise ConfigurationError(
             f"{architecture} exchanges models, so it requires an inner optimizer: use "
-            f"{seats.outer}>sgd:1"
+            f"{optimizers.outer}>sgd:1"
         )
-    # remembers: keeps a residual
-    if channel.remembers and (getattr(channel, "momentum", False) or not feedback):
+    if channel.has_residual and (getattr(channel, "momentum", False) or not feedback):
         raise ConfigurationError(
             f"{architecture} exchanges models, but {channel} keeps a residual of updates: use "
             "allreduce, or a channel without error feedback"
         )
 
 
-def require_answers(down: str) -> None:
+def require_downlink(down: str) -> None:
     """Raise ConfigurationError if a server cannot send models through the channel `down`."""
     if "," in down:
         raise ConfigurationError(f"down={down}: the compressor can have at most one option")
     channel = parse_channel(down)
-    if channel.remembers:
+    if channel.has_residual:
         raise ConfigurationError(
             f"servers reply with models, but {down} keeps a residual of updates: compress "
             f"differences instead, as in down=diff+{channel.compressor}"
         )
     compressor = channel.compressor
     compressor.quality(1)  # rejects compressors without an error bound
-    # alone: the compressor's form outside a synchronous all-reduce
-    if compressor != compressor.alone:
+    if compressor != compressor.standalone:
         raise ConfigurationError(
             f"a server compresses independently, but {compressor} requires all ranks: use "
-            f"{compressor.alone}"
+            f"{compressor.standalone}"
         )
 
 
-def require_as_it_is(architecture: object, seats: Optimizers) -> None:
+def require_identity_outer(architecture: object, optimizers: Optimizers) -> None:
     """Raise ConfigurationError unless the outer optimizer applies updates unchanged (sgd:1)."""
-    if not getattr(seats.outer, "as_it_is", False):
+    if not getattr(optimizers.outer, "is_identity", False):
         raise ConfigurationError(
             f"{architecture} requires the mixed model to be used unchanged, but the outer "
-            f"optimizer {seats.outer} modifies it: use {seats.inner}>sgd:1"
+            f"optimizer {optimizers.outer} modifies it: use {optimizers.inner}>sgd:1"
         )
 
 
@@ -94,8 +80,7 @@ def require_exact(architecture: object, channel: Channel) -> None:
     """
     quality = channel.compressor.quality(1 << 20)
     exact = str(channel.compressor) == "identity"
-    # refers: keeps reference vectors
-    if channel.refers or not (
+    if channel.has_reference or not (
         exact or isinstance(quality, Contractive) and 1 - quality.delta < LOSSLESS_TOLERANCE
     ):
         raise ConfigurationError(
@@ -115,25 +100,21 @@ def require_stale(architecture: object, sync: Synchronization) -> None:
         )
 
 
-def require_gradients(architecture: object, channel: Channel, seats: Optimizers) -> None:
+def require_gradients(architecture: object, channel: Channel, optimizers: Optimizers) -> None:
     """Raise ConfigurationError unless servers receive gradients whose squares are not inflated.
 
     Parameters
     ----------
-    architecture : object
-        The architecture, for error messages.
-    channel : Channel
-        The compression applied to the gradients.
-    seats : Optimizers
+    optimizers : Optimizers
         The optimizers; with an inner one, model updates are sent instead of gradients.
     """
-    if seats.inner is not None:
+    if optimizers.inner is not None:
         raise ConfigurationError(
             f"{architecture} corrects gradients, but with an inner optimizer workers send model "
-            f"updates: use none>{seats.inner}, or ps"
+            f"updates: use none>{optimizers.inner}, or ps"
         )
     quality = channel.compressor.quality(REFERENCE_LENGTH)
-    if isinstance(quality, Unbiased) and quality.omega and not channel.refers:
+    if isinstance(quality, Unbiased) and quality.omega and not channel.has_reference:
         raise ConfigurationError(
             f"{architecture} squares the received gradients, and the variance of {channel} "
             f"inflates the squares: use identity or diff+{channel}"

@@ -4,14 +4,11 @@ Source  Tang, Lian, Yan, Zhang & Liu, "D2: decentralized training over decentral
         2018, Algorithm 1.  arXiv:1803.07068
 Paper   X_1 = W (X_0 - gam G_0);   X_{t+1} = W (2 X_t - X_{t-1} - gam (G_t - G_{t-1}))
 Notation
-        gam G_t: the update `lane.delta` of round t
-        X_t: `lane.anchor`, the model at the start of the round
-        X_t - gam G_t: `lane.x`
+        gam G_t: the update `bucket.delta` of round t
+        X_t: `bucket.anchor`, the model at the start of the round
+        X_t - gam G_t: `bucket.x`
         X_{t-1} - gam G_{t-1}: `previous` (b,)
         W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
-        `station`: the exchange's context
-        `lane`: the bucket's state
-        `seats`: the inner and outer optimizers
 Cost    as gossip, plus one vector (b,)
 Quality data heterogeneity (zeta) does not prevent consensus; requires lambda_min(W) > -1/3
 Differs from the paper: the default gamma gives (I + W) / 2, which is valid for any W. The mixed
@@ -28,7 +25,7 @@ from typing import ClassVar
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext, architectures
-from mpiddl.architecture.checks import require_as_it_is, require_models
+from mpiddl.architecture.checks import require_identity_outer, require_models
 from mpiddl.architecture.gossip_exchange import GossipExchange
 from mpiddl.architecture.neighbours import Neighbours
 from mpiddl.architecture.weights import check_mixing
@@ -51,9 +48,11 @@ class D2(Neighbours):
 
     gamma: float = 0.5
 
-    gradients: ClassVar[bool] = False  # models are exchanged
+    sends_gradients: ClassVar[bool] = False
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Validate the configuration for D2.
 
         Raises
@@ -62,14 +61,14 @@ class D2(Neighbours):
             If W is time-varying, asymmetric or has too small an eigenvalue, `sync` has local steps
             or staleness, the outer optimizer is not sgd:1, or the channel keeps a residual.
         """
-        self.require_all(sync)  # rejects staleness
+        self.require_synchronous(sync)
         if sync.period > 1:
             raise ConfigurationError(
                 f"{self} corrects for the heterogeneity of a single step, so it does not support "
                 f"local steps: use bsp, or gossip:{self.graph} with {sync}"
             )
-        require_models(self, channel, seats)
-        require_as_it_is(self, seats)  # the outer optimizer must be sgd:1
+        require_models(self, channel, optimizers)
+        require_identity_outer(self, optimizers)
         w = self.matrix(size)
         check_mixing([w], self.graph)
         self._check_eigenvalues(w)
@@ -87,23 +86,23 @@ class D2(Neighbours):
                 f"{len(w)} ranks the smallest is {least:.4f}: use gamma=0.5, which works for any W"
             )
 
-    def open(self, station: ExchangeContext) -> Exchange:
+    def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        return _Exchange(station, [self.matrix(station.comm.size)], self.gamma, adapt_later=False)
+        return _Exchange(context, [self.matrix(context.comm.size)], self.gamma, adapt_later=False)
 
 
 class _Exchange(GossipExchange):
     previous: Array | None = None  # None before the first round
 
-    def model(self, finite: bool) -> Array:
+    def vector_to_mix(self, finite: bool) -> Array:
         """Return the corrected model (b,) to mix, or the NaN update after divergence."""
-        lane, xp = self.lane, namespace(self.lane.x)
+        bucket, xp = self.bucket, namespace(self.bucket.x)
         if not finite:
-            return lane.delta
+            return bucket.delta
         if self.previous is None:
-            self.previous, self.corrected = lane.x.copy(), lane.x.copy()
+            self.previous, self.corrected = bucket.x.copy(), bucket.x.copy()
             return self.corrected
-        xp.subtract(lane.anchor, self.previous, out=self.corrected)
-        self.corrected += lane.x
-        self.previous[...] = lane.x
+        xp.subtract(bucket.anchor, self.previous, out=self.corrected)
+        self.corrected += bucket.x
+        self.previous[...] = bucket.x
         return self.corrected

@@ -10,12 +10,6 @@ Notation
         b_i: `sent_to[i]`
         m_t: `square`
         *: the elementwise product
-        gam: step size
-        `station`: the exchange's context
-        `line`: channel state
-        `seats`: the inner and outer optimizers
-        `Served`: the base class of parameter servers; `down` compresses their replies
-        `clocks`: the number of rounds of each worker
 Cost    as ps; a server stores one copy of its shard per worker
 Differs from the paper: gradients are weighted by 1/n, as in server.py. b_i is the model as worker i
 decodes it, after any compression.
@@ -28,7 +22,7 @@ from math import isfinite
 
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_gradients, require_stale
-from mpiddl.architecture.parameter_server import Served
+from mpiddl.architecture.parameter_server import ServerArchitecture
 from mpiddl.architecture.server import AsyncServer, Server, Shard
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Request
@@ -44,7 +38,7 @@ __all__ = ["DelayCompensated"]
 
 @architectures.register("dc_asgd")
 @dataclass(frozen=True)
-class DelayCompensated(Served):
+class DelayCompensated(ServerArchitecture):
     """Parameter server that compensates for gradient delay.
 
     Parameters
@@ -53,13 +47,6 @@ class DelayCompensated(Served):
         Strength of the correction, nonnegative; 0 is equivalent to ps.
     decay : float
         Decay of the moving average of squared gradients, in [0, 1); 0 keeps lam constant.
-    servers, down
-        As in `Served`.
-
-    Raises
-    ------
-    ConfigurationError
-        As in `Served`, or if `lam` or `decay` is out of range.
     """
 
     lam: float = 0.04
@@ -77,31 +64,32 @@ class DelayCompensated(Served):
                 f"dc_asgd:{self.lam},decay=0.95"
             )
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
-        """Run the checks of `Served`, and require stale gradients."""
-        super().check(channel, seats, sync, size)
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
+        """Run the checks of `ServerArchitecture`, and require stale gradients."""
+        super().check(channel, optimizers, sync, size)
         require_stale(self, sync)
-        require_gradients(self, channel, seats)
+        require_gradients(self, channel, optimizers)
 
-    def serve(self, station: ExchangeContext, shard: Shard, down: Channel) -> Server:
+    def make_server(self, context: ExchangeContext, shard: Shard, down: Channel) -> Server:
         """Return the server of a shard."""
-        return _Server(station, shard, down, self)
+        return _Server(context, shard, down, self)
 
 
 class _Server(AsyncServer):
     def __init__(
-        self, station: ExchangeContext, shard: Shard, down: Channel, config: DelayCompensated
+        self, context: ExchangeContext, shard: Shard, down: Channel, config: DelayCompensated
     ) -> None:
-        super().__init__(station, shard, down)
+        super().__init__(context, shard, down)
         xp = namespace(self.x)
         self.config = config
         self.sent_to = [self.x.copy() for _ in self.clocks]
         self.square, self.scratch = xp.zeros_like(self.x), xp.empty_like(self.x)
 
-    def move(self, worker: int, delay: int, nbytes: int) -> None:
+    def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
         """Apply the delay-compensated gradient of `worker`, which is built in `mean`."""
-        # heard: decode the worker's last push
-        xp, n, g = namespace(self.x), len(self.clocks), self.heard(worker, nbytes)
+        xp, n, g = namespace(self.x), len(self.clocks), self.decode_push(worker, nbytes)
         xp.subtract(self.x, self.sent_to[worker], out=self.mean)
         xp.multiply(g, g, out=self.scratch)
         self.mean *= self.scratch
@@ -110,9 +98,7 @@ class _Server(AsyncServer):
             self._adapt()
         self.mean += g
         self.mean /= n
-        # taken: pushes processed so far
-        # apply_fraction: an optimizer step; the last argument scales its L2 penalty
-        apply_fraction(self.outer, self.x, self.mean, self.taken // n, 1 / n)
+        apply_fraction(self.outer, self.x, self.mean, self.pushes // n, 1 / n)
 
     def _adapt(self) -> None:
         """Divide the correction by the running RMS; `scratch` holds the new squared gradient."""
@@ -124,9 +110,9 @@ class _Server(AsyncServer):
         namespace(self.x).sqrt(self.scratch, out=self.scratch)
         self.mean /= self.scratch
 
-    def answer(
-        self, worker: int, row: list[int], missing: int, line: ChannelState, payload: Array
+    def send_reply(
+        self, worker: int, row: list[int], missing: int, state: ChannelState, payload: Array
     ) -> Request:
         """Send the reply, and keep the model that `worker` will decode from it."""
-        self.sent_to[worker][...] = line.said()  # said(): the last message sent, decompressed
-        return super().answer(worker, row, missing, line, payload)
+        self.sent_to[worker][...] = state.decompressed()
+        return super().send_reply(worker, row, missing, state, payload)

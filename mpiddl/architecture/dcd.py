@@ -4,17 +4,11 @@ Source  Tang, Gan, Zhang, Zhang & Liu, "Communication compression for decentrali
         NeurIPS 2018, Algorithm 1.  arXiv:1803.06443
 Paper   Z_t = W X_t - gam G_t - X_t;   send C(Z_t);   X_{t+1} = X_t + C(Z_t)
 Notation
-        gam G_t: the update `lane.delta` of round t
-        X_t: `lane.anchor`, the model at the start of the round
-        C(Z_t): `line.said`, the sent message, decompressed
+        gam G_t: the update `bucket.delta` of round t
+        X_t: `bucket.anchor`, the model at the start of the round
+        C(Z_t): `state.decompressed`
         W X_t - X_t: `difference` (b,), initially 0
         W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
-        `station`: the exchange's context
-        `lane`: the bucket's state
-        `line`: channel state
-        `seats`: the inner and outer optimizers
-        `clock`: round index
-        `outer`: the optimizer that applies a round's aggregated update
 Cost    as gossip, plus one vector (b,)
 Quality C must be unbiased with variance omega |Z|^2. The consensus error is bounded if
         lambda^2 + omega |I - W|^2 < 1, lambda = |W - J|. Otherwise models may diverge, whereas
@@ -29,7 +23,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
-from mpiddl.architecture.checks import require_as_it_is, require_models
+from mpiddl.architecture.checks import require_identity_outer, require_models
 from mpiddl.architecture.gossip_exchange import GossipExchange
 from mpiddl.architecture.neighbours import Neighbours
 from mpiddl.architecture.weights import check_mixing
@@ -48,9 +42,11 @@ __all__ = ["DCD"]
 class DCD(Neighbours):
     """Compress the change due to mixing and the local step, then send and apply it."""
 
-    gradients: ClassVar[bool] = False  # models are exchanged
+    sends_gradients: ClassVar[bool] = False
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Validate the configuration for DCD-PSGD.
 
         Raises
@@ -59,35 +55,35 @@ class DCD(Neighbours):
             If `sync` allows staleness, the graph is time-varying or does not mix, the outer
             optimizer is not sgd:1, or the channel keeps a residual or a reference vector.
         """
-        self.require_all(sync)  # rejects staleness
-        require_models(self, channel, seats)
-        require_as_it_is(self, seats)  # the outer optimizer must be sgd:1
+        self.require_synchronous(sync)
+        require_models(self, channel, optimizers)
+        require_identity_outer(self, optimizers)
         check_mixing([self.matrix(size)], self.graph)
-        if channel.refers:  # refers: keeps reference vectors
+        if channel.has_reference:
             raise ConfigurationError(
                 f"{self} already tracks the neighbours' models, and {channel} would do so again: "
                 f"use {channel.compressor}, or gossip:{self.graph} with {channel}"
             )
 
-    def open(self, station: ExchangeContext) -> Exchange:
+    def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        return _Exchange(station, [self.matrix(station.comm.size)], self.gamma, adapt_later=False)
+        return _Exchange(context, [self.matrix(context.comm.size)], self.gamma, adapt_later=False)
 
 
 class _Exchange(GossipExchange):
     difference: Array | None = None  # None before the first round
 
-    def model(self, finite: bool) -> Array:
+    def vector_to_mix(self, finite: bool) -> Array:
         """Return Z (b,), the model difference to compress and send."""
         if self.difference is None:
-            self.difference = namespace(self.lane.x).zeros_like(self.lane.x)
-        self.difference -= self.lane.delta
+            self.difference = namespace(self.bucket.x).zeros_like(self.bucket.x)
+        self.difference -= self.bucket.delta
         return self.difference
 
-    def move(self, mixed: Array) -> None:
+    def apply_mixed(self, mixed: Array) -> None:
         """Add C(Z) to the model; `mixed` (b,) is Z + W C(Z) - C(Z)."""
-        lane, xp = self.lane, namespace(self.lane.x)
-        xp.add(mixed, lane.delta, out=self.difference)
-        xp.multiply(self.mixer.line.said(), -1, out=self.part)  # part: a scratch vector
-        lane.outer.apply(lane.anchor, self.part, self.clock)
-        lane.x[...] = lane.anchor
+        bucket, xp = self.bucket, namespace(self.bucket.x)
+        xp.add(mixed, bucket.delta, out=self.difference)
+        xp.multiply(self.mixer.state.decompressed(), -1, out=self.scratch)
+        bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
+        bucket.x[...] = bucket.anchor

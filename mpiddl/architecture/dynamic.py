@@ -5,15 +5,10 @@ Source  Kamp et al., "Communication-efficient distributed online prediction by d
         2018, both ECML PKDD
 Paper   if (1/n) sum_j |x_j - r|^2 > Delta:   r, x_1 .. x_n <- (1/n) sum_j x_j
 Notation
-        x_j: `lane.x`
-        r: `lane.anchor`, the last average
-        r - x_j: `lane.delta`, averaged
+        x_j: `bucket.x`
+        r: `bucket.anchor`, the last average
+        r - x_j: `bucket.delta`, averaged
         Delta: `threshold`
-        `station`: the exchange's context
-        `lane`: the bucket's state
-        `seats`: the inner and outer optimizers
-        `clock`: round index
-        `outer`: the optimizer that applies a round's aggregated update
 Cost    one scalar all-reduce per round; one all-reduce or all-gather of updates per synchronization
 Quality the variance of the models is at most Delta after every pull; Delta = 0 is local SGD
 Differs from the paper: the mean squared distance is all-reduced, so all ranks make the same
@@ -29,7 +24,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from mpiddl.architecture import ExchangeContext, Peers, architectures
+from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
 from mpiddl.architecture.means import Means
 from mpiddl.architecture.scatter import reduction, require_scatter
 from mpiddl.arrays import Array, on_host
@@ -50,7 +45,7 @@ DRIFT_TAG = 1  # tag of the scalar all-reduce; updates use tag 0
 
 @architectures.register("dynamic")
 @dataclass(frozen=True)
-class Dynamic(Peers):
+class Dynamic(ServerlessArchitecture):
     """Average the models when their drift exceeds a threshold.
 
     Parameters
@@ -59,11 +54,6 @@ class Dynamic(Peers):
         Delta, nonnegative: the mean squared distance above which workers synchronize.
     collective, gather, reduce : str
         As in `AllReduce`.
-
-    Raises
-    ------
-    ConfigurationError
-        If an argument is invalid.
     """
 
     threshold: float
@@ -71,8 +61,10 @@ class Dynamic(Peers):
     gather: str = field(default="bruck", kw_only=True)
     reduce: str = field(default="", kw_only=True)
 
-    gradients: ClassVar[bool] = False  # workers update their own models between synchronizations
-    one_mean: ClassVar[bool] = True  # whether all ranks compute the same mean
+    sends_gradients: ClassVar[bool] = (
+        False  # workers update their own models between synchronizations
+    )
+    global_mean: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         if not is_number(self.threshold) or not self.threshold >= 0:
@@ -84,7 +76,9 @@ class Dynamic(Peers):
         allgathers[str(self.gather)]
         reduction(self.reduce, self.collective)
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Require a valid group size, zero staleness and an inner optimizer."""
         collective(self.collective, size)
         if self.reduce == "scatter":
@@ -94,22 +88,24 @@ class Dynamic(Peers):
                 f"{self} makes a collective decision in every round, but {sync} allows staleness: "
                 "use bsp or local:4"
             )
-        if seats.inner is None:
-            raise ConfigurationError(f"{self} requires an inner optimizer: use {seats.outer}>sgd:1")
+        if optimizers.inner is None:
+            raise ConfigurationError(
+                f"{self} requires an inner optimizer: use {optimizers.outer}>sgd:1"
+            )
         require_tags(self.collective)
 
-    def open(self, station: ExchangeContext) -> Exchange:
+    def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        prepare(self.collective, station.comm)
+        prepare(self.collective, context.comm)
         collectives = collective(self.collective), allgathers[self.gather]
         form = reduction(self.reduce, self.collective)
-        means = Means(station, *collectives, reduce=form, warn=not self.reduce)
-        return _Exchange(station, means, self.threshold)
+        means = Means(context, *collectives, reduce=form, warn=not self.reduce)
+        return _Exchange(context, means, self.threshold)
 
 
 class _Exchange(Exchange):
-    def __init__(self, station: ExchangeContext, means: Means, threshold: float) -> None:
-        self.lane, self.comm, self.engine = station.lane, station.comm, station.engine
+    def __init__(self, context: ExchangeContext, means: Means, threshold: float) -> None:
+        self.bucket, self.comm, self.engine = context.bucket, context.comm, context.engine
         self.means, self.threshold = means, threshold
         self.handle: Handle[Array | None]
 
@@ -118,20 +114,20 @@ class _Exchange(Exchange):
 
     def _synchronize(self, finite: bool) -> Task[Array | None]:
         """Return the mean update if the drift exceeds the threshold, else None."""
-        delta = self.lane.delta
+        delta = self.bucket.delta
         variance = np.array([float(on_host((delta * delta).sum(keepdims=True))[0])])
         yield from self.means.allreduce(self.comm, variance, DRIFT_TAG)
         if variance[0] / self.comm.size <= self.threshold:  # false for NaN, which must propagate
             return None
-        mean = self.means.say(delta, finite)  # say: encode, and return the pending mean
-        yield from mean.travel()  # travel: run the collective
-        return (yield from mean.take())  # take: decode the mean
+        mean = self.means.encode(delta, finite)
+        yield from mean.communicate()
+        return (yield from mean.decode())
 
-    def arrive(self) -> Generator[Wait, None, None]:
+    def wait_for_push(self) -> Generator[Wait, None, None]:
         yield self.handle
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         yield self.handle
         if self.handle.value is not None:
-            self.lane.outer.apply(self.lane.anchor, self.handle.value, at_least)
-            self.lane.x[...] = self.lane.anchor
+            self.bucket.outer.apply(self.bucket.anchor, self.handle.value, at_least)
+            self.bucket.x[...] = self.bucket.anchor

@@ -8,12 +8,7 @@ Paper   once a quorum is ready all ranks participate; stragglers contribute 0 no
         later;   x <- x - gam (1/n) sum_j G_j
 Notation
         G_j: the pending update of rank j, compressed
-        x: `Agreed.x`, the global model
-        gam: step size
-        `station`: the exchange's context
-        `lane`: the bucket's state or index
-        `anchor`: the last synchronized model
-        `script`: the event order of an earlier run, to replay
+        x: `GlobalModel.x`, the global model
 Idea    Ranks notify rank 0 of each push. If no round is in progress, rank 0 starts one once a
         quorum has pending updates, or sooner if too few ranks lag behind the slowest of those to
         complete it: ranks that are ahead may be blocked themselves, and waiting for them would
@@ -45,16 +40,16 @@ import numpy as np
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.means import Means
-from mpiddl.architecture.scripts import REMEDY, require_choices
+from mpiddl.architecture.replay import REMEDY, require_choices
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator, Request
 from mpiddl.comm.engine import Engine, Task, Wait
 from mpiddl.errors import ConfigurationError, ProtocolError
-from mpiddl.event_log import Script
+from mpiddl.event_log import ReplayOrder
 from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.replica import BucketState, Exchange
 
-__all__ = ["Agreed", "Calls", "EagerExchange", "require_rounds", "slowest"]
+__all__ = ["EagerExchange", "GlobalModel", "RoundStarter", "require_rounds", "slowest"]
 
 
 def slowest(counts: Sequence[int], clocks: Sequence[int]) -> float:
@@ -63,45 +58,47 @@ def slowest(counts: Sequence[int], clocks: Sequence[int]) -> float:
     return min(behind, default=inf)
 
 
-class Agreed:
+class GlobalModel:
     """The global model x (b,) and the number of updates of each worker that it includes.
 
-    During replay, rounds that complete earlier than the script reads them are queued.
+    During replay, rounds that complete earlier than the replay order reads them are queued.
 
     Parameters
     ----------
-    lane : BucketState
+    bucket : BucketState
         Provides the initial model and the outer optimizer.
-    clocks : sequence of int
-        Number of clocks per worker.
     until : int or None
         Maximum number of rounds to apply for now; None for no limit.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("clocks",)  # not in checkpoints
+    transient: ClassVar[tuple[str, ...]] = ("clocks",)
 
-    def __init__(self, lane: BucketState, clocks: Sequence[int], until: int | None) -> None:
-        self.x, self.outer, self.clocks, self.until = lane.anchor.copy(), lane.outer, clocks, until
+    def __init__(self, bucket: BucketState, clocks: Sequence[int], until: int | None) -> None:
+        self.x, self.outer, self.clocks, self.until = (
+            bucket.anchor.copy(),
+            bucket.outer,
+            clocks,
+            until,
+        )
         self.counts: Sequence[int] = [0] * len(clocks)
         self.slowest: float = 0  # updates in x of the slowest unfinished worker; inf if none
         self.rounds = 0
-        self.early: deque[tuple[Array, Sequence[int]]] = deque()  # queued (mean, counts)
+        self.queued: deque[tuple[Array, Sequence[int]]] = deque()  # queued (mean, counts)
 
     def put(self, mean: Array, counts: Sequence[int]) -> None:
         """Apply or queue a round's `mean` (b,); `counts` are the cumulative updates per worker."""
         if self.rounds == self.until:
-            self.early.append((mean.copy(), counts))
+            self.queued.append((mean.copy(), counts))
         else:
             self._apply(mean, counts)
 
-    def go_to(self, until: int | None) -> None:
+    def advance_to(self, until: int | None) -> None:
         """Raise the limit to `until` rounds and apply queued rounds up to it."""
         self.until = until
-        while self.early and self.rounds != until:
-            self._apply(*self.early.popleft())
+        while self.queued and self.rounds != until:
+            self._apply(*self.queued.popleft())
 
     def _apply(self, mean: Array, counts: Sequence[int]) -> None:
-        # apply_fraction: an optimizer step; the last argument scales its L2 penalty
         apply_fraction(
             self.outer,
             self.x,
@@ -117,20 +114,16 @@ PUSH_TAG, START_TAG = 1, 2  # tags of push notifications and start messages; upd
 EMPTY_MESSAGE = np.empty(0, np.uint8)
 
 
-class Calls:
+class RoundStarter:
     """One rank's side of the protocol that starts rounds.
 
     Parameters
     ----------
-    comm : Communicator
-        The bucket's communicator.
     engine : Engine
         Runs the tasks in which rank 0 receives push notifications.
-    clocks : sequence of int
-        Number of clocks per worker.
     quorum : int
         Number of ranks that must have a pending update.
-    script : sequence of sequence of int, or None
+    replay_order : sequence of sequence of int, or None
         The cumulative updates per rank to replay in each round; None for arrival order.
     """
 
@@ -142,9 +135,9 @@ class Calls:
         engine: Engine,
         clocks: Sequence[int],
         quorum: int,
-        script: Sequence[Sequence[int]] | None,
+        replay_order: Sequence[Sequence[int]] | None,
     ) -> None:
-        self.comm, self.clocks, self.quorum, self.script = comm, clocks, quorum, script
+        self.comm, self.clocks, self.quorum, self.replay_order = comm, clocks, quorum, replay_order
         # per rank: updates announced to rank 0, and updates included in rounds so far
         self.pushed, self.counts, self.rounds = [0] * comm.size, [0] * comm.size, 0
         self.begin = Request(done=True)  # completes when rank 0 may start a round
@@ -180,7 +173,7 @@ class Calls:
         else:
             self.begin = Request("a quorum", done=self._enough())
             yield self.begin
-            counts[:] = self.pushed if self.script is None else self.script[self.rounds]
+            counts[:] = self.pushed if self.replay_order is None else self.replay_order[self.rounds]
         for child in _children(rank, self.comm.size):
             self.comm.isend(counts, child, START_TAG)
         self.counts, self.rounds = [int(count) for count in counts], self.rounds + 1
@@ -188,8 +181,8 @@ class Calls:
 
     def _enough(self) -> bool:
         """Return whether enough ranks have a pending update to start a round."""
-        if self.script is not None:
-            due = self.script[self.rounds]
+        if self.replay_order is not None:
+            due = self.replay_order[self.rounds]
             return all(pushed >= number for pushed, number in zip(self.pushed, due, strict=True))
         pending = [p for p, count in zip(self.pushed, self.counts, strict=True) if p > count]
         if not pending or len(pending) >= self.quorum:
@@ -214,153 +207,163 @@ class EagerExchange(Exchange):
     Each round logs an event: `place` is the rank, `choice` the number of updates it has
     contributed, `clock` the latest of them, and `delay` the rounds since the model for that
     gradient was pulled (-1 without a new update). Each pull logs one at place n + rank, with the
-    number of rounds in x as `choice`. A replay script fixes both.
+    number of rounds in x as `choice`. A replay order fixes both.
 
     Parameters
     ----------
-    station : ExchangeContext
-        The context of this bucket and rank.
-    means : Means
-        Computes the mean of each round.
     quorum : int
         Number of ranks that must have a pending update.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("clocks", "limits", "ledger", "news", "nothing")
+    transient: ClassVar[tuple[str, ...]] = ("clocks", "limits", "event_log", "pending", "zeros")
 
-    def __init__(self, station: ExchangeContext, means: Means, quorum: int) -> None:
-        lane, comm, engine, recorder = station.lane, station.comm, station.engine, station.recorder
-        # ledger: the event log
-        self.lane, self.me, self.means, self.ledger = lane, comm.rank, means, recorder.ledger
-        self.clocks, self.staleness, script = recorder.clocks, station.sync.staleness, None
-        index, places = lane.bucket.index, range(comm.size)
+    def __init__(self, context: ExchangeContext, means: Means, quorum: int) -> None:
+        bucket, comm, engine, recorder = (
+            context.bucket,
+            context.comm,
+            context.engine,
+            context.recorder,
+        )
+        self.bucket, self.me, self.means, self.event_log = (
+            bucket,
+            comm.rank,
+            means,
+            recorder.event_log,
+        )
+        self.clocks, self.staleness, replay_order = recorder.clocks, context.sync.staleness, None
+        index, places = bucket.index, range(comm.size)
         # (bucket, place) in the event log of this rank's contributions, and of its pulls
-        self.says, self.reads = (index, self.me), (index, comm.size + self.me)
+        self.push_place, self.pull_place = (index, self.me), (index, comm.size + self.me)
         self.due: list[int] | None = None  # during replay: the number of rounds in x at each pull
-        if recorder.script is not None:
-            script = list(zip(*(recorder.script[index, place] for place in places), strict=True))
-            self.due = [int(number) for number in recorder.script[self.reads]]
-        self.news, self.known = lane.x.copy(), True  # the pending update; whether it is finite
-        self.nothing = namespace(lane.x).zeros_like(lane.x)  # sent when no update is pending
+        if recorder.replay_order is not None:
+            replay_order = list(
+                zip(*(recorder.replay_order[index, place] for place in places), strict=True)
+            )
+            self.due = [int(number) for number in recorder.replay_order[self.pull_place]]
+        self.pending, self.pending_finite = (
+            bucket.x.copy(),
+            True,
+        )  # the pending update; whether it is finite
+        self.zeros = namespace(bucket.x).zeros_like(bucket.x)  # sent when no update is pending
         self.pushed = self.sent = self.read = 0  # updates pushed and contributed; rounds in x
-        self.limits = station.limits  # limits: the rounds of each worker that others may wait for
-        self.agreed = Agreed(lane, self.limits, self.due[0] if self.due else None)
-        self.calls = Calls(comm, engine, self.limits, quorum, script)
+        self.limits = context.limits
+        self.global_model = GlobalModel(bucket, self.limits, self.due[0] if self.due else None)
+        self.starter = RoundStarter(comm, engine, self.limits, quorum, replay_order)
         self.rounds = engine.start(self._participate(), "rounds of the all-reduce")
 
     def push(self, clock: int, finite: bool) -> None:
         """Store the update for the next round and notify rank 0."""
-        self.news[...], self.known, self.pushed = self.lane.delta, finite, clock + 1
-        self.calls.push()
+        self.pending[...], self.pending_finite, self.pushed = self.bucket.delta, finite, clock + 1
+        self.starter.push()
 
     def _participate(self) -> Task[None]:
-        while self.calls.counts != list(self.clocks):
-            counts = yield from self.calls.next()
+        while self.starter.counts != list(self.clocks):
+            counts = yield from self.starter.next()
             number, new = counts[self.me], counts[self.me] > self.sent
-            # say: encode, and return the pending mean
-            mean = self.means.say(*((self.news, self.known) if new else (self.nothing, True)))
-            delay = self.calls.rounds - 1 - self.read if new else -1
-            # take_in: add a row to the event log
-            self.ledger.take_in(*self.says, number, self.me, number - 1, delay, mean.nbytes)
-            yield from mean.travel()  # travel: run the collective
+            mean = self.means.encode(
+                *((self.pending, self.pending_finite) if new else (self.zeros, True))
+            )
+            delay = self.starter.rounds - 1 - self.read if new else -1
+            self.event_log.record(*self.push_place, number, self.me, number - 1, delay, mean.nbytes)
+            yield from mean.communicate()
             self.sent = number
-            self.agreed.put((yield from mean.take()), counts)
+            self.global_model.put((yield from mean.decode()), counts)
 
     def _pull_ready(self, at_least: int) -> bool:
         if self.due is not None:
-            return self.agreed.rounds == self.due[self.pushed - 1]
-        own = self.agreed.counts[self.me]
-        return own == self.pushed and self.agreed.slowest > at_least
+            return self.global_model.rounds == self.due[self.pushed - 1]
+        own = self.global_model.counts[self.me]
+        return own == self.pushed and self.global_model.slowest > at_least
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         """Update x once it includes this rank's push and all active workers' up to `at_least`."""
         yield partial(self._pull_ready, at_least)
-        missing = int(max(0, self.pushed - self.agreed.slowest))
+        missing = int(max(0, self.pushed - self.global_model.slowest))
         if missing > self.staleness:
             raise ProtocolError(f"staleness {missing} exceeds the bound {self.staleness}")
-        self.read = self.agreed.rounds
-        row = self.ledger.take_in(*self.reads, self.read, self.me, self.pushed - 1, -1)
-        self.ledger.answer(row, missing, 0)  # answer: log the staleness and the reply's size
+        self.read = self.global_model.rounds
+        row = self.event_log.record(*self.pull_place, self.read, self.me, self.pushed - 1, -1)
+        self.event_log.record_reply(row, missing, 0)
         self._apply()
         if self.due is not None and self.pushed < len(self.due):
-            self.agreed.go_to(self.due[self.pushed])
+            self.global_model.advance_to(self.due[self.pushed])
 
     def _apply(self) -> None:
-        self.lane.anchor[...] = self.agreed.x
-        self.lane.x[...] = self.agreed.x
+        self.bucket.anchor[...] = self.global_model.x
+        self.bucket.x[...] = self.global_model.x
 
     def limits_changed(self) -> None:
         """Exclude stopped workers from the staleness bound and the quorum."""
-        self.agreed.slowest = slowest(self.agreed.counts, self.limits)
-        self.calls.start_if_ready()
+        self.global_model.slowest = slowest(self.global_model.counts, self.limits)
+        self.starter.start_if_ready()
 
-    def settle(self) -> Generator[Wait, None, None]:
+    def drain(self) -> Generator[Wait, None, None]:
         """Participate in rounds until the global model includes every update."""
-        yield lambda: list(self.agreed.counts) == list(self.limits)
+        yield lambda: list(self.global_model.counts) == list(self.limits)
 
     def close(self) -> Generator[Wait, None, None]:
         """Participate in the remaining rounds, then set x to the final global model."""
-        yield [self.rounds, *self.calls.listeners]
-        self.agreed.go_to(None)
+        yield [self.rounds, *self.starter.listeners]
+        self.global_model.advance_to(None)
         self._apply()
 
 
 def require_rounds(
-    script: Script, lanes: int, clocks: Sequence[int], at_least: Callable[[int], int]
+    replay_order: ReplayOrder, buckets: int, clocks: Sequence[int], at_least: Callable[[int], int]
 ) -> None:
-    """Raise ConfigurationError unless the rounds and pulls of `script` are feasible.
+    """Raise ConfigurationError unless the rounds and pulls of `replay_order` are feasible.
 
     Parameters
     ----------
-    script : mapping
+    replay_order : mapping
         By (bucket, rank): the rank's cumulative updates in each round. By (bucket, n + rank): the
         number of rounds in x at each pull.
-    lanes : int
-        Number of buckets.
-    clocks : sequence of int
-        Number of clocks per worker.
     at_least : callable
         Maps a clock to the clock all workers must have pushed before its pull completes.
     """
     n = len(clocks)
-    rounds = [len(script.get((lane, 0), ())) for lane in range(lanes)]
-    expected = {(lane, rank): rounds[lane] for lane in range(lanes) for rank in range(n)}
-    expected |= {(lane, n + rank): end for lane in range(lanes) for rank, end in enumerate(clocks)}
-    require_choices(script, expected)
-    for lane in range(lanes):
-        sent = [[int(number) for number in script[lane, rank]] for rank in range(n)]
-        read = [[int(number) for number in script[lane, n + rank]] for rank in range(n)]
-        _require_nondecreasing(lane, "update counts", sent, clocks)
-        _require_nondecreasing(lane, "round counts", read, [rounds[lane]] * n)
-        _require_end(lane, list(zip(*sent, strict=True)), tuple(clocks))
-        _require_bound(lane, sent, read, clocks, at_least)
+    rounds = [len(replay_order.get((bucket, 0), ())) for bucket in range(buckets)]
+    expected = {(bucket, rank): rounds[bucket] for bucket in range(buckets) for rank in range(n)}
+    expected |= {
+        (bucket, n + rank): end for bucket in range(buckets) for rank, end in enumerate(clocks)
+    }
+    require_choices(replay_order, expected)
+    for bucket in range(buckets):
+        sent = [[int(number) for number in replay_order[bucket, rank]] for rank in range(n)]
+        read = [[int(number) for number in replay_order[bucket, n + rank]] for rank in range(n)]
+        _require_nondecreasing(bucket, "update counts", sent, clocks)
+        _require_nondecreasing(bucket, "round counts", read, [rounds[bucket]] * n)
+        _require_end(bucket, list(zip(*sent, strict=True)), tuple(clocks))
+        _require_bound(bucket, sent, read, clocks, at_least)
         if not _can_be_followed(sent, read, clocks):
-            raise ConfigurationError(f"the replay script of bucket {lane} would deadlock: {REMEDY}")
+            raise ConfigurationError(
+                f"the replay order of bucket {bucket} would deadlock: {REMEDY}"
+            )
 
 
 def _require_nondecreasing(
-    lane: int, what: str, choices: Sequence[Sequence[int]], ends: Sequence[int]
+    bucket: int, what: str, choices: Sequence[Sequence[int]], ends: Sequence[int]
 ) -> None:
     """Require each sequence of choices to be nondecreasing and within [0, end]."""
     for each, end in zip(choices, ends, strict=True):
         if any(one > other for one, other in pairwise([0, *each, end])):
             raise ConfigurationError(
-                f"the replay script of bucket {lane} has {what} that decrease or are out of "
+                f"the replay order of bucket {bucket} has {what} that decrease or are out of "
                 f"range: {REMEDY}"
             )
 
 
-def _require_end(lane: int, rounds: Sequence[tuple[int, ...]], clocks: tuple[int, ...]) -> None:
+def _require_end(bucket: int, rounds: Sequence[tuple[int, ...]], clocks: tuple[int, ...]) -> None:
     """Require that the last round, and no earlier one, includes all updates."""
     if [counts == clocks for counts in rounds] != [False] * (len(rounds) - 1) + [True]:
         raise ConfigurationError(
-            f"the replay script of bucket {lane} does not end at the update counts {clocks}: "
+            f"the replay order of bucket {bucket} does not end at the update counts {clocks}: "
             f"{REMEDY}"
         )
 
 
 def _require_bound(
-    lane: int,
+    bucket: int,
     sent: Sequence[Sequence[int]],
     read: Sequence[Sequence[int]],
     clocks: Sequence[int],
@@ -373,7 +376,7 @@ def _require_bound(
         fresh = all(own[rounds] > clock for clock, rounds in enumerate(pulls))
         if not fresh or any(d >= after[rounds] for d, rounds in zip(due, pulls, strict=True)):
             raise ConfigurationError(
-                f"the replay script of bucket {lane} makes rank {rank} read a model that is too "
+                f"the replay order of bucket {bucket} makes rank {rank} read a model that is too "
                 f"stale: {REMEDY}"
             )
 

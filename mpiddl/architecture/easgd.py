@@ -5,21 +5,9 @@ Source  Zhang, Choromanska & LeCun, "Deep learning with elastic averaging SGD", 
 Paper   e_i = alpha (x_i - c);   x_i <- x_i - gam g_i - e_i;   c <- c + e_i, with bsp for all i
         at once:  c <- (1 - beta) c + beta mean_i x_i
 Notation
-        x_i: `lane.x`
-        c: `Server.x`, on a worker `lane.anchor`
+        x_i: `bucket.x`
+        c: `Server.x`, on a worker `bucket.anchor`
         alpha = beta / n
-        gam: step size
-        `station`: the exchange's context
-        `lane`: the bucket's state
-        `line`: channel state
-        `seats`: the inner and outer optimizers
-        `clock`: round index
-        `Served`: the base class of parameter servers; `down` compresses their replies
-        `near`: the server, if on the worker's own rank
-        `spring`: computes e_i
-        `row`, `missing`: a push's row in the event log, and the staleness of its reply
-        `clocks`: the number of rounds of each worker
-        `outer`: the optimizer that applies a round's aggregated update
 Cost    as ps
 Differs from the paper: the elastic term is applied after the steps of a round, not with the first,
 and any optimizer may provide g_i. Worker and server both compute e_i from the decompressed x_i and
@@ -35,7 +23,7 @@ from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_models
-from mpiddl.architecture.parameter_server import Served
+from mpiddl.architecture.parameter_server import ServerArchitecture
 from mpiddl.architecture.server import AsyncServer, Server, Shard, SyncServer
 from mpiddl.architecture.worker import ShardClient
 from mpiddl.arrays import Array, namespace
@@ -46,7 +34,7 @@ from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.registry import is_number
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["ElasticArrivals", "ElasticAveraging", "ElasticEnd", "ElasticRounds"]
+__all__ = ["ElasticAsyncServer", "ElasticAveraging", "ElasticClient", "ElasticSyncServer"]
 
 
 class _ElasticTerm:
@@ -63,89 +51,88 @@ class _ElasticTerm:
         return self.e
 
 
-class ElasticRounds(SyncServer):
+class ElasticSyncServer(SyncServer):
     """Synchronous EASGD server."""
 
-    models: ClassVar[bool] = True  # workers send models, not updates
+    exchanges_models: ClassVar[bool] = True  # workers send models, not updates
 
-    def __init__(self, station: ExchangeContext, shard: Shard, down: Channel, alpha: float) -> None:
-        super().__init__(station, shard, down)
-        self.spring = _ElasticTerm(self.x, alpha)
+    def __init__(self, context: ExchangeContext, shard: Shard, down: Channel, alpha: float) -> None:
+        super().__init__(context, shard, down)
+        self.elastic_term = _ElasticTerm(self.x, alpha)
 
-    def agree(
-        self, sizes: dict[int, int], clock: int, line: ChannelState
+    def aggregate(
+        self, sizes: dict[int, int], clock: int, state: ChannelState
     ) -> tuple[ChannelState, Array]:
         """Encode the current centre, then add the elastic terms, summed in rank order."""
-        encoded = self.say(line)  # say: encode the server's x
-        c = encoded[0].said()  # said(): the last message sent, decompressed
+        encoded = self.encode_model(state)
+        c = encoded[0].decompressed()
         self.mean[...] = 0
         for worker, nbytes in sizes.items():
-            # heard: decode the worker's last push
-            self.mean -= self.spring.between(self.heard(worker, nbytes), c)
+            self.mean -= self.elastic_term.between(self.decode_push(worker, nbytes), c)
         self.outer.apply(self.x, self.mean, clock)
         return encoded
 
 
-class ElasticArrivals(AsyncServer):
+class ElasticAsyncServer(AsyncServer):
     """Asynchronous EASGD server, which updates the centre with each reply."""
 
-    models: ClassVar[bool] = True
+    exchanges_models: ClassVar[bool] = True
 
-    def __init__(self, station: ExchangeContext, shard: Shard, down: Channel, alpha: float) -> None:
-        super().__init__(station, shard, down)
-        self.spring = _ElasticTerm(self.x, alpha)
-        self.told_by = [self.x.copy() for _ in self.clocks]  # models of workers awaiting a reply
+    def __init__(self, context: ExchangeContext, shard: Shard, down: Channel, alpha: float) -> None:
+        super().__init__(context, shard, down)
+        self.elastic_term = _ElasticTerm(self.x, alpha)
+        self.worker_models = [
+            self.x.copy() for _ in self.clocks
+        ]  # models of workers awaiting a reply
 
-    def move(self, worker: int, delay: int, nbytes: int) -> None:
+    def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
         """Store the model of `worker` until the reply."""
-        self.told_by[worker][...] = self.heard(worker, nbytes)
+        self.worker_models[worker][...] = self.decode_push(worker, nbytes)
 
     def reply(self, worker: int, row: list[int], missing: int) -> None:
         """Send the current centre to `worker`, then add its elastic term."""
-        line, payload = self.say(self.lines[worker])
+        state, payload = self.encode_model(self.states[worker])
         self.mean[...] = 0
-        self.mean -= self.spring.between(self.told_by[worker], line.said())
-        # apply_fraction: an optimizer step; the last argument scales its L2 penalty
+        self.mean -= self.elastic_term.between(self.worker_models[worker], state.decompressed())
         apply_fraction(
             self.outer,
             self.x,
             self.mean,
-            (self.taken - 1) // len(self.clocks),  # taken: pushes processed so far
+            (self.pushes - 1) // len(self.clocks),
             1 / len(self.clocks),
         )
-        self.answer(worker, row, missing, line, payload)  # answer: send the reply
+        self.send_reply(worker, row, missing, state, payload)
 
 
-class ElasticEnd(ShardClient):
+class ElasticClient(ShardClient):
     """EASGD client, which sends its model and moves it toward the centre."""
 
-    models: ClassVar[bool] = True
+    exchanges_models: ClassVar[bool] = True
 
     def __init__(
         self,
-        station: ExchangeContext,
+        context: ExchangeContext,
         shard: Shard,
         down: Channel,
-        near: Server | None,
+        local_server: Server | None,
         alpha: float,
     ) -> None:
-        super().__init__(station, shard, down, near)
-        self.spring = _ElasticTerm(self.x, alpha)
+        super().__init__(context, shard, down, local_server)
+        self.elastic_term = _ElasticTerm(self.x, alpha)
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the model, or the NaN update after divergence."""
-        self.say(self.x if finite else self.delta, finite)  # say: encode and send
+        self.send(self.x if finite else self.delta, finite)
 
     def pull(self) -> None:
         """Move x toward the centre received from the server."""
-        self.hear()  # decode the centre into `anchor`
-        # spoken: the channel state of the last push
-        self.x -= self.spring.between(self.spoken.said(), self.anchor)
+        self.receive()
+        self.x -= self.elastic_term.between(self.last_state.decompressed(), self.anchor)
 
 
 @architectures.register("easgd")
 @dataclass(frozen=True)
-class ElasticAveraging(Served):
+class ElasticAveraging(ServerArchitecture):
     """Parameter server that holds the centre variable of EASGD.
 
     Parameters
@@ -153,18 +140,11 @@ class ElasticAveraging(Served):
     beta : float
         Moving rate of the centre toward the mean model per round, in (0, 1]. Workers move toward
         the centre at rate beta/n.
-    servers, down
-        As in `Served`.
-
-    Raises
-    ------
-    ConfigurationError
-        As in `Served`, or if `beta` is outside (0, 1].
     """
 
     beta: float = 0.9
 
-    gradients: ClassVar[bool] = False  # models are exchanged
+    sends_gradients: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -173,22 +153,24 @@ class ElasticAveraging(Served):
                 f"easgd requires beta in (0, 1], got {self.beta!r}: use easgd:0.9"
             )
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
-        """Run the checks of `Served`, and require support for exchanging models."""
-        super().check(channel, seats, sync, size)
-        require_models(self, channel, seats)
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
+        """Run the checks of `ServerArchitecture`, and require support for exchanging models."""
+        super().check(channel, optimizers, sync, size)
+        require_models(self, channel, optimizers)
 
-    def serve(self, station: ExchangeContext, shard: Shard, down: Channel) -> Server:
+    def make_server(self, context: ExchangeContext, shard: Shard, down: Channel) -> Server:
         """Return the server of a shard."""
-        kind = ElasticArrivals if station.sync.staleness else ElasticRounds
-        return kind(station, shard, down, self.alpha(station))
+        kind = ElasticAsyncServer if context.sync.staleness else ElasticSyncServer
+        return kind(context, shard, down, self.alpha(context))
 
-    def work(
-        self, station: ExchangeContext, shard: Shard, down: Channel, near: Server | None
+    def make_client(
+        self, context: ExchangeContext, shard: Shard, down: Channel, local_server: Server | None
     ) -> ShardClient:
         """Return the worker's client for a shard."""
-        return ElasticEnd(station, shard, down, near, self.alpha(station))
+        return ElasticClient(context, shard, down, local_server, self.alpha(context))
 
-    def alpha(self, station: ExchangeContext) -> float:
+    def alpha(self, context: ExchangeContext) -> float:
         """Return the workers' moving rate, beta / n."""
-        return self.beta / len(station.recorder.clocks)
+        return self.beta / len(context.recorder.clocks)

@@ -5,18 +5,13 @@ Source  Tang, Gan, Zhang, Zhang & Liu, "Communication compression for decentrali
 Paper   X_{t+1} = W H_t - gam G_t;   Z = X_t + (t/2) (X_{t+1} - X_t);   send C(Z)
         H_{t+1} = H_t + (2/t) (C(Z) - H_t);   t = 1, 2, ..;   H_1 = X_1
 Notation
-        gam G_t: the update `lane.delta` of round t - 1
-        X_t: `lane.anchor`, the model at the start of the round
+        gam G_t: the update `bucket.delta` of round t - 1
+        X_t: `bucket.anchor`, the model at the start of the round
         X_{t+1}: `next`
         W H_t: `estimate` (b,)
         Z: `z` (b,)
-        C(Z): `line.said`, the sent message, decompressed
+        C(Z): `state.decompressed`
         W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
-        `station`: the exchange's context
-        `lane`: the bucket's state
-        `line`: channel state
-        `clock`: round index
-        `outer`: the optimizer that applies a round's aggregated update
 Cost    as gossip, plus three vectors (b,)
 Quality if the error of C is uniformly bounded, that of H decays as 1/t. Most compressors have an
         error proportional to Z and need a decaying step size, or the error floor is above DCD's
@@ -42,35 +37,35 @@ __all__ = ["ECD"]
 class ECD(DCD):
     """Send extrapolated models and mix the resulting estimates; same requirements as `DCD`."""
 
-    def open(self, station: ExchangeContext) -> Exchange:
+    def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        return _Exchange(station, [self.matrix(station.comm.size)], self.gamma, adapt_later=False)
+        return _Exchange(context, [self.matrix(context.comm.size)], self.gamma, adapt_later=False)
 
 
 class _Exchange(GossipExchange):
     estimate: Array | None = None  # None before the first round
 
-    def model(self, finite: bool) -> Array:
+    def vector_to_mix(self, finite: bool) -> Array:
         """Return Z (b,), the model extrapolated by t/2 times the current step."""
-        lane, xp = self.lane, namespace(self.lane.x)
+        bucket, xp = self.bucket, namespace(self.bucket.x)
         if self.estimate is None:
-            self.estimate = lane.anchor.copy()
-            self.next, self.z = xp.empty_like(lane.x), xp.empty_like(lane.x)
-        xp.subtract(self.estimate, lane.delta, out=self.next)
-        xp.subtract(self.next, lane.anchor, out=self.z)
+            self.estimate = bucket.anchor.copy()
+            self.next, self.z = xp.empty_like(bucket.x), xp.empty_like(bucket.x)
+        xp.subtract(self.estimate, bucket.delta, out=self.next)
+        xp.subtract(self.next, bucket.anchor, out=self.z)
         self.z *= (self.clock + 1) / 2
-        self.z += lane.anchor
+        self.z += bucket.anchor
         return self.z
 
-    def move(self, mixed: Array) -> None:
+    def apply_mixed(self, mixed: Array) -> None:
         """Move to X_{t+1}; `mixed` (b,) is Z + W C(Z) - C(Z)."""
-        lane, xp, estimate = self.lane, namespace(self.lane.x), self.estimate
+        bucket, xp, estimate = self.bucket, namespace(self.bucket.x), self.estimate
         assert estimate is not None
-        xp.subtract(mixed, self.z, out=self.part)  # part: a scratch vector
-        self.part += self.mixer.line.said()
-        self.part -= estimate
-        self.part *= 2 / (self.clock + 1)
-        estimate += self.part
-        xp.subtract(lane.anchor, self.next, out=self.part)
-        lane.outer.apply(lane.anchor, self.part, self.clock)
-        lane.x[...] = lane.anchor
+        xp.subtract(mixed, self.z, out=self.scratch)
+        self.scratch += self.mixer.state.decompressed()
+        self.scratch -= estimate
+        self.scratch *= 2 / (self.clock + 1)
+        estimate += self.scratch
+        xp.subtract(bucket.anchor, self.next, out=self.scratch)
+        bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
+        bucket.x[...] = bucket.anchor

@@ -48,17 +48,16 @@ class TrafficMonitor:
 _monitors: WeakKeyDictionary[Engine, TrafficMonitor] = WeakKeyDictionary()  # one engine per run
 
 
-def monitor_of(station: ExchangeContext) -> TrafficMonitor | None:
+def monitor_of(context: ExchangeContext) -> TrafficMonitor | None:
     """Add a bucket to its run's monitor and return that; None except on rank 0 of several."""
-    # station: the exchange's context; lane.x: the bucket's parameters
-    n, x, compressor = station.comm.size, station.lane.x, station.channel.compressor
-    if station.comm.rank or n == 1:
+    n, x, compressor = context.comm.size, context.bucket.x, context.channel.compressor
+    if context.comm.rank or n == 1:
         return None
-    new = TrafficMonitor(f"{station.channel} on {n} ranks")
-    monitor = _monitors.setdefault(station.engine, new)
+    new = TrafficMonitor(f"{context.channel} on {n} ranks")
+    monitor = _monitors.setdefault(context.engine, new)
     monitor.buckets += 1
-    # Would sharding send less? `alone` is the compressor's form without joint collectives.
-    if scatters("auto", compressor.alone, station.key.shapes, x.size, x.dtype, n):
-        change = f" with {compressor.alone}" if compressor.linear else ""
+    # Would sharding send less? `standalone` is the compressor's form without joint collectives.
+    if scatters("auto", compressor.standalone, context.key.shapes, x.size, x.dtype, n):
+        change = f" with {compressor.standalone}" if compressor.linear else ""
         monitor.remedy = f"use allreduce:auto or allreduce:reduce=scatter{change}"
     return monitor

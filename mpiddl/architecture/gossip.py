@@ -9,16 +9,10 @@ Source  Lian et al., "Can decentralized algorithms outperform centralized algori
 Paper   mix(X)_i = x_i + gamma sum_j W_ij (h_j - h_i);   h_j = x_j after decompression
         atc:  x_i <- mix(X - gam G(X))_i;    cta:  x_i <- mix(X)_i - gam g_i(X)
 Notation
-        gam g_i: the update `lane.delta` of a round
-        h_j: `line.receive`
-        h_i: `line.said`, this rank's message, decompressed
-        `station`: the exchange's context
-        `lane`: the bucket's state
-        `line`: channel state
-        `seats`: the inner and outer optimizers
+        gam g_i: the update `bucket.delta` of a round
+        h_j: `state.receive`
+        h_i: `state.decompressed`, of this rank's message
         atc, cta: adapt (step) then combine (mix), or the reverse
-        `clocks`: the number of rounds of each worker
-        `script`: the event order of an earlier run, to replay
 Cost    per rank and round, one payload to each neighbour, in cyclic order
 Differs from the paper: one rule covers all three. With h = x and gamma = 1, mix(X) = W X is D-PSGD.
 With order atc, the channel diff+C gives CHOCO-SGD (reference vectors start at x_0 here) and ef+C
@@ -40,7 +34,7 @@ from mpiddl.architecture.stale_gossip import StaleGossipExchange, require_versio
 from mpiddl.architecture.weights import check_mixing
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
-from mpiddl.event_log import Script
+from mpiddl.event_log import ReplayOrder
 from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
@@ -57,16 +51,11 @@ class Gossip(Neighbours):
     ----------
     order : str
         "atc": adapt, then combine; "cta": combine, then adapt, as Lian et al.
-
-    Raises
-    ------
-    ConfigurationError
-        If `order` is neither of these.
     """
 
     order: str = "atc"
 
-    gradients: ClassVar[bool] = False  # models are exchanged
+    sends_gradients: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -76,7 +65,9 @@ class Gossip(Neighbours):
                 f"gossip:{self.graph},order=cta"
             )
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Raise ConfigurationError unless the graph mixes and models can be exchanged.
 
         An inner optimizer is required. Time-varying graphs and error feedback (ef+) are supported
@@ -89,22 +80,22 @@ class Gossip(Neighbours):
                 f"{self.graph} is time-varying, but {sync} mixes models from different rounds: use "
                 "a static graph such as exponential, or bsp"
             )
-        require_models(self, channel, seats, feedback=not sync.staleness)
+        require_models(self, channel, optimizers, feedback=not sync.staleness)
 
-    def check_script(
+    def check_replay(
         self,
-        script: Script,
+        replay_order: ReplayOrder,
         spans: Sequence[slice],
         size: int,
         clocks: Sequence[int],
         sync: Synchronization,
     ) -> None:
-        """Check that every model version in the replay script is available when it is mixed."""
-        require_versions(script, len(spans), self.matrices(size)[0], clocks, sync.at_least)
+        """Check that every model version in the replay order is available when it is mixed."""
+        require_versions(replay_order, len(spans), self.matrices(size)[0], clocks, sync.at_least)
 
-    def open(self, station: ExchangeContext) -> Exchange:
+    def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        matrices, adapt_later = self.matrices(station.comm.size), self.order == "cta"
-        if station.sync.staleness:
-            return StaleGossipExchange(station, matrices[0], self.gamma, adapt_later)
-        return GossipExchange(station, matrices, self.gamma, adapt_later)
+        matrices, adapt_later = self.matrices(context.comm.size), self.order == "cta"
+        if context.sync.staleness:
+            return StaleGossipExchange(context, matrices[0], self.gamma, adapt_later)
+        return GossipExchange(context, matrices, self.gamma, adapt_later)

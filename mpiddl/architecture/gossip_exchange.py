@@ -1,14 +1,4 @@
-"""Synchronous gossip: send the model, receive the neighbours' and mix; see gossip.py.
-
-Notation
-        `station`: the exchange's context
-        `lane`: the bucket's state
-        `anchor`: the last synchronized model
-        `line`: channel state
-        `clock`: round index
-        `delta`: the update of the round, anchor - x
-        `outer`: the optimizer that applies a round's aggregated update
-"""
+"""Synchronous gossip: send the model, receive the neighbours' and mix; see gossip.py."""
 
 from __future__ import annotations
 
@@ -56,32 +46,27 @@ class Mixer:
 
     Parameters
     ----------
-    station : ExchangeContext
-        The context of this bucket and rank.
     start : array (b,)
         Initial reference vector, identical on all ranks.
     matrices : sequence of float64 array (n, n)
         Mixing matrices, used cyclically.
-    gamma : float
-        Consensus step size.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("boxes", "mixed", "part")  # not in checkpoints
+    transient: ClassVar[tuple[str, ...]] = ("recv_buffers", "mixed", "scratch")
 
     def __init__(
-        self, station: ExchangeContext, start: Array, matrices: Sequence[Matrix], gamma: float = 1.0
+        self, context: ExchangeContext, start: Array, matrices: Sequence[Matrix], gamma: float = 1.0
     ) -> None:
-        xp, me = namespace(start), station.comm.rank
-        self.comm, self.gamma = station.comm, gamma
+        xp, me = namespace(start), context.comm.rank
+        self.comm, self.gamma = context.comm, gamma
         self.rounds = [Round.of(w, me) for w in matrices]
         # one channel state per matrix, so that sender and receivers see the same message sequence
-        self.lines = [station.line(start, start, shard) for shard in range(len(matrices))]
-        self.line = self.lines[0]
+        self.states = [context.open_channel(start, start, shard) for shard in range(len(matrices))]
+        self.state = self.states[0]
         sources = {source for one in self.rounds for source in one.sources}
-        # boxes: receive buffers by sender
-        self.boxes = {source: xp.empty(self.line.capacity, xp.uint8) for source in sources}
+        self.recv_buffers = {source: xp.empty(self.state.capacity, xp.uint8) for source in sources}
         # the weighted sum, and a scratch vector
-        self.mixed, self.part = xp.empty_like(start), xp.empty_like(start)
+        self.mixed, self.scratch = xp.empty_like(start), xp.empty_like(start)
         self.multiply = xp.multiply
 
     def mix(self, clock: int, model: Array, finite: bool) -> Task[Array]:
@@ -90,38 +75,44 @@ class Mixer:
         A non-finite model bypasses the channel's state. The result is valid until the next call.
         """
         at = clock % len(self.rounds)
-        line, neighbours = self.lines[at] if finite else self.lines[at].direct, self.rounds[at]
-        payload = line.send(model)
+        state, neighbours = (
+            self.states[at] if finite else self.states[at].memoryless,
+            self.rounds[at],
+        )
+        payload = state.send(model)
         sends = [self.comm.isend(payload, dest) for dest in neighbours.dests]
         receives = {
-            source: self.comm.irecv(self.boxes[source], source) for source in neighbours.sources
+            source: self.comm.irecv(self.recv_buffers[source], source)
+            for source in neighbours.sources
         }
         yield [*receives.values(), *sends]
-        self.begin()
+        self.reset()
         for source in sorted([self.comm.rank, *receives]):
             if source == self.comm.rank:
-                decoded = line.said()  # said(): the last message sent, decompressed
+                decoded = state.decompressed()
             else:
-                decoded = line.receive(source, self.boxes[source][: receives[source].nbytes])
-            self.add(neighbours.weights[source], decoded)
-        return self.end(line, model)
+                decoded = state.receive(
+                    source, self.recv_buffers[source][: receives[source].nbytes]
+                )
+            self.accumulate(neighbours.weights[source], decoded)
+        return self.combine(state, model)
 
-    def begin(self) -> None:
+    def reset(self) -> None:
         """Reset the weighted sum."""
         self.mixed[...] = 0
 
-    def add(self, weight: float, said: Array) -> None:
-        """Add the decompressed model `said` (b,) to the weighted sum."""
-        self.multiply(said, weight, out=self.part)
-        self.mixed += self.part
+    def accumulate(self, weight: float, decoded: Array) -> None:
+        """Add the decompressed model `decompressed` (b,) to the weighted sum."""
+        self.multiply(decoded, weight, out=self.scratch)
+        self.mixed += self.scratch
 
-    def end(self, line: ChannelState, model: Array) -> Array:
-        """Return model + gamma (weighted sum - h), where h is `model` (b,) as sent on `line`."""
+    def combine(self, state: ChannelState, model: Array) -> Array:
+        """Return model + gamma (weighted sum - h), where h is `model` (b,) as sent on `state`."""
         # rows of W sum to 1; if h is the model and gamma is 1, the sum is bitwise unchanged
-        self.multiply(line.said(), -self.gamma, out=self.part)
-        self.part += model
+        self.multiply(state.decompressed(), -self.gamma, out=self.scratch)
+        self.scratch += model
         self.mixed *= self.gamma
-        self.mixed += self.part
+        self.mixed += self.scratch
         return self.mixed
 
 
@@ -130,49 +121,45 @@ class GossipExchange(Exchange):
 
     Parameters
     ----------
-    station : ExchangeContext
-        The context of this bucket and rank.
     matrices : sequence of float64 array (n, n)
         Mixing matrices, used cyclically.
-    gamma : float
-        Consensus step size.
     adapt_later : bool
         Whether to mix the models from before the step and apply the step afterwards (cta).
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("part",)
+    transient: ClassVar[tuple[str, ...]] = ("scratch",)
 
     def __init__(
-        self, station: ExchangeContext, matrices: Sequence[Matrix], gamma: float, adapt_later: bool
+        self, context: ExchangeContext, matrices: Sequence[Matrix], gamma: float, adapt_later: bool
     ) -> None:
-        self.engine, self.lane, self.adapt_later = station.engine, station.lane, adapt_later
-        self.mixer = Mixer(station, station.lane.x, matrices, gamma)
-        self.part = self.mixer.part
+        self.engine, self.bucket, self.adapt_later = context.engine, context.bucket, adapt_later
+        self.mixer = Mixer(context, context.bucket.x, matrices, gamma)
+        self.scratch = self.mixer.scratch
         self.clock = -1  # the last round sent
         self.handle: Handle[Array]
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the model, or the NaN update after divergence."""
         self.clock = clock
-        task = self.mixer.mix(clock, self.model(finite), finite)
+        task = self.mixer.mix(clock, self.vector_to_mix(finite), finite)
         self.handle = self.engine.start(task, f"gossip of round {clock}")
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         """Wait for the neighbours' models of this round and apply the mixed model."""
         yield self.handle
-        self.move(self.handle.value)
+        self.apply_mixed(self.handle.value)
 
-    def model(self, finite: bool) -> Array:
+    def vector_to_mix(self, finite: bool) -> Array:
         """Return the vector (b,) to mix."""
         if not finite:
-            return self.lane.delta
-        return self.lane.anchor if self.adapt_later else self.lane.x
+            return self.bucket.delta
+        return self.bucket.anchor if self.adapt_later else self.bucket.x
 
-    def move(self, mixed: Array) -> None:
+    def apply_mixed(self, mixed: Array) -> None:
         """Apply the model `mixed` (b,) through the outer optimizer."""
-        lane = self.lane
-        namespace(lane.x).subtract(lane.anchor, mixed, out=self.part)
+        bucket = self.bucket
+        namespace(bucket.x).subtract(bucket.anchor, mixed, out=self.scratch)
         if self.adapt_later:
-            self.part += lane.delta
-        lane.outer.apply(lane.anchor, self.part, self.clock)
-        lane.x[...] = lane.anchor
+            self.scratch += bucket.delta
+        bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
+        bucket.x[...] = bucket.anchor

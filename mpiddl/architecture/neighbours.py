@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from mpiddl.architecture import Peers
+from mpiddl.architecture import ServerlessArchitecture
 from mpiddl.architecture.topology import Matrix, find, matrices_of, require_weights
 from mpiddl.architecture.weights import digest
 from mpiddl.errors import ConfigurationError
@@ -15,7 +15,7 @@ __all__ = ["Neighbours"]
 
 
 @dataclass(frozen=True)
-class Neighbours(Peers):
+class Neighbours(ServerlessArchitecture):
     """A communication graph and its mixing weights.
 
     Parameters
@@ -26,11 +26,6 @@ class Neighbours(Peers):
         Consensus step size in (0, 1]: the mixing matrix is (1 - gamma) I + gamma W.
     weights : str
         "graph" (the topology's own), "metropolis" or "fastest"; see `topology.matrices_of`.
-
-    Raises
-    ------
-    ConfigurationError
-        If `graph` or `weights` is unknown, or `gamma` is outside (0, 1].
     """
 
     graph: str
@@ -60,11 +55,11 @@ class Neighbours(Peers):
             )
         return matrices[0]
 
-    def agreed(self, size: int) -> str:
+    def fingerprint(self, size: int) -> str:
         """Return a digest of the matrices, or the error message if they cannot be built."""
         return digest(self.matrices, size)
 
-    def require_all(self, sync: Synchronization) -> None:
+    def require_synchronous(self, sync: Synchronization) -> None:
         """Raise ConfigurationError if `sync` allows staleness."""
         if sync.staleness:
             raise ConfigurationError(

@@ -6,17 +6,8 @@ Source  Lian, Zhang, Zhang & Liu, "Asynchronous decentralized parallel stochasti
 Paper   x_i <- x_i - gam g_i(x^_i);   j a random neighbour of i;   x_i, x_j <- (x_i + x_j) / 2
 Notation
         x_i: the current model of rank i
-        x^_i: `lane.x`, the copy read for the gradient, stale if x_i has been averaged since
-        gam g_i: `lane.delta`
-        gam: step size
-        `station`: the exchange's context
-        `lane`: the bucket's state or index
-        `anchor`: the last synchronized model
-        `line`: channel state
-        `seats`: the inner and outer optimizers
-        `clocks`: the number of rounds of each worker
-        `script`: the event order of an earlier run, to replay
-        `outer`: the optimizer that applies a round's aggregated update
+        x^_i: `bucket.x`, the copy read for the gradient, stale if x_i has been averaged since
+        gam g_i: `bucket.delta`
 Idea    Rank i sends x_i to j. Even while waiting itself, j replies at once with d = (x_j - x_i) / 2
         and subtracts d; i adds d on receipt. Both use the same d even if x_i changes meanwhile.
         Partners are drawn from the seed, so every rank knows which requests to expect.
@@ -52,9 +43,9 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from mpiddl.architecture import ExchangeContext, Peers, architectures
+from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
 from mpiddl.architecture.checks import require_exact, require_models
-from mpiddl.architecture.scripts import REMEDY
+from mpiddl.architecture.replay import REMEDY
 from mpiddl.architecture.topology import Matrix, cycle, find
 from mpiddl.architecture.weights import check_mixing, digest
 from mpiddl.arrays import Array, Purpose, namespace, stream
@@ -62,26 +53,16 @@ from mpiddl.comm import Request
 from mpiddl.comm.engine import Task, Wait
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
-from mpiddl.event_log import SHOWN, Script
+from mpiddl.event_log import SNAPSHOT_LOG, ReplayOrder
 from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["Gate", "Pairwise", "PairwiseExchange", "partners", "require_meetings"]
+__all__ = ["Pairwise", "PairwiseExchange", "ReplayGate", "partners", "require_replayable"]
 
 
 def partners(links: Any, seed: int, clocks: Sequence[int]) -> list[Any]:
-    """Return each worker's partner in each round, int (clocks,), or (0,) without neighbours.
-
-    Parameters
-    ----------
-    links : bool array (n, n)
-        Adjacency matrix.
-    seed : int
-        Seed of the run.
-    clocks : sequence of int
-        Number of rounds per worker.
-    """
+    """Return each worker's partner in each round, int (clocks,), or (0,) without neighbours."""
     partner = np.asarray(links, dtype=bool)
     return _sample_partners(partner.tobytes(), seed, tuple(clocks))
 
@@ -125,34 +106,38 @@ class _Partners:
         return bool(rank in (self.first if self.size < DRAWS else self.neighbours))
 
 
-def require_meetings(script: Script, asked: Sequence[Any]) -> None:
-    """Raise ConfigurationError unless all ranks finish under the event order of `script`.
+def require_replayable(replay_order: ReplayOrder, all_partners: Sequence[Any]) -> None:
+    """Raise ConfigurationError unless all ranks finish under the event order of `replay_order`.
 
     Parameters
     ----------
-    script : mapping
+    replay_order : mapping
         By (bucket, rank): the rank itself for a request or read, otherwise the rank it replies to.
-    asked : sequence of int array
+    all_partners : sequence of int array
         Each worker's partner in each round.
     """
     # SHOWN marks the log of model snapshots, which is not a bucket's
-    remaining = {at: [*map(int, reversed(order))] for at, order in script.items() if at[0] != SHOWN}
+    remaining = {
+        at: [*map(int, reversed(order))]
+        for at, order in replay_order.items()
+        if at[0] != SNAPSHOT_LOG
+    }
     own = dict.fromkeys(remaining, 0)  # requests and reads so far
     replies = dict.fromkeys(remaining, 0)  # replies received so far
-    lanes = defaultdict(list)
+    buckets = defaultdict(list)
     for place in remaining:
-        lanes[place[1]].append(place)
+        buckets[place[1]].append(place)
 
     def can_be_next(place: tuple[int, int], who: int) -> bool:
         """Return whether the event of rank `who` can be next at `place`."""
-        lane, rank = place
+        bucket, rank = place
         if who != rank:
-            requester, count = (lane, who), replies.get((lane, who), 0)
+            requester, count = (bucket, who), replies.get((bucket, who), 0)
             requests = (own.get(requester, 0) + 1) // 2
-            return bool(count < requests and asked[who][count] == rank)
+            return bool(count < requests and all_partners[who][count] == rank)
         if own[place] % 2:
-            return not asked[rank].size or replies[place] == (own[place] + 1) // 2
-        return all(own[other] >= own[place] for other in lanes[rank])
+            return not all_partners[rank].size or replies[place] == (own[place] + 1) // 2
+        return all(own[other] >= own[place] for other in buckets[rank])
 
     progressed = True
     while progressed:
@@ -163,12 +148,12 @@ def require_meetings(script: Script, asked: Sequence[Any]) -> None:
                 (own if who == place[1] else replies)[place[0], who] += 1
     if any(remaining.values()):
         raise ConfigurationError(
-            "the replay script would deadlock, or pairs ranks that this seed does not pair: "
+            "the replay order would deadlock, or pairs ranks that this seed does not pair: "
             f"{REMEDY}"
         )
 
 
-class Gate:
+class ReplayGate:
     """Enforces the replay order of events on one rank and bucket.
 
     Parameters
@@ -182,14 +167,14 @@ class Gate:
         self.waiting: dict[int, Request] = {}
 
     def turn(self, who: int) -> Request:
-        """Return a request that completes when `who` is next; call `over` after the event."""
+        """Return a request that completes when `who` is next; call `advance` after the event."""
         turn = Request(f"turn of rank {who}", done=self.order is None)
         if self.order is not None:
             self.waiting[who] = turn
             self._release()
         return turn
 
-    def over(self) -> None:
+    def advance(self) -> None:
         """End the current event and release the next."""
         self.past += 1
         self._release()
@@ -209,34 +194,52 @@ class PairwiseExchange(Exchange):
 
     Parameters
     ----------
-    station : ExchangeContext
-        The context of this bucket and rank.
-    asked : sequence of int array (clocks,)
+    all_partners : sequence of int array (clocks,)
         Each worker's partner in each round; shape (0,) without neighbours.
     """
 
-    # not in checkpoints
-    transient: ClassVar[tuple[str, ...]] = ("ledger", "partners", "asked", "clocks", "part", "box")
+    transient: ClassVar[tuple[str, ...]] = (
+        "event_log",
+        "partners",
+        "own_partners",
+        "clocks",
+        "scratch",
+        "recv_buffer",
+    )
 
-    def __init__(self, station: ExchangeContext, asked: Sequence[Array]) -> None:
-        lane, self.comm, self.me = station.lane, station.comm, station.comm.rank
-        # ledger: the event log
-        self.lane, self.engine, self.ledger = lane, station.engine, station.recorder.ledger
-        # script: the event order to replay, if any
-        self.place, script = (lane.bucket.index, self.me), station.recorder.script
-        self.gate = Gate(None if script is None else script[self.place])
-        self.xp = xp = namespace(lane.x)
-        self.model, self.part = lane.x.copy(), xp.empty_like(lane.x)  # x_i, and a scratch vector
+    def __init__(self, context: ExchangeContext, all_partners: Sequence[Array]) -> None:
+        bucket, self.comm, self.me = context.bucket, context.comm, context.comm.rank
+        self.bucket, self.engine, self.event_log = (
+            bucket,
+            context.engine,
+            context.recorder.event_log,
+        )
+        self.place, replay_order = (bucket.index, self.me), context.recorder.replay_order
+        self.gate = ReplayGate(None if replay_order is None else replay_order[self.place])
+        self.xp = xp = namespace(bucket.x)
+        self.model, self.scratch = (
+            bucket.x.copy(),
+            xp.empty_like(bucket.x),
+        )  # x_i, and a scratch vector
         # channel states of the requests (models) and of the replies (half differences)
-        self.models, self.halves = station.line(lane.x), station.line(lane.x, shard=1)
-        self.box = xp.empty(self.models.capacity, xp.uint8)  # the receive buffer
-        self.partners, self.asked, self.clocks = asked, asked[self.me], station.recorder.clocks
-        self.served = [0] * len(asked)  # by requester: all requests before this round are answered
+        self.models, self.halves = (
+            context.open_channel(bucket.x),
+            context.open_channel(bucket.x, shard=1),
+        )
+        self.recv_buffer = xp.empty(self.models.capacity, xp.uint8)
+        self.partners, self.own_partners, self.clocks = (
+            all_partners,
+            all_partners[self.me],
+            context.recorder.clocks,
+        )
+        self.answered_until = [0] * len(
+            all_partners
+        )  # by requester: all requests before this round are answered
         self.clock = -1  # the last round applied to the model
-        self.met = self.met_when_read = 0  # replies sent: in total, and at the last read
-        self.answers = [
+        self.replies_sent = self.replies_at_read = 0  # replies sent: in total, and at the last read
+        self.reply_tasks = [
             self.engine.start(self._reply(requester), f"replies to rank {requester}")
-            for requester, partner in enumerate(asked)
+            for requester, partner in enumerate(all_partners)
             if self.me in partner
         ]
 
@@ -247,76 +250,80 @@ class PairwiseExchange(Exchange):
     def _request(self, clock: int) -> Task[int]:
         """Send a request; return the size of the reply in bytes, or 0 without neighbours."""
         yield self.gate.turn(self.me)
-        self.model -= self.lane.delta
+        self.model -= self.bucket.delta
         self.clock = clock
-        self._log(self.me, self.me, clock, self.met - self.met_when_read)
-        if not self.asked.size:
-            self.gate.over()
+        self._log(self.me, self.me, clock, self.replies_sent - self.replies_at_read)
+        if not self.own_partners.size:
+            self.gate.advance()
             return 0
-        reply = self.comm.irecv(self.box, self.asked[clock], REPLY_TAG)
-        self.comm.isend(self.models.send(self.model), self.asked[clock], REQUEST_TAG)
-        self.gate.over()
+        reply = self.comm.irecv(self.recv_buffer, self.own_partners[clock], REPLY_TAG)
+        self.comm.isend(self.models.send(self.model), self.own_partners[clock], REQUEST_TAG)
+        self.gate.advance()
         yield reply
         return reply.nbytes
 
     def _next_request(self, requester: int) -> int:
         """Return the next round in which `requester` chooses this rank, or its number of rounds."""
         chosen, end = self.partners[requester], self.clocks[requester]
-        while self.served[requester] < end and chosen[self.served[requester]] != self.me:
-            self.served[requester] += 1
-        return self.served[requester]
+        while (
+            self.answered_until[requester] < end
+            and chosen[self.answered_until[requester]] != self.me
+        ):
+            self.answered_until[requester] += 1
+        return self.answered_until[requester]
 
     def _reply(self, requester: int) -> Task[None]:
-        buffer = self.xp.empty_like(self.box)
+        buffer = self.xp.empty_like(self.recv_buffer)
         while self._next_request(requester) < self.clocks[requester]:
             request = self.comm.irecv(buffer, requester, REQUEST_TAG)
             yield request
             yield self.gate.turn(requester)
             clock = self._next_request(requester)
-            self.served[requester] += 1
+            self.answered_until[requester] += 1
             theirs = self.models.receive(requester, buffer[: request.nbytes])
-            self.xp.subtract(self.model, theirs, out=self.part)
-            self.part *= 0.5
-            payload = self.halves.send(self.part)
-            self.model -= self.halves.said()  # said(): the last message sent, decompressed
-            self.met += 1
+            self.xp.subtract(self.model, theirs, out=self.scratch)
+            self.scratch *= 0.5
+            payload = self.halves.send(self.scratch)
+            self.model -= self.halves.decompressed()
+            self.replies_sent += 1
             row = self._log(requester, requester, clock, -1, request.nbytes)
             missing = min(clock + 1, self.clocks[self.me]) - (self.clock + 1)
-            # answer: log the staleness and the reply's size
-            self.ledger.answer(row, max(0, missing), payload.nbytes)
+            self.event_log.record_reply(row, max(0, missing), payload.nbytes)
             reply = buffer[: payload.size]
             reply[...] = payload
             sent = self.comm.isend(reply, requester, REPLY_TAG)
-            self.gate.over()
+            self.gate.advance()
             yield sent
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         """Wait for the reply and apply the averaged model through the outer optimizer."""
         yield self.handle
         yield self.gate.turn(self.me)
-        lane, partner = self.lane, self.asked[self.clock] if self.asked.size else self.me
-        if self.asked.size:
-            self.model += self.halves.receive(partner, self.box[: self.handle.value])
-        self.xp.subtract(lane.anchor, self.model, out=self.part)
-        lane.outer.apply(lane.anchor, self.part, self.clock)
-        lane.x[...] = self.model[...] = lane.anchor
-        self.met_when_read = self.met
+        bucket, partner = (
+            self.bucket,
+            self.own_partners[self.clock] if self.own_partners.size else self.me,
+        )
+        if self.own_partners.size:
+            self.model += self.halves.receive(partner, self.recv_buffer[: self.handle.value])
+        self.xp.subtract(bucket.anchor, self.model, out=self.scratch)
+        bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
+        bucket.x[...] = self.model[...] = bucket.anchor
+        self.replies_at_read = self.replies_sent
         self._log(self.me, partner, self.clock, -1)
-        self.gate.over()
+        self.gate.advance()
 
     def _log(self, choice: int, worker: int, clock: int, delay: int, nbytes: int = 0) -> list[int]:
-        # take_in: add a row to the event log
-        return self.ledger.take_in(*self.place, choice, worker, clock, delay, nbytes)
+        return self.event_log.record(*self.place, choice, worker, clock, delay, nbytes)
 
     def close(self) -> Generator[Wait, None, None]:
         """Reply to all remaining requests, then set x to the final model."""
-        yield self.answers
-        self.lane.x[...] = self.lane.anchor[...] = self.model
+        yield self.reply_tasks
+        self.bucket.x[...] = self.bucket.anchor[...] = self.model
 
 
 @architectures.register("pairwise")
 @dataclass(frozen=True)
-class Pairwise(Peers):
+class Pairwise(ServerlessArchitecture):
     """Average with one random neighbour after each round.
 
     `graph` is a topology name or a path (see `topology.find`); an unknown one raises
@@ -325,7 +332,7 @@ class Pairwise(Peers):
 
     graph: str
 
-    gradients: ClassVar[bool] = False  # models are exchanged
+    sends_gradients: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
         find(str(self.graph))  # raises for an unknown name
@@ -350,7 +357,9 @@ class Pairwise(Peers):
         probability = requests + requests.T
         return (np.eye(n) - (np.diag(probability.sum(axis=1)) - probability) / 2,)
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Require asp, a connected graph, an inner optimizer and a nearly lossless channel."""
         if isfinite(sync.staleness):
             raise ConfigurationError(
@@ -358,40 +367,40 @@ class Pairwise(Peers):
                 f"or gossip:{self.graph} with {sync}"
             )
         check_mixing(self.matrices(size), self.graph)
-        require_models(self, channel, seats)
+        require_models(self, channel, optimizers)
         require_exact(self, channel)
 
-    def check_script(
+    def check_replay(
         self,
-        script: Script,
+        replay_order: ReplayOrder,
         spans: Sequence[slice],
         size: int,
         clocks: Sequence[int],
         sync: Synchronization,
     ) -> None:
-        """Check the script's workers and round counts; `open` checks it against the seed."""
-        lanes = range(len(spans))
-        own = {(lane, rank): 2 * end for lane in lanes for rank, end in enumerate(clocks)}
-        found = {place: Counter(choices)[place[1]] for place, choices in script.items()}
+        """Check the order's workers and round counts; `open` checks it against the seed."""
+        buckets = range(len(spans))
+        own = {(bucket, rank): 2 * end for bucket in buckets for rank, end in enumerate(clocks)}
+        found = {place: Counter(choices)[place[1]] for place, choices in replay_order.items()}
         if found != own:
             raise ConfigurationError(
-                f"the replay script does not match the round counts {tuple(clocks)}: {REMEDY}"
+                f"the replay order does not match the round counts {tuple(clocks)}: {REMEDY}"
             )
 
-    def agreed(self, size: int) -> str:
+    def fingerprint(self, size: int) -> str:
         """Return a digest of E W, or the error message if it cannot be built."""
         return digest(self.matrices, size)
 
-    def open(self, station: ExchangeContext) -> Exchange:
-        """Return the exchange of one bucket; ConfigurationError if the script is infeasible."""
-        clocks, script = station.recorder.clocks, station.recorder.script
-        links, seed = self.links(len(clocks)), station.key.seed
-        if script is not None and station.lane.bucket.index == 0:
-            require_meetings(script, partners(links, seed, clocks))
+    def open(self, context: ExchangeContext) -> Exchange:
+        """Return the exchange of one bucket; ConfigurationError if a replay is infeasible."""
+        clocks, replay_order = context.recorder.clocks, context.recorder.replay_order
+        links, seed = self.links(len(clocks)), context.key.seed
+        if replay_order is not None and context.bucket.index == 0:
+            require_replayable(replay_order, partners(links, seed, clocks))
         chosen = partners(links, seed, [min(end, DRAWS) for end in clocks])
         if max(clocks) > DRAWS:
             chosen = [
                 _Partners(first, np.flatnonzero(links[worker]), seed, worker)
                 for worker, first in enumerate(chosen)
             ]
-        return PairwiseExchange(station, chosen)
+        return PairwiseExchange(context, chosen)

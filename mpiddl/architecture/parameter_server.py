@@ -5,14 +5,9 @@ Source  Li et al., "Scaling distributed machine learning with the parameter serv
         of deep networks from decentralized data", AISTATS 2017.  arXiv:1602.05629
 Paper   worker i:  push D_i;  x_i <- pull.      server:  x <- outer(x, pushed updates)
 Notation
-        D_i: `lane.delta`, compressed
-        x_i: `lane.x`
+        D_i: `bucket.delta`, compressed
+        x_i: `bucket.x`
         x: `Server.x`, a shard of the model
-        `station`: the exchange's context
-        `lane`: the bucket's state or index
-        `seats`: the inner and outer optimizers
-        `clocks`: the number of rounds of each worker
-        `script`: the event order of an earlier run, to replay
 Cost    per round and worker, one payload and one reply per server; none for a co-located server
 Differs from the paper: the server replies to each push with its shard, so there is one pull per
 push. Every bucket is sharded across all servers.
@@ -27,25 +22,25 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
-from mpiddl.architecture.backup import Backup, Latecomer, require_rounds
-from mpiddl.architecture.checks import require_answers
-from mpiddl.architecture.scripts import require_orders
+from mpiddl.architecture.backup import BackupClient, BackupServer, require_rounds
+from mpiddl.architecture.checks import require_downlink
+from mpiddl.architecture.replay import require_orders
 from mpiddl.architecture.server import AsyncServer, Server, Shard, SyncServer, shards
-from mpiddl.architecture.worker import ServedExchange, ShardClient
+from mpiddl.architecture.worker import ServerExchange, ShardClient
 from mpiddl.compression import Channel
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
-from mpiddl.event_log import Script
+from mpiddl.event_log import ReplayOrder
 from mpiddl.optim import Optimizers
 from mpiddl.registry import Described
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["ParameterServer", "Served"]
+__all__ = ["ParameterServer", "ServerArchitecture"]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Served(Described):
+class ServerArchitecture(Described):
     """Base class for parameter-server architectures; subclasses choose the server and client.
 
     Parameters
@@ -64,10 +59,10 @@ class Served(Described):
     servers: int = 0
     down: str = "identity"
 
-    served: ClassVar[bool] = True  # servers hold the global model
-    one_mean: ClassVar[bool] = False  # whether all ranks compute the same mean
-    sees: ClassVar[bool] = False  # whether ranks read each other's updates from shared memory
-    gradients: ClassVar[bool] = True  # gradients or updates are exchanged, not models
+    has_servers: ClassVar[bool] = True
+    global_mean: ClassVar[bool] = False
+    shares_memory: ClassVar[bool] = False
+    sends_gradients: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         if type(self.servers) is not int or self.servers < 0:
@@ -76,41 +71,43 @@ class Served(Described):
                 f"{self.servers!r}: use servers=2, or omit it to make every rank both worker and "
                 "server"
             )
-        require_answers(str(self.down))  # the downlink channel must be able to carry models
+        require_downlink(str(self.down))
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Reject an outer optimizer that needs whole layers if sharding splits them."""
-        if getattr(seats.outer, "whole_layers", False) and (self.servers or size) > 1:
+        if getattr(optimizers.outer, "whole_layers", False) and (self.servers or size) > 1:
             raise ConfigurationError(
-                f"{seats.outer} requires whole layers, but they are sharded across "
+                f"{optimizers.outer} requires whole layers, but they are sharded across "
                 f"{self.servers or size} servers: use servers=1, or make it the inner optimizer, "
-                f"as in {seats.outer}>sgd:1"
+                f"as in {optimizers.outer}>sgd:1"
             )
 
-    def agreed(self, size: int) -> str:
+    def fingerprint(self, size: int) -> str:
         """Return an empty string: there is no external state."""
         return ""
 
-    def chance(self, sync: Synchronization) -> bool:
+    def timing_dependent(self, sync: Synchronization) -> bool:
         """Return whether results depend on the order of pushes, which they do with staleness."""
         return sync.staleness > 0
 
-    def check_script(
+    def check_replay(
         self,
-        script: Script,
+        replay_order: ReplayOrder,
         spans: Sequence[slice],
         size: int,
         clocks: Sequence[int],
         sync: Synchronization,
     ) -> None:
-        """Check that the servers can process pushes in the order of the replay script."""
-        require_orders(script, self.places(spans, size), clocks, sync.at_least)
+        """Check that the servers can process pushes in the order of the replay order."""
+        require_orders(replay_order, self.places(spans, size), clocks, sync.at_least)
 
     def places(self, spans: Sequence[slice], size: int) -> dict[tuple[int, int], int]:
         """Return the rank of each server with a nonempty shard, by (bucket, server)."""
         return {
-            (lane, one.server): one.rank
-            for lane, span in enumerate(spans)
+            (bucket, one.server): one.rank
+            for bucket, span in enumerate(spans)
             for one in self.shards(span, size)
         }
 
@@ -118,49 +115,44 @@ class Served(Described):
         """Return the shards of the bucket at `span` of the flat vector."""
         return shards(span, self.servers or size, size)
 
-    def serve(self, station: ExchangeContext, shard: Shard, down: Channel) -> Server:
+    def make_server(self, context: ExchangeContext, shard: Shard, down: Channel) -> Server:
         """Return the server of a shard, which replies through the channel `down`."""
-        return (AsyncServer if station.sync.staleness else SyncServer)(station, shard, down)
+        return (AsyncServer if context.sync.staleness else SyncServer)(context, shard, down)
 
-    def work(
-        self, station: ExchangeContext, shard: Shard, down: Channel, near: Server | None
+    def make_client(
+        self, context: ExchangeContext, shard: Shard, down: Channel, local_server: Server | None
     ) -> ShardClient:
-        """Return the worker's client for a shard; `near` is its server if co-located."""
-        return ShardClient(station, shard, down, near)
+        """Return the worker's client for a shard; `local_server` is its server if co-located."""
+        return ShardClient(context, shard, down, local_server)
 
-    def open(self, station: ExchangeContext) -> Exchange:
+    def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket for a worker, a server or both."""
-        size, me = station.comm.size, station.comm.rank
-        down, bucket_shards = parse_channel(self.down), self.shards(station.lane.bucket.span, size)
+        size, me = context.comm.size, context.comm.rank
+        down, bucket_shards = parse_channel(self.down), self.shards(context.bucket.span, size)
         local_servers = {
-            one.server: self.serve(station, one, down) for one in bucket_shards if one.rank == me
+            one.server: self.make_server(context, one, down)
+            for one in bucket_shards
+            if one.rank == me
         }
         rotated = sorted(bucket_shards, key=lambda one: (one.server - me) % (self.servers or size))
-        is_worker = me < len(station.recorder.clocks)
+        is_worker = me < len(context.recorder.clocks)
         clients = [
-            self.work(station, one, down, local_servers.get(one.server))
+            self.make_client(context, one, down, local_servers.get(one.server))
             for one in rotated
             if is_worker
         ]
-        return ServedExchange(clients, list(local_servers.values()))
+        return ServerExchange(clients, list(local_servers.values()))
 
 
 @architectures.register("ps")
 @dataclass(frozen=True, kw_only=True)
-class ParameterServer(Served):
+class ParameterServer(ServerArchitecture):
     """Sharded parameter server, optionally with backup workers.
 
     Parameters
     ----------
-    servers, down
-        As in `Served`.
     backup : int
         Number b of workers that a round does not wait for, less than the number of workers.
-
-    Raises
-    ------
-    ConfigurationError
-        As in `Served`, or if `backup` is not an integer of at least 0.
     """
 
     backup: int = 0
@@ -173,9 +165,11 @@ class ParameterServer(Served):
                 f"{self.backup!r}: use ps:backup=1, or omit it to wait for all workers"
             )
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
-        """Run the checks of `Served`, and validate the use of backup workers."""
-        super().check(channel, seats, sync, size)
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
+        """Run the checks of `ServerArchitecture`, and validate the use of backup workers."""
+        super().check(channel, optimizers, sync, size)
         if self.backup and sync.staleness:
             raise ConfigurationError(
                 f"{sync} has no synchronous rounds, so it cannot use {self.backup} backup workers: "
@@ -193,33 +187,32 @@ class ParameterServer(Served):
                 f"twice: use ef+{channel.compressor}, or omit backup"
             )
 
-    def chance(self, sync: Synchronization) -> bool:
+    def timing_dependent(self, sync: Synchronization) -> bool:
         """Return whether results depend on timing, due to staleness or backup workers."""
-        return self.backup > 0 or super().chance(sync)
+        return self.backup > 0 or super().timing_dependent(sync)
 
-    def check_script(
+    def check_replay(
         self,
-        script: Script,
+        replay_order: ReplayOrder,
         spans: Sequence[slice],
         size: int,
         clocks: Sequence[int],
         sync: Synchronization,
     ) -> None:
-        """Check that the servers can process pushes in the order of the replay script."""
+        """Check that the servers can process pushes in the order of the replay order."""
         if self.backup:
-            require_rounds(script, self.places(spans, size), clocks, self.backup)
+            require_rounds(replay_order, self.places(spans, size), clocks, self.backup)
         else:
-            super().check_script(script, spans, size, clocks, sync)
+            super().check_replay(replay_order, spans, size, clocks, sync)
 
-    def serve(self, station: ExchangeContext, shard: Shard, down: Channel) -> Server:
+    def make_server(self, context: ExchangeContext, shard: Shard, down: Channel) -> Server:
         """Return the server of a shard."""
         if self.backup:
-            return Backup(station, shard, down, self.backup)
-        return super().serve(station, shard, down)
+            return BackupServer(context, shard, down, self.backup)
+        return super().make_server(context, shard, down)
 
-    def work(
-        self, station: ExchangeContext, shard: Shard, down: Channel, near: Server | None
+    def make_client(
+        self, context: ExchangeContext, shard: Shard, down: Channel, local_server: Server | None
     ) -> ShardClient:
         """Return the worker's client for a shard."""
-        # Latecomer: a client that adds a rejected update to its next push
-        return (Latecomer if self.backup else ShardClient)(station, shard, down, near)
+        return (BackupClient if self.backup else ShardClient)(context, shard, down, local_server)

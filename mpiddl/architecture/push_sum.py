@@ -5,16 +5,11 @@ Source  Assran, Loizou, Ballas & Rabbat, "Stochastic gradient push for distribut
         strongly convex functions on time-varying directed graphs", IEEE Trans. Autom. Control, 2016
 Paper   X' = X - gam G(Z);   X <- P X';   w <- P w;   Z = X / w            w_0 = 1, Z_0 = X_0
 Notation
-        gam G: the update `lane.delta` of a round
-        Z: `lane.anchor`, after a step `lane.x`
+        gam G: the update `bucket.delta` of a round
+        Z: `bucket.anchor`, after a step `bucket.x`
         w: `weight` (1,)
         X = w Z, not stored
         P: the graph's mixing matrix, damped to (1 - gamma) I + gamma P
-        `station`: the exchange's context
-        `lane`: the bucket's state
-        `seats`: the inner and outer optimizers
-        `clock`: round index
-        `outer`: the optimizer that applies a round's aggregated update
 Cost    as gossip, plus one entry per message for w
 Quality P is column-stochastic, so only gradient steps change sum X, and sum w = n. If P is doubly
         stochastic, w stays 1 and this is gossip
@@ -44,26 +39,24 @@ from mpiddl.architecture.neighbours import Neighbours
 from mpiddl.architecture.topology import Matrix
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm.engine import Handle, Wait
-from mpiddl.compression import Channel, ChannelState, Compressor, Key
+from mpiddl.compression import Channel, ChannelState, Compressor, Key, open_state
 from mpiddl.errors import ConfigurationError, ProtocolError
 from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["PushSum", "Weighted", "check_sharing"]
+__all__ = ["PushSum", "Weighted", "check_push_sum_weights"]
 
 ROUNDING = 1e-12
 
 
-def check_sharing(matrices: Sequence[Matrix], name: str) -> None:
+def check_push_sum_weights(matrices: Sequence[Matrix], name: str) -> None:
     """Validate mixing matrices for push-sum.
 
     Parameters
     ----------
     matrices : sequence of float64 array (n, n)
         Used cyclically. Entry [i, j] is the fraction that rank j sends to rank i.
-    name : str
-        Name of the graph, for error messages.
 
     Raises
     ------
@@ -112,49 +105,46 @@ def _check_weights(p: Matrix, where: str) -> None:
 
 @dataclass(frozen=True)
 class Weighted:
-    """Channel that sends the last entry exactly and the others through the channel `words`."""
+    """Channel that sends the last entry exactly and the others through the channel `inner`."""
 
-    words: Channel  # the wrapped channel
+    inner: Channel
 
     @property
     def compressor(self) -> Compressor:
         """The compressor of the wrapped channel."""
-        return self.words.compressor
+        return self.inner.compressor
 
     @property
-    def remembers(self) -> bool:
+    def has_residual(self) -> bool:
         """Whether the wrapped channel keeps a residual."""
-        return self.words.remembers
+        return self.inner.has_residual
 
     @property
-    def refers(self) -> bool:
+    def has_reference(self) -> bool:
         """Whether the wrapped channel keeps reference vectors."""
-        return self.words.refers
+        return self.inner.has_reference
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> WeightedLine:
+    def open(self, like: Array, key: Key, start: Array | None = None) -> WeightedState:
         """Return channel state for vectors like `like` (b + 1,), with reference `start` or 0."""
         begin = None if start is None else start[:-1]
         others = key._replace(shapes=key.shapes[:-1])
-        return WeightedLine(self.words.open(like[:-1], others, begin), like)
+        return WeightedState(open_state(self.inner, like[:-1], others, begin), like)
 
 
-class WeightedLine:
+class WeightedState:
     """State of a `Weighted` channel: the wrapped channel's state, and buffers."""
 
-    # linear: whether payloads can be all-reduced
-    linear, at_once = False, True  # at_once: whether C(v) is known before the first collective
+    linear, single_phase = False, True
 
     def __init__(self, inner: ChannelState, like: Array) -> None:
         xp = namespace(like)
         self.inner, self.width = inner, like.itemsize
         self.capacity = inner.capacity + self.width
         self.payload = xp.empty(self.capacity, xp.uint8)
-        # meant: the sent message, decoded; heard: the buffer for the decoded result
-        self.meant, self.heard = xp.empty_like(like), xp.empty_like(like)
-        # direct: the channel state without its residual or reference vectors
-        self.direct: ChannelState = self
-        if inner.direct is not inner:
-            self.direct = WeightedLine(inner.direct, like)
+        self.sent_vector, self.received_vector = xp.empty_like(like), xp.empty_like(like)
+        self.memoryless: ChannelState = self
+        if inner.memoryless is not inner:
+            self.memoryless = WeightedState(inner.memoryless, like)
 
     def send(self, v: Array) -> Array:
         """Encode `v` (b + 1,); return the payload, uint8 (used,)."""
@@ -162,22 +152,22 @@ class WeightedLine:
         payload = self.payload[: body.size + self.width]
         payload[: body.size] = body
         payload[body.size :] = v[-1:].view("uint8")  # as bytes: the offset may be unaligned
-        self.meant[-1:] = v[-1:]
+        self.sent_vector[-1:] = v[-1:]
         return payload
 
-    def said(self) -> Array:
+    def decompressed(self) -> Array:
         """Return the last payload sent as receivers decode it, (b + 1,)."""
-        self.meant[:-1] = self.inner.said()  # said(): the last message sent, decompressed
-        return self.meant
+        self.sent_vector[:-1] = self.inner.decompressed()
+        return self.sent_vector
 
     def receive(self, source: int, payload: Array) -> Array:
         """Decode the next payload from `source`; return a vector (b + 1,)."""
         body = payload.size - self.width
-        self.heard[:-1] = self.inner.receive(source, payload[:body])
-        self.heard[-1:].view("uint8")[...] = payload[body:]
-        return self.heard
+        self.received_vector[:-1] = self.inner.receive(source, payload[:body])
+        self.received_vector[-1:].view("uint8")[...] = payload[body:]
+        return self.received_vector
 
-    def rounds(self, v: Array) -> Generator[Array, Array, Array]:
+    def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Raise ProtocolError: payloads with a weight cannot be all-reduced."""
         raise ProtocolError("payloads with a push-sum weight cannot be all-reduced")
 
@@ -187,52 +177,54 @@ class WeightedLine:
 class PushSum(Neighbours):
     """Distribute the model and the push-sum weight among the out-neighbours."""
 
-    gradients: ClassVar[bool] = False  # models are exchanged
+    sends_gradients: ClassVar[bool] = False
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Validate the configuration for push-sum.
 
         Raises
         ------
         ConfigurationError
-            If `sync` allows staleness, the matrices fail `check_sharing`, there is no inner
-            optimizer, or the channel keeps a residual.
+            If `sync` allows staleness, the matrices fail `check_push_sum_weights`, there is no
+            inner optimizer, or the channel keeps a residual.
         """
-        self.require_all(sync)  # rejects staleness
-        check_sharing(self.matrices(size), self.graph)
-        require_models(self, channel, seats)
+        self.require_synchronous(sync)
+        check_push_sum_weights(self.matrices(size), self.graph)
+        require_models(self, channel, optimizers)
 
-    def open(self, station: ExchangeContext) -> Exchange:
+    def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        return _Exchange(station, self.matrices(station.comm.size), self.gamma)
+        return _Exchange(context, self.matrices(context.comm.size), self.gamma)
 
 
 class _Exchange(Exchange):
-    def __init__(self, station: ExchangeContext, matrices: tuple[Array, ...], gamma: float) -> None:
-        self.engine, self.lane = station.engine, station.lane
-        x = station.lane.x
+    def __init__(self, context: ExchangeContext, matrices: tuple[Array, ...], gamma: float) -> None:
+        self.engine, self.bucket = context.engine, context.bucket
+        x = context.bucket.x
         self.message = namespace(x).ones(x.size + 1, x.dtype)  # message layout: X', then w
         self.message[:-1] = x
         self.shared, self.weight = self.message[:-1], self.message[-1:]  # views of X' and w
-        own = replace(station, channel=Weighted(station.channel))
+        own = replace(context, channel=Weighted(context.channel))
         self.mixer = Mixer(own, self.message, matrices, gamma)
         self.clock = -1  # the last round sent
         self.handle: Handle[Array]
 
     def push(self, clock: int, finite: bool) -> None:
-        lane = self.lane
-        namespace(lane.x).multiply(lane.anchor, self.weight, out=self.shared)
-        self.shared -= lane.delta
+        bucket = self.bucket
+        namespace(bucket.x).multiply(bucket.anchor, self.weight, out=self.shared)
+        self.shared -= bucket.delta
         self.clock = clock
         task = self.mixer.mix(clock, self.message, finite)
         self.handle = self.engine.start(task, f"push-sum of round {clock}")
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         yield self.handle
-        lane, update = self.lane, self.shared
+        bucket, update = self.bucket, self.shared
         self.weight[...] = self.handle.value[-1:]
-        namespace(lane.x).divide(self.handle.value[:-1], self.weight, out=update)
-        update -= lane.anchor
+        namespace(bucket.x).divide(self.handle.value[:-1], self.weight, out=update)
+        update -= bucket.anchor
         update *= -1
-        lane.outer.apply(lane.anchor, update, self.clock)
-        lane.x[...] = lane.anchor
+        bucket.outer.apply(bucket.anchor, update, self.clock)
+        bucket.x[...] = bucket.anchor

@@ -5,17 +5,7 @@ Source  Tang et al., "DoubleSqueeze: parallel stochastic gradient descent with d
         ICML 2021.  arXiv:2102.02888
 Paper   rank i sends C(v_i[S_j]) to the owner of shard S_j;   u_j = (1/n) sum_i C(v_i[S_j]);
         the owners all-gather C(u_j). With error feedback, both compressions have a residual
-Notation
-        n: the number of ranks
-        b: the number of entries
-        m(b): bytes of a payload
-        `station`: the exchange's context
-        omega: the bound on E|C(v) - v|^2 / |v|^2
-        memory: a channel's residual or reference vector
-        `linear`: whether a compressor's mean is computed by sums or its own collectives
-        `alone`: a compressor's form without such collectives
-        `lane`: the bucket's state
-        `said()`: the last message sent, decompressed
+Notation m(b): bytes of a payload
 Cost    about 2 (n-1) m(b/n) bytes per rank; all-gathering whole payloads takes (n-1) m(b)
 Quality The mean is compressed twice, and averaging does not reduce the second error. For an
         unbiased C, omega / n becomes (1 + omega)(1 + omega / n) - 1, with the omega of a shard.
@@ -38,7 +28,7 @@ from mpiddl.arrays import Array, finite, namespace
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import Allgather
 from mpiddl.comm.engine import Task
-from mpiddl.compression import Channel, ChannelState, Compressor, Shapes, memories
+from mpiddl.compression import Channel, ChannelState, Compressor, Shapes, memories, open_state
 from mpiddl.errors import ConfigurationError
 
 __all__ = ["ScatteredMean", "ShardedChannel", "reduction", "require_scatter", "scatters"]
@@ -74,13 +64,12 @@ def scatters(form: str, compressor: Compressor, shapes: Shapes, b: int, dtype: A
     if form == "scatter":
         return True
     final: Any = compressor
-    while hasattr(final, "begins"):  # a `Staged` wrapper
+    while hasattr(final, "begins"):  # a `StagedWrapper` wrapper
         final = final.inner
 
     def nbytes(part: slice) -> int:
         pieces = _pieces(final, shapes, part)
-        # fitted: specialized to these layer shapes; wire: the payload's layout
-        fitted = final.fitted(pieces) if pieces else final
+        fitted = final.for_shapes(pieces) if pieces else final
         return int(fitted.wire(part.stop - part.start, dtype).nbytes)
 
     whole = slice(0, b)
@@ -97,7 +86,7 @@ def _obstacle(compressor: Compressor) -> str:
     """Return why `compressor` cannot be sharded, with the remedy; empty if it can or is summed."""
     for one in _nested(compressor):
         if one.linear and getattr(one, "name", "") == "terngrad":
-            return f"{one} shares one scale between all ranks: use {one.alone}"
+            return f"{one} shares one scale between all ranks: use {one.standalone}"
         if hasattr(one, "layers") and not compressor.linear:  # a low-rank compressor
             return f"{one} factors whole layers: use ef+powersgd, whose factors are summed"
     return ""
@@ -128,10 +117,10 @@ class ShardedChannel:
         Number of means whose shard this rank has averaged and compressed.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("bounds", "kind")  # not checkpointed
+    transient: ClassVar[tuple[str, ...]] = ("bounds", "kind")
 
-    def __init__(self, station: ExchangeContext) -> None:
-        channel, key, n = station.channel, station.key, station.comm.size
+    def __init__(self, context: ExchangeContext) -> None:
+        channel, key, n = context.channel, context.key, context.comm.size
         owner_channel: Channel = channel
         if getattr(channel, "momentum", False):
             owner_channel = memories["ef"](channel.compressor)
@@ -141,15 +130,15 @@ class ShardedChannel:
         self.kind: dict[int, int] = {}
         self.reduced = 0
         kinds: dict[tuple[int, Shapes], int] = {}
-        for shard in shards(station.lane.bucket.span, n, n):
-            owner, like = shard.rank, station.lane.x[shard.part]
+        for shard in shards(context.bucket.span, n, n):
+            owner, like = shard.rank, context.bucket.x[shard.part]
             shapes = _pieces(channel.compressor, key.shapes, shard.part)
             self.bounds[owner] = shard.part.start, shard.part.stop
-            self.up[owner] = channel.open(like, key._replace(shard=2 * owner, shapes=shapes))
+            self.up[owner] = open_state(channel, like, key._replace(shard=2 * owner, shapes=shapes))
             self.kind[owner] = kinds.setdefault((like.size, shapes), len(kinds))
             if len(kinds) > len(self.down):
                 self.down.append(
-                    owner_channel.open(like, key._replace(shard=OWNER_STREAM, shapes=shapes))
+                    open_state(owner_channel, like, key._replace(shard=OWNER_STREAM, shapes=shapes))
                 )
 
 
@@ -157,7 +146,7 @@ class ScatteredMean:
     """The pending mean number `number` of `v` (b,); see `means.Mean`.
 
     It holds payloads and one decoded shard. Owners compress in the order of the means, so the
-    result depends neither on message timing nor on when `take` is called. If `overlaps`, later
+    result depends neither on message timing nor on when `decode` is called. If `overlaps`, later
     means may start before this one completes.
     """
 
@@ -178,16 +167,17 @@ class ScatteredMean:
         self.payloads: dict[int, Array] = {}
         self.nbytes = 0
         for owner, (start, stop) in channel.bounds.items():
-            # direct: the channel state without its residual or reference vectors
-            state = channel.up[owner] if is_finite else channel.up[owner].direct
+            state = channel.up[owner] if is_finite else channel.up[owner].memoryless
             payload = state.send(v[start:stop])
             self.nbytes += payload.nbytes
             if owner == comm.rank:
-                self.own = state.said().copy()  # this rank's contribution, later the shard's mean
+                self.own = (
+                    state.decompressed().copy()
+                )  # this rank's contribution, later the shard's mean
             else:
                 self.payloads[owner] = payload.copy() if overlaps else payload
 
-    def travel(self) -> Task[None]:
+    def communicate(self) -> Task[None]:
         """Send the shards to their owners, average this rank's, and all-gather the results."""
         channel, comm, n, me = self.channel, self.comm, self.comm.size, self.comm.rank
         owners = sorted(self.payloads, key=lambda owner: (owner - me) % n)
@@ -216,14 +206,14 @@ class ScatteredMean:
                 mean += up.receive(source, rows[source, : receives[source].nbytes])
         mean /= n
         if not finite(mean):
-            mean[...], down = nan, down.direct
+            mean[...], down = nan, down.memoryless
         payload = down.send(mean)
         rows[me, : payload.size] = payload
-        self.own[...] = down.said()
+        self.own[...] = down.decompressed()
         channel.reduced += 1
         return int(payload.size)
 
-    def take(self) -> Task[Array]:
+    def decode(self) -> Task[Array]:
         """Decode the owners' payloads into the mean (b,)."""
         yield from ()
         channel, mean = self.channel, namespace(self.like).empty_like(self.like)

@@ -13,14 +13,6 @@ Paper   D_i = push of worker i in round t;   x <- outer(x, (1/n_t) sum_i D_i);  
 Notation
         n_t: the number of workers still `active` in round t
         `mean`: the sum of the pushes, then their mean
-        gam: step size
-        `station`: the exchange's context
-        `lane`: the bucket's state
-        `anchor`: the last synchronized model
-        `line`: channel state
-        `clock`: round index
-        `clocks`: the number of rounds of each worker
-        `outer`: the optimizer that applies a round's aggregated update
 
 `AsyncServer` (SSP and ASP) applies pushes one at a time, in arrival or replay order:
 
@@ -29,9 +21,8 @@ Source  Ho et al., "More effective distributed ML via a stale synchronous parall
         nonconvex optimization", NeurIPS 2015 (one gradient a step).  arXiv:1506.08272
 Paper   x_{t+1} = outer(x_t, (1/n) D);   reply to clock c of worker i once min_j c_j >= c - s
 Notation
-        t: `taken`, the number of pushes processed
+        t: `pushes`, the number of pushes processed
         D: one worker's push
-        n: the number of workers
         c_j: the last clock received from unfinished worker j
         tau = t - `read[i]`: the updates between a worker's read and its write
 Cost    a receive and a reply buffer per worker: 2 n shards of memory
@@ -57,16 +48,14 @@ from mpiddl.optim.weight_decay import apply_fraction
 __all__ = [
     "PULL",
     "PUSH",
-    "Arrivals",
     "AsyncServer",
-    "Rounds",
+    "SequentialServer",
     "Server",
     "Shard",
     "SyncServer",
-    "Turns",
-    "down_line",
+    "open_downlink",
+    "open_uplink",
     "shards",
-    "up_line",
 ]
 
 
@@ -97,8 +86,6 @@ def shards(span: slice, servers: int, size: int) -> tuple[Shard, ...]:
 
     Parameters
     ----------
-    span : slice
-        The bucket's slice of the flat vector.
     servers : int
         Number s of servers, at least 1.
     size : int
@@ -118,14 +105,16 @@ def shards(span: slice, servers: int, size: int) -> tuple[Shard, ...]:
 PUSH, PULL = 0, 1  # tags
 
 
-def up_line(station: ExchangeContext, shard: Shard, like: Array, models: bool) -> ChannelState:
+def open_uplink(context: ExchangeContext, shard: Shard, like: Array, models: bool) -> ChannelState:
     """Return a shard's uplink channel state; if `models`, `like` (b,) is its first reference."""
-    return station.line(like, like if models else None, 2 * shard.server)
+    return context.open_channel(like, like if models else None, 2 * shard.server)
 
 
-def down_line(station: ExchangeContext, shard: Shard, channel: Channel, x0: Array) -> ChannelState:
+def open_downlink(
+    context: ExchangeContext, shard: Shard, channel: Channel, x0: Array
+) -> ChannelState:
     """Return a shard's downlink channel state, with initial reference `x0` (b,)."""
-    return replace(station, channel=channel).line(x0, start=x0, shard=2 * shard.server + 1)
+    return replace(context, channel=channel).open_channel(x0, start=x0, shard=2 * shard.server + 1)
 
 
 class Server:
@@ -133,107 +122,111 @@ class Server:
 
     Parameters
     ----------
-    station : ExchangeContext
-        The context of this bucket and rank.
     shard : Shard
         The shard to serve; replies are compressed by the channel `down`.
     """
 
-    models: ClassVar[bool] = False  # whether workers send models; references then start at x0
-    # not in checkpoints
-    transient: ClassVar[tuple[str, ...]] = ("recorder", "clocks", "mean", "told", "boxes", "mine")
+    exchanges_models: ClassVar[bool] = (
+        False  # whether workers send models; references then start at x0
+    )
+    transient: ClassVar[tuple[str, ...]] = (
+        "recorder",
+        "clocks",
+        "mean",
+        "local_reply",
+        "recv_buffers",
+        "local_state",
+    )
 
-    def __init__(self, station: ExchangeContext, shard: Shard, down: Channel) -> None:
-        self.station, self.shard, self.down, self.comm = station, shard, down, station.comm
-        lane, part = station.lane, shard.part
-        self.recorder, self.clocks = station.recorder, station.recorder.clocks
-        self.place = lane.bucket.index, shard.server
-        self.x, start = lane.anchor[part].copy(), lane.bucket.span.start
+    def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
+        self.context, self.shard, self.down, self.comm = context, shard, down, context.comm
+        bucket, part = context.bucket, shard.part
+        self.recorder, self.clocks = context.recorder, context.recorder.clocks
+        self.place = bucket.index, shard.server
+        self.x, start = bucket.anchor[part].copy(), bucket.span.start
         self.span = slice(start + part.start, start + part.stop)
         xp = namespace(self.x)
-        # told: the decoded reply to the co-located worker
-        self.mean, self.told = xp.empty_like(self.x), xp.empty_like(self.x)
-        # seats: the inner and outer optimizers
-        self.outer = lane.seats.outer.open(self.x, within(lane.layers, part))
-        self.up = up_line(station, shard, self.x, self.models)
+        self.mean, self.local_reply = xp.empty_like(self.x), xp.empty_like(self.x)
+        self.outer = bucket.optimizers.outer.open(self.x, within(bucket.layers, part))
+        self.up = open_uplink(context, shard, self.x, self.exchanges_models)
         others = [worker for worker in range(len(self.clocks)) if worker != self.comm.rank]
-        # boxes: receive buffers by sender
-        self.boxes = {worker: xp.empty(self.up.capacity, xp.uint8) for worker in others}
-        self.mine: ChannelState  # channel state of the co-located worker's last push
-        self.answered: Request  # completes when `told` holds the reply to that push
-        self.taken = 0  # pushes processed, from all workers
+        self.recv_buffers = {worker: xp.empty(self.up.capacity, xp.uint8) for worker in others}
+        self.local_state: ChannelState  # channel state of the co-located worker's last push
+        self.local_replied: Request  # completes when `local_reply` holds the reply to that push
+        self.pushes = 0  # pushes processed, from all workers
         self.tasks: list[Handle[None]] = []
-        self.hold(0)
+        self.record_shard(0)
 
-    def line(self) -> ChannelState:
+    def open_downlink(self) -> ChannelState:
         """Return a new downlink channel state."""
-        return down_line(self.station, self.shard, self.down, self.x)
+        return open_downlink(self.context, self.shard, self.down, self.x)
 
-    def push(self, line: ChannelState) -> Request:
-        """Accept the co-located worker's push on `line`; completes when `told` has the reply."""
-        self.mine = line
-        self.answered = answered = Request(f"server {self.shard.server}, on this rank")
-        self.hear_own()
+    def push_local(self, state: ChannelState) -> Request:
+        """Accept the co-located worker's push on `state`; completes when `local_reply` is set."""
+        self.local_state = state
+        self.local_replied = answered = Request(f"server {self.shard.server}, on this rank")
+        self.on_local_push()
         return answered
 
-    def hear_own(self) -> None:
+    def on_local_push(self) -> None:
         """Handle a push from the co-located worker."""
 
     def limits_changed(self) -> None:
         """Stop waiting for the workers that have reached their limit of rounds."""
 
-    def heard(self, worker: int, nbytes: int) -> Array:
+    def decode_push(self, worker: int, nbytes: int) -> Array:
         """Decode the last push of `worker`; the result (b,) must not be modified."""
         if worker == self.comm.rank:
-            return self.mine.said()  # said(): the last message sent, decompressed
-        return self.up.receive(worker, self.boxes[worker][:nbytes])
+            return self.local_state.decompressed()
+        return self.up.receive(worker, self.recv_buffers[worker][:nbytes])
 
-    def take_in(self, worker: int, clock: int, delay: int, nbytes: int) -> list[int]:
+    def record_push(self, worker: int, clock: int, delay: int, nbytes: int) -> list[int]:
         """Count and log a push; return its row in the event log."""
-        self.taken += 1
-        return self.recorder.ledger.take_in(*self.place, worker, worker, clock, delay, nbytes)
+        self.pushes += 1
+        return self.recorder.event_log.record(*self.place, worker, worker, clock, delay, nbytes)
 
-    def say(self, line: ChannelState) -> tuple[ChannelState, Array]:
+    def encode_model(self, state: ChannelState) -> tuple[ChannelState, Array]:
         """Encode x, or a stateless NaN if non-finite; return the state used and the payload."""
         if finite(self.x):
-            return line, line.send(self.x)
+            return state, state.send(self.x)
         self.mean[...] = nan
-        # direct: the channel state without its residual or reference vectors
-        return line.direct, line.direct.send(self.mean)
+        return state.memoryless, state.memoryless.send(self.mean)
 
-    def answer(
-        self, worker: int, row: list[int], missing: int, line: ChannelState, payload: Array
+    def send_reply(
+        self, worker: int, row: list[int], missing: int, state: ChannelState, payload: Array
     ) -> Request:
-        """Send `worker` the `payload` encoded on `line`; `missing` is the reply's staleness."""
-        if missing > self.station.sync.staleness:
+        """Send `worker` the `payload` encoded on `state`; `missing` is the reply's staleness."""
+        if missing > self.context.sync.staleness:
             raise ProtocolError(
-                f"staleness {missing} of worker {worker} violates {self.station.sync}"
+                f"staleness {missing} of worker {worker} violates {self.context.sync}"
             )
         own = worker == self.comm.rank
-        self.recorder.ledger.answer(row, missing, 0 if own else payload.nbytes)
+        self.recorder.event_log.record_reply(row, missing, 0 if own else payload.nbytes)
         if not own:
             return self.comm.isend(payload, worker, PULL)
-        self.told[...] = line.said()
-        self.answered.finish()
-        return self.answered
+        self.local_reply[...] = state.decompressed()
+        self.local_replied.finish()
+        return self.local_replied
 
-    def hold(self, pushes: int) -> None:
+    def record_shard(self, pushes: int) -> None:
         """Report the shard to the recorder after `pushes` pushes."""
-        self.recorder.hold(pushes, self.span, self.x, self.comm)
+        self.recorder.record_shard(pushes, self.span, self.x, self.comm)
 
 
-class Turns(Server):
+class SequentialServer(Server):
     """Base class for servers that process pushes one at a time, in arrival or replay order."""
 
-    def __init__(self, station: ExchangeContext, shard: Shard, down: Channel) -> None:
-        super().__init__(station, shard, down)
-        self.lines = [self.line() for _ in self.clocks]  # each worker gets different replies
-        self.come: dict[int, Request] = {}  # pending pushes, in arrival order
-        script = station.recorder.script  # the event order to replay, if any
-        self.order = None if script is None else script[self.place]
+    def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
+        super().__init__(context, shard, down)
+        self.states = [
+            self.open_downlink() for _ in self.clocks
+        ]  # each worker gets different replies
+        self.pending: dict[int, Request] = {}  # pending pushes, in arrival order
+        replay_order = context.recorder.replay_order
+        self.order = None if replay_order is None else replay_order[self.place]
 
-    def take(self, worker: int, push: Request) -> None:
-        """Process a push; finish the request `push` once its receive buffer can be reused."""
+    def process(self, worker: int, push: Request) -> None:
+        """Process a push; finish the request `push_local` once its receive buffer can be reused."""
         raise NotImplementedError
 
     def expects(self, worker: int) -> bool:
@@ -242,41 +235,41 @@ class Turns(Server):
 
     def listen(self) -> None:
         """Start one receive task per remote worker."""
-        start, name = self.station.engine.start, f"server {self.shard.server}"
-        self.tasks = [start(self._listen(worker), name) for worker in self.boxes]
+        start, name = self.context.engine.start, f"server {self.shard.server}"
+        self.tasks = [start(self._listen(worker), name) for worker in self.recv_buffers]
 
-    def hear_own(self) -> None:
+    def on_local_push(self) -> None:
         """Queue the co-located worker's push."""
         self._arrive(self.comm.rank, 0)
 
     def _listen(self, worker: int) -> Task[None]:
         while self.expects(worker):
-            push = self.comm.irecv(self.boxes[worker], worker, PUSH)
+            push = self.comm.irecv(self.recv_buffers[worker], worker, PUSH)
             yield push
             yield self._arrive(worker, push.nbytes)
 
     def _arrive(self, worker: int, nbytes: int) -> Request:
         """Queue a push and process those due; completes when its receive buffer is free."""
-        self.come[worker] = free = Request(f"turn of worker {worker}")
+        self.pending[worker] = free = Request(f"turn of worker {worker}")
         free.nbytes = nbytes
-        while (due := self._due()) in self.come:
-            self.take(due, self.come.pop(due))
+        while (due := self._due()) in self.pending:
+            self.process(due, self.pending.pop(due))
         return free
 
     def _due(self) -> int:
         """Return the worker whose push is next, or -1 if there is none."""
         if self.order is None:
-            return next(iter(self.come), -1)
-        return self.order[self.taken] if self.taken < len(self.order) else -1
+            return next(iter(self.pending), -1)
+        return self.order[self.pushes] if self.pushes < len(self.order) else -1
 
 
-class AsyncServer(Turns):
+class AsyncServer(SequentialServer):
     """SSP/ASP server: applies each push on arrival and delays replies to workers too far ahead."""
 
-    def __init__(self, station: ExchangeContext, shard: Shard, down: Channel) -> None:
-        super().__init__(station, shard, down)
+    def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
+        super().__init__(context, shard, down)
         n = len(self.clocks)
-        self.heard_of = [0] * n  # pushes of each worker so far
+        self.push_counts = [0] * n  # pushes of each worker so far
         self.slowest: float = 0  # pushes of the slowest unfinished worker; inf if none
         self.read = [0] * n  # pushes included in the last reply to each worker
         self.waiting: dict[int, list[int]] = {}  # workers awaiting a reply, and their log rows
@@ -285,20 +278,20 @@ class AsyncServer(Turns):
 
     def expects(self, worker: int) -> bool:
         """Return whether `worker` will push again."""
-        return self.heard_of[worker] < self.clocks[worker]
+        return self.push_counts[worker] < self.clocks[worker]
 
-    def take(self, worker: int, push: Request) -> None:
+    def process(self, worker: int, push: Request) -> None:
         """Apply a push and reply to all workers within the staleness bound."""
-        clock, nbytes = self.heard_of[worker], push.nbytes
-        delay = self.taken - self.read[worker]
-        self.move(worker, delay, nbytes)
-        self.waiting[worker] = self.take_in(worker, clock, delay, nbytes)
-        self.heard_of[worker] += 1
+        clock, nbytes = self.push_counts[worker], push.nbytes
+        delay = self.pushes - self.read[worker]
+        self.apply_push(worker, delay, nbytes)
+        self.waiting[worker] = self.record_push(worker, clock, delay, nbytes)
+        self.push_counts[worker] += 1
         if clock == self.slowest:
             self._find_slowest()
         push.finish(nbytes)
         self._release_workers()
-        self.hold(self.taken)
+        self.record_shard(self.pushes)
 
     def limits_changed(self) -> None:
         """Reply to the workers that only stopped ones held back."""
@@ -306,56 +299,54 @@ class AsyncServer(Turns):
         self._release_workers()
 
     def _find_slowest(self) -> None:
-        # limits: the rounds of each worker that others may wait for
-        counts = zip(self.heard_of, self.station.limits, strict=True)
+        counts = zip(self.push_counts, self.context.limits, strict=True)
         self.slowest = min((received for received, end in counts if received < end), default=inf)
 
-    def move(self, worker: int, delay: int, nbytes: int) -> None:
+    def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
         """Apply the push (`nbytes` bytes) of `worker`, whose model was `delay` updates old."""
         n = len(self.clocks)
-        self.divide(self.heard(worker, nbytes), n, out=self.mean)
-        # apply_fraction: an optimizer step; the last argument scales its L2 penalty
-        apply_fraction(self.outer, self.x, self.mean, self.taken // n, 1 / n)
+        self.divide(self.decode_push(worker, nbytes), n, out=self.mean)
+        apply_fraction(self.outer, self.x, self.mean, self.pushes // n, 1 / n)
 
     def _release_workers(self) -> None:
-        at_least = self.station.sync.at_least
+        at_least = self.context.sync.at_least
         for worker, row in list(self.waiting.items()):
-            received = self.heard_of[worker]
+            received = self.push_counts[worker]
             if at_least(received - 1) < self.slowest:
                 del self.waiting[worker]
                 self.reply(worker, row, int(max(0, received - self.slowest)))
-                self.read[worker] = self.taken
+                self.read[worker] = self.pushes
 
     def reply(self, worker: int, row: list[int], missing: int) -> None:
         """Reply to the last push of `worker`; `missing` is the reply's staleness."""
-        self.answer(worker, row, missing, *self.say(self.lines[worker]))
+        self.send_reply(worker, row, missing, *self.encode_model(self.states[worker]))
 
 
 class SyncServer(Server):
     """Synchronous server: applies the mean of each round's pushes, summed in rank order."""
 
-    def __init__(self, station: ExchangeContext, shard: Shard, down: Channel) -> None:
-        super().__init__(station, shard, down)
-        self.spoken: Request  # completes when the co-located worker has pushed
-        self.round, self.replies = 0, self.line()
-        self.tasks = [station.engine.start(self._serve(), f"server {shard.server}")]
+    def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
+        super().__init__(context, shard, down)
+        self.local_push: Request  # completes when the co-located worker has pushed
+        self.round, self.replies = 0, self.open_downlink()
+        self.tasks = [context.engine.start(self._serve(), f"server {shard.server}")]
 
-    def hear_own(self) -> None:
+    def on_local_push(self) -> None:
         """Signal that the co-located worker has pushed."""
-        self.spoken.finish()
+        self.local_push.finish()
 
     def limits_changed(self) -> None:
         """Close the current round if only stopped workers are missing."""
         self.tasks[0].wake()
 
     def _active(self) -> list[int]:
-        return [worker for worker, end in enumerate(self.station.limits) if self.round < end]
+        return [worker for worker, end in enumerate(self.context.limits) if self.round < end]
 
     def _expect(self, worker: int) -> Request:
         if worker != self.comm.rank:
-            return self.comm.irecv(self.boxes[worker], worker, PUSH)
-        self.spoken = Request("the co-located worker")
-        return self.spoken
+            return self.comm.irecv(self.recv_buffers[worker], worker, PUSH)
+        self.local_push = Request("the co-located worker")
+        return self.local_push
 
     def _serve(self) -> Task[None]:
         sends: list[Request] = []  # the last reply to a finished worker may be pending
@@ -368,24 +359,20 @@ class SyncServer(Server):
                 return
             sizes = {worker: pushes[worker].nbytes for worker in active}
             clock, self.round = self.round, self.round + 1
-            encoded = self.agree(sizes, clock, self.replies)
-            rows = {worker: self.take_in(worker, clock, 0, sizes[worker]) for worker in active}
+            encoded = self.aggregate(sizes, clock, self.replies)
+            rows = {worker: self.record_push(worker, clock, 0, sizes[worker]) for worker in active}
             first = self.shard.server % len(active)
             rotated = active[first:] + active[:first]  # servers start with different workers
-            sends = [self.answer(worker, rows[worker], 0, *encoded) for worker in rotated]
-            self.hold(self.taken)
+            sends = [self.send_reply(worker, rows[worker], 0, *encoded) for worker in rotated]
+            self.record_shard(self.pushes)
 
-    def agree(
-        self, sizes: dict[int, int], clock: int, line: ChannelState
+    def aggregate(
+        self, sizes: dict[int, int], clock: int, state: ChannelState
     ) -> tuple[ChannelState, Array]:
         """Apply the mean of the pushes (`sizes`: bytes per worker); return the encoded reply."""
         self.mean[...] = 0
         for worker, nbytes in sizes.items():
-            self.mean += self.heard(worker, nbytes)
+            self.mean += self.decode_push(worker, nbytes)
         self.mean /= len(sizes)
         self.outer.apply(self.x, self.mean, clock)
-        return self.say(line)
-
-
-Arrivals = AsyncServer  # former name
-Rounds = SyncServer  # former name
+        return self.encode_model(state)

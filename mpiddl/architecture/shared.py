@@ -4,13 +4,13 @@ Source  Graham & Shipman, "MPI support for multi-core architectures: optimized s
         collectives", EuroPVM/MPI 2008 (sharded reduction);  Rajbhandari et al., "ZeRO:
         memory optimizations toward training trillion parameter models", SC 2020 (sharded update)
 Paper   rank r, on its shard S_r:   x[S_r] <- outer(x[S_r], (1/n) sum_j D_j[S_r])
-Notation D_j `lane.said[j]`, the same memory as `lane.delta` of rank j | x `lane.anchor`, shared |
-        `station` the exchange's context | `lane` the bucket's state |
-        `seats` the inner and outer optimizers | `clock` round index
+Notation
+        D_j: `bucket.updates[j]`, the same memory as `bucket.delta` of rank j
+        x: `bucket.anchor`, shared
 Cost    two barriers of empty messages; each rank sums n slices of b/n entries
 Quality Bitwise identical to allreduce:naive, since updates are summed in rank order.
 Safety  x changes only between the barriers, after all gradients are ready and before the next ones
-        start. All work is done in the pull, which is `early` because a problem may overwrite g
+        start. All work is done in the pull, which comes early because a problem may overwrite g
         before it reads x. The memory is an MPI window, and MPI_Win_sync on both sides of each
         barrier orders the loads and stores (comm/windows.py).
 Differs from the papers: gradients are computed directly in shared memory, with no copy in or out.
@@ -22,9 +22,9 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import ClassVar
 
-from mpiddl.architecture import ExchangeContext, Peers, architectures
+from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
 from mpiddl.architecture.server import shards
-from mpiddl.arrays import parts
+from mpiddl.arrays import block_slices
 from mpiddl.comm.collectives.barrier import barrier
 from mpiddl.comm.engine import Wait
 from mpiddl.compression import Channel
@@ -39,14 +39,16 @@ __all__ = ["Shared"]
 
 @architectures.register("shared")
 @dataclass(frozen=True)
-class Shared(Peers):
+class Shared(ServerlessArchitecture):
     """Average updates in the shared memory of one machine."""
 
-    gradients: ClassVar[bool] = True
-    one_mean: ClassVar[bool] = True  # whether all ranks compute the same mean
-    sees: ClassVar[bool] = True  # ranks read each other's updates from shared memory
+    sends_gradients: ClassVar[bool] = True
+    global_mean: ClassVar[bool] = True
+    shares_memory: ClassVar[bool] = True
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Reject compression, staleness and optimizers that cannot be sharded."""
         if str(channel) != "identity":
             raise ConfigurationError(
@@ -58,31 +60,30 @@ class Shared(Peers):
                 f"{self} memory holds a single model, but {sync} allows staleness: use bsp or "
                 "local:4, or ssp:2 with allreduce"
             )
-        if isinstance(seats.outer, Pair) or getattr(seats.outer, "whole_layers", False):
+        if isinstance(optimizers.outer, Pair) or getattr(optimizers.outer, "whole_layers", False):
             raise ConfigurationError(
-                f"each rank updates one shard of the {self} model, but {seats.outer} cannot be "
-                "sharded: use allreduce"
+                f"each rank updates one shard of the {self} model, but {optimizers.outer} cannot "
+                "be sharded: use allreduce"
             )
 
-    def open(self, station: ExchangeContext) -> Exchange:
+    def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        return _Exchange(station)
+        return _Exchange(context)
 
 
 class _Exchange(Exchange):
-    early = True
+    pulls_early = True
 
-    def __init__(self, station: ExchangeContext) -> None:
-        self.lane, self.comm = station.lane, station.comm
-        lane, rank, n = station.lane, station.comm.rank, station.comm.size
-        mine = (one.part for one in shards(lane.bucket.span, n, n) if one.rank == rank)
+    def __init__(self, context: ExchangeContext) -> None:
+        self.bucket, self.comm = context.bucket, context.comm
+        bucket, rank, n = context.bucket, context.comm.rank, context.comm.size
+        mine = (one.part for one in shards(bucket.span, n, n) if one.rank == rank)
         shard = next(mine, slice(0, 0))  # in a small bucket, some ranks have no shard
         self.blocks = []
-        for one in parts(shard.stop - shard.start):
+        for one in block_slices(shard.stop - shard.start):
             block = slice(shard.start + one.start, shard.start + one.stop)
-            # said: the updates of all ranks
-            x, updates = lane.anchor[block], [delta[block] for delta in lane.said]
-            outer = lane.seats.outer.open(x, within(lane.layers, block))
+            x, updates = bucket.anchor[block], [delta[block] for delta in bucket.updates]
+            outer = bucket.optimizers.outer.open(x, within(bucket.layers, block))
             self.blocks.append((x, updates, outer))
 
     def push(self, clock: int, finite: bool) -> None:
@@ -96,7 +97,7 @@ class _Exchange(Exchange):
             mean /= self.comm.size
             outer.apply(x, mean, at_least)
         yield from self._barrier()
-        self.lane.x[...] = self.lane.anchor
+        self.bucket.x[...] = self.bucket.anchor
 
     def _barrier(self) -> Generator[Wait, None, None]:
         sync = getattr(self.comm, "sync_memory", lambda: None)  # simulated ranks share a thread
@@ -107,4 +108,4 @@ class _Exchange(Exchange):
     def close(self) -> Generator[Wait, None, None]:
         """Break the reference cycle to release the shared memory without garbage collection."""
         yield from ()
-        del self.lane, self.blocks
+        del self.bucket, self.blocks

@@ -7,12 +7,6 @@ Notation
         y_i: the model of rank i after its round c
         h_j^(v): the decoded model of rank j after round v, the initial one for v = -1
         v_j: `choice` in the event log, which may exceed c
-        `station`: the exchange's context
-        `lane`: the bucket's state or index
-        `line`: channel state
-        `clock`: round index
-        `clocks`: the number of rounds of each worker
-        `script`: the event order of an earlier run, to replay
 Cost    as gossip; per neighbour, the latest model (b,) and any payloads not yet processed
 Quality The fixed points are those of synchronous gossip, but the mean of the models is not
         preserved, since i and j may mix different versions. With bounded staleness, pure averaging
@@ -33,32 +27,28 @@ from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.gossip_exchange import GossipExchange, Round
-from mpiddl.architecture.scripts import REMEDY, require_choices
+from mpiddl.architecture.replay import REMEDY, require_choices
 from mpiddl.architecture.topology import Matrix
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Task, Wait
 from mpiddl.compression import ChannelState
 from mpiddl.errors import ConfigurationError, ProtocolError
-from mpiddl.event_log import Script
+from mpiddl.event_log import ReplayOrder
 
-__all__ = ["Heard", "StaleGossipExchange", "require_versions"]
+__all__ = ["ReceivedModels", "StaleGossipExchange", "require_versions"]
 
 
-class Heard:
+class ReceivedModels:
     """The models received from one neighbour, by round; round -1 is the initial model.
 
     Parameters
     ----------
-    source : int
-        The neighbour.
-    start : array (b,)
-        The initial model.
     choices : sequence of int or None
         The rounds of the models to replay, in order; if None, only the latest model is kept.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("spare",)  # not in checkpoints
+    transient: ClassVar[tuple[str, ...]] = ("spare",)
 
     def __init__(self, source: int, start: Array, choices: Sequence[int] | None) -> None:
         self.source, self.newest = source, -1
@@ -112,30 +102,28 @@ class StaleGossipExchange(GossipExchange):
     Each pull logs one event per neighbour, in rank order: `choice` is the round of the mixed model,
     `worker` the neighbour, `clock` this rank's round, `staleness` the lag of that model in rounds,
     and `up_bytes` its message size, even if it was mixed before. `delay` is -1, since gradients are
-    computed at the local model. A replay script fixes the rounds that each pull mixes.
+    computed at the local model. A replay order fixes the rounds that each pull mixes.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("recorder", "limits", "sends", "spoken")
+    transient: ClassVar[tuple[str, ...]] = ("recorder", "limits", "sends", "last_model")
 
     def __init__(
-        self, station: ExchangeContext, w: Matrix, gamma: float, adapt_later: bool
+        self, context: ExchangeContext, w: Matrix, gamma: float, adapt_later: bool
     ) -> None:
-        super().__init__(station, [w], gamma, adapt_later)
-        # limits: the rounds of each worker that others may wait for
-        self.comm, self.recorder, self.limits = station.comm, station.recorder, station.limits
-        self.place = station.lane.bucket.index, station.comm.rank
-        self.staleness = station.sync.staleness
-        self.turn = self.mixer.rounds[0]  # this rank's weights and neighbours
-        # script: the event order to replay, if any
-        sources, script = sorted(self.turn.sources), station.recorder.script
-        choices = None if script is None else list(script.get(self.place, ()))
-        self.heard = {
-            source: Heard(source, self.lane.x, choices and choices[at :: len(sources)])
+        super().__init__(context, [w], gamma, adapt_later)
+        self.comm, self.recorder, self.limits = context.comm, context.recorder, context.limits
+        self.place = context.bucket.index, context.comm.rank
+        self.staleness = context.sync.staleness
+        self.neighbours = self.mixer.rounds[0]
+        sources, replay_order = sorted(self.neighbours.sources), context.recorder.replay_order
+        choices = None if replay_order is None else list(replay_order.get(self.place, ()))
+        self.received = {
+            source: ReceivedModels(source, self.bucket.x, choices and choices[at :: len(sources)])
             for at, source in enumerate(sources)
         }
         self.sends: list[tuple[Array, list[Request]]] = []  # send buffers and their requests
-        self.line: ChannelState  # the channel state and (below) the vector of the last send
-        self.spoken: Array
+        self.state: ChannelState  # the channel state and (below) the vector of the last send
+        self.last_model: Array
         self.listeners = [
             self.engine.start(self._listen(source), f"recv from rank {source}")
             for source in sources
@@ -143,18 +131,17 @@ class StaleGossipExchange(GossipExchange):
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the model, or the NaN update after divergence."""
-        # direct: the channel state without its residual or reference vectors
-        self.clock, self.line = clock, self.mixer.line if finite else self.mixer.line.direct
-        self.spoken = self.model(finite)
-        payload = self._send_buffer(self.line.send(self.spoken))
-        self.sends[-1][1][:] = [self.comm.isend(payload, dest) for dest in self.turn.dests]
+        self.clock, self.state = clock, self.mixer.state if finite else self.mixer.state.memoryless
+        self.last_model = self.vector_to_mix(finite)
+        payload = self._send_buffer(self.state.send(self.last_model))
+        self.sends[-1][1][:] = [self.comm.isend(payload, dest) for dest in self.neighbours.dests]
 
     def _send_buffer(self, payload: Array) -> Array:
         """Copy `payload` into a free send buffer, which becomes the last entry of `sends`."""
         free = (at for at, (_, sends) in enumerate(self.sends) if all(one.done for one in sends))
         at = next(free, None)
         if at is None:
-            buffer = namespace(payload).empty(self.mixer.line.capacity, payload.dtype)
+            buffer = namespace(payload).empty(self.mixer.state.capacity, payload.dtype)
             self.sends.append((buffer, []))
         else:
             self.sends.append(self.sends.pop(at))
@@ -163,50 +150,50 @@ class StaleGossipExchange(GossipExchange):
         return copy
 
     def _listen(self, source: int) -> Task[None]:
-        buffer = self.mixer.boxes[source]  # boxes: receive buffers by sender
-        received = self.heard[source]
+        buffer = self.mixer.recv_buffers[source]
+        received = self.received[source]
         while received.newest + 1 < self.recorder.clocks[source]:
             message = self.comm.irecv(buffer, source)
             yield message
-            model = self.mixer.line.receive(source, buffer[: message.nbytes])
+            model = self.mixer.state.receive(source, buffer[: message.nbytes])
             received.put(received.newest + 1, model, message.nbytes)
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         """Wait for every neighbour's model of round `at_least` or later, then mix."""
         yield self._reached(at_least)
         mixer, me = self.mixer, self.comm.rank
-        mixer.begin()
-        for source in sorted([me, *self.heard]):
+        mixer.reset()
+        for source in sorted([me, *self.received]):
             if source == me:
-                sent = self.line.said()  # said(): the last message sent, decompressed
+                sent = self.state.decompressed()
             else:
                 sent = self._take(source, self.limits[source] - 1)
-            mixer.add(self.turn.weights[source], sent)
-        self.move(mixer.end(self.line, self.spoken))  # move: apply the mixed model
+            mixer.accumulate(self.neighbours.weights[source], sent)
+        self.apply_mixed(mixer.combine(self.state, self.last_model))
 
     def _reached(self, clock: int) -> list[Request]:
         """Return requests for each neighbour's model of round `clock`, or its last one."""
-        return [one.reached(min(clock, self.limits[one.source] - 1)) for one in self.heard.values()]
+        return [
+            one.reached(min(clock, self.limits[one.source] - 1)) for one in self.received.values()
+        ]
 
     def limits_changed(self) -> None:
         """Use the last model of a stopped neighbour."""
-        for source, received in self.heard.items():
+        for source, received in self.received.items():
             received.expect_at_most(self.limits[source] - 1)
 
-    def settle(self) -> Generator[Wait, None, None]:
+    def drain(self) -> Generator[Wait, None, None]:
         """Receive all models that the neighbours have sent."""
         yield self._reached(max(self.limits))
 
     def _take(self, source: int, last: int) -> Array:
         """Return and log the model (b,) of `source` to mix now."""
-        clock, model, nbytes = self.heard[source].take()
+        clock, model, nbytes = self.received[source].take()
         missing = max(0, min(self.clock, last) - clock)
         if missing > self.staleness:
             raise ProtocolError(f"staleness {missing} of rank {source} exceeds {self.staleness}")
-        # take_in: add a row to the event log
-        row = self.recorder.ledger.take_in(*self.place, clock, source, self.clock, -1, nbytes)
-        # answer: log the staleness and the reply's size
-        self.recorder.ledger.answer(row, missing, 0)
+        row = self.recorder.event_log.record(*self.place, clock, source, self.clock, -1, nbytes)
+        self.recorder.event_log.record_reply(row, missing, 0)
         return model
 
     def close(self) -> Generator[Wait, None, None]:
@@ -215,40 +202,34 @@ class StaleGossipExchange(GossipExchange):
 
 
 def require_versions(
-    script: Script,
-    lanes: int,
+    replay_order: ReplayOrder,
+    buckets: int,
     w: Matrix,
     clocks: Sequence[int],
     at_least: Callable[[int], int],
 ) -> None:
-    """Raise ConfigurationError unless every pull can mix the model versions in `script`.
+    """Raise ConfigurationError unless every pull can mix the model versions in `replay_order`.
 
     Parameters
     ----------
-    script : mapping
+    replay_order : mapping
         By (bucket, rank): for each pull and each neighbour in rank order, the round of its model.
-    lanes : int
-        Number of buckets.
-    w : float64 array (n, n)
-        The mixing matrix.
-    clocks : sequence of int
-        Number of rounds per worker.
     at_least : callable
         Maps a round to the oldest round that its pull may mix.
     """
     sources = [sorted(Round.of(w, rank).sources) for rank in range(len(clocks))]
     counts = [end * len(peers) for end, peers in zip(clocks, sources, strict=True)]
-    places = [(lane, rank) for lane in range(lanes) for rank in range(len(clocks))]
-    require_choices(script, {place: counts[place[1]] for place in places if counts[place[1]]})
+    places = [(bucket, rank) for bucket in range(buckets) for rank in range(len(clocks))]
+    require_choices(replay_order, {place: counts[place[1]] for place in places if counts[place[1]]})
     needed: list[dict[int, list[list[int]]]] = [{} for _ in clocks]  # by source, then bucket
-    for lane, rank in places:
-        choices = list(script.get((lane, rank), ()))
+    for bucket, rank in places:
+        choices = list(replay_order.get((bucket, rank), ()))
         for at, source in enumerate(sources[rank]):
             versions = [int(version) for version in choices[at :: len(sources[rank])]]
-            _check_versions((lane, rank), source, versions, clocks, at_least)
+            _check_versions((bucket, rank), source, versions, clocks, at_least)
             needed[rank].setdefault(source, []).append(versions)
     if not _can_be_followed(needed, clocks):
-        raise ConfigurationError(f"the replay script would deadlock: {REMEDY}")
+        raise ConfigurationError(f"the replay order would deadlock: {REMEDY}")
 
 
 def _check_versions(
@@ -266,7 +247,7 @@ def _check_versions(
     )
     if not fits or any(later < earlier for earlier, later in pairwise(versions)):
         raise ConfigurationError(
-            f"the replay script of bucket {place[0]} makes rank {place[1]} mix models of rank "
+            f"the replay order of bucket {place[0]} makes rank {place[1]} mix models of rank "
             f"{source} that are too stale or unavailable: {REMEDY}"
         )
 

@@ -4,14 +4,9 @@ Source  Zhang, Gupta, Lian & Liu, "Staleness-aware async-SGD for distributed dee
         2016.  arXiv:1511.05950
 Paper   x_{t+1} = x_t - (gam / tau) g(x_{t - tau}),   gam if tau = 0
 Notation
-        t: `taken`, the number of pushes processed
+        t: `pushes`, the number of pushes processed
         g: the received gradient
         tau: `delay`, updates between read and write
-        gam: step size
-        `station`: the exchange's context
-        `seats`: the inner and outer optimizers
-        `Served`: the base class of parameter servers; `down` compresses their replies
-        `clocks`: the number of rounds of each worker
 Cost    as ps
 Differs from the paper: every push is an update (n-softsync), so tau counts pushes. The weight
 1 / max(1, tau) replaces the 1/n of server.py; for equally fast workers tau = n - 1. Updates of
@@ -24,7 +19,7 @@ from dataclasses import dataclass
 
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_stale
-from mpiddl.architecture.parameter_server import Served
+from mpiddl.architecture.parameter_server import ServerArchitecture
 from mpiddl.architecture.server import AsyncServer, Server, Shard
 from mpiddl.compression import Channel
 from mpiddl.optim import Optimizers
@@ -36,36 +31,25 @@ __all__ = ["StalenessAware"]
 
 @architectures.register("staleness_aware")
 @dataclass(frozen=True, kw_only=True)
-class StalenessAware(Served):
-    """Parameter server that weights each push by the inverse of its delay.
+class StalenessAware(ServerArchitecture):
+    """Parameter server that weights each push by the inverse of its delay."""
 
-    Parameters
-    ----------
-    servers, down
-        As in `Served`.
-
-    Raises
-    ------
-    ConfigurationError
-        As `Served`.
-    """
-
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
-        """Run the checks of `Served`, and require nonzero staleness."""
-        super().check(channel, seats, sync, size)
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
+        """Run the checks of `ServerArchitecture`, and require nonzero staleness."""
+        super().check(channel, optimizers, sync, size)
         require_stale(self, sync)
 
-    def serve(self, station: ExchangeContext, shard: Shard, down: Channel) -> Server:
+    def make_server(self, context: ExchangeContext, shard: Shard, down: Channel) -> Server:
         """Return the server of a shard."""
-        return _Server(station, shard, down)
+        return _Server(context, shard, down)
 
 
 class _Server(AsyncServer):
-    def move(self, worker: int, delay: int, nbytes: int) -> None:
+    def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
         """Apply the push of `worker`, divided by its delay."""
-        # heard: decode the worker's last push
-        self.divide(self.heard(worker, nbytes), max(1, delay), out=self.mean)
-        # apply_fraction: an optimizer step; the last argument scales its L2 penalty
+        self.divide(self.decode_push(worker, nbytes), max(1, delay), out=self.mean)
         apply_fraction(
-            self.outer, self.x, self.mean, self.taken // len(self.clocks), 1 / max(1, delay)
+            self.outer, self.x, self.mean, self.pushes // len(self.clocks), 1 / max(1, delay)
         )

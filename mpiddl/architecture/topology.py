@@ -12,11 +12,11 @@ from typing import Any, Protocol
 
 from mpiddl.architecture.weights import (
     Matrix,
+    adjacency,
     contraction,
     edges,
     equal_weights,
     fastest,
-    links,
     metropolis,
 )
 from mpiddl.errors import ConfigurationError
@@ -113,11 +113,11 @@ def matrices_of(graph: str, weights: str, n: int) -> tuple[Matrix, ...]:
     if weights == "graph":
         return own
     if weights == "metropolis":
-        return tuple(metropolis(links(w)) for w in own)  # links: the adjacency matrix
+        return tuple(metropolis(adjacency(w)) for w in own)
     spectrum = getattr(topology, "spectrum", None)
     if spectrum is None:
         raise ConfigurationError(
             "weights=fastest has a closed form only for edge-transitive graphs (complete, "
             f"hypercube, ring, star), not for {graph}: use weights=metropolis"
         )
-    return own if n < 3 else (fastest(links(own[0]), *spectrum(n)),)
+    return own if n < 3 else (fastest(adjacency(own[0]), *spectrum(n)),)

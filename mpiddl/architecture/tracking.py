@@ -7,16 +7,11 @@ Source  Di Lorenzo & Scutari, "NEXT: in-network nonconvex optimization", IEEE Tr
         Program., 2021.  arXiv:1805.11454
 Paper   Y_0 = G_0;   X_{t+1} = W (X_t - gam Y_t);   Y_{t+1} = W Y_t + G_{t+1} - G_t
 Notation
-        G_t: the mean gradient `lane.delta` of round t
-        tracker Y: `heading`
-        X_t: `lane.anchor`, the model at the start of the round
+        G_t: the mean gradient `bucket.delta` of round t
+        tracker Y: `tracker`
+        X_t: `bucket.anchor`, the model at the start of the round
         W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
         gam: the outer optimizer
-        `station`: the exchange's context
-        `lane`: the bucket's state
-        `seats`: the inner and outer optimizers
-        `clock`: round index
-        `outer`: the optimizer that applies a round's aggregated update
 Cost    one payload of 2 b entries per neighbour, in cyclic order; six vectors (b,) more than gossip
 Quality mean Y = mean G in every round; data heterogeneity (zeta) does not prevent consensus
 Differs from the paper: x is updated and then mixed (Nedic et al. mix first), and any outer
@@ -50,9 +45,11 @@ __all__ = ["Tracking"]
 class Tracking(Neighbours):
     """Step along the gradient tracker with the outer optimizer, then mix model and tracker."""
 
-    gradients: ClassVar[bool] = True
+    sends_gradients: ClassVar[bool] = True
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Validate the configuration for gradient tracking.
 
         Raises
@@ -61,50 +58,50 @@ class Tracking(Neighbours):
             If `sync` allows staleness, the graph does not mix, there is an inner optimizer, or the
             channel keeps a residual.
         """
-        self.require_all(sync)  # rejects staleness
+        self.require_synchronous(sync)
         check_mixing(self.matrices(size), self.graph)
         channel.compressor.quality(1)  # rejects compressors without an error bound
-        if channel.remembers:  # remembers: keeps a residual
+        if channel.has_residual:
             raise ConfigurationError(
                 f"{self} exchanges models, but {channel} keeps a residual of updates: use "
                 "allreduce, or a channel without error feedback"
             )
-        if seats.inner is not None:
+        if optimizers.inner is not None:
             raise ConfigurationError(
                 f"{self} steps along the tracked mean gradient, but the inner optimizer "
-                f"{seats.inner} would follow local gradients: make it the outer optimizer, as in "
-                f"none>{seats.inner}"
+                f"{optimizers.inner} would follow local gradients: make it the outer optimizer, "
+                f"as in none>{optimizers.inner}"
             )
 
-    def open(self, station: ExchangeContext) -> Exchange:
+    def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        return _Exchange(station, self.matrices(station.comm.size), self.gamma)
+        return _Exchange(context, self.matrices(context.comm.size), self.gamma)
 
 
 class _Exchange(Exchange):
-    def __init__(self, station: ExchangeContext, matrices: tuple[Array, ...], gamma: float) -> None:
-        self.engine, self.lane = station.engine, station.lane
-        x, b = station.lane.x, station.lane.x.size
+    def __init__(self, context: ExchangeContext, matrices: tuple[Array, ...], gamma: float) -> None:
+        self.engine, self.bucket = context.engine, context.bucket
+        x, b = context.bucket.x, context.bucket.x.size
         self.message = namespace(x).zeros(2 * b, x.dtype)  # layout: model, then tracker
         self.message[:b] = x
-        self.model, self.heading = self.message[:b], self.message[b:]
-        self.mixer = Mixer(station, self.message, matrices, gamma)
+        self.model, self.tracker = self.message[:b], self.message[b:]
+        self.mixer = Mixer(context, self.message, matrices, gamma)
         self.previous = namespace(x).zeros_like(x)  # the gradient of the previous round
         self.handle: Handle[Array]
 
     def push(self, clock: int, finite: bool) -> None:
-        lane = self.lane
-        self.heading += lane.delta
-        self.heading -= self.previous
-        self.previous[...] = lane.delta
-        self.model[...] = lane.anchor
-        lane.outer.apply(self.model, self.heading, clock)
+        bucket = self.bucket
+        self.tracker += bucket.delta
+        self.tracker -= self.previous
+        self.previous[...] = bucket.delta
+        self.model[...] = bucket.anchor
+        bucket.outer.apply(self.model, self.tracker, clock)
         task = self.mixer.mix(clock, self.message, finite)
         self.handle = self.engine.start(task, f"tracking of round {clock}")
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         yield self.handle
-        lane, b = self.lane, self.lane.x.size
-        self.heading[...] = self.handle.value[b:]
-        lane.anchor[...] = self.handle.value[:b]
-        lane.x[...] = lane.anchor
+        bucket, b = self.bucket, self.bucket.x.size
+        self.tracker[...] = self.handle.value[b:]
+        bucket.anchor[...] = self.handle.value[:b]
+        bucket.x[...] = bucket.anchor

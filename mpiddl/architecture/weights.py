@@ -28,22 +28,22 @@ from mpiddl.errors import ConfigurationError
 __all__ = [
     "ROUNDING",
     "Matrix",
+    "adjacency",
     "check_mixing",
+    "column_stochastic",
     "components",
     "contraction",
     "digest",
     "edges",
     "equal_weights",
     "fastest",
-    "links",
     "metropolis",
-    "shares",
 ]
 
 Matrix: TypeAlias = np.ndarray[Any, np.dtype[np.float64]]
 
 
-def links(w: Matrix) -> Any:
+def adjacency(w: Matrix) -> Any:
     """Return the undirected adjacency matrix of W (n, n), as bool (n, n)."""
     return ((w != 0) | (w.T != 0)) & ~np.eye(len(w), dtype=bool)
 
@@ -85,7 +85,7 @@ def fastest(linked: Any, least: float, most: float) -> Matrix:
     return w
 
 
-def shares(linked: Any) -> Matrix:
+def column_stochastic(linked: Any) -> Matrix:
     """Return the column-stochastic matrix P (n, n) of a directed graph, with equal weights.
 
     The nonzero entries of column j are 1 / (1 + out-degree of j). Rows need not sum to 1 unless the
@@ -116,8 +116,6 @@ def check_mixing(matrices: Sequence[Matrix], name: str) -> None:
     ----------
     matrices : sequence of float64 array (n, n)
         Used cyclically. Row i holds the averaging weights of rank i.
-    name : str
-        Name of the graph, for error messages.
 
     Raises
     ------

@@ -1,13 +1,4 @@
-"""The worker side of a parameter server: one client per shard of a bucket.
-
-Notation
-        `station`: the exchange's context
-        `lane`: the bucket's state
-        `anchor`: the last synchronized model
-        `line`: channel state
-        `clock`: round index
-        `delta`: the update of the round
-"""
+"""The worker side of a parameter server: one client per shard of a bucket."""
 
 from __future__ import annotations
 
@@ -15,14 +6,14 @@ from collections.abc import Generator
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.architecture.server import PULL, PUSH, Server, Shard, down_line, up_line
+from mpiddl.architecture.server import PULL, PUSH, Server, Shard, open_downlink, open_uplink
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Wait
 from mpiddl.compression import Channel, ChannelState
 from mpiddl.replica import Exchange
 
-__all__ = ["End", "ServedExchange", "ShardClient"]
+__all__ = ["ServerExchange", "ShardClient"]
 
 
 class ShardClient:
@@ -30,48 +21,54 @@ class ShardClient:
 
     Parameters
     ----------
-    station : ExchangeContext
-        The context of this bucket and rank.
-    shard : Shard
-        The shard to exchange.
-    down : Channel
-        The compression channel of the server's replies.
-    near : Server or None
+    local_server : Server or None
         The server if it is co-located on this rank, in which case no messages are sent.
     """
 
     may_be_late: ClassVar[bool] = False  # whether a round can close without this worker
-    models: ClassVar[bool] = False  # whether workers send models; references then start at x0
-    head: ClassVar[int] = 0  # header bytes of a reply
-    # not in checkpoints
-    transient: ClassVar[tuple[str, ...]] = ("x", "anchor", "delta", "box", "near", "spoken")
+    exchanges_models: ClassVar[bool] = (
+        False  # whether workers send models; references then start at x0
+    )
+    header_bytes: ClassVar[int] = 0  # header bytes of a reply
+    transient: ClassVar[tuple[str, ...]] = (
+        "x",
+        "anchor",
+        "delta",
+        "recv_buffer",
+        "local_server",
+        "last_state",
+    )
 
     def __init__(
-        self, station: ExchangeContext, shard: Shard, down: Channel, near: Server | None = None
+        self,
+        context: ExchangeContext,
+        shard: Shard,
+        down: Channel,
+        local_server: Server | None = None,
     ) -> None:
-        lane, part = station.lane, shard.part
-        self.comm, self.rank, self.near = station.comm, shard.rank, near
-        self.x, self.anchor, self.delta = lane.x[part], lane.anchor[part], lane.delta[part]
+        bucket, part = context.bucket, shard.part
+        self.comm, self.rank, self.local_server = context.comm, shard.rank, local_server
+        self.x, self.anchor, self.delta = bucket.x[part], bucket.anchor[part], bucket.delta[part]
         # channel states to the server (up) and from it (down)
-        self.up = up_line(station, shard, self.x, self.models)
-        self.down = down_line(station, shard, down, self.anchor)
-        self.spoken: ChannelState = self.up  # the channel state of the last push
+        self.up = open_uplink(context, shard, self.x, self.exchanges_models)
+        self.down = open_downlink(context, shard, down, self.anchor)
+        self.last_state: ChannelState = self.up
         xp = namespace(self.anchor)
-        self.box = xp.empty(self.head + self.down.capacity, xp.uint8)  # the receive buffer
-        self.answer = Request(done=True)  # the reply to the last push
+        self.recv_buffer = xp.empty(self.header_bytes + self.down.capacity, xp.uint8)
+        self.reply = Request(done=True)
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the update."""
-        self.say(self.delta, finite)
+        self.send(self.delta, finite)
 
-    def say(self, v: Array, finite: bool) -> None:
+    def send(self, v: Array, finite: bool) -> None:
         """Send `v` (b,); a non-finite vector bypasses the channel's state."""
-        self.spoken = self.up if finite else self.up.direct
-        payload = self.spoken.send(v)
-        if self.near is not None:
-            self.answer = self.near.push(self.spoken)
+        self.last_state = self.up if finite else self.up.memoryless
+        payload = self.last_state.send(v)
+        if self.local_server is not None:
+            self.reply = self.local_server.push_local(self.last_state)
         else:
-            self.answer = self.comm.irecv(self.box, self.rank, PULL)
+            self.reply = self.comm.irecv(self.recv_buffer, self.rank, PULL)
             self.comm.isend(payload, self.rank, PUSH)
 
     def closed(self, clock: int) -> bool:
@@ -80,43 +77,43 @@ class ShardClient:
 
     def pull(self) -> None:
         """Set the anchor and x to the server's reply."""
-        self.hear()
+        self.receive()
         self.x[...] = self.anchor
 
-    def hear(self) -> None:
+    def receive(self) -> None:
         """Decode the server's reply into the anchor."""
-        if self.near is not None:
-            self.anchor[...] = self.near.told  # told: its reply, already decoded
+        if self.local_server is not None:
+            self.anchor[...] = self.local_server.local_reply
         else:
-            payload = self.box[self.head : self.answer.nbytes]
+            payload = self.recv_buffer[self.header_bytes : self.reply.nbytes]
             self.anchor[...] = self.down.receive(self.rank, payload)
 
 
-class ServedExchange(Exchange):
-    """One bucket on one rank: a worker's clients (`ends`), the local servers, or both."""
+class ServerExchange(Exchange):
+    """One bucket on one rank: a worker's `clients`, the local servers, or both."""
 
-    def __init__(self, ends: list[ShardClient], servers: list[Server]) -> None:
-        self.ends, self.servers = ends, servers
+    def __init__(self, clients: list[ShardClient], servers: list[Server]) -> None:
+        self.clients, self.servers = clients, servers
         # whether to pull before a round starts, to learn if it has already closed
-        self.early = any(client.may_be_late for client in ends)
+        self.pulls_early = any(client.may_be_late for client in clients)
 
     def push(self, clock: int, finite: bool) -> None:
         """Push to every server."""
-        for client in self.ends:
+        for client in self.clients:
             client.push(clock, finite)
 
     def closed(self, clock: int) -> bool:
         """Return whether every server has closed round `clock` without this rank."""
-        return all(client.closed(clock) for client in self.ends)
+        return all(client.closed(clock) for client in self.clients)
 
-    def arrive(self) -> Generator[Wait, None, None]:
+    def wait_for_push(self) -> Generator[Wait, None, None]:
         """Wait for all replies."""
-        yield [client.answer for client in self.ends]
+        yield [client.reply for client in self.clients]
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         """Wait for and apply the replies; the servers enforce the staleness bound."""
-        yield from self.arrive()
-        for client in self.ends:
+        yield from self.wait_for_push()
+        for client in self.clients:
             client.pull()
 
     def limits_changed(self) -> None:
@@ -128,6 +125,3 @@ class ServedExchange(Exchange):
         """Wait until the servers on this rank have replied to all pushes."""
         for server in self.servers:
             yield server.tasks
-
-
-End = ShardClient  # former name

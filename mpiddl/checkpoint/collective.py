@@ -43,7 +43,7 @@ class Owner(Protocol):
 def settings_of(core: Core) -> dict[str, Any]:
     """Return the settings of `core` on which its state depends."""
     layout, size = core.layout, core.comm.size
-    ends = [lane.bucket.span.stop for lane in core.lanes]
+    ends = [bucket.span.stop for bucket in core.buckets]
     return {
         "number of ranks": size,
         "variant": str(core.variant),
@@ -55,7 +55,7 @@ def settings_of(core: Core) -> dict[str, Any]:
             for name, shape in zip(layout.names, layout.shapes, strict=True)
         ],
         "buckets": f"{len(ends)} ({sha256(np.array(ends, '<i8').data).hexdigest()[:12]})",
-        "graph": core.variant.architecture.agreed(size),
+        "graph": core.variant.architecture.fingerprint(size),
     }
 
 
@@ -140,8 +140,8 @@ def load(core: Core, owner: Owner, path: str) -> Task[None]:
     def restore() -> None:
         owner.restore(opened["owner"])  # first, since the user's objects may reject their state
         core.resume(decoder.decode(opened["tree"]["core"], core.state()))
-        for lane in core.lanes:
-            lane.exchange.limits_changed()
+        for bucket in core.buckets:
+            bucket.exchange.limits_changed()
 
     try:
         yield from on_all(comm, verify)

@@ -14,88 +14,120 @@ from typing import NamedTuple
 ALWAYS_TRANSIENT = frozenset({"scratch", "xp", "comm"})
 
 KEYS = {
-    "architecture.allreduce:Pipelined": "engine lane means settled under_way",
-    "architecture.backup:Backup": "joined news reached round spare",
-    "architecture.backup:Latecomer": "asks late round",
+    "architecture.allreduce:Pipelined": (
+        "engine lane=bucket means settled=drained under_way=in_flight"
+    ),
+    "architecture.backup:BackupServer": "joined news=local_header reached round spare=backups",
+    "architecture.backup:BackupClient": "asks=awaits_reply late round",
     "architecture.d2:_Exchange": "corrected? previous?",
     "architecture.dc_asgd:_Server": "config sent_to square",
     "architecture.dcd:_Exchange": "difference?",
-    "architecture.dynamic:_Exchange": "engine handle? lane means threshold",
-    "architecture.eager:Agreed": "counts early outer rounds slowest until x",
-    "architecture.eager:Calls": "begin counts listeners pushed quorum rounds script",
-    "architecture.eager:EagerExchange": (
-        "agreed calls due known lane me means pushed read reads rounds says sent staleness"
+    "architecture.dynamic:_Exchange": "engine handle? lane=bucket means threshold",
+    "architecture.eager:GlobalModel": "counts early=queued outer rounds slowest until x",
+    "architecture.eager:RoundStarter": (
+        "begin counts listeners pushed quorum rounds script=replay_order"
     ),
-    "architecture.easgd:ElasticArrivals": "spring told_by",
-    "architecture.easgd:ElasticEnd": "spring",
-    "architecture.easgd:ElasticRounds": "spring",
+    "architecture.eager:EagerExchange": (
+        "agreed=global_model calls=starter due known=pending_finite lane=bucket me means pushed "
+        "read reads=pull_place rounds says=push_place sent staleness"
+    ),
+    "architecture.easgd:ElasticAsyncServer": "spring=elastic_term told_by=worker_models",
+    "architecture.easgd:ElasticClient": "spring=elastic_term",
+    "architecture.easgd:ElasticSyncServer": "spring=elastic_term",
     "architecture.easgd:_ElasticTerm": "alpha e subtract",
     "architecture.ecd:_Exchange": "estimate? next? z?",
-    "architecture.gossip_exchange:GossipExchange": "adapt_later clock engine handle? lane mixer",
-    "architecture.gossip_exchange:Mixer": "gamma line lines multiply rounds",
-    "architecture.means:Answers": "allgather allreduce divides?",
-    "architecture.means:Means": "allgather allreduce answer begun depth line sharded",
-    "architecture.pairwise:Gate": "order past waiting",
+    "architecture.gossip_exchange:GossipExchange": (
+        "adapt_later clock engine handle? lane=bucket mixer"
+    ),
+    "architecture.gossip_exchange:Mixer": "gamma line=state lines=states multiply rounds",
+    "architecture.means:CollectiveRunner": "allgather allreduce divides?",
+    "architecture.means:Means": (
+        "allgather allreduce answer=run_collective begun depth line=state sharded"
+    ),
+    "architecture.pairwise:ReplayGate": "order past waiting",
     "architecture.pairwise:PairwiseExchange": (
-        "answers clock engine gate halves handle? lane me met met_when_read model models place "
-        "served"
+        "answers=reply_tasks clock engine gate halves handle? lane=bucket me met=replies_sent "
+        "met_when_read=replies_at_read model models place served=answered_until"
     ),
-    "architecture.push_sum:WeightedLine": "capacity direct heard inner meant payload width",
-    "architecture.push_sum:_Exchange": "clock engine handle? lane message mixer shared weight",
+    "architecture.push_sum:WeightedState": (
+        "capacity direct=memoryless heard=received_vector inner meant=sent_vector payload width"
+    ),
+    "architecture.push_sum:_Exchange": (
+        "clock engine handle? lane=bucket message mixer shared weight"
+    ),
     "architecture.scatter:ShardedChannel": "down reduced up",
-    "architecture.server:AsyncServer": "divide heard_of read slowest waiting",
-    "architecture.server:Server": "answered? down outer place shard span station taken tasks up x",
-    "architecture.server:SyncServer": "replies round spoken?",
-    "architecture.server:Turns": "come lines order",
-    "architecture.shared:_Exchange": "blocks lane",
-    "architecture.stale_gossip:Heard": "due kept left newest order request source",
-    "architecture.stale_gossip:StaleGossipExchange": "heard line? listeners place staleness turn",
-    "architecture.staleness_aware:_Server": "",
-    "architecture.tracking:_Exchange": "engine handle? heading lane message mixer model previous",
-    "architecture.worker:ServedExchange": "early ends servers",
-    "architecture.worker:ShardClient": "answer down rank up",
-    "compression.accordion:_State": "accordion before count index length",
-    "compression.clip:_State": "clip direct inner",
-    "compression.countsketch:_State": "columns rows shifts signs",
-    "compression.diana:DianaLine": "share",
-    "compression.difference:DifferenceLine": (
-        "at_once by_sums capacity direct mean mine speaker spoken start theirs"
+    "architecture.server:AsyncServer": "divide heard_of=push_counts read slowest waiting",
+    "architecture.server:Server": (
+        "answered=local_replied? down outer place shard span station=context taken=pushes tasks "
+        "up x"
     ),
-    "compression.direct:DirectLine": "capacity compressor direct factor key linear turns used",
-    "compression.error_feedback:ErrorFeedbackLine": "at_once capacity decay direct memory",
-    "compression.gradiveq:_State": "all every mine ours",
-    "compression.gtopk:_Line": "rest?",
+    "architecture.server:SyncServer": "replies round spoken=local_push?",
+    "architecture.server:SequentialServer": "come=pending lines=states order",
+    "architecture.shared:_Exchange": "blocks lane=bucket",
+    "architecture.stale_gossip:ReceivedModels": "due kept left newest order request source",
+    "architecture.stale_gossip:StaleGossipExchange": (
+        "heard=received line=state? listeners place staleness turn=neighbours"
+    ),
+    "architecture.staleness_aware:_Server": "",
+    "architecture.tracking:_Exchange": (
+        "engine handle? heading=tracker lane=bucket message mixer model previous"
+    ),
+    "architecture.worker:ServerExchange": "early=pulls_early ends=clients servers",
+    "architecture.worker:ShardClient": "answer=reply down rank up",
+    "compression.accordion:_State": "accordion before count index length",
+    "compression.clip:_State": "clip direct=memoryless inner",
+    "compression.countsketch:_State": "columns rows shifts signs",
+    "compression.diana:DianaState": "share=step_size",
+    "compression.difference:DifferenceState": (
+        "at_once=single_phase by_sums=was_summed capacity direct=memoryless mean "
+        "mine=own_reference speaker=sender spoken=estimate start theirs=references"
+    ),
+    "compression.direct:DirectState": (
+        "capacity compressor direct=memoryless factor key linear turns=message_counts used"
+    ),
+    "compression.error_feedback:ErrorFeedbackState": (
+        "at_once=single_phase capacity decay direct=memoryless memory=residual"
+    ),
+    "compression.gradiveq:_State": "all every mine=local ours=averaged",
+    "compression.gtopk:_State": "rest?",
     "compression.identity:_State": "",
-    "compression.joint:JointLine": "k",
-    "compression.low_pass:LowPassLine": "beta last",
-    "compression.low_rank:Factored": "first left plain second thin",
-    "compression.momentum_correction:MomentumLine": "most pull rule",
+    "compression.joint:GlobalSparsifierState": "k",
+    "compression.low_pass:LowPassState": "beta last",
+    "compression.low_rank:LowRankFactors": (
+        "first=plain_and_p left=all_p plain second=all_q thin=matrices"
+    ),
+    "compression.momentum_correction:MomentumCorrectionState": (
+        "most=clip_norm pull=velocity rule=config"
+    ),
     "compression.oktopk:_State": "least? regions?",
-    "compression.powersgd:_State": "fresh mine ours warm",
+    "compression.powersgd:_State": "fresh mine=local ours=averaged warm",
     "compression.scalecom:_State": "",
-    "compression.terngrad:SharedScaleLine": "word",
+    "compression.terngrad:SharedScaleState": "word=quantizer",
     "compression.variance:_State": "left sparsifier squares",
-    "compression.wrappers:InTurn": "begin begins capacity direct last lines speaker sums turns",
-    "optim.adam:Moments": "count m rule v",
-    "optim.adam:_Adam": "decay moments rule step",
-    "optim.clipped:_Clipped": "rule step",
-    "optim.lamb:_LAMB": "moments multiply rule step trust",
+    "compression.wrappers:StagedState": (
+        "begin begins capacity direct=memoryless last lines=states speaker=sender sums "
+        "turns=message_counts"
+    ),
+    "optim.adam:Moments": "count m rule=config v",
+    "optim.adam:_Adam": "decay moments rule=config step",
+    "optim.clipped:_Clipped": "rule=config step",
+    "optim.lamb:_LAMB": "moments multiply rule=config step trust",
     "optim.lars:Trust": "layers updates weights",
-    "optim.lars:_LARS": "decay_term multiply rule step trust v",
-    "optim.momentum:_Momentum": "m rule step",
+    "optim.lars:_LARS": "decay_term multiply rule=config step trust v",
+    "optim.momentum:_Momentum": "m rule=config step",
     "optim.one_bit_adam:_Inner": "shared",
     "optim.one_bit_adam:_Outer": "shared",
-    "optim.one_bit_adam:_Shared": "inverse moments rate_sum rule size",
+    "optim.one_bit_adam:_Shared": "inverse moments rate_sum rule=config size",
     "optim.quasi_global:_Inner": "shared",
     "optim.quasi_global:_Outer": "shared",
-    "optim.quasi_global:_Shared": "m rate_sum rule",
-    "optim.sgd:_SGD": "rule step",
-    "optim.signs:_Signs": "rule step",
-    "optim.single_worker:Alone": "inner outer way",
+    "optim.quasi_global:_Shared": "m rate_sum rule=config",
+    "optim.sgd:_SGD": "rule=config step",
+    "optim.signs:_Signs": "rule=config step",
+    "optim.single_worker:SingleWorker": "inner outer way=update",
     "optim.weight_decay:_Penalized": "inner weight_decay",
     "pytorch.algorithm:_InPlaceState": "",
-    "replica:BucketState": "accumulates bucket exchange inner outer pulled pushed seats",
-    "replica:_CreditLimited": "early exchange nbytes piece transfer",
+    "replica:BucketState": "accumulates bucket exchange inner outer pulled pushed seats=optimizers",
+    "replica:_CreditLimited": "early=pulls_early exchange nbytes piece=index transfer",
 }
 
 

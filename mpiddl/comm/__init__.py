@@ -33,9 +33,9 @@ class Count:
 class Traffic:
     """The traffic of one rank, counted at the transport interface.
 
-    `to` and `heard` are the sent and received counts per peer, used to reconcile senders with
-    receivers. `staged_bytes` counts copies between device and host, and `computed` the seconds
-    emulated by `Communicator.spend`.
+    `sent_to` and `received_from` are the counts per peer, used to reconcile senders with receivers.
+    `staged_bytes` counts copies between device and host, and `computed` the seconds emulated by
+    `Communicator.spend`.
 
     `shared_bytes` is the part of `sent` that went through shared memory instead of messages.
     `native_bytes` is the size of the vectors given to MPI's own all-reduce, whose messages are not
@@ -44,8 +44,8 @@ class Traffic:
 
     sent: Count = field(default_factory=Count)
     received: Count = field(default_factory=Count)
-    to: defaultdict[int, Count] = field(default_factory=lambda: defaultdict(Count))
-    heard: defaultdict[int, Count] = field(default_factory=lambda: defaultdict(Count))
+    sent_to: defaultdict[int, Count] = field(default_factory=lambda: defaultdict(Count))
+    received_from: defaultdict[int, Count] = field(default_factory=lambda: defaultdict(Count))
     staged_bytes: int = 0
     computed: float = 0.0
     shared_bytes: int = 0
@@ -55,7 +55,7 @@ class Traffic:
         """Count shared-memory transfers: (peer, messages, bytes), the same in both directions."""
         all_messages = all_bytes = 0
         for peer, messages, nbytes in transfers:
-            sent, received = self.to[peer], self.heard[peer]
+            sent, received = self.sent_to[peer], self.received_from[peer]
             sent.messages += messages
             sent.bytes += nbytes
             received.messages += messages
@@ -69,13 +69,13 @@ class Traffic:
 
     def send(self, dest: int, nbytes: int) -> None:
         """Count one message sent to `dest`."""
-        for count in (self.sent, self.to[dest]):
+        for count in (self.sent, self.sent_to[dest]):
             count.messages += 1
             count.bytes += nbytes
 
     def receive(self, source: int, nbytes: int) -> None:
         """Count one message of `nbytes` that arrived from `source`."""
-        for count in (self.received, self.heard[source]):
+        for count in (self.received, self.received_from[source]):
             count.messages += 1
             count.bytes += nbytes
 
@@ -139,7 +139,7 @@ class Communicator(Protocol):
     def now(self) -> float:
         """Return the wall-clock or simulated seconds since the run began."""
 
-    def lane(self, index: int) -> Communicator:
+    def for_bucket(self, index: int) -> Communicator:
         """Return the communicator of bucket `index`: separate tags, shared traffic counters."""
 
     def shared(self, like: Any) -> Any:

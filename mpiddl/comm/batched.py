@@ -19,7 +19,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.comm.fabric import Fabric, Network, Operation
 from mpiddl.errors import ProtocolError
 
-__all__ = ["MAKERS", "Gathering", "Joined"]
+__all__ = ["MAKERS", "BatchedCollectives", "Joined"]
 
 Times: TypeAlias = np.ndarray[Any, np.dtype[np.float64]]
 Sizes: TypeAlias = np.ndarray[Any, np.dtype[np.int64]]
@@ -33,7 +33,7 @@ class Joined(NamedTuple):
     operation: Operation
 
 
-class Gathering:
+class BatchedCollectives:
     """The pending batched collectives of `size` ranks, by name, bucket and tag."""
 
     def __init__(self, fabric: Fabric, size: int) -> None:

@@ -112,13 +112,13 @@ class Handle(Request, Generic[T]):
 
     def _must_wait(self, wait: Wait) -> bool:
         if wait is None:
-            self._engine.polite.append(self)
+            self._engine.yielded.append(self)
             return True
         if isinstance(wait, Request):
             wait = (wait,)
         elif callable(wait):
             if not wait():
-                self._engine.watching.append((wait, self))
+                self._engine.conditional.append((wait, self))
                 return True
             return False
         missing = [request for request in wait if not request.done]
@@ -146,8 +146,8 @@ class Engine:
     ) -> None:
         self.transport, self.watchdog = transport, watchdog
         self.ready: deque[Handle[Any]] = deque()
-        self.polite: list[Handle[Any]] = []  # yielded None; resumed when nothing else can run
-        self.watching: list[tuple[Callable[[], bool], Handle[Any]]] = []
+        self.yielded: list[Handle[Any]] = []  # yielded None; resumed when nothing else can run
+        self.conditional: list[tuple[Callable[[], bool], Handle[Any]]] = []
         self.alive: set[Handle[Any]] = set()
 
     def start(self, task: Task[T], name: str = "task") -> Handle[T]:
@@ -162,32 +162,32 @@ class Engine:
         resumed = bool(self.ready)
         for _ in range(len(self.ready)):
             self.ready.popleft().advance()
-        if self.watching:
+        if self.conditional:
             for entry in self._fulfilled():
                 entry.advance()
                 resumed = True
-        if self.polite and not resumed:
-            deferred, self.polite = self.polite, []
+        if self.yielded and not resumed:
+            deferred, self.yielded = self.yielded, []
             for handle in deferred:
                 handle.advance()
             return True
         return resumed
 
     def _fulfilled(self) -> Iterator[Handle[Any]]:
-        watching, self.watching = self.watching, []
+        watching, self.conditional = self.conditional, []
         for condition, handle in watching:
             if condition():
                 yield handle
             else:
-                self.watching.append((condition, handle))
+                self.conditional.append((condition, handle))
 
     def cancel_others(self) -> None:
         """End all tasks but the calling one."""
         for handle in [one for one in self.alive if not cast(Any, one.task).gi_running]:
             handle.cancel()
         self.ready.clear()
-        self.polite.clear()
-        self.watching.clear()
+        self.yielded.clear()
+        self.conditional.clear()
 
     def poll(self) -> bool:
         """Run the tasks that can proceed and return whether there was any; never blocks."""
@@ -215,9 +215,9 @@ class Engine:
         transport, idle_polls = self._transport(), 0
         handle = self.start(task, name)
         while self.alive if everything else self.ready or not handle.done:
-            if self.polite and not self.ready:  # poll before resuming computation
+            if self.yielded and not self.ready:  # poll before resuming computation
                 transport.progress()
-            if (self.ready or self.watching or self.polite) and self.step():
+            if (self.ready or self.conditional or self.yielded) and self.step():
                 idle_polls = 0
                 continue
             transport.idle()

@@ -29,12 +29,22 @@ from mpiddl.arrays import Array
 from mpiddl.comm import Request, Traffic
 from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
 
-__all__ = ["DEFAULT", "FREE", "Fabric", "Line", "Network", "Operation", "Port", "Span", "book"]
+__all__ = [
+    "DEFAULT",
+    "FREE",
+    "Envelope",
+    "Fabric",
+    "Network",
+    "Operation",
+    "Port",
+    "Span",
+    "reserve",
+]
 
 Port: TypeAlias = list[tuple[float, float]]  # sorted busy intervals (start, end)
 
 
-def book(one: Port, other: Port, now: float, seconds: float) -> float:
+def reserve(one: Port, other: Port, now: float, seconds: float) -> float:
     """Reserve both ports for `seconds` in the first gap from `now`; return the start time."""
     start = now
     for port in (one, other):
@@ -51,7 +61,7 @@ def book(one: Port, other: Port, now: float, seconds: float) -> float:
     return start
 
 
-Line: TypeAlias = tuple[int, int, int, str]  # source, dest, tag, bucket
+Envelope: TypeAlias = tuple[int, int, int, str]  # source, dest, tag, bucket
 
 
 @dataclass(frozen=True)
@@ -110,7 +120,7 @@ class Operation(Request):
 
 
 Turn: TypeAlias = tuple[float, int]
-Pair: TypeAlias = tuple[Turn, int, Line, Operation, Operation, Network]  # the int breaks ties
+Pair: TypeAlias = tuple[Turn, int, Envelope, Operation, Operation, Network]  # the int breaks ties
 
 
 class Fabric:
@@ -126,17 +136,19 @@ class Fabric:
         self.now = 0.0
         self.trace = trace
         self._rng = None if shuffle is None else Random(shuffle)
-        self._latest: defaultdict[Line, float] = defaultdict(float)  # last arrival, with shuffle
+        self._latest: defaultdict[Envelope, float] = defaultdict(
+            float
+        )  # last arrival, with shuffle
         self._events: list[tuple[float, int, Operation, Operation | None]] = []
         self._scheduled = 0
-        self._posted: defaultdict[Line, deque[Operation]] = defaultdict(deque)
+        self._posted: defaultdict[Envelope, deque[Operation]] = defaultdict(deque)
         self._matched: list[Pair] = []
         self._turns = [(0.0, 0)] * size
         self._sending: list[Port] = [[] for _ in range(size)]
         self._receiving: list[Port] = [[] for _ in range(size)]
 
-    def post(self, line: Line, operation: Operation, network: Network) -> None:
-        """Match sends and receives that have the same envelope `line`, in FIFO order.
+    def post(self, envelope: Envelope, /, operation: Operation, network: Network) -> None:
+        """Match sends and receives that have the same `envelope`, in FIFO order.
 
         Raises
         ------
@@ -146,10 +158,10 @@ class Fabric:
             If the message does not fit into the receiver's buffer.
         """
         if operation.sends:
-            time, count = self._turns[line[0]]
+            time, count = self._turns[envelope[0]]
             operation.turn = (self.now, count + 1 if time == self.now else 0)
-            self._turns[line[0]] = operation.turn
-        queue = self._posted[line]  # holds only sends or only receives
+            self._turns[envelope[0]] = operation.turn
+        queue = self._posted[envelope]  # holds only sends or only receives
         if not queue or queue[0].sends is operation.sends:
             queue.append(operation)
             return
@@ -160,22 +172,22 @@ class Fabric:
         if network is FREE:
             self.schedule(self.now, received, sent)
         else:
-            entry = (sent.turn, len(self._matched), line, sent, received, network)
+            entry = (sent.turn, len(self._matched), envelope, sent, received, network)
             self._matched.append(entry)
 
     def _start_transfers(self) -> None:
         """Start the transfers of all pairs that matched at this instant."""
-        for _, _, line, sent, received, network in sorted(self._matched):
-            source, dest, tag, lane = line  # lane: the bucket's label
+        for _, _, envelope, sent, received, network in sorted(self._matched):
+            source, dest, tag, bucket = envelope
             seconds = network.alpha + network.beta * sent.buf.nbytes
-            start = book(self._sending[source], self._receiving[dest], self.now, seconds)
+            start = reserve(self._sending[source], self._receiving[dest], self.now, seconds)
             until = start + seconds
             if self._rng is not None:
-                until = max(until + 2.0 ** self._rng.uniform(-20, 0), self._latest[line])
-                self._latest[line] = until
+                until = max(until + 2.0 ** self._rng.uniform(-20, 0), self._latest[envelope])
+                self._latest[envelope] = until
             self.schedule(until, received, sent)
             if self.trace is not None:
-                where = f"tag {tag}{lane}"
+                where = f"tag {tag}{bucket}"
                 row = Span("transfer", source, dest, sent.buf.nbytes, where, start, until)
                 self.trace.append(row)
         self._matched.clear()
@@ -195,7 +207,7 @@ class Fabric:
                 Span("computation", rank, rank, 0, computation.label, self.now, until)
             )
 
-    def happen(self) -> tuple[int, ...]:
+    def process_next(self) -> tuple[int, ...]:
         """Process the next event; return the affected ranks, or () if there are no events."""
         if self._matched and (not self._events or self._events[0][0] > self.now):
             self._start_transfers()
@@ -212,7 +224,7 @@ class Fabric:
         sent.finish()
         return (operation.rank, sent.rank)
 
-    def unanswered(self) -> list[Operation]:
+    def unmatched(self) -> list[Operation]:
         """Return the unmatched sends and receives, sorted by envelope and posting order."""
         return [operation for _, queue in sorted(self._posted.items()) for operation in queue]
 

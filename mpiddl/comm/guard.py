@@ -25,7 +25,7 @@ from typing import NoReturn
 import numpy as np
 from mpi4py import MPI
 
-from mpiddl.comm.out_of_band import patient
+from mpiddl.comm.out_of_band import wait_with_backoff
 from mpiddl.errors import ConfigurationError, MpiddlError
 from mpiddl.launcher import ArgumentParser, error_message, exit_code, library_name, mismatch
 
@@ -66,7 +66,7 @@ def duplicate(comm: MPI.Intracomm) -> MPI.Intracomm:
             "create a new one, or call only from member ranks"
         )
     copy, request = comm.Idup()
-    patient(request)  # poll with backoff
+    wait_with_backoff(request)  # poll with backoff
     copy.Set_errhandler(MPI.ERRORS_RETURN)
     return copy
 
@@ -130,7 +130,7 @@ class guard(ContextDecorator):
         outcomes = np.empty((size, 3), dtype=np.int64)
         mine = np.array([outcome, code, -rank], dtype=np.int64)
         request = self._guard_comm.Iallgather(mine, outcomes)
-        if not patient(request, inf if outcome is Fate.LEFT else GRACE):
+        if not wait_with_backoff(request, inf if outcome is Fate.LEFT else GRACE):
             if isinstance(error, SystemExit):
                 error = SystemExit(f"mpiddl: rank {rank} of {size} exited early: {error.code or 0}")
             _report(error, f" on rank {rank} of {size}")
@@ -142,7 +142,7 @@ class guard(ContextDecorator):
         if rank == -reporter:
             _report(error, f" on rank {rank} of {size}" if worst == Fate.CRASHED else "")
         # Open MPI kills the job at the first nonzero exit, so wait until the message is printed.
-        patient(self._guard_comm.Ibarrier(), GRACE)
+        wait_with_backoff(self._guard_comm.Ibarrier(), GRACE)
         if worst == Fate.CRASHED:
             time.sleep(0 if rank == -reporter else GRACE)
             _abort(code)

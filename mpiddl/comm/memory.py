@@ -41,8 +41,6 @@ def mapped(allgather: Callable[[Any], list[Any]], rank: int, rows: int, like: Ar
     ----------
     allgather : callable
         All-gathers a Python object into a list indexed by rank.
-    rank : int
-        This rank.
     rows : int
         Number of rows.
     like : NumPy array (b,)

@@ -25,12 +25,12 @@ from mpiddl.comm.cuda import VARIABLE, cuda_aware
 from mpiddl.comm.guard import _abort, check_launcher, duplicate, guard
 from mpiddl.comm.memory import require_host
 from mpiddl.comm.node import Node
-from mpiddl.comm.out_of_band import Aside, crowding, format_ranks
+from mpiddl.comm.out_of_band import OutOfBand, crowding, format_ranks
 from mpiddl.comm.slots import Steps
 from mpiddl.comm.tags import STREAMS, TAGS, Multiplexer, address, direct_tag
 from mpiddl.comm.transfers import (
+    Envelope,
     Incoming,
-    Line,
     Outgoing,
     Staging,
     Transfers,
@@ -59,7 +59,7 @@ TYPES = {
 LEVELS = ("SINGLE", "FUNNELED", "SERIALIZED", "MULTIPLE")
 
 
-class MPICommunicator(Aside):
+class MPICommunicator(OutOfBand):
     """MPI implementation of `mpiddl.comm.Communicator` and `engine.Transport`.
 
     Construction is collective.
@@ -97,9 +97,9 @@ class MPICommunicator(Aside):
         self._chunk_bytes, self.staging = chunk_bytes, self._agree_on(chunk_bytes, staging)
         self._bucket: int | None = None
         self._stream = 0
-        self._lines: dict[tuple[int, int, object], Line] = {}
-        self._multiplexers = Multiplexer(self._raw), Multiplexer(self._beside)
-        self.windows = Windows(_machine(self._beside))
+        self._envelopes: dict[tuple[int, int, object], Envelope] = {}
+        self._multiplexers = Multiplexer(self._raw), Multiplexer(self._out_of_band)
+        self.windows = Windows(_machine(self._out_of_band))
         self.local_ranks = frozenset(self.windows.machine.allgather(self.rank))  # on this node
         self._nodes: dict[bool, Node] = {}  # filled on first use, for all buckets
         self.crowding = crowding(self.windows.machine)
@@ -136,46 +136,52 @@ class MPICommunicator(Aside):
 
     def isend(self, buf: Array, dest: int, tag: int = 0) -> Request:
         """Start sending `buf` (b,); raise BufferMismatch for an unsupported dtype."""
-        device, line = device_of(buf), self._line(buf, dest, tag)
+        device, envelope = device_of(buf), self._envelope(buf, dest, tag)
         require_flat(buf)
         if device is not None:
             buf = to_send(buf, device, self.staging, self.traffic)
         pieces = chunks(buf, self._chunk_bytes)
-        outgoing = Outgoing(line.sending, self._raw, len(pieces) * (2 if line.multiplexer else 1))
+        outgoing = Outgoing(
+            envelope.sending, self._raw, len(pieces) * (2 if envelope.multiplexer else 1)
+        )
         for piece in pieces:
-            if line.multiplexer:
-                header, request = line.multiplexer.send([piece, line.datatype], dest, line.tag)
+            if envelope.multiplexer:
+                header, request = envelope.multiplexer.send(
+                    [piece, envelope.datatype], dest, envelope.tag
+                )
                 self._transfers.send(header, outgoing)
             else:
-                request = self._raw.Isend([piece, line.datatype], dest, line.tag)
+                request = self._raw.Isend([piece, envelope.datatype], dest, envelope.tag)
             self.traffic.send(dest, piece.nbytes)
             self._transfers.send(request, outgoing)
         return outgoing
 
     def irecv(self, buf: Array, source: int, tag: int = 0) -> Request:
         """Start receiving into `buf` (b,), which must be writable and have the sender's dtype."""
-        device, line = device_of(buf), self._line(buf, source, tag)
+        device, envelope = device_of(buf), self._envelope(buf, source, tag)
         require_target(buf)
         deliver = None
         if device is not None:
             buf, deliver = to_receive(buf, device, self.staging, self.traffic)
-        return self._transfers.receive(Incoming(line, buf, self._chunk_bytes, deliver))
+        return self._transfers.receive(Incoming(envelope, buf, self._chunk_bytes, deliver))
 
-    def _line(self, buf: Array, peer: int, tag: int) -> Line:
+    def _envelope(self, buf: Array, peer: int, tag: int) -> Envelope:
         """Return the cached envelope for this peer, tag and dtype, validating it on first use."""
         key = peer, tag, buf.dtype
-        if key not in self._lines:
+        if key not in self._envelopes:
             if buf.dtype not in TYPES:
                 raise BufferMismatch(f"MPI supports {', '.join(map(str, TYPES))}; got {buf.dtype}")
             require_peer(self, peer, tag, TAGS)
             number, multiplexer = direct_tag(self._bucket, tag, self._stream), None
             if number is None:
                 number = address(self._bucket, tag, self._stream)
-                multiplexer = self._multiplexers[self._raw is self._beside]
+                multiplexer = self._multiplexers[self._raw is self._out_of_band]
                 self._transfers.multiplexers.add(multiplexer)
             kind, name = TYPES[buf.dtype], self._name(tag)
-            self._lines[key] = Line(self._raw, kind, peer, number, self.traffic, name, multiplexer)
-        return self._lines[key]
+            self._envelopes[key] = Envelope(
+                self._raw, kind, peer, number, self.traffic, name, multiplexer
+            )
+        return self._envelopes[key]
 
     def _name(self, tag: int) -> str:
         return f"tag {tag}" if self._bucket is None else f"tag {tag}, bucket {self._bucket}"
@@ -184,9 +190,9 @@ class MPICommunicator(Aside):
         """Remove messages from the counts, but not their bytes: they were segments of others."""
         traffic = self.traffic
         traffic.sent.messages -= sent
-        traffic.to[peer].messages -= sent
+        traffic.sent_to[peer].messages -= sent
         traffic.received.messages -= received
-        traffic.heard[peer].messages -= received
+        traffic.received_from[peer].messages -= received
 
     def node(self, blocking: bool = False) -> Node:
         """Return the ranks' placement and this node's buffer; the first call is collective.
@@ -196,7 +202,7 @@ class MPICommunicator(Aside):
         if blocking not in self._nodes:
             self.rendezvous()
             machine, groups = self.windows.machine, dict[int, list[int]]()
-            for rank, first in enumerate(self._beside.allgather(min(self.local_ranks))):
+            for rank, first in enumerate(self._out_of_band.allgather(min(self.local_ranks))):
                 groups.setdefault(first, []).append(rank)
             node = Node(list(groups.values()), self.rank)
             if len(groups) < self.size and (len(groups) == 1 or not blocking):
@@ -204,7 +210,7 @@ class MPICommunicator(Aside):
                     node.attach(self.windows.zeros, self.windows.sync, machine.Iprobe)
                 except ConfigurationError as error:
                     node.obstacle = str(error)
-                node.obstacle = max(self._beside.allgather(node.obstacle))
+                node.obstacle = max(self._out_of_band.allgather(node.obstacle))
                 if node.obstacle:
                     node.detach()
             self._nodes[blocking] = node
@@ -232,7 +238,7 @@ class MPICommunicator(Aside):
         """Start an operation of `node()` on `x`; like a message, it is matched by its tag."""
         if not 0 <= tag < TAGS:
             raise ProtocolError(f"tags must be in [0, {TAGS}), got {tag}")
-        key = 2 * address(self._bucket, tag, self._stream) + (self._raw is self._beside)
+        key = 2 * address(self._bucket, tag, self._stream) + (self._raw is self._out_of_band)
         return self._nodes[False].start(key, self._name(tag), x, steps)
 
     def shared(self, like: Array) -> Array:
@@ -309,30 +315,30 @@ class MPICommunicator(Aside):
         """Return the seconds since this communicator was created."""
         return time.perf_counter() - self._start
 
-    def lane(self, index: int) -> MPICommunicator:
+    def for_bucket(self, index: int) -> MPICommunicator:
         """Return the communicator of bucket `index`: separate tags, shared traffic counters."""
         if self._bucket is not None:
             raise ProtocolError("bucket communicators cannot be nested")
-        lane = copy.copy(self)
-        lane._bucket, lane._lines = index, {}
-        return lane
+        clone = copy.copy(self)
+        clone._bucket, clone._envelopes = index, {}
+        return clone
 
     def streams(self) -> list[MPICommunicator]:
         """Return communicators for concurrent parts of one collective; their tags are separate."""
         clones = [copy.copy(self) for _ in range(1, STREAMS)]
         for index, clone in enumerate(clones, 1):
-            clone._stream, clone._lines = index, {}
+            clone._stream, clone._envelopes = index, {}
         return [self, *clones]
 
     def uncounted(self) -> MPICommunicator:
         """Return a communicator with separate tags and traffic counters, for measurements."""
         clone = copy.copy(self)
-        clone._raw, clone.traffic, clone._lines = self._beside, Traffic(), {}
+        clone._raw, clone.traffic, clone._envelopes = self._out_of_band, Traffic(), {}
         return clone
 
     def split(self, color: int) -> MPICommunicator:
         """Split by `color` into communicators with separate traffic counters; collective."""
-        part = cast(MPI.Intracomm, self._beside.Split(color, self.rank))
+        part = cast(MPI.Intracomm, self._out_of_band.Split(color, self.rank))
         child = MPICommunicator(part, chunk_bytes=self._chunk_bytes, staging=self.staging)
         part.Free()
         child._transfers, child._start = self._transfers, self._start  # one engine drives both
@@ -340,7 +346,9 @@ class MPICommunicator(Aside):
 
     def duplicate(self) -> MPICommunicator:
         """Return a communicator with its own pending operations and counters; collective."""
-        return MPICommunicator(self._beside, chunk_bytes=self._chunk_bytes, staging=self.staging)
+        return MPICommunicator(
+            self._out_of_band, chunk_bytes=self._chunk_bytes, staging=self.staging
+        )
 
     @property
     def running(self) -> bool:
@@ -367,9 +375,9 @@ class MPICommunicator(Aside):
         """
         if self._raw != MPI.COMM_NULL:
             self.rendezvous()
-            self._transfers.drain(self._raw, self._beside)
+            self._transfers.drain(self._raw, self._out_of_band)
             self.rendezvous()
-            self._transfers.cancel(self._raw, self._beside)
+            self._transfers.cancel(self._raw, self._out_of_band)
             self._transfers.multiplexers -= {*self._multiplexers}
             for node in self._nodes.values():
                 self._transfers.nodes.remove(node)

@@ -66,8 +66,6 @@ class Node:
     ----------
     groups : sequence of list of int
         The ranks of each node.
-    rank : int
-        This rank in the communicator.
 
     Attributes
     ----------

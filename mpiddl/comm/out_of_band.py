@@ -20,7 +20,7 @@ from mpiddl.comm.memory import mapped
 from mpiddl.comm.transfers import yield_cpu
 from mpiddl.errors import ConfigurationError, ProtocolError
 
-__all__ = ["Aside", "crowding", "format_ranks", "patient"]
+__all__ = ["OutOfBand", "crowding", "format_ranks", "wait_with_backoff"]
 
 SHORT = 512  # bytes of text that ranks compare in one call
 EAGER = 2000  # polls without sleeping, where latency matters
@@ -28,7 +28,7 @@ NAP = 0.002  # maximum polling interval in seconds, early in a wait
 DOZE = 0.05  # maximum interval after waiting 20 times this long; many pollers would occupy a core
 
 
-def patient(request: Any, limit: float = inf) -> bool:
+def wait_with_backoff(request: Any, limit: float = inf) -> bool:
     """Poll an MPI request with backoff for up to `limit` seconds; return whether it completed."""
     began, interval = time.monotonic(), NAP / 64
     while not request.Test():
@@ -40,7 +40,7 @@ def patient(request: Any, limit: float = inf) -> bool:
     return True
 
 
-class Aside:
+class OutOfBand:
     """Out-of-band collectives on `beside`, an mpi4py communicator with no other collectives.
 
     As a context manager it closes only on normal exit, since after an exception other ranks may
@@ -48,7 +48,7 @@ class Aside:
     """
 
     def __init__(self, beside: Any) -> None:
-        self._beside = beside
+        self._out_of_band = beside
         self.rank: int = beside.rank
         self.size: int = beside.size
         self.traffic = Traffic()
@@ -62,22 +62,22 @@ class Aside:
 
     def close(self) -> None:
         """Free the communicator; collective."""
-        self._beside.Free()
+        self._out_of_band.Free()
 
     def rendezvous(self) -> None:
         """Barrier without busy-waiting; collective."""
-        patient(self._beside.Ibarrier())
+        wait_with_backoff(self._out_of_band.Ibarrier())
 
     def gather(self, obj: object) -> list[Any] | None:
         """Gather `obj` from all ranks on rank 0 and return None elsewhere; collective."""
         self.rendezvous()
-        objects: list[Any] | None = self._beside.gather(obj, root=0)
+        objects: list[Any] | None = self._out_of_band.gather(obj, root=0)
         return objects
 
     def allgather(self, obj: object) -> list[Any]:
         """Gather `obj` from all ranks on every rank; collective."""
         self.rendezvous()
-        objects: list[Any] = self._beside.allgather(obj)
+        objects: list[Any] = self._out_of_band.allgather(obj)
         return objects
 
     def shared(self, like: Array) -> Array:
@@ -119,16 +119,16 @@ class Aside:
 
     def same(self, digest: bytes) -> bool:
         """Return whether all ranks have the same `digest`, of equal length; a fast barrier."""
-        if not self._beside:
+        if not self._out_of_band:
             raise ConfigurationError("this communicator is closed: create a new one")
         everyone = bytearray(len(digest) * self.size)
-        request = self._beside.Iallgather(digest, everyone)
+        request = self._out_of_band.Iallgather(digest, everyone)
         for _ in range(EAGER):
             if request.Test():
                 break
             yield_cpu()
         else:
-            patient(request)
+            wait_with_backoff(request)
         return everyone == digest * self.size
 
     def _same_repr(self, value: object) -> bool:
@@ -137,7 +137,7 @@ class Aside:
         mine, everyone = np.zeros(SHORT, np.uint8), np.empty((self.size, SHORT), np.uint8)
         if text.size < SHORT:
             mine[0], mine[1 : 1 + text.size] = 1, text
-        patient(self._beside.Iallgather(mine, everyone))
+        wait_with_backoff(self._out_of_band.Iallgather(mine, everyone))
         return bool(everyone[:, 0].all() and (everyone == everyone[0]).all())
 
     def reconcile(self) -> None:
@@ -149,12 +149,11 @@ class Aside:
             On all ranks, if they differ; lists the pairs of ranks.
         """
         sent, received = np.zeros((2, self.size, 2), dtype=np.int64)
-        # heard: the received traffic
-        for table, counts in ((sent, self.traffic.to), (received, self.traffic.heard)):
+        for table, counts in ((sent, self.traffic.sent_to), (received, self.traffic.received_from)):
             for peer, count in counts.items():
                 table[peer] = count.messages, count.bytes
         expected = np.empty_like(sent)
-        patient(self._beside.Ialltoall(sent, expected))
+        wait_with_backoff(self._out_of_band.Ialltoall(sent, expected))
         mismatches = [
             f"rank {self.rank} received {received[peer, 0]} messages of {received[peer, 1]} bytes "
             f"from rank {peer}, which sent {expected[peer, 0]} of {expected[peer, 1]}"

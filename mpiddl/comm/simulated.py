@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Request, Traffic
-from mpiddl.comm.batched import MAKERS, Gathering
+from mpiddl.comm.batched import MAKERS, BatchedCollectives
 from mpiddl.comm.buffers import require_flat, require_peer, require_target
 from mpiddl.comm.engine import Engine, Handle, Task
 from mpiddl.comm.fabric import DEFAULT, FREE, Fabric, Network, Operation, Span
@@ -29,26 +29,18 @@ class SimulatedCommunicator:
 
     Parameters
     ----------
-    fabric : Fabric
-        Delivers the messages and keeps the simulated time.
-    rank, size : int
-        This rank and the number of ranks.
     network : Network
         The cost model of this rank's messages and additions.
-    traffic : Traffic
-        The traffic counters.
     where : str
         Label that separates this bucket's messages from those of other buckets.
-    gathering : Gathering
-        Evaluates batched collectives.
-    at_once : bool
+    batched : bool
         Whether to batch collectives; uncounted communicators always do.
     """
 
     __slots__ = (
         "_batched",
         "_fabric",
-        "_gathering",
+        "_collectives",
         "_where",
         "network",
         "rank",
@@ -63,12 +55,12 @@ class SimulatedCommunicator:
         size: int,
         network: Network,
         traffic: Traffic,
-        gathering: Gathering,
-        at_once: bool,
+        collectives: BatchedCollectives,
+        batched: bool,
         where: str = "",
     ) -> None:
         self._fabric, self.rank, self.size = fabric, rank, size
-        self._gathering, self._batched = gathering, at_once
+        self._collectives, self._batched = collectives, batched
         self.network, self.traffic, self._where = network, traffic, where
 
     def isend(self, buf: Array, dest: int, tag: int = 0) -> Request:
@@ -96,14 +88,14 @@ class SimulatedCommunicator:
             "the native all-reduce exists only under MPI: choose one of mpiddl's, such as ring"
         )
 
-    def together(self, name: str, x: Array, tag: int) -> Request | None:
+    def join_batched(self, name: str, x: Array, tag: int) -> Request | None:
         """Join the batched collective `name` with x (b,); return None if it is not batched."""
         if not self._batched or name not in MAKERS:
             return None
         require_target(x)
         label = f"{name} of all ranks, tag {tag}{self._where}"
         operation = Operation(self.rank, label, self.traffic)
-        self._gathering.join(name, self._where, tag, x, operation, self.network)
+        self._collectives.join(name, self._where, tag, x, operation, self.network)
         return operation
 
     def add(self, target: Array, other: Array) -> Request:
@@ -130,25 +122,25 @@ class SimulatedCommunicator:
         """Return the simulated seconds since the simulation began."""
         return self._fabric.now
 
-    def lane(self, index: int) -> SimulatedCommunicator:
+    def for_bucket(self, index: int) -> SimulatedCommunicator:
         """Return the communicator of bucket `index`: separate tags, shared traffic counters."""
         where = f"{self._where}, lane {index}"
         return self._clone(self.network, self.traffic, self._batched, where)
 
     def shared(self, like: Array) -> Array:
         """Return shared zeros (n + 1, b) like `like` (b,); ranks' calls are matched by order."""
-        return self._gathering.memory(self.rank, like)
+        return self._collectives.memory(self.rank, like)
 
     def uncounted(self) -> SimulatedCommunicator:
         """Return a communicator with separate tags and counters whose messages take no time."""
         return self._clone(FREE, Traffic(), True, f"{self._where}, uncounted")
 
     def _clone(
-        self, network: Network, traffic: Traffic, at_once: bool, where: str
+        self, network: Network, traffic: Traffic, batched: bool, where: str
     ) -> SimulatedCommunicator:
         rank, size = self.rank, self.size
         return SimulatedCommunicator(
-            self._fabric, rank, size, network, traffic, self._gathering, at_once, where
+            self._fabric, rank, size, network, traffic, self._collectives, batched, where
         )
 
 
@@ -170,7 +162,7 @@ class World:
         Seed for random message delays; None disables them.
     trace : list or None
         If given, a `Span` is appended for every transfer and computation.
-    together : bool or None
+    batched : bool or None
         Whether to batch collectives (see batched.py). If None, they are batched when there are more
         than `MANY` ranks and neither `shuffle` nor `trace` is given.
     """
@@ -182,16 +174,18 @@ class World:
         *,
         shuffle: int | None = None,
         trace: list[Span] | None = None,
-        together: bool | None = None,
+        batched: bool | None = None,
     ) -> None:
         if size < 1:
             raise ConfigurationError(f"a simulation needs at least one rank, got {size}")
         self._fabric = Fabric(size, shuffle, trace)
-        if together is None:
-            together = size > MANY and shuffle is None and trace is None
-        gathering = Gathering(self._fabric, size)
+        if batched is None:
+            batched = size > MANY and shuffle is None and trace is None
+        collectives = BatchedCollectives(self._fabric, size)
         self.communicators = [
-            SimulatedCommunicator(self._fabric, rank, size, network, Traffic(), gathering, together)
+            SimulatedCommunicator(
+                self._fabric, rank, size, network, Traffic(), collectives, batched
+            )
             for rank in range(size)
         ]
         self._engines: list[Engine] = []
@@ -231,7 +225,7 @@ class World:
                 self._running = comm.rank
                 handles.append(engine.start(program(comm, engine), "main"))
                 self._settle(comm.rank)
-            while ranks := self._fabric.happen():  # happen: process the next event
+            while ranks := self._fabric.process_next():
                 for rank in ranks:
                     self._settle(rank)
         except Exception as error:
@@ -245,14 +239,13 @@ class World:
         engine = self._engines[rank]
         self._running = rank
         for _ in range(STEPS_AT_ONCE):
-            # watching: tasks that wait for a condition; polite: tasks that yielded None
-            if not (engine.ready or engine.watching or engine.polite) or not engine.step():
+            if not (engine.ready or engine.conditional or engine.yielded) or not engine.step():
                 return
-        names = ", ".join(sorted(task.label for task in [*engine.ready, *engine.polite]))
+        names = ", ".join(sorted(task.label for task in [*engine.ready, *engine.yielded]))
         raise ProtocolError(f"{names}: a task that polls stalls virtual time; yield a request")
 
     def _require_end(self) -> None:
-        left = [f"  rank {each.rank}: {each.label}" for each in self._fabric.unanswered()]
+        left = [f"  rank {each.rank}: {each.label}" for each in self._fabric.unmatched()]
         waits = []
         for rank, engine in enumerate(self._engines):
             tasks = sorted(str(task) for task in engine.alive) or ["all tasks have finished"]

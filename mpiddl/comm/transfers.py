@@ -33,8 +33,8 @@ from mpiddl.devices import Device
 from mpiddl.errors import ConfigurationError, ProtocolError
 
 __all__ = [
+    "Envelope",
     "Incoming",
-    "Line",
     "Outgoing",
     "Staging",
     "Transfers",
@@ -81,7 +81,7 @@ class Outgoing(Request):
             self.finish()
 
 
-class Line:
+class Envelope:
     """A message envelope and datatype, cached for all messages that share them.
 
     Parameters
@@ -90,8 +90,6 @@ class Line:
         MPI's communicator and datatype.
     peer, tag : int
         The MPI rank and tag.
-    traffic : Traffic
-        The traffic counters.
     name : str
         The tag and bucket, for labels.
     multiplexer : Multiplexer or None
@@ -118,39 +116,47 @@ class Line:
 class Incoming(Request):
     """A receive into `wire` (b,); `deliver` is called with the byte count before it completes."""
 
-    __slots__ = ("_received", "_chunk_bytes", "_deliver", "_wire", "line", "long")
+    __slots__ = ("_received", "_chunk_bytes", "_deliver", "_wire", "envelope", "long")
 
     def __init__(
         self,
-        line: Line,
+        envelope: Envelope,
+        /,
         wire: Array,
         chunk_bytes: int,
         deliver: Callable[[int], None] | None = None,
     ) -> None:
-        super().__init__(line.receiving)
-        self.line, self._wire, self._chunk_bytes, self._deliver = line, wire, chunk_bytes, deliver
+        super().__init__(envelope.receiving)
+        self.envelope, self._wire, self._chunk_bytes, self._deliver = (
+            envelope,
+            wire,
+            chunk_bytes,
+            deliver,
+        )
         self.long = bool(wire.nbytes >= chunk_bytes)  # the message may have several chunks
         self._received = 0
 
     @property
     def raw(self) -> Any:
         """MPI's communicator."""
-        return self.line.raw
+        return self.envelope.raw
 
     def post(self) -> Any:
         """Post the receive of the next chunk and return its MPI request."""
-        piece, line = self._wire, self.line
+        piece, envelope = self._wire, self.envelope
         if self.long:
             start = self._received // piece.itemsize
             piece = piece[start : start + self._chunk_bytes // piece.itemsize]
-        if line.multiplexer:
-            return line.multiplexer.receive([piece, line.datatype], line.peer, line.tag, self)
-        return line.raw.Irecv([piece, line.datatype], line.peer, line.tag)
+        if envelope.multiplexer:
+            return envelope.multiplexer.receive(
+                [piece, envelope.datatype], envelope.peer, envelope.tag, self
+            )
+        return envelope.raw.Irecv([piece, envelope.datatype], envelope.peer, envelope.tag)
 
     def advance(self, status: Any) -> Any:
         """Record a received chunk; return the MPI request for the next, or None after the last."""
         nbytes = status.Get_count()  # in bytes
-        self.line.traffic.receive(self.line.peer, nbytes)
+        self.envelope.traffic.receive(self.envelope.peer, nbytes)
         self._received += nbytes
         if nbytes == self._chunk_bytes:
             return self.post()
@@ -214,7 +220,7 @@ class Transfers:
     def receive(self, incoming: Incoming) -> Incoming:
         """Start and return a receive, queuing it behind a long one with the same envelope."""
         if self._queued or incoming.long:
-            key = incoming.line.key
+            key = incoming.envelope.key
             if key in self._queued:
                 self._queued[key].append(incoming)
                 return incoming
@@ -330,7 +336,7 @@ class Transfers:
         if index < len(self._requests):
             self._requests[index], self._operations[index] = request, last
         if self._queued and isinstance(operation, Incoming) and operation.long:
-            self._start_queued(operation.line.key)
+            self._start_queued(operation.envelope.key)
 
     def _start_queued(self, key: tuple[int, int, int]) -> None:
         """Start the receives queued behind a long one, up to and including the next long one."""

@@ -23,8 +23,6 @@ class Watchdog:
 
     Parameters
     ----------
-    rank : int
-        This rank.
     warn_after : float or None
         Seconds before the first report on standard error; the interval then doubles.
     timeout : float or None

@@ -4,7 +4,8 @@ A *compressor* C encodes a vector into a byte payload and decodes it again. A *c
 compressor and holds the state of the sender and the receivers. Neither uses a communicator. A
 compressor is unbiased with variance parameter omega, or contractive with parameter delta (base.py):
 E|C(v) - v|^2 is at most omega |v|^2 or (1 - delta) |v|^2, respectively. A `Key` identifies a
-message and seeds its random numbers.
+message and seeds its random numbers. In formulas, v is the vector to compress, of b entries of w
+bytes each. Invalid options raise ConfigurationError.
 
 | spec          | compressor | guarantee                  | bytes for b entries of w bytes        |
 |---------------|------------|----------------------------|---------------------------------------|
@@ -41,7 +42,7 @@ message and seeds its random numbers.
 | `oktopk:r`    | OkTopK     | none in general            | about 2 k w + positions of as many    |
 | `scalecom:r`  | ScaleCom   | delta >= k / (n b), all n  | k w, and once positions of k          |
 
-| spec      | channel            | memory                      | needs       | remembers | refers |
+| spec      | channel            | memory                      | needs       | residual  | ref.   |
 |-----------|--------------------|-----------------------------|-------------|-----------|--------|
 | `C`       | Direct             | none                        | any C       |           |        |
 | `ef+C`    | ErrorFeedback      | sender: residual            | contraction | yes       |        |
@@ -78,10 +79,11 @@ from collections.abc import Generator
 from dataclasses import dataclass, fields
 from typing import Any, ClassVar, Protocol
 
+from mpiddl._compat import adopt
 from mpiddl.arrays import Array
 from mpiddl.compression.base import BaseCompressor, Contractive, Key, Shapes, Unbiased
 from mpiddl.compression.wire import Wire
-from mpiddl.registry import Described, Registry, told
+from mpiddl.registry import Described, Registry, format_spec
 
 __all__ = [
     "BaseCompressor",
@@ -90,13 +92,10 @@ __all__ = [
     "Compressor",
     "Contractive",
     "Key",
-    "Line",
     "Memory",
     "Shapes",
     "StatefulCompressor",
-    "Talker",
     "Unbiased",
-    "Word",
     "compressors",
     "memories",
 ]
@@ -108,13 +107,12 @@ class Memory(Described):
 
     compressor: Compressor
 
-    remembers: ClassVar[bool] = False  # whether the sender keeps a residual
-    refers: ClassVar[bool] = False  # whether both ends keep a reference vector
+    has_residual: ClassVar[bool] = False  # whether the sender keeps a residual
+    has_reference: ClassVar[bool] = False  # whether both ends keep a reference vector
     on_gradients: ClassVar[bool] = False  # whether the residual holds gradients, not updates
 
     def __str__(self) -> str:
-        # told: the name followed by the non-default options
-        return f"{told(self, fields(self)[1:])}+{self.compressor}".removeprefix("+")
+        return f"{format_spec(self, fields(self)[1:])}+{self.compressor}".removeprefix("+")
 
 
 class Compressor(Protocol):
@@ -125,18 +123,18 @@ class Compressor(Protocol):
         """Whether the mean is computed by sums: payloads add, or the compressor is stateful."""
 
     @property
-    def at_once(self) -> bool:
+    def single_phase(self) -> bool:
         """Whether averaging the messages takes a single exchange."""
 
     @property
-    def sized(self) -> bool:
+    def fixed_size(self) -> bool:
         """Whether the payload size is fixed for a given vector length and dtype."""
 
     @property
-    def alone(self) -> Compressor:
+    def standalone(self) -> Compressor:
         """The compressor to use outside a synchronous all-reduce; usually `self`."""
 
-    def fitted(self, shapes: Shapes) -> Compressor:
+    def for_shapes(self, shapes: Shapes) -> Compressor:
         """Return the compressor specialized to the given layer shapes."""
 
     def wire(self, b: int, dtype: Any) -> Wire:
@@ -145,7 +143,7 @@ class Compressor(Protocol):
     def quality(self, b: int) -> Unbiased | Contractive:
         """Return the error bound for `b` entries; raise ConfigurationError if there is none."""
 
-    def of_largest(self, b: int, k: int) -> float:
+    def delta_after_topk(self, b: int, k: int) -> float:
         """Return the delta of top-k followed by this compressor, for `k` of `b` entries."""
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
@@ -158,34 +156,36 @@ class Compressor(Protocol):
 class StatefulCompressor(Compressor, Protocol):
     """A compressor that creates its own channel state."""
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
-        """Return the state for vectors like `like` (b,); contractive if `contracts` is set."""
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+        """Return the state for vectors like `like` (b,); contractive if `contractive` is set."""
 
 
 class ChannelState(Protocol):
     """The buffers and state of a channel, for one bucket on one rank."""
 
     capacity: int  # maximum payload size in bytes
-    direct: ChannelState  # the underlying state, for messages that bypass residuals and references
+    memoryless: (
+        ChannelState  # the underlying state, for messages that bypass residuals and references
+    )
 
     @property
     def linear(self) -> bool:
-        """Whether the next message is averaged with `rounds`."""
+        """Whether the next message is averaged with `average`."""
 
     @property
-    def at_once(self) -> bool:
-        """Whether this rank's C(v) is known when `rounds` yields its first array."""
+    def single_phase(self) -> bool:
+        """Whether this rank's C(v) is known when `average` yields its first array."""
 
     def send(self, v: Array) -> Array:
         """Encode `v` (b,); return the payload, uint8 (used,), valid until the next send."""
 
-    def said(self) -> Array:
+    def decompressed(self) -> Array:
         """Return the decompressed value (b,) of the last message sent, in an internal buffer."""
 
     def receive(self, source: int, payload: Array) -> Array:
         """Decode the next payload from `source`; the result (b,) is valid until the next call."""
 
-    def rounds(self, v: Array) -> Generator[Any, Any, Array]:
+    def average(self, v: Array) -> Generator[Any, Any, Array]:
         """Compress `v` and return the decompressed mean over ranks. Requires `linear`.
 
         The generator yields an array and receives its mean, or yields a request from base.py and
@@ -201,24 +201,32 @@ class Channel(Protocol):
         """The compressor that encodes the messages."""
 
     @property
-    def remembers(self) -> bool:
+    def has_residual(self) -> bool:
         """Whether the sender keeps a residual and adds it to later messages."""
 
     @property
-    def refers(self) -> bool:
+    def has_reference(self) -> bool:
         """Whether sender and receivers keep a reference vector for each sender."""
 
     def open(self, like: Array, key: Key, start: Array | None = None) -> ChannelState:
-        """Return fresh state for vectors like `like` (b,), sent by rank `key.speaker`.
+        """Return fresh state for vectors like `like` (b,), sent by rank `key.sender`.
 
         Reference vectors are initialized to `start` (b,), or to 0.
         """
 
 
+def adopt_compressor(compressor: Any) -> None:
+    """Let `compressor` and the ones nested in it be duck-typed with former method names."""
+    while compressor is not None:
+        compressor = getattr(adopt(compressor, Compressor), "inner", None)
+
+
+def open_state(channel: Channel, like: Array, key: Key, start: Array | None = None) -> ChannelState:
+    """Call `channel.open`, whose result may be duck-typed with former method names."""
+    state = adopt(channel.open(like, key, start), ChannelState)
+    adopt(getattr(state, "memoryless", state), ChannelState)
+    return state
+
+
 compressors: Registry[Any] = Registry("mpiddl.compression", "compressor", nests=True)
 memories: Registry[Any] = Registry("mpiddl.compression", "memory")
-
-
-Line = ChannelState  # former name
-Talker = StatefulCompressor  # former name
-Word = BaseCompressor  # former name

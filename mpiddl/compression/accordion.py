@@ -7,14 +7,10 @@ Paper   let N be the input norm over the last T messages and M that over the T b
 Notation
         a: `change`
         T: `messages`
-        N: `length`
+        N: `l2_norm`
         M: `before`
         high compression: `inner`, as in ``accordion:0.5*topk:0.01``
         low compression: `inner` with its parameter times `by`
-        `DirectLine`: the base channel state, with one rank's buffers and message counters
-        `Chooser`: the base class, which encodes each message with one of the compressors `words`
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
-        `key`: identifies a message and seeds its random numbers
 Cost    that of the selected compressor, plus a selector byte; one device read every T messages
 Quality that of `inner`
 Differs from the paper: each rank and bucket decides independently, so payloads are gathered. The
@@ -30,21 +26,24 @@ from functools import cached_property
 from math import inf
 from typing import Any
 
-from mpiddl.arrays import Array, length, on_host
+from mpiddl.arrays import Array, l2_norm, on_host
 from mpiddl.compression import ChannelState, Compressor, Key, compressors
-from mpiddl.compression.direct import DirectLine
-from mpiddl.compression.wrappers import Chooser, finer, require_number
+from mpiddl.compression.direct import DirectState
+from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_parameter
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
 __all__ = ["Accordion"]
 
-LITTLE, MUCH = 0, 1  # indices into `words`: send little (high compression), or much
+HIGH_COMPRESSION, LOW_COMPRESSION = (
+    0,
+    1,
+)  # indices into `delegates`: send little (high compression), or much
 
 
 @compressors.register("accordion")
 @dataclass(frozen=True)
-class Accordion(Chooser):
+class Accordion(AdaptiveWrapper):
     """Switch between high and low compression.
 
     Parameters
@@ -57,11 +56,6 @@ class Accordion(Chooser):
         Multiplier of the parameter of `inner` for low compression; positive.
     inner : Compressor
         The compressor for high compression. Must have a numeric parameter.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is invalid.
     """
 
     change: float = 0.5
@@ -84,37 +78,40 @@ class Accordion(Chooser):
         require_number(self.inner, "accordion")
 
     @cached_property
-    def words(self) -> tuple[Compressor, ...]:
+    def delegates(self) -> tuple[Compressor, ...]:
         """The compressors for high and low compression."""
-        # finer: the compressor with its parameter multiplied by this factor
-        return self.inner, finer(self.inner, self.by)
+        return self.inner, scale_parameter(self.inner, self.by)
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the state that tracks the norms of vectors like `like` (b,)."""
-        # factor: 1 / (1 + omega), which makes an unbiased compressor contractive; else 1
-        return _State(self, like, key, self.quality(like.size).factor if contracts else 1.0)
+        return _State(self, like, key, self.quality(like.size).factor if contractive else 1.0)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode `v` (b,) with low compression."""
-        return self.say(MUCH, v, payload, key)  # say: encode with the compressor at this index
+        return self.encode_with(LOW_COMPRESSION, v, payload, key)
 
 
-class _State(DirectLine):
+class _State(DirectState):
     def __init__(self, compressor: Accordion, like: Array, key: Key, factor: float) -> None:
         super().__init__(compressor, like, key, factor)
-        self.accordion, self.index, self.count = compressor, MUCH, 0
+        self.accordion, self.index, self.count = compressor, LOW_COMPRESSION, 0
         self.length: Any = 0.0
         self.before = 0.0
 
     def send(self, v: Array) -> Array:
         """Encode `v` (b,) with this window's compressor; return the payload, uint8 (used,)."""
-        # speaker: the sender's rank
-        self.used = self.accordion.say(self.index, v, self.payload, self._next(self.key.speaker))
+        self.used = self.accordion.encode_with(
+            self.index, v, self.payload, self._next(self.key.sender)
+        )
         self.count += 1
         if v.size:
-            self.length = self.length + length(v)  # length: the 2-norm
+            self.length = self.length + l2_norm(v)
             if self.count % self.accordion.messages == 0:
                 now = float(on_host(self.length.reshape(1))[0])
                 changed = abs(self.before - now) > self.accordion.change * self.before
-                self.index, self.before, self.length = MUCH if changed else LITTLE, now, 0.0
+                self.index, self.before, self.length = (
+                    LOW_COMPRESSION if changed else HIGH_COMPRESSION,
+                    now,
+                    0.0,
+                )
         return self.payload[: self.used]

@@ -4,12 +4,7 @@ Source  Chen, Choi, Brand, Agrawal, Zhang & Gopalakrishnan, "AdaComp: adaptive r
         compression for data-parallel distributed training", AAAI 2018.  arXiv:1712.02679
 Paper   C(v)_j = v_j if |v_j + d_j| >= the largest |v_l| in the bin of j, else 0;
         v is the residual plus the gradient d
-Notation
-        v: the vector to compress, of b entries
-        s: `size`, the number of consecutive entries in a bin
-        1 - delta: the bound on the relative squared error
-        w: bytes per uncompressed entry
-        `Counted`: the base class, which encodes the entries that `chosen` selects
+Notation s: `size`, the number of consecutive entries in a bin
 Cost    a 4-byte count, the values (w bytes each, or encoded by `inner`) and their indices
 Quality contractive, delta > 4 / (s + 3); the worst case has all other entries just below half of
         the largest. With `inner`, at least 1 / b of that times the delta of `inner`
@@ -24,8 +19,8 @@ from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Contractive, Key, compressors
-from mpiddl.compression.coding import rows
-from mpiddl.compression.sparse import Counted
+from mpiddl.compression.coding import padded_rows
+from mpiddl.compression.sparse import VariableSparsifier
 from mpiddl.errors import ConfigurationError
 
 __all__ = ["AdaComp"]
@@ -33,20 +28,13 @@ __all__ = ["AdaComp"]
 
 @compressors.register("adacomp")
 @dataclass(frozen=True)
-class AdaComp(Counted):
+class AdaComp(VariableSparsifier):
     """Sparsify with a separate threshold for each bin.
 
     Parameters
     ----------
     size : int
         Entries in a bin, at least 1.
-    inner : Compressor, optional
-        Compressor for the selected values; see `Valued`.
-
-    Raises
-    ------
-    ConfigurationError
-        If `size` is not a positive integer.
     """
 
     size: int = 500
@@ -64,9 +52,9 @@ class AdaComp(Counted):
             return Contractive(4 / (self.size + 3) * super().quality(b).delta)
         return Contractive(4 / (min(b, self.size) + 3) if b else 1.0)
 
-    def chosen(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: Key) -> Array:
         """Return the sorted indices of the nonzero entries that reach their bin's threshold."""
         xp, size = namespace(v), max(1, min(self.size, v.size))
-        bins = rows(xp.abs(v), size)  # one bin per row
+        bins = padded_rows(xp.abs(v), size)  # one bin per row
         large = ~(bins < bins.max(axis=1)[:, None] / 2) & (bins != 0)
         return xp.flatnonzero(large.reshape(-1)[: v.size])

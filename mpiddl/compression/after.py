@@ -7,9 +7,6 @@ Paper   C(v) = v in the first t messages, D(v) after them
 Notation
         t: `messages`
         D: `inner`, as in ``after:100*sign``
-        b: the number of entries
-        w: bytes per uncompressed entry
-        `Staged`: the base class, which switches to compressor `words[i]` at message `begins[i]`
 Cost    b w bytes, then the cost of D; the first messages can be summed even if those of D cannot
 Quality that of D
 """
@@ -21,7 +18,7 @@ from dataclasses import dataclass
 
 from mpiddl.compression import Compressor, compressors
 from mpiddl.compression.identity import Identity
-from mpiddl.compression.wrappers import Staged
+from mpiddl.compression.wrappers import StagedWrapper
 from mpiddl.errors import ConfigurationError
 
 __all__ = ["After"]
@@ -29,7 +26,7 @@ __all__ = ["After"]
 
 @compressors.register("after")
 @dataclass(frozen=True)
-class After(Staged):
+class After(StagedWrapper):
     """Start compressing after a number of messages.
 
     Parameters
@@ -38,11 +35,6 @@ class After(Staged):
         Number of uncompressed messages, at least 0.
     inner : Compressor
         Compressor for all later messages.
-
-    Raises
-    ------
-    ConfigurationError
-        If `messages` is not a non-negative integer.
     """
 
     messages: int = 100
@@ -55,7 +47,7 @@ class After(Staged):
             )
 
     @property
-    def words(self) -> tuple[Compressor, ...]:
+    def delegates(self) -> tuple[Compressor, ...]:
         """The compressor of each stage: identity, then `inner`."""
         return Identity(), self.inner
 

@@ -10,9 +10,6 @@ Notation
         s: `values`, descending
         p: `probability`
         a: `certain`, the number of components that are always drawn
-        omega: the bound on E|C(v) - v|^2 / |v|^2
-        `Factored`: the factors P and Q as views of a payload; `expand` computes P Q
-        `key`: identifies a message and seeds its random numbers
 Cost    as factors.py
 Quality unbiased, omega = min(m1, m2) / r - 1 of the worst layer, attained by matrices whose
         singular values are equal; errors of different senders are independent
@@ -26,35 +23,32 @@ from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Key, Unbiased, compressors
-from mpiddl.compression.low_rank import Factored, OfRank
+from mpiddl.compression.low_rank import LowRankCompressor, LowRankFactors
 
 __all__ = ["Atomo"]
 
 
 @compressors.register("atomo")
 @dataclass(frozen=True)
-class Atomo(OfRank):
-    """Send sampled singular vectors. See `OfRank` for `rank`."""
+class Atomo(LowRankCompressor):
+    """Send sampled singular vectors. See `LowRankCompressor` for `rank`."""
 
     def quality(self, b: int) -> Unbiased:
         """Return omega = min(m1, m2) / r - 1 of the worst layer."""
-        # sides: min(m1, m2) of each factored layer
-        return Unbiased(max((least / self.rank - 1 for least in self.sides(b)), default=0.0))
+        return Unbiased(max((least / self.rank - 1 for least in self.min_dims(b)), default=0.0))
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode r weighted pairs of singular vectors for each matrix in `v` (b,)."""
-        factors = Factored(self, v, payload)
+        factors = LowRankFactors(self, v, payload)
         factors.copy(v)  # copy the layers that are not factored
-        # thin: (layer, P, Q) of each factored matrix
-        # private(): the sender's random generator
-        draws = key.private().random(len(factors.thin)).tolist()
-        for (layer, p, q), draw in zip(factors.thin, draws, strict=True):
+        draws = key.sender_rng().random(len(factors.matrices)).tolist()
+        for (layer, p, q), draw in zip(factors.matrices, draws, strict=True):
             p[...], q[...] = self._sample_components(v[layer.span].reshape(layer.rows, -1), draw)
         return self.wire(v.size, v.dtype).nbytes
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Decode the sum of the sampled components into `out` (b,)."""
-        Factored(self, out, payload).expand(out)
+        LowRankFactors(self, out, payload).expand(out)
 
     def _sample_components(self, m: Array, draw: float) -> tuple[Array, Array]:
         """Sample u (m1, r) and weighted v' (r, m2) from `m`, given a uniform `draw` in [0, 1)."""

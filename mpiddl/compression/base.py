@@ -3,7 +3,7 @@
 A `Key` identifies a message and seeds its random numbers. `Unbiased` and `Contractive` bound the
 compression error for every input: C(v) is the vector v after encoding and decoding.
 
-`ChannelState.rounds` can yield a `Broadcast`, `Gather`, `Merge` or `AllToAll` request. All ranks
+`ChannelState.average` can yield a `Broadcast`, `Gather`, `Merge` or `AllToAll` request. All ranks
 must make the same request in the same round, each with its own payload, uint8 (used,). The
 architecture chooses the collective algorithm. `capacity` is the maximum payload size in bytes.
 """
@@ -21,16 +21,15 @@ from mpiddl.registry import Described
 
 __all__ = [
     "AllToAll",
-    "Asked",
     "BaseCompressor",
     "Broadcast",
+    "CollectiveRequest",
     "Contractive",
     "Gather",
     "Key",
     "Merge",
     "Shapes",
     "Unbiased",
-    "Word",
 ]
 
 Shapes: TypeAlias = tuple[tuple[int, ...], ...]
@@ -40,39 +39,39 @@ Shapes: TypeAlias = tuple[tuple[int, ...], ...]
 class Key(NamedTuple):
     """The identifier of a message. Sender and receivers derive it, so it is never sent.
 
-    `speaker` is the sending rank and `speakers` the number of senders. `bucket` is the index of the
-    bucket, `shard` the server shard within it, and `turn` the number of earlier messages on the
+    `sender` is the rank that sends, one of `senders` ranks. `bucket` is the index of the
+    bucket, `shard` the server shard within it, and `sequence` the number of earlier messages on the
     channel. `shapes` are the layer shapes, or () if the vector contains partial layers. `depth` is
     the nesting depth of the compressor that draws random numbers.
     """
 
     seed: int
-    speaker: int
+    sender: int
     bucket: int
-    turn: int = 0
+    sequence: int = 0
     shard: int = 0
-    speakers: int = 1
+    senders: int = 1
     shapes: Shapes = ()
     depth: int = 0
 
-    def at(self, turn: int) -> Key:
-        """Return the key of message number `turn`."""
-        return self._replace(turn=turn)
+    def at(self, sequence: int) -> Key:
+        """Return the key of message number `sequence`."""
+        return type(self)._make((*self[:3], sequence, *self[4:]))  # much faster than _replace
 
-    def held(self) -> Key:
+    def nested(self) -> Key:
         """Return the key for a nested compressor, with independent random streams."""
-        return self._replace(depth=self.depth + 1)
+        return type(self)._make((*self[:-1], self.depth + 1))
 
-    def private(self) -> np.random.Generator:
+    def sender_rng(self) -> np.random.Generator:
         """Return the sender's random stream, which receivers can reproduce."""
-        return self._stream(self.speaker)
+        return self._stream(self.sender)
 
-    def shared(self) -> np.random.Generator:
+    def shared_rng(self) -> np.random.Generator:
         """Return the stream that is the same on every rank."""
         return self._stream()
 
     def _stream(self, *sender: int) -> np.random.Generator:
-        index = self.bucket, self.shard, self.turn, *sender
+        index = self.bucket, self.shard, self.sequence, *sender
         if self.depth:
             return stream(self.seed, Purpose.HELD, self.depth, *index)
         return stream(self.seed, Purpose.COMPRESSION, *index)
@@ -81,20 +80,20 @@ class Key(NamedTuple):
 class BaseCompressor(Described):
     """Base class for compressors, with defaults for the `Compressor` protocol."""
 
-    linear: ClassVar[bool] = False  # whether messages are averaged with `ChannelState.rounds`
-    at_once: ClassVar[bool] = True  # whether averaging takes a single exchange
-    sized: ClassVar[bool] = True  # whether the payload size is fixed
+    linear: ClassVar[bool] = False  # whether messages are averaged with `ChannelState.average`
+    single_phase: ClassVar[bool] = True  # whether averaging takes a single exchange
+    fixed_size: ClassVar[bool] = True  # whether the payload size is fixed
 
     @property
-    def alone(self) -> Any:
+    def standalone(self) -> Any:
         """The compressor to use outside a synchronous all-reduce; `self` by default."""
         return self
 
-    def fitted(self, shapes: Shapes) -> Any:
+    def for_shapes(self, shapes: Shapes) -> Any:
         """Return the compressor specialized to the given layer shapes; `self` by default."""
         return self
 
-    def of_largest(self, b: int, k: int) -> float:
+    def delta_after_topk(self, b: int, k: int) -> float:
         """Return the delta of top-k followed by this compressor: (k / b) delta(k)."""
         return k / b * float(self.quality(k).delta)
 
@@ -134,7 +133,7 @@ class Contractive:
 
 
 @dataclass(frozen=True)
-class Asked:
+class CollectiveRequest:
     """Base class for collective requests."""
 
     payload: Array
@@ -146,21 +145,21 @@ class Asked:
 
 
 @dataclass(frozen=True)
-class Broadcast(Asked):
-    """A broadcast from rank `speaker`; the other ranks pass a receive buffer as `payload`."""
+class Broadcast(CollectiveRequest):
+    """A broadcast from rank `root`; the other ranks pass a receive buffer as `payload`."""
 
-    speaker: int
+    root: int
 
 
 @dataclass(frozen=True)
-class Gather(Asked):
+class Gather(CollectiveRequest):
     """An all-gather. The result lists the payloads in rank order."""
 
     capacity: int
 
 
 @dataclass(frozen=True)
-class Merge(Asked):
+class Merge(CollectiveRequest):
     """An all-reduce of payloads. `join` merges two payloads and must not retain them."""
 
     capacity: int
@@ -168,7 +167,7 @@ class Merge(Asked):
 
 
 @dataclass(frozen=True)
-class AllToAll(Asked):
+class AllToAll(CollectiveRequest):
     """An all-to-all. The result lists the payloads for this rank, in rank order.
 
     `payload` concatenates the messages for ranks 0, 1, ..; `sizes` are their lengths in bytes.
@@ -176,6 +175,3 @@ class AllToAll(Asked):
 
     capacity: int
     sizes: Sequence[int]
-
-
-Word = BaseCompressor  # former name

@@ -3,11 +3,7 @@
 Source  Wangni, Wang, Liu & Zhang, "Gradient sparsification for communication-efficient distributed
         optimization", NeurIPS 2018.  arXiv:1710.09854 (with equal probabilities)
 Paper   C(v)_j = v_j / p with probability p, else 0
-Notation
-        v: the vector to compress, of b entries
-        p: `ratio`
-        w: bytes per uncompressed entry
-        omega: the bound on E|C(v) - v|^2 / |v|^2
+Notation p: `ratio`
 Cost    w bytes per kept entry, p b entries on average; receivers derive the mask from the key
 Quality unbiased, omega = 1 / p' - 1 for every v, p' = p + (1 - p)^b / b. With mask=private each
         sender draws its own mask; with mask=shared all use the same one and payloads can be summed
@@ -39,8 +35,6 @@ class Bernoulli(RandK):
     ----------
     ratio : float
         Probability of keeping an entry, in (0, 1].
-    mask : str
-        See `RandK`.
 
     Raises
     ------
@@ -48,7 +42,7 @@ class Bernoulli(RandK):
         If `ratio` is not in (0, 1], `mask` is unknown, or an inner compressor is given.
     """
 
-    sized: ClassVar[bool] = False  # whether the payload size is fixed
+    fixed_size: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -62,7 +56,7 @@ class Bernoulli(RandK):
         """Return the wire format: up to b values."""
         return Wire(values=(dtype, b))
 
-    def rarity(self, b: int) -> float:
+    def inverse_probability(self, b: int) -> float:
         """Return the inverse inclusion probability for a vector of `b` entries."""
         return 1 / (self.ratio + (1 - self.ratio) ** b / b) if b else 1.0
 

@@ -2,10 +2,7 @@
 
 Source  Kalamkar et al., "A study of BFLOAT16 for deep learning training", 2019.  arXiv:1905.12322
 Paper   C(v)_j = bfloat16(v_j): 8 exponent bits like a float32, 8 significant bits
-Notation
-        v: the vector to compress, of b entries
-        `exponent`: that of the largest magnitude, or 0 for float32
-        1 - delta: the bound on the relative squared error
+Notation `exponent`: that of the largest magnitude, or 0 for float32
 Cost    2 bytes per entry; float64 adds 2 bytes for the shared exponent
 Quality contractive, delta = 1 - 2^-16: the relative error of an entry is at most 1 / 257, or nearly
         1 / 256 for the largest float32 values
@@ -55,7 +52,7 @@ class BFloat16(BaseCompressor):
         fields = wire.views(payload)
         needs_scaling = v.size > 0 and fields.exponent.size > 0
         fields.exponent[...] = power = exponent(v) if needs_scaling else 0
-        for part, block, scratch in blocks(v):  # each block's slice, view and scratch buffer
+        for part, block, scratch in blocks(v):
             if needs_scaling:
                 scaled(block, -power, scratch)
             else:

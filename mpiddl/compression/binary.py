@@ -5,11 +5,8 @@ Source  Sattler, Wiedemann, Mueller & Samek, "Sparse binary compression: towards
 Paper   m = mean of the k largest v_j;   n = mean of the k largest -v_j;
         C(v)_j = m on the first set if m >= n, else -n on the second set;   0 elsewhere
 Notation
-        v: the vector to compress, of b entries
         k = ceil(ratio b), at least 1
         the selected set: `indices`
-        w: bytes per uncompressed entry
-        1 - delta: the bound on the relative squared error
 Cost    a 4-byte count, w bytes for the mean, and the indices (coding.py)
 Quality contractive, delta = 1 / max(min(b, 2 k), k + (b - k) / k), approached when one sign has
         equal magnitudes and the other has one large entry among tiny ones
@@ -25,7 +22,14 @@ from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, namespace, on_host
 from mpiddl.compression import Contractive, Key, coding, compressors
-from mpiddl.compression.sparse import COUNT, Sparsifier, alarm, finish, largest, number
+from mpiddl.compression.sparse import (
+    COUNT,
+    Sparsifier,
+    append_count,
+    largest,
+    nan_unless_finite,
+    read_count,
+)
 from mpiddl.compression.wire import Wire
 
 __all__ = ["Binary"]
@@ -36,7 +40,7 @@ __all__ = ["Binary"]
 class Binary(Sparsifier):
     """Send the indices and mean of the largest entries of one sign. See `Sparsifier`."""
 
-    sized: ClassVar[bool] = False  # whether the payload size is fixed
+    fixed_size: ClassVar[bool] = False
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: mean, indices, count."""
@@ -54,17 +58,17 @@ class Binary(Sparsifier):
         # the norm of C(v) if the positive, or the negative, entries are sent
         up, down = on_host(xp.stack([mean * indices.size**0.5 for indices, mean in sides]))
         indices, mean = sides[int(down > up)]
-        # alarm: NaN if v is not finite, else 0
-        fields.mean[...] = (-mean if down > up else mean) + alarm(v)
-        used = coding.write(indices, v.size, fields.positions)
-        return finish(payload, v.itemsize + used, indices.size)  # finish: append the count
+        fields.mean[...] = (-mean if down > up else mean) + nan_unless_finite(v)
+        used = coding.write_indices(indices, v.size, fields.positions)
+        return append_count(payload, v.itemsize + used, indices.size)
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Set `out` (b,) to the mean at the selected indices and to zero elsewhere."""
         mean = payload[: out.itemsize].view(out.dtype)
         out[...] = 0 * mean
-        # number: read the count
-        out[coding.read(payload[out.itemsize : -COUNT], out.size, number(payload))] = mean
+        out[coding.read_indices(payload[out.itemsize : -COUNT], out.size, read_count(payload))] = (
+            mean
+        )
 
     def _largest_positive(self, v: Array) -> tuple[Array, Array]:
         """Return the indices and the mean of the k largest positive entries of `v` (b,)."""

@@ -8,8 +8,6 @@ Notation
         a: `lost`
         D_s: `inner` with its parameter s times 1, 2, 4, .., and finally identity, as in
             ``budget:0.1*topk:0.001``, ``budget:0.1*qsgd:1``
-        1 - delta: the bound on the relative squared error
-        `Chooser`: the base class, which encodes each message with one of the compressors `words`
 Cost    that of D_s, plus a selector byte; a binary search over the candidates
 Quality contractive, delta = 1 - a
 Differs from the paper: the budget applies to the realized error rather than its expectation, so the
@@ -23,10 +21,10 @@ from dataclasses import dataclass
 from functools import cached_property
 from math import sqrt
 
-from mpiddl.arrays import Array, length, namespace, on_host
+from mpiddl.arrays import Array, l2_norm, namespace, on_host
 from mpiddl.compression import Compressor, Contractive, Key, compressors
 from mpiddl.compression.identity import Identity
-from mpiddl.compression.wrappers import Chooser, finer, require_number
+from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_parameter
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
@@ -37,7 +35,7 @@ MAX_CANDIDATES = 16  # number of candidates, up to 2^15 times the initial parame
 
 @compressors.register("budget")
 @dataclass(frozen=True)
-class Budget(Chooser):
+class Budget(AdaptiveWrapper):
     """Select the strongest compression that meets an error budget.
 
     Parameters
@@ -46,11 +44,6 @@ class Budget(Chooser):
         Maximum squared error a as a fraction of |v|^2, in (0, 1).
     inner : Compressor
         The coarsest candidate. Must have a numeric parameter that increases its accuracy.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is invalid.
     """
 
     lost: float = 0.1
@@ -64,10 +57,9 @@ class Budget(Chooser):
         require_number(self.inner, "budget")
 
     @cached_property
-    def words(self) -> tuple[Compressor, ...]:
+    def delegates(self) -> tuple[Compressor, ...]:
         """The candidate compressors from coarsest to finest, ending with identity."""
-        # finer: the compressor with its parameter multiplied by this factor
-        candidates = (finer(self.inner, 2**step) for step in range(MAX_CANDIDATES))
+        candidates = (scale_parameter(self.inner, 2**step) for step in range(MAX_CANDIDATES))
         return *(compressor for compressor in candidates if compressor != Identity()), Identity()
 
     def quality(self, b: int) -> Contractive:
@@ -76,24 +68,22 @@ class Budget(Chooser):
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode `v` (b,) with the first candidate that meets the budget."""
-        first, last = 0, len(self.words) - 1 if v.size else 0
-        # length: the 2-norm
-        limit = sqrt(self.lost) * length(v) if v.size else 0
+        first, last = 0, len(self.delegates) - 1 if v.size else 0
+        limit = sqrt(self.lost) * l2_norm(v) if v.size else 0
         while first < last:
             middle = (first + last) // 2
-            # say: encode with the compressor at this index
-            used = self.say(middle, v, payload, key)
+            used = self.encode_with(middle, v, payload, key)
             encoded = payload[: used - 1]  # without the selector byte
-            within = self._error(self.words[middle], encoded, v, key) <= limit  # False for NaN
+            within = self._error(self.delegates[middle], encoded, v, key) <= limit  # False for NaN
             if on_host(within.reshape(1))[0]:
                 last = middle
             else:
                 first = middle + 1
-        return self.say(last, v, payload, key)
+        return self.encode_with(last, v, payload, key)
 
     def _error(self, compressor: Compressor, payload: Array, v: Array, key: Key) -> Array:
         """Return the norm of the difference between the decoded `payload` and `v` (b,)."""
         decoded = namespace(v).empty_like(v)
         compressor.decode(payload, decoded, key)
         decoded -= v
-        return length(decoded)
+        return l2_norm(decoded)

@@ -12,6 +12,7 @@ from sys import maxsize
 
 from mpiddl.compression import (
     Channel,
+    adopt_compressor,
     compressors,
     diana,
     difference,
@@ -21,7 +22,7 @@ from mpiddl.compression import (
     momentum_correction,
 )
 from mpiddl.compression.direct import Direct
-from mpiddl.compression.sparse import Valued
+from mpiddl.compression.sparse import WithValueCompressor
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import split_unquoted
 
@@ -51,13 +52,13 @@ def parse_channel(text: str) -> Channel:
             + ", ".join(f"{memory}+COMPRESSOR" for memory in memories)
         )
     compressor = compressors.parse(name)
+    adopt_compressor(compressor)
     needs_bound, nested = bool(plus), compressor
     while nested is not None:
         if needs_bound:
             nested.quality(maxsize)  # raises if there is no error bound for long vectors
-        # Valued: a sparsifier that passes the selected values to its `inner` compressor
         needs_bound, nested = (
-            bool(plus) or isinstance(nested, Valued),
+            bool(plus) or isinstance(nested, WithValueCompressor),
             getattr(nested, "inner", None),
         )
     channel: Channel = memories.parse(prefix, compressor) if plus else Direct(compressor)

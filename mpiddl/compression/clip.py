@@ -4,11 +4,9 @@ Source  Wen et al., "TernGrad: ternary gradients to reduce communication in dist
         learning", NeurIPS 2017, section 3.3.  arXiv:1705.07878
 Paper   C(v) = D(f(v));   f(v)_j = v_j if |v_j| <= c s, else c s sign(v_j);   s = the deviation of v
 Notation
-        v: the vector to compress, of b entries
         c: `width`
         c s: `limit`
         D: `inner`, as in ``clip:2.5*terngrad``
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
 Cost    that of D
 Quality no bound if b > c^2: clipping adds bias, but keeps outliers from dominating the scale
 Differs from the paper: s is the root mean square, so a constant vector is not clipped. To clip per
@@ -22,9 +20,9 @@ from dataclasses import dataclass
 from math import inf, sqrt
 from typing import Any, cast
 
-from mpiddl.arrays import Array, length, namespace
+from mpiddl.arrays import Array, l2_norm, namespace
 from mpiddl.compression import ChannelState, Compressor, Contractive, Key, Unbiased, compressors
-from mpiddl.compression.direct import opened
+from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.wrappers import CompressorWrapper
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
@@ -43,11 +41,6 @@ class Clip(CompressorWrapper):
         Clipping threshold as a multiple of the root mean square, at least 1.
     inner : Compressor
         Compressor for the clipped vector.
-
-    Raises
-    ------
-    ConfigurationError
-        If `width` is not a finite number of at least 1.
     """
 
     width: float = 2.5
@@ -60,31 +53,30 @@ class Clip(CompressorWrapper):
             )
 
     @property
-    def sized(self) -> bool:  # type: ignore[override]
+    def fixed_size(self) -> bool:  # type: ignore[override]
         """Whether `inner` has a fixed payload size."""
-        return self.inner.sized
+        return self.inner.fixed_size
 
     @property
     def linear(self) -> bool:  # type: ignore[override]
-        """Whether the messages of `inner` are averaged by the collectives in `rounds`."""
+        """Whether the messages of `inner` are averaged by the collectives in `average`."""
         return self.inner.linear
 
     @property
-    def at_once(self) -> bool:  # type: ignore[override]
+    def single_phase(self) -> bool:  # type: ignore[override]
         """Whether averaging the messages takes a single exchange."""
-        return self.inner.at_once
+        return self.inner.single_phase
 
     @property
-    def words(self) -> tuple[Compressor, ...]:
+    def delegates(self) -> tuple[Compressor, ...]:
         """The compressor that one rank applies to the clipped vector."""
-        return (self.inner.alone,)  # alone: its form outside a synchronous all-reduce
+        return (self.inner.standalone,)
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
-        """Return the state for vectors like `like` (b,); see `quality` if `contracts` is set."""
-        if contracts:
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+        """Return the state for vectors like `like` (b,); see `quality` if `contractive` is set."""
+        if contractive:
             self.quality(like.size)
-        # opened: the state of a direct channel
-        return cast(ChannelState, _State(self, opened(self.inner, like, key, contracts)))
+        return cast(ChannelState, _State(self, open_compressor(self.inner, like, key, contractive)))
 
     def quality(self, b: int) -> Unbiased | Contractive:
         """Return the bound of `inner` if `b` is too small for clipping to occur, else raise."""
@@ -97,23 +89,23 @@ class Clip(CompressorWrapper):
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Clip `v` (b,) and encode it with `inner`."""
-        return self.words[0].encode(self.cut(v), payload, key)
+        return self.delegates[0].encode(self.cut(v), payload, key)
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Decode `payload` into `out` (b,) with `inner`."""
-        self.words[0].decode(payload, out, key)
+        self.delegates[0].decode(payload, out, key)
 
     def cut(self, v: Array) -> Array:
         """Return `v` (b,) with its outliers clipped."""
         if not v.size:
             return v
-        limit = (length(v) * (self.width / sqrt(v.size))).astype(v.dtype)  # length: the 2-norm
+        limit = (l2_norm(v) * (self.width / sqrt(v.size))).astype(v.dtype)
         return namespace(v).clip(v, -limit, limit)
 
 
 class _State:
     def __init__(self, compressor: Clip, inner: ChannelState) -> None:
-        self.clip, self.inner, self.direct = compressor, inner, self
+        self.clip, self.inner, self.memoryless = compressor, inner, self
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.inner, name)  # delegate everything except sending
@@ -121,5 +113,5 @@ class _State:
     def send(self, v: Array) -> Array:
         return self.inner.send(self.clip.cut(v))
 
-    def rounds(self, v: Array) -> Generator[Any, Any, Array]:
-        return self.inner.rounds(self.clip.cut(v))
+    def average(self, v: Array) -> Generator[Any, Any, Array]:
+        return self.inner.average(self.clip.cut(v))

@@ -13,9 +13,7 @@ Source  Elias, "Efficient storage and retrieval by content and address of static
         1974;  Fano, "On the number of bits required to implement an associative memory", 1971
 Paper   store the l low bits of each index verbatim, and the gaps between the high parts in unary: a
         one for each index, a zero for each step of 2^l
-Notation
-        l: `low` = floor(log2(b / k)), the number of low bits
-        block: up to `ENTRIES` consecutive entries, processed together; `parts` yields their slices
+Notation l: `low` = floor(log2(b / k)), the number of low bits
 Cost    ceil(k l / 8) + ceil((k + floor((b - 1) / 2^l)) / 8) bytes, or ceil(b / 8) if smaller. The
         size depends only on b and k, so it is not sent. For k << b it is at most 0.6 bits per index
         above the entropy log2 C(b, k)
@@ -30,7 +28,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import ENTRIES, Array, greatest, namespace, parts
+from mpiddl.arrays import ENTRIES, Array, block_slices, max_abs, namespace
 from mpiddl.compression.draws import CounterGenerator
 from mpiddl.kernels import fused
 
@@ -38,26 +36,26 @@ __all__ = [
     "DIGITS",
     "DITHERS",
     "exponent",
-    "kind",
     "look_up",
     "nbytes",
     "pack",
-    "powers",
-    "read",
+    "padded_rows",
+    "read_indices",
     "read_signs",
     "read_trits",
-    "room",
-    "rows",
+    "round_stochastically",
+    "round_to_powers",
     "scaled",
+    "uint_dtype",
     "unpack",
-    "whole",
-    "write",
+    "unpacked_buffer",
+    "write_indices",
     "write_signs",
     "write_trits",
 ]
 
 
-def kind(bits: int) -> str:
+def uint_dtype(bits: int) -> str:
     """Return the unsigned dtype that holds `bits` bits, at most 16."""
     return "uint8" if bits <= 8 else "uint16"
 
@@ -72,7 +70,7 @@ def _overlaps(bits: int) -> Iterator[tuple[int, int, int]]:
             yield number, byte, 8 * (byte + 1) - (number + 1) * bits
 
 
-def rows(values: Array, size: int) -> Array:
+def padded_rows(values: Array, size: int) -> Array:
     """Reshape `values` (n,) into rows of `size`, padding with the last value."""
     if missing := -values.size % size:
         padded = namespace(values).empty(values.size + missing, values.dtype)
@@ -87,13 +85,13 @@ def _shifted(values: Array, left: int) -> Array:
     return values << left if left > 0 else values >> -left
 
 
-def room(packed: Array, bits: int, b: int) -> Array:
-    """Return a buffer for `b` numbers of dtype `kind(bits)`; `packed` itself if `bits` is 8."""
-    return packed if bits == 8 else namespace(packed).empty(b, kind(bits))
+def unpacked_buffer(packed: Array, bits: int, b: int) -> Array:
+    """Return a buffer for `b` numbers of `uint_dtype(bits)`; `packed` itself if `bits` is 8."""
+    return packed if bits == 8 else namespace(packed).empty(b, uint_dtype(bits))
 
 
 def pack(numbers: Array, bits: int, packed: Array) -> None:
-    """Write `numbers` (b,), of type `kind(bits)`, into `packed` uint8 (ceil(b bits / 8),).
+    """Write `numbers` (b,), of type `uint_dtype(bits)`, into `packed` uint8 (ceil(b bits / 8),).
 
     If `bits` > 8, the low bytes of all numbers come first, followed by the high bits.
     """
@@ -106,20 +104,20 @@ def pack(numbers: Array, bits: int, packed: Array) -> None:
         if numbers is not packed:
             packed[...] = numbers if bits == 8 else xp.packbits(numbers)
         return
-    groups = rows(numbers, size)
+    groups = padded_rows(numbers, size)
     table = xp.zeros((len(groups), size * bits // 8), "uint8")
     _pack(xp, *_columns(groups), *_columns(table), bits=bits)
     packed[...] = table.reshape(-1)[: packed.size]
 
 
 def unpack(packed: Array, bits: int, b: int) -> Array:
-    """Return the `b` numbers that `pack` wrote, of type `kind(bits)`."""
+    """Return the `b` numbers that `pack` wrote, of type `uint_dtype(bits)`."""
     xp, size = namespace(packed), 8 // gcd(8, bits)
     if bits > 8:
         return packed[:b] | unpack(packed[b:], bits - 8, b).astype("uint16") << 8
     if bits in (1, 8):
         return (packed if bits == 8 else xp.unpackbits(packed))[:b]
-    groups = rows(packed, size * bits // 8)
+    groups = padded_rows(packed, size * bits // 8)
     table = xp.zeros((len(groups), size), "uint8")
     _unpack(xp, *_columns(table), *_columns(groups), bits=bits)
     return table.reshape(-1)[:b] & (2**bits - 1)
@@ -184,7 +182,7 @@ def nbytes(b: int, k: int) -> int:
     return sum(_index_layout(b, k)[1:]) if k else 0
 
 
-def write(chosen: Array, b: int, packed: Array) -> int:
+def write_indices(chosen: Array, b: int, packed: Array) -> int:
     """Encode sorted indices `chosen` (k,) below `b` into uint8 `packed`; return the bytes used."""
     xp, k = namespace(chosen), chosen.size
     if not k:
@@ -199,7 +197,7 @@ def write(chosen: Array, b: int, packed: Array) -> int:
     return lows + rest
 
 
-def read(packed: Array, b: int, k: int) -> Array:
+def read_indices(packed: Array, b: int, k: int) -> Array:
     """Decode `k` sorted indices below `b` from `packed`, uint8 (nbytes(b, k),)."""
     xp = namespace(packed)
     if not k:
@@ -256,11 +254,11 @@ def _raw(generator: Any, size: int, dtype: Any) -> Any:
 def _fresh(generator: Any, b: int, dtype: Any, levels: int) -> Iterator[Any]:
     """Yield `b` uniform numbers in [levels, levels + 1), block by block."""
     if isinstance(generator, CounterGenerator):
-        for part in parts(b) if generator.xp is np else [slice(0, b)]:
+        for part in block_slices(b) if generator.xp is np else [slice(0, b)]:
             yield generator.random(part.stop - part.start, dtype, _bits(dtype, levels), levels)
         return
     bits, scratch = _bits(dtype, levels), np.empty(min(b, ENTRIES), dtype)
-    for part in parts(b):
+    for part in block_slices(b):
         raw = _raw(generator, part.stop - part.start, dtype)
         raw >>= 8 * raw.itemsize - bits
         numbers = scratch[: raw.size]
@@ -275,7 +273,7 @@ def _recycled(generator: Any, b: int, dtype: Any, levels: int) -> Iterator[Any]:
     if isinstance(generator, CounterGenerator):  # a table saves a device nothing
         yield from _fresh(generator, b, dtype, levels)
         return
-    table, spans = _table(np.dtype(dtype), levels), [*parts(b)]
+    table, spans = _table(np.dtype(dtype), levels), [*block_slices(b)]
     for part, start in zip(spans, generator.integers(PERIOD, size=len(spans)), strict=True):
         yield table[start : start + part.stop - part.start]
 
@@ -298,7 +296,9 @@ DITHERS = {"exact": _fresh, "recycled": _recycled}
 """Sources of random numbers for stochastic rounding."""
 
 
-def whole(v: Array, unit: Array, levels: int, draws: Iterator[Any], out: Array) -> None:
+def round_stochastically(
+    v: Array, unit: Array, levels: int, draws: Iterator[Any], out: Array
+) -> None:
     """Round `levels` + `v` (b,) / `unit` stochastically to integers <= 2 levels + 1 in `out`.
 
     Requires |v| <= levels * unit up to rounding. `unit`, (1,) or (b,), is a normal float, or NaN
@@ -324,7 +324,7 @@ def _round(xp: Any, v: Array, scale: Array, drawn: Array, scratch: Array, out: A
     out[...] = scratch
 
 
-def powers(v: Array, generator: Any) -> Array:
+def round_to_powers(v: Array, generator: Any) -> Array:
     """Round one block `v` (b,) stochastically to powers of two; return the high bits, (b,).
 
     The result holds the sign and the biased exponent: 0 for zero, 1 for the smallest normal number.
@@ -344,7 +344,7 @@ def exponent(v: Array) -> Array:
 
     If an entry is not finite, return the dtype's maximum exponent so that no other entry overflows.
     """
-    xp, top = namespace(v), greatest(v)  # greatest: max |v|
+    xp, top = namespace(v), max_abs(v)
     return xp.where(xp.isfinite(top), xp.frexp(top)[1], np.finfo(v.dtype).maxexp).astype("int32")
 
 
@@ -366,7 +366,7 @@ DIGITS = 5  # ternary digits per byte
 
 def write_trits(numbers: Array, packed: Array) -> None:
     """Pack the ternary digits `numbers`, uint8 (b,), b > 0, least significant digit first."""
-    _pack_trits(namespace(packed), packed, *_columns(rows(numbers, DIGITS)))
+    _pack_trits(namespace(packed), packed, *_columns(padded_rows(numbers, DIGITS)))
 
 
 @fused

@@ -12,11 +12,6 @@ Notation
         h_r, s_r: the counter index and the sign in row r, from `_pieces`
         I: `chosen`
         k = ceil(ratio b), at least 1
-        `Joint`, `JointLine`: base classes of a sparsifier whose entries all ranks select together,
-            and of its state for one bucket on one rank
-        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
-        `key`: identifies a message and seeds its random numbers
 Cost    two all-reduces, of rows columns k entries and of k: less than b where ratio is small
 Quality each row estimates an entry of the mean with RMS error at most |mean| / sqrt(c), so heavy
         hitters are found; there is no bound for vectors without heavy hitters
@@ -32,8 +27,8 @@ from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Key, compressors
-from mpiddl.compression.joint import Joint, JointLine
-from mpiddl.compression.sparse import alarm, largest
+from mpiddl.compression.joint import GlobalSparsifier, GlobalSparsifierState
+from mpiddl.compression.sparse import largest, nan_unless_finite
 from mpiddl.errors import ConfigurationError
 
 __all__ = ["Sketched"]
@@ -41,22 +36,15 @@ __all__ = ["Sketched"]
 
 @compressors.register("countsketch")
 @dataclass(frozen=True)
-class Sketched(Joint):
+class Sketched(GlobalSparsifier):
     """Send the top-k entries estimated from a count sketch of the mean.
 
     Parameters
     ----------
-    ratio : float
-        Fraction of the entries to send; see `Sparsifier`.
     rows : int
         Number of sketch rows, over which the median is taken; odd.
     columns : int
         Counters per row for each entry sent, at least 1.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range.
     """
 
     rows: int = 3
@@ -71,21 +59,20 @@ class Sketched(Joint):
                 f"{self.rows!r} and {self.columns!r}: use countsketch:{self.ratio},rows=3"
             )
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return _State(self, like, key)
 
 
-class _State(JointLine):
+class _State(GlobalSparsifierState):
     def __init__(self, compressor: Sketched, like: Array, key: Key) -> None:
         super().__init__(compressor, like, key)
         self.rows, self.columns = compressor.rows, max(compressor.columns * self.k, 1)
-        # key.shared(): a random generator that is the same on every rank
-        blocks, rng = -(-like.size // self.columns), key.shared()
+        blocks, rng = -(-like.size // self.columns), key.shared_rng()
         self.shifts = rng.integers(self.columns, size=(self.rows, blocks)).tolist()
         self.signs = rng.choice([-1.0, 1.0], size=(self.rows, blocks)).tolist()
 
-    def rounds(self, v: Array) -> Generator[Array, Array, Array]:
+    def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average the sketches, then the entries with the largest estimates."""
         xp, b = namespace(v), v.size
         counters = xp.zeros((self.rows, self.columns), v.dtype)
@@ -97,9 +84,9 @@ class _State(JointLine):
             estimates[row, entries] = sign * counters[row, indices]
         chosen = largest(_median(estimates), self.k)
         values = v[chosen]
-        self.note(chosen, values)  # note: record this rank's C(v), for error feedback
-        mean = yield values + alarm(v)  # alarm: NaN if v is not finite, else 0
-        return self.spread(chosen, mean)  # spread: scatter the values into a dense vector
+        self.record_sent(chosen, values)
+        mean = yield values + nan_unless_finite(v)
+        return self.scatter(chosen, mean)
 
     def _pieces(self, b: int) -> Iterator[tuple[int, slice, slice, float]]:
         """Yield (row, slice of the `b` entries, slice of the counters, sign)."""

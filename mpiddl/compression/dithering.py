@@ -5,14 +5,10 @@ Source  Horvath, Ho, Horvath, Sahu, Canini & Richtarik, "Natural compression for
 Paper   C(v)_j = |v| sign(v_j) l, where l is the unbiased stochastic rounding of r = |v_j| / |v| to
         the levels 0, 2^(1-s), .., 1/4, 1/2, 1
 Notation
-        v: the vector to compress, of b entries
         |v|: `norm`, the 2-norm
         s: `levels`
         r: `ratio`
         level index: `number`
-        w: bytes per uncompressed entry
-        omega: the bound on E|C(v) - v|^2 / |v|^2
-        `key`: identifies a message and seeds its random numbers
 Cost    one norm of w bytes; 1 sign bit and ceil(log2(s + 1)) level bits per entry, packed
 Quality unbiased; with x = sqrt(b) 2^(1-s), omega = x - 1 if s = 1 or x >= 9/4, attained where all
         magnitudes are equal, else at most 1/8 + 2 x^2 / 9 (the paper's is 1/8 + min(x, x^2));
@@ -29,21 +25,21 @@ from typing import ClassVar
 
 import numpy as np
 
-from mpiddl.arrays import Array, blocks, length, namespace
+from mpiddl.arrays import Array, blocks, l2_norm, namespace
 from mpiddl.compression import Key, Unbiased, compressors
-from mpiddl.compression.coding import look_up, pack, powers, unpack
+from mpiddl.compression.coding import look_up, pack, round_to_powers, unpack
 from mpiddl.compression.draws import generator_for
-from mpiddl.compression.levels import OfLevels
+from mpiddl.compression.levels import LevelQuantizer
 
 __all__ = ["Dithering"]
 
 
 @compressors.register("dithering")
 @dataclass(frozen=True)
-class Dithering(OfLevels):
-    """Quantize to geometrically spaced levels. See `OfLevels` for `levels`."""
+class Dithering(LevelQuantizer):
+    """Quantize to geometrically spaced levels. See `LevelQuantizer` for `levels`."""
 
-    most: ClassVar[int] = 127  # 2^-126 of the norm; a sign and a level fit into 8 bits
+    max_levels: ClassVar[int] = 127  # 2^-126 of the norm; a sign and a level fit into 8 bits
 
     def quality(self, b: int) -> Unbiased:
         """Return the worst-case omega, or an upper bound if x < 9/4."""
@@ -57,18 +53,16 @@ class Dithering(OfLevels):
         fields = wire.views(payload)
         fields.norm[...] = 0
         if v.size:
-            # length: the 2-norm
-            fields.norm[...] = norm = length(v)
+            fields.norm[...] = norm = l2_norm(v)
             unit = xp.where(norm > 0, norm, 1).astype(v.dtype)
-            # private(): the sender's random generator
-            codes, generator = xp.empty(v.size, "uint8"), generator_for(xp, key.private())
-            for part, block, ratio in blocks(v):  # each block's slice, view and scratch buffer
+            codes, generator = xp.empty(v.size, "uint8"), generator_for(xp, key.sender_rng())
+            for part, block, ratio in blocks(v):
                 xp.divide(block, unit, out=ratio)
                 xp.abs(ratio, out=ratio)
                 ratio *= 2.0 ** (self.levels - 1)  # the lowest level is 1
                 # Map r < 1 to 1 + r, else to 2 r: the mantissa is the probability of rounding up.
-                # `powers` rounds stochastically and returns the biased exponents.
-                number = powers(xp.maximum(1 + ratio, 2 * ratio), generator)
+                # `round_to_powers` rounds stochastically and returns the biased exponents.
+                number = round_to_powers(xp.maximum(1 + ratio, 2 * ratio), generator)
                 number -= np.finfo(v.dtype).maxexp - 1
                 codes[part] = xp.minimum(number, self.levels)
                 codes[part] |= xp.signbit(block) * np.uint8(2 ** (self.bits - 1))

@@ -6,9 +6,6 @@ Paper   C(v) = (D(v_1), .., D(v_m)) for the m layers of v
 Notation
         v_i (b_i,): a layer
         D: `inner`, as in ``each*terngrad``
-        b: the number of entries
-        omega: the bound on E|C(v) - v|^2 / |v|^2
-        `key`: identifies a message and seeds its random numbers
 Cost    the cost of D, summed over the layers
 Quality that of D on the worst layer: unbiased if D is, with a smaller omega if omega grows with b
 Differs from the paper: D can be any compressor with a fixed payload size. A message that contains
@@ -23,7 +20,15 @@ from math import prod
 from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import Compressor, Contractive, Key, Shapes, Unbiased, compressors
+from mpiddl.compression import (
+    Compressor,
+    Contractive,
+    Key,
+    Shapes,
+    Unbiased,
+    adopt_compressor,
+    compressors,
+)
 from mpiddl.compression.wire import Wire
 from mpiddl.compression.wrappers import CompressorWrapper
 from mpiddl.errors import ConfigurationError
@@ -40,30 +45,26 @@ class Each(CompressorWrapper):
     ----------
     inner : Compressor
         Compressor for the layers. Must have a fixed payload size.
-
-    Raises
-    ------
-    ConfigurationError
-        If the payload size of `inner` is variable.
     """
 
     shapes: Shapes = field(default=(), init=False)  # layer shapes, if known
 
-    sized: ClassVar[bool] = True  # whether the payload size is fixed
+    fixed_size: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
-        if not self.inner.sized:
+        adopt_compressor(self.inner)
+        if not self.inner.fixed_size:
             raise ConfigurationError(
                 f"each requires a compressor with a fixed payload size, but that of {self.inner} "
                 "varies: use, for example, each*sign"
             )
 
     @property
-    def words(self) -> tuple[Compressor, ...]:
+    def delegates(self) -> tuple[Compressor, ...]:
         """The compressor that one rank applies to each layer."""
-        return (self.inner.alone,)  # alone: its form outside a synchronous all-reduce
+        return (self.inner.standalone,)
 
-    def fitted(self, shapes: Shapes) -> Each:
+    def for_shapes(self, shapes: Shapes) -> Each:
         """Return the compressor specialized to the given layer shapes."""
         compressor = replace(self)
         object.__setattr__(compressor, "shapes", shapes)
@@ -75,35 +76,36 @@ class Each(CompressorWrapper):
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: the concatenated payloads of the layers."""
-        (compressor,) = self.words
-        # said: the layers' payloads
+        (compressor,) = self.delegates
         return Wire(
             said=("uint8", sum(compressor.wire(size, dtype).nbytes for size in self.sizes(b)))
         )
 
     def quality(self, b: int) -> Unbiased | Contractive:
         """Return the error bound of the worst layer."""
-        found = (self.words[0].quality(size) for size in self.sizes(b))
+        found = (self.delegates[0].quality(size) for size in self.sizes(b))
         return min(found, key=lambda quality: quality.delta)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write the layers of `v` (b,), one after the other."""
         for layer, encoded, layer_key in self._layers(v, payload, key):
             scratch = namespace(v).empty_like(encoded)  # a fresh buffer is aligned for any field
-            self.words[0].encode(layer, scratch, layer_key)
+            self.delegates[0].encode(layer, scratch, layer_key)
             encoded[...] = scratch
         return self.wire(v.size, v.dtype).nbytes
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Overwrite the layers of `out` (b,)."""
         for layer, encoded, layer_key in self._layers(out, payload, key):
-            self.words[0].decode(encoded.copy(), layer, layer_key)
+            self.delegates[0].decode(encoded.copy(), layer, layer_key)
 
     def _layers(self, v: Array, payload: Array, key: Key) -> Iterator[tuple[Array, Array, Key]]:
         """Yield every layer of `v` (b,), its part of `payload`, and a key of its own."""
         start = begin = 0
         for index, size in enumerate(self.sizes(v.size)):
-            end = begin + self.words[0].wire(size, v.dtype).nbytes
-            layer_key = key._replace(shard=key.shard + (index << 32), shapes=())
+            end = begin + self.delegates[0].wire(size, v.dtype).nbytes
+            layer_key = type(key)._make(
+                (*key[:4], key.shard + (index << 32), key.senders, (), key.depth)
+            )
             yield v[start : start + size], payload[begin:end], layer_key
             start, begin = start + size, end

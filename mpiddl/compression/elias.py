@@ -7,8 +7,6 @@ Paper   an integer n >= 1 is coded as floor(log2 n) zeros followed by its binary
 Notation
         l: the signed level
         n: `number` = 2 |l|, plus 1 if l <= 0
-        b: the number of entries
-        omega: the bound on E|C(v) - v|^2 / |v|^2
 Cost    data-dependent: the norms, plus 1 bit for level 0, 3 bits for |l| = 1, 5 bits for |l| <= 3,
         and so on; the fixed-width packing of qsgd is used if it is shorter
 Quality that of qsgd, which decodes to the same values
@@ -37,7 +35,7 @@ MAX_SUFFIX_BITS = 16  # maximum number of bits after the leading 1
 class Elias(QSGD):
     """QSGD with variable-length level codes. See `QSGD` for the options."""
 
-    sized: ClassVar[bool] = False  # whether the payload size is fixed
+    fixed_size: ClassVar[bool] = False
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode the norms and levels of `v` (b,), using the gamma code if it is shorter."""

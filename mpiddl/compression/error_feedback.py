@@ -5,16 +5,13 @@ Source  Seide et al., "1-bit stochastic gradient descent", Interspeech 2014;  St
 Paper   p = v + a e;   send C(p);   e <- p - C(p)
 Notation
         v: `v` (b,), a model update that includes the step size
-        e: `memory` (b,), the residual
-        C(p): `said()`, the last message sent, decompressed
+        e: `residual` (b,), the residual
+        C(p): `decompressed()`
         a: `decay`, 1 in both papers
-        omega: the bound on E|C(v) - v|^2 / |v|^2
-        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
 Quality for a = 1, the sum of all decoded messages + e = the sum of all v, up to rounding
 Differs from the paper: v is the update of one communication round, so the virtual iterate
 x_t - mean e_t stays exact when the step size changes. Non-finite vectors bypass the residual
-(`direct`). An unbiased C is scaled by 1 / (1 + omega) to make it contractive.
+(`memoryless`). An unbiased C is scaled by 1 / (1 + omega) to make it contractive.
 """
 
 from __future__ import annotations
@@ -25,7 +22,7 @@ from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Key, Memory, memories
-from mpiddl.compression.direct import opened, summed
+from mpiddl.compression.direct import average_and_update, open_compressor
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
@@ -39,20 +36,13 @@ class ErrorFeedback(Memory):
 
     Parameters
     ----------
-    compressor : Compressor
-        The compressor that encodes the messages.
     decay : float
         Factor applied to the residual before each message, in (0, 1]; below 1, old errors decay (Wu
         et al., "Error compensated quantized SGD", ICML 2018).
-
-    Raises
-    ------
-    ConfigurationError
-        If `decay` is not in (0, 1].
     """
 
     decay: float = 1.0
-    remembers: ClassVar[bool] = True  # keeps a residual
+    has_residual: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         if not is_number(self.decay) or not 0 < self.decay <= 1:
@@ -61,11 +51,10 @@ class ErrorFeedback(Memory):
                 f"{self.name}+{self.compressor} to keep the full residual"
             )
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> ErrorFeedbackLine:
+    def open(self, like: Array, key: Key, start: Array | None = None) -> ErrorFeedbackState:
         """Return the state for vectors like `like` (b,), with a zero residual."""
-        # opened: the state of a direct channel
-        inner = opened(self.compressor, like, key, contracts=True)
-        return ErrorFeedbackLine(inner, like, self.decay)
+        inner = open_compressor(self.compressor, like, key, contractive=True)
+        return ErrorFeedbackState(inner, like, self.decay)
 
 
 @memories.register("efg")
@@ -79,46 +68,46 @@ class GradientErrorFeedback(ErrorFeedback):
     on_gradients: ClassVar[bool] = True
 
 
-class ErrorFeedbackLine:
-    """Channel state with the residual e (b,), stored in `memory`."""
+class ErrorFeedbackState:
+    """Channel state with the residual e (b,), stored in `residual`."""
 
     def __init__(self, inner: ChannelState, like: Array, decay: float = 1.0) -> None:
-        self.direct, self.decay = inner, decay  # direct: the wrapped state, which only compresses
-        # at_once: whether C(v) is known before the first collective
-        self.capacity, self.at_once = inner.capacity, inner.at_once
-        self.memory = namespace(like).zeros_like(like)
+        self.memoryless, self.decay = inner, decay
+        self.capacity, self.single_phase = inner.capacity, inner.single_phase
+        self.residual = namespace(like).zeros_like(like)
 
     @property
     def linear(self) -> bool:
-        """Whether the next message is averaged with `rounds`."""
-        return self.direct.linear
+        """Whether the next message is averaged with `average`."""
+        return self.memoryless.linear
 
     def send(self, v: Array) -> Array:
         """Encode v + e (b,) and update the residual; return the payload, uint8 (used,)."""
         self._add(v)
-        payload = self.direct.send(self.memory)
-        self._settle()
+        payload = self.memoryless.send(self.residual)
+        self._update_residual()
         return payload
 
-    def said(self) -> Array:
+    def decompressed(self) -> Array:
         """Return C(v + e) of the last message, (b,)."""
-        return self.direct.said()
+        return self.memoryless.decompressed()
 
     def receive(self, source: int, payload: Array) -> Array:
         """Decode a payload from `source`, (b,); receivers keep no residual."""
-        return self.direct.receive(source, payload)
+        return self.memoryless.receive(source, payload)
 
-    def rounds(self, v: Array) -> Generator[Array, Array, Array]:
+    def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average C(v + e) over the ranks and update the residual."""
         self._add(v)
-        # summed: run the collectives, and call back once this rank's C(v) is known
-        return (yield from summed(self.direct, self.memory, self._settle))
+        return (
+            yield from average_and_update(self.memoryless, self.residual, self._update_residual)
+        )
 
     def _add(self, v: Array) -> None:
         if self.decay != 1:
-            self.memory *= self.decay
-        self.memory += v
+            self.residual *= self.decay
+        self.residual += v
 
-    def _settle(self) -> None:
+    def _update_residual(self) -> None:
         """Subtract what was sent, which leaves the new residual."""
-        self.memory -= self.direct.said()
+        self.residual -= self.memoryless.decompressed()

@@ -9,11 +9,6 @@ Notation
         M (m1, m2): a layer
         r: `rank`
         P (m1, r), Q (r, m2): the factors; ' is the transpose
-        w: bytes per uncompressed entry
-        1 - delta: the bound on the relative squared error
-        `Factored`: views of a payload; `first` is all P and the uncompressed layers, `second` all
-            Q, and `expand` computes P Q
-        `key`: identifies a message and seeds its random numbers
 Cost    min(r (m1 + m2), m1 m2) w bytes per matrix; biases are uncompressed
 Quality a matrix of rank r or less is sent exactly; contractive, delta = r / min(m1, m2) of the
         worst layer, on average over Q0, attained by matrices whose singular values are equal
@@ -28,35 +23,36 @@ from dataclasses import dataclass
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Contractive, Key, compressors
 from mpiddl.compression.draws import generator_for
-from mpiddl.compression.low_rank import Factored, OfRank
+from mpiddl.compression.low_rank import LowRankCompressor, LowRankFactors
 
 __all__ = ["Factors", "directions"]
 
 
 def directions(like: Array, key: Key) -> Array:
     """Return standard normal numbers shaped like `like`, identical on every rank."""
-    return generator_for(namespace(like), key.shared()).standard_normal(like.size, dtype=like.dtype)
+    return generator_for(namespace(like), key.shared_rng()).standard_normal(
+        like.size, dtype=like.dtype
+    )
 
 
 @compressors.register("factors")
 @dataclass(frozen=True)
-class Factors(OfRank):
-    """Send randomized low-rank factors. See `OfRank` for `rank`."""
+class Factors(LowRankCompressor):
+    """Send randomized low-rank factors. See `LowRankCompressor` for `rank`."""
 
     def quality(self, b: int) -> Contractive:
         """Return delta = r / min(m1, m2) of the worst layer."""
-        # sides: min(m1, m2) of each factored layer
-        return Contractive(min((self.rank / side for side in self.sides(b)), default=1.0))
+        return Contractive(min((self.rank / side for side in self.min_dims(b)), default=1.0))
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write the factors of `v` (b,)."""
-        v, factors = namespace(v).ascontiguousarray(v), Factored(self, v, payload)  # for BLAS
-        factors.second[...] = directions(factors.second, key)  # Q0, stored in place of Q
-        factors.project(v)  # P = M Q0
-        factors.straighten()  # orthonormalize P
-        factors.answer(v)  # Q = P' M
+        v, factors = namespace(v).ascontiguousarray(v), LowRankFactors(self, v, payload)  # for BLAS
+        factors.all_q[...] = directions(factors.all_q, key)  # Q0, stored in place of Q
+        factors.compute_p(v)  # P = M Q0
+        factors.orthonormalize()
+        factors.compute_q(v)  # Q = P' M
         return self.wire(v.size, v.dtype).nbytes
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Decode the products of the factors into `out` (b,)."""
-        Factored(self, out, payload).expand(out)
+        LowRankFactors(self, out, payload).expand(out)

@@ -3,10 +3,7 @@
 Source  Micikevicius et al., "Mixed precision training", ICLR 2018.  arXiv:1710.03740 (scaling by a
         power of two, so that small numbers are not flushed)
 Paper   C(v)_j = 2^-e half(2^e v_j), e such that the largest magnitude lies in [2^14, 2^15)
-Notation
-        v: the vector to compress, of b entries
-        e: `15 - exponent`
-        1 - delta: the bound on the relative squared error
+Notation e: `15 - exponent`
 Cost    2 bytes per entry and 2 for the exponent
 Quality contractive, delta = 1 - 2^-22 - b / 2^78: 11 bits of each entry are kept, but nothing below
         2^-39 of the largest
@@ -47,7 +44,7 @@ class Half(BaseCompressor):
         wire = self.wire(v.size, v.dtype)
         fields = wire.views(payload)
         fields.exponent[...] = power = exponent(v) if v.size else 0
-        for part, block, scratch in blocks(v):  # each block's slice, view and scratch buffer
+        for part, block, scratch in blocks(v):
             scaled(block, 15 - power, scratch)
             fields.values[part] = scratch
         return wire.nbytes

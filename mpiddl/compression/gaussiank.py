@@ -6,12 +6,8 @@ Paper   t = the 1 - k / b quantile of a normal distribution with the mean and va
         C(v)_j = v_j if |v_j| >= t, else 0;   up to three times: t <- t / 2 if fewer than 2 k / 3
         entries are selected, t <- 3 t / 2 if more than 4 k / 3
 Notation
-        v: the vector to compress, of b entries
         k = ceil(ratio b), at least 1
         t: `threshold`
-        1 - delta: the bound on the relative squared error
-        w: bytes per uncompressed entry
-        `Counted`: the base class, which encodes the entries that `chosen` selects
 Cost    a 4-byte count, the values (w bytes each, or encoded by `inner`) and their indices; about k
         entries for normally distributed input, otherwise up to b
 Quality contractive, delta >= 1 / b, times that of one value in `inner`: attained where all
@@ -27,9 +23,9 @@ from statistics import NormalDist
 
 import numpy as np
 
-from mpiddl.arrays import Array, greatest, namespace
+from mpiddl.arrays import Array, max_abs, namespace
 from mpiddl.compression import Key, compressors
-from mpiddl.compression.sparse import Counted, Sparsifier, above
+from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, above
 
 __all__ = ["GaussianK"]
 
@@ -38,18 +34,18 @@ MAX_ADJUSTMENTS = 3
 
 @compressors.register("gaussiank")
 @dataclass(frozen=True)
-class GaussianK(Sparsifier, Counted):
+class GaussianK(Sparsifier, VariableSparsifier):
     """Send the entries above a Gaussian estimate of the top-k threshold.
 
-    See `Sparsifier` for `ratio` and `Valued` for `inner`.
+    See `Sparsifier` for `ratio` and `WithValueCompressor` for `inner`.
     """
 
-    def chosen(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: Key) -> Array:
         """Return the indices of the entries of `v` (b,) that reach the threshold."""
         xp, k = namespace(v), self.count(v.size)
         if k == v.size:
             return above(v, 0)
-        top = greatest(v)  # greatest: max |v|
+        top = max_abs(v)
         quantile = NormalDist().inv_cdf(1 - self.ratio / 2)
         with np.errstate(invalid="ignore"):  # v may contain infinities
             scaled = v / xp.where(top > 0, top, 1).astype(v.dtype)  # keeps the squares finite

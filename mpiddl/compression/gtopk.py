@@ -8,11 +8,6 @@ Notation
         v_i: `v`, the vector of rank i, of b entries
         G: `merged`, at `chosen`
         k = ceil(ratio b), at least 1
-        `Joint`, `JointLine`: base classes of a sparsifier whose entries all ranks select together,
-            and of its state for one bucket on one rank
-        `rounds`: a generator that yields each collective to run and is sent its result
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
-        `key`: identifies a message and seeds its random numbers
 Cost    2 (n-1) top-k payloads in total, compared with n (n-1) for an all-gather
 Quality the result is the mean of the ranks' contributions. No delta holds for all vectors: large
         entries that cancel between ranks are never applied, and their residuals grow. This is
@@ -31,7 +26,12 @@ from typing import Any
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Key, compressors
 from mpiddl.compression.base import Merge
-from mpiddl.compression.joint import Joint, JointLine, packed, unpacked
+from mpiddl.compression.joint import (
+    GlobalSparsifier,
+    GlobalSparsifierState,
+    pack_sparse,
+    unpack_sparse,
+)
 from mpiddl.compression.sparse import largest
 
 __all__ = ["GTopK"]
@@ -39,41 +39,44 @@ __all__ = ["GTopK"]
 
 @compressors.register("gtopk")
 @dataclass(frozen=True)
-class GTopK(Joint):
+class GTopK(GlobalSparsifier):
     """Global top-k by pairwise merging. See `Sparsifier` for `ratio`."""
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
-        return _Line(self, like, key)
+        return _State(self, like, key)
 
 
-class _Line(JointLine):
+class _State(GlobalSparsifierState):
     """The channel state of one bucket on one rank."""
 
-    def rounds(self, v: Array) -> Generator[Any, Any, Array]:
+    def average(self, v: Array) -> Generator[Any, Any, Array]:
         """Merge the top-k vectors of all ranks and record this rank's contribution."""
         b, dtype = v.size, v.dtype
         self.rest = namespace(v).zeros_like(v)
         payload = self.send(v).copy()
         # an all-reduce with `_join` as operator
         merged = yield Merge(payload, self.capacity, self._join)
-        # unpacked: the (indices, values) of a sparse payload; packed is the inverse
-        (indices, values), (chosen, sums) = unpacked(payload, b, dtype), unpacked(merged, b, dtype)
-        # note: record this rank's C(v), for error feedback
-        # spread: scatter the values into a dense vector
-        self.note(chosen, self.spread(indices, values)[chosen] - self.rest[chosen])
-        return self.spread(chosen, sums / self.key.speakers)  # speakers: the number of senders
+        (indices, values), (chosen, sums) = (
+            unpack_sparse(payload, b, dtype),
+            unpack_sparse(merged, b, dtype),
+        )
+        self.record_sent(chosen, self.scatter(indices, values)[chosen] - self.rest[chosen])
+        return self.scatter(chosen, sums / self.key.senders)
 
     def _join(self, one: Array, other: Array) -> Array:
         """Return the top-k payload of the sum of two payloads; add dropped entries to `rest`."""
         b, dtype, xp = self.rest.size, self.rest.dtype, namespace(one)
-        (mine, values), (theirs, others) = unpacked(one, b, dtype), unpacked(other, b, dtype)
+        (mine, values), (theirs, others) = (
+            unpack_sparse(one, b, dtype),
+            unpack_sparse(other, b, dtype),
+        )
         indices = xp.unique(xp.concatenate((mine, theirs)))
         sums = xp.zeros(indices.size, dtype)
         sums[xp.searchsorted(indices, mine)] = values
         sums[xp.searchsorted(indices, theirs)] += others
         kept = largest(sums, self.k)
-        payload = packed(indices[kept], sums[kept], b)
+        payload = pack_sparse(indices[kept], sums[kept], b)
         sums[kept] = 0
         self.rest[indices] += sums
         return payload

@@ -2,11 +2,6 @@
 
 Cost    b w bytes for b entries of w bytes
 Quality exact: unbiased with omega = 0; linear
-
-Notation
-        `DirectLine`: the base channel state, with one rank's buffers and message counters
-        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
 """
 
 from __future__ import annotations
@@ -17,7 +12,7 @@ from typing import Any, ClassVar
 
 from mpiddl.arrays import Array
 from mpiddl.compression import BaseCompressor, ChannelState, Key, Unbiased, compressors
-from mpiddl.compression.direct import DirectLine
+from mpiddl.compression.direct import DirectState
 from mpiddl.compression.wire import Wire
 
 __all__ = ["Identity"]
@@ -28,7 +23,7 @@ __all__ = ["Identity"]
 class Identity(BaseCompressor):
     """Send every entry."""
 
-    linear: ClassVar[bool] = True  # averaged with `rounds`, not by gathering payloads
+    linear: ClassVar[bool] = True
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: b values."""
@@ -47,14 +42,14 @@ class Identity(BaseCompressor):
         """Copy `payload` into `out` (b,)."""
         out[...] = payload[: out.nbytes].view(out.dtype)
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,); no scaling is needed."""
         return _State(self, like, key)
 
 
-class _State(DirectLine):
+class _State(DirectState):
     """Channel state that skips decoding after an all-reduce."""
 
-    def rounds(self, v: Array) -> Generator[Array, Array, Array]:
+    def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Return the mean of `v` (b,) over the ranks."""
         return (yield self.send(v).view(v.dtype))

@@ -3,11 +3,7 @@
 Source  Jacob et al., "Quantization and training of neural networks for efficient integer-
         arithmetic-only inference", CVPR 2018.  arXiv:1712.05877 (the affine map, and its rounding)
 Paper   C(v)_j = low + step round((v_j - low) / step);   step = (high - low) / 255
-Notation
-        v: the vector to compress, of b entries
-        low, high: `ends`, minimum and maximum of a block of `block` entries
-        w: bytes per uncompressed entry
-        1 - delta: the bound on the relative squared error
+Notation low, high: `ends`, minimum and maximum of a block of `block` entries
 Cost    1 byte per entry, and 2 w for every block
 Quality contractive, delta = 1 - (k - 2) / (2 255^2), k = min(block, b), attained at (1, -1, 0, ..)
         in one block: 0 lies halfway between two levels, and the ends are exact
@@ -23,9 +19,9 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, namespace, parts_of
+from mpiddl.arrays import Array, block_slices_of, namespace
 from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
-from mpiddl.compression.coding import rows
+from mpiddl.compression.coding import padded_rows
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused
@@ -45,11 +41,6 @@ class Int8(BaseCompressor):
     ----------
     block : int
         Number of entries that share a range, in 1 .. 65536; the last block may be shorter.
-
-    Raises
-    ------
-    ConfigurationError
-        If `block` is not an integer in that range.
     """
 
     block: int = 2048
@@ -74,8 +65,8 @@ class Int8(BaseCompressor):
         xp, wire = namespace(v), self.wire(v.size, v.dtype)
         fields, size = wire.views(payload), min(self.block, max(v.size, 1))
         ends, done = fields.ends.reshape(2, -1), 0
-        for part in parts_of(v, size):
-            table = rows(v[part], size) * 0.5  # halved so that differences cannot overflow
+        for part in block_slices_of(v, size):
+            table = padded_rows(v[part], size) * 0.5  # halved so that differences cannot overflow
             low, high = table.min(axis=1), table.max(axis=1)
             span = slice(done, done + len(table))
             _write_ends(xp, low, high, ends[0, span], ends[1, span])
@@ -90,8 +81,8 @@ class Int8(BaseCompressor):
         fields = self.wire(out.size, out.dtype).views(payload)
         size = min(self.block, max(out.size, 1))
         ends, done = fields.ends.reshape(2, -1, 1), 0
-        for part in parts_of(out, size):
-            steps = rows(fields.steps[part], size)
+        for part in block_slices_of(out, size):
+            steps = padded_rows(fields.steps[part], size)
             low, high = (ends[side, done : done + len(steps)] for side in (0, 1))
             table = _dequantize(namespace(out), steps, low, high)
             out[part] = table.reshape(-1)[: part.stop - part.start]

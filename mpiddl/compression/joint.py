@@ -1,9 +1,4 @@
-"""Base classes for global sparsifiers, whose entries are selected jointly by all ranks.
-
-Notation
-        `word`: the compressor
-        `rounds`: the generator in which a subclass runs the collectives of one message
-"""
+"""Base classes for global sparsifiers, whose entries are selected jointly by all ranks."""
 
 from __future__ import annotations
 
@@ -15,80 +10,79 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Contractive, Key, coding
-from mpiddl.compression.direct import DirectLine
+from mpiddl.compression.direct import DirectState
 from mpiddl.compression.sparse import Sparsifier
 from mpiddl.compression.topk import TopK
 from mpiddl.compression.wire import Wire
 
-__all__ = ["Joint", "JointLine", "packed", "unpacked"]
+__all__ = ["GlobalSparsifier", "GlobalSparsifierState", "pack_sparse", "unpack_sparse"]
 
 
 @dataclass(frozen=True)
-class Joint(Sparsifier):
+class GlobalSparsifier(Sparsifier):
     """A sparsifier that selects k entries across all ranks; on its own, a rank uses top-k."""
 
-    linear: ClassVar[bool] = True  # averaged with `rounds`, not by gathering payloads
-    at_once: ClassVar[bool] = False  # whether averaging takes a single exchange
+    linear: ClassVar[bool] = True
+    single_phase: ClassVar[bool] = False
 
     @property
-    def alone(self) -> TopK:
+    def standalone(self) -> TopK:
         """Local top-k, used outside a synchronous all-reduce."""
         return TopK(self.ratio)
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format of k entries."""
-        return self.alone.wire(b, dtype)
+        return self.standalone.wire(b, dtype)
 
     def quality(self, b: int) -> Contractive:
         """Return the error bound of local top-k."""
-        return self.alone.quality(b)
+        return self.standalone.quality(b)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write the k largest entries of `v` (b,)."""
-        return self.alone.encode(v, payload, key)
+        return self.standalone.encode(v, payload, key)
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into `out` (b,)."""
-        self.alone.decode(payload, out, key)
+        self.standalone.decode(payload, out, key)
 
 
-class JointLine(DirectLine):
-    """Channel state whose payload, after `rounds`, holds this rank's k contributed entries."""
+class GlobalSparsifierState(DirectState):
+    """Channel state whose payload, after `average`, holds this rank's k contributed entries."""
 
-    at_once = False  # whether C(v) is known before the first collective
+    single_phase = False
 
-    def __init__(self, word: Joint, like: Array, key: Key) -> None:
-        super().__init__(word, like, key)
-        self.k = word.count(like.size)
+    def __init__(self, compressor: GlobalSparsifier, like: Array, key: Key) -> None:
+        super().__init__(compressor, like, key)
+        self.k = compressor.count(like.size)
 
-    def spread(self, places: Array, values: Array) -> Array:
-        """Return a dense vector (b,) with `values` at the indices `places`."""
-        self.heard[...] = 0  # heard: the buffer for the decoded result
-        self.heard[places] = values
-        return self.heard
+    def scatter(self, indices: Array, values: Array) -> Array:
+        """Return a dense vector (b,) with `values` at the indices `indices`."""
+        self.received_vector[...] = 0
+        self.received_vector[indices] = values
+        return self.received_vector
 
-    def note(self, places: Array, values: Array) -> None:
-        """Record `values` at the indices `places`, both (k,), as this rank's contribution."""
+    def record_sent(self, indices: Array, values: Array) -> None:
+        """Record `values` at the indices `indices`, both (k,), as this rank's contribution."""
         self.used = self.capacity
-        # meant: the sent message, decoded
-        self.payload[...] = packed(places, values, self.meant.size)
+        self.payload[...] = pack_sparse(indices, values, self.sent_vector.size)
 
 
-def packed(places: Array, values: Array, b: int) -> Array:
-    """Return a payload of `values` (k,) followed by their sorted indices `places` below `b`."""
+def pack_sparse(indices: Array, values: Array, b: int, /) -> Array:
+    """Return a payload of `values` (k,) followed by their sorted indices `indices` below `b`."""
     end = values.nbytes
-    payload = namespace(values).empty(end + coding.nbytes(b, places.size), "uint8")
+    payload = namespace(values).empty(end + coding.nbytes(b, indices.size), "uint8")
     payload[:end] = values.view("uint8")
-    coding.write(places, b, payload[end:])
+    coding.write_indices(indices, b, payload[end:])
     return payload
 
 
-def unpacked(payload: Array, b: int, dtype: Any) -> tuple[Array, Array]:
-    """Return the indices and values of a `packed` payload, inferring k from its size."""
+def unpack_sparse(payload: Array, b: int, dtype: Any) -> tuple[Array, Array]:
+    """Return the indices and values of a `pack_sparse` payload, inferring k from its size."""
     w: int = np.dtype(dtype).itemsize
 
     def nbytes(k: int) -> int:
         return k * w + coding.nbytes(b, k)
 
     k = bisect_left(range(b + 1), payload.size, key=nbytes)
-    return coding.read(payload[k * w :], b, k), payload[: k * w].view(dtype)
+    return coding.read_indices(payload[k * w :], b, k), payload[: k * w].view(dtype)

@@ -9,32 +9,27 @@ from mpiddl.compression import BaseCompressor
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["OfLevels"]
+__all__ = ["LevelQuantizer"]
 
 
 @dataclass(frozen=True)
-class OfLevels(BaseCompressor):
+class LevelQuantizer(BaseCompressor):
     """A quantizer that sends a norm, plus a sign and a level for each entry.
 
     Parameters
     ----------
     levels : int
-        Number s of nonzero levels, in 1 .. `most`; m bits hold up to 2^m - 1 levels.
-
-    Raises
-    ------
-    ConfigurationError
-        If `levels` is not an integer in that range.
+        Number s of nonzero levels, in 1 .. `max_levels`; m bits hold up to 2^m - 1 levels.
     """
 
     levels: int = 7
 
-    most: ClassVar[int]  # the maximum number of levels, set by each subclass
+    max_levels: ClassVar[int]  # the maximum number of levels, set by each subclass
 
     def __post_init__(self) -> None:
-        if type(self.levels) is not int or not 1 <= self.levels <= self.most:
+        if type(self.levels) is not int or not 1 <= self.levels <= self.max_levels:
             raise ConfigurationError(
-                f"{self.name} requires an integer number of levels in 1 .. {self.most}, got "
+                f"{self.name} requires an integer number of levels in 1 .. {self.max_levels}, got "
                 f"{self.levels!r}: use {self.name}:7 for 4 bits per entry"
             )
 

@@ -4,10 +4,8 @@ Source  Chen et al., "ScaleCom: scalable sparsified gradient compression for com
         distributed training", NeurIPS 2020, Algorithm 1.  arXiv:2104.11125
 Paper   p = e + v;   send C(p);   e <- (1 - beta) e + beta (p - C(p))
 Notation
-        v: the vector to compress, of b entries
-        e: `memory` (b,), the residual, with its previous value in `last`
-        C(p): `said()`, the last message sent, decompressed
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
+        e: `residual` (b,), the residual, with its previous value in `last`
+        C(p): `decompressed()`
 Quality beta = 1 is plain error feedback. A smaller beta makes the residuals of the ranks more
         similar, which helps global sparsifiers, but discards the fraction 1 - beta of v - C(p)
 Differs from the paper: v is the update of one communication round, as in error_feedback.py.
@@ -20,8 +18,8 @@ from typing import ClassVar
 
 from mpiddl.arrays import Array
 from mpiddl.compression import ChannelState, Key, Memory, memories
-from mpiddl.compression.direct import opened
-from mpiddl.compression.error_feedback import ErrorFeedbackLine
+from mpiddl.compression.direct import open_compressor
+from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
@@ -35,19 +33,12 @@ class LowPass(Memory):
 
     Parameters
     ----------
-    compressor : Compressor
-        The compressor that encodes the messages.
     beta : float
         Weight of the new error in the moving average, in (0, 1].
-
-    Raises
-    ------
-    ConfigurationError
-        If `beta` is not in (0, 1].
     """
 
     beta: float = 0.1
-    remembers: ClassVar[bool] = True  # keeps a residual
+    has_residual: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         if not is_number(self.beta) or not 0 < self.beta <= 1:
@@ -55,26 +46,27 @@ class LowPass(Memory):
                 f"lp requires beta in (0, 1], got {self.beta!r}: use lp:0.1+{self.compressor}"
             )
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> LowPassLine:
+    def open(self, like: Array, key: Key, start: Array | None = None) -> LowPassState:
         """Return the state for vectors like `like` (b,), with a zero residual."""
-        # opened: the state of a direct channel
-        return LowPassLine(opened(self.compressor, like, key, contracts=True), like, self.beta)
+        return LowPassState(
+            open_compressor(self.compressor, like, key, contractive=True), like, self.beta
+        )
 
 
-class LowPassLine(ErrorFeedbackLine):
+class LowPassState(ErrorFeedbackState):
     """Error-feedback state that also stores the previous residual."""
 
     def __init__(self, inner: ChannelState, like: Array, beta: float) -> None:
         super().__init__(inner, like)
-        self.beta, self.last = beta, self.memory.copy()
+        self.beta, self.last = beta, self.residual.copy()
 
     def _add(self, v: Array) -> None:
-        self.last[...] = self.memory
+        self.last[...] = self.residual
         super()._add(v)
 
-    def _settle(self) -> None:
+    def _update_residual(self) -> None:
         """After a send, blend the new compression error with the previous residual."""
-        super()._settle()
-        self.memory -= self.last
-        self.memory *= self.beta
-        self.memory += self.last
+        super()._update_residual()
+        self.residual -= self.last
+        self.residual *= self.beta
+        self.residual += self.last

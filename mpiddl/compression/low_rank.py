@@ -8,10 +8,7 @@ uncompressed.
 P and Q are views of the payload, so BLAS writes directly into the message. Products are computed in
 blocks small enough that BLAS does not pack them, and M is read from memory once.
 
-Notation
-        b: the number of entries
-        `word`: the compressor
-        P': the transpose of P
+Notation P': the transpose of P
 """
 
 from __future__ import annotations
@@ -29,7 +26,7 @@ from mpiddl.compression import BaseCompressor, Shapes
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["Factored", "Layer", "OfRank"]
+__all__ = ["Layer", "LowRankCompressor", "LowRankFactors"]
 
 
 class Layer(NamedTuple):
@@ -56,7 +53,7 @@ def _layers(b: int, shapes: Shapes, rank: int) -> tuple[Layer, ...]:
 
 
 @dataclass(frozen=True)
-class OfRank(BaseCompressor):
+class LowRankCompressor(BaseCompressor):
     """Base class for compressors that send low-rank factors.
 
     Parameters
@@ -65,11 +62,6 @@ class OfRank(BaseCompressor):
         Rank r of the approximation, at least 1.
     shapes : tuple of tuple of int
         Layer shapes, if known. Set from the problem, not from the variant string.
-
-    Raises
-    ------
-    ConfigurationError
-        If `rank` is not a positive integer, or the variant string sets `shapes`.
     """
 
     rank: int = 4
@@ -82,7 +74,7 @@ class OfRank(BaseCompressor):
                 f"rank={self.rank!r}, shapes={self.shapes!r}: use {self.name}:4"
             )
 
-    def fitted(self, shapes: Shapes) -> Any:
+    def for_shapes(self, shapes: Shapes) -> Any:
         """Return the compressor specialized to the given layer shapes."""
         return replace(self, shapes=shapes)
 
@@ -90,7 +82,7 @@ class OfRank(BaseCompressor):
         """Return the layers of a vector of `b` entries."""
         return _layers(b, self.shapes, self.rank)
 
-    def sides(self, b: int) -> Iterator[int]:
+    def min_dims(self, b: int) -> Iterator[int]:
         """Yield the smaller dimension of each factored matrix."""
         return (min(layer.rows, layer.columns) for layer in self.layers(b) if layer.columns)
 
@@ -106,29 +98,31 @@ class OfRank(BaseCompressor):
 BLOCK_MULTIPLICATIONS = 10**6
 
 
-class Factored:
+class LowRankFactors:
     """The factors of a vector like `like` (b,), in one `payload`, uint8.
 
-    `first` holds the uncompressed layers and all P, and `second` holds all Q. Each can be
+    `plain_and_p` holds the uncompressed layers and all P, and `all_q` holds all Q. Each can be
     all-reduced as one array.
     """
 
-    def __init__(self, word: OfRank, like: Array, payload: Array) -> None:
-        fields, r = word.wire(like.size, like.dtype).views(payload), word.rank
-        self.left, self.second = fields.left, fields.right
-        self.first = payload[: fields.plain.nbytes + fields.left.nbytes].view(like.dtype)
+    def __init__(self, compressor: LowRankCompressor, like: Array, payload: Array, /) -> None:
+        fields, r = compressor.wire(like.size, like.dtype).views(payload), compressor.rank
+        self.all_p, self.all_q = fields.left, fields.right
+        self.plain_and_p = payload[: fields.plain.nbytes + fields.left.nbytes].view(like.dtype)
         self.plain: list[tuple[slice, Array]] = []
-        self.thin: list[tuple[Layer, Array, Array]] = []  # (layer, P, Q) of each factored matrix
+        self.matrices: list[
+            tuple[Layer, Array, Array]
+        ] = []  # (layer, P, Q) of each factored matrix
         plain = p = q = 0
-        for layer in word.layers(like.size):
+        for layer in compressor.layers(like.size):
             if layer.columns:
                 ends = p + r * layer.rows, q + r * layer.columns
-                left = self.left[p : ends[0]].reshape(layer.rows, r)
-                self.thin.append((layer, left, self.second[q : ends[1]].reshape(r, -1)))
+                left = self.all_p[p : ends[0]].reshape(layer.rows, r)
+                self.matrices.append((layer, left, self.all_q[q : ends[1]].reshape(r, -1)))
                 p, q = ends
             else:
                 size = layer.span.stop - layer.span.start
-                self.plain.append((layer.span, self.first[plain : plain + size]))
+                self.plain.append((layer.span, self.plain_and_p[plain : plain + size]))
                 plain += size
 
     def copy(self, v: Array) -> None:
@@ -136,40 +130,40 @@ class Factored:
         for span, plain in self.plain:
             plain[...] = v[span]
 
-    def project(self, v: Array) -> None:
+    def compute_p(self, v: Array) -> None:
         """Compute P = M Q' for each matrix in `v` (b,), and copy the uncompressed layers."""
         self.copy(v)
-        for layer, p, q in self.thin:
+        for layer, p, q in self.matrices:
             for m, part in _blocks(v, layer, p):
                 namespace(v).matmul(m, q.T, out=part)
 
-    def begin(self, fresh: Array) -> None:
+    def normalize_q(self, fresh: Array) -> None:
         """Normalize the rows of each Q; replace zero or non-finite rows from `fresh`."""
         xp, start = namespace(fresh), 0
-        for _, _, q in self.thin:
+        for _, _, q in self.matrices:
             other = fresh[start : start + q.size].reshape(q.shape)
             start += q.size
             size = xp.abs(q).max(axis=1, keepdims=True)
             valid = xp.isfinite(size) & (size > 0)
             q[...] = xp.where(valid, q, other) / xp.where(valid, size, 1)
 
-    def straighten(self) -> None:
+    def orthonormalize(self) -> None:
         """Orthonormalize the columns of each P, completing the basis if it is rank-deficient."""
-        for _, p, _ in self.thin:
+        for _, p, _ in self.matrices:
             p[...] = namespace(p).linalg.qr(p)[0]
 
-    def learn(self, v: Array) -> None:
+    def fit_q(self, v: Array) -> None:
         """Set each Q to the top right singular vectors of its M in `v` (b,), if M is finite."""
         xp = namespace(v)
-        for layer, _, q in self.thin:
+        for layer, _, q in self.matrices:
             m = v[layer.span].reshape(layer.rows, -1)
             finite = xp.isfinite(xp.abs(m).max())
             right = xp.linalg.svd(xp.where(finite, m, 0), full_matrices=False)[2]
             q[...] = xp.where(finite, right[: len(q)], q)
 
-    def answer(self, v: Array) -> None:
+    def compute_q(self, v: Array) -> None:
         """Write Q = P' M of every matrix of `v` (b,)."""
-        for layer, p, q in self.thin:
+        for layer, p, q in self.matrices:
             q[...] = 0
             for m, part in _blocks(v, layer, p):
                 q += part.T @ m  # reads M in memory order
@@ -178,7 +172,7 @@ class Factored:
         """Decompress the factors into `out` (b,) and return it."""
         for span, plain in self.plain:
             out[span] = plain
-        for layer, p, q in self.thin:
+        for layer, p, q in self.matrices:
             for m, part in _blocks(out, layer, p):
                 namespace(out).matmul(part, q, out=m)
         return out

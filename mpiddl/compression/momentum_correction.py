@@ -6,11 +6,9 @@ Paper   u <- m u + g;   v <- v + u;   send C(v);   at the indices sent: u <- 0, 
 Notation
         g: `v` (b,), an update
         m: `beta`
-        u: `pull` (b,), the momentum
-        v: `memory` (b,), the residual
-        C(v): `said()`, the last message sent, decompressed
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
-        `key`: identifies a message and seeds its random numbers
+        u: `velocity` (b,), the momentum
+        v: `residual` (b,), the residual
+        C(v): `decompressed()`
 Quality without masking and clipping, the sum of all decoded messages + v equals the sum of the
         momentum SGD updates, up to rounding. The method is then ef+C with the inner optimizer
         momentum:RATE, which the theorem `composition-G` covers
@@ -18,7 +16,7 @@ Differs from the paper: g is the update of one communication round and includes 
 `clip` bounds the update norm, per bucket; use the optimizer `clipped` to clip whole gradients.
 Momentum factor masking (u <- 0) is optional, because a dense compressor would clear all momentum.
 C(v) is subtracted from v, so v also keeps the quantization error. Weight decay is part of the
-gradient, and therefore of u. Non-finite vectors bypass u and v (`direct`).
+gradient, and therefore of u. Non-finite vectors bypass u and v (`memoryless`).
 """
 
 from __future__ import annotations
@@ -27,10 +25,10 @@ from dataclasses import dataclass
 from math import inf, sqrt
 from typing import ClassVar
 
-from mpiddl.arrays import Array, length, namespace
+from mpiddl.arrays import Array, l2_norm, namespace
 from mpiddl.compression import ChannelState, Key, Memory, memories
-from mpiddl.compression.direct import opened
-from mpiddl.compression.error_feedback import ErrorFeedbackLine
+from mpiddl.compression.direct import open_compressor
+from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
@@ -44,8 +42,6 @@ class MomentumCorrection(Memory):
 
     Parameters
     ----------
-    compressor : Compressor
-        The compressor that encodes the messages.
     beta : float
         Momentum factor m, in [0, 1).
     mask : bool
@@ -53,18 +49,13 @@ class MomentumCorrection(Memory):
     clip : float
         Each of the n senders clips its input to the norm clip / sqrt(n), so that the sum of n
         independent inputs has a norm of at most about `clip`.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range.
     """
 
     beta: float = 0.9
     mask: bool = False
     clip: float = inf
 
-    remembers: ClassVar[bool] = True  # keeps a residual
+    has_residual: ClassVar[bool] = True
     momentum: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
@@ -80,36 +71,36 @@ class MomentumCorrection(Memory):
                 f"mc requires a positive clipping norm, got clip={self.clip!r}: use clip=1"
             )
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> MomentumLine:
+    def open(self, like: Array, key: Key, start: Array | None = None) -> MomentumCorrectionState:
         """Return the state for vectors like `like` (b,), with zero momentum and residual."""
-        # opened: the state of a direct channel
-        inner = opened(self.compressor, like, key, contracts=True)
-        # speakers: the number of senders
-        return MomentumLine(inner, like, self, self.clip / sqrt(key.speakers))
+        inner = open_compressor(self.compressor, like, key, contractive=True)
+        return MomentumCorrectionState(inner, like, self, self.clip / sqrt(key.senders))
 
 
-class MomentumLine(ErrorFeedbackLine):
-    """Channel state that applies error feedback to the momentum u (b,), stored in `pull`."""
+class MomentumCorrectionState(ErrorFeedbackState):
+    """Channel state that applies error feedback to the momentum u (b,), stored in `velocity`."""
 
     def __init__(
-        self, inner: ChannelState, like: Array, rule: MomentumCorrection, most: float
+        self, inner: ChannelState, like: Array, config: MomentumCorrection, clip_norm: float
     ) -> None:
         super().__init__(inner, like)
-        # rule: the configuration; most: this sender's clipping norm
-        self.rule, self.most, self.pull = rule, most, namespace(like).zeros_like(like)
+        self.config, self.clip_norm, self.velocity = (
+            config,
+            clip_norm,
+            namespace(like).zeros_like(like),
+        )
 
     def _add(self, v: Array) -> None:
         xp = namespace(v)
-        self.pull *= self.rule.beta
-        if self.most < inf and v.size:
-            # length: the 2-norm
-            v = v * (self.most / xp.maximum(length(v), self.most)).astype(v.dtype)
-        self.pull += v
-        super()._add(self.pull)
+        self.velocity *= self.config.beta
+        if self.clip_norm < inf and v.size:
+            v = v * (self.clip_norm / xp.maximum(l2_norm(v), self.clip_norm)).astype(v.dtype)
+        self.velocity += v
+        super()._add(self.velocity)
 
-    def _settle(self) -> None:
+    def _update_residual(self) -> None:
         """Subtract what was sent from the residual, and mask the momentum if configured."""
-        decoded = self.direct.said()
-        self.memory -= decoded
-        if self.rule.mask:
-            self.pull *= decoded == 0
+        decoded = self.memoryless.decompressed()
+        self.residual -= decoded
+        if self.config.mask:
+            self.velocity *= decoded == 0

@@ -4,11 +4,7 @@ Source  Horvath, Ho, Horvath, Sahu, Canini & Richtarik, "Natural compression for
         learning", 2019.  arXiv:1905.10988
 Paper   C(v)_j = sign(v_j) 2^e or sign(v_j) 2^(e+1), where 2^e <= |v_j| < 2^(e+1), the latter with
         probability |v_j| / 2^e - 1
-Notation
-        v: the vector to compress, of b entries
-        `code`: the sign and exponent bits of the floating-point representation
-        omega: the bound on E|C(v) - v|^2 / |v|^2
-        `key`: identifies a message and seeds its random numbers
+Notation `code`: the sign and exponent bits of the floating-point representation
 Cost    9 bits an entry of float32 (sign, 8 of exponent), 12 of float64 (sign, 11), packed
 Quality unbiased, omega = 1 / 8, attained where all magnitudes are 4/3 of powers of two; errors of
         different senders are independent
@@ -27,7 +23,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, blocks, namespace
 from mpiddl.compression import BaseCompressor, Key, Unbiased, compressors
-from mpiddl.compression.coding import pack, powers, unpack
+from mpiddl.compression.coding import pack, round_to_powers, unpack
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.wire import Wire
 from mpiddl.kernels import fused
@@ -51,11 +47,10 @@ class Natural(BaseCompressor):
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write sign and power of every entry of `v` (b,)."""
         xp, wire, nan_code = namespace(v), self.wire(v.size, v.dtype), 2 ** np.finfo(v.dtype).nexp
-        # private(): the sender's random generator
-        codes, generator = xp.empty(v.size, "uint16"), generator_for(xp, key.private())
-        for part, block, scratch in blocks(v):  # each block's slice, view and scratch buffer
+        codes, generator = xp.empty(v.size, "uint16"), generator_for(xp, key.sender_rng())
+        for part, block, scratch in blocks(v):
             scratch[...] = block
-            code = powers(scratch, generator).astype("uint16")  # stochastic rounding
+            code = round_to_powers(scratch, generator).astype("uint16")  # stochastic rounding
             _mark_nan(xp, code, block, nan_code)
             codes[part] = code
         pack(codes, 1 + np.finfo(v.dtype).nexp, wire.views(payload).packed)

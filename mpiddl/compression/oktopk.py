@@ -10,11 +10,6 @@ Notation
         S_j: `sums`
         theta: `least`, the k-th largest sum
         `regions`: index ranges that split G_i evenly, on average over the ranks
-        `Joint`, `JointLine`: base classes of a sparsifier whose entries all ranks select together,
-            and of its state for one bucket on one rank
-        `rounds`: a generator that yields each collective to run and is sent its result
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
-        `key`: identifies a message and seeds its random numbers
 Cost    an all-to-all of k entries per rank and an all-gather of about k: a rank receives about
         2 k (n-1) / n entries, nearly independent of n. Every 32 messages, also an all-reduce of
         n - 1 numbers and an all-gather of magnitudes
@@ -33,7 +28,12 @@ from typing import Any, ClassVar
 from mpiddl.arrays import Array, namespace, on_host
 from mpiddl.compression import ChannelState, Key, compressors
 from mpiddl.compression.base import AllToAll, Gather
-from mpiddl.compression.joint import Joint, JointLine, packed, unpacked
+from mpiddl.compression.joint import (
+    GlobalSparsifier,
+    GlobalSparsifierState,
+    pack_sparse,
+    unpack_sparse,
+)
 from mpiddl.compression.sparse import largest
 
 __all__ = ["OkTopK"]
@@ -43,26 +43,23 @@ PERIOD = 32  # messages between updates of the regions and theta
 
 @compressors.register("oktopk")
 @dataclass(frozen=True)
-class OkTopK(Joint):
+class OkTopK(GlobalSparsifier):
     """Global top-k by a sparse reduce-scatter and all-gather. See `Sparsifier` for `ratio`."""
 
-    sized: ClassVar[bool] = False  # whether the payload size is fixed
+    fixed_size: ClassVar[bool] = False
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return _State(self, like, key)
 
 
-class _State(JointLine):
-    def rounds(self, v: Array) -> Generator[Any, Any, Array]:
+class _State(GlobalSparsifierState):
+    def average(self, v: Array) -> Generator[Any, Any, Array]:
         """Reduce the local top-k entries by region, then all-gather the largest sums."""
-        # speaker: the sender's rank; speakers: the number of senders
-        xp, n, rank = namespace(v), self.key.speakers, self.key.speaker
-        # turn: the message's sequence number
-        refresh = (self.turns[rank] - self.key.turn) % PERIOD == 0
+        xp, n, rank = namespace(v), self.key.senders, self.key.sender
+        refresh = (self.message_counts[rank] - self.key.sequence) % PERIOD == 0
         capacity = min(n * self.k, v.size) * v.itemsize + -(-v.size // 8)  # maximum payload size
-        # unpacked: the (indices, values) of a sparse payload; packed is the inverse
-        indices, values = unpacked(self.send(v).copy(), v.size, v.dtype)
+        indices, values = unpack_sparse(self.send(v).copy(), v.size, v.dtype)
         if refresh:
             ends = on_host((yield self._region_boundaries(indices))).astype(int).tolist()
             self.regions = list(pairwise([0, *ends, v.size]))
@@ -75,20 +72,18 @@ class _State(JointLine):
             gathered = yield Gather(candidates, self.k * v.itemsize)
             self.least = xp.sort(xp.concatenate(gathered).view(v.dtype))[-self.k :][:1]
         large = xp.flatnonzero(~(abs(sums) < self.least) & (sums != 0))  # NaN is selected too
-        gathered = yield Gather(packed(large, sums[large], sums.size), capacity)
-        self.heard[...] = 0  # heard: the buffer for the decoded result
+        gathered = yield Gather(pack_sparse(large, sums[large], sums.size), capacity)
+        self.received_vector[...] = 0
         for (start, end), payload in zip(self.regions, gathered, strict=True):
-            large, received = unpacked(payload, end - start, v.dtype)
-            self.heard[start + large] = received / n
-        # note: record this rank's C(v), for error feedback
-        self.note(indices, xp.where(self.heard[indices] != 0, values, 0))
-        return self.heard
+            large, received = unpack_sparse(payload, end - start, v.dtype)
+            self.received_vector[start + large] = received / n
+        self.record_sent(indices, xp.where(self.received_vector[indices] != 0, values, 0))
+        return self.received_vector
 
     def _region_boundaries(self, indices: Array) -> Array:
         """Return the n - 1 boundaries that split this rank's `indices` (k,) evenly."""
-        xp, n = namespace(indices), self.key.speakers
-        # meant: the sent message, decoded
-        ends = xp.concatenate((indices, xp.asarray([self.meant.size])))
+        xp, n = namespace(indices), self.key.senders
+        ends = xp.concatenate((indices, xp.asarray([self.sent_vector.size])))
         return ends[xp.arange(1, n) * self.k // n].astype("float64")
 
     def _split_by_region(self, indices: Array, values: Array) -> list[Array]:
@@ -96,7 +91,7 @@ class _State(JointLine):
         starts = namespace(indices).asarray([start for start, _ in self.regions])
         cuts = on_host(namespace(indices).searchsorted(indices, starts)).tolist()
         return [
-            packed(indices[i:j] - start, values[i:j], end - start)
+            pack_sparse(indices[i:j] - start, values[i:j], end - start)
             for (i, j), (start, end) in zip(
                 pairwise([*cuts, indices.size]), self.regions, strict=True
             )
@@ -104,9 +99,9 @@ class _State(JointLine):
 
     def _sum_region(self, payloads: list[Array]) -> Array:
         """Sum the payloads for this rank's region, in rank order."""
-        start, end = self.regions[self.key.speaker]
-        sums = namespace(self.meant).zeros(end - start, self.meant.dtype)
+        start, end = self.regions[self.key.sender]
+        sums = namespace(self.sent_vector).zeros(end - start, self.sent_vector.dtype)
         for payload in payloads:
-            indices, values = unpacked(payload, sums.size, sums.dtype)
+            indices, values = unpack_sparse(payload, sums.size, sums.dtype)
             sums[indices] += values
         return sums

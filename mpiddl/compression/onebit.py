@@ -4,11 +4,8 @@ Source  Seide, Fu, Droppo, Li & Yu, "1-bit stochastic gradient descent and its a
         data-parallel distributed training of speech DNNs", Interspeech 2014
 Paper   C(v)_j = mean of all v_i >= 0 if v_j >= 0, else mean of all v_i < 0
 Notation
-        v: the vector to compress, of b entries
         v_j < 0: `minus`
         `means`: that of the entries >= 0, then that of the others
-        w: bytes per uncompressed entry
-        1 - delta: the bound on the relative squared error
 Cost    2 w bytes and ceil(b / 8): the bits are packed, eight to a byte
 Quality contractive, delta = 1 / b, attained by a single positive entry;
         |C(v)|^2 = P^2 / p + Q^2 / q, where P and Q are the sums of the p non-negative and the q
@@ -51,7 +48,7 @@ class OneBit(BaseCompressor):
         xp, wire = namespace(v), self.wire(v.size, v.dtype)
         fields, above, below, count = wire.views(payload), 0, 0, 0
         with np.errstate(invalid="ignore"):  # v may contain infinities
-            for part, block, scaled in blocks(v):  # each block's slice, view and scratch buffer
+            for part, block, scaled in blocks(v):
                 xp.divide(block, 2 * v.size, out=scaled)  # keeps the sums finite
                 size = xp.abs(scaled)
                 above, below = above + (size + scaled).sum(), below + (scaled - size).sum()

@@ -5,12 +5,8 @@ Source  Wangni, Wang, Liu & Zhang, "Gradient sparsification for communication-ef
 Paper   C(v)_j = v_j / p_j with probability p_j, else 0;   p_j = min(1, |v_j| / u);   u = |v|_1 / k;
         while more p_j reach 1:  u <- (sum of |v_j| with p_j < 1) / (k - number of p_j = 1)
 Notation
-        v: the vector to compress, of b entries
         k = ceil(ratio b), at least 1: the sum of all p_j
         u: `unit`
-        w: bytes per uncompressed entry
-        omega: the bound on E|C(v) - v|^2 / |v|^2
-        `key`: identifies a message and seeds its random numbers
 Cost    a 4-byte count (k on average); w bytes for the smallest magnitude, usually u, and for each
         larger one; two bits and an index per entry (coding.py)
 Quality unbiased, omega = b / k - 1, attained by equal magnitudes. For every v, the variance is
@@ -24,10 +20,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from mpiddl.arrays import Array, greatest, namespace
+from mpiddl.arrays import Array, max_abs, namespace
 from mpiddl.compression import Key, Unbiased, coding, compressors
 from mpiddl.compression.draws import generator_for
-from mpiddl.compression.sparse import COUNT, Sparsifier, finish, number
+from mpiddl.compression.sparse import COUNT, Sparsifier, append_count, read_count
 from mpiddl.compression.wire import Wire
 
 __all__ = ["Optimal"]
@@ -38,7 +34,7 @@ __all__ = ["Optimal"]
 class Optimal(Sparsifier):
     """Send `ratio` b entries on average, chosen by importance sampling."""
 
-    sized: ClassVar[bool] = False  # whether the payload size is fixed
+    fixed_size: ClassVar[bool] = False
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format for up to b entries."""
@@ -51,12 +47,11 @@ class Optimal(Sparsifier):
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Sample entries of `v` (b,) and encode them."""
         xp = namespace(v)
-        peak = greatest(v) if v.size else xp.zeros((), v.dtype)  # greatest: max |v|
+        peak = max_abs(v) if v.size else xp.zeros((), v.dtype)
         scaled = xp.abs(v) / xp.where(peak > 0, peak, 1).astype(v.dtype)
         scaled = xp.where(xp.isfinite(peak), scaled, 0)  # sample nothing if v is not finite
         unit = _unit(scaled, self.count(v.size))
-        # private(): the sender's random generator
-        draws = generator_for(xp, key.private()).random(v.size, dtype=v.dtype)
+        draws = generator_for(xp, key.sender_rng()).random(v.size, dtype=v.dtype)
         chosen = xp.flatnonzero(draws * unit < scaled)
         size = xp.maximum(xp.abs(v[chosen]), peak * unit)
         least = size.min() if size.size else 0 * peak
@@ -66,12 +61,12 @@ class Optimal(Sparsifier):
         fields.least[...], fields.larger[...] = least, larger
         # one bit each: whether the magnitude exceeds `least`, and whether the entry is negative
         fields.marks[...], fields.minus[...] = xp.packbits(size > least), xp.packbits(v[chosen] < 0)
-        coding.write(chosen, v.size, fields.positions)
-        return finish(payload, wire.nbytes - COUNT, size.size)  # finish: append the count
+        coding.write_indices(chosen, v.size, fields.positions)
+        return append_count(payload, wire.nbytes - COUNT, size.size)
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into a zeroed `out` (b,); the count is read on the host."""
-        xp, k = namespace(out), number(payload)  # number: read the count
+        xp, k = namespace(out), read_count(payload)
         rest = payload.size - _wire_format(out.size, out.dtype, k, 0).nbytes
         fields = _wire_format(out.size, out.dtype, k, rest // out.itemsize).views(payload)
         values = xp.empty(k, out.dtype)
@@ -79,7 +74,7 @@ class Optimal(Sparsifier):
         values[xp.flatnonzero(xp.unpackbits(fields.marks))] = fields.larger
         values *= 1 - 2 * xp.unpackbits(fields.minus)[:k].astype(out.dtype)
         out[...] = 0 * fields.least
-        out[coding.read(fields.positions, out.size, k)] = values
+        out[coding.read_indices(fields.positions, out.size, k)] = values
 
 
 def _wire_format(b: int, dtype: Any, k: int, larger: int) -> Wire:

@@ -5,12 +5,8 @@ Source  Alistarh, Grubic, Li, Tomioka & Vojnovic, "QSGD: communication-efficient
 Paper   C(v)_j = |v| sign(v_j) l_j / s;   l_j = floor(r) + 1 with probability r - floor(r), else
         floor(r), where r = s |v_j| / |v|
 Notation
-        v: the vector to compress, of b entries
         |v|: `norm`, the 2-norm, of v or of each `bucket`
         s: `levels`
-        w: bytes per uncompressed entry
-        omega: the bound on E|C(v) - v|^2 / |v|^2
-        `key`: identifies a message and seeds its random numbers
 Cost    w bytes for every norm; 1 sign bit and ceil(log2(s + 1)) level bits per entry, packed
 Quality unbiased; omega = sqrt(b) - 1 for s = 1 (attained where all magnitudes are equal), else at
         most min(b / (4 s^2), sqrt(b) / s), where b is the bucket size; errors of different
@@ -29,11 +25,11 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from mpiddl.arrays import Array, lengths, namespace
+from mpiddl.arrays import Array, l2_norms, namespace
 from mpiddl.compression import Key, Unbiased, compressors
-from mpiddl.compression.coding import DITHERS, pack, room, unpack, whole
+from mpiddl.compression.coding import DITHERS, pack, round_stochastically, unpack, unpacked_buffer
 from mpiddl.compression.draws import generator_for
-from mpiddl.compression.levels import OfLevels
+from mpiddl.compression.levels import LevelQuantizer
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused
@@ -43,29 +39,22 @@ __all__ = ["QSGD"]
 
 @compressors.register("qsgd")
 @dataclass(frozen=True)
-class QSGD(OfLevels):
+class QSGD(LevelQuantizer):
     """Quantize to uniformly spaced levels.
 
     Parameters
     ----------
-    levels : int
-        Number of nonzero levels; see `OfLevels`.
     bucket : int
         Number of entries that share a norm; the last bucket may be shorter. 0 uses a single norm.
     dither : str
         "exact" draws a new random number for each entry. "recycled" reads a table from random
         offsets, in a third of the time.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is invalid.
     """
 
     bucket: int = 0
     dither: str = "exact"
 
-    most: ClassVar[int] = 2**15 - 1  # a sign and a level fit into 16 bits
+    max_levels: ClassVar[int] = 2**15 - 1  # a sign and a level fit into 16 bits
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -102,15 +91,11 @@ class QSGD(OfLevels):
             fields.norm[...] = 0
         else:
             least = self.levels * np.finfo(v.dtype).tiny
-            # lengths: the 2-norm of each bucket
-            namespace(v).maximum(lengths(v, self.size(v.size)), least, out=fields.norm)
-            # private(): the sender's random generator
-            generator = generator_for(namespace(v), key.private())
+            namespace(v).maximum(l2_norms(v, self.size(v.size)), least, out=fields.norm)
+            generator = generator_for(namespace(v), key.sender_rng())
             draws = DITHERS[self.dither](generator, v.size, v.dtype, self.levels)
-            # room: a buffer for the unpacked numbers
-            numbers = room(fields.packed, self.bits, v.size)
-            # whole: round levels + v / unit stochastically to integers
-            whole(v, self._units(fields.norm, v.size), self.levels, draws, numbers)
+            numbers = unpacked_buffer(fields.packed, self.bits, v.size)
+            round_stochastically(v, self._units(fields.norm, v.size), self.levels, draws, numbers)
             pack(numbers, self.bits, fields.packed)
         return wire.nbytes
 

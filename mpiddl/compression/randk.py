@@ -3,13 +3,7 @@
 Source  Wangni, Wang, Liu & Zhang, "Gradient sparsification for communication-efficient distributed
         optimization", NeurIPS 2018.  arXiv:1710.09854 (with equal probabilities)
 Paper   C(v)_j = (b / k) v_j for k distinct entries j drawn at random, else 0
-Notation
-        v: the vector to compress, of b entries
-        k = ceil(ratio b), at least 1
-        omega, or 1 - delta: the bound on E|C(v) - v|^2 / |v|^2
-        w: bytes per uncompressed entry
-        `self.values`: the compressor of the selected values, `inner` or identity
-        `key`: identifies a message and seeds its random numbers
+Notation k = ceil(ratio b), at least 1
 Cost    k values (w bytes each, or encoded by `inner`); receivers derive the indices from the key
 Quality unbiased, omega = b / k - 1 for every v. With an unbiased `inner`, the factors 1 + omega
         multiply. With a contractive `inner`, values are not rescaled and its delta is multiplied by
@@ -27,7 +21,7 @@ import numpy as np
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Contractive, Key, Unbiased, compressors
 from mpiddl.compression.draws import generator_for
-from mpiddl.compression.sparse import Sparsifier, Valued, alarm
+from mpiddl.compression.sparse import Sparsifier, WithValueCompressor, nan_unless_finite
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
@@ -36,22 +30,13 @@ __all__ = ["RandK"]
 
 @compressors.register("randk")
 @dataclass(frozen=True)
-class RandK(Sparsifier, Valued):
+class RandK(Sparsifier, WithValueCompressor):
     """Send random entries.
 
     Parameters
     ----------
-    ratio : float
-        Fraction of the entries to send; see `Sparsifier`.
     mask : str
         "private": each sender samples its own indices; "shared": all use the same indices.
-    inner : Compressor, optional
-        Compressor for the selected values; see `Valued`.
-
-    Raises
-    ------
-    ConfigurationError
-        If `ratio` is not in (0, 1] or `mask` is unknown.
     """
 
     mask: str = "private"
@@ -73,35 +58,36 @@ class RandK(Sparsifier, Valued):
         """Return the wire format: k values."""
         return self.values.wire(self.count(b), dtype)
 
-    def rarity(self, b: int) -> float:
+    def inverse_probability(self, b: int) -> float:
         """Return the inverse inclusion probability for a vector of `b` entries."""
         return b / self.count(b) if b else 1.0
 
     def quality(self, b: int) -> Unbiased | Contractive:
         """Return omega = b / k - 1, combined with the bound of `inner` if there is one."""
-        values, rarity = self.values.quality(self.count(b)), self.rarity(b)
+        values, rarity = self.values.quality(self.count(b)), self.inverse_probability(b)
         if isinstance(values, Contractive):
             return Contractive(values.delta / rarity)
         return Unbiased((1 + values.omega) * rarity - 1, independent=self.mask == "private")
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write the drawn entries of `v` (b,)."""
-        # held(): the key for the inner compressor; alarm: NaN if v is not finite, else 0
-        return self.values.encode(v[self.drawn(v, key)] + alarm(v), payload, key.held())
+        return self.values.encode(
+            v[self.drawn(v, key)] + nan_unless_finite(v), payload, key.nested()
+        )
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into `out` (b,), scaled if unbiased; the other entries become 0."""
         drawn = self.drawn(out, key)
         values = namespace(out).empty(drawn.size, out.dtype)
-        self.values.decode(payload, values, key.held())
+        self.values.decode(payload, values, key.nested())
         if isinstance(self.values.quality(drawn.size), Unbiased):
-            values *= self.rarity(out.size)
+            values *= self.inverse_probability(out.size)
         out[...] = 0
         out[drawn] = values
 
     def drawn(self, v: Array, key: Key) -> Array:
         """Sample distinct indices on the device of `v` (b,)."""
-        generator = key.shared() if self.mask == "shared" else key.private()
+        generator = key.shared_rng() if self.mask == "shared" else key.sender_rng()
         count = self.draw_count(v.size, generator)
         if not count:
             return namespace(v).arange(0)

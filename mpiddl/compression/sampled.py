@@ -4,14 +4,9 @@ Source  Lin, Han, Mao, Wang & Dally, "Deep gradient compression", ICLR 2018.  ar
 Paper   t = the (ratio m)-th largest |v_j| of m random entries j;   C(v)_j = v_j if |v_j| >= t, else
         0;   if more than k entries pass, keep the k largest
 Notation
-        v: the vector to compress, of b entries
         k = ceil(ratio b), at least 1
         m = ceil(sample b) `m`
         t: `threshold`
-        1 - delta: the bound on the relative squared error
-        w: bytes per uncompressed entry
-        `Counted`: the base class, which encodes the entries that `chosen` selects
-        `key`: identifies a message and seeds its random numbers
 Cost    a 4-byte count, at most k values (w bytes each, or encoded by `inner`) and their indices
 Quality contractive, delta >= 1 / b, times that of one value in `inner`: the sample may hold the
         largest entry, and then no other may reach it
@@ -27,7 +22,7 @@ from math import ceil
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Key, compressors
 from mpiddl.compression.draws import generator_for
-from mpiddl.compression.sparse import Counted, Sparsifier, above, largest
+from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, above, largest
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
@@ -36,7 +31,7 @@ __all__ = ["Sampled"]
 
 @compressors.register("sampled")
 @dataclass(frozen=True)
-class Sampled(Sparsifier, Counted):
+class Sampled(Sparsifier, VariableSparsifier):
     """Send the entries above a sampled estimate of the top-k threshold.
 
     Parameters
@@ -45,13 +40,6 @@ class Sampled(Sparsifier, Counted):
         Maximum fraction of the entries to send; see `Sparsifier`.
     sample : float
         Fraction of the entries to sample, in (0, 1].
-    inner : Compressor, optional
-        Compressor for the selected values; see `Valued`.
-
-    Raises
-    ------
-    ConfigurationError
-        If `ratio` or `sample` is outside (0, 1].
     """
 
     sample: float = field(default=0.01, kw_only=True)
@@ -64,14 +52,13 @@ class Sampled(Sparsifier, Counted):
                 f"sampled:{self.ratio},sample=0.01 to sample 1% of the entries"
             )
 
-    def chosen(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: Key) -> Array:
         """Return the indices of at most k entries of `v` (b,) that reach the threshold."""
         k = self.count(v.size)
         if k == v.size:
             return above(v, 0)
         xp, m = namespace(v), ceil(self.sample * v.size)
-        # private(): the sender's random generator
-        drawn = generator_for(xp, key.private()).integers(0, v.size, m)
+        drawn = generator_for(xp, key.sender_rng()).integers(0, v.size, m)
         index = m - self.count(m)
         threshold = xp.partition(xp.abs(v[drawn]), index)[index]
         found = above(v, threshold)  # the indices where |v| >= threshold

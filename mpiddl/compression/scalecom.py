@@ -5,15 +5,10 @@ Source  Chen et al., "ScaleCom: scalable sparsified gradient compression for com
 Paper   I = the top-k indices of v_l, l = t mod n;   C(v_i)_j = v_ij if j is in I, else 0
 Notation
         v_i: `v`, the vector of rank i, of b entries
-        t: `turn`, the message's sequence number
+        t: `key.sequence`
         l: `leader`
         I: `indices`
         k = ceil(ratio b) >= 1
-        `Joint`, `JointLine`: base classes of a sparsifier whose entries all ranks select together,
-            and of its state for one bucket on one rank
-        `rounds`: a generator that yields each collective to run and is sent its result
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
-        `key`: identifies a message and seeds its random numbers
 Cost    a broadcast of k indices (coding.py) and an all-reduce of k values, so the payload of a rank
         is independent of n
 Quality for fixed v_i and on average over the n leaders, sum_i |C(v_i) - v_i|^2 is at most
@@ -31,33 +26,32 @@ from typing import Any
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Key, coding, compressors
 from mpiddl.compression.base import Broadcast
-from mpiddl.compression.joint import Joint, JointLine
-from mpiddl.compression.sparse import alarm, largest
+from mpiddl.compression.joint import GlobalSparsifier, GlobalSparsifierState
+from mpiddl.compression.sparse import largest, nan_unless_finite
 
 __all__ = ["ScaleCom"]
 
 
 @compressors.register("scalecom")
 @dataclass(frozen=True)
-class ScaleCom(Joint):
+class ScaleCom(GlobalSparsifier):
     """Send the entries selected by the current leader. See `Sparsifier` for `ratio`."""
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return _State(self, like, key)
 
 
-class _State(JointLine):
-    def rounds(self, v: Array) -> Generator[Any, Any, Array]:
+class _State(GlobalSparsifierState):
+    def average(self, v: Array) -> Generator[Any, Any, Array]:
         """Broadcast the leader's indices, then average the values at those indices."""
-        rank, b = self.key.speaker, v.size  # speaker: the sender's rank
-        # speakers: the number of senders; turn: the message's sequence number
-        leader = self._next(rank).turn % self.key.speakers
+        rank, b = self.key.sender, v.size
+        leader = self._next(rank).sequence % self.key.senders
         encoded = namespace(v).empty(coding.nbytes(b, self.k), "uint8")
         if rank == leader:
-            coding.write(largest(v, self.k), b, encoded)
-        indices = coding.read((yield Broadcast(encoded, leader)), b, self.k)
+            coding.write_indices(largest(v, self.k), b, encoded)
+        indices = coding.read_indices((yield Broadcast(encoded, leader)), b, self.k)
         values = v[indices]
-        self.note(indices, values)  # note: record this rank's C(v), for error feedback
-        mean = yield values + alarm(v)  # alarm: NaN if v is not finite, else 0
-        return self.spread(indices, mean)  # spread: scatter the values into a dense vector
+        self.record_sent(indices, values)
+        mean = yield values + nan_unless_finite(v)
+        return self.scatter(indices, mean)

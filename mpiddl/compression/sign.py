@@ -3,11 +3,7 @@
 Source  Karimireddy, Rebjock, Stich & Jaggi, "Error feedback fixes SignSGD and other gradient
         compression schemes", ICML 2019.  arXiv:1901.09847
 Paper   C(v) = (|v|_1 / b) sign(v)
-Notation
-        v: the vector to compress, of b entries
-        |v|_1 / b: `scale`
-        w: bytes per uncompressed entry
-        1 - delta: the bound on the relative squared error
+Notation |v|_1 / b: `scale`
 Cost    ceil(b / 8) + w bytes: the signs are packed, eight to a byte
 Quality contractive, delta = |v|_1^2 / (b |v|^2), at least 1 / b
 Differs from the paper: sign(0) is +1 and sign(-0) is -1, because one bit cannot represent zero. A
@@ -40,7 +36,7 @@ class ScaledSign(BaseCompressor):
         """Return the worst-case delta, 1 / b."""
         return Contractive(1 / b if b else 1.0)
 
-    def of_largest(self, b: int, k: int) -> float:
+    def delta_after_topk(self, b: int, k: int) -> float:
         """Return the delta of top-k then sign: attained by equal magnitudes, or by one entry."""
         return min(k / b, 1 / k)
 
@@ -48,7 +44,7 @@ class ScaledSign(BaseCompressor):
         """Write the signs of `v` (b,) and its mean magnitude into `payload`."""
         xp, wire = namespace(v), self.wire(v.size, v.dtype)
         fields, total = wire.views(payload), 0
-        for part, block, size in blocks(v):  # each block's slice, view and scratch buffer
+        for part, block, size in blocks(v):
             total = total + xp.abs(block, out=size).sum()
             write_signs(xp.signbit(block), part, fields.bits)
         fields.scale[...] = total / max(v.size, 1)

@@ -3,9 +3,6 @@
 Source  Bernstein, Wang, Azizzadenesheli & Anandkumar, "signSGD: compressed optimisation for
         non-convex problems", ICML 2018.  arXiv:1802.04434
 Paper   C(v) = sign(v)
-Notation
-        v: the vector to compress, of b entries
-        `key`: identifies a message and seeds its random numbers
 Cost    ceil(b / 8) bytes: the signs are packed, eight to a byte
 Quality no bound, because the magnitude is dropped; error feedback cannot be used. The optimizer
         `signs` needs no magnitude and turns the mean of the signs into a majority vote
@@ -48,8 +45,7 @@ class Signs(BaseCompressor):
         """Encode the signs of `v` (b,); the payload is empty if `v` is not finite."""
         if not finite(v):
             return 0
-        # turn: the message's sequence number; namespace: NumPy or CuPy
-        bits = namespace(v).packbits(v <= 0 if key.turn % 2 else v < 0)
+        bits = namespace(v).packbits(v <= 0 if key.sequence % 2 else v < 0)
         payload[: bits.size] = bits
         return int(bits.size)
 

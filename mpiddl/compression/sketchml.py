@@ -4,13 +4,10 @@ Source  Jiang, Fu, Yang & Cui, "SketchML: accelerating distributed machine learn
         sketches", SIGMOD 2018
 Paper   C(v)_j = sign(v_j) m_g, g the group of |v_j| between two quantiles and m_g its mean
 Notation
-        v: the vector to compress, of b entries
         s: `levels`; there are s + 1 groups
         g: `group`
         quantiles: `ends`
         m_g: `means`
-        w: bytes per uncompressed entry
-        1 - delta: the bound on the relative squared error
 Cost    s + 1 means of w bytes; 1 sign bit and ceil(log2(s + 1)) bits for g per entry, packed
 Quality contractive, delta >= 1 / b: a group of n entries keeps 1 / n of their squares at least
 Differs from the paper: quantiles are computed over magnitudes rather than per sign, and from at
@@ -26,8 +23,8 @@ from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Contractive, Key, compressors
-from mpiddl.compression.coding import kind, pack, unpack
-from mpiddl.compression.levels import OfLevels
+from mpiddl.compression.coding import pack, uint_dtype, unpack
+from mpiddl.compression.levels import LevelQuantizer
 from mpiddl.compression.wire import Wire
 
 __all__ = ["SketchML"]
@@ -37,10 +34,10 @@ SAMPLE = 2**16  # maximum number of entries used to estimate the quantiles
 
 @compressors.register("sketchml")
 @dataclass(frozen=True)
-class SketchML(OfLevels):
-    """Quantize to `levels` + 1 quantile bins. See `OfLevels` for `levels`."""
+class SketchML(LevelQuantizer):
+    """Quantize to `levels` + 1 quantile bins. See `LevelQuantizer` for `levels`."""
 
-    most: ClassVar[int] = 255  # the maximum number of levels
+    max_levels: ClassVar[int] = 255
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: the means, then the packed bits."""
@@ -62,8 +59,7 @@ class SketchML(OfLevels):
                 group += size >= ends[end]
             entries = xp.maximum(xp.bincount(group, minlength=groups), 1)
             fields.means[...] = xp.bincount(group, size / entries[group], groups)
-            # kind: the unsigned dtype that holds this many bits
-            minus = xp.signbit(v).astype(kind(self.bits)) << (self.bits - 1)
+            minus = xp.signbit(v).astype(uint_dtype(self.bits)) << (self.bits - 1)
             pack(minus | group, self.bits, fields.packed)
         return wire.nbytes
 

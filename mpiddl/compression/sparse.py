@@ -1,12 +1,7 @@
 """Base classes and selection functions for sparsifiers.
 
-`Sparsifier` defines the fraction of entries to send, and `Valued` an inner compressor for their
-values. `Entries` encodes values with their indices. `Counted` appends a count, for methods that
-select a variable number of entries.
-
-Notation
-        delta: E|C(v) - v|^2 <= (1 - delta) |v|^2
-        `key`: identifies a message and seeds its random numbers
+`Sparsifier` defines the fraction of entries to send. `IndexedSparsifier` encodes values with their
+indices, and `VariableSparsifier` appends a count, for methods that select a variable number.
 """
 
 from __future__ import annotations
@@ -19,7 +14,7 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from mpiddl.arrays import Array, greatest, namespace, on_host, reaching
+from mpiddl.arrays import Array, indices_at_least, max_abs, namespace, on_host
 from mpiddl.compression import BaseCompressor, Compressor, Contractive, Key, coding
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.wire import Wire
@@ -29,16 +24,15 @@ from mpiddl.registry import is_number
 
 __all__ = [
     "COUNT",
-    "Counted",
-    "Entries",
-    "OfShare",
+    "IndexedSparsifier",
     "Sparsifier",
-    "Valued",
+    "VariableSparsifier",
+    "WithValueCompressor",
     "above",
-    "alarm",
-    "finish",
+    "append_count",
     "largest",
-    "number",
+    "nan_unless_finite",
+    "read_count",
 ]
 
 SHORT = 256  # up to this many entries, sorting is faster than the calls that avoid it
@@ -53,11 +47,6 @@ class Sparsifier(BaseCompressor):
     ----------
     ratio : float
         Fraction of the entries to send, in (0, 1]. A non-empty vector sends at least one.
-
-    Raises
-    ------
-    ConfigurationError
-        If `ratio` is outside (0, 1].
     """
 
     ratio: float = 0.01
@@ -80,7 +69,7 @@ def _count(ratio: float, b: int) -> int:
     return min(b, max(1, ceil(fraction * b)))
 
 
-def alarm(v: Array) -> Any:
+def nan_unless_finite(v: Array) -> Any:
     """Return 0 if `v` (b,) is finite, else NaN; add it to a message to propagate divergence.
 
     The scalar stays on the device of `v`, so no synchronization is needed.
@@ -112,8 +101,7 @@ def largest(v: Array, k: int) -> Array:
     step = v.size // SAMPLE | 1  # an odd stride avoids aliasing with even matrix widths
     sample = _magnitude(v[::step])
     index = sample.size - int(k / step + 4 * sqrt(k / step) + 4)
-    # reaching(v, t): the indices where |v| >= t
-    chosen = reaching(v, xp.partition(sample, index)[index]) if index > 0 else sample[:0]
+    chosen = indices_at_least(v, xp.partition(sample, index)[index]) if index > 0 else sample[:0]
     if chosen.size < k:  # the sample was too small or unrepresentative
         chosen = xp.arange(v.size)
     magnitude = _magnitude(v[chosen])
@@ -146,7 +134,7 @@ def _magnitude(v: Array) -> Array:
 
 
 @dataclass(frozen=True)
-class Valued(BaseCompressor):
+class WithValueCompressor(BaseCompressor):
     """Base class for sparsifiers that can compress the selected values further.
 
     Parameters
@@ -159,14 +147,14 @@ class Valued(BaseCompressor):
     inner: Compressor | None = field(default=None, kw_only=True)
 
     @property
-    def sized(self) -> bool:  # type: ignore[override]
+    def fixed_size(self) -> bool:  # type: ignore[override]
         """Whether the encoded values have a fixed size."""
-        return self.values.sized
+        return self.values.fixed_size
 
     @property
-    def alone(self) -> Any:
+    def standalone(self) -> Any:
         """The compressor to use outside a synchronous all-reduce."""
-        return replace(self, inner=self.inner and self.inner.alone)
+        return replace(self, inner=self.inner and self.inner.standalone)
 
     @property
     def values(self) -> Compressor:
@@ -175,42 +163,40 @@ class Valued(BaseCompressor):
 
 
 @dataclass(frozen=True)
-class Entries(Valued):
-    """Base class for sparsifiers that send values and indices. See `Valued` for `inner`."""
+class IndexedSparsifier(WithValueCompressor):
+    """Base class for sparsifiers that send values and indices."""
 
-    def record(self, b: int, k: int, dtype: Any) -> Wire:
+    def wire_for(self, b: int, k: int, dtype: Any) -> Wire:
         """Return the wire format for `k` of `b` entries: values, then indices."""
         values = self.values.wire(k, dtype).nbytes
         return Wire(values=("uint8", values), positions=("uint8", coding.nbytes(b, k)))
 
-    def say(self, v: Array, chosen: Array, payload: Array, key: Key) -> int:
+    def encode_entries(self, v: Array, chosen: Array, payload: Array, key: Key) -> int:
         """Encode `v` (b,) at the sorted indices `chosen` (k,); return the bytes used."""
-        # held(): the key for the inner compressor
-        used = self.values.encode(v[chosen], payload, key.held())
-        return used + coding.write(chosen, v.size, payload[used:])
+        used = self.values.encode(v[chosen], payload, key.nested())
+        return used + coding.write_indices(chosen, v.size, payload[used:])
 
-    def hear(self, payload: Array, k: int, out: Array, key: Key) -> None:
+    def decode_entries(self, payload: Array, k: int, out: Array, key: Key) -> None:
         """Decode the `k` entries of `payload`, uint8 (used,), into a zeroed `out` (b,)."""
         end = payload.size - coding.nbytes(out.size, k)
         values = namespace(out).empty(k, out.dtype)
-        self.values.decode(payload[:end], values, key.held())
-        # factor: 1 / (1 + omega), which makes an unbiased compressor contractive; else 1
+        self.values.decode(payload[:end], values, key.nested())
         if (factor := self.values.quality(k).factor) != 1:
             values *= factor
         out[...] = 0
-        out[coding.read(payload[end:], out.size, k)] = values
+        out[coding.read_indices(payload[end:], out.size, k)] = values
 
 
 COUNT = 4  # bytes of a count
 
 
 @dataclass(frozen=True)
-class Counted(Entries):
+class VariableSparsifier(IndexedSparsifier):
     """Base class for sparsifiers with a variable number of entries, stored last in the payload."""
 
-    sized: ClassVar[bool] = False  # whether the payload size is fixed
+    fixed_size: ClassVar[bool] = False
 
-    def chosen(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: Key) -> Array:
         """Return the sorted indices to send; at least one unless `v` (b,) is zero."""
         raise NotImplementedError
 
@@ -232,25 +218,25 @@ class Counted(Entries):
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode the selected entries of `v` (b,) and their count."""
-        return self.tell(v, self.chosen(v, key), payload, key)
+        return self.encode_counted(v, self.select(v, key), payload, key)
 
-    def tell(self, v: Array, chosen: Array, payload: Array, key: Key) -> int:
+    def encode_counted(self, v: Array, chosen: Array, payload: Array, key: Key) -> int:
         """Encode `v` (b,) at the sorted indices `chosen`, and append the count."""
-        return finish(payload, self.say(v, chosen, payload, key), chosen.size)
+        return append_count(payload, self.encode_entries(v, chosen, payload, key), chosen.size)
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into a zeroed `out` (b,)."""
-        self.hear(payload[:-COUNT], number(payload), out, key)
+        self.decode_entries(payload[:-COUNT], read_count(payload), out, key)
 
 
-def finish(payload: Array, used: int, number: int) -> int:
-    """Append the count `number` after `used` bytes of `payload`; return the new size."""
+def append_count(payload: Array, used: int, number: int) -> int:
+    """Append the count `read_count` after `used` bytes of `payload`; return the new size."""
     end = used + COUNT  # written as bytes because the offset may be unaligned
     payload[used:end] = namespace(payload).full(1, number, "uint32").view("uint8")
     return end
 
 
-def number(payload: Array) -> int:
+def read_count(payload: Array) -> int:
     """Return the count at the end of `payload`, uint8 (used,); synchronizes with the device."""
     return int(on_host(payload[-COUNT:]).view("uint32")[0])
 
@@ -262,10 +248,7 @@ def above(v: Array, threshold: Any) -> Array:
     """
     xp, kind = namespace(v), np.finfo(v.dtype)
     smallest = kind.smallest_subnormal if xp is np else kind.tiny  # GPUs flush subnormals to 0
-    found = reaching(v, xp.maximum(threshold, smallest).astype(v.dtype))
+    found = indices_at_least(v, xp.maximum(threshold, smallest).astype(v.dtype))
     if found.size or not v.size:
         return found
-    return reaching(v, xp.maximum(greatest(v), smallest))[:1]  # greatest: max |v|
-
-
-OfShare = Sparsifier  # former name
+    return indices_at_least(v, xp.maximum(max_abs(v), smallest))[:1]

@@ -5,16 +5,8 @@ Source  Wen et al., "TernGrad: ternary gradients to reduce communication in dist
 Paper   C(v)_j = s sign(v_j) b_j;   b_j = 1 with probability |v_j| / s, else 0;   s = max |v|, with
         scale=shared the largest of all ranks ("scaler sharing")
 Notation
-        v: the vector to compress, of b entries
         s: `scale`
         `numbers`: the ternary digits 1 + sign(v_j) b_j
-        w: bytes per uncompressed entry
-        omega: the bound on E|C(v) - v|^2 / |v|^2
-        `word`: the compressor
-        `DirectLine`: the base channel state, with one rank's buffers and message counters
-        `rounds`: a generator that yields each collective to run and is sent its result
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
-        `key`: identifies a message and seeds its random numbers
 Cost    w bytes for the scale and ceil(b / 5): five ternary digits fill a byte (3^5 = 243);
         scale=shared gathers all scales first
 Quality unbiased, omega = (sqrt(b) - 1) / 2, attained where one magnitude is 1 and all others are
@@ -34,44 +26,43 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, greatest, namespace
+from mpiddl.arrays import Array, max_abs, namespace
 from mpiddl.compression import BaseCompressor, ChannelState, Key, Unbiased, compressors
 from mpiddl.compression.base import Gather
-from mpiddl.compression.coding import DIGITS, DITHERS, read_trits, whole, write_trits
-from mpiddl.compression.direct import DirectLine
+from mpiddl.compression.coding import DIGITS, DITHERS, read_trits, round_stochastically, write_trits
+from mpiddl.compression.direct import DirectState
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["SharedScaleLine", "TernGrad"]
+__all__ = ["SharedScaleState", "TernGrad"]
 
 
-class SharedScaleLine(DirectLine):
-    """Channel state for scaler sharing; the compressor `word` must accept a given scale."""
+class SharedScaleState(DirectState):
+    """Channel state for scaler sharing; the compressor `quantizer` must accept a given scale."""
 
-    at_once = False  # whether C(v) is known before the first collective
+    single_phase = False
 
-    def __init__(self, word: Any, like: Array, key: Key, factor: float) -> None:
-        super().__init__(word, like, key, factor)
-        self.word = word
+    def __init__(self, compressor: Any, like: Array, key: Key, factor: float) -> None:
+        super().__init__(compressor, like, key, factor)
+        self.quantizer = compressor
 
-    def rounds(self, v: Array) -> Generator[Any, Any, Array]:
+    def average(self, v: Array) -> Generator[Any, Any, Array]:
         """All-gather the scales, then the payloads quantized with the largest finite scale.
 
         A rank with non-finite input keeps its own scale.
         """
-        xp, key = namespace(v), self._next(self.key.speaker)  # speaker: the sender's rank
+        xp, key = namespace(v), self._next(self.key.sender)
         own = xp.zeros(1, v.dtype)
         if v.size:
-            own[...] = greatest(v)  # greatest: max |v|
+            own[...] = max_abs(v)
         scales = xp.concatenate((yield Gather(own.view("uint8"), own.nbytes))).view(v.dtype)
         scale = xp.maximum(own, xp.where(xp.isfinite(scales), scales, 0).max())
-        self.used = self.word.say(v, scale, self.payload, key)  # say: encode with this scale
+        self.used = self.quantizer.encode_with_scale(v, scale, self.payload, key)
         mean = xp.zeros_like(v)
         for payload in (yield Gather(self.payload, self.capacity)):
-            # heard: the buffer for the decoded result
-            mean += self._decode(payload, self.heard, key)
-        mean /= self.key.speakers  # speakers: the number of senders
+            mean += self._decode(payload, self.received_vector, key)
+        mean /= self.key.senders
         return mean
 
 
@@ -84,11 +75,6 @@ class TernGrad(BaseCompressor):
     ----------
     scale : str
         "own" uses the sender's largest magnitude; "shared" uses the largest over all ranks.
-
-    Raises
-    ------
-    ConfigurationError
-        If `scale` is unknown.
     """
 
     scale: str = "own"
@@ -101,25 +87,24 @@ class TernGrad(BaseCompressor):
 
     @property
     def linear(self) -> bool:  # type: ignore[override]
-        """Whether messages are averaged with `rounds`."""
+        """Whether messages are averaged with `average`."""
         return self.scale == "shared"
 
     @property
-    def at_once(self) -> bool:  # type: ignore[override]
+    def single_phase(self) -> bool:  # type: ignore[override]
         """Whether averaging the messages takes a single exchange."""
         return self.scale == "own"
 
     @property
-    def alone(self) -> TernGrad:
+    def standalone(self) -> TernGrad:
         """The compressor to use outside a synchronous all-reduce."""
         return replace(self, scale="own")
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
-        size = like.size if self.at_once else like.size * key.speakers
-        # factor: 1 / (1 + omega), which makes an unbiased compressor contractive; else 1
-        factor = self.quality(size).factor if contracts else 1.0
-        return (DirectLine if self.at_once else SharedScaleLine)(self, like, key, factor)
+        size = like.size if self.single_phase else like.size * key.senders
+        factor = self.quality(size).factor if contractive else 1.0
+        return (DirectState if self.single_phase else SharedScaleState)(self, like, key, factor)
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: the scale, then the packed digits (0 encodes -1)."""
@@ -131,9 +116,9 @@ class TernGrad(BaseCompressor):
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write the largest magnitude of `v` (b,) and the digit of every entry."""
-        return self.say(v, greatest(v) if v.size else 0, payload, key)
+        return self.encode_with_scale(v, max_abs(v) if v.size else 0, payload, key)
 
-    def say(self, v: Array, scale: Any, payload: Array, key: Key) -> int:
+    def encode_with_scale(self, v: Array, scale: Any, payload: Array, key: Key) -> int:
         """Encode `v` (b,) with the given `scale`, which must be at least max |v|."""
         wire = self.wire(v.size, v.dtype)
         fields = wire.views(payload)
@@ -142,10 +127,10 @@ class TernGrad(BaseCompressor):
             scale = namespace(v).maximum(scale, np.finfo(v.dtype).tiny)
             fields.scale[...] = scale
             numbers = namespace(v).empty(v.size, "uint8")
-            # private(): the sender's random generator
-            generator = generator_for(namespace(v), key.private())
-            # whole: round 1 + v / scale stochastically to integers
-            whole(v, scale, 1, DITHERS["exact"](generator, v.size, v.dtype, 1), numbers)
+            generator = generator_for(namespace(v), key.sender_rng())
+            round_stochastically(
+                v, scale, 1, DITHERS["exact"](generator, v.size, v.dtype, 1), numbers
+            )
             numbers -= numbers > 2  # the inverse of a scale may be rounded up
             write_trits(numbers, fields.digits)
         return wire.nbytes

@@ -4,11 +4,8 @@ Source  Lim, Andersen & Kaminsky, "3LC: lightweight and effective traffic compre
         distributed machine learning", MLSys 2019.  arXiv:1802.07389
 Paper   C(v) = m round(v / m);   m = s max |v|;   1 <= s < 2: a larger s gives more zeros
 Notation
-        v: the vector to compress, of b entries
         s: `sparsity`
         m: `scale`
-        w: bytes per uncompressed entry
-        1 - delta: the bound on the relative squared error
 Cost    w bytes for m, plus at most ceil(b / 5): a run of 2 to 14 all-zero groups is coded as one of
         the 13 byte values that five ternary digits do not use
 Quality contractive, delta = s (2 - s) / (1 + (b - 1) s^2 / 4), attained where all entries but one
@@ -23,7 +20,7 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from mpiddl.arrays import Array, greatest, namespace
+from mpiddl.arrays import Array, max_abs, namespace
 from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
 from mpiddl.compression.coding import DIGITS, read_trits, write_trits
 from mpiddl.compression.wire import Wire
@@ -46,16 +43,11 @@ class ThreeLC(BaseCompressor):
     ----------
     sparsity : float
         The factor s, in [1, 2).
-
-    Raises
-    ------
-    ConfigurationError
-        If `sparsity` is not in [1, 2).
     """
 
     sparsity: float = 1.0
 
-    sized: ClassVar[bool] = False  # whether the payload size is fixed
+    fixed_size: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
         if not is_number(self.sparsity) or not 1 <= self.sparsity < 2:
@@ -80,7 +72,7 @@ class ThreeLC(BaseCompressor):
             fields.scale[...] = 0
             return int(fields.scale.nbytes)
         limit = np.finfo(v.dtype).max / self.sparsity
-        fields.scale[...] = xp.minimum(greatest(v), limit) * self.sparsity  # greatest: max |v|
+        fields.scale[...] = xp.minimum(max_abs(v), limit) * self.sparsity
         half, digits = fields.scale / 2, xp.empty_like(fields.digits)
         write_trits(1 + (v > half).astype("uint8") - (v < -half), digits)
         code = _run_length_encode(digits)

@@ -4,12 +4,7 @@ Source  Strom, "Scalable distributed DNN training using commodity GPU cloud comp
         2015;  Dryden, Moon, Jacobs & Van Essen, "Communication quantization for data-parallel
         training of deep neural networks", MLHPC 2016 (threshold:t*onebit: two means for all)
 Paper   C(v)_j = v_j if |v_j| >= t, else 0
-Notation
-        v: the vector to compress, of b entries
-        t: `least`; the default, 0, sends all nonzero entries
-        1 - delta: the bound on the relative squared error
-        w: bytes per uncompressed entry
-        `Counted`: the base class, which encodes the entries that `chosen` selects
+Notation t: `least`; the default, 0, sends all nonzero entries
 Cost    a 4-byte count, the values (w bytes each, or encoded by `inner`) and their indices
 Quality contractive, delta >= 1 / b, times that of one value in `inner`: attained by equal
         magnitudes below t
@@ -27,7 +22,7 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.compression import Key, compressors
-from mpiddl.compression.sparse import Counted, above
+from mpiddl.compression.sparse import VariableSparsifier, above
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
@@ -36,20 +31,13 @@ __all__ = ["Threshold"]
 
 @compressors.register("threshold")
 @dataclass(frozen=True)
-class Threshold(Counted):
+class Threshold(VariableSparsifier):
     """Send the entries of magnitude at least `least`.
 
     Parameters
     ----------
     least : float
         The threshold t, at least 0.
-    inner : Compressor, optional
-        Compressor for the selected values; see `Valued`.
-
-    Raises
-    ------
-    ConfigurationError
-        If `least` is not a finite, non-negative number.
     """
 
     least: float = 0.0
@@ -61,6 +49,6 @@ class Threshold(Counted):
                 "threshold:0.001"
             )
 
-    def chosen(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: Key) -> Array:
         """Return the indices where `v` (b,) reaches the threshold, or that of its largest entry."""
         return above(v, min(self.least, float(np.finfo(v.dtype).max)))

@@ -7,11 +7,7 @@ Source  Aji & Heafield, "Sparse communication for distributed gradient descent",
         Mueller & Samek, "Robust and communication-efficient federated learning from non-iid data",
         IEEE TNNLS 2020, Algorithm 1.  arXiv:1903.02891
 Paper   C(v)_j = v_j if |v_j| is among the k largest, else 0
-Notation
-        v: the vector to compress, of b entries
-        k = ceil(ratio b), at least 1
-        1 - delta: the bound on the relative squared error
-        w: bytes per uncompressed entry
+Notation k = ceil(ratio b), at least 1
 Cost    k values (w bytes each, or encoded by `inner`) and their indices (coding.py)
 Quality contractive, delta = k / b (attained when all magnitudes are equal), times that of `inner`;
         topk:r*sign has min(k / b, 1 / k)
@@ -26,7 +22,7 @@ from typing import Any
 
 from mpiddl.arrays import Array
 from mpiddl.compression import Contractive, Key, compressors
-from mpiddl.compression.sparse import Entries, Sparsifier, largest
+from mpiddl.compression.sparse import IndexedSparsifier, Sparsifier, largest
 from mpiddl.compression.wire import Wire
 
 __all__ = ["TopK"]
@@ -34,24 +30,22 @@ __all__ = ["TopK"]
 
 @compressors.register("topk")
 @dataclass(frozen=True)
-class TopK(Sparsifier, Entries):
-    """Send the largest entries. See `Sparsifier` for `ratio` and `Valued` for `inner`."""
+class TopK(Sparsifier, IndexedSparsifier):
+    """Send the largest entries. The fraction is `ratio`, and `inner` compresses their values."""
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: k values, then their indices."""
-        return self.record(b, self.count(b), dtype)
+        return self.wire_for(b, self.count(b), dtype)
 
     def quality(self, b: int) -> Contractive:
         """Return delta = k / b, times that of k values in `inner`."""
         k = self.count(b)
-        # values: `inner` or identity; of_largest: its delta when applied after top-k
-        return Contractive(self.values.of_largest(b, k) if b else 1.0)
+        return Contractive(self.values.delta_after_topk(b, k) if b else 1.0)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write the k largest entries of `v` (b,) into `payload`."""
-        # say: encode the entries at these indices
-        return self.say(v, largest(v, self.count(v.size)), payload, key)
+        return self.encode_entries(v, largest(v, self.count(v.size)), payload, key)
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into `out` (b,); the other entries become 0."""
-        self.hear(payload, self.count(out.size), out, key)  # hear: decode k values and indices
+        self.decode_entries(payload, self.count(out.size), out, key)

@@ -10,13 +10,7 @@ Notation
         s: `squares`
         alpha: `times`
         zeta: `SQUARES_DECAY`
-        1 - delta: the bound on the relative squared error
-        w: bytes per uncompressed entry
         `left`: the part of the last input that was not sent
-        `DirectLine`: the base channel state, with one rank's buffers and message counters
-        `Counted`: the base class, which encodes the entries that `chosen` selects
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
-        `key`: identifies a message and seeds its random numbers
 Cost    a 4-byte count, the values (w bytes each, or encoded by `inner`) and their indices
 Quality contractive, delta >= 1 / b, attained by equal magnitudes in the first message. With
         `inner`, 1 / b^2 times its delta for one value, because selected entries may be small and
@@ -36,8 +30,8 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Contractive, Key, compressors
-from mpiddl.compression.direct import DirectLine
-from mpiddl.compression.sparse import Counted, largest
+from mpiddl.compression.direct import DirectState
+from mpiddl.compression.sparse import VariableSparsifier, largest
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
@@ -48,20 +42,13 @@ SQUARES_DECAY = 0.999  # decay of the sum of squares of an unsent entry
 
 @compressors.register("variance")
 @dataclass(frozen=True)
-class Variance(Counted):
+class Variance(VariableSparsifier):
     """Send the entries with a high signal-to-noise ratio.
 
     Parameters
     ----------
     times : float
         Threshold alpha on r_j^2 / s_j, at least 1.
-    inner : Compressor, optional
-        Compressor for the selected values; see `Valued`.
-
-    Raises
-    ------
-    ConfigurationError
-        If `times` is not a finite number of at least 1.
     """
 
     times: float = 1.5
@@ -78,17 +65,17 @@ class Variance(Counted):
         delta = super().quality(b).delta
         return Contractive(delta / b if self.inner and b else delta)
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the state that accumulates squares for vectors like `like` (b,)."""
         return _State(self, like, key)
 
-    def chosen(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: Key) -> Array:
         """Return the index of the largest entry of `v` (b,); without history, no other passes."""
         index = largest(v, 1)
         return index[v[index] != 0]
 
 
-class _State(DirectLine):
+class _State(DirectState):
     def __init__(self, compressor: Variance, like: Array, key: Key) -> None:
         super().__init__(compressor, like, key)
         self.sparsifier = compressor
@@ -96,16 +83,15 @@ class _State(DirectLine):
 
     def send(self, v: Array) -> Array:
         """Encode the significant entries of `v` (b,); return the payload, uint8 (used,)."""
-        xp, key = namespace(v), self._next(self.key.speaker)  # speaker: the sender's rank
+        xp, key = namespace(v), self._next(self.key.sender)
         with np.errstate(over="ignore", invalid="ignore"):
             square = (v - self.left) ** 2
             self.squares += xp.where(xp.isfinite(square), square, 0)
             selected = ~(v * v <= self.sparsifier.times * self.squares)
-            selected[self.sparsifier.chosen(v, key)] = True
+            selected[self.sparsifier.select(v, key)] = True
             indices = xp.flatnonzero(selected)
-            # tell: encode the entries at these indices, and their count
-            self.used = self.sparsifier.tell(v, indices, self.payload, key)
-            self.left[...] = v - self.said()  # said(): the last message sent, decompressed
+            self.used = self.sparsifier.encode_counted(v, indices, self.payload, key)
+            self.left[...] = v - self.decompressed()
         self.squares *= SQUARES_DECAY
         self.squares[indices] = 0
         return self.payload[: self.used]

@@ -6,7 +6,6 @@ Paper   top-k with the densities 25 %, 6.25 %, 1.5625 %, 0.4 % in the first epoc
 Notation
         the final compressor: `inner`, as in ``warmup:100*topk:0.001``
         `steps`: the earlier stages, of `messages` messages; each divides the parameter by `by`
-        `Staged`: the base class, which switches to compressor `words[i]` at message `begins[i]`
 Cost    that of the current stage
 Quality that of `inner`
 Differs from the paper: the densities are 25.6 %, 6.4 %, 1.6 %, 0.4 %, then 0.1 %. Any numeric
@@ -23,7 +22,7 @@ from math import inf
 
 from mpiddl.compression import Compressor, compressors
 from mpiddl.compression.topk import TopK
-from mpiddl.compression.wrappers import Staged, finer, require_number
+from mpiddl.compression.wrappers import StagedWrapper, require_number, scale_parameter
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
@@ -32,7 +31,7 @@ __all__ = ["Warmup"]
 
 @compressors.register("warmup")
 @dataclass(frozen=True)
-class Warmup(Staged):
+class Warmup(StagedWrapper):
     """Compress the first messages less.
 
     Parameters
@@ -45,11 +44,6 @@ class Warmup(Staged):
         Divisor of the parameter from one stage to the next; positive.
     inner : Compressor
         Compressor after the warm-up. Must have a numeric parameter.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is invalid.
     """
 
     messages: int = 100
@@ -71,10 +65,9 @@ class Warmup(Staged):
         require_number(self.inner, "warmup")
 
     @cached_property
-    def words(self) -> tuple[Compressor, ...]:
+    def delegates(self) -> tuple[Compressor, ...]:
         """The compressor of each stage, ending with `inner`."""
-        # finer: the compressor with its parameter multiplied by this factor
-        early = (finer(self.inner, self.by**step) for step in range(self.steps, 0, -1))
+        early = (scale_parameter(self.inner, self.by**step) for step in range(self.steps, 0, -1))
         return *early, self.inner
 
     @property

@@ -1,12 +1,8 @@
 """Base classes for compressor wrappers and adaptive compressors.
 
-A `Chooser` selects a compressor for each message and records the choice in the payload. A `Staged`
-wrapper switches compressors at message indices known to all ranks; `InTurn` is its state. `finer`
-derives candidates by scaling a parameter such as the ratio, the levels or the rank.
-
-Notation
-        `rounds`: a generator that yields each array to all-reduce and is sent its mean over ranks
-        `contracts`: whether an unbiased compressor must be scaled to be contractive
+An `AdaptiveWrapper` selects a compressor for each message and records the choice in the payload. A
+`StagedWrapper` switches compressors at message indices known to all ranks. `scale_parameter`
+derives candidates by scaling the ratio, the levels or the rank.
 """
 
 from __future__ import annotations
@@ -28,14 +24,21 @@ from mpiddl.compression import (
     Shapes,
     Unbiased,
 )
-from mpiddl.compression.direct import opened
+from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.topk import TopK
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["Chooser", "CompressorWrapper", "Holder", "InTurn", "Staged", "finer", "require_number"]
+__all__ = [
+    "AdaptiveWrapper",
+    "CompressorWrapper",
+    "StagedState",
+    "StagedWrapper",
+    "require_number",
+    "scale_parameter",
+]
 
 
 @dataclass(frozen=True)
@@ -50,27 +53,26 @@ class CompressorWrapper(BaseCompressor):
 
     inner: Compressor = field(default=Identity(), kw_only=True)
 
-    sized: ClassVar[bool] = False  # whether the payload size is fixed
+    fixed_size: ClassVar[bool] = False
 
     @property
-    def words(self) -> tuple[Compressor, ...]:
+    def delegates(self) -> tuple[Compressor, ...]:
         """The compressors that this wrapper delegates to."""
         raise NotImplementedError
 
     @property
-    def alone(self) -> Any:
+    def standalone(self) -> Any:
         """The compressor to use outside a synchronous all-reduce."""
-        return replace(self, inner=self.inner.alone)
+        return replace(self, inner=self.inner.standalone)
 
-    def fitted(self, shapes: Shapes) -> Any:
+    def for_shapes(self, shapes: Shapes) -> Any:
         """Return the compressor specialized to the given layer shapes."""
-        return replace(self, inner=self.inner.fitted(shapes))
+        return replace(self, inner=self.inner.for_shapes(shapes))
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return a wire format large enough for any of the compressors."""
-        # said: the inner payload
         return Wire(
-            said=("uint8", max(compressor.wire(b, dtype).nbytes for compressor in self.words))
+            said=("uint8", max(compressor.wire(b, dtype).nbytes for compressor in self.delegates))
         )
 
     def quality(self, b: int) -> Unbiased | Contractive:
@@ -79,25 +81,24 @@ class CompressorWrapper(BaseCompressor):
 
 
 @dataclass(frozen=True)
-class Chooser(CompressorWrapper):
+class AdaptiveWrapper(CompressorWrapper):
     """A wrapper that selects one of up to 256 compressors per message, named in the last byte."""
 
     inner: Compressor = field(default=TopK(0.001), kw_only=True)
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: the inner payload, then the selector byte."""
-        # word: the index of the chosen compressor
         return Wire(**super().wire(b, dtype).fields, word=("uint8", 1))
 
-    def say(self, place: int, v: Array, payload: Array, key: Key) -> int:
+    def encode_with(self, place: int, v: Array, payload: Array, key: Key) -> int:
         """Encode `v` (b,) with the compressor at index `place`; return the bytes used."""
-        used = self.words[place].encode(v, payload, key)
+        used = self.delegates[place].encode(v, payload, key)
         payload[used] = place
         return used + 1
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Decode `payload` into `out` (b,); the selector byte is read on the host."""
-        self.words[on_host(payload[-1:])[0]].decode(payload[:-1], out, key)
+        self.delegates[on_host(payload[-1:])[0]].decode(payload[:-1], out, key)
 
 
 def _numeric_field(compressor: Compressor) -> str:
@@ -106,29 +107,29 @@ def _numeric_field(compressor: Compressor) -> str:
     return first if is_number(getattr(compressor, first, None)) else ""
 
 
-def require_number(word: Compressor, name: str) -> None:
-    """Raise unless the compressor `word` has a numeric parameter for the wrapper `name`."""
-    if not _numeric_field(word):
+def require_number(compressor: Compressor, name: str) -> None:
+    """Raise unless `compressor` has a numeric parameter for the wrapper `name`."""
+    if not _numeric_field(compressor):
         raise ConfigurationError(
-            f"{name} requires a compressor with a numeric parameter, but {word} has none: use, for "
-            f"example, {name}*topk:0.001"
+            f"{name} requires a compressor with a numeric parameter, but {compressor} has none: "
+            f"use, for example, {name}*topk:0.001"
         )
 
 
-def finer(word: Compressor, times: float) -> Compressor:
-    """Scale the parameter of the compressor `word` by `times`; return identity if out of range."""
-    name = _numeric_field(word)
-    number = getattr(word, name)
+def scale_parameter(compressor: Compressor, times: float) -> Compressor:
+    """Scale the parameter of `compressor` by `times`; return identity if out of range."""
+    name = _numeric_field(compressor)
+    number = getattr(compressor, name)
     product = Fraction(str(number)) * Fraction(str(times))  # exact decimals: 4 x 0.07 is 0.28
     try:
-        finer: Compressor = replace(word, **{name: type(number)(product)})  # type: ignore[type-var]
+        finer: Compressor = replace(compressor, **{name: type(number)(product)})  # type: ignore[type-var]
     except ConfigurationError:
         return Identity()
     return finer
 
 
-class InTurn:
-    """State of a `Staged` wrapper. Stages open on demand and close after all senders leave.
+class StagedState:
+    """State of a `StagedWrapper` wrapper. Stages open on demand and close after all senders leave.
 
     Parameters
     ----------
@@ -139,53 +140,52 @@ class InTurn:
     capacity : int
         Maximum payload size over all stages, in bytes.
     key : Key
-        Identifies the sender; messages are counted from `key.turn`.
+        Identifies the sender; messages are counted from `key.sequence`.
     """
 
     def __init__(
         self, begins: Sequence[int], begin: Callable[[int], ChannelState], capacity: int, key: Key
     ) -> None:
-        # speaker: the sender's rank
-        self.begins, self.begin, self.capacity, self.speaker = begins, begin, capacity, key.speaker
-        self.direct: ChannelState = self
-        self.turns: defaultdict[int, int] = defaultdict(lambda: key.turn)  # messages per sender
+        self.begins, self.begin, self.capacity, self.sender = begins, begin, capacity, key.sender
+        self.memoryless: ChannelState = self
+        self.message_counts: defaultdict[int, int] = defaultdict(lambda: key.sequence)
         self.sums = 0  # all-reduced messages, which count for every sender
-        self.lines: dict[int, ChannelState] = {}  # states of the open stages
-        self.last = self._state(self.speaker)
+        self.states: dict[int, ChannelState] = {}  # states of the open stages
+        self.last = self._state(self.sender)
 
     @property
     def linear(self) -> bool:
-        """Whether the next message is averaged with `rounds`."""
-        return self._state(self.speaker).linear
+        """Whether the next message is averaged with `average`."""
+        return self._state(self.sender).linear
 
     @property
-    def at_once(self) -> bool:
-        """Whether the last message's C(v) was known when `rounds` yielded its first array."""
-        return self.last.at_once
+    def single_phase(self) -> bool:
+        """Whether the last message's C(v) was known when `average` yielded its first array."""
+        return self.last.single_phase
 
     def send(self, v: Array) -> Array:
         """Encode `v` (b,) with the current stage and return the payload."""
-        self.last = self._state(self.speaker)
-        self.turns[self.speaker] += 1
+        self.last = self._state(self.sender)
+        self.message_counts[self.sender] += 1
         return self.last.send(v)
 
-    def said(self) -> Array:
+    def decompressed(self) -> Array:
         """Return the decompressed value of the last message sent, (b,)."""
-        return self.last.said()
+        return self.last.decompressed()
 
     def receive(self, source: int, payload: Array) -> Array:
         """Decode the next payload from `source`, (b,)."""
-        if source == self.speaker:
+        if source == self.sender:
             return self.last.receive(source, payload)
         state = self._state(source)
-        self.turns[source] += 1
+        self.message_counts[source] += 1
         return state.receive(source, payload)
 
-    def rounds(self, v: Array) -> Generator[Array, Array, Array]:
+    def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average `v` (b,) over the ranks with the current stage."""
-        self.last = self._state(self.speaker)
+        self.last = self._state(self.sender)
         self.sums += 1
-        return (yield from self.last.rounds(v))
+        return (yield from self.last.average(v))
 
     def create_state(self, index: int) -> ChannelState:
         """Return fresh state for stage `index`, for a checkpoint to fill."""
@@ -195,16 +195,16 @@ class InTurn:
         return bisect_right(self.begins, self.sums + messages) - 1
 
     def _state(self, sender: int) -> ChannelState:
-        index = self._stage(self.turns[sender])
-        if index not in self.lines:
-            oldest = self._stage(min(self.turns.values()))
-            self.lines = {at: state for at, state in self.lines.items() if at >= oldest}
-            self.lines[index] = self.begin(index)
-        return self.lines[index]
+        index = self._stage(self.message_counts[sender])
+        if index not in self.states:
+            oldest = self._stage(min(self.message_counts.values()))
+            self.states = {at: state for at, state in self.states.items() if at >= oldest}
+            self.states[index] = self.begin(index)
+        return self.states[index]
 
 
 @dataclass(frozen=True)
-class Staged(CompressorWrapper):
+class StagedWrapper(CompressorWrapper):
     """A wrapper that selects the compressor by message index; the last stage uses `inner`."""
 
     @property
@@ -215,33 +215,29 @@ class Staged(CompressorWrapper):
     @property
     def linear(self) -> bool:  # type: ignore[override]
         """Whether all stages are linear."""
-        return all(compressor.linear for compressor in self.words)
+        return all(compressor.linear for compressor in self.delegates)
 
     @property
-    def at_once(self) -> bool:  # type: ignore[override]
+    def single_phase(self) -> bool:  # type: ignore[override]
         """Whether averaging the messages takes a single exchange."""
-        return all(compressor.at_once for compressor in self.words)
+        return all(compressor.single_phase for compressor in self.delegates)
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the state that runs the stages in turn, for vectors like `like` (b,)."""
-        begins, compressors = self.begins, self.words
+        begins, compressors = self.begins, self.delegates
 
         def begin(index: int) -> ChannelState:
-            # opened: the state of a direct channel
-            return opened(compressors[index], like, key.at(begins[index]), contracts)
+            return open_compressor(compressors[index], like, key.at(begins[index]), contractive)
 
-        return InTurn(begins, begin, self.wire(like.size, like.dtype).nbytes, key)
+        return StagedState(begins, begin, self.wire(like.size, like.dtype).nbytes, key)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
-        """Encode `v` (b,) with the compressor for message `key.turn`."""
+        """Encode `v` (b,) with the compressor for message `key.sequence`."""
         return self._compressor(key).encode(v, payload, key)
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
-        """Decode `payload` into `out` (b,) with the compressor for message `key.turn`."""
+        """Decode `payload` into `out` (b,) with the compressor for message `key.sequence`."""
         self._compressor(key).decode(payload, out, key)
 
     def _compressor(self, key: Key) -> Compressor:
-        return self.words[bisect_right(self.begins, key.turn) - 1]
-
-
-Holder = CompressorWrapper  # former name
+        return self.delegates[bisect_right(self.begins, key.sequence) - 1]

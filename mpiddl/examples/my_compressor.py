@@ -15,8 +15,11 @@ tests. To train with this example in the simulator:
 Source  Wangni, Wang, Liu & Zhang, "Gradient sparsification for communication-efficient distributed
         optimization", NeurIPS 2018.  arXiv:1710.09854 (with equal probabilities)
 Paper   C(v)_j = (b / k) v_j for k entries j drawn at random, else 0
-Notation v has b entries | k = `count`, at most b | w bytes per uncompressed entry |
-        omega bounds E|C(v) - v|^2 / |v|^2
+Notation
+        v: the vector to compress, of b entries
+        k: `count`, at most b
+        w: bytes per uncompressed entry
+        omega: the bound on E|C(v) - v|^2 / |v|^2
 Cost    k w bytes: the receiver draws the same indices from the key, so they are not sent
 Quality unbiased, omega = b / k - 1
 """
@@ -70,8 +73,7 @@ class MyRandomK(BaseCompressor):
         return compressed
 
     def _chosen(self, b: int, key: Key) -> Array:
-        # private: this message's random generator, which the receivers can reproduce
-        return key.private().choice(b, size=min(self.count, b), replace=False)
+        return key.sender_rng().choice(b, size=min(self.count, b), replace=False)
 
 
 def main() -> None:

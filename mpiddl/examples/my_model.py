@@ -12,11 +12,11 @@ import numpy as np
 import mpiddl
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems.network import Network
-from mpiddl.problems.parts import Chain, Part, Steps
+from mpiddl.problems.parts import Chain, Layer, Steps
 from mpiddl.problems.parts.dense import Dense
 
 
-class Relu(Part):
+class Relu(Layer):
     """Elementwise max(a, 0). For a layer with parameters, see problems/parts/dense.py."""
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Array]]:

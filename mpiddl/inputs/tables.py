@@ -38,7 +38,6 @@ __all__ = [
     "OPENERS",
     "SAMPLE",
     "Array",
-    "Line",
     "Table",
     "decode",
     "is_missing",
@@ -187,8 +186,6 @@ class Table:
 
     Parameters
     ----------
-    path : Path
-        The file, for error messages.
     header : tuple of str
         The column names; empty if the file has none.
     cells : str (m, k)
@@ -424,8 +421,6 @@ def parse_table(
 
     Parameters
     ----------
-    path : Path
-        The file, for error messages.
     text : str
         Its contents, from `read_text`.
     max_rows, max_cells : int

@@ -24,6 +24,8 @@ an outer SGD(1), which applies the average unchanged. The input of the outer opt
 over the workers and the steps of a round, so their numbers do not scale it. `quasi_global` and
 `one_bit_adam` act as both, with shared state.
 
+Invalid options raise ConfigurationError.
+
 Reading order: options.py (the base class), sgd.py, rates.py, momentum.py, signs.py, clipped.py,
 quasi_global.py, single_worker.py, adam.py, one_bit_adam.py, lars.py, lamb.py.
 """
@@ -38,7 +40,7 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Registry
 
-__all__ = ["Optimizer", "Optimizers", "Pair", "Rule", "Seats", "optimizers"]
+__all__ = ["Optimizer", "OptimizerConfig", "Optimizers", "Pair", "optimizers"]
 
 
 class Optimizer(Protocol):
@@ -48,7 +50,7 @@ class Optimizer(Protocol):
         """Update `x` (b,) in place from the gradient `direction` (b,) at step or round `t`."""
 
 
-class Rule(Protocol):
+class OptimizerConfig(Protocol):
     """An immutable optimizer configuration, e.g. ``SGD(0.1)``."""
 
     whole_layers: ClassVar[bool]  # whether layers must not be split across buckets
@@ -61,7 +63,7 @@ class Rule(Protocol):
 
 
 @runtime_checkable
-class Pair(Rule, Protocol):
+class Pair(OptimizerConfig, Protocol):
     """A configuration that provides both the inner and the outer optimizer, with shared state."""
 
     def pair(self, like: Array) -> tuple[Optimizer, Optimizer]:
@@ -78,8 +80,8 @@ class Optimizers:
         If a `Pair` is given as only one of the two.
     """
 
-    inner: Rule | None
-    outer: Rule
+    inner: OptimizerConfig | None
+    outer: OptimizerConfig
 
     def __post_init__(self) -> None:
         for config in (self.inner, self.outer):
@@ -95,7 +97,7 @@ class Optimizers:
         return self.outer if isinstance(self.outer, Pair) else None
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> tuple[Optimizer | None, Optimizer]:
-        """Return the inner and the outer optimizer; see `Rule.open`."""
+        """Return the inner and the outer optimizer; see `OptimizerConfig.open`."""
         if self._pair is not None:
             return self._pair.pair(like)
         inner = None if self.inner is None else self.inner.open(like, layers)
@@ -106,6 +108,3 @@ class Optimizers:
 
 
 optimizers: Registry[Any] = Registry("mpiddl.optim", "optimizer")
-
-
-Seats = Optimizers  # former name

@@ -27,29 +27,22 @@ from typing import Any
 from mpiddl.arrays import Array, namespace
 from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
-from mpiddl.optim.options import TINY, Stepping
+from mpiddl.optim.options import TINY, BaseOptimizerConfig
 from mpiddl.optim.weight_decay import WeightDecay
 
 __all__ = ["Adam", "AdamW", "Adaptive", "Moments"]
 
 
 @dataclass(frozen=True)
-class Adaptive(Stepping):
+class Adaptive(BaseOptimizerConfig):
     """Base class with the options of Adam and its variants.
 
     Parameters
     ----------
-    rate : float or Rate
-        Step size gam.
     beta1, beta2 : float
         Decay rates of the moving averages of g and g^2, in [0, 1).
     eps : float
         Added to the denominator; at least 1e-30, so that float32 can represent it.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range.
     """
 
     beta1: float = 0.9
@@ -70,7 +63,7 @@ class Adam(Adaptive, WeightDecay):
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,), with m = v = 0."""
-        return self.penalized(_Adam(self, like), like)  # penalized: adds weight decay
+        return self.with_weight_decay(_Adam(self, like), like)
 
 
 @optimizers.register("adamw")
@@ -88,14 +81,14 @@ class AdamW(Adaptive, WeightDecay):
 class Moments:
     """The first and second moment estimates for one vector (b,)."""
 
-    def __init__(self, rule: Adaptive, like: Array) -> None:
-        self.rule, self.xp, self.count = rule, namespace(like), 0
+    def __init__(self, config: Adaptive, like: Array) -> None:
+        self.config, self.xp, self.count = config, namespace(like), 0
         self.m, self.v = self.xp.zeros_like(like), self.xp.zeros_like(like)
 
-    def follow(self, g: Array, out: Array) -> None:
+    def update_first(self, g: Array, out: Array) -> None:
         """Update only the first moment with `g` (b,); `out` (b,) is used as scratch space."""
         self.count += 1
-        _average(self.xp, self.m, g, out, self.rule.beta1, 1 - self.rule.beta1)
+        _average(self.xp, self.m, g, out, self.config.beta1, 1 - self.config.beta1)
 
     def direction(self, g: Array, out: Array) -> None:
         """Update the moments with `g` (b,); write the corrected m / (sqrt(v) + eps) to `out`."""
@@ -104,18 +97,18 @@ class Moments:
     def advance(self) -> tuple[float, ...]:
         """Count an update and return its coefficients, computed in double precision."""
         self.count += 1
-        beta1, beta2, k = self.rule.beta1, self.rule.beta2, self.count
-        return beta1, 1 - beta1, beta2, 1 - beta2, 1 - beta1**k, sqrt(1 - beta2**k), self.rule.eps
+        beta1, beta2, k = self.config.beta1, self.config.beta2, self.count
+        return beta1, 1 - beta1, beta2, 1 - beta2, 1 - beta1**k, sqrt(1 - beta2**k), self.config.eps
 
 
 class _Adam:
     def __init__(self, config: Adaptive, like: Array, decay: float = 0.0) -> None:
-        self.rule, self.moments, self.decay = config, Moments(config, like), decay
-        self.step = specialized(_step, self.moments.xp)  # specialized: bound to NumPy or CuPy
+        self.config, self.moments, self.decay = config, Moments(config, like), decay
+        self.step = specialized(_step, self.moments.xp)
         self.scratch = namespace(like).empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        moments, rate = self.moments, self.rule.at(t)
+        moments, rate = self.moments, self.config.at(t)
         scalars = rate, 1 - rate * self.decay, *moments.advance()
         arrays = x, moments.m, moments.v, direction, self.scratch
         self.step(moments.xp, *arrays, *scalars, decays=self.decay > 0)

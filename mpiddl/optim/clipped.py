@@ -35,20 +35,13 @@ class Clipped(WeightDecay):
 
     Parameters
     ----------
-    rate : float or Rate
-        Step size gam.
     norm : float
         Maximum norm c, at least 1e-30.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range.
     """
 
     norm: float = 1.0
 
-    whole_layers: ClassVar[bool] = True  # layers must not be split across buckets
+    whole_layers: ClassVar[bool] = True
     whole_model: ClassVar[bool] = True  # the norm needs all entries in one bucket
 
     def __post_init__(self) -> None:
@@ -62,18 +55,18 @@ class Clipped(WeightDecay):
 
 class _Clipped:
     def __init__(self, config: Clipped, like: Array) -> None:
-        self.rule, self.xp, self.step = config, namespace(like), namespace(like).empty_like(like)
+        self.config, self.xp, self.step = config, namespace(like), namespace(like).empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        xp, step, norm = self.xp, self.step, self.rule.norm
+        xp, step, norm = self.xp, self.step, self.config.norm
         xp.abs(direction, out=step)
         peak = xp.maximum(step.max(keepdims=True), norm)  # keeps the squares finite
         xp.divide(direction, peak, out=step)
         step *= step
         scale = norm / peak
         scale /= xp.maximum(xp.sqrt(step.sum(keepdims=True)), scale)  # min(1, c / |g|)
-        scale *= self.rule.at(t)
+        scale *= self.config.at(t)
         xp.multiply(direction, scale, out=step)
-        if self.rule.weight_decay:  # not clipped, as with clip_grad_norm_ before torch.optim.SGD
-            x *= 1 - self.rule.at(t) * self.rule.weight_decay
+        if self.config.weight_decay:  # not clipped, as with clip_grad_norm_ before torch.optim.SGD
+            x *= 1 - self.config.at(t) * self.config.weight_decay
         x -= step

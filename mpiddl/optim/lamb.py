@@ -41,17 +41,12 @@ class LAMB(Adaptive, WeightDecay):
         As in Adam; `eps` is 1e-6 unless given.
     decay : float
         Weight decay, at least 0; applied before the trust ratio is computed.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range.
     """
 
     eps: float = 1e-6
     decay: float = 0.0
 
-    whole_layers: ClassVar[bool] = True  # layers must not be split across buckets
+    whole_layers: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -66,11 +61,11 @@ class LAMB(Adaptive, WeightDecay):
 class _LAMB:
     def __init__(self, config: LAMB, like: Array, layers: tuple[slice, ...]) -> None:
         xp = namespace(like)
-        self.rule, self.moments, self.trust = config, Moments(config, like), Trust(like, layers)
+        self.config, self.moments, self.trust = config, Moments(config, like), Trust(like, layers)
         self.multiply, self.step = xp.multiply, xp.empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        config, trust = self.rule, self.trust
+        config, trust = self.config, self.trust
         self.moments.direction(direction, out=self.step)
         self.multiply(x, config.decay, out=trust.scratch)
         self.step += trust.scratch

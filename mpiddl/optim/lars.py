@@ -79,17 +79,12 @@ class LARS(WeightDecay):
         Momentum factor, in [0, 1).
     decay : float
         Weight decay, at least 0; applied before the trust ratio is computed.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range.
     """
 
     beta: float = 0.9
     decay: float = 0.0
 
-    whole_layers: ClassVar[bool] = True  # layers must not be split across buckets
+    whole_layers: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -105,12 +100,12 @@ class LARS(WeightDecay):
 class _LARS:
     def __init__(self, config: LARS, like: Array, layers: tuple[slice, ...]) -> None:
         xp = namespace(like)
-        self.rule, self.multiply, self.trust = config, xp.multiply, Trust(like, layers)
+        self.config, self.multiply, self.trust = config, xp.multiply, Trust(like, layers)
         self.v, self.step = xp.zeros_like(like), xp.empty_like(like)
         self.decay_term = xp.zeros(len(layers), like.dtype)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        config, trust = self.rule, self.trust
+        config, trust = self.config, self.trust
         trust.norms(x, out=trust.weights)
         trust.norms(direction, out=trust.updates)
         self.multiply(trust.weights, config.decay, out=self.decay_term)

@@ -38,17 +38,10 @@ class Momentum(WeightDecay):
 
     Parameters
     ----------
-    rate : float or Rate
-        Step size gam.
     beta : float
         Momentum factor, in [0, 1).
     nesterov : bool
         Whether to step along g + beta m instead of m; ``nesterov=yes`` in a variant string.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range.
     """
 
     beta: float = 0.9
@@ -64,18 +57,17 @@ class Momentum(WeightDecay):
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,), with m = 0."""
-        return self.penalized(_Momentum(self, like), like)  # penalized: adds weight decay
+        return self.with_weight_decay(_Momentum(self, like), like)
 
 
 class _Momentum:
     def __init__(self, config: Momentum, like: Array) -> None:
         xp = namespace(like)
-        # specialized: bound to NumPy or CuPy
-        self.rule, self.xp, self.step = config, xp, specialized(_step, xp)
+        self.config, self.xp, self.step = config, xp, specialized(_step, xp)
         self.m, self.scratch = xp.zeros_like(like), xp.empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        rate, beta, nesterov = self.rule.at(t), self.rule.beta, self.rule.nesterov
+        rate, beta, nesterov = self.config.at(t), self.config.beta, self.config.nesterov
         self.step(self.xp, x, self.m, direction, self.scratch, rate, beta, nesterov=nesterov)
 
 

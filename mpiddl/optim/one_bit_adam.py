@@ -13,9 +13,7 @@ Notation
         m, v: Adam's first and second moments, in `moments`
         sqrt(v) + eps: `size`
         sum gam: `rate_sum`
-        gam: step size
         C, e: the channel's compressor and residual
-        inner, outer: applied at each local step, and to the mean update of each round
 Cost    m, v, the denominator, its reciprocal and a scratch vector (b,)
 Quality equal to Adam during the warm-up; then one bit per entry suffices, as in ef+after:100*sign
 Differs from the paper: updates are divided by sqrt(v) + eps before compression rather than after,
@@ -33,7 +31,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.adam import Adaptive, Moments
-from mpiddl.optim.single_worker import Alone
+from mpiddl.optim.single_worker import SingleWorker
 from mpiddl.optim.weight_decay import WeightDecay
 
 __all__ = ["OneBitAdam"]
@@ -63,27 +61,27 @@ class OneBitAdam(Adaptive, WeightDecay):
     def pair(self, like: Array) -> tuple[Optimizer, Optimizer]:
         """Return the inner and the outer optimizer for vectors like `like` (b,)."""
         shared = _Shared(self, like)
-        return self.penalized(_Inner(shared), like), _Outer(shared)  # penalized: adds weight decay
+        return self.with_weight_decay(_Inner(shared), like), _Outer(shared)
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return a single-worker optimizer that applies the outer update after every step."""
-        return Alone(*self.pair(like), like)  # Alone: inner and outer optimizer as one
+        return SingleWorker(*self.pair(like), like)
 
 
 class _Shared:
     def __init__(self, config: OneBitAdam, like: Array) -> None:
         xp = namespace(like)
-        self.rule, self.moments, self.rate_sum = config, Moments(config, like), 0.0
+        self.config, self.moments, self.rate_sum = config, Moments(config, like), 0.0
         self.size, self.inverse, self.scratch = (xp.empty_like(like) for _ in range(3))
 
     @property
     def warm(self) -> bool:
         """Whether the warm-up is complete."""
-        return self.moments.count >= self.rule.warmup
+        return self.moments.count >= self.config.warmup
 
     def freeze(self) -> None:
         """Freeze the denominator sqrt(v) + eps at its current value."""
-        xp, config, v = namespace(self.size), self.rule, self.moments.v
+        xp, config, v = namespace(self.size), self.config, self.moments.v
         xp.sqrt(v, out=self.size)
         self.size /= (1 - config.beta2**self.moments.count) ** 0.5
         self.size += config.eps
@@ -99,8 +97,8 @@ class _Inner:
         if not shared.warm:
             x -= direction  # makes the communicated update equal to the gradient
             return
-        moments.follow(direction, out=shared.scratch)  # update m only
-        rate = shared.rule.at(t) / (1 - shared.rule.beta1**moments.count)
+        moments.update_first(direction, out=shared.scratch)
+        rate = shared.config.at(t) / (1 - shared.config.beta1**moments.count)
         namespace(x).multiply(moments.m, shared.inverse, out=shared.scratch)
         shared.scratch *= rate
         x -= shared.scratch
@@ -115,7 +113,7 @@ class _Outer:
         shared, moments = self.shared, self.shared.moments
         if not shared.warm:
             moments.direction(direction, out=shared.scratch)
-            shared.scratch *= shared.rule.at(t)
+            shared.scratch *= shared.config.at(t)
             x -= shared.scratch
             if shared.warm:
                 shared.freeze()

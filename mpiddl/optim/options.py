@@ -10,24 +10,21 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.optim.rates import Rate, as_rate, rate_at
 from mpiddl.registry import Described, is_number
 
-__all__ = ["TINY", "Stepping"]
+__all__ = ["TINY", "BaseOptimizerConfig"]
 
 TINY = 1e-30  # representable in float32
 
 
 @dataclass(frozen=True)
-class Stepping(Described):
+class BaseOptimizerConfig(Described):
     """An optimizer configuration whose first field is the step size.
+
+    A subclass sets `is_identity` if, as the outer optimizer, it applies the update unchanged.
 
     Parameters
     ----------
     rate : float or Rate
         Step size gam; a string such as ``"0.1@sqrt"`` is parsed.
-
-    Raises
-    ------
-    ConfigurationError
-        If `rate` is not a valid step size.
     """
 
     rate: float | Rate

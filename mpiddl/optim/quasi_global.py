@@ -8,7 +8,6 @@ Notation
         g, x_old - x: `direction`
         m: `m` (b,), shared by the inner and the outer optimizer
         gam H: `rate_sum`, the sum of the step sizes since the last synchronization
-        inner, outer: applied at each local step, and to the aggregated update of each round
 Cost    m and one scratch vector (b,)
 Quality the workers' momenta stay close under heterogeneous data; on a single worker this is
         quasi-hyperbolic momentum
@@ -23,7 +22,7 @@ from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import Optimizer, optimizers
-from mpiddl.optim.single_worker import Alone
+from mpiddl.optim.single_worker import SingleWorker
 from mpiddl.optim.weight_decay import WeightDecay
 
 __all__ = ["QuasiGlobal"]
@@ -40,16 +39,11 @@ class QuasiGlobal(WeightDecay):
         Step size gam of the local steps.
     beta : float
         Weight of m in each step, and its decay per round, in [0, 1).
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range.
     """
 
     beta: float = 0.9
 
-    as_it_is: ClassVar[bool] = True  # the outer optimizer applies the update unchanged
+    is_identity: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -58,16 +52,16 @@ class QuasiGlobal(WeightDecay):
     def pair(self, like: Array) -> tuple[Optimizer, Optimizer]:
         """Return the inner and the outer optimizer for vectors like `like` (b,), with m = 0."""
         shared = _Shared(self, like)
-        return self.penalized(_Inner(shared), like), _Outer(shared)  # penalized: adds weight decay
+        return self.with_weight_decay(_Inner(shared), like), _Outer(shared)
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return a single-worker optimizer that applies the outer update after every step."""
-        return Alone(*self.pair(like), like)  # Alone: inner and outer optimizer as one
+        return SingleWorker(*self.pair(like), like)
 
 
 class _Shared:
     def __init__(self, config: QuasiGlobal, like: Array) -> None:
-        self.rule, self.rate_sum = config, 0.0
+        self.config, self.rate_sum = config, 0.0
         self.m, self.scratch = namespace(like).zeros_like(like), namespace(like).empty_like(like)
 
 
@@ -76,8 +70,8 @@ class _Inner:
         self.shared = shared
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        shared, rate = self.shared, self.shared.rule.at(t)
-        namespace(x).multiply(shared.m, shared.rule.beta, out=shared.scratch)
+        shared, rate = self.shared, self.shared.config.at(t)
+        namespace(x).multiply(shared.m, shared.config.beta, out=shared.scratch)
         shared.scratch += direction
         shared.scratch *= rate
         x -= shared.scratch
@@ -89,7 +83,7 @@ class _Outer:
         self.shared = shared
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        shared, beta = self.shared, self.shared.rule.beta
+        shared, beta = self.shared, self.shared.config.beta
         x -= direction
         if shared.rate_sum:
             namespace(x).multiply(direction, (1 - beta) / shared.rate_sum, out=shared.scratch)

@@ -143,13 +143,6 @@ class Rate:
     ----------
     base : float
         Base step size; positive and finite.
-    factors : tuple of Factor
-        Time-dependent multipliers.
-
-    Raises
-    ------
-    ConfigurationError
-        If `base` is not a positive finite number.
     """
 
     base: float

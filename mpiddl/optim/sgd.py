@@ -5,7 +5,6 @@ Paper   x <- x - gam_t g
 Notation
         g: `direction`, the gradient
         gam_t: `rate`, the step size at time t
-        block: up to `ENTRIES` consecutive entries, processed together; `parts_of` yields them
 Cost    one scratch block
 """
 
@@ -14,7 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from mpiddl.arrays import ENTRIES, Array, namespace, parts_of
+from mpiddl.arrays import ENTRIES, Array, block_slices_of, namespace
 from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.weight_decay import WeightDecay
@@ -28,30 +27,30 @@ class SGD(WeightDecay):
     """Plain SGD, with optional weight decay."""
 
     @property
-    def as_it_is(self) -> bool:
+    def is_identity(self) -> bool:
         """Whether, as the outer optimizer, it applies the aggregated update unchanged."""
         return self.rate == 1 and not self.weight_decay
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,)."""
-        return self.penalized(_SGD(self, like), like)  # penalized: adds weight decay
+        return self.with_weight_decay(_SGD(self, like), like)
 
 
 class _SGD:
     def __init__(self, config: SGD, like: Array) -> None:
-        self.rule, self.xp = config, namespace(like)
-        self.step = specialized(_step, self.xp)  # specialized: bound to NumPy or CuPy
+        self.config, self.xp = config, namespace(like)
+        self.step = specialized(_step, self.xp)
         self.scratch = namespace(like).empty(min(like.size, ENTRIES), like.dtype)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        rate = self.rule.at(t)
+        rate = self.config.at(t)
         if rate == 1:  # an outer SGD(1) applies the average unchanged
             x -= direction
             return
         if x.size == self.scratch.size:  # a single block
             self.step(self.xp, x, direction, self.scratch, rate)
             return
-        for part in parts_of(x):
+        for part in block_slices_of(x):
             self.step(
                 self.xp, x[part], direction[part], self.scratch[: part.stop - part.start], rate
             )

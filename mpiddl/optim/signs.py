@@ -34,12 +34,12 @@ class Signs(WeightDecay):
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,)."""
-        return self.penalized(_Signs(self, like), like)  # penalized: adds weight decay
+        return self.with_weight_decay(_Signs(self, like), like)
 
 
 class _Signs:
     def __init__(self, config: Signs, like: Array) -> None:
-        self.rule, self.xp = config, namespace(like)
+        self.config, self.xp = config, namespace(like)
         self.step = self.xp.empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
@@ -47,6 +47,6 @@ class _Signs:
         xp.multiply(direction, 0, out=step)
         x += step  # propagate non-finite entries, which the sign would hide
         (xp.subtract if odd else xp.add)(0, direction, out=step)  # zeros of either sign become +0
-        xp.copysign(self.rule.at(t), step, out=step)
+        xp.copysign(self.config.at(t), step, out=step)
         step *= -1 if odd else 1
         x -= step

@@ -11,13 +11,13 @@ from dataclasses import dataclass, field
 from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizer
-from mpiddl.optim.options import Stepping
+from mpiddl.optim.options import BaseOptimizerConfig
 
 __all__ = ["WeightDecay", "apply_fraction"]
 
 
 @dataclass(frozen=True)
-class WeightDecay(Stepping):
+class WeightDecay(BaseOptimizerConfig):
     """Base class for optimizer configurations with the keyword option `weight_decay` >= 0."""
 
     weight_decay: float = field(default=0.0, kw_only=True)
@@ -26,7 +26,7 @@ class WeightDecay(Stepping):
         super().__post_init__()
         self.require("weight_decay", 0)
 
-    def penalized(self, optimizer: Optimizer, like: Array) -> Optimizer:
+    def with_weight_decay(self, optimizer: Optimizer, like: Array) -> Optimizer:
         """Return `optimizer` with the penalty added to its gradients, like `like` (b,)."""
         return _Penalized(optimizer, self.weight_decay, like) if self.weight_decay else optimizer
 

@@ -20,7 +20,8 @@ layer's gradient is final. Its constants are computed rather than assumed; None 
 
 The first line of each problem's docstring states its purpose. Workers are homogeneous by default.
 For heterogeneity, set `zeta2=1.0` on any problem, or `sharding="disjoint"` and `sort=True` on a
-problem with data.
+problem with data. Invalid options raise ConfigurationError. In formulas, sigma2 is the gradient
+variance and zeta2 the heterogeneity: the mean of |grad f_i - grad f|^2 over the workers i.
 
 Reading order. Synthetic functions: base.py, synthetic.py, quadratic.py, nonconvex.py, huber.py,
 softplus.py, heta.py. Data: datasets.py, sharding.py, sampling.py, penalty.py, finite_sum.py,

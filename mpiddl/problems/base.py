@@ -30,12 +30,12 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.limits import MAX_WORKERS, require_at_most
 
-__all__ = ["QUIET", "Base", "number", "whole"]
+__all__ = ["QUIET", "Base", "require_integer", "require_number"]
 
 QUIET = np.errstate(over="ignore", invalid="ignore")  # the training loop reports divergence
 
 
-def number(name: str, value: object, low: float = 0.0, *, above: bool = False) -> float:
+def require_number(name: str, value: object, low: float = 0.0, *, above: bool = False) -> float:
     """Return option `value` as a float.
 
     Raises
@@ -50,7 +50,7 @@ def number(name: str, value: object, low: float = 0.0, *, above: bool = False) -
     raise ConfigurationError(f"{name} = {value!r}: must be a finite number {bound}")
 
 
-def whole(name: str, value: object, low: int) -> int:
+def require_integer(name: str, value: object, low: int) -> int:
     """Return option `value` as an int.
 
     Raises
@@ -96,11 +96,6 @@ class Base:
         float32 or float64: of x, of the batches and of the stochastic gradients.
     zeta2 : float
         Heterogeneity (1/n) sum |s_i|^2; treated as 0 for a single worker.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range; the message names it.
     """
 
     def __init__(
@@ -113,18 +108,18 @@ class Base:
         zeta2: float = 0.0,
     ) -> None:
         self.name = name
-        self.workers = whole("workers", workers, 1)
+        self.workers = require_integer("workers", workers, 1)
         require_at_most(self.workers, MAX_WORKERS, "workers")
-        self.seed = whole("seed", seed, 0)
+        self.seed = require_integer("seed", seed, 0)
         self.layout = layout
         self.options: Mapping[str, Any] = {}
         self.dtype = _dtype(dtype)
         self._spans = tuple(layout.span(layer) for layer in range(len(layout.names)))
-        zeta2 = number("zeta2", zeta2)
+        zeta2 = require_number("zeta2", zeta2)
         self._zeta2 = zeta2 if self.workers > 1 else 0.0
         self._shifts = _cosines(self.workers) * sqrt(zeta2 / layout.size)  # one entry of each s_i
 
-    def _resident(self, data: Array, like: Array) -> Array:
+    def _on_device(self, data: Array, like: Array) -> Array:
         """Return the constant host array `data` on the device of `like`; it is uploaded once."""
         if (device := device_of(like)) is None:
             return data

@@ -28,7 +28,8 @@ Source  Y. LeCun, L. Bottou, Y. Bengio, P. Haffner, "Gradient-based learning app
         recognition", Proceedings of the IEEE 1998 (digits_cnn);  K. He, X. Zhang, S. Ren, J. Sun,
         "Identity mappings in deep residual networks", ECCV 2016.  arXiv:1603.05027 (digits_resnet)
 
-Notation  zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+Notation
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.problems import problems
-from mpiddl.problems.base import number, whole
+from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.datasets import load
 from mpiddl.problems.network import Network
 from mpiddl.problems.parts import Chain
@@ -79,8 +80,6 @@ class Softmax(SoftmaxRegression):
 
     Parameters
     ----------
-    workers, seed : int
-        Number n of workers, and the random seed.
     lam : float
         Weight of the penalty, above 0: without it the minimiser is not unique.
     **options
@@ -122,9 +121,8 @@ def digits_cnn(
     `options`; the default batch size is 16.
     """
     rows, held_out = digits_rows()
-    # whole: validate an integer option against its minimum
-    model = convolutions(8, whole("filters", filters, 1), CLASSES)
-    lam = number("lam", lam)
+    model = convolutions(8, require_integer("filters", filters, 1), CLASSES)
+    lam = require_number("lam", lam)
     return Network("digits_cnn", workers, seed, rows, held_out, model, lam, **options)
 
 
@@ -138,8 +136,8 @@ def digits_mlp(
     default batch size is 16.
     """
     rows, held_out = digits_rows()
-    model = perceptron(rows.shape[1] - 1, whole("hidden", hidden, 1), CLASSES)
-    lam = number("lam", lam)
+    model = perceptron(rows.shape[1] - 1, require_integer("hidden", hidden, 1), CLASSES)
+    lam = require_number("lam", lam)
     return Network("digits_mlp", workers, seed, rows, held_out, model, lam, **options)
 
 
@@ -159,16 +157,16 @@ def digits_resnet(
     See `Network` for `options`; the default batch size is 16.
     """
     rows, held_out = digits_rows()
-    width = whole("filters", filters, 1)
+    width = require_integer("filters", filters, 1)
     model = Chain(
         Shaped(8, 8, 1),
         Convolution(1, width, first=True),
         Pool(),
-        *(_block(width) for _ in range(whole("blocks", blocks, 1))),
+        *(_block(width) for _ in range(require_integer("blocks", blocks, 1))),
         Pool(),
         Norm(width),
         Shaped(4 * width),
         Dense(4 * width, CLASSES),
     )
-    lam = number("lam", lam)
+    lam = require_number("lam", lam)
     return Network("digits_resnet", workers, seed, rows, held_out, model, lam, **options)

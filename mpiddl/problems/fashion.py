@@ -13,7 +13,8 @@ Format  gzip; big-endian int32: 2048 + number of axes, then the length of each; 
 `fashion_mlp` is a 784 - 32 - 10 tanh network: d = 25,450 in four layers, nearly all in the first.
 The only known constant is zeta2, for replicated data.
 
-Notation  zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+Notation
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
-from mpiddl.problems.base import number, whole
+from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.digits import convolutions
 from mpiddl.problems.network import Network
 from mpiddl.problems.parts.dense import perceptron
@@ -101,9 +102,11 @@ def fashion_cnn(
     the first convolution and the penalty (lam/2) |x|^2. See `Network` for `options`; the default
     batch size is 16.
     """
-    # whole: validate an integer option against its minimum
-    model, lam = convolutions(SIDE, whole("filters", filters, 1), CLASSES), number("lam", lam)
-    rows, held_out = fashion_rows(whole("images", images, 1))
+    model, lam = (
+        convolutions(SIDE, require_integer("filters", filters, 1), CLASSES),
+        require_number("lam", lam),
+    )
+    rows, held_out = fashion_rows(require_integer("images", images, 1))
     return Network("fashion_cnn", workers, seed, rows, held_out, model, lam, **options)
 
 
@@ -124,7 +127,7 @@ def fashion_mlp(
     of `hidden` units and the penalty (lam/2) |x|^2. See `Network` for `options`; the default batch
     size is 16.
     """
-    widths = [whole("hidden", hidden, 1)] * whole("depth", depth, 1)
-    model, lam = perceptron(SIDE * SIDE, *widths, CLASSES), number("lam", lam)
-    rows, held_out = fashion_rows(whole("images", images, 1))
+    widths = [require_integer("hidden", hidden, 1)] * require_integer("depth", depth, 1)
+    model, lam = perceptron(SIDE * SIDE, *widths, CLASSES), require_number("lam", lam)
+    rows, held_out = fashion_rows(require_integer("images", images, 1))
     return Network("fashion_mlp", workers, seed, rows, held_out, model, lam, **options)

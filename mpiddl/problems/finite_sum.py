@@ -11,8 +11,6 @@ Notation
         row k: `_rows[k]`, its label last
         n w_i: `_shards.weights[i]`
         n w_i/b: `Batch.scale`
-        sigma2: gradient variance
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 Known exactly
         over V_i, the rows of shard i, from the bounds that a subclass provides:
   L      = max_i n w_i `_curvature`(V_i) + the penalty's
@@ -44,8 +42,6 @@ class FiniteSum(Sampled):
 
     Parameters
     ----------
-    name, workers, seed, layout, rows
-        As in `Sampled`.
     penalty : Ridge or Valleys
         Regularizer added to the mean loss.
     **options
@@ -110,8 +106,7 @@ class FiniteSum(Sampled):
 
     def gradient(self, x: Array, batch: Batch, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,), yielding the events of `Problem.gradient`."""
-        # _resident: the array on the device of x
-        rows = self._resident(self._rows, x).take(namespace(x).asarray(batch.rows), axis=0)
+        rows = self._on_device(self._rows, x).take(namespace(x).asarray(batch.rows), axis=0)
         return self._gradient_events(rows, batch, x, out)
 
     def _gradient_events(
@@ -119,9 +114,8 @@ class FiniteSum(Sampled):
     ) -> Iterator[tuple[Event, int]]:
         """Like `gradient`, given the rows `v` of `batch`; computes all layers at once."""
         layers = range(len(self._spans))
-        yield from ((NEED, layer) for layer in layers)  # NEED: a layer of x is about to be read
+        yield from ((NEED, layer) for layer in layers)
         self._differentiate(v, batch, x, out)
-        # READY: a layer's gradient is final
         yield from ((READY, layer) for layer in reversed(layers))
 
     @QUIET  # no NumPy warnings for overflow or NaN
@@ -137,12 +131,12 @@ class FiniteSum(Sampled):
         square = float(x @ x)
         if not isfinite(square):
             return square
-        return self._value(self._wide, x) + self._penalty.value(x)  # _wide: all rows in float64
+        return self._value(self._rows64, x) + self._penalty.value(x)
 
     @QUIET
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x), or grad f_i(x) of one worker, exactly; float64 (d,), a new array."""
-        x, v = np.asarray(x, dtype=np.float64), self._wide
+        x, v = np.asarray(x, dtype=np.float64), self._rows64
         batch = Batch(np.arange(len(v)), 1.0 / len(v))
         if worker is not None:
             batch = self._whole_shard(worker)

@@ -22,7 +22,8 @@ The models are built from parts/ and use tied embeddings:
 
 The only known constant is zeta2, for replicated data.
 
-Notation  zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+Notation
+        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
-from mpiddl.problems.base import number, whole
+from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.datasets import text
 from mpiddl.problems.network import Network
 from mpiddl.problems.parts import Chain
@@ -75,9 +76,10 @@ def _sequences(length: int, extra: int, texts: int) -> tuple[Array, Array]:
     ConfigurationError
         If `length` or `texts` is out of range.
     """
-    # whole: validate an integer option against its minimum
-    size, found = whole("length", length, 1) + extra, []
-    for part, count in zip(_split_text(), (whole("texts", texts, 1), -(-texts // 4)), strict=True):
+    size, found = require_integer("length", length, 1) + extra, []
+    for part, count in zip(
+        _split_text(), (require_integer("texts", texts, 1), -(-texts // 4)), strict=True
+    ):
         if size > len(part):
             raise ConfigurationError(
                 f"length = {length}: must be at most {len(part) - extra} to fit in the text"
@@ -145,7 +147,7 @@ def hamlet_decoder(
     """
     rows, held_out = continued(length, texts)
     model = Tied(CHARACTERS, width, transformer(length, width, heads, blocks, causal=True))
-    lam, labels = number("lam", lam), length
+    lam, labels = require_number("lam", lam), length
     return Network(
         "hamlet_decoder", workers, seed, rows, held_out, model, lam, labels=labels, **options
     )
@@ -174,7 +176,7 @@ def hamlet_encoder(
     inner = transformer(length, width, heads, blocks, causal=False)
     # Asked: keep the outputs at the masked positions
     model = Asked(length, Tied(CHARACTERS + 1, width, inner))
-    lam, labels = number("lam", lam), covered_places(length)
+    lam, labels = require_number("lam", lam), covered_places(length)
     return Network(
         "hamlet_encoder", workers, seed, rows, held_out, model, lam, labels=labels, **options
     )
@@ -197,9 +199,9 @@ def hamlet_lstm(
     |x|^2. See `Network` for `options`; the default batch size is 16.
     """
     rows, held_out = continued(length, texts)
-    width = whole("width", width, 1)
+    width = require_integer("width", width, 1)
     model = Tied(CHARACTERS, width, Chain(Dense(width, 4 * width), LSTM(width)))
-    lam, labels = number("lam", lam), length
+    lam, labels = require_number("lam", lam), length
     return Network(
         "hamlet_lstm", workers, seed, rows, held_out, model, lam, labels=labels, **options
     )

@@ -9,10 +9,6 @@
 Notation
         A_i: `matrices` (n, d, d)
         b_i: `centres` (n, d)
-        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
-        gam: step size
-        sigma2: gradient variance
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 Known exactly
         L and mu over all f_i by eigenvalues (bez: 69/2 and 1/2; f itself 103/6 and 7/6);
         x* = (sum A_i)^-1 sum A_i b_i. heterogeneity2 grows with |x|: zeta2 is unknown for n > 1
@@ -36,7 +32,7 @@ from mpiddl.arrays import Array, Purpose, namespace, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.limits import MAX_WORKERS, require_at_most
 from mpiddl.problems import NEED, READY, Event, problems
-from mpiddl.problems.base import QUIET, number, whole
+from mpiddl.problems.base import QUIET, require_integer, require_number
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
 from mpiddl.problems.synthetic import Synthetic
 
@@ -57,8 +53,6 @@ class Quadratics(Synthetic):
     ----------
     name : str
         Name of the problem in results.
-    workers, seed : int
-        Number n of workers, and the random seed.
     matrices : float64 (n, d, d)
         The A_i, symmetric positive semidefinite, with a positive definite sum.
     centres : float64 (n, d)
@@ -101,16 +95,14 @@ class Quadratics(Synthetic):
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,): one product gives all layers."""
         layers = range(len(self._spans))
-        yield from ((NEED, layer) for layer in layers)  # NEED: a layer of x is about to be read
+        yield from ((NEED, layer) for layer in layers)
         self._worker_gradient(x, batch, out)
-        # READY: a layer's gradient is final
         yield from ((READY, layer) for layer in reversed(layers))
 
     @QUIET  # no NumPy warnings for overflow or NaN
     def _worker_gradient(self, x: Array, batch: NoiseBatch, out: Array) -> None:
-        # _resident: the array on the device of x
-        xp, centre = namespace(x), self._resident(self._centres, x)[batch.worker]
-        xp.matmul(self._resident(self._matrices, x)[batch.worker], x - centre, out=out)
+        xp, centre = namespace(x), self._on_device(self._centres, x)[batch.worker]
+        xp.matmul(self._on_device(self._matrices, x)[batch.worker], x - centre, out=out)
         out += xp.asarray(batch.extra)
 
     def _value(self, x: Array) -> float:
@@ -140,15 +132,14 @@ def heta(
     `options` as in `Synthetic`.
     """
     a = np.array(spectrum_of(spectrum, above=True))
-    # whole: validate an integer option against its minimum
-    n, d = whole("workers", workers, 1), len(a)
+    n, d = require_integer("workers", workers, 1), len(a)
     require_at_most(n, MAX_WORKERS, "workers")
     matrices, centres = np.empty((n, d, d)), np.empty((n, d))
     for i in range(n):
         draws = stream(0, Purpose.PROBLEM, i)
         q = np.linalg.qr(draws.standard_normal((d, d)))[0]
         matrices[i] = (q * a) @ q.T
-        centres[i] = number("spread", spread) / np.sqrt(d) * draws.standard_normal(d)
+        centres[i] = require_number("spread", spread) / np.sqrt(d) * draws.standard_normal(d)
     matrices = (matrices + matrices.transpose(0, 2, 1)) / 2.0
     return Quadratics("heta", workers, seed, matrices, centres, **options)
 
@@ -159,7 +150,7 @@ def bez(workers: int, seed: int, **options: Any) -> Quadratics:
 
     `options` as in `Synthetic`, x0 = (1, 1, 1); ConfigurationError unless there are 3 workers.
     """
-    if whole("workers", workers, 1) != 3:
+    if require_integer("workers", workers, 1) != 3:
         raise ConfigurationError(
             f"bez requires exactly 3 workers, got {workers}: use heta for any other number"
         )

@@ -7,11 +7,6 @@
 Notation
         L: `_scale`
         c: `_width`
-        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
-        gam: step size
-        sigma2: gradient variance
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
-        `_value`, `_slope`: the loss and its gradient
 Known exactly
         L, mu = 0 (convex); |f_j'| <= L c; the unique minimum is f(0) = 0
 Why     gradient descent with step gam from |x0| = R attains f(x_T) - f* = L R^2/(4 T gam L + 2) if
@@ -27,7 +22,6 @@ Source  Drori & Teboulle, "Performance of first-order methods for smooth convex 
 Notation
         a: `_spectrum` (d,)
         c: `_width`
-        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
 Known exactly
         L = max a, mu = 0 (convex, asymptotically linear); the unique minimum is f(0) = 0
         G2 = sum_j (a_j c)^2 + sigma2 + zeta2 bounds (1/n) sum E|g_i|^2 everywhere, and is tight
@@ -44,7 +38,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems import problems
-from mpiddl.problems.base import number, whole
+from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
 from mpiddl.problems.synthetic import Synthetic
 
@@ -59,8 +53,6 @@ class Huber(Synthetic):
 
     Parameters
     ----------
-    workers, seed : int
-        Number n of workers, and the random seed.
     d : int
         Number of parameters, at least 1.
     L : float
@@ -69,11 +61,6 @@ class Huber(Synthetic):
         Half-width of the quadratic region, above 0.
     **options
         sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range; the message names it.
     """
 
     def __init__(
@@ -86,8 +73,11 @@ class Huber(Synthetic):
         c: float = 0.1,
         **options: Any,
     ) -> None:
-        self._scale, self._width = number("L", L, above=True), number("c", c, above=True)
-        d = whole("d", d, 1)  # whole: validate an integer option against its minimum
+        self._scale, self._width = (
+            require_number("L", L, above=True),
+            require_number("c", c, above=True),
+        )
+        d = require_integer("d", d, 1)
         super().__init__("huber", workers, seed, d=d, curvature=(self._scale, 0.0), **options)
         self.optimum = np.zeros(d)
 
@@ -109,26 +99,19 @@ class PseudoHuber(Synthetic):
 
     Parameters
     ----------
-    workers, seed : int
-        Number n of workers, and the random seed.
     spectrum : sequence of float, (d,)
         The a_j, each above 0.
     c : float
         Scale of the transition from quadratic to linear, above 0.
     **options
         sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range; the message names it.
     """
 
     def __init__(
         self, workers: int, seed: int, *, spectrum: Any = SPECTRUM, c: float = 1.0, **options: Any
     ) -> None:
         a = spectrum_of(spectrum, above=True)
-        self._width = number("c", c, above=True)
+        self._width = require_number("c", c, above=True)
         curvature = (max(a), 0.0)
         super().__init__("pseudo_huber", workers, seed, d=len(a), curvature=curvature, **options)
         self._spectrum = np.array(a, dtype=self.dtype)
@@ -145,4 +128,4 @@ class PseudoHuber(Synthetic):
         xp.divide(x, self._width, out=out)
         xp.hypot(out, 1.0, out=out)
         xp.divide(x, out, out=out)
-        out *= self._resident(self._spectrum, x)[span]  # _resident: the array on the device of x
+        out *= self._on_device(self._spectrum, x)[span]

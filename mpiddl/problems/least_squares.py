@@ -8,15 +8,11 @@ real data and finite_sum.py for sampling and sharding. The theorem bsp-sc-sampli
 batch = 1, Lmax = `sample_smoothness` and sigma*^2 = noise2(x*).
 
 Notation
-        sigma2: gradient variance
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
         Lmax: per-sample smoothness
         (a_k, y_k): row k of `_rows`
         A: the matrix (m, d) of all a_k
         A_i: the m_i rows of worker i's shard
         n w_i: the weight of that shard
-        `_value`, `_slope`: the loss and its gradient
-        `v`: some rows of the data
 Known exactly
         L = max_i n w_i maxeig(A_i'A_i/m_i); mu = min_i n w_i mineig(A_i'A_i/m_i), or 0 if a shard
         is empty or numerically singular
@@ -34,7 +30,7 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, namespace, stream
 from mpiddl.layout import Layout
 from mpiddl.problems import problems
-from mpiddl.problems.base import whole
+from mpiddl.problems.base import require_integer
 from mpiddl.problems.finite_sum import FiniteSum
 from mpiddl.problems.penalty import Ridge
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
@@ -47,8 +43,6 @@ class LeastSquares(FiniteSum):
 
     Parameters
     ----------
-    name, workers, seed
-        As in `Base`.
     rows : float64 (m, d + 1)
         The a_k with y_k in the last column.
     **options
@@ -100,12 +94,12 @@ class LeastSquares(FiniteSum):
     @property
     def sample_smoothness(self) -> float:
         """Lmax = max_k |a_k|^2, smoothness of the loss of every single row."""
-        return float(np.max(np.sum(self._wide[:, :-1] ** 2, axis=1)))  # _wide: all rows in float64
+        return float(np.max(np.sum(self._rows64[:, :-1] ** 2, axis=1)))
 
     @cached_property
     def optimum(self) -> Array | None:
         """The minimiser x* of f, float64 (d,), read only; None if it is not the only one."""
-        a, y = self._wide[:, :-1], self._wide[:, -1]
+        a, y = self._rows64[:, :-1], self._rows64[:, -1]
         x, _, rank, _ = np.linalg.lstsq(a, y)
         x.flags.writeable = False
         return x if rank == len(x) else None
@@ -120,8 +114,9 @@ def least_squares(
     `samples` rows whose A'A/m has about the `spectrum`; `options` as in `LeastSquares`.
     """
     s = np.array(spectrum_of(spectrum))
-    # whole: validate an integer option against its minimum
-    draws = stream(0, Purpose.PROBLEM).standard_normal((whole("samples", samples, 1), len(s) + 1))
+    draws = stream(0, Purpose.PROBLEM).standard_normal(
+        (require_integer("samples", samples, 1), len(s) + 1)
+    )
     draws[:, :-1] *= np.sqrt(s)
     draws[:, -1] += draws[:, :-1].sum(axis=1)
     return LeastSquares("least_squares", workers, seed, draws, **options)

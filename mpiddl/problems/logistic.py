@@ -17,12 +17,8 @@ Notation
         v_k: `_rows[k]`
         V: `v` (m, d)
         V_i: the rows of shard i
-        x: the model, of d parameters
         lam: `_penalty.lam`
-        sigma2: gradient variance
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
         n w_i, m_i, b: the weight and size of worker i's shard, and the batch size
-        `_value`, `_slope`: the loss and its gradient
 Known exactly
         L = max_i n w_i maxeig(V_i'V_i)/(4 m_i) + lam, for every f_i; mu = lam
         sigma2 = max_i (n w_i)^2/b variance_bound(V_i), for all x; f_star by Newton's method
@@ -49,7 +45,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.inputs.frames import dense_arrays
 from mpiddl.layout import Layout
 from mpiddl.problems import problems
-from mpiddl.problems.base import number
+from mpiddl.problems.base import require_number
 from mpiddl.problems.datasets import load, signed_rows
 from mpiddl.problems.finite_sum import FiniteSum
 from mpiddl.problems.minimum import newton
@@ -60,9 +56,9 @@ __all__ = [
     "LogisticRegression",
     "breast_cancer",
     "curvature_bound",
+    "error_probabilities",
     "logistic_nonconvex",
     "loss_hessian",
-    "refusals",
     "slope",
     "value",
     "variance",
@@ -70,7 +66,7 @@ __all__ = [
 ]
 
 
-def refusals(slopes: Array) -> Array:
+def error_probabilities(slopes: Array) -> Array:
     """Return the error probabilities 1/(1 + exp(z)) of the margins z = `slopes`, stably."""
     xp = namespace(slopes) if getattr(slopes, "ndim", 0) else np
     return 0.5 - 0.5 * xp.tanh(0.5 * slopes)
@@ -83,20 +79,20 @@ def value(v: Array, x: Array) -> float:
 
 def slope(v: Array, x: Array, scale: float, out: Array) -> None:
     """Write `scale` times the sum of the rows' gradients at x into `out` (d,), in its dtype."""
-    weights = refusals(v @ x)
+    weights = error_probabilities(v @ x)
     weights *= -scale
     namespace(out).matmul(weights, v, out=out)
 
 
 def loss_hessian(v: Array, x: Array) -> Array:
     """Return the Hessian of the mean loss at x, (d, d)."""
-    q = refusals(v @ x)
+    q = error_probabilities(v @ x)
     return (v.T * (q * (1.0 - q))) @ v / max(len(v), 1)
 
 
 def variance(v: Array, x: Array) -> float:
     """Return the variance of -q_k v_k for uniform k, summed over coordinates."""
-    return _row_variance(refusals(v @ x)[:, np.newaxis] * v)
+    return _row_variance(error_probabilities(v @ x)[:, np.newaxis] * v)
 
 
 def curvature_bound(v: Array) -> float:
@@ -124,8 +120,6 @@ class Logistic(FiniteSum):
     ----------
     rows : float64 (m, d)
         The v_k: features with a last column of 1, times the label +-1.
-    workers, seed : int
-        Number n of workers, and the random seed.
     penalty : Ridge or Valleys
         Regularizer added to the mean loss.
     name : str
@@ -193,8 +187,8 @@ class Logistic(FiniteSum):
 
     def accuracy(self, x: Array) -> float:
         """Return the training accuracy of the prediction sign((a_k, 1).x); 0 counts as -1."""
-        y = self._wide[:, -1]  # _wide: all rows in float64
-        products = y * (self._wide @ np.asarray(x, dtype=np.float64))
+        y = self._rows64[:, -1]
+        products = y * (self._rows64 @ np.asarray(x, dtype=np.float64))
         return float(np.mean((products > 0) == (y > 0)))
 
 
@@ -212,7 +206,7 @@ class LogisticRegression(Logistic):
     def __init__(
         self, rows: Array, workers: int, seed: int, *, lam: float = 1e-2, **options: Any
     ) -> None:
-        self._lam = number("lam", lam, above=True)
+        self._lam = require_number("lam", lam, above=True)
         super().__init__(rows, workers, seed, penalty=Ridge(self._lam), **options)
 
     @property
@@ -224,7 +218,7 @@ class LogisticRegression(Logistic):
         """The minimiser x* of f, float64 (d,), read only; computed on first access."""
         x, penalty = np.zeros(self.layout.size), self._lam * np.eye(self.layout.size)
         hessian = loss_hessian
-        return newton(self.full_gradient, lambda x: hessian(self._wide, x) + penalty, x)
+        return newton(self.full_gradient, lambda x: hessian(self._rows64, x) + penalty, x)
 
 
 @problems.register("breast_cancer")
@@ -244,6 +238,6 @@ def logistic_nonconvex(workers: int, seed: int, *, alpha: float = 0.1, **options
 
     Its weight is `alpha` > 0; `options` as in `Logistic`, 16 rows per gradient by default.
     """
-    penalty = Valleys(number("alpha", alpha, above=True))  # the nonconvex penalty
+    penalty = Valleys(require_number("alpha", alpha, above=True))  # the nonconvex penalty
     options = {"name": "logistic_nonconvex", **options}
     return Logistic.from_arrays(*load("breast_cancer"), workers, seed, penalty=penalty, **options)

@@ -15,9 +15,7 @@ Notation
         a, y: the input and label columns of a row
         z: logits, one vector per label
         e: dl/dz
-        `w`, `g`: parameter arrays and their gradients
         `batch.shift`: a per-worker constant in the gradient, which adds heterogeneity
-        `v`: some rows of the data
 Known exactly
         the gradient variance, computed from the per-sample gradients of all rows
 """
@@ -38,7 +36,7 @@ from mpiddl.layout import Layout
 from mpiddl.problems import READY, Event
 from mpiddl.problems.base import QUIET
 from mpiddl.problems.finite_sum import FiniteSum
-from mpiddl.problems.parts import Part, Steps, finished
+from mpiddl.problems.parts import Layer, Steps, finished
 from mpiddl.problems.parts.entropy import cross_entropy, cross_entropy_slope
 from mpiddl.problems.penalty import Ridge
 from mpiddl.problems.sampling import Batch
@@ -53,11 +51,9 @@ class Network(FiniteSum):
 
     Parameters
     ----------
-    name, workers, seed
-        As in `Base`.
     rows, held_out : float64 (m, p + labels)
         Training and test rows: the inputs, followed by class labels in 0 .. C-1.
-    model : Part
+    model : Layer
         From (b, p) to (b, C), or to (b, .., C) with one output per label.
     lam : float
         Weight of the penalty, at least 0.
@@ -79,7 +75,7 @@ class Network(FiniteSum):
         seed: int,
         rows: Array,
         held_out: Array,
-        model: Part,
+        model: Layer,
         lam: float,
         *,
         labels: int = 1,
@@ -112,7 +108,7 @@ class Network(FiniteSum):
         """Return x0 (d,); each layer is initialized from its own random stream."""
         x = np.zeros(self.layout.size)
         streams = (stream(self.seed, Purpose.START, k) for k in count())
-        self._model.begin(self._arrays(x), streams)  # begin: initialize the parameters
+        self._model.initialize(self._arrays(x), streams)
         return x.astype(self.dtype)
 
     def _arrays(self, x: Array) -> list[Array]:
@@ -128,8 +124,7 @@ class Network(FiniteSum):
         """Return the outputs (k, C) for the rows `v`, and their classes (k,)."""
         (a, y), w = self._split_labels(v), self._arrays(x)
         pieces = (a[k : k + PIECE] for k in range(0, max(len(a), 1), PIECE))
-        # ahead: the forward pass; finished: run it to the end, ignoring its events
-        z = np.concatenate([finished(self._model.ahead(w, piece))[0] for piece in pieces])
+        z = np.concatenate([finished(self._model(w, piece))[0] for piece in pieces])
         return z.reshape(len(y), z.shape[-1]), y
 
     def _forward_backward(
@@ -137,10 +132,10 @@ class Network(FiniteSum):
     ) -> Steps[None]:
         """Run forward and backward; write `scale` times the summed row gradients into `g`."""
         a, y = self._split_labels(v)
-        z, kept = yield from self._model.ahead(w, a)
+        z, kept = yield from self._model(w, a)
         e = cross_entropy_slope(z.reshape(len(y), z.shape[-1]), y)
         e *= scale / self._labels
-        yield from self._model.behind(w, kept, e.reshape(z.shape), g)  # behind: the backward pass
+        yield from self._model.backpropagate(w, kept, e.reshape(z.shape), g)
 
     def _gradient_events(
         self, v: Array, batch: Batch, x: Array, out: Array
@@ -156,7 +151,7 @@ class Network(FiniteSum):
         for event, layer in self._forward_backward(
             v, batch.scale, self._arrays(x), self._arrays(out)
         ):
-            if event is READY and (penalised or batch.shift):  # READY: a layer's gradient is final
+            if event is READY and (penalised or batch.shift):
                 g = out[self._spans[layer]]
                 if penalised:
                     g += self._penalty.slope(x[self._spans[layer]])

@@ -3,12 +3,7 @@
     f(x) = sum_j (L/2) x_j^2/(1 + x_j^2)       f_j' = L x_j/(1 + x_j^2)^2
     f_j'' = L (1 - 3 x_j^2)/(1 + x_j^2)^3      in [-L/4, L]: L at 0, -L/4 at 1
 
-Notation
-        L: `_scale`
-        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
-        sigma2: gradient variance
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
-        `_value`, `_slope`: the loss and its gradient
+Notation L: `_scale`
 Known exactly
         smooth with L, not convex (mu unknown), unique minimum f(0) = 0, |f_j'| <= 0.3248 L.
 """
@@ -21,7 +16,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems import problems
-from mpiddl.problems.base import number, whole
+from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.synthetic import Synthetic
 
 __all__ = ["NonConvex", "valley", "valley_slope"]
@@ -52,26 +47,19 @@ class NonConvex(Synthetic):
 
     Parameters
     ----------
-    workers, seed : int
-        Number n of workers, and the random seed.
     d : int
         Number of parameters, at least 1.
     L : float
         Smoothness, above 0.
     **options
         sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range; the message names it.
     """
 
     def __init__(
         self, workers: int, seed: int, *, d: int = 10, L: float = 1.0, **options: Any
     ) -> None:
-        self._scale = number("L", L, above=True)
-        d = whole("d", d, 1)  # whole: validate an integer option against its minimum
+        self._scale = require_number("L", L, above=True)
+        d = require_integer("d", d, 1)
         super().__init__("nc", workers, seed, d=d, curvature=(self._scale, None), **options)
         self.optimum = np.zeros(d)
 

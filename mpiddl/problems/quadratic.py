@@ -4,12 +4,7 @@
     spec   f(x) = 1/2 sum_j a_j x_j^2       L = max a, mu = min a
     het    the same with zeta2 = 1: f_i = f + <s_i, x>, minimised at -s_i/a
 
-Notation
-        a: `_spectrum` (d,)
-        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
-        sigma2: gradient variance
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
-        `_value`, `_slope`: the loss and its gradient
+Notation a: `_spectrum` (d,)
 Why     under a fixed step size the mean and the covariance of a linear method follow linear
         recursions, so that the expected error is known exactly.
 """
@@ -23,7 +18,7 @@ import numpy as np
 from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
-from mpiddl.problems.base import number, whole
+from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.synthetic import Synthetic
 
 __all__ = ["SPECTRUM", "Quadratic", "het", "iso", "spec", "spectrum_of"]
@@ -42,7 +37,7 @@ def spectrum_of(values: Any, *, above: bool = False) -> list[float]:
     entries = np.atleast_1d(np.array(values, dtype=object))  # ragged input is rejected below
     if entries.size and all(type(value) is float and 0 < value < np.inf for value in entries):
         return list(entries)  # long spectra: the general check is ten times slower
-    found = [number("spectrum", value, above=above) for value in entries]
+    found = [require_number("spectrum", value, above=above) for value in entries]
     if not found:
         raise ConfigurationError("spectrum = (): needs at least one number")
     return found
@@ -55,17 +50,10 @@ class Quadratic(Synthetic):
     ----------
     name : str
         Name of the problem in results.
-    workers, seed : int
-        Number n of workers, and the random seed.
     spectrum : sequence of float, (d,)
         The a_j, each at least 0.
     **options
         sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range; the message names it.
     """
 
     def __init__(self, name: str, workers: int, seed: int, spectrum: Any, **options: Any) -> None:
@@ -78,8 +66,7 @@ class Quadratic(Synthetic):
         return 0.5 * float(self._spectrum @ (x * x))
 
     def _slope(self, x: Array, out: Array, span: slice) -> None:
-        # _resident: the array on the device of x
-        namespace(x).multiply(self._resident(self._spectrum, x)[span], x, out=out)
+        namespace(x).multiply(self._on_device(self._spectrum, x)[span], x, out=out)
 
 
 @problems.register("iso")
@@ -88,8 +75,7 @@ def iso(workers: int, seed: int, *, d: int = 10, L: float = 1.0, **options: Any)
 
     f(x) = (L/2) |x|^2 over `d` parameters, L > 0; `options` as in `Synthetic`.
     """
-    # whole: validate an integer option against its minimum
-    spectrum = (number("L", L, above=True),) * whole("d", d, 1)
+    spectrum = (require_number("L", L, above=True),) * require_integer("d", d, 1)
     return Quadratic("iso", workers, seed, spectrum, **options)
 
 

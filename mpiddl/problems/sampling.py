@@ -10,9 +10,7 @@ With replicated data or equal shards, the mean of n gradients of b rows each equ
 over those n b rows, so the effective batch size is n b. With full batches (`batch=None`), the mean
 is grad f even for unequal shards.
 
-Notation
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
-        n w_i: the weight of worker i's shard; 1 for replicated data or equal shards
+Notation n w_i: the weight of worker i's shard; 1 for replicated data or equal shards
 """
 
 from __future__ import annotations
@@ -25,7 +23,7 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
-from mpiddl.problems.base import Base, whole
+from mpiddl.problems.base import Base, require_integer
 from mpiddl.problems.sharding import disjoint, replicated
 
 __all__ = ["Batch", "Sampled"]
@@ -54,8 +52,6 @@ class Sampled(Base):
 
     Parameters
     ----------
-    name, workers, seed, layout, dtype, zeta2
-        As in `Base`.
     rows : float64 (m, p)
         One sample per row, with its label, class or target in the last column.
     sharding : {"replicated", "disjoint"}
@@ -87,8 +83,7 @@ class Sampled(Base):
     ) -> None:
         super().__init__(name, workers, seed, layout, dtype, zeta2)
         self._rows = rows.astype(self.dtype, order="C", copy=False)
-        # whole: validate an integer option against its minimum
-        self._batch = None if batch is None else whole("batch", batch, 1)
+        self._batch = None if batch is None else require_integer("batch", batch, 1)
         if sharding == "disjoint":
             labels = rows[:, -1] if sort else None
             self._shards = disjoint(len(rows), workers, seed, labels)
@@ -101,7 +96,7 @@ class Sampled(Base):
             )
 
     @cached_property
-    def _wide(self) -> Array:
+    def _rows64(self) -> Array:
         """The rows in float64, for measurements."""
         return self._rows.astype(np.float64, copy=False)
 
@@ -121,7 +116,7 @@ class Sampled(Base):
 
     def _shard(self, worker: int) -> tuple[float, Array]:
         """Return n w_i and the rows of one worker, float64 (m_i, p)."""
-        return self._shards.weights[worker], self._wide[self._shards.rows[worker]]
+        return self._shards.weights[worker], self._rows64[self._shards.rows[worker]]
 
     def _sampled(self, weight: float) -> float:
         """Return the variance factor (n w_i)^2/b of shard i, or 0 for full batches."""

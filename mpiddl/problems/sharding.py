@@ -16,7 +16,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from mpiddl.arrays import Array, Purpose, stream
-from mpiddl.problems.base import whole
+from mpiddl.problems.base import require_integer
 
 __all__ = ["Shards", "disjoint", "replicated"]
 
@@ -47,9 +47,8 @@ class Shards:
 
 def replicated(samples: int, workers: int) -> Shards:
     """Return all `samples` rows for each of `workers`; ConfigurationError below 1."""
-    # whole: validate an integer option against its minimum
-    rows = np.arange(whole("samples", samples, 1))
-    workers = whole("workers", workers, 1)
+    rows = np.arange(require_integer("samples", samples, 1))
+    workers = require_integer("workers", workers, 1)
     return Shards((rows,) * workers, (1.0,) * workers, shared=True)
 
 
@@ -60,8 +59,6 @@ def disjoint(samples: int, workers: int, seed: int, labels: Array | None = None)
     ----------
     samples, workers : int
         Number m of rows and n of shards, each at least 1; the first m mod n shards are longer.
-    seed : int
-        Random seed of the run.
     labels : (m,) or None
         If given, rows are sorted by label before splitting, which maximizes the label skew. Rows
         with the same label stay shuffled.
@@ -71,7 +68,10 @@ def disjoint(samples: int, workers: int, seed: int, labels: Array | None = None)
     ConfigurationError
         If `samples` or `workers` is below 1.
     """
-    samples, workers = whole("samples", samples, 1), whole("workers", workers, 1)
+    samples, workers = (
+        require_integer("samples", samples, 1),
+        require_integer("workers", workers, 1),
+    )
     order = stream(seed, Purpose.SHARDS).permutation(samples)
     if labels is not None:
         order = order[np.argsort(labels[order], kind="stable")]

@@ -7,10 +7,6 @@ Notation
         a: `_steepness`
         c: `_tilt`
         mu: `_mu`
-        noise, shifts s_i: Gaussian noise and a per-worker constant in the gradient (synthetic.py)
-        sigma2: gradient variance
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
-        `_value`, `_slope`: the loss and its gradient
 Known exactly
         L = a/4 + mu, attained at 0; mu, approached as |x| grows; x* (equal entries) by Newton
 Why     f' is nonlinear, so noise biases the mean iterate. The number of local steps therefore
@@ -26,8 +22,8 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.problems import problems
-from mpiddl.problems.base import number, whole
-from mpiddl.problems.logistic import refusals
+from mpiddl.problems.base import require_integer, require_number
+from mpiddl.problems.logistic import error_probabilities
 from mpiddl.problems.minimum import newton
 from mpiddl.problems.synthetic import Synthetic
 
@@ -42,19 +38,12 @@ class Softplus(Synthetic):
 
     Parameters
     ----------
-    workers, seed : int
-        Number n of workers, and the random seed.
     d : int
         Number of parameters, at least 1.
     a, c, mu : float
         Steepness, above 0; tilt; strong convexity, above 0.
     **options
         sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range; the message names it.
     """
 
     def __init__(
@@ -68,10 +57,13 @@ class Softplus(Synthetic):
         mu: float = 0.1,
         **options: Any,
     ) -> None:
-        self._steepness, self._mu = number("a", a, above=True), number("mu", mu, above=True)
-        self._tilt = number("c", c, -np.inf)
+        self._steepness, self._mu = (
+            require_number("a", a, above=True),
+            require_number("mu", mu, above=True),
+        )
+        self._tilt = require_number("c", c, -np.inf)
         curvature = (self._steepness / 4 + self._mu, self._mu)
-        d = whole("d", d, 1)  # whole: validate an integer option against its minimum
+        d = require_integer("d", d, 1)
         super().__init__("softplus", workers, seed, d=d, curvature=curvature, **options)
         minimiser = newton(self._derivative, self._hessian, np.zeros(1))
         self.optimum = np.full(d, minimiser[0])
@@ -79,10 +71,10 @@ class Softplus(Synthetic):
 
     def _derivative(self, x: Array) -> Array:
         # refusals(z) = 1/(1 + exp(z)) = q(-z)
-        return refusals(-self._steepness * x) - self._tilt + self._mu * x
+        return error_probabilities(-self._steepness * x) - self._tilt + self._mu * x
 
     def _hessian(self, x: Array) -> Array:
-        q = refusals(self._steepness * x)
+        q = error_probabilities(self._steepness * x)
         return np.diag(self._steepness * q * (1.0 - q) + self._mu)
 
     def _value(self, x: Array) -> float:

@@ -5,8 +5,6 @@
 Notation
         s_i: `_shifts[i]`, all entries equal, see base.py
         sigma2/d: `_deviation` squared
-        sigma2: gradient variance
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 Known exactly
         zeta2, at every x. The noise has E|.|^2 = sigma2 at every x and is independent over
         workers and steps.
@@ -24,7 +22,7 @@ from mpiddl.arrays import Array, Purpose, namespace, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Constants, Event
-from mpiddl.problems.base import QUIET, Base, number, whole
+from mpiddl.problems.base import QUIET, Base, require_integer, require_number
 
 __all__ = ["Synthetic"]
 
@@ -44,8 +42,6 @@ class Synthetic(Base):
 
     Parameters
     ----------
-    name, workers, seed, dtype
-        As in `Base`.
     d : int
         Number of parameters, at least 1.
     curvature : tuple of (float, float or None)
@@ -58,11 +54,6 @@ class Synthetic(Base):
         The norm |x0|; all entries of x0 are equal.
     layers : int
         Number of nearly equal layers into which x is split, 1 to d.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range; the message names it.
     """
 
     optimum: Array | None
@@ -81,12 +72,11 @@ class Synthetic(Base):
         layers: int = 1,
         dtype: Any = np.float64,
     ) -> None:
-        # whole: validate an integer option against its minimum
-        layout = _pieces(d, whole("layers", layers, 1))
+        layout = _pieces(d, require_integer("layers", layers, 1))
         super().__init__(name, workers, seed, layout, dtype, zeta2)
-        self._sigma2 = number("sigma2", sigma2)
+        self._sigma2 = require_number("sigma2", sigma2)
         self._deviation = sqrt(self._sigma2 / d)
-        self._start = np.full(d, number("radius", radius) / sqrt(d), dtype=self.dtype)
+        self._start = np.full(d, require_number("radius", radius) / sqrt(d), dtype=self.dtype)
         self.constants = Constants(*curvature, self._sigma2, self._zeta2, f_star=0.0)
 
     def _value(self, x: Array) -> float:
@@ -116,12 +106,12 @@ class Synthetic(Base):
         """Write g_i at `x` (d,) into `out` (d,), yielding the events of `Problem.gradient`."""
         layers, batch = range(len(self._spans)), namespace(x).asarray(batch)
         for layer in layers:
-            yield NEED, layer  # NEED: a layer of x is about to be read
+            yield NEED, layer
         for layer in reversed(layers):
             span = self._spans[layer]
             self._differentiate(x[span], out[span], span)
             out[span] += batch[span]
-            yield READY, layer  # READY: a layer's gradient is final
+            yield READY, layer
 
     @QUIET  # no NumPy warnings for overflow or NaN
     def _differentiate(self, x: Array, out: Array, span: slice) -> None:

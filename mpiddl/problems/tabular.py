@@ -8,10 +8,7 @@ Notation
         n: workers; b: batch size; d: parameters; L: smoothness; mu: strong convexity
         A_i: the m_i rows of shard i, for softmax with a column of ones
         n w_i: its weight, with w_i = m_i / m for disjoint shards
-        sigma2: gradient variance
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
         Lmax: per-sample smoothness
-        `v`: some rows of the data
 Ridge     L, mu  = those of `LeastSquares`, plus lam; sigma2 is unbounded
 Softmax   L      = max_i n w_i maxeig(A_i'A_i)/(2 m_i) + lam, because the Hessian in z is at most
                    1/2 (Bohning 1992); mu = lam
@@ -26,7 +23,7 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl.problems.base import number
+from mpiddl.problems.base import require_number
 from mpiddl.problems.least_squares import LeastSquares
 from mpiddl.problems.minimum import newton
 from mpiddl.problems.network import PIECE, Network
@@ -52,7 +49,7 @@ class RidgeRegression(LeastSquares):
         self, name: str, workers: int, seed: int, rows: Array, *, lam: float = 1e-2, **options: Any
     ) -> None:
         super().__init__(name, workers, seed, rows, **options)
-        self._lam = number("lam", lam, above=True)
+        self._lam = require_number("lam", lam, above=True)
         self._penalty = Ridge(self._lam)
 
     @cached_property
@@ -67,7 +64,7 @@ class RidgeRegression(LeastSquares):
     @cached_property
     def optimum(self) -> Array:
         """The minimiser x* of f, float64 (d,), read only."""
-        a, y = self._wide[:, :-1], self._wide[:, -1]  # _wide: all rows in float64
+        a, y = self._rows64[:, :-1], self._rows64[:, -1]
         x = np.linalg.solve(a.T @ a + len(a) * self._lam * np.eye(a.shape[1]), a.T @ y)
         x.flags.writeable = False
         return x
@@ -78,8 +75,6 @@ class SoftmaxRegression(Network):
 
     Parameters
     ----------
-    name, workers, seed
-        As in `Base`.
     rows : float64 (m, p + 1)
         The features, with the class 0 .. C-1 in the last column.
     held_out : float64 (k, p + 1), optional
@@ -101,7 +96,7 @@ class SoftmaxRegression(Network):
         lam: float = 1e-2,
         **options: Any,
     ) -> None:
-        self._lam = number("lam", lam, above=True)
+        self._lam = require_number("lam", lam, above=True)
         self.classes = int(rows[:, -1].max()) + 1
         model = perceptron(rows.shape[1] - 1, self.classes)
         held_out = rows[:0] if held_out is None else held_out
@@ -136,7 +131,7 @@ class SoftmaxRegression(Network):
 
     def _hessian(self, x: Array) -> Array:
         """Return the Hessian of f at x, (d, d)."""
-        a, p = self._design(self._wide), softmax(self._outputs(self._wide, x)[0])
+        a, p = self._design(self._rows64), softmax(self._outputs(self._rows64, x)[0])
         hessian = np.zeros((x.size, x.size))
         for k in range(0, len(a), PIECE):  # in chunks: all rows at once would take m d numbers
             outer = a[k : k + PIECE, :, np.newaxis] * p[k : k + PIECE, np.newaxis, :]

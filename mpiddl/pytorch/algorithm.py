@@ -16,10 +16,10 @@ import torch
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.arrays import Array
 from mpiddl.compression import ChannelState, Key
-from mpiddl.compression.direct import Direct, DirectLine
+from mpiddl.compression.direct import Direct, DirectState
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
-from mpiddl.optim import Optimizers, Rule, optimizers
+from mpiddl.optim import OptimizerConfig, Optimizers, optimizers
 from mpiddl.optim.sgd import SGD
 from mpiddl.pytorch.state import to_arrays, to_tensors
 from mpiddl.pytorch.tensors import as_tensor
@@ -99,12 +99,12 @@ class _InPlace(Identity):
 
     in_place: ClassVar[bool] = True
 
-    def open(self, like: Array, key: Key, contracts: bool) -> ChannelState:
+    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         return _InPlaceState(self, like[:0], key)
 
 
-class _InPlaceState(DirectLine):
-    def rounds(self, v: Array) -> Generator[Array, Array, Array]:
+class _InPlaceState(DirectState):
+    def average(self, v: Array) -> Generator[Array, Array, Array]:
         return (yield v)
 
 
@@ -141,13 +141,13 @@ class Algorithm:
             )
         self.collective = isinstance(architecture, AllReduce) and not sync.staleness
         self.averages_gradients = self.collective and sync.period == 1 and outer is None
-        seats = Optimizers(_External(), _outer(outer))
-        self.checked = self.variant = replace(parsed, seats=seats)
+        optimizers = Optimizers(_External(), _outer(outer))
+        self.checked = self.variant = replace(parsed, optimizers=optimizers)
         if self.averages_gradients:
             if str(channel).startswith(("ef+", "ef:")):
                 channel = parse_channel("efg" + str(channel)[2:])
-            self.variant = replace(parsed, channel=channel, seats=Optimizers(None, Deliver()))
-            if getattr(channel, "on_gradients", False) or not channel.remembers:
+            self.variant = replace(parsed, channel=channel, optimizers=Optimizers(None, Deliver()))
+            if getattr(channel, "on_gradients", False) or not channel.has_residual:
                 self.checked = self.variant
         self.text = f"{sync} / {architecture} / {channel} / {parsed.schedule}"
         self.warmup = 0
@@ -157,11 +157,11 @@ class Algorithm:
                 self.warmup = max(sync.after - 1, 0)
 
 
-def _outer(outer: Any) -> Rule:
+def _outer(outer: Any) -> OptimizerConfig:
     if outer is None:
         return SGD(1)
     if isinstance(outer, str) or hasattr(outer, "whole_layers"):
-        rule: Rule = optimizers.parse(outer) if isinstance(outer, str) else outer
+        rule: OptimizerConfig = optimizers.parse(outer) if isinstance(outer, str) else outer
         return rule
     if isinstance(outer, torch.optim.Optimizer) and len(outer.param_groups) == 1:
         kind, group = type(outer), outer.param_groups[0]

@@ -33,14 +33,14 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.cloning import TENSOR_HOOKS, clone, joined
 from mpiddl.pytorch.graph import is_reentrant, nodes_of, reads_detached
 
-__all__ = ["Copy", "differentiate", "learnt", "trainable"]
+__all__ = ["Copy", "differentiate", "trainable", "trainable_parameters"]
 
 # A write through `.data` leaves no trace but the values. Checksums detect it: in every step for
 # models up to SMALL bytes, and otherwise in the first steps and every PERIOD steps.
 SMALL, PERIOD = 2**18, 64
 
 
-def learnt(module: Any) -> dict[str, Any]:
+def trainable_parameters(module: Any) -> dict[str, Any]:
     """Return the trainable parameters of `module` by name; shared parameters appear once."""
     return {
         name: parameter for name, parameter in module.named_parameters() if parameter.requires_grad
@@ -50,7 +50,7 @@ def learnt(module: Any) -> dict[str, Any]:
 def trainable(module: Any, loss: Any) -> dict[str, Any]:
     """Return the trainable parameters of `module`, followed by those of `loss`, by name."""
     found: dict[str, Any] = {}
-    for path, parameter in learnt(joined(module, loss)).items():
+    for path, parameter in trainable_parameters(joined(module, loss)).items():
         name = path.removeprefix("module.")
         while name in found:  # the module has a submodule named loss
             name = f"loss.{name}"
@@ -71,7 +71,7 @@ def differentiate(loss: Any) -> None:
 class Copy:
     """A copy of `module` that is backed by flat vectors and reports when gradients are ready.
 
-    `loss` is copied with it. Call `lie_in` before using either.
+    `loss` is copied with it. Call `bind` before using either.
     """
 
     def __init__(self, module: Any, loss: Any = None) -> None:
@@ -97,7 +97,7 @@ class Copy:
         self._ready: SimpleQueue[int | Future[None]] = SimpleQueue()
         self._running: list[Future[None]] = []
 
-    def lie_in(self, x: Array, g: Array) -> None:
+    def bind(self, x: Array, g: Array) -> None:
         """Make the parameters views of `x` (d,) and the gradients views of `g` (d,); zero `g`."""
         g[...] = 0  # autograd accumulates into existing gradients
         if x is not self._x or g is not self._g:
@@ -130,7 +130,7 @@ class Copy:
         return [*map(bytes if self._x.nbytes <= SMALL else crc32, self._bits)]  # a copy is faster
 
     def _check_unchanged(self) -> None:
-        """Raise ConfigurationError if the module changed a parameter since `lie_in`."""
+        """Raise ConfigurationError if the module changed a parameter since `bind`."""
         changed = []
         if self._current_versions() != self._versions:
             for name, one, value in zip(self.names, self.layers, self._values, strict=True):

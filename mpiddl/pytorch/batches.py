@@ -17,10 +17,10 @@ import numpy as np
 import torch
 from torch.utils import data
 
-from mpiddl.agreement import digest
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.seeding import seeded
+from mpiddl.runtime.agreement import digest
 
 __all__ = ["Epochs", "check_loader", "contents", "fetch", "leaves", "pair", "uniform_rows"]
 

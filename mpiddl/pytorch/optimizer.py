@@ -20,7 +20,7 @@ from mpiddl.pytorch.reducer import Reducer, after_backward
 from mpiddl.pytorch.state import readable, to_arrays, to_tensors
 from mpiddl.pytorch.tensors import on_stream
 from mpiddl.replica import Replica
-from mpiddl.session import Session
+from mpiddl.runtime.session import Session
 
 __all__ = ["DistributedOptimizer"]
 
@@ -101,7 +101,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             self._driver.wait(initial, "the broadcast of the parameters")
             self._start(algorithm.variant, flat.layout, plan, self._replica(vector), seed)
             self._reducer = Reducer(flat, self._core)
-        self._local = [(lane.inner, lane.outer) for lane in self._core.lanes]
+        self._local = [(bucket.inner, bucket.outer) for bucket in self._core.buckets]
         self._hooks = [
             parameter.register_post_accumulate_grad_hook(partial(self._on_gradient, layer))
             for layer, parameter in enumerate(flat.parameters)
@@ -117,9 +117,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         if self._algorithm.averages_gradients:
             return Replica.of_gradient(vector)
         self._flat.move_into(self._flat.views(vector))
-        # sees: ranks read each other's updates from shared memory
-        shared = self._comm if self._algorithm.variant.architecture.sees else None
-        replica = Replica(vector, accumulate=False, moves=True, near=shared)
+        shared = self._comm if self._algorithm.variant.architecture.shares_memory else None
+        replica = Replica(vector, accumulate=False, local_steps=True, shared_comm=shared)
         self._views = self._flat.views(replica.x)
         self._flat.move_into(self._views)
         return replica
@@ -207,8 +206,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     def _begin_reduction(self) -> None:
         self._in_backward = True
         if self._algorithm.warmup:
-            for lane in self._core.lanes:
-                lane.inner, lane.outer = None, Deliver(lane.g)
+            for bucket in self._core.buckets:
+                bucket.inner, bucket.outer = None, Deliver(bucket.g)
             self._rewind()
 
     def _end_reduction(self) -> None:
@@ -217,8 +216,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             if self._has_buffers:
                 self._driver.wait(self._broadcast_buffers(), "the broadcast of the buffers")
         if self._algorithm.warmup:
-            for lane, optimizers in zip(self._core.lanes, self._local, strict=True):
-                lane.inner, lane.outer = optimizers
+            for bucket, optimizers in zip(self._core.buckets, self._local, strict=True):
+                bucket.inner, bucket.outer = optimizers
         self._in_backward, self._reduced = False, True
 
     def _rewind(self) -> None:
@@ -227,8 +226,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self._flat.move_into(self._views)
         core.replica.anchor[...] = core.replica.x
         core.begun = core.clock = self.steps
-        for lane in core.lanes:
-            lane.skip(self.steps - 1)
+        for bucket in core.buckets:
+            bucket.skip(self.steps - 1)
 
     def _broadcast_buffers(self) -> Task[None]:
         return broadcast_tensors(self.model.buffers() if self._has_buffers else (), self._broadcast)

@@ -8,7 +8,7 @@ from typing import Any
 import torch
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.session import Session
+from mpiddl.runtime.session import Session
 
 __all__ = ["MANAGED", "named_parameters", "refuse_loading", "require_available"]
 

@@ -27,19 +27,19 @@ import torch
 from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
-from mpiddl.agreement import DATA, digest
-from mpiddl.arrays import Array, parts
+from mpiddl.arrays import Array, block_slices
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Constants, Event
-from mpiddl.problems.base import whole
+from mpiddl.problems.base import require_integer
 from mpiddl.problems.sampling import Batch, Sampled
 from mpiddl.pytorch.accuracy import correct
-from mpiddl.pytorch.backward import Copy, differentiate, learnt, trainable
+from mpiddl.pytorch.backward import Copy, differentiate, trainable, trainable_parameters
 from mpiddl.pytorch.batches import Epochs, check_loader, contents, fetch, leaves, pair, uniform_rows
 from mpiddl.pytorch.cloning import joined
 from mpiddl.pytorch.module_state import State, changes, restore
 from mpiddl.pytorch.seeding import seeded
+from mpiddl.runtime.agreement import DATA, digest
 
 __all__ = ["TorchProblem"]
 
@@ -111,9 +111,11 @@ class TorchProblem(Sampled):
                 "fixed shards: omit sharding='disjoint', or use a uniform sampler with order='auto'"
             )
         # the batches to evaluate, if workers follow the sampler
-        self._epoch = Epochs(loader, whole("seed", seed, 0)).first() if uniform is None else []
+        self._epoch = (
+            Epochs(loader, require_integer("seed", seed, 0)).first() if uniform is None else []
+        )
         self._indices = np.concatenate(self._epoch) if uniform is None else uniform
-        if self._indices.size < whole("workers", workers, 1):
+        if self._indices.size < require_integer("workers", workers, 1):
             raise ConfigurationError(
                 f"only {self._indices.size} samples for {workers} workers: use fewer workers"
             )
@@ -147,7 +149,7 @@ class TorchProblem(Sampled):
         return self._start.copy()
 
     def agreed(self) -> dict[str, Any]:
-        """Return what ranks must agree on besides the options; see `mpiddl.agreement`."""
+        """Return what ranks must agree on besides the options; see `mpiddl.runtime.agreement`."""
         with self._seeded():
             self._fetch(self.batch(0, 0)[2].rows)  # so that servers too reject a wrong batch type
         both = joined(self._module, self._loss)
@@ -185,7 +187,6 @@ class TorchProblem(Sampled):
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,), yielding the events of `Problem.gradient`."""
         worker, step, drawn = batch
-        # NEED: a layer of x is about to be read
         yield from ((NEED, layer) for layer in range(len(self._spans)))
         with ExitStack() as seeds:  # closed when the backward pass ends
             seeds.enter_context(self._seeded(worker, step))
@@ -193,7 +194,7 @@ class TorchProblem(Sampled):
                 if worker not in self._copies:
                     self._copies[worker] = self._copy({})
                 copy = self._copies[worker]
-                copy.lie_in(x, out)
+                copy.bind(x, out)
                 samples = self._fetch(drawn.rows)
                 loss = _forward(copy.module, copy.loss, samples)
                 if (weight := drawn.rows.size * drawn.scale) != 1:
@@ -205,7 +206,7 @@ class TorchProblem(Sampled):
                 for layer in chain([last], layers):
                     if drawn.shift:
                         out[self._spans[layer]] += drawn.shift
-                    yield READY, layer  # READY: a layer's gradient is final
+                    yield READY, layer
 
     def _copy(self, state: State) -> Copy:
         """Return a copy of the module and the loss with `state`, in the modes for training."""
@@ -217,7 +218,11 @@ class TorchProblem(Sampled):
             )
         for part in copy.both.modules():
             names = vars(part).pop(MODES, ())
-            if names and learnt(part) and not any(one.training for one in part.modules()):
+            if (
+                names
+                and trainable_parameters(part)
+                and not any(one.training for one in part.modules())
+            ):
                 for name, one in part.named_modules():
                     one.training = name in names
         restore(copy.both, state)
@@ -409,12 +414,12 @@ class TorchProblem(Sampled):
             values, g = np.empty_like(out), out
         values[...] = np.reshape(x, values.shape)
         with self._evaluating(values, owned=True) as copy:
-            copy.lie_in(values, g)
+            copy.bind(values, g)
             for rows in batches:
                 loss = self._mean(copy.module, rows, copy.loss)
                 differentiate(loss * (self._weight(rows) * batch.scale))
             copy.collect()
-        for span in parts(out.size):  # in ascending order, no unread entry is overwritten
+        for span in block_slices(out.size):  # in ascending order, no unread entry is overwritten
             out[span] = g[span].astype(np.float64) + batch.shift
         return out
 
@@ -518,7 +523,7 @@ def _check_module(module: Any, loss: Any) -> None:
             f"loss = {loss!r}: must be a function or an instance, such as nn.CrossEntropyLoss()"
         )
     both = joined(module, loss)
-    layers, tensors = [*learnt(both).values()], [*both.parameters(), *both.buffers()]
+    layers, tensors = [*trainable_parameters(both).values()], [*both.parameters(), *both.buffers()]
     kinds = {str(one.dtype).removeprefix("torch.") for one in layers}
     for wrong, why in (
         (not layers, "the module has no trainable parameters: set requires_grad on at least one"),
@@ -547,7 +552,11 @@ def _check_module(module: Any, loss: Any) -> None:
         if wrong:
             raise ConfigurationError(why)
     for name, one in both.named_modules():
-        if isinstance(one, nn.Embedding | nn.EmbeddingBag) and one.max_norm and learnt(one):
+        if (
+            isinstance(one, nn.Embedding | nn.EmbeddingBag)
+            and one.max_norm
+            and trainable_parameters(one)
+        ):
             raise ConfigurationError(
                 f"{name} has max_norm, which modifies its weight in place, differently on each "
                 "worker: omit max_norm and apply torch.renorm to the embeddings in forward"
@@ -561,7 +570,7 @@ def _check_aliases(module: Any) -> None:
     for path, part in module.named_modules():
         if not part._forward_pre_hooks:  # these recompute attributes, as for spectral_norm
             named += [(f"{path}.{name}", value) for name, value in vars(part).items()]
-    own = {*map(id, learnt(module).values())}
+    own = {*map(id, trainable_parameters(module).values())}
     storages: dict[int, list[tuple[str, Any]]] = {}
     for name, one in named:
         dense = isinstance(one, torch.Tensor) and one.layout == torch.strided

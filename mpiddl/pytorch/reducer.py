@@ -64,8 +64,8 @@ class Reducer:
         self.allreduce = collective("auto" if auto else "recursive_doubling")
         self.compresses = str(core.variant.channel) != "identity"
         self.means: dict[int, tuple[Any, int]] = {}  # by layer: the last `.grad`, and its version
-        for lane in core.lanes:
-            lane.checks_finite = self.compresses  # a plain sum propagates an overflow by itself
+        for bucket in core.buckets:
+            bucket.checks_finite = self.compresses  # a plain sum propagates an overflow by itself
 
     def accumulated(self, layer: int) -> None:
         """Note that `layer` has a local gradient."""
@@ -88,7 +88,7 @@ class Reducer:
         """Take the gradient of `layer`, and start the buckets that are complete."""
         core = self.core
         if layer > self.next and any(
-            one.pushed == core.clock for one in core.lanes.touching(layer)
+            one.pushed == core.clock for one in core.buckets.touching(layer)
         ):
             raise ConfigurationError(
                 f"parameter {core.layout.names[layer]} got a second gradient in one backward pass, "
@@ -156,6 +156,6 @@ class Reducer:
         core = self.core
         core.finite = True
         if self.compresses:
-            for lane in core.lanes:
-                if not finite(lane.g):
-                    core.open(lane)
+            for bucket in core.buckets:
+                if not finite(bucket.g):
+                    core.open(bucket)

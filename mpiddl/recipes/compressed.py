@@ -25,8 +25,8 @@ __all__ = [
     "one_bit_sgd",
     "qsgd",
     "qsparse_local_sgd",
-    "terngrad",
     "sparse_ternary",
+    "terngrad",
 ]
 
 

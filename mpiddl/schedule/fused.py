@@ -38,11 +38,6 @@ class Fused(Described):
     ----------
     size : str
         A positive number followed by B, KB, MB or GB (powers of 1024), such as "25MB".
-
-    Raises
-    ------
-    ConfigurationError
-        If `size` is not of that form.
     """
 
     size: str

@@ -13,7 +13,6 @@ Idea    Dynamic programming. Messages are sent sequentially, last layers first. 
         Making each message as long as possible, from the first layer on, gives an optimal plan with
         the fewest messages
 Notation
-        l: layer
         r_i: `ready`
         a: `alpha`
         b: `beta`

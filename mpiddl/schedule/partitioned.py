@@ -39,11 +39,6 @@ class Partitioned(Described):
         Maximum chunk size, in the format of `Fused`.
     credit : str
         Maximum bytes in flight per rank; one chunk of any size is always allowed.
-
-    Raises
-    ------
-    ConfigurationError
-        If a size is not a positive number followed by B, KB, MB or GB.
     """
 
     size: str

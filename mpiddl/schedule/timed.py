@@ -32,11 +32,6 @@ class Timed(Described):
     alpha, beta : float
         Seconds per exchange and per byte of the vector. For a ring of n ranks, these are 2 (n-1)
         latencies and 2 (n-1)/n divided by the bandwidth.
-
-    Raises
-    ------
-    ConfigurationError
-        If a time is not a finite nonnegative number.
     """
 
     backward: float | str

@@ -61,15 +61,7 @@ stragglers: Registry[Any] = Registry("mpiddl.stragglers", "straggler model")
 
 @dataclass(frozen=True)
 class Pace:
-    """A seeded straggler model, to pass as `Run.compute`.
-
-    Parameters
-    ----------
-    model : Model
-        The distribution of gradient times.
-    seed : int
-        The seed of the run.
-    """
+    """A seeded straggler model, to pass as `Run.compute`."""
 
     model: Model
     seed: int
@@ -115,8 +107,6 @@ def ends(pace: Pace, workers: int, steps: Sequence[int]) -> tuple[int, ...]:
     ----------
     pace : Pace
         The gradient times; communication time is ignored.
-    workers : int
-        Number of workers.
     steps : sequence of int
         Number of steps in each round.
 
@@ -140,11 +130,6 @@ class Constant(Described):
     ----------
     mean : float
         Seconds S, at least 0.
-
-    Raises
-    ------
-    ConfigurationError
-        If an argument is out of range.
     """
 
     mean: float
@@ -174,11 +159,6 @@ class Intermittent(Described):
         Probability of a slow gradient, in [0, 1].
     factor : float
         Slowdown factor, at least 1.
-
-    Raises
-    ------
-    ConfigurationError
-        If an argument is out of range.
     """
 
     mean: float
@@ -212,11 +192,6 @@ class LogNormal(Described):
         Seconds S, at least 0.
     sigma : float
         Standard deviation of the logarithm, at least 0.
-
-    Raises
-    ------
-    ConfigurationError
-        If an argument is out of range.
     """
 
     mean: float
@@ -250,11 +225,6 @@ class Slow(Described):
         Index of the slow worker.
     factor : float
         Slowdown factor, at least 1.
-
-    Raises
-    ------
-    ConfigurationError
-        If an argument is out of range.
     """
 
     mean: float

@@ -24,7 +24,7 @@ from typing import Any, Protocol
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described, Registry
 
-__all__ = ["Steady", "Synchronization", "clocks_of", "require_steps", "synchronizations"]
+__all__ = ["FixedPeriod", "Synchronization", "clocks_of", "require_steps", "synchronizations"]
 
 
 class Synchronization(Protocol):
@@ -56,7 +56,7 @@ class _Periodic(Protocol):
     def period(self) -> int: ...
 
 
-class Steady(Described):
+class FixedPeriod(Described):
     """Base class for schemes with a constant `period`."""
 
     def steps(self: _Periodic, clock: int) -> int:

@@ -6,9 +6,6 @@ Paper   x_{t+1} = x_t - gam g(x_{t - tau_t})
 Notation
         t: the number of updates by all workers
         tau_t: the updates between a read and its write
-        gam: step size
-        `clock`: round index
-        pull: a worker's read of the aggregated model
 Cost    one exchange every H steps, H `period`
 Differs from the paper: follows Downpour SGD, with equal fetch and push intervals.
 """
@@ -19,25 +16,20 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import ClassVar
 
-from mpiddl.synchronization import Steady, require_steps, synchronizations
+from mpiddl.synchronization import FixedPeriod, require_steps, synchronizations
 
 __all__ = ["ASP"]
 
 
 @synchronizations.register("asp")
 @dataclass(frozen=True)
-class ASP(Steady):
+class ASP(FixedPeriod):
     """Unbounded staleness: a pull waits for no other worker.
 
     Parameters
     ----------
     period : int
         Number H of steps per round, at least 1.
-
-    Raises
-    ------
-    ConfigurationError
-        If `period` is not an integer of at least 1.
     """
 
     period: int = field(default=1, kw_only=True)

@@ -11,14 +11,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from mpiddl.synchronization import Steady, synchronizations
+from mpiddl.synchronization import FixedPeriod, synchronizations
 
 __all__ = ["BSP"]
 
 
 @synchronizations.register("bsp")
 @dataclass(frozen=True)
-class BSP(Steady):
+class BSP(FixedPeriod):
     """Synchronous rounds of one step."""
 
     period: ClassVar[int] = 1

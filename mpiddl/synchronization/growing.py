@@ -36,11 +36,6 @@ class Growing(Described):
         Maximum number H of steps per round, a power of two.
     every : int
         Number E of rounds after which the period doubles, at least 1.
-
-    Raises
-    ------
-    ConfigurationError
-        If `period` is not a power of two, or `every` is not an integer of at least 1.
     """
 
     period: int

@@ -5,7 +5,6 @@ Paper   x_i <- x_i - gam g_i(x_i);   if H divides t + 1:  x_i <- mean_j x_j
 Notation
         H: `period`
         t = `clock` H + h: local step h of the communication round `clock`
-        gam: step size
 Cost    one exchange every H steps
 Differs from the paper: workers send the update since the last synchronization instead of the model,
 which is equivalent with the outer optimizer SGD(1). A run consists of complete rounds.
@@ -16,25 +15,20 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from mpiddl.synchronization import Steady, require_steps, synchronizations
+from mpiddl.synchronization import FixedPeriod, require_steps, synchronizations
 
 __all__ = ["Local"]
 
 
 @synchronizations.register("local")
 @dataclass(frozen=True)
-class Local(Steady):
+class Local(FixedPeriod):
     """Synchronous rounds of `period` local steps.
 
     Parameters
     ----------
     period : int
         Number H of local steps, at least 1; H = 1 is BSP.
-
-    Raises
-    ------
-    ConfigurationError
-        If `period` is not an integer of at least 1.
     """
 
     period: int

@@ -6,7 +6,6 @@ Paper   t < T':  mini-batch SGD;   t >= T':  local SGD with H steps
 Notation
         H: `period`
         T': `after`
-        `clock`: round index
 Cost    one exchange per step for T' steps, then one every H steps
 """
 
@@ -33,11 +32,6 @@ class PostLocal(Described):
         Number H of steps per round in the second phase, at least 1.
     after : int
         Number T' of initial single-step rounds, at least 0.
-
-    Raises
-    ------
-    ConfigurationError
-        If an argument is not an integer or is too small.
     """
 
     period: int

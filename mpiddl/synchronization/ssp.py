@@ -7,7 +7,6 @@ Paper   a worker at clock c reads a model that holds all updates of clocks < c -
 Notation
         s: `staleness`
         c: `clock` + 1, the pull after `clock` reads for the next one
-        pull: a worker's read of the aggregated model
 Cost    one exchange every H steps, H `period`
 Differs from the paper: there is no cache. A worker pulls once per clock and waits for all updates
 of clocks <= `clock` - s. A finished worker counts as infinitely far ahead. s = 0 is BSP: updates
@@ -19,14 +18,14 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.synchronization import Steady, require_steps, synchronizations
+from mpiddl.synchronization import FixedPeriod, require_steps, synchronizations
 
 __all__ = ["SSP"]
 
 
 @synchronizations.register("ssp")
 @dataclass(frozen=True)
-class SSP(Steady):
+class SSP(FixedPeriod):
     """Bounded staleness: a pull waits for all updates that are at least `staleness` rounds old.
 
     Parameters
@@ -35,11 +34,6 @@ class SSP(Steady):
         The staleness bound s in rounds, at least 0.
     period : int
         Number H of steps per round, at least 1.
-
-    Raises
-    ------
-    ConfigurationError
-        If an argument is not an integer or is too small.
     """
 
     staleness: int

@@ -16,7 +16,7 @@ from bench.harness.arithmetic import describe_mismatch, fingerprint
 from bench.harness.jobs import Job, Outcome
 from bench.harness.recordings import Recording
 from bench.harness.runner import simulate_job
-from mpiddl.record import COLUMNS, Curve
+from mpiddl.runtime.record import COLUMNS, Curve
 from tests.launcher import launch
 
 

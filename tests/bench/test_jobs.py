@@ -14,7 +14,7 @@ from bench.harness.variants import NAMED, full_entries
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.event_log import script_of
 from mpiddl.problems import problem
-from mpiddl.record import COLUMNS, Curve
+from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 

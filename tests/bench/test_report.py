@@ -15,7 +15,7 @@ from bench.harness.judge import Decision
 from bench.harness.sweep import TableSettings, TunedTable
 from bench.harness.variants import parse_entry
 from bench.perfmodel.cluster import NETWORKS
-from mpiddl.record import COLUMNS
+from mpiddl.runtime.record import COLUMNS
 
 NETWORK = NETWORKS["10gbe"]
 NAMES = ("bsp", "ef-sign", "asp", "top-k")

@@ -9,7 +9,7 @@ from bench.harness.jobs import Job, Outcome
 from bench.harness.targets import common_target, cost_to_target
 from bench.harness.variants import parse_entry
 from mpiddl.problems import problem
-from mpiddl.record import COLUMNS, Curve
+from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
 
 BSP, OTHER = parse_entry("bsp"), parse_entry("sign")

@@ -6,7 +6,7 @@ import cupy
 import numpy as np
 import pytest
 
-from mpiddl.arrays import parts
+from mpiddl.arrays import block_slices
 from mpiddl.compression import Key, compressors
 from mpiddl.optim import optimizers, sgd
 from tests.cupy.mock_runtime import MAX_LIVE_BYTES, counted
@@ -43,7 +43,7 @@ def test_limits(text, size, dtype):
 
 
 def test_cache_blocking_would_exceed_the_limit(monkeypatch):
-    monkeypatch.setattr(sgd, "parts_of", lambda x: parts(x.size))
+    monkeypatch.setattr(sgd, "block_slices_of", lambda x: block_slices(x.size))
     with pytest.raises(AssertionError, match="191 <= 30"):
         check_limits("sgd:0.1")
 

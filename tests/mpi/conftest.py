@@ -42,10 +42,10 @@ class RankCoordinator:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, item: pytest.Item):
-        from mpiddl.comm.out_of_band import patient
+        from mpiddl.comm.out_of_band import wait_with_backoff
 
         report = yield
-        if report.failed and not patient(self.world.Ibarrier(), GRACE):
+        if report.failed and not wait_with_backoff(self.world.Ibarrier(), GRACE):
             where = f"{item.nodeid} failed on rank {self.world.rank} of {self.world.size} only"
             print(f"{where}\n{report.longreprtext}", file=sys.__stderr__, flush=True)
             self.world.Abort(1)

@@ -63,7 +63,7 @@ def test_buckets_in_any_order_give_exact_sums_and_counts(placed):
     def program():
         random = np.random.default_rng(comm.rank)
         for i in random.permutation(len(xs)).tolist():
-            engine.start(auto.allreduce(comm.lane(i // 2), xs[i], i % 2))
+            engine.start(auto.allreduce(comm.for_bucket(i // 2), xs[i], i % 2))
             yield comm.spend(random.uniform(-1e-3, 1e-3))
 
     engine.run(program())
@@ -106,9 +106,9 @@ def test_a_bucket_that_one_rank_starts_early_does_not_block_the_others(comm):
 
     def program():
         early = 2 * (comm.rank % 2)
-        engine.start(auto.allreduce(comm.lane(early), xs[early]))
-        yield from auto.allreduce(comm.lane(1), xs[1])
-        yield from auto.allreduce(comm.lane(2 - early), xs[2 - early])
+        engine.start(auto.allreduce(comm.for_bucket(early), xs[early]))
+        yield from auto.allreduce(comm.for_bucket(1), xs[1])
+        yield from auto.allreduce(comm.for_bucket(2 - early), xs[2 - early])
 
     engine.run(program())
     assert (xs == comm.size).all()
@@ -118,7 +118,7 @@ def test_a_bucket_that_one_rank_starts_early_does_not_block_the_others(comm):
 def test_labels_name_the_late_rank_and_mismatches_raise(comm):
     engine, last = Engine(comm), comm.size - 1
     comm.node()
-    task = auto.allreduce(comm.lane(4), np.ones(3 + (comm.rank == last)))
+    task = auto.allreduce(comm.for_bucket(4), np.ones(3 + (comm.rank == last)))
     handle = None if comm.rank == last else engine.start(task)
     comm.rendezvous()
     assert handle is None or f"with rank {last}, tag 0, bucket 4" in str(handle)

@@ -40,7 +40,7 @@ def counts(traffic):
 
 def fresh(comm, index):
     """Return a communicator with separate tags and zeroed traffic counters."""
-    return comm.lane(index).uncounted()
+    return comm.for_bucket(index).uncounted()
 
 
 def compare(comm, algorithm, vectors, index):
@@ -148,7 +148,9 @@ def test_collectives_of_different_buckets_run_concurrently(comm, name):
 
     def program():
         order = range(len(sizes)) if comm.rank % 2 else reversed(range(len(sizes)))
-        yield [engine.start(allreduces[name](comm.lane(i), xs[i]), f"lane {i}") for i in order]
+        yield [
+            engine.start(allreduces[name](comm.for_bucket(i), xs[i]), f"lane {i}") for i in order
+        ]
 
     engine.run(program())
     for x in xs:

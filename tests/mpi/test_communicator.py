@@ -94,7 +94,7 @@ def test_counted_bytes_equal_those_passed_to_mpi(comm, run):
     spy.seen, comm._raw = [], spy
     for size in (0, 1, 1000):
         run(ring_shift(comm, np.ones(size), np.zeros(size)))
-        run(ring_shift(comm.lane(3), np.ones(size), np.zeros(size)))
+        run(ring_shift(comm.for_bucket(3), np.ones(size), np.zeros(size)))
     run(ring_shift(comm.uncounted(), np.ones(9), np.zeros(9)))
     assert spy.seen == [0, 0, 8, 8, 8000, 8000]
     assert (comm.traffic.sent.messages, comm.traffic.sent.bytes) == (6, sum(spy.seen))
@@ -135,7 +135,13 @@ def test_user_messages_are_isolated_from_library_messages(comm, run):
 @several
 def test_buckets_and_measurements_have_separate_tags(comm, run):
     before, after = neighbours(comm)
-    ways = [comm, comm.lane(0), comm.lane(1), comm.uncounted(), comm.uncounted().lane(1)]
+    ways = [
+        comm,
+        comm.for_bucket(0),
+        comm.for_bucket(1),
+        comm.uncounted(),
+        comm.uncounted().for_bucket(1),
+    ]
     got = [np.zeros(1) for _ in ways]
 
     def task():
@@ -147,12 +153,12 @@ def test_buckets_and_measurements_have_separate_tags(comm, run):
     run(task())
     assert [y[0] for y in got] == [0, 1, 2, 3, 4]
     assert comm.traffic.sent.messages == 3
-    assert comm.lane(5).traffic is comm.traffic
+    assert comm.for_bucket(5).traffic is comm.traffic
 
 
 def test_nested_buckets_are_rejected(comm):
     with pytest.raises(ProtocolError):
-        comm.lane(1).lane(1)
+        comm.for_bucket(1).for_bucket(1)
 
 
 @pytest.mark.enough(3)

@@ -9,7 +9,7 @@ import pytest
 
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import Diverged
-from mpiddl.event_log import FIELDS, script_of
+from mpiddl.event_log import FIELDS, replay_order_of
 from mpiddl.problems import problem
 from mpiddl.train import Run, run, simulate
 from mpiddl.variant import Variant
@@ -42,8 +42,8 @@ def test_the_simulator_replays_an_mpi_run(comm, line, early):
     real = run(this, comm)
     everyone = comm.gather(real.x)
     if comm.rank == 0:
-        script = script_of(real.services)
-        again = simulate(replace(this, script=script), Network(1e-5, 1e-9), shuffle=3)
+        script = replay_order_of(real.events)
+        again = simulate(replace(this, replay_order=script), Network(1e-5, 1e-9), shuffle=3)
         assert curves_agree(real.curve, again[0].curve, NOT_MODEL)
         assert all(np.array_equal(x, other.x) for x, other in zip(everyone, again, strict=True))
         assert real.curve["bytes"][-1] == again[0].curve["bytes"][-1]
@@ -65,7 +65,7 @@ def test_staleness_is_bounded_with_a_straggler(comm, s):
     this = replace(this, compute=lambda worker, step: delay if worker == 1 else 1e-3)
     result = run(this, comm)
     if comm.rank == 0 and s:
-        ages = result.services[:, FIELDS.index("staleness")]
+        ages = result.events[:, FIELDS.index("staleness")]
         assert ages.max(initial=0) <= s
         assert comm.size == 1 or ages.max() == s
 

@@ -9,7 +9,7 @@ import pytest
 
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import Diverged
-from mpiddl.event_log import script_of
+from mpiddl.event_log import replay_order_of
 from mpiddl.problems import problem
 from mpiddl.train import Run, run, simulate
 from mpiddl.variant import Variant
@@ -40,7 +40,7 @@ def job(line, ranks, clocks=12, d=31, **options):
 def test_synchronous_runs_match_the_simulator(comm, servers, d, template):
     this = job(f"{template.format(servers)} / layerwise", comm.size, d=d)
     if pair := compare(comm, this):
-        assert len(pair[0].services) == len(pair[1].services)
+        assert len(pair[0].events) == len(pair[1].events)
 
 
 @pytest.mark.sampled
@@ -51,12 +51,12 @@ def test_the_simulator_replays_an_mpi_run(comm, servers, sync):
     real = run(this, comm)
     everyone = comm.gather(real.x)
     if comm.rank == 0:
-        script = script_of(real.services)
-        again = simulate(replace(this, script=script), Network(1e-5, 1e-9), shuffle=3)
+        script = replay_order_of(real.events)
+        again = simulate(replace(this, replay_order=script), Network(1e-5, 1e-9), shuffle=3)
         assert curves_agree(real.curve, again[0].curve, NOT_MODEL)
         assert all(np.array_equal(x, other.x) for x, other in zip(everyone, again, strict=True))
         assert real.curve["bytes"][-1] == again[0].curve["bytes"][-1]
-        assert len(real.services) == len(again[0].services)
+        assert len(real.events) == len(again[0].events)
 
 
 @pytest.mark.enough(5)
@@ -80,7 +80,7 @@ def test_ssp_waits_for_stragglers_but_not_for_finished_workers(comm, s, servers)
         this = replace(this, ends=(8, 4, *[8] * (n - 2)))
     result = run(this, comm)
     if comm.rank == 0:
-        services, received = result.services, {}
+        services, received = result.events, {}
         for _, server, _, worker, clock, delay, missing, *_ in services.tolist():
             counts = received.setdefault(server, [0] * n)
             behind = [h for h, end in zip(counts, this.all_clocks, strict=True) if h < end]

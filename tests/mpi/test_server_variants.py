@@ -10,7 +10,7 @@ import pytest
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import Diverged
-from mpiddl.event_log import FIELDS, script_of
+from mpiddl.event_log import FIELDS, replay_order_of
 from mpiddl.problems import problem
 from mpiddl.train import run, simulate
 from mpiddl.variant import Variant
@@ -56,12 +56,12 @@ def test_the_simulator_replays_an_mpi_run(comm, line):
     everyone = comm.gather(real.x)
     if comm.rank == 0:
         again = simulate(
-            replace(this, script=script_of(real.services)), Network(1e-5, 1e-9), shuffle=3
+            replace(this, replay_order=replay_order_of(real.events)), Network(1e-5, 1e-9), shuffle=3
         )
         assert curves_agree(real.curve, again[0].curve, NOT_MODEL)
         assert all(np.array_equal(x, other.x) for x, other in zip(everyone, again, strict=True))
         assert real.curve["bytes"][-1] == again[0].curve["bytes"][-1]
-        assert len(real.services) == len(again[0].services)
+        assert len(real.events) == len(again[0].events)
 
 
 @pytest.mark.sampled(most=2)
@@ -80,7 +80,7 @@ def test_a_round_does_not_wait_for_a_slow_worker(comm, servers):
     this = replace(this, compute=lambda worker, step: delay if worker == slow else 1e-3)
     result = run(this, comm)
     if comm.rank == 0:
-        late = result.services[result.services[:, DELAY] > 0]
+        late = result.events[result.events[:, DELAY] > 0]
         assert late[:, FIELDS.index("worker")].tolist() == [slow] * len(late)
         assert len(late)
         assert result.curve["seconds"][-1] < 0.9 * delay

@@ -9,7 +9,7 @@ import pytest
 
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import Diverged
-from mpiddl.event_log import SHOWN, script_of
+from mpiddl.event_log import SNAPSHOT_LOG, replay_order_of
 from mpiddl.problems import problem
 from mpiddl.train import Run, run, simulate
 from mpiddl.variant import Variant
@@ -68,12 +68,12 @@ def test_the_simulator_replays_an_mpi_run(comm, line, ended):
     if comm.rank == 0:
         assert all(np.array_equal(x, real.x) for x in everyone)
         again = simulate(
-            replace(this, script=script_of(real.services)), Network(1e-5, 1e-9), shuffle=3
+            replace(this, replay_order=replay_order_of(real.events)), Network(1e-5, 1e-9), shuffle=3
         )
         assert np.array_equal(again[0].x, real.x)
         assert curves_agree(real.curve, again[0].curve, without=TIMED)
         assert same_traffic(real, again[0])
-        read = real.services[real.services[:, 0] != SHOWN]
+        read = real.events[real.events[:, 0] != SNAPSHOT_LOG]
         assert read[:, 6].max() <= this.variant.sync.staleness
 
 

@@ -43,9 +43,9 @@ def test_messages_reach_their_bucket_and_tag_in_order(monkeypatch, entries, one_
         before, after = (comm.rank - 1) % comm.size, (comm.rank + 1) % comm.size
         found, receives = np.zeros((len(places), 2, entries)), []
         for turn, (index, (bucket, tag)) in product(range(2), places):
-            comm.lane(bucket).isend(np.full(entries, 2.0 * index + turn), after, tag)
+            comm.for_bucket(bucket).isend(np.full(entries, 2.0 * index + turn), after, tag)
         for (index, (bucket, tag)), turn in product(places[::-1], range(2)):
-            receives.append(comm.lane(bucket).irecv(found[index, turn], before, tag))
+            receives.append(comm.for_bucket(bucket).irecv(found[index, turn], before, tag))
             if one_by_one:
                 Engine(comm).run(wait(receives))
         Engine(comm).run(wait(receives))
@@ -57,7 +57,7 @@ def test_messages_reach_their_bucket_and_tag_in_order(monkeypatch, entries, one_
 
 def test_errors_name_only_the_failed_receive(comm, run):
     before, after = (comm.rank - 1) % comm.size, (comm.rank + 1) % comm.size
-    comm.lane(5000).irecv(np.zeros(1), before)  # never matched, and cancelled on close
-    comm.lane(2).isend(np.ones(9), after)
+    comm.for_bucket(5000).irecv(np.zeros(1), before)  # never matched, and cancelled on close
+    comm.for_bucket(2).isend(np.ones(9), after)
     with pytest.raises(ProtocolError, match=f"in: recv from {before}, tag 0, bucket 2:"):
-        run(wait(comm.lane(2).irecv(np.zeros(4), before)))
+        run(wait(comm.for_bucket(2).irecv(np.zeros(4), before)))

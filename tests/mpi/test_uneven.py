@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from mpiddl.event_log import script_of
+from mpiddl.event_log import replay_order_of
 from mpiddl.problems.logistic import LogisticRegression
 from mpiddl.problems.sampling import Batch
 from mpiddl.train import Run, run, simulate
@@ -69,8 +69,8 @@ def test_asynchronous_runs_support_uneven_shards(comm, line, rows):
     result = run(this, comm)
     if comm.rank == 0:
         workers = this.problem.workers
-        assert set(result.services[:, 2].tolist()) == set(range(workers))
-        again = simulate(replace(this, script=script_of(result.services)))
+        assert set(result.events[:, 2].tolist()) == set(range(workers))
+        again = simulate(replace(this, replay_order=replay_order_of(result.events)))
         assert np.array_equal(result.x, again[0].x)
 
 

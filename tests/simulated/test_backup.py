@@ -14,11 +14,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mpiddl import stragglers
-from mpiddl.architecture.backup import Backup, Latecomer
+from mpiddl.architecture.backup import BackupClient, BackupServer
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Deadlock, Diverged
-from mpiddl.event_log import FIELDS, script_of
+from mpiddl.event_log import FIELDS, replay_order_of
 from mpiddl.problems import problem
 from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
@@ -111,7 +111,7 @@ def test_server_matches_the_recursion_from_the_event_log(line, n, ends):
         last = (*[8] * (n - 1), 5) if ends else None
         run = job(line.format(spare), n, ends=last)
         results = simulate(run, NETWORK, shuffle=n)
-        services = results[0].services
+        services = results[0].events
         x = from_event_log(run, services, LINES[line])
         assert len(x) == 9
         loss = [run.problem.loss(each) for each in x]
@@ -122,16 +122,16 @@ def test_server_matches_the_recursion_from_the_event_log(line, n, ends):
 
 def test_recursion_detects_a_dropped_gradient(monkeypatch):
     run = job("bsp / ps:servers=1,backup=1 / identity / whole", 3)
-    receive = Latecomer.hear
+    receive = BackupClient.receive
 
     def forget(self):
         receive(self)
         self.late[...] = 0
 
-    monkeypatch.setattr(Latecomer, "hear", forget)
+    monkeypatch.setattr(BackupClient, "receive", forget)
     result = simulate(run, NETWORK, shuffle=3)[0]
-    assert np.count_nonzero(result.services[:, DELAY])
-    x = from_event_log(run, result.services)
+    assert np.count_nonzero(result.events[:, DELAY])
+    x = from_event_log(run, result.events)
     assert not np.allclose(result.curve["loss"], list(map(run.problem.loss, x)), atol=1e-6)
 
 
@@ -142,7 +142,7 @@ def test_recursion_detects_a_dropped_gradient(monkeypatch):
 def test_updates_are_conserved(servers, compression, plan, monkeypatch):
     """Workers' updates equal the applied updates plus late updates plus residuals."""
     moved, taken, ends = np.zeros(D), np.zeros(D), []
-    push, close = Latecomer.push, Backup._close
+    push, close = BackupClient.push, BackupServer._close
 
     def pushed(self, clock, finite):
         moved[spans[id(self)]] += self.delta
@@ -153,23 +153,23 @@ def test_updates_are_conserved(servers, compression, plan, monkeypatch):
         close(self)
         taken[self.span] += self.mean * count
 
-    spans, make = {}, Latecomer.__init__
+    spans, make = {}, BackupClient.__init__
 
-    def made(self, station, shard, *rest):
-        make(self, station, shard, *rest)
-        start = station.lane.bucket.span.start
+    def made(self, context, shard, *rest):
+        make(self, context, shard, *rest)
+        start = context.bucket.bucket.span.start
         spans[id(self)] = slice(start + shard.part.start, start + shard.part.stop)
         ends.append(self)
 
-    monkeypatch.setattr(Latecomer, "push", pushed)
-    monkeypatch.setattr(Latecomer, "__init__", made)
-    monkeypatch.setattr(Backup, "_close", closed)
+    monkeypatch.setattr(BackupClient, "push", pushed)
+    monkeypatch.setattr(BackupClient, "__init__", made)
+    monkeypatch.setattr(BackupServer, "_close", closed)
     run = job(f"bsp / ps:{servers}backup=2 / {compression} / {plan} / sgd:{GAM}>sgd:1", 4)
     simulate(run, NETWORK, shuffle=2)
     assert any(end.late.any() for end in ends)
     rest = np.zeros(D)
     for end in ends:
-        rest[spans[id(end)]] += end.late + getattr(end.up, "memory", 0)
+        rest[spans[id(end)]] += end.late + getattr(end.up, "residual", 0)
     assert np.allclose(moved, taken + rest, rtol=0, atol=1e-13)
     assert not np.allclose(moved, taken, rtol=0, atol=1e-6)
 
@@ -199,8 +199,8 @@ def note_order(n, spare, seed):
 
 def check_events(services, run):
     """Check that rounds complete correctly; return the number of late pushes."""
-    for lane, server in {(lane, server) for lane, server in services[:, :2].tolist()}:
-        rows = services[(services[:, LANE] == lane) & (services[:, SERVER] == server)]
+    for bucket, server in {(bucket, server) for bucket, server in services[:, :2].tolist()}:
+        rows = services[(services[:, LANE] == bucket) & (services[:, SERVER] == server)]
         next_round, came, clock = Counter(), [], 0
         for _, _, choice, worker, of, delay, staleness, *_ in rows.tolist():
             assert choice == worker
@@ -228,7 +228,7 @@ def test_rounds_complete_in_any_delivery_order(line):
         run = job(line.format(spare), n, 5, seed, ends=ends)
         with note_order(n, spare, seed):
             result = simulate(run, NETWORK, shuffle=seed)[0]
-            services, curve = result.services, result.curve
+            services, curve = result.events, result.curve
             late += check_events(services, run)
             pushes = np.count_nonzero(services[:, UP])
             places = len({tuple(place) for place in services[:, :2].tolist()})
@@ -242,7 +242,7 @@ def test_rounds_complete_in_any_delivery_order(line):
 
 def test_checks_detect_a_corrupt_event_record():
     run = job(ANY[0].format(1), 4)
-    services = simulate(run, NETWORK, shuffle=1)[0].services
+    services = simulate(run, NETWORK, shuffle=1)[0].events
     check_events(services, run)
     for change in (services[1:], services[::-1], np.concatenate([services, services[-1:]])):
         with pytest.raises(AssertionError):
@@ -261,10 +261,12 @@ def test_replay_reproduces_a_run_on_another_network(line, ends):
     differs = False
     for seed in range(sweep(quick=2, full=6)):
         once = simulate(run, NETWORK, shuffle=seed)
-        script = script_of(once[0].services)
+        script = replay_order_of(once[0].events)
         slow = stragglers.parse("slow:1e-3,worker=1,factor=3", 0)
-        again = simulate(replace(run, script=script, compute=slow), Network(1e-3, 1e-6), shuffle=9)
-        assert np.array_equal(by_place(once[0].services), by_place(again[0].services))
+        again = simulate(
+            replace(run, replay_order=script, compute=slow), Network(1e-3, 1e-6), shuffle=9
+        )
+        assert np.array_equal(by_place(once[0].events), by_place(again[0].events))
         assert all(np.array_equal(a.x, b.x) for a, b in zip(once, again, strict=True))
         for name in ("loss", "grad_norm2", "bytes", "messages"):
             one, other = once[0].curve[name], again[0].curve[name]
@@ -309,7 +311,7 @@ def test_always_late_worker_is_excluded(servers):
     for clock in range(run.clocks):
         x = x - GAM * (sum(gradient(run, x, worker, clock) for worker in range(3)) / 3)
     assert np.array_equal(result.x, x)
-    rows = result.services
+    rows = result.events
     assert rows[rows[:, WORKER] == 3][:, DELAY].tolist() == [8] * servers
 
 
@@ -368,7 +370,7 @@ def test_traffic_matches_the_cost_model(n, servers, spare):
         return 1e-3 if worker < n - spare else 1e3
 
     result = simulate(job(line, n, 8, d=d, compute=pace), NETWORK)[0]
-    curve, services, units = result.curve, result.services, {"b": d, "w": 8}
+    curve, services, units = result.curve, result.events, {"b": d, "w": 8}
     cost = backup_workers(n - spare, servers).at(n=n, **units)
     late = (
         spare * min(servers, d),
@@ -424,7 +426,7 @@ def test_non_finite_value_stops_all_ranks(line, spare, monkeypatch):
 
 
 def scripts(draw, workers, places):
-    """Generate a replay script per server, with arbitrary worker order and push counts."""
+    """Generate a replay order per server, with arbitrary worker order and push counts."""
     some = st.lists(st.integers(0, workers - 1), min_size=1, max_size=3 * workers)
     return {(0, place): draw(some) for place in range(places)}
 
@@ -438,20 +440,20 @@ def test_replay_scripts_are_rejected_iff_they_deadlock(data):
     line = f"bsp / ps:servers={servers},backup={spare} / identity / whole"
     run = job(line, len(ends), max(ends), ends=ends, compute=1e-3)
     if data.draw(st.booleans()):
-        run = replace(run, script=scripts(data.draw, len(ends), servers))
+        run = replace(run, replay_order=scripts(data.draw, len(ends), servers))
     else:  # a valid script with two adjacent entries swapped
         seed = data.draw(st.integers(0, 5))
-        found = script_of(simulate(run, NETWORK, shuffle=seed)[0].services)
+        found = replay_order_of(simulate(run, NETWORK, shuffle=seed)[0].events)
         order = list(found[0, 0])
         at = data.draw(st.integers(0, len(order) - 1))
         order[at - 1], order[at] = order[at], order[at - 1]
-        run = replace(run, script={**found, (0, 0): order})
+        run = replace(run, replay_order={**found, (0, 0): order})
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("mpiddl.architecture.backup.can_be_followed", lambda *_: True)
         try:
-            services = simulate(run)[0].services
-            followed = {place: list(order) for place, order in script_of(services).items()}
-            good = followed == {place: list(order) for place, order in run.script.items()}
+            services = simulate(run)[0].events
+            followed = {place: list(order) for place, order in replay_order_of(services).items()}
+            good = followed == {place: list(order) for place, order in run.replay_order.items()}
         except Deadlock:
             good = False
     rejection = pytest.raises(ConfigurationError, match="record it from a run")
@@ -474,7 +476,7 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
         simulate(Run(variant, each, 12, every=3, compute=pace), NETWORK)
         for each in (host, OnDevice(host, FakeDevice()))
     )
-    assert np.count_nonzero(on_host[0].services[:, DELAY])
+    assert np.count_nonzero(on_host[0].events[:, DELAY])
     for here, there in zip(on_host, on_device, strict=True):
         assert isinstance(there.x, FakeArray)
         assert np.array_equal(here.x, there.x.get())

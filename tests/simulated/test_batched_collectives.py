@@ -18,7 +18,7 @@ NETWORK = Network(2e-5, 8e-10, 1e-10)
 
 
 def worlds(size):
-    return [World(size, NETWORK, together=at_once) for at_once in (False, True)]
+    return [World(size, NETWORK, batched=at_once) for at_once in (False, True)]
 
 
 def summed(world, name, b, dtype, late):
@@ -30,7 +30,7 @@ def summed(world, name, b, dtype, late):
         for turn in range(3):
             x = random.standard_normal(b).astype(dtype)
             yield comm.spend(float(random.uniform(0, 1e-3)) * late)
-            yield from collective(name)(comm.lane(1), x, turn)
+            yield from collective(name)(comm.for_bucket(1), x, turn)
             ends.append((comm.now(), x))
         return ends
 
@@ -80,13 +80,13 @@ def test_batched_runs_match_point_to_point(line, n):
 def test_only_large_worlds_without_shuffle_or_trace_are_batched():
     def at_once(*args, **options):
         comm = World(*args, **options).communicators[0]
-        return comm.together("halving_doubling", np.zeros(1), 0) is not None
+        return comm.join_batched("halving_doubling", np.zeros(1), 0) is not None
 
     assert not at_once(MANY)
     assert at_once(MANY + 1)
     assert not at_once(MANY + 1, shuffle=1)
     assert not at_once(MANY + 1, trace=[])
-    assert World(9, together=True).communicators[0].together("ring", np.zeros(1), 0) is None
+    assert World(9, batched=True).communicators[0].join_batched("ring", np.zeros(1), 0) is None
 
 
 def test_deadlock_names_the_incomplete_collective():
@@ -95,7 +95,7 @@ def test_deadlock_names_the_incomplete_collective():
             yield from collective("halving_doubling")(comm, np.zeros(2))
 
     with pytest.raises(Deadlock, match="halving_doubling of all ranks, tag 0"):
-        World(3, NETWORK, together=True).run(task)
+        World(3, NETWORK, batched=True).run(task)
 
 
 def test_mismatched_vectors_are_rejected():
@@ -103,7 +103,7 @@ def test_mismatched_vectors_are_rejected():
         yield from collective("halving_doubling")(comm, np.zeros(2 + comm.rank))
 
     with pytest.raises(ProtocolError, match="the vectors differ"):
-        World(2, NETWORK, together=True).run(task)
+        World(2, NETWORK, batched=True).run(task)
 
 
 def test_large_runs_are_repeatable():

@@ -145,7 +145,7 @@ def run(line, n):
     variant = Variant.parse(f"{line} / whole / sgd:0.1")
     job = Run(variant, made, CLOCKS, every=CLOCKS, compute=lambda worker, _: float(pace[worker]))
     result = simulate(job, NETWORK)[0]
-    return (result.curve["messages"][-1], result.curve["bytes"][-1]), result.services
+    return (result.curve["messages"][-1], result.curve["bytes"][-1]), result.events
 
 
 @pytest.mark.sampled

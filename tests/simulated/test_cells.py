@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from mpiddl.comm.simulated import Network
-from mpiddl.event_log import FIELDS, script_of
+from mpiddl.event_log import FIELDS, replay_order_of
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.sampling import sweep
@@ -102,13 +102,13 @@ def test_asynchronous_runs_terminate_within_the_staleness_bound(line):
         run = job(line, n, compute=pace(seed))
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
-            staleness = results[0].services[:, STALENESS]
+            staleness = results[0].events[:, STALENESS]
             assert -1 <= staleness.min()
             assert staleness.max() <= run.variant.sync.staleness
             oldest = max(oldest, int(staleness.max()))
             assert all(np.isfinite(result.x).all() for result in results)
             if seed % 25 == 0:  # timing-dependent choices are recorded
-                script = script_of(results[0].services)
+                script = replay_order_of(results[0].events)
                 again = simulate(job(line, n, compute=pace(seed), script=script), NETWORK)
                 for one, other in zip(results, again, strict=True):
                     assert np.array_equal(one.x, other.x)
@@ -169,4 +169,4 @@ def test_asp_produces_stale_reads(line):
 
     run = job(line, 3, compute=slow)
     assert run.variant.sync.staleness == inf
-    assert simulate(run, NETWORK)[0].services[:, STALENESS].max() >= ("pairwise" not in line)
+    assert simulate(run, NETWORK)[0].events[:, STALENESS].max() >= ("pairwise" not in line)

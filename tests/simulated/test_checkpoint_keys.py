@@ -23,14 +23,14 @@ from mpiddl.checkpoint.signals import Signals
 from mpiddl.checkpoint.state import Decoder, Encoder
 from mpiddl.comm.simulated import Network, World
 from mpiddl.compression import Key, compressors, memories
-from mpiddl.compression.direct import DirectLine
+from mpiddl.compression.direct import DirectState
 from mpiddl.compression.identity import Identity
-from mpiddl.coordinator import Coordinator
 from mpiddl.core import Core, replica_for
 from mpiddl.errors import CheckpointError
 from mpiddl.event_log import NoRecorder
 from mpiddl.layout import Layout
 from mpiddl.optim import optimizers
+from mpiddl.runtime.coordinator import Coordinator
 from mpiddl.variant import Variant
 
 ARCHIVE = Path(__file__).parents[1] / "released" / "0.2.0" / "checkpoints.tar.xz"
@@ -172,7 +172,7 @@ def classes_in_checkpoints(monkeypatch, folder: Path) -> set[type]:
 def test_every_built_in_class_in_a_checkpoint_has_keys(monkeypatch, tmp_path):
     found = classes_in_checkpoints(monkeypatch, tmp_path)
     built_in = {cls for cls in found if not cls.__module__.startswith("mpiddl.examples")}
-    assert DirectLine in built_in
+    assert DirectState in built_in
     assert {cls for cls in built_in if not keys.keys_of(cls).complete} == set()
 
 
@@ -194,7 +194,7 @@ def test_every_attribute_has_a_key_or_is_transient(path: str):
 
 
 def channel_state(compressor=None):
-    return DirectLine(compressor or Identity(), np.zeros(4), Key(0, 0, 0))
+    return DirectState(compressor or Identity(), np.zeros(4), Key(0, 0, 0))
 
 
 def encoded(value):
@@ -225,7 +225,7 @@ def test_a_missing_or_unknown_key_is_refused_before_anything_changes(removed: st
 
 def test_loading_checks_the_keys_before_it_restores_the_model(released, monkeypatch):
     monkeypatch.setattr(Model, "restore", lambda self, state: pytest.fail("restored"))
-    path = "compression.error_feedback:ErrorFeedbackLine"
+    path = "compression.error_feedback:ErrorFeedbackState"
     monkeypatch.setitem(keys.KEYS, path, keys.KEYS[path].replace("memory", "other"))
     monkeypatch.setattr(state, "keys_of", keys.keys_of.__wrapped__)
     with pytest.raises(CheckpointError, match="'memory'"):
@@ -233,7 +233,7 @@ def test_loading_checks_the_keys_before_it_restores_the_model(released, monkeypa
 
 
 def test_plugins_are_saved_by_reflection():
-    class Counting(DirectLine):
+    class Counting(DirectState):
         transient = ("buffer",)
 
         def __init__(self):

@@ -9,14 +9,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-import mpiddl.snapshots
+import mpiddl.runtime.snapshots
 from mpiddl.architecture import pairwise
 from mpiddl.checkpoint.keys import keys_of
 from mpiddl.checkpoint.signals import Signals
 from mpiddl.comm.simulated import Network, World
 from mpiddl.compression import compressors
-from mpiddl.compression.error_feedback import ErrorFeedbackLine
-from mpiddl.coordinator import Coordinator
+from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.core import Core, replica_for
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.event_log import NoRecorder
@@ -24,8 +23,9 @@ from mpiddl.layout import Layout
 from mpiddl.optim import optimizers
 from mpiddl.problems import problem
 from mpiddl.recipes import recipes
-from mpiddl.record import COLUMNS
-from mpiddl.resume import Checkpoints
+from mpiddl.runtime.coordinator import Coordinator
+from mpiddl.runtime.record import COLUMNS
+from mpiddl.runtime.resume import Checkpoints
 from mpiddl.train import Run, program, simulate
 from mpiddl.variant import Variant
 from tests.sampling import sweep
@@ -37,7 +37,7 @@ def in_one_process(monkeypatch):
 
     def require_end(world):
         assert not [str(task) for engine in world._engines for task in engine.alive]
-        assert not [one.label for one in world._fabric.unanswered() if "send" in one.label]
+        assert not [one.label for one in world._fabric.unmatched() if "send" in one.label]
 
     monkeypatch.setattr(World, "_require_end", require_end)
     monkeypatch.setattr(Signals, "install", lambda self: None)
@@ -113,7 +113,7 @@ def test_resumed_run_is_bitwise_identical(variant, tmp_path):
 
 
 def catalogue():
-    yield from (str(one) for name in recipes if not (one := recipes[name]()).left_to_chance)
+    yield from (str(one) for name in recipes if not (one := recipes[name]()).timing_dependent)
     for name in compressors:
         for text in (name, f"{name}:0.3", f"{name}:2"):
             try:
@@ -137,7 +137,7 @@ def test_every_recipe_compressor_and_optimizer_resumes(variant, tmp_path):
 
 
 def test_a_forgotten_residual_is_noticed(tmp_path, monkeypatch):
-    monkeypatch.setattr(ErrorFeedbackLine, "transient", ("memory",), raising=False)
+    monkeypatch.setattr(ErrorFeedbackState, "transient", ("residual",), raising=False)
     monkeypatch.setattr("mpiddl.checkpoint.state.keys_of", keys_of.__wrapped__)
     job = job_of("bsp / allreduce / ef+topk:0.2")
     assert not np.array_equal(resumed(job, tmp_path)[0].x, simulate(job)[0].x)
@@ -180,7 +180,9 @@ def test_the_log_of_a_resumed_asynchronous_run_replays(cell, tmp_path):
     """A replay applies every logged update exactly once, so nothing was lost or repeated."""
     job = job_of(f"{cell} / identity / layerwise / momentum:0.02", compute=lambda w, t: 1e-3 * w)
     results = resumed(job, tmp_path, shuffle=3)
-    replayed = simulate(replace(job, script=mpiddl.event_log.script_of(results[0].services)))
+    replayed = simulate(
+        replace(job, replay_order=mpiddl.event_log.replay_order_of(results[0].events))
+    )
     for ours, theirs in zip(results, replayed, strict=True):
         assert ours.x.tobytes() == theirs.x.tobytes()
 
@@ -223,7 +225,7 @@ def open_ended(cell, plans, folder, shuffle):
         yield from core.flush()
         yield from coordinator.close(pytest.fail)
         yield from core.close()
-        if variant.architecture.served:
+        if variant.architecture.has_servers:
             yield from core.read_servers(replica.x)
         return replica.x
 
@@ -283,10 +285,10 @@ def test_checkpoints_of_format_1_still_resume(tmp_path):
 
 def test_partners_drawn_in_blocks_equal_those_drawn_at_once(monkeypatch):
     job = job_of("asp / pairwise:complete", clocks=40)
-    expected = simulate(job)[0].services
+    expected = simulate(job)[0].events
     monkeypatch.setattr(pairwise, "DRAWS", 7)
     monkeypatch.setattr(World, "_require_end", lambda world: None)
-    np.testing.assert_array_equal(simulate(job)[0].services, expected)
+    np.testing.assert_array_equal(simulate(job)[0].events, expected)
 
 
 def flip(path):
@@ -308,7 +310,7 @@ DAMAGE = {
 
 @pytest.mark.parametrize("message", DAMAGE)
 def test_a_damaged_checkpoint_is_refused_and_its_model_still_loads(message, tmp_path, monkeypatch):
-    monkeypatch.setattr(mpiddl.snapshots, "IN_MEMORY", 0)
+    monkeypatch.setattr(mpiddl.runtime.snapshots, "IN_MEMORY", 0)
     job, (pattern, damage) = job_of("bsp", clocks=4), DAMAGE[message]
     x = checkpointed(job, tmp_path)[0][0].x
     damage(next(tmp_path.glob(pattern)))
@@ -332,7 +334,7 @@ def test_another_run_is_refused_with_what_differs(tmp_path):
 
 
 def test_a_crash_at_any_stage_of_a_save_leaves_a_checkpoint(tmp_path, monkeypatch):
-    monkeypatch.setattr(mpiddl.snapshots, "IN_MEMORY", 0)
+    monkeypatch.setattr(mpiddl.runtime.snapshots, "IN_MEMORY", 0)
     job, live, copies = job_of("ssp:1 / allreduce / ef+sign", 3, every=1), tmp_path / "live", []
     checkpointed(replace(job, clocks=1), live)
     (live / "notes.txt").write_text("mine")
@@ -361,8 +363,8 @@ def test_divergence_does_not_replace_the_checkpoint(tmp_path):
 def test_spilled_snapshots_give_the_same_curve(variant, monkeypatch):
     job = job_of(variant)
     expected = simulate(job)
-    monkeypatch.setattr(mpiddl.snapshots, "IN_MEMORY", 300)
-    monkeypatch.setattr(mpiddl.record, "AT_ONCE", 1)
+    monkeypatch.setattr(mpiddl.runtime.snapshots, "IN_MEMORY", 300)
+    monkeypatch.setattr(mpiddl.runtime.record, "AT_ONCE", 1)
     assert_same(simulate(job), expected)
 
 

@@ -623,7 +623,7 @@ def test_collectives_of_different_buckets_run_concurrently(name, n):
     def program(comm, engine):
         order = range(len(sizes)) if comm.rank % 2 else reversed(range(len(sizes)))
         yield [
-            engine.start(allreduces[name](comm.lane(i), results[i][comm.rank]), f"lane {i}")
+            engine.start(allreduces[name](comm.for_bucket(i), results[i][comm.rank]), f"lane {i}")
             for i in order
         ]
 

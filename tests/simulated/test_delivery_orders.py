@@ -86,8 +86,8 @@ def check_events(services, run):
     """Check that every push got one reply and that the staleness bound held."""
     s = run.variant.sync.staleness
     ends, found = dict(enumerate(run.all_clocks)), 0
-    for lane, server in {(lane, server) for lane, server in services[:, :2].tolist()}:
-        rows = services[(services[:, 0] == lane) & (services[:, 1] == server)]
+    for bucket, server in {(bucket, server) for bucket, server in services[:, :2].tolist()}:
+        rows = services[(services[:, 0] == bucket) & (services[:, 1] == server)]
         found += len(rows)
         received = Counter()
         for _, _, _, worker, clock, delay, missing, *_ in rows.tolist():
@@ -131,11 +131,11 @@ def test_server_invariants_hold_in_any_delivery_order(line, early):
         run = job(line, n, ends=(*[CLOCKS] * (n - 1), CLOCKS // 2) if early else None)
         with note_order(n, seed):
             result = simulate(run, NETWORK, shuffle=seed)[0]
-            attained = max(attained, check_events(result.services, run))
+            attained = max(attained, check_events(result.events, run))
             (pushes, entries), curve = remote_pushes(run), result.curve
             assert curve["messages"][-1] == 2 * pushes
-            assert curve["bytes"][-1] == result.services[:, 7:].sum()
-            assert (result.services[:, 7:] > 0).all(axis=1).sum() == pushes
+            assert curve["bytes"][-1] == result.events[:, 7:].sum()
+            assert (result.events[:, 7:] > 0).all(axis=1).sum() == pushes
             if "identity" in line:
                 assert curve["bytes"][-1] == 2 * entries * 8
     if not early:
@@ -144,7 +144,7 @@ def test_server_invariants_hold_in_any_delivery_order(line, early):
 
 def test_checks_detect_a_corrupt_event_record():
     run = job(ASYNCHRONOUS[2], 3)
-    services = simulate(run, NETWORK, shuffle=1)[0].services
+    services = simulate(run, NETWORK, shuffle=1)[0].events
     check_events(services, run)
     for change in (services[1:], services[::-1], np.concatenate([services, services[-1:]])):
         with pytest.raises(AssertionError):
@@ -192,7 +192,7 @@ def test_trace_has_a_row_for_every_transfer_and_computation(shuffle):
     assert sum(span.bytes for span in moved) == result.curve["bytes"][-1]
     assert all(span.rank != span.peer and span.start < span.end for span in moved)
     assert {span.label for span in moved} == {
-        f"tag {tag}, lane {lane}" for tag in (0, 1) for lane in range(LAYERS)
+        f"tag {tag}, lane {bucket}" for tag in (0, 1) for bucket in range(LAYERS)
     }
     busy = [span for span in trace if span.kind == "computation"]
     for rank in range(3):

@@ -49,7 +49,7 @@ SHAPES = (5, 5), (12,)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 @device_draws()
 def test_compressors_stay_on_the_device_and_match_the_host(name, dtype):
-    method, key, device = compressors.parse(name).fitted(SHAPES), Key(0, 0, 0), FakeDevice()
+    method, key, device = compressors.parse(name).for_shapes(SHAPES), Key(0, 0, 0), FakeDevice()
     v = np.random.default_rng(0).standard_normal(37).astype(dtype)
     payload, received = np.zeros(method.wire(v.size, v.dtype).nbytes, np.uint8), np.zeros_like(v)
     there, out = device.array(payload, np.uint8), device.array(received, dtype)
@@ -72,7 +72,7 @@ def test_misaligned_read_is_detected(monkeypatch):
 
 def received(line, v):
     """Return `v` after a round trip through all-reduce compression on one rank."""
-    rounds = line.rounds(v)
+    rounds = line.average(v)
     asked = next(rounds)
     while True:
         try:
@@ -87,9 +87,9 @@ def received(line, v):
 def test_compressor_reductions_stay_on_the_device(name, dtype):
     method, key, device = compressors.parse(name), Key(0, 0, 0), FakeDevice()
     v = np.random.default_rng(0).standard_normal((3, 37)).astype(dtype)
-    there = method.open(device.array(v[0], dtype), key, contracts=False)
-    here = method.open(v[0], key, contracts=False)
+    there = method.open(device.array(v[0], dtype), key, contractive=False)
+    here = method.open(v[0], key, contractive=False)
     for vector in v:
         found = received(there, device.array(vector, dtype)).get()
         np.testing.assert_array_equal(found, received(here, vector))
-        np.testing.assert_array_equal(there.said().get(), here.said())
+        np.testing.assert_array_equal(there.decompressed().get(), here.decompressed())

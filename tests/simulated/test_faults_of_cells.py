@@ -14,7 +14,7 @@ from mpiddl.architecture.topology import topologies
 from mpiddl.comm.simulated import Network
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.event_log import SHOWN
+from mpiddl.event_log import SNAPSHOT_LOG
 from mpiddl.optim import optimizers
 from mpiddl.optim.rates import factors
 from mpiddl.problems import NEED, READY, problem
@@ -110,9 +110,9 @@ def test_uneven_shards_do_not_block_workers(cell, rows):
         this = job(cell, n, made=shards(n, UNEVEN[rows](n)), compute=irregular_time)
         results = simulate(this, NETWORK, shuffle=n)
         assert all(np.isfinite(result.x).all() for result in results)
-        services = results[0].services
+        services = results[0].events
         if services is not None and "backup" not in cell:
-            events = services[services[:, 0] != SHOWN]
+            events = services[services[:, 0] != SNAPSHOT_LOG]
             assert {*events[:, 3].tolist()} == set(range(n))
 
 
@@ -238,7 +238,7 @@ def test_models_are_equal_after_every_average(cell, plan):
         same = [watched.seen[worker, sync.start(clock)] for worker in range(4)]
         for one in same[1:]:
             assert np.array_equal(one, same[0]) if exact else np.allclose(one, same[0], atol=1e-14)
-        if sync.steps(clock) > 1 and this.variant.seats.inner is not None:
+        if sync.steps(clock) > 1 and this.variant.optimizers.inner is not None:
             last = sync.start(clock) + sync.steps(clock) - 1
             assert not np.allclose(watched.seen[0, last], watched.seen[1, last])
     for one in results[1:4]:
@@ -465,7 +465,7 @@ def test_any_rank_count_runs_or_is_rejected_with_a_remedy(graph, weights):
             found = [result.x for result in simulate(this)]
             assert all(np.isfinite(x).all() for x in found)
             alike = not graph.startswith("directed") or weights  # else gradients count 1 / w
-            if alike and not this.variant.left_to_chance:
+            if alike and not this.variant.timing_dependent:
                 assert all(np.allclose(x, once, rtol=0, atol=1e-12) for x in found)
             ran += 1
     assert ran > len(SIZES)
@@ -506,7 +506,7 @@ def test_server_load_is_balanced(name, servers):
     made = problem("nc", 3, seed=1, d=1010, layers=101)
     plan, by = "fused:2KB", {}
     results = simulate(job(f"asp / {name}:servers={servers}", 3, 4, made, plan=plan))
-    for _, server, *_, up, _ in results[0].services.tolist():
+    for _, server, *_, up, _ in results[0].events.tolist():
         by[server] = by.get(server, 0) + up
     assert len(by) == servers
     assert max(by.values()) <= 1.1 * min(by.values())
@@ -578,7 +578,7 @@ def test_divergence_reports_the_originating_rank(cell, worker, plan):
     """Covers the first and last step, workers that finish early, and random delivery orders."""
     clocks, met = 5, 0
     variant = line_of(cell)
-    free = variant.architecture.served or variant.left_to_chance
+    free = variant.architecture.has_servers or variant.timing_dependent
     for ends in [None, (2, 5, 5, 5), (5, 5, 5, 2)] if free else [None]:
         own = clocks if ends is None else ends[worker]
         for step in (0, variant.sync.start(own) - 1):
@@ -743,9 +743,9 @@ def test_invalid_configuration_is_rejected_with_a_remedy(cell, n, message):
         ({"ends": (3, 3, 4)}, "got (3, 3, 4)"),
         ({"ends": (3, 0, 3)}, "at least 1"),
         ({"ends": (3, 1.0, 3)}, "an integer"),
-        ({"script": [1, 2]}, "script_of"),
-        ({"script": {}}, "script"),
-        ({"script": {(0, 7): [1]}}, "script"),
+        ({"replay_order": [1, 2]}, "replay_order_of"),
+        ({"replay_order": {}}, "replay"),
+        ({"replay_order": {(0, 7): [1]}}, "replay"),
     ],
 )
 @pytest.mark.parametrize(

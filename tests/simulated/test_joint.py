@@ -5,13 +5,13 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.architecture.means import Answers
+from mpiddl.architecture.means import CollectiveRunner
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.simulated import World
 from mpiddl.compression import Key
 from mpiddl.compression.channels import parse_channel
-from mpiddl.compression.gtopk import _Line as GTopKLine
-from mpiddl.compression.joint import packed, unpacked
+from mpiddl.compression.gtopk import _State as GTopKLine
+from mpiddl.compression.joint import pack_sparse, unpack_sparse
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
@@ -34,16 +34,16 @@ def compress_jointly(text, inputs, lost=None, seed=0):
     vector of rank `lost` bypasses its residual.
     """
     turns, n, b = inputs.shape
-    lines = [parse_channel(text).open(inputs[0, 0], Key(seed, i, 0, speakers=n)) for i in range(n)]
+    lines = [parse_channel(text).open(inputs[0, 0], Key(seed, i, 0, senders=n)) for i in range(n)]
 
     def program(comm, _):
-        answers = Answers(comm, allreduces["tree"], allgathers["bruck"])
+        answers = CollectiveRunner(comm, allreduces["tree"], allgathers["bruck"])
         received = []
         for turn, vectors in enumerate(inputs):
             line = lines[comm.rank]
             if comm.rank == lost and turn == turns - 1:
-                line = line.direct
-            rounds = line.rounds(vectors[comm.rank])
+                line = line.memoryless
+            rounds = line.average(vectors[comm.rank])
             asked = next(rounds)
             while True:
                 found = yield from answers(asked, 0)
@@ -72,7 +72,7 @@ def test_scalecom_matches_the_worst_case_of_the_theory():
     x, kept = cyclic_leader_worst_case(3, 10, 2), []
     for turns in (1, 2, 3):
         _, lines, _ = compress_jointly("scalecom:0.2", np.tile(x, (turns, 1, 1)))
-        kept.append(sum((line.said() ** 2).sum() for line in lines) / (x**2).sum())
+        kept.append(sum((line.decompressed() ** 2).sum() for line in lines) / (x**2).sum())
     assert np.mean(kept) == pytest.approx(cyclic_leader_fraction(x, 2), rel=1e-12)
     assert CYCLIC_LEADER.at(n=3, b=10, k=2) < np.mean(kept) < 2 / 10
 
@@ -87,7 +87,7 @@ def test_outputs_plus_residuals_equal_inputs(method, n, dtype):
     for ratio in (0.01, 0.2):
         received, lines, _ = compress_jointly(f"ef+{method}:{ratio}", inputs)
         assert len({each.tobytes() for each in received}) == 1
-        memories = np.array([line.memory for line in lines])
+        memories = np.array([line.residual for line in lines])
         total = n * received[0].sum(axis=0) + memories.sum(axis=0)
         tolerance = 100 * np.finfo(dtype).eps * max(1, np.abs(memories).max())
         assert np.allclose(total, inputs.sum(axis=(0, 1)), rtol=0, atol=n * tolerance)
@@ -121,7 +121,7 @@ def test_large_entries_that_cancel_are_not_selected(method):
     inputs = np.tile([[1e6, 1, 0, 0], [-1e6, 0, 1, 0]], (9, 1, 1))
     received, lines, _ = compress_jointly(f"ef+{method}:0.5", inputs)
     assert np.allclose(received[0], [0, 0.5, 0.5, 0])
-    assert np.allclose([line.memory[0] for line in lines], [9e6, -9e6])
+    assert np.allclose([line.residual[0] for line in lines], [9e6, -9e6])
 
 
 def test_single_leader_selection_is_best_on_heterogeneous_data():
@@ -151,7 +151,7 @@ def test_non_finite_input_reaches_all_ranks_but_no_residual(method, memory, bad)
         with np.errstate(invalid="ignore"):
             received, lines, _ = compress_jointly(f"{memory}+{method}:0.1", inputs, lost)
         assert not np.isfinite(received[:, -1]).all(axis=1).any()
-        kept = [line.memory if memory == "ef" else line.mine for line in lines]
+        kept = [line.residual if memory == "ef" else line.own_reference for line in lines]
         assert np.isfinite(kept).all()
 
 
@@ -193,8 +193,8 @@ def test_payload_size_determines_the_entry_count(dtype):
     for b in (0, 1, 8, 100, 1025):
         for k in {0, min(1, b), b // 50, b // 3, b}:
             places = np.sort(np.random.default_rng(k).permutation(b)[:k])
-            payload = packed(places, places.astype(dtype), b)
-            for found in unpacked(payload, b, dtype):
+            payload = pack_sparse(places, places.astype(dtype), b)
+            for found in unpack_sparse(payload, b, dtype):
                 assert np.array_equal(found, places)
 
 
@@ -238,7 +238,7 @@ def test_shared_scale_is_computed_after_clipping():
     digits = received[0, 0] * 3 / (2 * np.linalg.norm(inputs[1]) / 10)  # clipped at 2 sigma
     assert np.allclose(digits, digits.round(), rtol=0, atol=1e-12)
     assert digits.any()
-    assert np.allclose(sum(line.said() for line in lines) / 3, received[0, 0])
+    assert np.allclose(sum(line.decompressed() for line in lines) / 3, received[0, 0])
 
 
 def test_shared_scale_has_the_variance_of_the_concatenated_vector():
@@ -248,7 +248,9 @@ def test_shared_scale_has_the_variance_of_the_concatenated_vector():
     for seed in range(200):
         _, lines, _ = compress_jointly("terngrad:shared", x[None], seed=seed)
         lost.append(
-            sum(((line.said() - row) ** 2).sum() for line, row in zip(lines, x, strict=True))
+            sum(
+                ((line.decompressed() - row) ** 2).sum() for line, row in zip(lines, x, strict=True)
+            )
         )
     omega = parse_channel("terngrad").compressor.quality(36).omega
     assert abs(np.mean(lost) - omega * (x**2).sum()) < 4 * np.std(lost) / np.sqrt(200)
@@ -259,7 +261,7 @@ def test_shared_scale_with_error_feedback_is_jointly_contractive():
     x = np.full((3, 12), 1 / 7)
     x[1, 5] = 1
     _, lines, _ = compress_jointly("ef+terngrad:shared", x[None])
-    lost = sum((line.memory**2).sum() for line in lines)
+    lost = sum((line.residual**2).sum() for line in lines)
     delta = parse_channel("terngrad").compressor.quality(36).delta
     assert lost == pytest.approx((1 - delta) * (x**2).sum())
 
@@ -271,11 +273,11 @@ def test_non_finite_scale_reaches_all_ranks_but_no_residual(bad):
     with np.errstate(invalid="ignore"):
         received, lines, _ = compress_jointly("ef+terngrad:shared", inputs, lost=1)
     assert not np.isfinite(received[:, -1]).any()
-    memories = np.array([line.memory for line in lines])
+    memories = np.array([line.residual for line in lines])
     assert np.isfinite(memories).all()
     inputs[-1, 1] = 0
     total = 3 * received[0, :-1].sum(axis=0) + memories.sum(axis=0)
-    last = sum(lines[rank].said() for rank in (0, 2))
+    last = sum(lines[rank].decompressed() for rank in (0, 2))
     assert np.allclose(total + last, inputs.sum(axis=(0, 1)), rtol=0, atol=1e-12)
 
 

@@ -12,7 +12,7 @@ from mpiddl.architecture.topology import contraction
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.event_log import FIELDS, script_of
+from mpiddl.event_log import FIELDS, replay_order_of
 from mpiddl.optim import Optimizers
 from mpiddl.optim.sgd import SGD
 from mpiddl.problems import problems
@@ -63,11 +63,11 @@ def recursion(run, services, share=0.5):
     code = fp16 if str(run.variant.channel) == "fp16" else np.copy
     objective, n, whom = run.problem, run.ranks, chosen_peers(run)
     spans = [b.span for b in run.variant.schedule.plan(objective.layout, 8).buckets]
-    lanes, total = range(len(spans)), np.zeros(objective.layout.size)
+    buckets, total = range(len(spans)), np.zeros(objective.layout.size)
     live = np.tile(objective.start(), (n, 1))  # the models
     read, step = live.copy(), {}  # models when read; local updates
     sent, answer = {}, {}
-    past = {(lane, i): 0 for lane in lanes for i in range(n)}
+    past = {(bucket, i): 0 for bucket in buckets for i in range(n)}
     left = {
         place: column(rows(services, lane=place[0], place=place[1]), "choice").tolist()[::-1]
         for place in past
@@ -75,25 +75,25 @@ def recursion(run, services, share=0.5):
     moved = True
     while moved:
         moved = False
-        for (lane, i), events in left.items():
-            span = spans[lane]
+        for (bucket, i), events in left.items():
+            span = spans[bucket]
             while events:
-                who, (clock, reads) = events[-1], divmod(past[lane, i], 2)
+                who, (clock, reads) = events[-1], divmod(past[bucket, i], 2)
                 if who != i:
-                    if (lane, who) not in sent or sent[lane, who][0] != i:
+                    if (bucket, who) not in sent or sent[bucket, who][0] != i:
                         break
-                    half = code((live[i, span] - sent.pop((lane, who))[1]) * share)
+                    half = code((live[i, span] - sent.pop((bucket, who))[1]) * share)
                     live[i, span] -= half
-                    answer[lane, who] = half
+                    answer[bucket, who] = half
                 elif reads:
                     if whom[i]:
-                        if (lane, i) not in answer:
+                        if (bucket, i) not in answer:
                             break
-                        live[i, span] += answer.pop((lane, i))
+                        live[i, span] += answer.pop((bucket, i))
                     read[i, span] = live[i, span]
-                    past[lane, i] += 1
+                    past[bucket, i] += 1
                 else:
-                    if any(past[other, i] < past[lane, i] for other in lanes):
+                    if any(past[other, i] < past[bucket, i] for other in buckets):
                         break
                     if (i, clock) not in step:
                         y = local_update(objective, read[i], i, clock, run.variant.sync.period)
@@ -101,8 +101,8 @@ def recursion(run, services, share=0.5):
                         total += step[i, clock]
                     live[i, span] -= step[i, clock][span]
                     if whom[i]:
-                        sent[lane, i] = whom[i][clock], code(live[i, span])
-                    past[lane, i] += 1
+                        sent[bucket, i] = whom[i][clock], code(live[i, span])
+                    past[bucket, i] += 1
                 events.pop()
                 moved = True
     assert not any(left.values())
@@ -111,10 +111,10 @@ def recursion(run, services, share=0.5):
 
 def check_events(services, run):
     """Check every event; return the most exchanges between a gradient and its update."""
-    whom, lanes = chosen_peers(run), len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
+    whom, buckets = chosen_peers(run), len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
     delays = []
-    for lane in range(lanes):
-        place = [rows(services, lane=lane, place=i) for i in range(run.ranks)]
+    for bucket in range(buckets):
+        place = [rows(services, lane=bucket, place=i) for i in range(run.ranks)]
         answered = [(j, i, c) for i in range(run.ranks) for _, _, j, _, c, *_ in place[i] if j != i]
         assert sorted(answered) == sorted(
             (j, i, c) for j in range(run.ranks) for c, i in enumerate(whom[j])
@@ -150,8 +150,8 @@ def check_events(services, run):
 def test_pairwise_averaging_matches_the_recursion_and_keeps_the_sum(line, n, ends):
     run = job(line, n, 20, seed=n, ends=early(n, 20) if ends else None)
     results = simulate(run, NETWORK, shuffle=n)
-    check_events(results[0].services, run)
-    live, total = recursion(run, results[0].services)
+    check_events(results[0].events, run)
+    live, total = recursion(run, results[0].events)
     assert np.allclose(models(results), live, rtol=0, atol=1e-14)
     kept = n * run.problem.start() - total
     assert np.allclose(models(results).sum(axis=0), kept, rtol=0, atol=1e-13)
@@ -160,7 +160,7 @@ def test_pairwise_averaging_matches_the_recursion_and_keeps_the_sum(line, n, end
 def test_comparison_detects_wrong_weight_and_order():
     run = job(LINES[0], 5, 20)
     results = simulate(run, NETWORK, shuffle=1)
-    services = results[0].services
+    services = results[0].events
     right, total = recursion(run, services)
     assert np.allclose(models(results), right, rtol=0, atol=1e-14)
     wrong, _ = recursion(run, services, share=0.4)
@@ -179,13 +179,13 @@ def test_any_delivery_order_completes_and_can_be_replayed(line):
         run = job(line, n, 4, seed, ends=early(n, 4) if index % 3 == 2 else None)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
-            services, curve = results[0].services, results[0].curve
+            services, curve = results[0].events, results[0].curve
             late = max(late, check_events(services, run))
-            lanes = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
-            assert curve["messages"][-1] == 2 * sum(run.all_clocks) * lanes
+            buckets = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
+            assert curve["messages"][-1] == 2 * sum(run.all_clocks) * buckets
             assert curve["bytes"][-1] == rows(services)[:, 7:].sum()
             if index % 10 == 0:
-                again = simulate(replace(run, script=script_of(services), compute=0.0))
+                again = simulate(replace(run, replay_order=replay_order_of(services), compute=0.0))
                 assert np.array_equal(models(again), models(results))
                 assert np.array_equal(again[0].curve["loss"], curve["loss"])
     assert late >= 2
@@ -193,7 +193,7 @@ def test_any_delivery_order_completes_and_can_be_replayed(line):
 
 def test_checks_detect_a_corrupt_event_record():
     run = job(LINES[0], 3)
-    services = simulate(run, NETWORK, shuffle=1)[0].services
+    services = simulate(run, NETWORK, shuffle=1)[0].events
     check_events(services, run)
     changes = [services[1:], services[::-1]]
     for field, value in (("delay", 7), ("staleness", 7), ("clock", 5), ("choice", 2)):
@@ -217,8 +217,8 @@ def test_one_worker_is_serial_sgd_without_messages(line):
 def test_replay_reproduces_a_run_on_another_network(line):
     run = job(line, 4, 12, ends=early(4, 12))
     once = simulate(run, NETWORK, shuffle=3)
-    script = script_of(once[0].services)
-    other = replace(run, script=script, compute=lambda worker, step: 1e-3 * (worker + 1))
+    script = replay_order_of(once[0].events)
+    other = replace(run, replay_order=script, compute=lambda worker, step: 1e-3 * (worker + 1))
     again = simulate(other, Network(1e-2, 1e-6), shuffle=8)
     for one, two in zip(once, again, strict=True):
         assert np.array_equal(one.x, two.x)
@@ -237,16 +237,16 @@ def test_replay_reproduces_a_run_on_another_network(line):
 )
 def test_invalid_replay_script_is_rejected(change, message):
     run = job(LINES[0], 3)
-    script = script_of(simulate(run, NETWORK, shuffle=1)[0].services)
-    simulate(replace(run, script=script))
+    script = replay_order_of(simulate(run, NETWORK, shuffle=1)[0].events)
+    simulate(replace(run, replay_order=script))
     with pytest.raises(ConfigurationError, match=message):
-        simulate(replace(run, script=change(script)))
+        simulate(replace(run, replay_order=change(script)))
 
 
 def test_script_of_another_seed_is_rejected():
     run = job(LINES[1], 4)
-    script = script_of(simulate(run)[0].services)
-    other = replace(run, problem=problems["nc"](4, seed=2, d=6, layers=2), script=script)
+    script = replay_order_of(simulate(run)[0].events)
+    other = replace(run, problem=problems["nc"](4, seed=2, d=6, layers=2), replay_order=script)
     with pytest.raises(ConfigurationError, match="this seed does not pair"):
         simulate(other)
 
@@ -294,9 +294,9 @@ def test_outer_optimizer_scales_the_pairwise_update():
     """An outer step size of 0.5 halves the updates of a single worker."""
     run = job(LINES[0], 1, 12)
     optimizers = Optimizers(SGD(GAM), SGD(0.5))
-    half = simulate(replace(run, variant=replace(run.variant, seats=optimizers)))[0].x
+    half = simulate(replace(run, variant=replace(run.variant, optimizers=optimizers)))[0].x
     optimizers = Optimizers(SGD(GAM / 2), SGD(1))
-    other = simulate(replace(run, variant=replace(run.variant, seats=optimizers)))[0].x
+    other = simulate(replace(run, variant=replace(run.variant, optimizers=optimizers)))[0].x
     assert np.allclose(half, other, rtol=0, atol=1e-14)
 
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from mpiddl.architecture.server import shards
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, Deadlock, Diverged, ProtocolError
-from mpiddl.event_log import FIELDS, script_of
+from mpiddl.event_log import FIELDS, replay_order_of
 from mpiddl.layout import within
 from mpiddl.problems import problem, problems
 from mpiddl.synchronization.ssp import SSP
@@ -95,7 +95,7 @@ def test_layer_slices_of_a_shard():
 @pytest.mark.parametrize("plan", ["whole", "layerwise"])
 def test_server_count_balances_traffic_and_preserves_the_result(servers, plan):
     results = simulate(job(f"bsp / ps:servers={servers} / identity / {plan}"), NETWORK)
-    services = results[0].services
+    services = results[0].events
     for column in (UP, DOWN):
         at = np.bincount(services[:, SERVER], services[:, column])
         assert np.count_nonzero(at) == min(servers, 12)
@@ -174,8 +174,8 @@ def test_mean_excludes_finished_workers(servers):
         x = x - GAM * (total / len(active))
     results = simulate(run, NETWORK, shuffle=1)
     assert np.array_equal(results[0].x, x)
-    assert Counter(results[0].services[:, WORKER].tolist())[1] == 6 * len(
-        set(results[0].services[:, SERVER].tolist())
+    assert Counter(results[0].events[:, WORKER].tolist())[1] == 6 * len(
+        set(results[0].events[:, SERVER].tolist())
     )
 
 
@@ -207,7 +207,7 @@ def from_event_log(run, services):
 def test_gradient_delays_match_the_event_log(sync, n):
     run = job(f"{sync} / ps:servers=1 / identity / whole", n)
     results = simulate(run, NETWORK, shuffle=5)
-    services = results[0].services
+    services = results[0].events
     assert len(services) == n * run.clocks
     assert services[:, DELAY].any()
     x = from_event_log(run, services)
@@ -220,9 +220,9 @@ def test_gradient_delays_match_the_event_log(sync, n):
 
 def distances(services, ends):
     """Return each worker's lead over the slowest active worker at every push."""
-    for lane, server in {(lane, server) for lane, server in services[:, :2].tolist()}:
+    for bucket, server in {(bucket, server) for bucket, server in services[:, :2].tolist()}:
         received = [0] * len(ends)
-        for row in services[(services[:, LANE] == lane) & (services[:, SERVER] == server)]:
+        for row in services[(services[:, LANE] == bucket) & (services[:, SERVER] == server)]:
             behind = [h for h, end in zip(received, ends, strict=True) if h < end]
             yield int(row[CLOCK] - min(behind))
             received[row[WORKER]] += 1
@@ -240,7 +240,7 @@ def test_lead_over_a_straggler_respects_the_staleness_bound(s, ends, servers):
         ends=ends,
     )
     result = simulate(run, NETWORK)[0]
-    services, clocks = result.services, run.all_clocks
+    services, clocks = result.events, run.all_clocks
     assert max(distances(services, clocks)) == s == services[:, STALENESS].max()
     assert services[:, STALENESS].min() >= 0
     assert services[:, DELAY].max() <= (2 * s + 1) * 3 * (s > 0)
@@ -255,9 +255,9 @@ def test_fast_workers_finish_early_under_asp():
         compute=lambda worker, step: 0.05 if worker == 2 else 1e-3,
     )
     result = simulate(run, NETWORK)[0]
-    assert result.services[-11:, WORKER].tolist() == [2] * 11
-    assert max(distances(result.services, run.all_clocks)) > 3
-    assert result.services[:, DELAY].sum() <= 3 * len(result.services)
+    assert result.events[-11:, WORKER].tolist() == [2] * 11
+    assert max(distances(result.events, run.all_clocks)) > 3
+    assert result.events[:, DELAY].sum() <= 3 * len(result.events)
 
 
 def test_staleness_violation_is_detected(monkeypatch):
@@ -285,9 +285,9 @@ def test_downlink_compression_error_and_traffic(down, sync, servers):
     for one, other in zip(exact[:4], coded[:4], strict=True):
         assert not np.array_equal(one.x, other.x)
         assert np.allclose(one.x, other.x, rtol=0, atol=0.1)
-    full, short = (each[0].services[:, DOWN].sum() for each in (exact, coded))
+    full, short = (each[0].events[:, DOWN].sum() for each in (exact, coded))
     assert short < full
-    assert np.array_equal(exact[0].services[:, UP], coded[0].services[:, UP])
+    assert np.array_equal(exact[0].events[:, UP], coded[0].events[:, UP])
 
 
 @pytest.mark.parametrize("down", ["identity", "diff+topk:0.3", "diff+sign"])
@@ -346,17 +346,17 @@ def by_server(services):
 def test_replay_reproduces_a_run_on_another_network(line, ends):
     first = job(line, 3, ends=ends)
     once = simulate(first, NETWORK, shuffle=1)
-    script = script_of(once[0].services)
-    again = simulate(replace(first, script=script), Network(1e-3, 1e-6), shuffle=9)
+    script = replay_order_of(once[0].events)
+    again = simulate(replace(first, replay_order=script), Network(1e-3, 1e-6), shuffle=9)
     assert curves_agree(once[0].curve, again[0].curve)
     assert all(np.array_equal(a.x, b.x) for a, b in zip(once, again, strict=True))
-    assert np.array_equal(by_server(once[0].services), by_server(again[0].services))
+    assert np.array_equal(by_server(once[0].events), by_server(again[0].events))
     if line.startswith("asp"):  # the order differs without the script
         assert not curves_agree(once[0].curve, simulate(first, NETWORK, shuffle=9)[0].curve)
 
 
 def orders(draw, clocks, places):
-    """Generate a replay script per server: a permutation of all workers' pushes."""
+    """Generate a replay order per server: a permutation of all workers' pushes."""
     pushes = [worker for worker, end in enumerate(clocks) for _ in range(end)]
     return {(0, place): draw(st.permutations(pushes)) for place in range(places)}
 
@@ -368,9 +368,9 @@ def test_replay_scripts_are_rejected_iff_they_deadlock(data):
     servers = data.draw(st.integers(1, 2))
     ends = data.draw(st.sampled_from([(3, 3), (3, 1), (2, 2, 2), (1, 2, 3)]))
     run = job(f"{sync} / ps:servers={servers} / identity / whole", len(ends), max(ends), ends=ends)
-    run = replace(run, script=orders(data.draw, ends, servers))
+    run = replace(run, replay_order=orders(data.draw, ends, servers))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("mpiddl.architecture.scripts.can_be_followed", lambda *_: True)
+        patch.setattr("mpiddl.architecture.replay.can_be_followed", lambda *_: True)
         try:
             simulate(run)
             deadlock = False
@@ -441,13 +441,13 @@ def test_invalid_scripts_and_ends_are_rejected():
     run = job("asp / ps:servers=1 / identity / whole", 2, clocks=2)
     elsewhere = job("bsp / allreduce / identity / whole", 2, clocks=2)
     for wrong, message in [
-        (replace(run, script={(0, 0): [0, 1, 0]}), "does not match the round counts"),
-        (replace(run, script={(1, 0): [0, 1, 0, 1]}), "bucket 0 on server 0"),
-        (replace(run, script={(0, 0): [0, 1, 0.0, 1]}), "must be integers, got 0.0"),
+        (replace(run, replay_order={(0, 0): [0, 1, 0]}), "does not match the round counts"),
+        (replace(run, replay_order={(1, 0): [0, 1, 0, 1]}), "bucket 0 on server 0"),
+        (replace(run, replay_order={(0, 0): [0, 1, 0.0, 1]}), "must be integers, got 0.0"),
         (replace(run, ends=(2, 3)), "workers 1 to 2 rounds"),
         (replace(run, ends=(2,)), "2 workers"),
         (replace(run, ends=(2, 1.0)), "an integer"),
-        (replace(elsewhere, script={}), "is deterministic"),
+        (replace(elsewhere, replay_order={}), "is deterministic"),
         (replace(elsewhere, ends=(2, 1)), "use ps"),
     ]:
         with pytest.raises(ConfigurationError, match=message):

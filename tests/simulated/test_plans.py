@@ -87,7 +87,7 @@ def orders(line):
 @pytest.mark.parametrize("line", CREDITED)
 def test_credit_never_deadlocks(line):
     for run, found in orders(line):
-        if not run.variant.left_to_chance:
+        if not run.variant.timing_dependent:
             expected = simulate(run, SLOW)
             assert all(np.array_equal(a.x, b.x) for a, b in zip(found, expected, strict=True))
 
@@ -100,7 +100,7 @@ def test_strict_credit_limit_would_deadlock(line, monkeypatch):
             self.spent += nbytes
             turn.finish()
 
-    monkeypatch.setattr(Credit, "_let", let)
+    monkeypatch.setattr(Credit, "_start_waiting", let)
     with pytest.raises(Deadlock, match="credit for bucket"):
         list(orders(line))
 
@@ -109,9 +109,11 @@ def test_credit_limits_bytes_in_flight_and_prioritizes_first_layers():
     run = job("bsp / allreduce:recursive_doubling / identity / partitioned:24B,credit=48B", 2)
     trace = []
     simulate(run, SLOW, trace=trace)
-    lanes = [int(span.label.rpartition(" ")[2]) for span in trace if span.rank == 0 and span.bytes]
+    buckets = [
+        int(span.label.rpartition(" ")[2]) for span in trace if span.rank == 0 and span.bytes
+    ]
     # zero compute time: two chunks of the last layer are sent, then the rest from the first on
-    assert lanes == 3 * [6, 7, 0, 1, 2, 3, 4, 5]
+    assert buckets == 3 * [6, 7, 0, 1, 2, 3, 4, 5]
 
 
 def timed(seed, tmp_path, clocks=4):

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from mpiddl.architecture import push_sum
-from mpiddl.architecture.push_sum import check_sharing
+from mpiddl.architecture.push_sum import check_push_sum_weights
 from mpiddl.architecture.topology import cycle, find
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
@@ -91,7 +91,7 @@ def watched(monkeypatch):
     class Watched(push_sum._Exchange):
         def push(self, clock, finite):
             super().push(clock, finite)
-            row = self.shared.copy(), float(self.weight[0]), self.lane.delta.copy()
+            row = self.shared.copy(), float(self.weight[0]), self.bucket.delta.copy()
             seen.append((self.mixer.comm.rank, clock, *row))
 
     monkeypatch.setattr(push_sum, "_Exchange", Watched)
@@ -188,16 +188,16 @@ ROWS = np.array([[0.5, 0.5, 0.0], [0.0, 0.5, 0.5], [0.25, 0.25, 0.5]])
 )
 def test_invalid_mixing_matrices_are_rejected(p, message):
     with pytest.raises(ConfigurationError, match=message):
-        check_sharing([p], "mine")
+        check_push_sum_weights([p], "mine")
 
 
 def test_transpose_and_jointly_connected_graphs_are_accepted():
-    check_sharing([ROWS.T], "mine")
+    check_push_sum_weights([ROWS.T], "mine")
     one, other = np.array([[0.5, 0.0], [0.5, 1.0]]), np.array([[1.0, 0.5], [0.0, 0.5]])
-    check_sharing([one, other], "mine")
+    check_push_sum_weights([one, other], "mine")
     for n in (1, 2, 3, 5, 8, 13):
         for graph in ("directed_random:0", "directed_random:0.3", "one_peer_exponential"):
-            check_sharing(cycle(find(graph), n), graph)
+            check_push_sum_weights(cycle(find(graph), n), graph)
 
 
 @pytest.mark.parametrize(

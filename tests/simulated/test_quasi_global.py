@@ -51,7 +51,7 @@ def test_run_matches_the_recursion(line, n, factor):
     problem = problems["nc"](n, seed=5, layers=2, zeta2=0.5)
     variant = Variant.parse(f"{line} / quasi_global:{GAM}{factor},beta={BETA}")
     matrices, steps = variant.architecture.matrices(n), variant.sync.steps
-    expected = quasi_global(problem, matrices, 12, steps, variant.seats.outer.at)
+    expected = quasi_global(problem, matrices, 12, steps, variant.optimizers.outer.at)
     assert np.allclose(models(variant, problem, 12), expected, rtol=0, atol=1e-13)
 
 
@@ -127,7 +127,7 @@ def test_spec_round_trips_as_one_optimizer():
     for line in CASES:
         variant = Variant.parse(f"{line} / {RULE}")
         assert str(variant) == f"{line} / {RULE}"
-        assert variant.seats == Optimizers(QuasiGlobal(GAM, BETA), QuasiGlobal(GAM, BETA))
+        assert variant.optimizers == Optimizers(QuasiGlobal(GAM, BETA), QuasiGlobal(GAM, BETA))
         assert Variant.parse(f"{line} / {RULE}>{RULE}") == variant
 
 

@@ -71,16 +71,18 @@ def test_messages_bytes_and_time_follow_the_formula(gather, n, d):
 
 def means_of(channel, v, rounds, monkeypatch):
     """Return the means (rounds, b) of a run in which the ranks always send v (n, b)."""
-    say, take, found = Means.say, ScatteredMean.take, []
+    encode, decode, found = Means.encode, ScatteredMean.decode, []
 
     def recording(self):
-        mean = yield from take(self)
+        mean = yield from decode(self)
         if not self.comm.rank:
             found.append(mean.copy())
         return mean
 
-    monkeypatch.setattr(Means, "say", lambda self, _, finite: say(self, v[self.comm.rank], finite))
-    monkeypatch.setattr(ScatteredMean, "take", recording)
+    monkeypatch.setattr(
+        Means, "encode", lambda self, _, finite: encode(self, v[self.comm.rank], finite)
+    )
+    monkeypatch.setattr(ScatteredMean, "decode", recording)
     finish(job(channel, len(v), rounds=rounds, d=v.shape[1]))
     return np.array(found)
 
@@ -145,19 +147,19 @@ def test_results_depend_neither_on_delivery_order_nor_on_when_means_are_taken(ch
     expected = finish(run)
     for shuffle in range(3):
         assert finish(run, network=Network(1e-3, 1e-6), shuffle=shuffle) == expected
-    travel, take, taken = ScatteredMean.travel, ScatteredMean.take, {}
+    travel, decode, taken = ScatteredMean.communicate, ScatteredMean.decode, {}
 
     def travel_and_take(self):
         yield from travel(self)
         yield lambda: not self.number or (self.comm.rank, self.number - 1) in taken
-        taken[self.comm.rank, self.number] = yield from take(self)
+        taken[self.comm.rank, self.number] = yield from decode(self)
 
     def stored(self):
         yield from ()
         return taken[self.comm.rank, self.number]
 
-    monkeypatch.setattr(ScatteredMean, "travel", travel_and_take)
-    monkeypatch.setattr(ScatteredMean, "take", stored)
+    monkeypatch.setattr(ScatteredMean, "communicate", travel_and_take)
+    monkeypatch.setattr(ScatteredMean, "decode", stored)
     assert finish(run) == expected
 
 

@@ -17,7 +17,7 @@ from mpiddl.architecture.server import Server
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.event_log import FIELDS, script_of
+from mpiddl.event_log import FIELDS, replay_order_of
 from mpiddl.problems import problem
 from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
@@ -64,7 +64,7 @@ def pushed(run, services, move, decoded=np.copy):
     x = [run.problem.start()]
     for t, (_, _, _, i, clock, tau, *_) in enumerate(services.tolist()):
         read = decoded(x[t - tau]) if t > tau else x[0]
-        if run.variant.seats.inner is None:
+        if run.variant.optimizers.inner is None:
             sent = gradient(run, read, i, run.variant.sync.start(clock))
         else:
             sent = read - moved(run, read, i, clock)
@@ -124,7 +124,7 @@ def test_server_matches_the_recursion_from_the_event_log(line, n, ends):
     last = (*[8] * (n - 1), 5) if ends else None
     run = job(f"{line} / identity / whole", n, ends=last)
     result = simulate(run, NETWORK, shuffle=n)[0]
-    services = result.services
+    services = result.events
     assert services[:, DELAY].any()
     x = pushed(run, services, PUSHED[line](n))
     due = [sum(min(clock, end) for end in run.all_clocks) for clock in range(9)]
@@ -145,7 +145,7 @@ def test_server_matches_the_recursion_from_the_event_log(line, n, ends):
 def test_recursion_detects_a_wrong_update_rule(line, other):
     run = job(f"{line} / identity / whole", 3)
     result = simulate(run, NETWORK, shuffle=1)[0]
-    x = pushed(run, result.services, other(3))
+    x = pushed(run, result.events, other(3))
     assert abs(result.curve["loss"][-1] - run.problem.loss(x[-1])) > 1e-9
 
 
@@ -154,10 +154,7 @@ def test_delay_compensation_uses_the_decompressed_model():
     run = job("asp / dc_asgd:2,servers=1,down=fp16 / identity / whole", 3)
     result = simulate(run, NETWORK, shuffle=1)[0]
     decoded, exact = (
-        [
-            run.problem.loss(x)
-            for x in pushed(run, result.services, compensated(3), compression)[::3]
-        ]
+        [run.problem.loss(x) for x in pushed(run, result.events, compensated(3), compression)[::3]]
         for compression in (fp16, np.copy)
     )
     assert np.allclose(result.curve["loss"], decoded, rtol=0, atol=1e-13)
@@ -224,7 +221,7 @@ def test_asynchronous_easgd_matches_the_recursion(sync, n, ends):
     last = (*[8] * (n - 1), 5) if ends and n > 1 else None
     run = job(f"{sync} / easgd:0.7,servers=1 / identity / whole", n, ends=last)
     results = simulate(run, NETWORK, shuffle=n)
-    x, c = elastic_arrivals(run, results[0].services, n, 0.7)
+    x, c = elastic_arrivals(run, results[0].events, n, 0.7)
     assert np.allclose([result.x for result in results[:n]], x, rtol=0, atol=1e-13)
     due = [sum(min(clock, end) for end in run.all_clocks) for clock in range(9)]
     loss = [run.problem.loss(c[t]) for t in due]
@@ -316,19 +313,19 @@ def test_server_invariants_hold_in_any_delivery_order(line):
         run = job(line, n, 4, seed, ends=ends)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
-            services, curve = results[0].services, results[0].curve
+            services, curve = results[0].events, results[0].curve
             attained = max(attained, check_events(services, run))
             assert all(np.isfinite(result.x).all() for result in results)
             assert np.isfinite(curve["loss"]).all()
             assert curve["messages"][-1] == 2 * np.count_nonzero(services[:, UP])
             assert curve["bytes"][-1] == services[:, UP:].sum()
             if index % 12 == 0:
-                again = replace(run, script=script_of(services))
+                again = replace(run, replay_order=replay_order_of(services))
                 again = simulate(again, Network(1e-3, 1e-6), shuffle=99)
                 pairs = zip(results, again, strict=True)
                 assert all(np.array_equal(one.x, other.x) for one, other in pairs)
                 assert np.array_equal(curve["loss"], again[0].curve["loss"])
-                assert np.array_equal(by_place(services), by_place(again[0].services))
+                assert np.array_equal(by_place(services), by_place(again[0].events))
     assert attained == min(run.variant.sync.staleness, 4)
 
 
@@ -375,7 +372,7 @@ def test_stale_gradients_take_smaller_steps():
     """Only the pushes of a worker that is ten times slower are scaled by a tenth."""
     run = job("asp / staleness_aware:servers=1 / identity / whole", 2, 40, ends=(40, 4))
     run = replace(run, compute=stragglers.parse("slow:1e-3,worker=1,factor=10", 0))
-    services = simulate(run, Network(0, 0))[0].services
+    services = simulate(run, Network(0, 0))[0].events
     tau = {worker: services[services[:, WORKER] == worker][:, DELAY] for worker in range(2)}
     assert tau[0].max() <= 1
     assert tau[1][1:].min() >= 9
@@ -459,10 +456,10 @@ def test_specs_round_trip(kind):
         line = f"asp / {text} / identity / whole / sgd:0.1"
         assert str(Variant.parse(line)) == line
     named = f"asp / {kind}:servers=1 / identity / whole / sgd:0.1"
-    assert Variant.parse(named).seats.inner == (
+    assert Variant.parse(named).optimizers.inner == (
         None
         if kind != "easgd"
-        else Variant.parse(named.replace("sgd:0.1", "sgd:0.1>sgd:1")).seats.inner
+        else Variant.parse(named.replace("sgd:0.1", "sgd:0.1>sgd:1")).optimizers.inner
     )
 
 

@@ -101,7 +101,7 @@ def test_one_bit_replies_are_exact_up_to_rounding(rule, dtype):
     for t in range(2000):
         live.apply(x, rng.integers(-1, 2, 64).astype(dtype), t)  # a third of the votes are ties
         line.send(x)
-        furthest = max(furthest, float(abs(line.said() - x).max()))
+        furthest = max(furthest, float(abs(line.decompressed() - x).max()))
     assert 0 < furthest < 50 * np.finfo(dtype).eps
 
 

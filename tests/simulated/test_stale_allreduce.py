@@ -8,11 +8,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from mpiddl.architecture.eager import Calls
+from mpiddl.architecture.eager import RoundStarter
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Deadlock, Diverged
-from mpiddl.event_log import FIELDS, SHOWN, script_of
+from mpiddl.event_log import FIELDS, SNAPSHOT_LOG, replay_order_of
 from mpiddl.problems import problem, problems
 from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
@@ -239,7 +239,7 @@ def test_allreduce_overlaps_gradient_computation():
 
 def rows(services, **fixed):
     """Return the exchange records whose fields equal `fixed`."""
-    chosen = services[services[:, 0] != SHOWN]
+    chosen = services[services[:, 0] != SNAPSHOT_LOG]
     for field, value in fixed.items():
         chosen = chosen[chosen[:, FIELDS.index(field)] == value]
     return chosen
@@ -252,9 +252,11 @@ def column(services, field):
 def choices(services, run):
     """Return per bucket the update counts (rounds + 1, n) and the rounds applied at each pull."""
     n, found = run.problem.workers, []
-    for lane in range(len(spans_of(run))):
-        sent = [column(rows(services, lane=lane, place=i), "choice") for i in range(n)]
-        read = [column(rows(services, lane=lane, place=n + i), "choice").tolist() for i in range(n)]
+    for bucket in range(len(spans_of(run))):
+        sent = [column(rows(services, lane=bucket, place=i), "choice") for i in range(n)]
+        read = [
+            column(rows(services, lane=bucket, place=n + i), "choice").tolist() for i in range(n)
+        ]
         found.append((np.vstack([np.zeros(n, int), np.array(sent).T]), read))
     return found
 
@@ -269,15 +271,15 @@ def recursion(run, services, code=lambda v: v, memory=0):
     made, spans = choices(services, run), spans_of(run)
     x = [[objective.start()[span]] for span in spans]  # by bucket and round
     e = np.zeros((n, D))
-    outer, rate = run.variant.seats.outer, 1.0
+    outer, rate = run.variant.optimizers.outer, 1.0
     moved = True
     while moved:
         moved = False
-        for lane, (sent, _) in enumerate(made):
-            r = len(x[lane]) - 1
+        for bucket, (sent, _) in enumerate(made):
+            r = len(x[bucket]) - 1
             if r == len(sent) - 1 or not known(made, x, sent[r + 1]):
                 continue
-            total = np.zeros_like(x[lane][0])
+            total = np.zeros_like(x[bucket][0])
             for i in range(n):
                 v = np.zeros(D)
                 if sent[r + 1, i] > sent[r, i]:
@@ -285,13 +287,13 @@ def recursion(run, services, code=lambda v: v, memory=0):
                     at = [0 if clock == 0 else read[i][clock - 1] for _, read in made]
                     y = np.concatenate([line[k] for line, k in zip(x, at, strict=True)])
                     v = local_update(objective, y, i, clock * period, period)
-                p = v[spans[lane]] + e[i, spans[lane]]
+                p = v[spans[bucket]] + e[i, spans[bucket]]
                 compressed = code(p)
-                e[i, spans[lane]] = memory * (p - compressed)
+                e[i, spans[bucket]] = memory * (p - compressed)
                 total += compressed
-            if run.variant.seats.inner is None:
+            if run.variant.optimizers.inner is None:
                 rate = outer.at(int(sent[r].sum()) // n) / GAM
-            x[lane].append(x[lane][r] - rate * total / n)
+            x[bucket].append(x[bucket][r] - rate * total / n)
             moved = True
     assert [len(line) for line in x] == [len(sent) for sent, _ in made]
     return np.concatenate([line[-1] for line in x])
@@ -300,8 +302,8 @@ def recursion(run, services, code=lambda v: v, memory=0):
 def known(made, x, counts):
     """Return whether the models for these gradients have been computed."""
     for i, many in enumerate(counts):
-        for lane, (_, read) in enumerate(made):
-            if many > 1 and read[i][many - 2] >= len(x[lane]):
+        for bucket, (_, read) in enumerate(made):
+            if many > 1 and read[i][many - 2] >= len(x[bucket]):
                 return False
     return True
 
@@ -323,7 +325,7 @@ def test_eager_sgd_matches_the_recursion_from_the_event_log(line, code, memory, 
     n, clocks = 4, 12
     run = job(f"{line} / {plan}", n, clocks, 3, ends=early(n, clocks) if ends else None)
     results = simulate(run, NETWORK, shuffle=5)
-    services, x = results[0].services, models(results)
+    services, x = results[0].events, models(results)
     assert (x == x[0]).all()
     assert np.allclose(x[0], recursion(run, services, code, memory), rtol=0, atol=1e-14)
     pulls = np.flatnonzero((services[:, 0] == 0) & (services[:, 1] == n + 1))
@@ -334,8 +336,8 @@ def test_eager_sgd_matches_the_recursion_from_the_event_log(line, code, memory, 
 def test_eager_sgd_step_sizes_follow_the_included_updates():
     run = job("asp / allreduce:quorum=solo / identity / whole", 3, 10, rate="0.125@sqrt")
     results = simulate(run, NETWORK, shuffle=5)
-    assert len(choices(results[0].services, run)[0][0]) > 15
-    expected = recursion(run, results[0].services)
+    assert len(choices(results[0].events, run)[0][0]) > 15
+    expected = recursion(run, results[0].events)
     assert np.allclose(models(results), expected, rtol=0, atol=1e-14)
 
 
@@ -346,7 +348,7 @@ def test_one_worker_is_bitwise_identical_to_serial_sgd(line):
     run = job(line, 1, 20)
     steps = 20 * run.variant.sync.period
     exact = bsp(run.problem, 1, steps)
-    close = np.array_equal if run.variant.seats.inner is None else np.allclose
+    close = np.array_equal if run.variant.optimizers.inner is None else np.allclose
     assert close(models(simulate(run, NETWORK)), exact)
 
 
@@ -358,7 +360,7 @@ def need(run):
 def check_events(services, run):
     """Check each round's initiators, updates and staleness; return the maximum staleness."""
     s, ends, n, worst = run.variant.sync.staleness, run.all_clocks, run.problem.workers, 0
-    for lane, (sent, read) in enumerate(choices(services, run)):
+    for bucket, (sent, read) in enumerate(choices(services, run)):
         assert set(np.diff(sent, axis=0).ravel()) <= {0, 1}
         assert tuple(sent[-1]) == ends
         for before, after in zip(sent, sent[1:], strict=False):
@@ -367,7 +369,7 @@ def check_events(services, run):
             behind = [f for f, end in zip(after, ends, strict=True) if f < min(news) and f < end]
             assert news.size >= need(run) or news.size + len(behind) < need(run)
         for i in range(n):
-            mine = rows(services, lane=lane, place=n + i)
+            mine = rows(services, lane=bucket, place=n + i)
             assert column(mine, "clock").tolist() == [*range(ends[i])]
             assert (np.diff([0, *read[i], len(sent) - 1]) >= 0).all()
             for c, rounds in enumerate(read[i]):
@@ -376,7 +378,7 @@ def check_events(services, run):
                 assert column(mine, "staleness")[c] == missing <= s
                 worst = max(worst, missing)
             assert slowest(sent[read[i][-1]], ends) >= ends[i]  # the last pull waits for all
-            joins = rows(services, lane=lane, place=i)
+            joins = rows(services, lane=bucket, place=i)
             at = [0, *read[i]]
             for r, (clock, delay) in enumerate(joins[:, [4, 5]].tolist()):
                 new = sent[r + 1, i] > sent[r, i]
@@ -408,7 +410,7 @@ def test_eager_sgd_invariants_hold_in_any_delivery_order(line):
         run = job(line, n, 4, seed, ends=early(n, 4) if seed % 2 else None)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
-            x, services, curve = models(results), results[0].services, results[0].curve
+            x, services, curve = models(results), results[0].events, results[0].curve
             assert (x == x[0]).all()
             attained = max(attained, check_events(services, run))
             if seed % 10 < 2:  # SymPy is slow
@@ -427,7 +429,7 @@ def test_multiple_buckets_do_not_deadlock(quorum):
     for seed in range(sweep(quick=5, full=60)):
         with note_order(5, seed):
             run = wide(quorum, seed)
-            check_events(simulate(run, NETWORK, shuffle=seed)[0].services, run)
+            check_events(simulate(run, NETWORK, shuffle=seed)[0].events, run)
 
 
 def test_quorum_that_needs_a_rank_blocked_on_another_bucket_deadlocks(monkeypatch):
@@ -438,14 +440,14 @@ def test_quorum_that_needs_a_rank_blocked_on_another_bucket_deadlocks(monkeypatc
         all_ = zip(self.pushed, self.counts, self.clocks, strict=True)
         return len(news) + sum(p <= count and p < end for p, count, end in all_) < self.quorum
 
-    monkeypatch.setattr(Calls, "_enough", ignore_blocked)
+    monkeypatch.setattr(RoundStarter, "_enough", ignore_blocked)
     with pytest.raises(Deadlock):
         simulate(wide(4, 0), NETWORK, shuffle=0)
 
 
 def test_checks_detect_a_corrupt_event_record():
     run = job(EAGER[1], 3)
-    services = simulate(run, NETWORK, shuffle=1)[0].services
+    services = simulate(run, NETWORK, shuffle=1)[0].events
     check_events(services, run)
     for field, by in (("choice", 1), ("staleness", 1), ("delay", 1), ("clock", 1)):
         for place in (1, 4):
@@ -464,7 +466,7 @@ def test_majority_quorum_waits_and_solo_does_not():
     begun = {}
     for quorum in ("solo", "majority", 5):
         run = job(f"asp / allreduce:quorum={quorum} / identity / whole", 5, 20, 2)
-        (sent, _), *_ = choices(simulate(run, NETWORK)[0].services, run)
+        (sent, _), *_ = choices(simulate(run, NETWORK)[0].events, run)
         begun[quorum] = len(sent) - 1
     assert begun["solo"] > begun["majority"] > begun[5] >= 20
 
@@ -496,7 +498,7 @@ def same(one, other):
     for name in ("bytes", "messages"):
         assert one[0].curve[name][-1] == other[0].curve[name][-1]
     first, second = (  # records of different buckets and locations are unordered
-        each[0].services[np.lexsort((each[0].services[:, 1], each[0].services[:, 0]))]
+        each[0].events[np.lexsort((each[0].events[:, 1], each[0].events[:, 0]))]
         for each in (one, other)
     )
     assert np.array_equal(first, second)
@@ -509,7 +511,7 @@ def same(one, other):
 def test_replay_reproduces_a_run_on_another_network(line, n, ended):
     run = job(line, n, 9, n, ends=early(n, 9) if ended else None)
     once = simulate(run, NETWORK, shuffle=3)
-    again = replace(run, script=script_of(once[0].services))
+    again = replace(run, replay_order=replay_order_of(once[0].events))
     for network, shuffle, compute in (
         (Network(0.0, 0.0), None, 0.0),
         (Network(1e-2, 1e-4), None, compute_times(8)),
@@ -545,10 +547,10 @@ def changed(script, place, change):
 )
 def test_invalid_replay_script_is_rejected(change, message):
     run = job("ssp:2 / allreduce:quorum=solo / identity / whole", 3, 5)
-    script = script_of(simulate(run, NETWORK, shuffle=2)[0].services)
-    simulate(replace(run, script=script))
+    script = replay_order_of(simulate(run, NETWORK, shuffle=2)[0].events)
+    simulate(replace(run, replay_order=script))
     with pytest.raises(ConfigurationError, match=message):
-        simulate(replace(run, script=change(script)))
+        simulate(replace(run, replay_order=change(script)))
 
 
 # -------------------------------------------------------------- validation, divergence, devices

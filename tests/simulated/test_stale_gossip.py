@@ -12,7 +12,7 @@ from mpiddl.architecture.topology import find
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.event_log import FIELDS, SHOWN, script_of
+from mpiddl.event_log import FIELDS, SNAPSHOT_LOG, replay_order_of
 from mpiddl.problems import problem, problems
 from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
@@ -50,7 +50,7 @@ def models(results):
 
 def rows(services, **fixed):
     """Return the exchange records whose fields equal `fixed`."""
-    chosen = services[services[:, 0] != SHOWN]
+    chosen = services[services[:, 0] != SNAPSHOT_LOG]
     for field, value in fixed.items():
         chosen = chosen[chosen[:, FIELDS.index(field)] == value]
     return chosen
@@ -94,12 +94,12 @@ def recursion(run, services, code=lambda v: v, refer=False):
     sources, x = neighbours(run), np.tile(objective.start(), (n, 1))
     received = [{-1: row.copy()} for row in x]  # by rank and round
     mixed = {}
-    for lane in range(len(spans)):
+    for bucket in range(len(spans)):
         for rank in range(n):
-            choices = column(rows(services, lane=lane, place=rank), "choice").tolist()
+            choices = column(rows(services, lane=bucket, place=rank), "choice").tolist()
             k = len(sources[rank])
             for clock in range(run.all_clocks[rank]):
-                mixed[lane, rank, clock] = choices[clock * k : (clock + 1) * k]
+                mixed[bucket, rank, clock] = choices[clock * k : (clock + 1) * k]
     waiting = {}  # the model sent after a round, and the step
     done, moved = [0] * n, True
     while moved:
@@ -115,7 +115,7 @@ def recursion(run, services, code=lambda v: v, refer=False):
                 parts = [code((outgoing - before)[span]) for span in spans]
                 received[i][clock] = before + np.concatenate(parts)
                 waiting[i], moved = (outgoing, x[i] - y), True
-            wanted = [mixed[lane, i, clock] for lane in range(len(spans))]
+            wanted = [mixed[bucket, i, clock] for bucket in range(len(spans))]
             if any(
                 v not in received[j]
                 for each in wanted
@@ -138,11 +138,11 @@ def recursion(run, services, code=lambda v: v, refer=False):
 def check_events(services, run):
     """Check what every pull mixed; return the greatest staleness."""
     s, ends, sources = run.variant.sync.staleness, run.all_clocks, neighbours(run)
-    lanes = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
+    buckets = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
     found = 0
-    for lane in range(lanes):
+    for bucket in range(buckets):
         for i in range(run.ranks):
-            mine = rows(services, lane=lane, place=i)
+            mine = rows(services, lane=bucket, place=i)
             assert column(mine, "worker").tolist() == sources[i] * ends[i]
             assert column(mine, "clock").tolist() == sorted([*range(ends[i])] * len(sources[i]))
             for j in sources[i]:
@@ -180,15 +180,15 @@ every_line = pytest.mark.parametrize("line", LINES)
 def test_stale_gossip_matches_the_recursion(line, code, refer, n, ends):
     run = job(line, n, 20, seed=n, ends=early(n, 20) if ends else None)
     results = simulate(run, NETWORK, shuffle=n)
-    check_events(results[0].services, run)
-    expected = recursion(run, results[0].services, code, refer)
+    check_events(results[0].events, run)
+    expected = recursion(run, results[0].events, code, refer)
     assert np.allclose(models(results), expected, rtol=0, atol=1e-14)
 
 
 def test_comparison_detects_wrong_round_and_order():
     run = job(LINES[0], 5, 20)
     results = simulate(run, NETWORK, shuffle=1)
-    services = results[0].services
+    services = results[0].events
     late = np.flatnonzero((column(services, "staleness") > 0) & (column(services, "clock") < 18))
     changed = services.copy()
     changed[late[0], FIELDS.index("choice")] += 1
@@ -205,13 +205,13 @@ def test_any_delivery_order_respects_staleness_and_can_be_replayed(line):
         run = job(line, n, 4, seed, ends=early(n, 4) if index % 3 == 2 else None)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
-            services, curve = results[0].services, results[0].curve
+            services, curve = results[0].events, results[0].curve
             attained = max(attained, check_events(services, run))
             sent = [run.all_clocks[j] for received in neighbours(run) for j in received]
-            lanes = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
-            assert curve["messages"][-1] == sum(sent) * lanes
+            buckets = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
+            assert curve["messages"][-1] == sum(sent) * buckets
             if index % 10 == 0:
-                again = simulate(replace(run, script=script_of(services), compute=0.0))
+                again = simulate(replace(run, replay_order=replay_order_of(services), compute=0.0))
                 assert np.array_equal(models(again), models(results))
                 assert np.array_equal(again[0].curve["loss"], curve["loss"])
     assert attained == min(s, 3)  # the last pull waits for all
@@ -219,7 +219,7 @@ def test_any_delivery_order_respects_staleness_and_can_be_replayed(line):
 
 def test_checks_detect_a_corrupt_event_record():
     run = job(LINES[0], 3)
-    services = simulate(run, NETWORK, shuffle=1)[0].services
+    services = simulate(run, NETWORK, shuffle=1)[0].events
     assert check_events(services, run) > 0
     newer, fresh = services.copy(), services.copy()
     newer[0, FIELDS.index("choice")] = 9
@@ -249,11 +249,11 @@ def test_zero_staleness_is_bitwise_identical_to_gossip(line, n):
     assert np.array_equal(models(simulate(job(none, n), NETWORK, shuffle=1)), expected)
     # so is a stale run in which every pull mixes models of the current round
     run = job(line, n)
-    services = simulate(run)[0].services
+    services = simulate(run)[0].events
     own = services.copy()
-    mixed = own[:, 0] != SHOWN
+    mixed = own[:, 0] != SNAPSHOT_LOG
     own[mixed, FIELDS.index("choice")] = own[mixed, FIELDS.index("clock")]
-    again = simulate(replace(run, script=script_of(own)), NETWORK, shuffle=2)
+    again = simulate(replace(run, replay_order=replay_order_of(own)), NETWORK, shuffle=2)
     assert np.array_equal(models(again), expected)
 
 
@@ -262,7 +262,7 @@ def test_one_worker_is_serial_sgd(line):
     run = job(f"{line} / whole", 1, 30)
     results = simulate(run)
     assert np.allclose(results[0].x, bsp(run.problem, 1, 30)[0], rtol=0, atol=1e-14)
-    assert not rows(results[0].services).size
+    assert not rows(results[0].events).size
     assert results[0].curve["messages"][-1] == 0
 
 
@@ -270,8 +270,8 @@ def test_one_worker_is_serial_sgd(line):
 def test_replay_reproduces_a_run_on_another_network(line):
     run = job(line, 5, 12, ends=early(5, 12))
     once = simulate(run, NETWORK, shuffle=3)
-    script = script_of(once[0].services)
-    other = replace(run, script=script, compute=lambda worker, step: 1e-3 * (worker + 1))
+    script = replay_order_of(once[0].events)
+    other = replace(run, replay_order=script, compute=lambda worker, step: 1e-3 * (worker + 1))
     again = simulate(other, Network(1e-2, 1e-6), shuffle=8)
     assert np.array_equal(models(once), models(again))
     for one, two in zip(once, again, strict=True):
@@ -296,10 +296,10 @@ def test_replay_reproduces_a_run_on_another_network(line):
 )
 def test_invalid_replay_script_is_rejected(change, message):
     run = job(LINES[0], 3)
-    script = script_of(simulate(run, NETWORK, shuffle=1)[0].services)
-    simulate(replace(run, script=script))
+    script = replay_order_of(simulate(run, NETWORK, shuffle=1)[0].events)
+    simulate(replace(run, replay_order=script))
     with pytest.raises(ConfigurationError, match=message):
-        simulate(replace(run, script=change(script)))
+        simulate(replace(run, replay_order=change(script)))
 
 
 @pytest.mark.sampled(pairs=True)

@@ -41,7 +41,7 @@ def test_outer_step_size_follows_the_round(line, optimizer_spec, monkeypatch):
     taken, apply = [], sgd._SGD.apply
 
     def noted(self, x, direction, t):
-        if self.rule.rate == RATE:
+        if self.config.rate == RATE:
             taken.append(t)
         apply(self, x, direction, t)
 
@@ -51,7 +51,7 @@ def test_outer_step_size_follows_the_round(line, optimizer_spec, monkeypatch):
     pace = stragglers.parse("slow:1e-3,factor=10", 1)  # the straggler misses rounds
     simulate(Run(variant, made, CLOCKS, compute=pace), Network(1e-5, 1e-9))
     assert sorted(taken) == list(LINES[line, optimizer_spec])
-    if variant.architecture.served:  # one server: steps count in arrival order
+    if variant.architecture.has_servers:  # one server: steps count in arrival order
         assert taken == sorted(taken)
 
 

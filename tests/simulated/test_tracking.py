@@ -93,7 +93,7 @@ def test_mean_tracker_equals_mean_gradient(channel, graph, monkeypatch):
     class Watched(tracking._Exchange):
         def push(self, clock, finite):
             super().push(clock, finite)
-            seen.append((clock, self.heading.copy(), self.lane.delta.copy()))
+            seen.append((clock, self.tracker.copy(), self.bucket.delta.copy()))
 
     monkeypatch.setattr(tracking, "_Exchange", Watched)
     problem = problems["nc"](4, seed=3, zeta2=1.0)

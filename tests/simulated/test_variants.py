@@ -347,7 +347,7 @@ def test_aliasing_model_and_anchor_preserves_the_result(line, monkeypatch):
     job = Run(
         Variant.parse(line), problems["het"](3, seed=0), 9, compute=lambda i, t: 1e-4 * (i + 1)
     )
-    assert job.variant.seats.inner is None
+    assert job.variant.optimizers.inner is None
     shared, made = simulate(job, NETWORK), []
 
     def apart(x0, accumulate, moves, near):

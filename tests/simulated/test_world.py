@@ -140,23 +140,23 @@ def test_time_and_traffic_accumulate_across_runs():
 
 def test_messages_are_ordered_per_peer_tag_and_bucket():
     def send(comm, engine):
-        lane = comm.lane(1)
+        bucket = comm.for_bucket(1)
         yield [
             comm.isend(entries(1, 1.0), 1),
             comm.isend(entries(1, 2.0), 1, tag=5),
-            lane.isend(entries(1, 3.0), 1),
+            bucket.isend(entries(1, 3.0), 1),
             comm.uncounted().isend(entries(1, 4.0), 1),
-            lane.lane(1).isend(entries(1, 5.0), 1),
+            bucket.for_bucket(1).isend(entries(1, 5.0), 1),
             comm.isend(entries(1, 6.0), 1),
         ]
 
     def receive(comm, engine):
         got = entries(6)
-        lane = comm.lane(1)
+        bucket = comm.for_bucket(1)
         yield [
-            lane.lane(1).irecv(got[4:5], 0),
+            bucket.for_bucket(1).irecv(got[4:5], 0),
             comm.uncounted().irecv(got[3:4], 0),
-            lane.irecv(got[2:3], 0),
+            bucket.irecv(got[2:3], 0),
             comm.irecv(got[1:2], 0, tag=5),
             comm.irecv(got[0:1], 0),
             comm.irecv(got[5:6], 0),
@@ -310,7 +310,7 @@ def test_sent_and_received_traffic_agree(plan):
         assert comm.traffic.sent.bytes == sum(sent)
         assert comm.traffic.sent.messages == len(sent)
         for other in world.communicators:
-            assert comm.traffic.to[other.rank] == other.traffic.heard[comm.rank]
+            assert comm.traffic.sent_to[other.rank] == other.traffic.received_from[comm.rank]
 
 
 @given(messages)
@@ -388,7 +388,7 @@ def test_deadlock_lists_finished_ranks_buckets_and_unmatched_sends():
         yield
 
     def receive(comm, engine):
-        yield [comm.spend(2.0), comm.lane(4).irecv(entries(1), 0, tag=2)]
+        yield [comm.spend(2.0), comm.for_bucket(4).irecv(entries(1), 0, tag=2)]
 
     with pytest.raises(Deadlock) as caught:
         run([send, receive])

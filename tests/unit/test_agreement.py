@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from mpiddl.agreement import check_problem, comparable
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import problem
 from mpiddl.problems.placement import OnDevice
 from mpiddl.problems.tabular import RidgeRegression
+from mpiddl.runtime.agreement import check_problem, comparable
 
 ROWS = np.random.default_rng(0).normal(size=(30_000, 3))
 

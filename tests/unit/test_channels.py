@@ -6,17 +6,17 @@ import numpy as np
 import pytest
 
 from mpiddl.compression import Key, compressors, memories
-from mpiddl.compression.diana import Diana, DianaLine
+from mpiddl.compression.diana import Diana, DianaState
 from mpiddl.compression.difference import Difference
 from mpiddl.compression.direct import Direct
-from mpiddl.compression.error_feedback import ErrorFeedback, ErrorFeedbackLine
+from mpiddl.compression.error_feedback import ErrorFeedback, ErrorFeedbackState
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.qsgd import QSGD
 from mpiddl.compression.randk import RandK
 from mpiddl.compression.topk import TopK
 from tests.silent import SILENT
 
-KEY = Key(seed=3, speaker=0, bucket=0)
+KEY = Key(seed=3, sender=0, bucket=0)
 CASES = ["topk:0.3", "randk:0.3", "randk:0.3,mask=shared", "qsgd:1", "powersgd:1"]
 CASES += [name for name in compressors if name not in SILENT]
 CHANNELS = [Direct, *(memories[name] for name in memories)]
@@ -33,10 +33,10 @@ def test_sent_plus_residual_equals_the_sum_of_inputs(name, dtype):
         v = rng.standard_normal(37).astype(dtype)
         state.send(v)
         inputs += v
-        decoded += state.said()
-        largest = max(1, np.abs(decoded).max(), np.abs(state.memory).max())
+        decoded += state.decompressed()
+        largest = max(1, np.abs(decoded).max(), np.abs(state.residual).max())
         tolerance = 200 * np.finfo(dtype).eps * largest
-        assert np.allclose(decoded + state.memory, inputs, rtol=0, atol=tolerance)
+        assert np.allclose(decoded + state.residual, inputs, rtol=0, atol=tolerance)
 
 
 def test_without_error_feedback_small_entries_are_lost():
@@ -44,7 +44,7 @@ def test_without_error_feedback_small_entries_are_lost():
     decoded = np.zeros(4)
     for _ in range(20):
         state.send(np.array([4.0, 3.0, 2.0, 1.0]))
-        decoded += state.said()
+        decoded += state.decompressed()
     assert decoded.tolist() == [80, 0, 0, 0]  # entries 2 to 4 are never sent
 
 
@@ -53,15 +53,15 @@ def test_with_error_feedback_every_entry_is_sent():
     decoded = np.zeros(4)
     for _ in range(20):
         state.send(np.array([4.0, 3.0, 2.0, 1.0]))
-        decoded += state.said()
+        decoded += state.decompressed()
     assert (decoded > 0).all()
-    assert np.array_equal(decoded + state.memory, [80, 60, 40, 20])
+    assert np.array_equal(decoded + state.residual, [80, 60, 40, 20])
 
 
 def test_residual_of_a_lossless_compressor_stays_zero():
     state = ErrorFeedback(Identity()).open(np.zeros(5), KEY)
     state.send(np.arange(5.0))
-    assert not state.memory.any()
+    assert not state.residual.any()
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -69,11 +69,11 @@ def test_sender_and_receiver_decode_the_same_values(name):
     rng, start = np.random.default_rng(1), np.arange(20.0)
     for channel in (make(compressors.parse(name)) for make in CHANNELS):
         sender = channel.open(np.zeros(20), KEY, start)
-        receiver = channel.open(np.zeros(20), Key(seed=3, speaker=1, bucket=0), start)
+        receiver = channel.open(np.zeros(20), Key(seed=3, sender=1, bucket=0), start)
         for _ in range(3):
             payload = sender.send(rng.standard_normal(20)).copy()
-            assert np.array_equal(receiver.receive(0, payload), sender.said()), str(channel)
-            assert np.array_equal(sender.receive(0, payload), sender.said()), str(channel)
+            assert np.array_equal(receiver.receive(0, payload), sender.decompressed()), str(channel)
+            assert np.array_equal(sender.receive(0, payload), sender.decompressed()), str(channel)
 
 
 @pytest.mark.parametrize("make", CHANNELS)
@@ -87,11 +87,11 @@ def test_allreduce_matches_the_mean_of_decoded_messages(make, compressor):
     )
     for _ in range(4):
         updates = rng.standard_normal((n, 8))
-        rounds = [state.rounds(v) for state, v in zip(by_sums, updates, strict=True)]
+        rounds = [state.average(v) for state, v in zip(by_sums, updates, strict=True)]
         mean = np.mean([next(each) for each in rounds], axis=0)
         for state, v in zip(by_messages, updates, strict=True):
             state.send(v)
-        expected = np.mean([state.said() for state in by_messages], axis=0)
+        expected = np.mean([state.decompressed() for state in by_messages], axis=0)
         for each in rounds:
             with pytest.raises(StopIteration) as stop:
                 each.send(mean.copy())
@@ -101,20 +101,20 @@ def test_allreduce_matches_the_mean_of_decoded_messages(make, compressor):
 @pytest.mark.parametrize("memory", CHANNELS)
 def test_lossless_rounds_return_the_mean_and_leave_no_residual(memory):
     state = memory(Identity()).open(np.zeros(4), KEY)
-    rounds = state.rounds(np.arange(4.0))
+    rounds = state.average(np.arange(4.0))
     part = next(rounds)
     assert np.array_equal(part, np.arange(4.0))
     with pytest.raises(StopIteration) as stop:
         rounds.send(part * 0.5)
     assert np.array_equal(stop.value.value, np.arange(4.0) / 2)
-    assert not getattr(state, "memory", np.zeros(4)).any()
+    assert not getattr(state, "residual", np.zeros(4)).any()
 
 
 @pytest.mark.parametrize("make", CHANNELS)
 def test_channel_reports_whether_it_keeps_a_residual_or_reference(make):
     channel = make(TopK(0.25))
-    assert channel.remembers == (make not in (Direct, Difference, Diana))
-    assert channel.refers == (make in (Difference, Diana))
+    assert channel.has_residual == (make not in (Direct, Difference, Diana))
+    assert channel.has_reference == (make in (Difference, Diana))
 
 
 @pytest.mark.parametrize("compressor", [TopK(0.25), QSGD(15), RandK(0.5), RandK(0.1)], ids=str)
@@ -124,7 +124,7 @@ def test_reference_converges_to_a_constant_input(compressor):
     delta, gaps = compressor.quality(40).delta, [float(v @ v)]
     for _ in range(60):
         state.send(v)
-        gaps.append(float(((v - state.said()) ** 2).sum()))
+        gaps.append(float(((v - state.decompressed()) ** 2).sum()))
     assert gaps[-1] <= gaps[0] * (1 - delta) ** 60 * 30  # in expectation, if randomized
     if isinstance(compressor, TopK):
         assert all(b <= a * (1 - delta) * (1 + 1e-12) for a, b in zip(gaps, gaps[1:], strict=False))
@@ -138,7 +138,7 @@ def test_diana_is_unbiased_and_diff_is_biased():
         for make, samples in decoded.items():
             state = make(RandK(0.25)).open(np.zeros(8), Key(seed, 0, 0), h)
             state.send(v)
-            samples.append(state.said())
+            samples.append(state.decompressed())
     tolerance = 4 * np.std(decoded[Diana], axis=0) / np.sqrt(2000) + 1e-12
     assert np.all(np.abs(np.mean(decoded[Diana], axis=0) - v) <= tolerance)
     assert np.abs(np.mean(decoded[Difference], axis=0) - v)[-1] > 4
@@ -151,13 +151,13 @@ def test_diana_converges_to_a_constant_input(compressor):
     """With a reference step size of 1, the unbiased compressors diverge instead."""
     v = np.random.default_rng(2).standard_normal(16)
     state = Diana(compressor).open(np.zeros(16), KEY)
-    whole = DianaLine(Direct(compressor).open(np.zeros(16), KEY), np.zeros(16), None, 0, 1.0)
+    whole = DianaState(Direct(compressor).open(np.zeros(16), KEY), np.zeros(16), None, 0, 1.0)
     for _ in range(300):
         for each in (state, whole):
             each.send(v)
-    assert np.abs(state.said() - v).max() < 1e-6
+    assert np.abs(state.decompressed() - v).max() < 1e-6
     if compressor != TopK(0.25):
-        assert np.abs(whole.said() - v).max() > 1e6
+        assert np.abs(whole.decompressed() - v).max() > 1e6
 
 
 def test_diana_with_a_contractive_compressor_equals_diff():
@@ -165,19 +165,19 @@ def test_diana_with_a_contractive_compressor_equals_diff():
     states = [channel.open(np.zeros(12), KEY) for channel in states]
     for v in rng.standard_normal((5, 12)):
         assert np.array_equal(*(state.send(v) for state in states))
-        assert np.array_equal(*(state.said() for state in states))
+        assert np.array_equal(*(state.decompressed() for state in states))
 
 
 def test_references_start_at_the_given_vector_and_are_created_on_first_receive():
     start = np.arange(6.0)
     state = Difference(Identity()).open(np.zeros(6), KEY, start)
-    assert np.array_equal(state.said(), start)
+    assert np.array_equal(state.decompressed(), start)
     payload = state.send(start + 1)
     assert np.array_equal(payload.view(float), np.ones(6))  # the difference is sent
     receiver = Difference(Identity()).open(np.zeros(6), Key(3, 1, 0), start)
-    assert not receiver.theirs
+    assert not receiver.references
     assert np.array_equal(receiver.receive(0, payload), start + 1)
-    assert list(receiver.theirs) == [0]
+    assert list(receiver.references) == [0]
     assert np.array_equal(start, np.arange(6.0))
 
 
@@ -189,7 +189,7 @@ def test_stateful_channels_scale_unbiased_compressors_to_contractions(make, comp
     for seed in range(400):
         state = make(compressor).open(np.zeros(16), Key(seed, 0, 0))
         state.send(v)
-        squares.append(((state.said() - v) ** 2).sum())
+        squares.append(((state.decompressed() - v) ** 2).sum())
     tolerance = 4 * np.std(squares) / 20 + 1e-12
     delta = compressor.quality(16).delta
     assert abs(np.mean(squares) - (1 - delta) * 16) <= tolerance  # attained at equal magnitudes
@@ -200,28 +200,28 @@ def test_residual_of_a_noncontractive_compressor_diverges():
     """Negative control: omit the factor 1 / (1 + omega)."""
     states = {
         "scaled": ErrorFeedback(RandK(0.1)).open(np.zeros(50), KEY),
-        "as it is": ErrorFeedbackLine(Direct(RandK(0.1)).open(np.zeros(50), KEY), np.zeros(50)),
+        "as it is": ErrorFeedbackState(Direct(RandK(0.1)).open(np.zeros(50), KEY), np.zeros(50)),
     }
     for state in states.values():
         for _ in range(200):
             state.send(np.ones(50))
-    assert np.abs(states["scaled"].memory).max() < 200
-    assert np.abs(states["as it is"].memory).max() > 1e10
+    assert np.abs(states["scaled"].residual).max() < 200
+    assert np.abs(states["as it is"].residual).max() > 1e10
 
 
 def test_nonfinite_values_can_bypass_the_residual():
     state = ErrorFeedback(TopK(0.5)).open(np.zeros(4), KEY)
     state.send(np.array([1.0, 2.0, 3.0, 4.0]))
-    before = state.memory.copy()
-    state.direct.send(np.full(4, np.nan))
-    assert np.isnan(state.direct.said()).any()
-    assert np.array_equal(state.memory, before)
+    before = state.residual.copy()
+    state.memoryless.send(np.full(4, np.nan))
+    assert np.isnan(state.memoryless.decompressed()).any()
+    assert np.array_equal(state.residual, before)
 
 
 def test_nonfinite_values_can_bypass_the_references():
     state = Difference(TopK(0.5)).open(np.zeros(4), KEY)
     state.send(np.array([1.0, 2.0, 3.0, 4.0]))
-    before = state.said().copy()
-    state.direct.send(np.full(4, np.nan))
-    assert np.isnan(state.direct.said()).any()
-    assert np.array_equal(state.said(), before)
+    before = state.decompressed().copy()
+    state.memoryless.send(np.full(4, np.nan))
+    assert np.isnan(state.memoryless.decompressed()).any()
+    assert np.array_equal(state.decompressed(), before)

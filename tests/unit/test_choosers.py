@@ -6,17 +6,17 @@ import numpy as np
 import pytest
 
 from mpiddl.compression import Key, compressors
-from mpiddl.compression.accordion import LITTLE, MUCH
+from mpiddl.compression.accordion import HIGH_COMPRESSION, LOW_COMPRESSION
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 
-KEY, RECEIVER = (Key(seed=3, speaker=sender, bucket=0) for sender in (0, 1))
+KEY, RECEIVER = (Key(seed=3, sender=sender, bucket=0) for sender in (0, 1))
 
 
 def relative_error(state, v):
     """Send v and return |C(v) - v|^2 / |v|^2."""
     state.send(v)
-    return ((state.said() - v) ** 2).sum() / (v**2).sum()
+    return ((state.decompressed() - v) ** 2).sum() / (v**2).sum()
 
 
 @pytest.mark.parametrize("compressor", ["topk:0.01", "qsgd:1", "topk:0.01*qsgd:127"])
@@ -31,8 +31,8 @@ def test_budget_picks_the_strongest_compression_within_the_error_limit(compresso
         v = rng.standard_normal(400) ** power
         assert relative_error(state, v) <= budget
         payload = state.payload[: state.used].copy()
-        assert np.array_equal(receiver.receive(0, payload), state.said())
-        candidates, choice = state.compressor.words, int(payload[-1])
+        assert np.array_equal(receiver.receive(0, payload), state.decompressed())
+        candidates, choice = state.compressor.delegates, int(payload[-1])
         less = [parse_channel(str(one)).open(v, KEY.at(turn)) for one in candidates[:choice]]
         assert all(relative_error(one, v) > budget for one in less)
         choices.append(choice)
@@ -54,7 +54,7 @@ def test_accordion_compresses_less_while_norms_change():
         decoded = receiver.receive(0, payload)
         assert np.count_nonzero(decoded) == (0 if size == 0 else 20 if payload[-1] else 2)
         choices.append(int(payload[-1]))
-    much, little = [MUCH] * 2, [LITTLE] * 2
+    much, little = [LOW_COMPRESSION] * 2, [HIGH_COMPRESSION] * 2
     assert choices == [*much, *much, *little, *little, *little, *much, *little, *much]
 
 

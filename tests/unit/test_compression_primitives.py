@@ -5,19 +5,19 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.arrays import ENTRIES, Purpose, greatest, length, parts, stream
+from mpiddl.arrays import ENTRIES, Purpose, block_slices, l2_norm, max_abs, stream
 from mpiddl.compression import Key, compressors
 from mpiddl.compression.coding import (
     DITHERS,
     PERIOD,
     exponent,
-    kind,
     look_up,
     pack,
     read_signs,
+    round_stochastically,
     scaled,
+    uint_dtype,
     unpack,
-    whole,
     write_signs,
 )
 from mpiddl.compression.sparse import SAMPLE, largest
@@ -27,7 +27,7 @@ from mpiddl.errors import ConfigurationError
 @pytest.mark.parametrize("b", [0, 1, ENTRIES, 2 * ENTRIES + 5])
 @pytest.mark.parametrize("of", [1, 8, 2048, 60_000, 200_000])
 def test_blocks_are_aligned_and_cover_the_vector(b, of):
-    found = [*parts(b, of)]
+    found = [*block_slices(b, of)]
     assert sum(part.stop - part.start for part in found) == b
     assert all(part.start % of == 0 for part in found)
     assert all(one.stop == other.start for one, other in zip(found, found[1:], strict=False))
@@ -37,7 +37,7 @@ def test_blocks_are_aligned_and_cover_the_vector(b, of):
 @pytest.mark.parametrize("bits", range(1, 17))
 @pytest.mark.parametrize("b", [0, 1, 8, 37])
 def test_bit_packing_is_contiguous_and_round_trips(bits, b):
-    numbers = np.random.default_rng(bits).integers(0, 2**bits, b).astype(kind(bits))
+    numbers = np.random.default_rng(bits).integers(0, 2**bits, b).astype(uint_dtype(bits))
     packed = np.full(-(-b * bits // 8), 0xAB, np.uint8)
     pack(numbers, bits, packed)
     if bits > 8:  # the low bytes come first
@@ -62,11 +62,11 @@ def test_signs_round_trip(b):
 def test_norms_neither_overflow_nor_underflow():
     v = np.random.default_rng(0).standard_normal(ENTRIES + 9)
     for scale in (1e-300, 1.0, 1e300):
-        assert length(v * scale) == pytest.approx(np.linalg.norm(v) * scale, rel=1e-12)
-        assert greatest(v * scale) == np.abs(v * scale).max()
+        assert l2_norm(v * scale) == pytest.approx(np.linalg.norm(v) * scale, rel=1e-12)
+        assert max_abs(v * scale) == np.abs(v * scale).max()
     v[7] = np.inf
-    assert np.isnan(length(v))
-    assert np.isnan(greatest(v))
+    assert np.isnan(l2_norm(v))
+    assert np.isnan(max_abs(v))
 
 
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
@@ -89,7 +89,7 @@ def test_stochastic_rounding_is_unbiased_and_preserves_integers(dither, dtype, l
     generator, total = stream(0, Purpose.COMPRESSION), np.zeros(v.size)
     for _ in range(turns):
         draws = DITHERS[dither](generator, v.size, dtype, levels)
-        whole(v, dtype(1), levels, draws, numbers := np.empty(v.size, np.uint8))
+        round_stochastically(v, dtype(1), levels, draws, numbers := np.empty(v.size, np.uint8))
         rounded = numbers.astype(float) - levels
         assert np.abs(rounded - v).max() < 1 + 1e-4
         total += rounded

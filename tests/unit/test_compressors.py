@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from bench.harness.predict import formula_parameters, payload_size
-from mpiddl.arrays import lengths
+from mpiddl.arrays import l2_norms
 from mpiddl.compression import Contractive, Key, compressors
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.randk import RandK
@@ -25,7 +25,7 @@ SIZES = (0, 1, 7, 8, 9, 1000)
 MESSAGES = sweep(quick=25, full=200)  # messages whose mean error is compared with the bound
 DTYPES = (np.float32, np.float64)
 SHAPES = [(b, dtype) for b in SIZES for dtype in DTYPES]
-KEY = Key(seed=7, speaker=0, bucket=0)
+KEY = Key(seed=7, sender=0, bucket=0)
 CASES = [
     *compressors,
     *(
@@ -216,7 +216,7 @@ def formula(compressor, decoded, v):
         return payload_size(compressor, decoded.itemsize)(decoded.size)
     numbers = formula_parameters(compressor, decoded.itemsize)
     if compressor.name == "elias" and v.any():
-        units = lengths(v, compressor.size(v.size)) / compressor.levels
+        units = l2_norms(v, compressor.size(v.size)) / compressor.levels
         units = np.repeat(units, compressor.size(v.size))[: v.size]
         decoded = np.rint(np.divide(decoded, units, out=np.zeros_like(decoded), where=units > 0))
     return DATA_DEPENDENT[compressor.name](decoded, decoded.itemsize, **numbers)

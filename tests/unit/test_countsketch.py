@@ -13,7 +13,9 @@ from mpiddl.errors import ConfigurationError
 
 def aggregate(text, vectors, seed=0):
     """Return the averaged sketch and the recovered mean of `vectors` (n, b)."""
-    states = [parse_channel(text).open(v, Key(seed, i, 0)).rounds(v) for i, v in enumerate(vectors)]
+    states = [
+        parse_channel(text).open(v, Key(seed, i, 0)).average(v) for i, v in enumerate(vectors)
+    ]
     counters = np.mean([next(state) for state in states], axis=0)
     mean = np.mean([state.send(counters.copy()) for state in states], axis=0)
     with pytest.raises(StopIteration) as stop:
@@ -46,7 +48,7 @@ def test_estimates_are_unbiased_with_the_predicted_variance():
             for row, entries, places, sign in state._pieces(40)
             if entries.start <= 3 < entries.stop
         )
-        errors.append(sign * next(state.rounds(v)).reshape(1, -1)[row, place] - v[3])
+        errors.append(sign * next(state.average(v)).reshape(1, -1)[row, place] - v[3])
     variance = (v[4 * k :] ** 2).sum() / (4 * k)  # entries of one block never collide
     assert abs(np.mean(errors)) < 4 * np.sqrt(variance / 1500)
     assert np.mean(np.square(errors)) == pytest.approx(variance, rel=0.15)

@@ -26,36 +26,39 @@ every_word = pytest.mark.parametrize("word", COMPRESSORS)
 pytestmark = pytest.mark.filterwarnings("error")
 
 
-def texts(word):
+def texts(compressor):
     """Return the specs of compressor `word` alone and in every channel that accepts it."""
-    return [word, *(f"{memory}+{word}" for memory in memories if word not in SILENT)]
+    return [
+        compressor,
+        *(f"{memory}+{compressor}" for memory in memories if compressor not in SILENT),
+    ]
 
 
 def open_channel(text, b, dtype=np.float64, sender=0):
-    return parse_channel(text).open(np.zeros(b, dtype), Key(3, sender, 0, speakers=4))
+    return parse_channel(text).open(np.zeros(b, dtype), Key(3, sender, 0, senders=4))
 
 
 def stored_vectors(text, state):
     """Return copies of the channel's residual, momentum and reference vectors."""
-    names = ("memory", "pull", "mine") if "+" in text else ()
+    names = ("residual", "velocity", "own_reference") if "+" in text else ()
     return [getattr(state, name).copy() for name in names if hasattr(state, name)]
 
 
 @pytest.mark.sampled(most=12)
 @pytest.mark.parametrize(
-    "word", [word for word in COMPRESSORS if word != "signs"]
+    "word", [compressor for compressor in COMPRESSORS if compressor != "signs"]
 )  # a bit has no 0
 def test_zeros_decode_to_zeros_and_leave_the_channel_usable(word):
     for text, dtype, b in product(texts(word), DTYPES, SIZES):
         state, v = open_channel(text, b, dtype), np.linspace(-1, 2, b, dtype=dtype)
         for _ in range(3):
             state.send(np.zeros(b, dtype))
-            assert not state.said().any()
+            assert not state.decompressed().any()
         for _ in range(3):
             state.send(v)
-            assert np.isfinite(state.said()).all()
-        assert state.said().dtype == dtype
-        assert state.said().shape == (b,)
+            assert np.isfinite(state.decompressed()).all()
+        assert state.decompressed().dtype == dtype
+        assert state.decompressed().shape == (b,)
 
 
 @every_word
@@ -82,12 +85,12 @@ def test_nonfinite_values_are_received_but_not_stored(word):
         before, corrupted = stored_vectors(text, state), v.copy()
         corrupted[7] = bad
         with np.errstate(invalid="ignore"):
-            payload = state.direct.send(corrupted).copy()
-            assert not np.isfinite(state.direct.said()).all()
-            assert not np.isfinite(receiver.direct.receive(0, payload)).all()
+            payload = state.memoryless.send(corrupted).copy()
+            assert not np.isfinite(state.memoryless.decompressed()).all()
+            assert not np.isfinite(receiver.memoryless.receive(0, payload)).all()
         assert all(map(np.array_equal, stored_vectors(text, state), before))
         state.send(v)
-        assert np.isfinite(state.said()).all()
+        assert np.isfinite(state.decompressed()).all()
 
 
 @every_word

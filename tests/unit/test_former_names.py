@@ -29,6 +29,7 @@ install(
         "sample.core:Codec.__init__": {"share": "ratio"},
         "sample.core:Codec.encode": {"word": "message"},
         "sample.core:Codec.reset": {"lane": "bucket"},
+        "sample.core:first": {"line": "state"},
         "sample.core:Spec": {"share": "ratio"},
         "sample.core:Pair": {"said": "value"},
     },
@@ -40,6 +41,7 @@ from typing import NamedTuple
 __all__ = ["Spec"]
 
 def double(bucket): return 2 * bucket
+def first(state, /, other=0): return (lambda: state)()
 def quadruple(x): return double(double(x))
 
 class Codec:
@@ -137,6 +139,11 @@ def test_former_keywords_are_accepted_and_reported(core):
 def test_the_current_spelling_of_a_method_is_not_wrapped(core):
     assert not hasattr(core.Codec.encode, "__wrapped__")
     assert not hasattr(core.Negated.encode, "__wrapped__")
+
+
+def test_a_positional_only_parameter_needs_no_wrapper(core):
+    assert core.first(1) == core.first(line=1, other=2) == 1
+    assert not hasattr(core.first, "__wrapped__")
 
 
 def test_former_attributes_are_read_written_and_patched(core):

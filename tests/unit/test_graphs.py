@@ -7,7 +7,7 @@ import pytest
 
 from mpiddl.architecture.d2 import D2
 from mpiddl.architecture.gossip import Gossip
-from mpiddl.architecture.push_sum import check_sharing
+from mpiddl.architecture.push_sum import check_push_sum_weights
 from mpiddl.architecture.topology import (
     contraction,
     cycle,
@@ -200,7 +200,7 @@ def test_normal_matrix_may_be_directed():
 
 @pytest.mark.parametrize("graph", OTHERS)
 def test_other_graphs_have_valid_weights_for_any_number_of_ranks(graph):
-    check = check_sharing if graph.startswith("directed") else check_mixing
+    check = check_push_sum_weights if graph.startswith("directed") else check_mixing
     for n in filter(lambda n: allowed(graph, n), SIZES):
         matrices = cycle(find(graph), n)
         check(matrices, graph)
@@ -453,7 +453,7 @@ def test_different_graph_files_have_different_signatures(tmp_path):
         write_graph(tmp_path, "0 1\n0 2\n", "b.txt"),
     )
     same, missing = write_graph(tmp_path, "1 2\n0 1\n", "c.txt"), str(tmp_path / "none.txt")
-    signatures = [Gossip(path).agreed(3) for path in (here, there, same, missing)]
+    signatures = [Gossip(path).fingerprint(3) for path in (here, there, same, missing)]
     assert signatures[0] == signatures[2]
     assert len(set(signatures)) == 3
     assert "cannot be read" in signatures[3]

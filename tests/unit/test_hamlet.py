@@ -57,7 +57,7 @@ def test_only_the_encoder_depends_on_later_characters(name):
     perturbed[:, 5] = (a[:, 5] + 1) % CHARACTERS
     if name == "hamlet_encoder":
         a[:, 8:] = perturbed[:, 8:] = 2  # the position to predict
-    z, other = (finished(task._model.ahead(w, each))[0] for each in (a, perturbed))
+    z, other = (finished(task._model(w, each))[0] for each in (a, perturbed))
     if name == "hamlet_encoder":
         assert not np.isclose(z, other).all(axis=2).any()
     else:

@@ -11,7 +11,7 @@ import pytest
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
-from mpiddl.problems.logistic import LogisticRegression, refusals
+from mpiddl.problems.logistic import LogisticRegression, error_probabilities
 from mpiddl.problems.minimum import newton
 
 breast_cancer = problems["breast_cancer"]
@@ -94,7 +94,7 @@ def test_loss_gradient_and_accuracy_match_the_formulas():
 
 def test_nonconvex_penalty_matches_the_formula_and_has_negative_curvature():
     problem, m = problems["logistic_nonconvex"](1, 0, alpha=10.0), 569
-    v = breast_cancer(1, 0)._wide
+    v = breast_cancer(1, 0)._rows64
     for x in points(31, 5):
         z = v @ x
         loss = np.mean(np.log1p(np.exp(-z))) + 10.0 * np.sum(x * x / (1 + x * x))
@@ -112,8 +112,10 @@ def test_nonconvex_penalty_matches_the_formula_and_has_negative_curvature():
 
 def test_sigmoid_is_stable_at_extreme_margins():
     z = np.array([-np.inf, -800.0, 0.0, 800.0, np.inf])
-    assert refusals(z).tolist() == [1.0, 1.0, 0.5, 0.0, 0.0]
-    assert np.allclose(refusals(np.linspace(-9, 9)), 1 / (1 + np.exp(np.linspace(-9, 9))), 1e-12)
+    assert error_probabilities(z).tolist() == [1.0, 1.0, 0.5, 0.0, 0.0]
+    assert np.allclose(
+        error_probabilities(np.linspace(-9, 9)), 1 / (1 + np.exp(np.linspace(-9, 9))), 1e-12
+    )
 
 
 @pytest.mark.sampled

@@ -9,7 +9,7 @@ from mpiddl.compression import Key
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 
-KEY = Key(seed=3, speaker=0, bucket=0)
+KEY = Key(seed=3, sender=0, bucket=0)
 
 
 @pytest.mark.parametrize("beta", [1, 0.5, 0.1])
@@ -25,8 +25,8 @@ def test_residual_is_a_moving_average_of_compression_errors(beta):
         p = e + v
         lost = np.where(np.abs(p) >= np.sort(np.abs(p))[-2], 0, p)
         e = (1 - beta) * e + beta * lost
-        assert np.allclose(state.memory, e, rtol=0, atol=1e-14)
-    assert np.allclose(state.memory, usual.memory, rtol=0, atol=1e-14) == (beta == 1)
+        assert np.allclose(state.residual, e, rtol=0, atol=1e-14)
+    assert np.allclose(state.residual, usual.residual, rtol=0, atol=1e-14) == (beta == 1)
 
 
 @pytest.mark.parametrize("beta", ["0", "1.5", "much"])

@@ -34,7 +34,7 @@ def open_channels(text, ranks=3, dtype=np.float64, shapes=SHAPES, size=SIZE):
 
 def aggregate(states, vectors):
     """Return the decompressed mean and the number of all-reduces that it took."""
-    rounds = [state.rounds(v) for state, v in zip(states, vectors, strict=True)]
+    rounds = [state.average(v) for state, v in zip(states, vectors, strict=True)]
     parts, sums = [next(each).copy() for each in rounds], 0
     while True:
         mean, parts, decoded = np.mean(parts, axis=0), [], []
@@ -58,8 +58,10 @@ def test_powersgd_recovers_low_rank_matrices_with_orthonormal_factors(rank, dtyp
         assert sums == 2
         assert np.allclose(mean, whole, rtol=0, atol=tolerance * np.finfo(dtype).eps)
         for state in states:
-            assert np.allclose(np.mean([state.said() for state in states], axis=0), mean, atol=1e-5)
-            for _, p, _ in state.mine.thin:
+            assert np.allclose(
+                np.mean([state.decompressed() for state in states], axis=0), mean, atol=1e-5
+            )
+            for _, p, _ in state.local.matrices:
                 assert np.abs(p.T @ p - np.eye(rank)).max() < 1e-6
 
 
@@ -70,7 +72,7 @@ def test_powersgd_handles_zero_and_rank_deficient_matrices(rank):
     states, later = open_channels(f"powersgd:{rank}"), of_rank(rank, seed=1)
     for v in (np.zeros(SIZE), of_rank(1), np.zeros(SIZE)):
         assert np.allclose(aggregate(states, [v] * 3)[0], v, atol=1e-12)
-        for _, p, _ in states[0].mine.thin:
+        for _, p, _ in states[0].local.matrices:
             assert np.abs(p.T @ p - np.eye(rank)).max() < 1e-12
     aggregate(states, [later] * 3)
     assert np.allclose(aggregate(states, [later] * 3)[0], later, atol=1e-11)
@@ -133,7 +135,7 @@ def test_point_to_point_powersgd_uses_local_factors():
     assert np.allclose(receiver.receive(0, sender.send(v)), v, atol=1e-11)
     assert not any(
         np.array_equal(p, q)
-        for (_, p, _), (_, q, _) in zip(sender.mine.thin, receiver.mine.thin, strict=True)
+        for (_, p, _), (_, q, _) in zip(sender.local.matrices, receiver.local.matrices, strict=True)
     )
 
 
@@ -165,7 +167,7 @@ def test_atomo_samples_with_variance_minimizing_probabilities(rank):
     rng = np.random.default_rng(0)
     u, w = (np.linalg.qr(rng.standard_normal((size, 10)))[0] for size in (10, 12))
     v, compressor = (u * values @ w.T).ravel(), parse_channel(f"atomo:{rank}").compressor
-    compressor, lost, decoded = compressor.fitted(((10, 12),)), [], np.empty(120)
+    compressor, lost, decoded = compressor.for_shapes(((10, 12),)), [], np.empty(120)
     for turn in range(600):
         payload = np.empty(compressor.wire(120, v.dtype).nbytes, np.uint8)
         compressor.encode(v, payload, Key(0, 0, 0, turn))
@@ -192,7 +194,9 @@ def test_gradiveq_periodically_refits_its_basis_to_the_mean():
         ]
         mean, sums = aggregate(states, vectors)
         assert sums == 1
-        assert np.allclose(np.mean([state.said() for state in states], axis=0), mean, atol=1e-12)
+        assert np.allclose(
+            np.mean([state.decompressed() for state in states], axis=0), mean, atol=1e-12
+        )
         lost = np.linalg.norm(mean - np.mean(vectors, axis=0)) / np.linalg.norm(mean)
         assert lost < 1e-12 if turn not in (6, 7) else lost > 0.5
 

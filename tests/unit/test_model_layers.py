@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Chain, Part, finished
+from mpiddl.problems.parts import Chain, Layer, finished
 from mpiddl.problems.parts.attention import Attention
 from mpiddl.problems.parts.convolution import Convolution
 from mpiddl.problems.parts.dense import Dense, perceptron
@@ -28,7 +28,7 @@ TEXT = np.array([[0, 3, 3, 5], [1, 2, 3, 4]])  # two sequences; tokens have no g
 ASKED = np.column_stack((TEXT, [[3, 0], [1, 2]]))
 
 # Every layer with its input or input shape; the first axis is the batch.
-LAYERS: dict[str, tuple[Part, Any]] = {
+LAYERS: dict[str, tuple[Layer, Any]] = {
     "asked": (Asked(4, Tied(6, 3, Tanh())), ASKED),
     "attention": (Attention(2, causal=False), (3, 5, 12)),
     "causal attention": (Attention(2, causal=True), (3, 5, 12)),
@@ -51,12 +51,12 @@ LAYERS: dict[str, tuple[Part, Any]] = {
 every = pytest.mark.parametrize("name", LAYERS)
 
 
-def make_layer(name: str) -> tuple[Part, list[Any], Any]:
+def make_layer(name: str) -> tuple[Layer, list[Any], Any]:
     """Return a layer, its perturbed initial parameters and its input."""
     layer, inputs = LAYERS[name]
     random = np.random.default_rng(3)
     w = [np.zeros(each) for each in layer.shapes]
-    layer.begin(w, iter(lambda: np.random.default_rng(4), None))
+    layer.initialize(w, iter(lambda: np.random.default_rng(4), None))
     return (
         layer,
         [each + 0.1 * random.standard_normal(each.shape) for each in w],
@@ -64,17 +64,17 @@ def make_layer(name: str) -> tuple[Part, list[Any], Any]:
     )
 
 
-def gradients(layer: Part, w: list[Any], a: Any, e: Any) -> list[Any]:
+def gradients(layer: Layer, w: list[Any], a: Any, e: Any) -> list[Any]:
     """Return the gradients of <e, output> with respect to `w` and `a`."""
     g = [np.full_like(each, np.nan) for each in w]
-    _, kept = finished(layer.ahead(w, a))
-    return [*g, finished(layer.behind(w, kept, e, g))]
+    _, kept = finished(layer(w, a))
+    return [*g, finished(layer.backpropagate(w, kept, e, g))]
 
 
 @every
 def test_gradients_match_finite_differences(name):
     layer, w, a = make_layer(name)
-    e = np.random.default_rng(5).standard_normal(finished(layer.ahead(w, a))[0].shape)
+    e = np.random.default_rng(5).standard_normal(finished(layer(w, a))[0].shape)
     for array, gradient in zip([*w, a], gradients(layer, w, a, e), strict=True):
         if array is TEXT or array is ASKED:
             assert gradient is None
@@ -87,7 +87,7 @@ def test_gradients_match_finite_differences(name):
         )
         for h in (1e-5, -1e-5):
             array[...] = kept + h * direction
-            found.append(np.vdot(e, finished(layer.ahead(w, a))[0]))
+            found.append(np.vdot(e, finished(layer(w, a))[0]))
         array[...] = kept
         assert (found[0] - found[1]) / 2e-5 == pytest.approx(np.vdot(gradient, direction), rel=1e-7)
 
@@ -95,7 +95,7 @@ def test_gradients_match_finite_differences(name):
 @every
 def test_arrays_are_accessed_only_between_need_and_ready(name):
     layer, w, a = make_layer(name)
-    e = np.random.default_rng(5).standard_normal(finished(layer.ahead(w, a))[0].shape)
+    e = np.random.default_rng(5).standard_normal(finished(layer(w, a))[0].shape)
     plain, given, errors = gradients(layer, w, a, e), a.copy(), e.copy()
     seen, g, got = ([np.full_like(each, np.nan) for each in w] for _ in range(3))
     events = []
@@ -113,8 +113,8 @@ def test_arrays_are_accessed_only_between_need_and_ready(name):
                 got[i][...] = g[i]
                 seen[i][...] = g[i][...] = np.nan
 
-    _, kept = watched(layer.ahead(seen, a))
-    back = watched(layer.behind(seen, kept, e, g))
+    _, kept = watched(layer(seen, a))
+    back = watched(layer.backpropagate(seen, kept, e, g))
     numbers = range(len(w))
     assert events == [(NEED, i) for i in numbers] + [(READY, i) for i in reversed(numbers)]
     assert all(map(np.array_equal, [*got, back], plain))
@@ -126,9 +126,9 @@ def test_arrays_are_accessed_only_between_need_and_ready(name):
 @every
 def test_float32_is_preserved_and_close_to_float64(name):
     layer, w, a = make_layer(name)
-    z = finished(layer.ahead(w, a))[0]
+    z = finished(layer(w, a))[0]
     narrow = [each.astype(np.float32) for each in w], a.astype(np.float32)
-    found = finished(layer.ahead(*narrow))[0]
+    found = finished(layer(*narrow))[0]
     assert found.dtype == np.float32
     assert np.allclose(found, z, rtol=1e-5, atol=1e-5)
     both = gradients(layer, *narrow, np.ones_like(found)), gradients(layer, w, a, np.ones_like(z))
@@ -144,11 +144,11 @@ def test_device_results_are_bitwise_identical_without_host_reads(name):
     layer, w, a = make_layer(name)
     device = FakeDevice()
     on_device = [device.array(each, np.float64) for each in (*w, a)]
-    z, _ = finished(layer.ahead(on_device[:-1], on_device[-1]))
+    z, _ = finished(layer(on_device[:-1], on_device[-1]))
     e = np.ones(z.shape)
     g = [device.array(each, np.float64) for each in w]
-    _, kept = finished(layer.ahead(on_device[:-1], on_device[-1]))
-    back = finished(layer.behind(on_device[:-1], kept, device.array(e, np.float64), g))
+    _, kept = finished(layer(on_device[:-1], on_device[-1]))
+    back = finished(layer.backpropagate(on_device[:-1], kept, device.array(e, np.float64), g))
     for there, here in zip([*g, back], gradients(layer, w, a, e), strict=True):
         assert there is here is None or np.array_equal(there.get(), here)
 

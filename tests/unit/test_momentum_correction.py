@@ -10,7 +10,7 @@ from mpiddl.compression import Key
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 
-KEY = Key(seed=3, speaker=0, bucket=0)
+KEY = Key(seed=3, sender=0, bucket=0)
 
 
 def model(spec, clocks=60):
@@ -55,8 +55,8 @@ def test_updates_match_the_published_recursion():
         expected = np.zeros(8)
         expected[chosen] = v[chosen]
         u[chosen] = v[chosen] = 0
-        assert np.allclose(state.said(), expected, rtol=0, atol=1e-13)
-        assert np.allclose(state.memory, v, rtol=0, atol=1e-13)
+        assert np.allclose(state.decompressed(), expected, rtol=0, atol=1e-13)
+        assert np.allclose(state.residual, v, rtol=0, atol=1e-13)
 
 
 @pytest.mark.parametrize("compressor", ["topk:0.25", "sign", "qsgd:3", "randk:0.5,mask=shared"])
@@ -69,18 +69,18 @@ def test_sent_plus_residual_equals_the_sum_of_momentum_updates(compressor):
         momentum = 0.9 * momentum + g
         inputs += momentum
         state.send(g)
-        decoded += state.said()
-    assert np.allclose(decoded + state.memory, inputs, rtol=0, atol=1e-10)
+        decoded += state.decompressed()
+    assert np.allclose(decoded + state.residual, inputs, rtol=0, atol=1e-10)
 
 
 def test_clipping_norm_scales_with_inverse_sqrt_of_workers():
     for v, n in [(np.array([3.0, 4.0]), 1), (np.array([3e200, 4e200]), 4), (np.zeros(2), 4)]:
-        state = parse_channel("mc:0,clip=2+identity").open(np.zeros(2), Key(3, 0, 0, speakers=n))
+        state = parse_channel("mc:0,clip=2+identity").open(np.zeros(2), Key(3, 0, 0, senders=n))
         state.send(v)
-        assert np.allclose(state.said(), np.array([1.2, 1.6]) / n**0.5 if v.any() else v)
+        assert np.allclose(state.decompressed(), np.array([1.2, 1.6]) / n**0.5 if v.any() else v)
     short = np.array([0.5, 0.5])
     state.send(short)
-    assert np.array_equal(state.said(), short)
+    assert np.array_equal(state.decompressed(), short)
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ def roundtrip(text, v, key=KEY):
     """Return `v` after compression and decompression in a new channel."""
     state = parse_channel(text).open(v, key)
     state.send(v)
-    return state.said()
+    return state.decompressed()
 
 
 @pytest.mark.parametrize("compressor", ["sign", "onebit", "topk:0.5", "int8", "fp16"])
@@ -39,9 +39,9 @@ def test_equal_sized_layers_use_independent_random_streams():
 
 
 def test_worst_layer_determines_the_error_bound():
-    compressor = compressors.parse("each*terngrad").fitted(SHAPES)
+    compressor = compressors.parse("each*terngrad").for_shapes(SHAPES)
     assert compressor.quality(11) == compressors.parse("terngrad").quality(6)
-    assert compressors.parse("each*sign").fitted(SHAPES).quality(11).delta == 1 / 6
+    assert compressors.parse("each*sign").for_shapes(SHAPES).quality(11).delta == 1 / 6
 
 
 def test_per_layer_payload_size_matches_the_formula():
@@ -92,10 +92,10 @@ def test_clip_preserves_the_stages_of_its_inner_compressor():
     v, state = np.ones(100), parse_channel("clip*after:1*sign").open(np.zeros(100), Key(0, 0, 0))
     v[7] = 1000.0
     assert state.linear
-    next(state.rounds(v))
+    next(state.average(v))
     assert not state.linear
     assert state.send(v).size == -(-100 // 8) + 8
-    assert state.said().max() < 5  # (99 + 2.5 deviations) / 100
+    assert state.decompressed().max() < 5  # (99 + 2.5 deviations) / 100
 
 
 def test_per_layer_clipped_terngrad_reduces_the_loss():

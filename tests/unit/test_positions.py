@@ -19,10 +19,10 @@ def test_indices_round_trip(b):
         some = np.sort(rng.choice(b, k, replace=False))
         for chosen in (first, last, some):
             packed = np.full(coding.nbytes(b, k) + 3, 0xAB, np.uint8)
-            used = coding.write(chosen, b, packed)
+            used = coding.write_indices(chosen, b, packed)
             assert used == coding.nbytes(b, k) == formula(b, k)
             assert (packed[used:] == 0xAB).all()
-            assert np.array_equal(coding.read(packed[:used], b, k), chosen)
+            assert np.array_equal(coding.read_indices(packed[:used], b, k), chosen)
 
 
 @pytest.mark.parametrize("k", [1, 10, 100, 1000, 10_000])

@@ -60,10 +60,10 @@ def test_every_key_field_changes_the_random_stream():
     key = Key(5, 1, 1, turn=1, shard=1, depth=1)
     names = ("seed", "bucket", "turn", "shard", "depth")
     others = [key, *(key._replace(**{name: 2}) for name in names)]
-    neighbour = key._replace(speaker=2)
-    assert len({one.private().integers(2**62) for one in [*others, neighbour]}) == 7
-    assert len({one.shared().integers(2**62) for one in others}) == 6
-    assert neighbour.shared().integers(2**62) == key.shared().integers(2**62)
+    neighbour = key._replace(sender=2)
+    assert len({one.sender_rng().integers(2**62) for one in [*others, neighbour]}) == 7
+    assert len({one.shared_rng().integers(2**62) for one in others}) == 6
+    assert neighbour.shared_rng().integers(2**62) == key.shared_rng().integers(2**62)
 
 
 def test_nested_compressors_use_independent_random_streams():

@@ -35,7 +35,7 @@ def test_any_interleaving_gives_the_result_of_halving_doubling(n, monkeypatch):
         world.run(lambda comm, _, table=table: halving_doubling.allreduce(comm, table[comm.rank]))
         assert np.array_equal(total, table[0])
         for comm in world.communicators:
-            counted = [(peer, c.messages, c.bytes) for peer, c in comm.traffic.to.items()]
+            counted = [(peer, c.messages, c.bytes) for peer, c in comm.traffic.sent_to.items()]
             assert {*counted} == {*halving_doubling.transfers(comm.rank, n, total.size, 4)}
     orders = [random.permutation(len(tables)).tolist() for _ in ranks]
     for rank in random.integers(n, size=1000 * n):

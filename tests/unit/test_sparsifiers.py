@@ -54,7 +54,7 @@ def test_sampled_selects_about_k_entries_and_never_more(power, least, most):
 @pytest.mark.filterwarnings("error")
 def test_threshold_beyond_the_dtype_range_selects_only_the_largest():
     compressor, v = compressors.parse("threshold:1e300"), np.array([1, -3, 0, 3], np.float32)
-    assert compressor.chosen(v, Key(5, 0, 0)).tolist() == [1]
+    assert compressor.select(v, Key(5, 0, 0)).tolist() == [1]
 
 
 def test_sampled_count_matches_order_statistics():
@@ -134,9 +134,9 @@ def test_variance_delays_entries_until_they_exceed_the_noise():
     for _ in range(300):
         v = np.where(np.arange(b) < b // 2, 0.1, rng.standard_normal(b))
         state.send(v)
-        counts += state.said() != 0
+        counts += state.decompressed() != 0
         inputs += v
-        sent += state.said()
-    assert np.allclose(sent + state.memory, inputs, rtol=0, atol=1e-12)
+        sent += state.decompressed()
+    assert np.allclose(sent + state.residual, inputs, rtol=0, atol=1e-12)
     assert (counts[: b // 2] == 100).all()
     assert counts[b // 2 :].mean() < 6

@@ -115,7 +115,7 @@ TEXTS = {
 
 def drawn(rng, registry, *given):
     """Return a built-in component with random options, constructed without the parser."""
-    names = [name for name in registry if registry[name].__module__.startswith(registry.room)]
+    names = [name for name in registry if registry[name].__module__.startswith(registry.package)]
     make = registry[rng.choice(names)]
     parameters = list(registry.parameters(make.name).values())[len(given) :]
     for _ in range(1000):

@@ -9,7 +9,15 @@ import numpy as np
 import pytest
 
 from mpiddl.comm import Traffic
-from mpiddl.comm.transfers import LOOK, Incoming, Line, Outgoing, Transfers, chunks, require_chunk
+from mpiddl.comm.transfers import (
+    LOOK,
+    Envelope,
+    Incoming,
+    Outgoing,
+    Transfers,
+    chunks,
+    require_chunk,
+)
 from mpiddl.errors import ConfigurationError, ProtocolError
 from tests.cost import FakeTime
 
@@ -151,7 +159,7 @@ def test_completions_are_found_in_any_order(transfers):
 
 def test_chunked_receive_blocks_later_receives_from_the_same_source(mpi, transfers):
     traffic = Traffic()
-    line, other = (Line(mpi, None, source, 0, traffic) for source in (1, 2))
+    line, other = (Envelope(mpi, None, source, 0, traffic) for source in (1, 2))
     first, second = (Incoming(line, np.zeros(5), 16) for _ in range(2))
     short, elsewhere = (Incoming(each, np.zeros(1), 16) for each in (line, other))
     for incoming in (first, short, second, elsewhere):

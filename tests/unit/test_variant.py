@@ -100,7 +100,7 @@ def test_problem_with_the_wrong_worker_count_is_rejected():
 
 def test_optimizer_is_outer_when_gradients_are_exchanged():
     for spec, inside in [(SPECS[0], False), (SPECS[3], True), (SPECS[6], True)]:
-        assert (Variant.parse(spec).seats.inner is not None) == inside
+        assert (Variant.parse(spec).optimizers.inner is not None) == inside
 
 
 def test_decreasing_step_size_appears_in_the_spec():

@@ -17,7 +17,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from tests.silent import SILENT
 
-KEY = Key(seed=3, speaker=0, bucket=0)
+KEY = Key(seed=3, sender=0, bucket=0)
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_topk_values_are_encoded_by_the_inner_compressor():
     v = np.array([0.1, -4.0, 2.0, 0.0])
     state = parse_channel("topk:0.5*sign").open(np.zeros(4), KEY)
     state.send(v)
-    assert state.said().tolist() == [0, -3, 3, 0]
+    assert state.decompressed().tolist() == [0, -3, 3, 0]
 
 
 # Sparsifiers only accept inner compressors with an error bound.
@@ -68,7 +68,7 @@ def test_buffer_fits_a_selection_of_all_but_one_entry(compressor):
     v = np.arange(72.0)
     state = parse_channel(f"threshold*{compressor}").open(v, KEY)
     state.send(v)
-    assert np.isfinite(state.said()).all()
+    assert np.isfinite(state.decompressed()).all()
 
 
 def test_after_switches_compressor_at_the_given_message():
@@ -80,15 +80,15 @@ def test_after_switches_compressor_at_the_given_message():
 
 
 def test_uncompressed_stage_is_linear_even_if_the_next_is_not():
-    state = After(1, inner=ScaledSign()).open(np.zeros(4), KEY, contracts=False)
+    state = After(1, inner=ScaledSign()).open(np.zeros(4), KEY, contractive=False)
     assert state.linear
-    rounds = state.rounds(np.arange(4.0))
+    rounds = state.average(np.arange(4.0))
     with pytest.raises(StopIteration) as stop:
         rounds.send(next(rounds) / 2)
     assert stop.value.value.tolist() == [0, 0.5, 1, 1.5]
     assert not state.linear
     state.send(np.arange(4.0))
-    assert state.said().tolist() == [1.5] * 4
+    assert state.decompressed().tolist() == [1.5] * 4
 
 
 @pytest.mark.parametrize(
@@ -111,14 +111,14 @@ def test_staged_compressor_matches_the_compressor_of_each_stage(text, stages):
         alone = parse_channel(name).open(like, KEY.at(turn))
         payload = staged.send(v).copy()
         assert np.array_equal(payload, alone.send(v)), (turn, name)
-        assert np.array_equal(staged.said(), alone.said())
-        assert np.array_equal(receiver.receive(0, payload), alone.said())
+        assert np.array_equal(staged.decompressed(), alone.decompressed())
+        assert np.array_equal(receiver.receive(0, payload), alone.decompressed())
 
 
 def test_state_of_unused_stages_is_released():
     state = parse_channel("warmup:1,steps=3*topk:0.01").open(np.zeros(50), KEY)
     payloads = [state.send(np.ones(50)).copy() for _ in range(4)]
-    assert len(state.lines) == 1
+    assert len(state.states) == 1
     assert [np.count_nonzero(state.receive(1, sent)) for sent in payloads] == [32, 8, 2, 1]
 
 
@@ -141,7 +141,7 @@ def test_decay_shrinks_the_residual():
     state = ErrorFeedback(TopK(0.5), decay=0.5).open(np.zeros(2), KEY)
     for _ in range(3):
         state.send(v)
-    assert state.memory.tolist() == [0, 1 + 0.5 * (1 + 0.5)]
+    assert state.residual.tolist() == [0, 1 + 0.5 * (1 + 0.5)]
 
 
 def test_layers_that_fill_a_span_have_their_shapes():
@@ -154,7 +154,7 @@ def test_layers_that_fill_a_span_have_their_shapes():
 @pytest.mark.parametrize(("architecture", "whole"), [("allreduce", True), ("ps", False)])
 def test_compressors_receive_the_shapes_of_whole_layers(architecture, whole, monkeypatch):
     seen = set()
-    monkeypatch.setattr(Identity, "fitted", lambda self, shapes: seen.add(shapes) or self)
+    monkeypatch.setattr(Identity, "for_shapes", lambda self, shapes: seen.add(shapes) or self)
     task = mpiddl.problem("digits_mlp", workers=2)
     variant = mpiddl.Variant.parse(f"bsp / {architecture} / identity / layerwise / sgd:1")
     mpiddl.simulate(mpiddl.Run(variant, task, clocks=1))

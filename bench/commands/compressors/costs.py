@@ -16,13 +16,13 @@ from itertools import count
 from math import ceil, log2
 from typing import Any
 
-from mpiddl.architecture.means import Answers
+from mpiddl.architecture.means import CollectiveRunner
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.simulated import SimulatedCommunicator, World
 from mpiddl.compression import Compressor, Key
 from mpiddl.compression.base import AllToAll, Broadcast, Gather, Merge
-from mpiddl.compression.direct import opened
+from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.oktopk import PERIOD
 
 RANKS = (2, 8, 32, 1024)
@@ -116,11 +116,11 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
     slowest = [defaultdict[int, float](float) for _ in sent]  # by phase
 
     def program(comm: SimulatedCommunicator, _: Engine) -> Task[None]:
-        execute = Answers(comm, allreduces["halving_doubling"], allgathers["bruck"])
-        state = opened(compressor, like, Key(0, comm.rank, 0, speakers=SIMULATED_RANKS))
+        execute = CollectiveRunner(comm, allreduces["halving_doubling"], allgathers["bruck"])
+        state = open_compressor(compressor, like, Key(0, comm.rank, 0, senders=SIMULATED_RANKS))
         for message in range(MESSAGES):
             # `rounds` yields the collectives of one average, and is sent their results.
-            before, rounds, reply = comm.traffic.sent.bytes, state.rounds(like), None
+            before, rounds, reply = comm.traffic.sent.bytes, state.average(like), None
             for phase in count():
                 began = time.thread_time()
                 request = _next(rounds, reply)

@@ -15,7 +15,7 @@ import numpy as np
 from bench.commands.compressors.costs import SIMULATED_RANKS, amortized, as_allreduce_size
 from bench.harness.predict import averaging_cost, formula_parameters, payload_size
 from mpiddl.compression import Compressor, Contractive, Key, Unbiased
-from mpiddl.compression.wrappers import Chooser, Staged
+from mpiddl.compression.wrappers import AdaptiveWrapper, StagedWrapper
 from mpiddl.errors import ConfigurationError
 from theory.compressors.outcomes import adversaries
 from theory.cost import ALLREDUCE, RENEWED
@@ -84,10 +84,10 @@ def predicted_bytes(compressor: Any, decoded: Any, payload: Any) -> float | None
     For a linear compressor this is the traffic of one average, as in `MeasuredAverage`. An adaptive
     compressor records its choice in the last byte of `payload` (used,).
     """
-    while isinstance(compressor, Staged):  # use its final stage
+    while isinstance(compressor, StagedWrapper):  # use its final stage
         compressor = compressor.inner
-    if isinstance(compressor, Chooser):
-        chosen = predicted_bytes(compressor.words[payload[-1]], decoded, payload[:-1])
+    if isinstance(compressor, AdaptiveWrapper):
+        chosen = predicted_bytes(compressor.delegates[payload[-1]], decoded, payload[:-1])
         return None if chosen is None else chosen + 1
     if compressor.name in RENEWED:  # compressors with a periodic, more expensive refresh
         parameters = formula_parameters(compressor, decoded.itemsize)

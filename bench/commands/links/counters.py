@@ -73,5 +73,5 @@ def compare_byte_counts(comm: MPICommunicator, placement: Placement) -> Iterator
 
 def _remote_bytes(comm: MPICommunicator, host: int, placement: Placement) -> int:
     """Return the bytes that this rank has sent to other hosts so far."""
-    peers = comm.traffic.to.items()
+    peers = comm.traffic.sent_to.items()
     return sum(count.bytes for peer, count in peers if peer // placement.ranks != host)

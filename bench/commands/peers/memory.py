@@ -22,7 +22,7 @@ from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed
 from bench.commands.speed.measure import Measurement, summarize
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.pytorch import TorchProblem
-from mpiddl.snapshots import release_free_memory
+from mpiddl.runtime.snapshots import release_free_memory
 from mpiddl.train import Run, run
 from mpiddl.variant import Variant
 

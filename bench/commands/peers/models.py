@@ -15,7 +15,7 @@ from torch import nn
 from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.problems.digits import convolutions
 from mpiddl.problems.network import Network
-from mpiddl.problems.parts import Part
+from mpiddl.problems.parts import Layer
 from mpiddl.problems.parts.dense import perceptron
 
 SIDE, CLASSES, SAMPLES, BATCH = 28, 10, 256, 64
@@ -25,7 +25,7 @@ class Model(NamedTuple):
     """A model implemented in both libraries."""
 
     name: str
-    part: Callable[[], Part]  # builds the mpiddl model
+    part: Callable[[], Layer]  # builds the mpiddl model
     module: Callable[[], Any]  # builds the PyTorch module
     sides: tuple[int, ...]  # of the image patch that each weight matrix acts on; 1 if not spatial
 

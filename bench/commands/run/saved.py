@@ -28,7 +28,7 @@ from bench.harness.variants import Entry
 from bench.options import Options
 from bench.output.schema import CurveRecord, Facts
 from bench.perfmodel.cluster import Preset
-from mpiddl.record import Curve
+from mpiddl.runtime.record import Curve
 
 
 def contents(

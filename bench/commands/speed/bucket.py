@@ -11,8 +11,8 @@ from mpiddl.arrays import Array
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.compression import Key
 from mpiddl.layout import Layout
-from mpiddl.record import Recorder
 from mpiddl.replica import BucketState, Replica
+from mpiddl.runtime.record import Recorder
 from mpiddl.variant import Variant
 
 if TYPE_CHECKING:
@@ -32,14 +32,22 @@ class BucketExchange:
         (bucket,) = variant.schedule.plan(layout, step.itemsize).buckets
         replica = Replica(np.zeros_like(step), accumulate=True)
         self.lane, self.step = (
-            BucketState(replica, bucket, (slice(0, step.size),), variant.seats, True),
+            BucketState(replica, bucket, (slice(0, step.size),), variant.optimizers, True),
             step,
         )
-        recorder = Recorder(total, (total,) * comm.size, comm.rank, variant.architecture.served)
-        self.engine, key = Engine(comm), Key(0, comm.rank, 0, speakers=comm.size)
+        recorder = Recorder(
+            total, (total,) * comm.size, comm.rank, variant.architecture.has_servers
+        )
+        self.engine, key = Engine(comm), Key(0, comm.rank, 0, senders=comm.size)
         self.lane.exchange = variant.architecture.open(
             ExchangeContext(
-                comm.lane(0), self.engine, self.lane, variant.channel, key, variant.sync, recorder
+                comm.for_bucket(0),
+                self.engine,
+                self.lane,
+                variant.channel,
+                key,
+                variant.sync,
+                recorder,
             )
         )
         self.round = 0

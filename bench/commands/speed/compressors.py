@@ -17,11 +17,11 @@ from bench.commands.speed.measure import Measurement, summarize
 from mpiddl.arrays import blocks
 from mpiddl.compression import Key, compressors
 from mpiddl.compression.coding import write_signs
-from mpiddl.compression.direct import opened
+from mpiddl.compression.direct import open_compressor
 
 ENTRIES, VECTORS, REPETITIONS = 2**20, 12, 11
 LONG_ENTRIES, LONG_REPETITIONS = 25 * 2**20, 3  # entries of a vector far larger than the cache
-LATE_KEY = Key(0, 0, 0, turn=10**6)  # a round after any compressor's warm-up phase
+LATE_KEY = Key(0, 0, 0, sequence=10**6)  # a round after any compressor's warm-up phase
 LIMITS: dict[str, tuple[float | None, float | None]] = {  # encode, decode; in memory copies
     "sign": (None, 1.2),
     "threshold:2.6": (4, None),
@@ -47,7 +47,7 @@ TYPICAL = {  # settings for compressors whose defaults do not compress
 
 def builtin_names() -> list[str]:
     """Return the names of the built-in compressors, excluding examples."""
-    return [name for name in compressors if compressors.room in compressors[name].__module__]
+    return [name for name in compressors if compressors.package in compressors[name].__module__]
 
 
 def typical_specs() -> list[str]:
@@ -108,10 +108,10 @@ def _copy(v: Any, out: Any) -> None:
 
 def _summing(text: str, like: Any) -> Callable[[Any, Any], object]:
     """Return a function that runs the all-reduce rounds of compressor `text` on a single rank."""
-    channel = opened(compressors.parse(text), like, LATE_KEY)
+    channel = open_compressor(compressors.parse(text), like, LATE_KEY)
 
     def compress(v: Any, out: Any) -> None:
-        rounds = channel.rounds(v)
+        rounds = channel.average(v)
         part = next(rounds)
         with suppress(StopIteration):
             while True:

@@ -19,7 +19,7 @@ from bench.harness.jobs import Execution, Job, Outcome
 from bench.output.files import write
 from bench.output.schema import StoredRun, build
 from mpiddl.errors import ConfigurationError
-from mpiddl.record import COLUMNS, Curve
+from mpiddl.runtime.record import COLUMNS, Curve
 
 
 class Store:
@@ -34,7 +34,7 @@ class Store:
         settings = {
             "code": self._code,
             "variant": run.variant,
-            "graph": run.variant.architecture.agreed(run.ranks),
+            "graph": run.variant.architecture.fingerprint(run.ranks),
             "buckets": [bucket.span.stop for bucket in run.plan.buckets],
             "problem": problem.name,
             "options": sorted(problem.options.items()),

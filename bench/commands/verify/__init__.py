@@ -131,7 +131,7 @@ def _jobs(specs: Mapping[int, tuple[Spec, int]], first: int) -> list[Job]:
     for index, (spec, seeds) in specs.items():
         for seed in range(seeds):
             run = build(spec, first + seed)
-            asynchronous = timing_dependent(run) and run.script is None
+            asynchronous = timing_dependent(run) and run.replay_order is None
             # watched: record iterates, gradients and messages
             jobs.append(Job((index, seed), run, traced=True, mpi=seed == 0 or asynchronous))
     return jobs

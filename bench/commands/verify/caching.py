@@ -58,12 +58,12 @@ def decoding_once(run: Run) -> Run:
 
     def decode(payload: Array, out: Array, key: Key) -> None:
         message = key, payload.tobytes()
-        known, decoded = latest.get(key.speaker, (None, None))  # speaker: the sender's rank
+        known, decoded = latest.get(key.sender, (None, None))  # speaker: the sender's rank
         if known == message:
             out[...] = decoded
         else:
             original(payload, out, key)
-            latest[key.speaker] = message, out.copy()
+            latest[key.sender] = message, out.copy()
 
     vars(compressor).update(decode=decode, fitted=lambda shapes: compressor)  # none uses shapes
     variant = replace(run.variant, channel=replace(channel, compressor=compressor))

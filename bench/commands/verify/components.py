@@ -19,10 +19,10 @@ from bench.commands.verify.spec import Spec
 from bench.harness.wrappers import Wrapped
 from mpiddl.arrays import Array
 from mpiddl.compression import Channel, Compressor, Key
-from mpiddl.compression.diana import Diana, DianaLine
+from mpiddl.compression.diana import Diana, DianaState
 from mpiddl.compression.difference import Difference
 from mpiddl.compression.direct import Direct
-from mpiddl.compression.error_feedback import ErrorFeedback, ErrorFeedbackLine
+from mpiddl.compression.error_feedback import ErrorFeedback, ErrorFeedbackState
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.qsgd import QSGD
 from mpiddl.compression.randk import RandK
@@ -30,7 +30,7 @@ from mpiddl.compression.sign import ScaledSign
 from mpiddl.compression.signs import Signs
 from mpiddl.compression.topk import TopK
 from mpiddl.errors import ConfigurationError
-from mpiddl.optim import Rule
+from mpiddl.optim import OptimizerConfig
 from mpiddl.optim.clipped import Clipped
 from mpiddl.optim.momentum import Momentum
 from mpiddl.optim.rates import Rate
@@ -41,7 +41,7 @@ from theory.dynamics.compressed import OVERSCALE, skewed
 __all__ = ["SkewedNoise", "channel", "displaces", "news", "rule"]
 
 
-def rule(spec: Spec, rate: float | Rate) -> Rule:
+def rule(spec: Spec, rate: float | Rate) -> OptimizerConfig:
     """Return the trial's optimizer with step size `rate`; `spec.mom` is the momentum."""
     if spec.rule == "signs":
         return SignSGD(rate)
@@ -63,12 +63,12 @@ class SkewedNoise(Wrapped):
 class DoubledResidual(ErrorFeedback):
     """Negative control: error feedback that adds the residual twice."""
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> ErrorFeedbackLine:
+    def open(self, like: Array, key: Key, start: Array | None = None) -> ErrorFeedbackState:
         """Return a channel state that adds its residual to every input an extra time."""
         state: Any = super().open(like, key, start)
         send = state.send
-        state.send = lambda v: send(v + state.memory)
-        opened: ErrorFeedbackLine = state
+        state.send = lambda v: send(v + state.residual)
+        opened: ErrorFeedbackState = state
         return opened
 
 
@@ -78,10 +78,10 @@ class WrongStepDiana(Diana):
 
     share: float = 1.0
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> DianaLine:
+    def open(self, like: Array, key: Key, start: Array | None = None) -> DianaState:
         """Return a channel state that updates its reference vectors with step size `share`."""
         state = super().open(like, key, start)
-        state.share = self.share
+        state.step_size = self.share
         return state
 
 

@@ -32,7 +32,7 @@ from mpiddl.architecture.gossip import Gossip
 from mpiddl.architecture.push_sum import PushSum
 from mpiddl.architecture.topology import Matrix, cycle, find, matrices_of
 from mpiddl.architecture.tracking import Tracking
-from mpiddl.architecture.weights import shares
+from mpiddl.architecture.weights import column_stochastic
 from mpiddl.arrays import Array
 from mpiddl.compression import Channel
 from mpiddl.optim import Optimizers
@@ -123,14 +123,14 @@ def _one_way(n: int) -> Matrix:
     """Return push-sum weights for a directed ring in which worker 0 also sends to all."""
     adjacency = np.roll(np.eye(n, dtype=bool), 1, axis=0)
     adjacency[1:, 0] = True
-    return shares(adjacency)
+    return column_stochastic(adjacency)
 
 
 def _star(n: int) -> Matrix:
     """Return push-sum weights for a star centred on worker 0."""
     adjacency = np.zeros((n, n), dtype=bool)
     adjacency[1:, 0] = adjacency[0, 1:] = True
-    return shares(adjacency)
+    return column_stochastic(adjacency)
 
 
 FORCED: dict[str, Callable[[int], Matrix]] = {

@@ -70,7 +70,9 @@ class TrialRunner(JobRunner):
         )
         ordered = []
         for job in jobs:
-            run = replace(job.run, script=arrival_orders.get(job.key, job.run.script), compute=0.0)
+            run = replace(
+                job.run, replay_order=arrival_orders.get(job.key, job.run.replay_order), compute=0.0
+            )
             ordered.append(replace(job, run=decoding_once(run)))
         simulations = self._simulate(f"{title}, simulated", ordered)
         return {
@@ -133,9 +135,9 @@ def _seconds(job: Job) -> float:
 
 def _view(comm: MPICommunicator, index: int) -> MPICommunicator:
     """Return a communicator for runs with a single bucket, on the tags of bucket `index`."""
-    view = comm.lane(index)
+    view = comm.for_bucket(index)
     view.traffic = Traffic()
-    view.lane = lambda index: view  # type: ignore[method-assign]
+    view.for_bucket = lambda index: view  # type: ignore[method-assign]
     return view
 
 
@@ -154,7 +156,7 @@ def _part(job: Job, comm: MPICommunicator, engine: Engine, stretch: float) -> Ta
         traffic.received.bytes - received,
         digest(result.x, trace),
         trace,
-        result.services if timing_dependent(run) else None,
+        result.events if timing_dependent(run) else None,
         (result.exposed, result.worked),
     )
 

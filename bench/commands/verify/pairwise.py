@@ -24,7 +24,7 @@ from mpiddl.architecture.pairwise import Pairwise, partners
 from mpiddl.arrays import Array
 from mpiddl.compression.direct import Direct
 from mpiddl.compression.identity import Identity
-from mpiddl.event_log import SHOWN
+from mpiddl.event_log import SNAPSHOT_LOG
 from mpiddl.optim import Optimizers
 from mpiddl.optim.sgd import SGD
 from mpiddl.problems import Problem
@@ -69,9 +69,9 @@ def build(spec: Spec, problem: Problem) -> Run:
             script[0, partner].append(worker)  # the reply
     clocks, optimizers = max(rounds), Optimizers(SGD(spec.gam), SGD(1))  # rounds; gam: step size
     # SHOWN: the snapshots that enter the curve, here the first and the last.
-    script |= {(SHOWN, worker): [0, clocks] for worker in range(spec.n)}
+    script |= {(SNAPSHOT_LOG, worker): [0, clocks] for worker in range(spec.n)}
     variant = Variant(ASP(), _architecture(spec), Direct(Identity()), Whole(), optimizers)
-    return Run(variant, problem, clocks, every=clocks, script=script, ends=tuple(rounds))
+    return Run(variant, problem, clocks, every=clocks, replay_order=script, ends=tuple(rounds))
 
 
 def observed(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:

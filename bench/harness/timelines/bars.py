@@ -147,9 +147,9 @@ class TracingCommunicator:
         request: Request = self.inner.spend(seconds, what)
         return self._track(request, Span("computation", self.rank, self.rank, 0, what, began, 0.0))
 
-    def lane(self, index: int) -> TracingCommunicator:
+    def for_bucket(self, index: int) -> TracingCommunicator:
         """Return the traced communicator of bucket `index`."""
-        return TracingCommunicator(self.inner.lane(index), f", lane {index}", self)
+        return TracingCommunicator(self.inner.for_bucket(index), f", lane {index}", self)
 
     def progress(self) -> None:
         """Advance pending operations and record those that completed."""

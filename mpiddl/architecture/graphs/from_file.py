@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from mpiddl.architecture.weights import ROUNDING, Matrix, links, metropolis, shares
+from mpiddl.architecture.weights import ROUNDING, Matrix, adjacency, column_stochastic, metropolis
 from mpiddl.inputs.errors import file_error
 from mpiddl.inputs.loading import load, notify
 
@@ -63,7 +63,7 @@ def _matrix(graph: GraphFile, n: int) -> Matrix:
         remedy = "Start as many ranks as it has rows, or list edges as two ranks per line"
         raise file_error(graph.path, None, cause, remedy)
     if np.isin(w, (0, 1)).all() and np.array_equal(w, w.T):
-        return metropolis(links(w))  # links: the adjacency matrix
+        return metropolis(adjacency(w))
     return _rescale_if_rounded(graph, w)
 
 
@@ -155,8 +155,7 @@ def _from_edges(graph: GraphFile, n: int) -> Matrix:
             remedy = "Remove it; self-weights are added automatically"
             raise graph.error(row, f"{_edge(graph, row)} is a self-loop", remedy)
         np.fill_diagonal(w, 0)
-        # shares: equal weights in each column
-        return shares(w > 0) if graph.directed else metropolis(w > 0)
+        return column_stochastic(w > 0) if graph.directed else metropolis(w > 0)
     if not graph.directed:
         for i, j in np.argwhere(np.abs(w - w.T) > ROUNDING).tolist():
             cause = f"{_edge(graph, rows[i, j])} has another weight in the opposite direction"

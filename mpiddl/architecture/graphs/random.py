@@ -32,7 +32,7 @@ from math import log
 import numpy as np
 
 from mpiddl.architecture.topology import Matrix, metropolis, topologies
-from mpiddl.architecture.weights import components, shares
+from mpiddl.architecture.weights import column_stochastic, components
 from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described, is_number
@@ -75,7 +75,7 @@ class DirectedRandom(Described):
         linked = rng.random((n, n)) < self.chance
         linked[(np.arange(n) + 1) % n, np.arange(n)] = True
         np.fill_diagonal(linked, False)
-        return shares(linked)  # equal weights in each column
+        return column_stochastic(linked)  # equal weights in each column
 
 
 ATTEMPTS = 50
@@ -141,11 +141,6 @@ class RandomRegular(Described):
         Number D of neighbours per rank, at least 1.
     seed : int
         Random seed, nonnegative.
-
-    Raises
-    ------
-    ConfigurationError
-        If an argument is not an integer or is too small.
     """
 
     degree: int

@@ -77,15 +77,11 @@ class Allgather(Protocol):
 
         Parameters
         ----------
-        comm : Communicator
-            The communicator.
         mine : array of uint8, (used,)
             This rank's payload; `used` may differ between ranks and may be 0.
         out : array of uint8, (n, capacity)
             Row i receives the payload of rank i; the rest of the row is unchanged.
             The same capacity on every rank.
-        tag : int
-            Tag of the messages.
 
         Returns
         -------
@@ -148,7 +144,7 @@ def _dispatch(
     algorithm: Allreduce, name: str, comm: Communicator, x: Array, tag: int = 0
 ) -> Task[None]:
     """Run the simulator's batched all-reduce if enabled, otherwise the message-based one."""
-    batched = getattr(comm, "together", None)
+    batched = getattr(comm, "join_batched", None)
     joined = batched and batched(name, x, tag)
     if joined:
         yield joined

@@ -4,7 +4,6 @@ Idea    In step j = 1, 2, .., rank i sends to rank i + j and receives from rank 
         each rank has one send and one receive at a time.
 Cost    n (n-1) messages, including empty ones. With m bytes each: n (n-1) m bytes in total and time
         (n-1)(al + be m), an upper bound if m is the largest of unequal payloads.
-Notation n ranks | al seconds per message | be seconds per byte sent
 Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication operations in
         MPICH", 2005, for long messages.
 """
@@ -29,16 +28,12 @@ def alltoall(
 
     Parameters
     ----------
-    comm : Communicator
-        The communicator.
     mine : array of uint8, (at least the sum of sizes,)
         The concatenated payloads for ranks 0 to n - 1.
     sizes : sequence of int
         Size of each payload in bytes; this rank's own is copied locally.
     out : array of uint8, (n, capacity)
         Row i receives the payload of rank i; the rest of the row is unchanged.
-    tag : int
-        Tag of the messages.
 
     Returns
     -------

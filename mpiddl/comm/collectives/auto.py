@@ -8,7 +8,6 @@ Idea    On one node the vector is summed in shared memory (comm/node.py). On sev
         collectives by call order, and buckets start in any order.
 Cost    2 (n-1) m bytes in total. On one node they are counted as the messages of halving_doubling
         that they replace; `Traffic.shared_bytes` is the part that went through shared memory.
-Notation n ranks | m bytes of the vector | b entries
 Sums    Bitwise identical to halving_doubling on one node, and on 2^i nodes of 2^j consecutive
         ranks. Otherwise the order depends on the placement. All ranks get the same result.
 Devices A CUDA-aware MPI gets messages. Otherwise the vector is copied to the host and back once.
@@ -102,7 +101,7 @@ class PersistentMean:
         request: Request = self._request
         return request
 
-    def take(self) -> Task[Array]:
+    def decode(self) -> Task[Array]:
         """Count the completed all-reduce and return its mean (b,), valid until the next `start`."""
         yield from ()
         self._comm.traffic.share(self._transfers)

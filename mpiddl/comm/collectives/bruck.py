@@ -9,7 +9,6 @@ Cost    n ceil(log2 n) messages. Each record is sent n-1 times, as in the ring, 
             ceil(log2 n) al + (n-1) be (m + 4),
         an upper bound if m is the largest payload. This excludes the final local copy of n (m + 4)
         bytes, which makes the ring faster for long payloads on few ranks.
-Notation n ranks | al seconds per message | be seconds per byte sent
 Source  Bruck, Ho, Kipnis, Upfal & Weathersby, "Efficient algorithms for all-to-all communications
         in multiport message-passing systems", 1997.
 Differs from the paper: payload sizes may differ, hence the length prefixes.

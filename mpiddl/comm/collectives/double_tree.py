@@ -10,8 +10,6 @@ Cost    4 (n-1) P messages with P = max(1, ceil(ceil(b/2) w / piece)), 2 (n-1) m
             (2 P + 2 floor(log2 n) - 2)(2 (al + be s) + ga s):
         with many chunks this is 2 be m + ga m for any n, as in the ring, but the latency term grows
         only as log n.
-Notation n ranks | b entries | w bytes per entry | m bytes of the vector | al seconds per message |
-        be seconds per byte sent | ga seconds per byte added
 Sums    In a binary tree over the ranks that depends on the entry's position.
 Source  Sanders, Speck & Traff, "Two-tree algorithms for full bandwidth broadcast, reduction and
         scan", 2009.

@@ -8,8 +8,6 @@ Cost    2 k 2^k + 2 r messages, 2 (n-1) m bytes in total. Time
             sum over i = 1..k of (2 al + 2 be c_i w + ga c_i w),   c_i = ceil(b / 2^i),
         and if r > 0: + 2 (al + be m) + ga m. Member 0 always keeps the larger half, so it
         determines the time.
-Notation n ranks | b entries | w bytes per entry | m bytes of the vector | al seconds per message |
-        be seconds per byte sent | ga seconds per byte added
 Order   Nearest ranks first: half of all bytes go to the adjacent rank, usually on the same node,
         and only small windows cross the slower links between nodes.
 Sums    In a binary tree over the ranks, nearest first, independent of the entry's position. The

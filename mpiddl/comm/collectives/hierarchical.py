@@ -12,8 +12,6 @@ Cost    2 n (g-1) messages within nodes, and between them g times those of halvi
             2 (g-1)(al + be c w) + (g-1) ga c w + (that of halving_doubling for N ranks, c entries):
         the longest slice is the critical path. On real machines the g slices share the node's
         network link, so be between nodes is multiplied by g.
-Notation n ranks | b entries | w bytes per entry | m bytes of the vector | al seconds per message |
-        be seconds per byte sent | ga seconds per byte added
 Sums    In ring order within a node and a binary tree across nodes; depends on the entry's position.
 Source  Jia et al., "Highly scalable deep learning training system with mixed-precision: training
         ImageNet in four minutes", 2018 (arXiv:1807.11205), for the levels.

@@ -4,7 +4,6 @@ Idea    In step j = 0, 1, .., each rank i that is an odd multiple of 2^j sends i
         i - 2^j, which merges it with its own. Rank 0 broadcasts the result.
 Cost    2 (n-1) messages. With m bytes per payload: 2 (n-1) m bytes in total and time
         2 ceil(log2 n)(al + be m), excluding the merge operations.
-Notation n ranks | al seconds per message | be seconds per byte sent
 Source  Shi et al., "A distributed synchronous SGD algorithm with global top-k sparsification for
         low bandwidth networks", ICDCS 2019.  arXiv:1901.04359
 Differs from the paper: any number of ranks.
@@ -33,16 +32,12 @@ def merge(
 
     Parameters
     ----------
-    comm : Communicator
-        The communicator.
     mine : array of uint8, (used,)
         This rank's payload.
     capacity : int
         Maximum payload size in bytes, identical on all ranks.
     join : callable
         Merges the payloads of two adjacent ranges of ranks, the lower first, into one (used,).
-    tag : int
-        Tag of the messages.
     """
     buffer, distance = namespace(mine).empty(capacity, mine.dtype), 1
     while distance < comm.size and not comm.rank & distance:

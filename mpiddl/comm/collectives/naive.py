@@ -3,8 +3,6 @@
 Idea    Rank 0 receives and adds the vectors sequentially, then sends the sum to each rank in turn.
 Cost    2 (n-1) messages, 2 (n-1) m bytes in total.
         Time 2 (n-1)(al + be m) + (n-1) ga m: all traffic passes through rank 0.
-Notation n ranks | m bytes of the vector | al seconds per message | be seconds per byte sent |
-        ga seconds per byte added
 Sums    In rank order, independent of the entry's position.
 Source  The plain definition; the baseline that the others are measured against.
 """

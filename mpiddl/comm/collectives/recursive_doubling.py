@@ -5,8 +5,6 @@ Idea    After step i each member has the sum over its group of 2^(i+1). With n =
 Cost    k 2^k + 2 r messages of m bytes each.
         Time k (al + be m + ga m), and if r > 0: + 2 (al + be m) + ga m.
         Lowest latency, but the vector is sent k times: best for short vectors.
-Notation n ranks | m bytes of the vector | al seconds per message | be seconds per byte sent |
-        ga seconds per byte added
 Sums    In a binary tree over the ranks, nearest first, independent of the entry's position. Both
         partners add the same two numbers, so the results are bitwise identical.
 Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication operations in

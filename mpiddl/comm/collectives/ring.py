@@ -9,8 +9,6 @@ Cost    All-reduce: 2 n (n-1) messages, 2 (n-1) m bytes in total; time
         is bandwidth-optimal, but its latency is linear in n.
         All-gather of m bytes per rank: n (n-1) messages, n (n-1) m bytes, time (n-1)(al + be m);
         unequal payloads cost n-1 times their total size, and at most the time of the largest.
-Notation n ranks | b entries | w bytes per entry | m bytes of the vector | al seconds per message |
-        be seconds per byte sent | ga seconds per byte added
 Waits   A step waits only for its receive, and sends are completed at the end, so a straggler blocks
         one neighbour instead of two.
 Sums    Block j is summed in rank order j, j+1, .., j-1. The order depends on the entry's position,

@@ -8,8 +8,6 @@ Cost    2 n (g-1) + 2 n (N-1) messages, 2 (n-1) m bytes in total; time
             2 (g-1)(al + be c w) + (g-1) ga c w + 2 (N-1)(al + be e w) + (N-1) ga e w
         with c = ceil(b/g), e = ceil(c/N): the critical path follows the longest sub-block of the
         longest block. It sends as many bytes as the ring, with lower latency: 2 (g + N - 2) al.
-Notation n ranks | b entries | w bytes per entry | m bytes of the vector | al seconds per message |
-        be seconds per byte sent | ga seconds per byte added
 Sums    In ring order along rows, then columns; depends on the entry's position.
 Source  Mikami et al., "Massively distributed SGD: ImageNet/ResNet-50 training in a flash", 2018
         (arXiv:1811.05233).

@@ -5,8 +5,6 @@ Idea    In step j = 0, 1, .., each rank i that is an odd multiple of 2^j sends i
 Cost    2 (n-1) messages, 2 (n-1) m bytes in total.
         Time 2 ceil(log2 n)(al + be m) + ceil(log2 n) ga m: rank 0 takes part in every step, and its
         receives and additions do not overlap.
-Notation n ranks | m bytes of the vector | al seconds per message | be seconds per byte sent |
-        ga seconds per byte added
 Sums    In a binary tree over the ranks, nearest first, independent of the entry's position.
 Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication operations in
         MPICH", 2005, for the trees.

@@ -27,13 +27,13 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.problems import Event
 
-__all__ = ["Chain", "Part", "Steps", "finished", "shifted"]
+__all__ = ["Chain", "Layer", "Steps", "finished", "shifted"]
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[tuple[Event, int], None, T]  # yields events, then returns T
 
 
-class Part:
+class Layer:
     """Base class for layers: a differentiable function with parameters.
 
     `names` and `shapes` describe the parameter arrays, in the order in which they are read.
@@ -42,7 +42,7 @@ class Part:
     names: tuple[str, ...] = ()
     shapes: tuple[tuple[int, ...], ...] = ()
 
-    def begin(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
         """Initialize the zero-filled parameters `w`, drawing from the next of `streams`."""
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
@@ -57,12 +57,14 @@ class Part:
         """
         raise NotImplementedError
 
-    def ahead(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
-        """Run `forward`. Models call this method, so a subclass may override either one."""
+    def __call__(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
+        """Run `forward`, as a container does for each of its layers."""
         return self.forward(w, a)
 
-    def behind(self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]) -> Steps[Array]:
-        """Run `backward`. Models call this method, so a subclass may override either one."""
+    def backpropagate(
+        self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]
+    ) -> Steps[Array]:
+        """Run `backward`, as a container does for each of its layers."""
         return self.backward(w, kept, e, g)
 
 
@@ -87,35 +89,35 @@ def finished(steps: Steps[T]) -> T:
             return result
 
 
-class Chain(Part):
+class Chain(Layer):
     """A sequential container: each layer's output is the next layer's input."""
 
-    def __init__(self, *parts: Part) -> None:
-        self.names = tuple(name for part in parts for name in part.names)
-        self.shapes = tuple(shape for part in parts for shape in part.shapes)
-        ends = accumulate(len(part.shapes) for part in parts)
-        self._parts = [
-            (part, slice(end - len(part.shapes), end))
-            for part, end in zip(parts, ends, strict=True)
+    def __init__(self, *layers: Layer) -> None:
+        self.names = tuple(name for layer in layers for name in layer.names)
+        self.shapes = tuple(shape for layer in layers for shape in layer.shapes)
+        ends = accumulate(len(layer.shapes) for layer in layers)
+        self._layers = [
+            (layer, slice(end - len(layer.shapes), end))
+            for layer, end in zip(layers, ends, strict=True)
         ]
 
-    def begin(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
         """Initialize each layer."""
-        for part, span in self._parts:
-            part.begin(w[span], streams)
+        for layer, span in self._layers:
+            layer.initialize(w[span], streams)
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
         """Return the output of the last layer."""
         kept = []
-        for part, span in self._parts:
-            a, saved = yield from shifted(part.ahead(w[span], a), span.start)
+        for layer, span in self._layers:
+            a, saved = yield from shifted(layer(w[span], a), span.start)
             kept.append(saved)
         return a, kept
 
     def backward(self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]) -> Steps[Array]:
         """Return the input gradient of the first layer."""
-        for (part, span), saved in zip(reversed(self._parts), reversed(kept), strict=True):
-            e = yield from shifted(part.behind(w[span], saved, e, g[span]), span.start)
+        for (layer, span), saved in zip(reversed(self._layers), reversed(kept), strict=True):
+            e = yield from shifted(layer.backpropagate(w[span], saved, e, g[span]), span.start)
             if e is None:  # earlier layers need no gradient
                 break
         return e

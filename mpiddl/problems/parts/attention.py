@@ -14,9 +14,6 @@ which is a stress test for adaptive optimizers.
 Notation
         Q, K, V: `q`, `k`, `v` (b, heads, T, width of a head)
         S: `weights` (b, heads, T, T)
-        `a`: input
-        `e`: output gradient
-        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -25,13 +22,13 @@ from collections.abc import Sequence
 from math import inf, sqrt
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Part, Steps
+from mpiddl.problems.parts import Layer, Steps
 from mpiddl.problems.parts.entropy import softmax
 
 __all__ = ["Attention"]
 
 
-class Attention(Part):
+class Attention(Layer):
     """Self-attention from concatenated Q, K and V, (b, T, 3 p), to (b, T, p).
 
     Parameters

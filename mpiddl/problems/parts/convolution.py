@@ -8,11 +8,6 @@ BLAS computes the products; the remaining cost is copying the patches.
 Source  K. Chellapilla, S. Puri, P. Simard, "High performance convolutional neural networks for
         document processing", IWFHR 2006
 Cost    the patches take k^2 times the memory of the input and are kept until the backward pass
-Notation
-        `a`: input
-        `e`: output gradient
-        `w`, `g`: parameters and their gradients
-        `kept`: saved by `forward`
 """
 
 from __future__ import annotations

@@ -4,12 +4,6 @@
 
 The weights and the bias are separate arrays. They give large and tiny messages, which shows the
 benefit of tensor fusion. `a` (.., inputs) may have any number of leading axes.
-
-Notation
-        `a`: input
-        `e`: output gradient
-        `w`, `g`: parameters and their gradients
-        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -21,13 +15,13 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Chain, Part, Steps
+from mpiddl.problems.parts import Chain, Layer, Steps
 from mpiddl.problems.parts.tanh import Tanh
 
 __all__ = ["Dense", "perceptron"]
 
 
-class Dense(Part):
+class Dense(Layer):
     """A fully connected layer with a bias.
 
     Parameters
@@ -48,7 +42,7 @@ class Dense(Part):
         self.shapes = ((inputs, outputs), (outputs,))
         self._gain, self._first = gain, first
 
-    def begin(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
         """Initialize the weights."""
         draws = next(streams).standard_normal(self.shapes[0])
         w[0][...] = self._gain * draws / np.sqrt(self.shapes[0][0])
@@ -80,7 +74,7 @@ class Dense(Part):
 
 def perceptron(*widths: int) -> Chain:
     """Return dense layers from widths[0] inputs to widths[-1] outputs, with tanh between them."""
-    parts: list[Part] = []
+    parts: list[Layer] = []
     for j, (inputs, outputs) in enumerate(pairwise(widths)):
         parts += [Tanh()] * (j > 0)
         parts.append(Dense(inputs, outputs, first=j == 0))

@@ -2,10 +2,6 @@
 
 Source  D. Hendrycks, K. Gimpel, "Gaussian error linear units (GELUs)", 2016.  arXiv:1606.08415
 Paper   z = a (1 + t)/2        t = tanh(c (a + k a^3))        c = sqrt(2/pi), k = 0.044715
-Notation
-        `a`: input
-        `e`: output gradient
-        `kept`: saved by `forward`
 Backward pass
         dz/da = (1 + t)/2 + a (1 - t^2)/2 c (1 + 3 k a^2)
 
@@ -18,14 +14,14 @@ from collections.abc import Sequence
 from math import pi, sqrt
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Part, Steps
+from mpiddl.problems.parts import Layer, Steps
 
 __all__ = ["Gelu"]
 
 C, K = sqrt(2 / pi), 0.044715
 
 
-class Gelu(Part):
+class Gelu(Layer):
     """GELU of every entry; no parameters."""
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, tuple[Array, Array]]]:

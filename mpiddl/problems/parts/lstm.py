@@ -17,10 +17,6 @@ Notation
         a_t, s_t (b, 4 p): the input projections and their gradients; b samples, p hidden units
         h_t, c_t (b, p): the hidden and the cell state
         U (p, 4 p): the recurrent weights
-        `a`: input
-        `e`: output gradient
-        `w`, `g`: parameters and their gradients
-        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -32,7 +28,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Part, Steps
+from mpiddl.problems.parts import Layer, Steps
 
 __all__ = ["LSTM"]
 
@@ -52,7 +48,7 @@ def _quarters(a: Array) -> tuple[Array, Array, Array, Array]:
     return a[..., :p], a[..., p : 2 * p], a[..., 2 * p : 3 * p], a[..., 3 * p :]
 
 
-class LSTM(Part):
+class LSTM(Layer):
     """An LSTM from input projections (b, T, 4 width) to hidden states (b, T, width).
 
     U is initialized from N(0, 1/width).
@@ -63,7 +59,7 @@ class LSTM(Part):
     def __init__(self, width: int) -> None:
         self.shapes = ((width, 4 * width),)
 
-    def begin(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
         """Initialize U."""
         w[0][...] = next(streams).standard_normal(self.shapes[0]) / np.sqrt(self.shapes[0][0])
 

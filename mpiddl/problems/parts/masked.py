@@ -1,11 +1,6 @@
 """Masked prediction: the model reads the whole sequence and is scored at selected positions.
 
 a = (characters, positions)      z = F(characters) at these positions      gradient elsewhere: 0
-
-Notation
-        `a`: input
-        `e`: output gradient
-        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -16,25 +11,25 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Part, Steps
+from mpiddl.problems.parts import Layer, Steps
 
 __all__ = ["Asked"]
 
 
-class Asked(Part):
+class Asked(Layer):
     """Apply F = `inner` to `length` characters and select its outputs at distinct positions."""
 
-    def __init__(self, length: int, inner: Part) -> None:
+    def __init__(self, length: int, inner: Layer) -> None:
         self.names, self.shapes = inner.names, inner.shapes
         self._length, self._inner = length, inner
 
-    def begin(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
         """Initialize F."""
-        self._inner.begin(w, streams)
+        self._inner.initialize(w, streams)
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
         """Return z (b, positions, C)."""
-        z, saved = yield from self._inner.ahead(w, a[:, : self._length])  # ahead: the forward pass
+        z, saved = yield from self._inner(w, a[:, : self._length])
         at = namespace(a).arange(len(a))[:, None], a[:, self._length :].astype(np.intp)
         return z[at], (z.shape, at, saved)
 
@@ -43,4 +38,4 @@ class Asked(Part):
         shape, at, saved = kept
         scattered = namespace(e).zeros(shape, dtype=e.dtype)
         scattered[at] = e
-        return (yield from self._inner.behind(w, saved, scattered, g))  # behind: the backward pass
+        return (yield from self._inner.backpropagate(w, saved, scattered, g))

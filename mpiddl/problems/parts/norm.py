@@ -14,10 +14,6 @@ Notation
         u (k, c): the normalised input
         1/sqrt(var a + eps): `r` (k, 1)
         eps: `EPSILON`
-        `a`: input
-        `e`: output gradient
-        `g`: gradients of `w`
-        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -28,7 +24,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Part, Steps
+from mpiddl.problems.parts import Layer, Steps
 
 __all__ = ["Norm"]
 
@@ -41,7 +37,7 @@ def _mean(a: Array) -> Array:
     return a @ namespace(a).full((c, 1), 1.0 / c, dtype=a.dtype)
 
 
-class Norm(Part):
+class Norm(Layer):
     """Layer normalisation of vectors of `width` features, the last axis of any input."""
 
     names = ("gain", "bias")
@@ -49,7 +45,7 @@ class Norm(Part):
     def __init__(self, width: int) -> None:
         self.shapes = ((width,), (width,))
 
-    def begin(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
         """Initialize the gain to 1 and the bias to 0."""
         w[0][...] = 1.0
 

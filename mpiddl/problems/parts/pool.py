@@ -2,11 +2,6 @@
 
 Source  Y. LeCun, L. Bottou, Y. Bengio, P. Haffner, "Gradient-based learning applied to document
         recognition", Proceedings of the IEEE 1998. Unlike max pooling, averaging is smooth
-
-Notation
-        `a`: input
-        `e`: output gradient
-        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -14,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Part, Steps
+from mpiddl.problems.parts import Layer, Steps
 
 __all__ = ["Pool", "Shaped"]
 
 Shape = tuple[int, ...]
 
 
-class Pool(Part):
+class Pool(Layer):
     """2 x 2 average pooling of (b, height, width, channels); height and width must be even."""
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Shape]]:
@@ -45,7 +40,7 @@ class Pool(Part):
         return grad_input
 
 
-class Shaped(Part):
+class Shaped(Layer):
     """Reshape each sample to `shape`."""
 
     def __init__(self, *shape: int) -> None:

@@ -3,11 +3,6 @@
 Source  J. Gehring et al., "Convolutional sequence to sequence learning", ICML 2017.
         arXiv:1705.03122
 Paper   z_t = a_t + P_t        P (T, p) is initialized from N(0, 1/p)
-Notation
-        `a`: input
-        `e`: output gradient
-        `w`, `g`: parameters and their gradients
-        `kept`: saved by `forward`
 Backward pass
         P_t: sum of e_t over rows      grad a = e
 
@@ -22,12 +17,12 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Part, Steps
+from mpiddl.problems.parts import Layer, Steps
 
 __all__ = ["Places"]
 
 
-class Places(Part):
+class Places(Layer):
     """Add the positional embeddings P to inputs (b, length, width)."""
 
     names = ("places",)
@@ -35,7 +30,7 @@ class Places(Part):
     def __init__(self, length: int, width: int) -> None:
         self.shapes = ((length, width),)
 
-    def begin(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
         """Initialize P."""
         w[0][...] = next(streams).standard_normal(self.shapes[0]) / np.sqrt(self.shapes[0][1])
 

@@ -2,11 +2,6 @@
 
 Source  K. He, X. Zhang, S. Ren, J. Sun, "Deep residual learning for image recognition", CVPR 2016.
         arXiv:1512.03385
-
-Notation
-        `a`: input
-        `e`: output gradient
-        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -17,27 +12,27 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl.problems.parts import Part, Steps
+from mpiddl.problems.parts import Layer, Steps
 
 __all__ = ["Residual"]
 
 
-class Residual(Part):
+class Residual(Layer):
     """Add the input to the output of `inner`; both must have the same shape."""
 
-    def __init__(self, inner: Part) -> None:
+    def __init__(self, inner: Layer) -> None:
         self.names, self.shapes, self._inner = inner.names, inner.shapes, inner
 
-    def begin(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
         """Initialize `inner`."""
-        self._inner.begin(w, streams)
+        self._inner.initialize(w, streams)
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
         """Return a + F(a)."""
-        z, kept = yield from self._inner.ahead(w, a)  # ahead: the forward pass
+        z, kept = yield from self._inner(w, a)
         return a + z, kept
 
     def backward(self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]) -> Steps[Array]:
         """Return `e` plus the input gradient of F."""
-        grad_input = yield from self._inner.behind(w, kept, e, g)  # behind: the backward pass
+        grad_input = yield from self._inner.backpropagate(w, kept, e, g)
         return e + grad_input

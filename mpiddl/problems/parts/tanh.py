@@ -1,11 +1,6 @@
 """The tanh activation, with derivative 1 - tanh^2.
 
 Unlike ReLU, it keeps f smooth, as the theorems assume, although L is unknown.
-
-Notation
-        `a`: input
-        `e`: output gradient
-        `kept`: saved by `forward`
 """
 
 from __future__ import annotations
@@ -13,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Part, Steps
+from mpiddl.problems.parts import Layer, Steps
 
 __all__ = ["Tanh"]
 
 
-class Tanh(Part):
+class Tanh(Layer):
     """tanh of every entry; no parameters."""
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Array]]:

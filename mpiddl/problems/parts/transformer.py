@@ -13,8 +13,8 @@ deterministic.
 from __future__ import annotations
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems.base import whole
-from mpiddl.problems.parts import Chain, Part
+from mpiddl.problems.base import require_integer
+from mpiddl.problems.parts import Chain, Layer
 from mpiddl.problems.parts.attention import Attention
 from mpiddl.problems.parts.dense import Dense
 from mpiddl.problems.parts.gelu import Gelu
@@ -33,11 +33,10 @@ def transformer(length: int, width: int, heads: int, blocks: int, causal: bool) 
     ConfigurationError
         If a size is below 1, `blocks` is negative, or `heads` does not divide `width`.
     """
-    # whole: validate an integer option against its minimum
-    if whole("width", width, 1) % whole("heads", heads, 1):
+    if require_integer("width", width, 1) % require_integer("heads", heads, 1):
         raise ConfigurationError(f"heads = {heads}: must divide width = {width}")
-    parts: list[Part] = [Places(length, width)]  # positional embeddings
-    for _ in range(whole("blocks", blocks, 0)):
+    parts: list[Layer] = [Places(length, width)]  # positional embeddings
+    for _ in range(require_integer("blocks", blocks, 0)):
         attention = (Dense(width, 3 * width), Attention(heads, causal), Dense(width, width))
         mlp = (Dense(width, 4 * width), Gelu(), Dense(4 * width, width))
         parts += [Residual(Chain(Norm(width), *attention)), Residual(Chain(Norm(width), *mlp))]

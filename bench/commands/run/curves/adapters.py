@@ -64,7 +64,7 @@ def objective_of(problem: Any) -> Objective:
     if kind is None:
         return GradientFunction(problem)
     # `_wide` has one row per sample, with the target in its last column.
-    features, targets = problem._wide[:, :-1], problem._wide[:, -1]
+    features, targets = problem._rows64[:, :-1], problem._rows64[:, -1]
     if kind == "logistic":
         features = features * targets[:, None]  # stored multiplied by the label
     if kind != "least_squares":
@@ -161,7 +161,7 @@ class RunDraws(Draws):
 @cache
 def _compressor(text: str, shapes: Any = ()) -> Any:
     compressor = compressors.parse(text)
-    return compressor.fitted(shapes) if shapes else compressor
+    return compressor.for_shapes(shapes) if shapes else compressor
 
 
 @dataclass(frozen=True)

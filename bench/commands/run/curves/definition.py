@@ -15,14 +15,14 @@ from typing import Any
 import numpy as np
 
 from bench.commands.run.curves.checks import Check, Status
-from mpiddl.architecture.means import Answers
+from mpiddl.architecture.means import CollectiveRunner
 from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.comm.collectives import allgathers, collective
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.simulated import SimulatedCommunicator, World
 from mpiddl.compression import ChannelState, Key
 from mpiddl.compression.base import Gather
-from mpiddl.compression.direct import opened, summed
+from mpiddl.compression.direct import average_and_update, open_compressor
 from mpiddl.compression.randk import RandK
 from mpiddl.compression.topk import TopK
 from mpiddl.compression.wrappers import CompressorWrapper
@@ -53,7 +53,9 @@ def check_lossless(compressor: Any) -> Check:
     """Check a bitwise round trip: float32 rounding can stay within the reference's tolerance."""
     v = np.random.default_rng(0).standard_normal(SIDE**2)
     # opened: one rank's compressor state; speakers: the number of senders
-    sender, receiver = (opened(compressor, v, Key(0, rank, 0, speakers=2)) for rank in (0, 1))
+    sender, receiver = (
+        open_compressor(compressor, v, Key(0, rank, 0, senders=2)) for rank in (0, 1)
+    )
     if error := abs(receiver.receive(0, sender.send(v)) - v).max():
         return Check(Status.FAILED, f"{compressor} changes a test vector by up to {error:.1e}")
     return Check(Status.PASSED, f"{compressor} returns a test vector unchanged")
@@ -105,17 +107,19 @@ def _errors(compressor: Any) -> Array:
 def _exchange(compressor: Any, v: Array, comm: SimulatedCommunicator, _: Engine) -> Task[Array]:
     """Return this worker's decompressed messages and the means, (2, MESSAGES, b)."""
     layers = ((SIDE,),) * SIDE if compressor.name == "each" else ((SIDE, SIDE),)
-    state = opened(compressor, v[0, 0], Key(0, comm.rank, 0, speakers=comm.size, shapes=layers))
-    communicate = Answers(comm, collective("ring"), allgathers["ring"])
+    state = open_compressor(
+        compressor, v[0, 0], Key(0, comm.rank, 0, senders=comm.size, shapes=layers)
+    )
+    communicate = CollectiveRunner(comm, collective("ring"), allgathers["ring"])
     sent, received = result = np.empty((2, *v[:, 0].shape))
     for t, vector in enumerate(v[:, comm.rank].copy()):
         if not state.linear:  # payloads that cannot be summed are all-gathered
             payloads = yield from communicate(Gather(state.send(vector), state.capacity), 0)
-            sent[t] = state.said()  # the decompressed value of the message just sent
+            sent[t] = state.decompressed()  # the decompressed value of the message just sent
             received[t] = sum(state.receive(*one) for one in enumerate(payloads)) / comm.size
             continue
         # `summed` calls back once this worker's own message is known
-        collectives = summed(state, vector, partial(_record, state, sent[t]))
+        collectives = average_and_update(state, vector, partial(_record, state, sent[t]))
         request = next(collectives)
         try:
             while True:
@@ -126,4 +130,4 @@ def _exchange(compressor: Any, v: Array, comm: SimulatedCommunicator, _: Engine)
 
 
 def _record(state: ChannelState, out: Array) -> None:
-    out[...] = state.said()
+    out[...] = state.decompressed()

@@ -30,7 +30,7 @@ from bench.html import NAME
 from bench.options import Options
 from bench.perfmodel.cluster import Preset
 from mpiddl.errors import MpiddlError
-from mpiddl.event_log import script_of
+from mpiddl.event_log import replay_order_of
 from theory.curves.guarantees import Guarantee
 
 __all__ = ["Results"]
@@ -44,7 +44,7 @@ def _outcome(job: Job, simulation: Execution, real: Execution, replayed: bool) -
     if not replayed:
         return replace(outcome, identical=None, difference="")
     try:
-        in_logged_order = replace(job.run, script=script_of(real.event_log))
+        in_logged_order = replace(job.run, replay_order=replay_order_of(real.event_log))
         replay = simulate_job(Job(job.key, in_logged_order, device=job.device))
     except (MpiddlError, LookupError) as error:  # the log of a faulty library: the row fails
         differs = f"its log, which cannot be replayed ({error!r:.80})"

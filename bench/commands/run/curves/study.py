@@ -23,7 +23,7 @@ from bench.harness.jobs import Execution
 from bench.harness.runner import simulate_job
 from bench.harness.variants import Entry
 from mpiddl.arrays import Array
-from mpiddl.record import Curve, due_clocks
+from mpiddl.runtime.record import Curve, due_clocks
 from theory.curves.algorithm import Algorithm
 from theory.curves.measures import Experiment, Measurement, measure
 from theory.curves.objective import LinearModel
@@ -192,7 +192,7 @@ def _study(sampler: Sampler, runs: dict[float, Execution]) -> Study:
     tuned, tuned_gaps = sampler.tune(plan.grid, plan.target)
     step = plan.step or sampler.tune(plan.grid)[0]
     # Simulated time and bytes depend on the step size only if the traffic depends on the values.
-    fixed_size = plan.entry.parsed.channel.compressor.sized
+    fixed_size = plan.entry.parsed.channel.compressor.fixed_size
     timed_step = step if fixed_size and plan.algorithm.architecture != "dynamic" else tuned
     for step_size in {step, timed_step} - runs.keys():
         runs[step_size] = simulate_job(table.job(plan.entry, step_size))

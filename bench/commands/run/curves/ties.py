@@ -14,8 +14,8 @@ from bench.harness.jobs import Job
 from bench.harness.runner import simulate_job
 from mpiddl.arrays import Array, on_host
 from mpiddl.compression import Key
-from mpiddl.compression.direct import opened
-from mpiddl.event_log import script_of
+from mpiddl.compression.direct import open_compressor
+from mpiddl.event_log import replay_order_of
 from mpiddl.train import Run
 
 __all__ = ["compressor_inputs"]
@@ -34,11 +34,11 @@ def compressor_inputs(run: Run, services: Array | None) -> Inputs:
     inputs: Inputs = {}
     channel: Any = run.variant.channel
     channel = replace(channel, compressor=_RecordingCompressor(channel.compressor, inputs))
-    arrival_order = None if services is None else script_of(services)
+    arrival_order = None if services is None else replay_order_of(services)
     simulate_job(
         Job(
             "ties",
-            replace(run, variant=replace(run.variant, channel=channel), script=arrival_order),
+            replace(run, variant=replace(run.variant, channel=channel), replay_order=arrival_order),
         )
     )
     return inputs
@@ -55,14 +55,14 @@ class _Proxy:
 
 
 class _RecordingCompressor(_Proxy):
-    def fitted(self, shapes: Any) -> _RecordingCompressor:
+    def for_shapes(self, shapes: Any) -> _RecordingCompressor:
         """Specialize the compressor to a bucket's layer shapes, and keep recording."""
-        return _RecordingCompressor(self._wrapped.fitted(shapes), self._inputs)
+        return _RecordingCompressor(self._wrapped.for_shapes(shapes), self._inputs)
 
     def open(self, like: Array, key: Key, contracts: bool) -> _RecordingState:
         """Create one sender's state; `contracts` scales it as error feedback requires."""
-        inputs = self._inputs.setdefault((key.bucket, key.shard, key.speaker), [])
-        return _RecordingState(opened(self._wrapped, like, key, contracts), inputs)
+        inputs = self._inputs.setdefault((key.bucket, key.shard, key.sender), [])
+        return _RecordingState(open_compressor(self._wrapped, like, key, contracts), inputs)
 
 
 class _RecordingState(_Proxy):
@@ -71,7 +71,7 @@ class _RecordingState(_Proxy):
         self._inputs.append(on_host(v).copy())
         return self._wrapped.send(v)
 
-    def rounds(self, v: Array) -> Any:
+    def average(self, v: Array) -> Any:
         """Record `v`, then start the collectives that average it in compressed form."""
         self._inputs.append(on_host(v).copy())
-        return self._wrapped.rounds(v)
+        return self._wrapped.average(v)

@@ -2,7 +2,7 @@
 
 A recursion is an algorithm's independent NumPy implementation in `theory.curves`. A channel is a
 compressor with its memory, such as error feedback: `up` for the workers' messages, `down` for a
-server's replies. `variant.seats` holds the inner (local) and the outer optimizer.
+server's replies. `variant.optimizers` holds the inner (local) and the outer optimizer.
 """
 
 from __future__ import annotations
@@ -34,11 +34,15 @@ def missing_reference(run: Run) -> str:
     """Return the part of a run that has no reference recursion, or an empty string."""
     variant: Any = run.variant
     parts = [(variant.sync, SYNCHRONIZATIONS), (variant.architecture, ARCHITECTURES)]
-    parts += [(rule, OPTIMIZERS) for rule in (variant.seats.inner, variant.seats.outer) if rule]
+    parts += [
+        (rule, OPTIMIZERS) for rule in (variant.optimizers.inner, variant.optimizers.outer) if rule
+    ]
     for channel in _channels(run):
         parts.append((channel, MEMORIES))
         if hasattr(channel.compressor, "open") and channel.compressor.name not in COMPRESSORS:
-            parts.append((channel.compressor, COLLECTIVE if variant.architecture.one_mean else ()))
+            parts.append(
+                (channel.compressor, COLLECTIVE if variant.architecture.global_mean else ())
+            )
     missing = [str(part) for part, known in parts if part.name not in known]
     missing += [
         f"the weight decay of {part}" for part, _ in parts if getattr(part, "weight_decay", 0)
@@ -65,8 +69,8 @@ def algorithm_of(run: Run) -> Algorithm:
         staleness=sync.staleness,
         up=up,
         down=down,
-        inner=variant.seats.inner and _optimizer(variant.seats.inner, steps),
-        outer=_optimizer(variant.seats.outer, steps),
+        inner=variant.optimizers.inner and _optimizer(variant.optimizers.inner, steps),
+        outer=_optimizer(variant.optimizers.outer, steps),
         matrices=_matrices(variant.architecture, n),
         scattered=_scattered(run),
     )

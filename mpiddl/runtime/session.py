@@ -22,16 +22,16 @@ from mpiddl.checkpoint.state import Encoder
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.watchdog import Watchdog
-from mpiddl.coordinator import Coordinator, require_interval
 from mpiddl.core import Core
 from mpiddl.devices import device_of
-from mpiddl.driver import Driver
 from mpiddl.errors import CheckpointError, ConfigurationError, MpiddlError
 from mpiddl.event_log import NoRecorder
 from mpiddl.layout import Layout, Plan
-from mpiddl.problems.base import whole
+from mpiddl.problems.base import require_integer
 from mpiddl.replica import Replica
-from mpiddl.shared_files import shared_files
+from mpiddl.runtime.coordinator import Coordinator, require_interval
+from mpiddl.runtime.driver import Driver
+from mpiddl.runtime.shared_files import shared_files
 from mpiddl.variant import Variant
 
 __all__ = ["Session"]
@@ -111,11 +111,11 @@ class Session:
         with ExitStack() as files:
             files.enter_context(shared_files(self._comm, variant))  # as rank 0 reads them
             with self._on_all_ranks():
-                whole("seed", seed, 0)
+                require_integer("seed", seed, 0)
                 variant.check(model, self.size)
                 plan = variant.plan(model)
             ends = [f"a bucket up to entry {bucket.span.stop}" for bucket in plan.buckets]
-            graph = f"the graph {variant.architecture.agreed(self.size)}"
+            graph = f"the graph {variant.architecture.fingerprint(self.size)}"
             self._require_same("the graph and the buckets", [graph, *ends])
             self._files = files.pop_all()
         return plan
@@ -144,7 +144,7 @@ class Session:
         _unclosed.append(self)
         atexit.unregister(_close_at_exit)  # run before the exit handlers registered so far
         atexit.register(_close_at_exit)
-        if variant.sync.staleness or variant.architecture.served:
+        if variant.sync.staleness or variant.architecture.has_servers:
             self._start_thread(SERVING)
 
     def _start_thread(self, interval: float) -> None:
@@ -182,7 +182,7 @@ class Session:
                 f"rank {self.rank} is a dedicated server and takes no steps: call serve() where "
                 "is_worker is false"
             )
-        if self._resumed_closed and not self._core.variant.left_to_chance:
+        if self._resumed_closed and not self._core.variant.timing_dependent:
             raise ConfigurationError(
                 f"rank {self.rank} had closed when the checkpoint was saved, and cannot rejoin "
                 "synchronous rounds: call close() on it"
@@ -321,8 +321,8 @@ class Session:
             return
         yield from core.close()
         architecture = core.variant.architecture
-        outdated = core.variant.left_to_chance or len(set(coordinator.rounds)) > 1
-        if architecture.served and architecture.gradients:
+        outdated = core.variant.timing_dependent or len(set(coordinator.rounds)) > 1
+        if architecture.has_servers and architecture.sends_gradients:
             model = core.replica.x if outdated or not self.is_worker else core.replica.delta
             yield from core.read_servers(model)
         yield from self._finish()

@@ -58,15 +58,7 @@ def require_interval(name: str, every: object) -> None:
 
 
 class Coordinator:
-    """One rank's side of the protocol.
-
-    Parameters
-    ----------
-    core : Core
-        The training state.
-    owner : Owner
-        The rest of a checkpoint.
-    """
+    """One rank's side of the protocol."""
 
     def __init__(self, core: Core, owner: Owner) -> None:
         self.core, self.owner, self.comm = core, owner, core.comm.uncounted()
@@ -204,14 +196,15 @@ class Coordinator:
     def _may_outrun(self, stop: Stop) -> bool:
         """Return whether other workers can complete more rounds than the one that stopped."""
         variant = self.core.variant
-        # left_to_chance: results depend on timing; served: servers hold the global model
-        return variant.left_to_chance or (variant.architecture.served and stop.action == CLOSE)
+        return variant.timing_dependent or (
+            variant.architecture.has_servers and stop.action == CLOSE
+        )
 
     def _set_limits(self, limits: dict[int, int]) -> None:
         for worker, rounds in limits.items():
             self.core.limits[worker] = rounds
-        for lane in self.core.lanes:
-            lane.exchange.limits_changed()
+        for bucket in self.core.buckets:
+            bucket.exchange.limits_changed()
 
     def _watch(self, source: int, stop: Stop) -> Task[None]:
         yield lambda: self.stops.get(source) is not stop or self.core.begun > stop.rounds
@@ -241,8 +234,8 @@ class Coordinator:
         for worker, stop in stops.items():
             if stop.rounds < stops[ahead].rounds and not self._may_outrun(stop):
                 self._fail(self._unequal(worker, ahead))
-        for lane in core.lanes:
-            yield from lane.exchange.settle()
+        for bucket in core.buckets:
+            yield from bucket.exchange.drain()
         paused = {worker: stop for worker, stop in stops.items() if stop.action != CLOSE}
         # A rank resumes only after a collective below, so this precedes its next message.
         for worker in paused:

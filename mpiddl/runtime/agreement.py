@@ -32,7 +32,7 @@ from mpiddl.problems.base import Base
 from mpiddl.problems.placement import OnDevice
 
 if TYPE_CHECKING:
-    from mpiddl.comm.out_of_band import Aside
+    from mpiddl.comm.out_of_band import OutOfBand
 
 __all__ = ["DATA", "check_problem", "comparable", "digest", "digests"]
 
@@ -54,7 +54,7 @@ BLOCK = 2**16  # entries that are hashed or projected at a time
 ROUNDING = {4: 1e-6, 8: 1e-12}  # relative tolerance, by bytes per float
 
 
-def check_problem(comm: Aside, problem: Any) -> None:
+def check_problem(comm: OutOfBand, problem: Any) -> None:
     """Raise ConfigurationError on all ranks unless they have the same `problem`; collective."""
     values: dict[str, Any] = {}
     try:

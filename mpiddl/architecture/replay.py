@@ -1,4 +1,4 @@
-"""Validation of replay scripts, the event orders of earlier runs; see `mpiddl.event_log`."""
+"""Validation of replay orders, the event orders of earlier runs; see `mpiddl.event_log`."""
 
 from __future__ import annotations
 
@@ -7,52 +7,50 @@ from collections.abc import Callable, Mapping, Sequence
 from math import inf
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.event_log import Script
+from mpiddl.event_log import ReplayOrder
 
 __all__ = ["REMEDY", "can_be_followed", "require_choices", "require_orders"]
 
 REMEDY = "record it from a run with the same variant, workers and number of rounds"
 
 
-def require_choices(script: Script, expected: Mapping[tuple[int, int], int]) -> None:
+def require_choices(replay_order: ReplayOrder, expected: Mapping[tuple[int, int], int]) -> None:
     """Raise ConfigurationError unless each (bucket, location) has `expected` entries."""
-    for place in sorted({*script, *expected}):
-        found, due = len(script.get(place, ())), expected.get(place, 0)
+    for place in sorted({*replay_order, *expected}):
+        found, due = len(replay_order.get(place, ())), expected.get(place, 0)
         if found != due:
             raise ConfigurationError(
-                f"the replay script has {found} entries for location {place[1]} of bucket "
+                f"the replay order has {found} entries for location {place[1]} of bucket "
                 f"{place[0]}, but this run needs {due}: {REMEDY}"
             )
 
 
 def require_orders(
-    script: Script,
+    replay_order: ReplayOrder,
     servers: Mapping[tuple[int, int], int],
     clocks: Sequence[int],
     at_least: Callable[[int], int],
 ) -> None:
-    """Raise ConfigurationError unless the servers can process pushes in the order of `script`.
+    """Raise ConfigurationError unless the servers can process pushes in `replay_order`.
 
     Parameters
     ----------
-    script : mapping
+    replay_order : mapping
         The order of the workers by (bucket, server).
     servers : mapping
         The rank of each server by (bucket, server).
-    clocks : sequence of int
-        Number of rounds per worker.
     at_least : callable
         Maps a round to the round all workers must have pushed before the server replies.
     """
-    orders = [script.get(place, ()) for place in servers]
+    orders = [replay_order.get(place, ()) for place in servers]
     for (place, rank), order in zip(servers.items(), orders, strict=True):
         if Counter(order) != Counter(dict(enumerate(clocks))):
             raise ConfigurationError(
-                f"the replay script of bucket {place[0]} on server {place[1]} (rank {rank}) does "
+                f"the replay order of bucket {place[0]} on server {place[1]} (rank {rank}) does "
                 f"not match the round counts {tuple(clocks)}: {REMEDY}"
             )
     if not can_be_followed(orders, clocks, at_least):
-        raise ConfigurationError(f"the replay script would deadlock workers and servers: {REMEDY}")
+        raise ConfigurationError(f"the replay order would deadlock workers and servers: {REMEDY}")
 
 
 def can_be_followed(
@@ -64,8 +62,6 @@ def can_be_followed(
     ----------
     orders : sequence of sequence of int
         The order of the workers for each bucket and server; each appears once per round.
-    clocks : sequence of int
-        Number of rounds per worker.
     at_least : callable
         Maps a round to the round all workers must have pushed before the server replies.
     """

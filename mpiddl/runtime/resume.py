@@ -10,17 +10,17 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any, NoReturn, Self
 
-from mpiddl.agreement import digests
 from mpiddl.arrays import Array, finite, namespace
 from mpiddl.checkpoint.collective import on_all
 from mpiddl.checkpoint.folder import folder_name, has_checkpoint
 from mpiddl.comm.engine import Task
-from mpiddl.coordinator import Coordinator, require_interval
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.job import Run
-from mpiddl.record import Recorder
-from mpiddl.snapshots import Snapshots
+from mpiddl.runtime.agreement import digests
+from mpiddl.runtime.coordinator import Coordinator, require_interval
+from mpiddl.runtime.record import Recorder
+from mpiddl.runtime.snapshots import Snapshots
 
 __all__ = ["Checkpoints"]
 
@@ -30,7 +30,7 @@ class Checkpoints:
 
     def __init__(self, job: Run, folder: object, every: int | None) -> None:
         require_interval("checkpoint_every", every)
-        if job.script is not None:
+        if job.replay_order is not None:
             raise ConfigurationError("a replayed run cannot take checkpoints: omit one of the two")
         self.job, self.folder = job, folder_name(folder)
         self.every = every or max(1, job.clocks // 10)
@@ -68,9 +68,9 @@ class Checkpoints:
     def after_round(self, save: bool) -> Task[None]:
         """Save if that is due and `save` allows it, or if a signal ends the run."""
         core, clock = self.core, self.core.clock
-        if clock == self.recorder.own_clocks and core.variant.left_to_chance:
+        if clock == self.recorder.own_clocks and core.variant.timing_dependent:
             yield from core.pull(at_least=clock - 1)  # the last pull, as without checkpoints
-        signal = yield from self.coordinator.stop_signal(clock, not core.variant.left_to_chance)
+        signal = yield from self.coordinator.stop_signal(clock, not core.variant.timing_dependent)
         if signal or (save and (clock % self.every == 0 or clock == self.job.clocks)):
             yield from core.pull()
             is_finite = core.finite and finite(core.replica.x)

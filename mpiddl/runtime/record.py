@@ -27,9 +27,9 @@ from mpiddl.checkpoint.state import Decoder, Encoder
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import total
 from mpiddl.comm.engine import Task
-from mpiddl.event_log import FIELDS, SHOWN, EventLog, Script
+from mpiddl.event_log import FIELDS, SNAPSHOT_LOG, EventLog, ReplayOrder
 from mpiddl.problems import Problem
-from mpiddl.snapshots import Snapshots, release_free_memory
+from mpiddl.runtime.snapshots import Snapshots, release_free_memory
 
 __all__ = [
     "COLUMNS",
@@ -133,14 +133,12 @@ class Recorder:
     ----------
     every : int
         Rounds between snapshots; one is also taken after the last round.
-    clocks : sequence of int
-        Number of rounds per worker.
     rank : int
         This rank; a worker if it is less than the number of workers.
-    served : bool
+    has_servers : bool
         Whether servers hold the global model.
-    script : mapping or None
-        Replay script: the order of the workers' pushes by (bucket, server); None for arrival order.
+    replay_order : mapping or None
+        Replay order: the order of the workers' pushes by (bucket, server); None for arrival order.
     snapshots : Snapshots or None
         Where snapshots are stored; by default in memory and a temporary file.
     enabled : bool
@@ -152,13 +150,13 @@ class Recorder:
         every: int,
         clocks: Sequence[int],
         rank: int,
-        served: bool = False,
-        script: Script | None = None,
+        has_servers: bool = False,
+        replay_order: ReplayOrder | None = None,
         snapshots: Snapshots | None = None,
         enabled: bool = True,
     ) -> None:
-        self.clocks, self.served, self.script = tuple(clocks), served, script
-        self.ledger = EventLog()
+        self.clocks, self.has_servers, self.replay_order = tuple(clocks), has_servers, replay_order
+        self.event_log = EventLog()
         self.snapshots, self.enabled = snapshots or Snapshots(), enabled
         self.own_clocks = self.clocks[rank] if rank < len(self.clocks) else -1
         self._schedule(due_clocks(every, max(self.clocks)) if enabled else ())
@@ -191,7 +189,7 @@ class Recorder:
         tree = encoder.encode(buffers, "snapshot", objects=False)
         self._buffers[clock] = tree, [self.snapshots.put(array) for array in encoder.arrays]
 
-    def hold(self, pushes: int, span: slice, x: Array, comm: Communicator) -> None:
+    def record_shard(self, pushes: int, span: slice, x: Array, comm: Communicator) -> None:
         """Record a server's shard x (b,) if a snapshot is due after `pushes` pushes."""
         clock = self._clock_of.get(pushes)
         if clock is not None:
@@ -226,7 +224,7 @@ class Recorder:
             "buffers": self._buffers,
             "marks": {clock: tuple(map(sub, mark, now)) for clock, mark in self._marks.items()},
             "held": {clock: seconds - now.seconds for clock, seconds in self._held.items()},
-            "events": np.array(self.ledger.rows, np.int64).reshape(-1, len(FIELDS)),
+            "events": np.array(self.event_log.rows, np.int64).reshape(-1, len(FIELDS)),
         }
 
     def restore(self, state: dict[str, Any], clock: int, comm: Communicator) -> None:
@@ -239,33 +237,31 @@ class Recorder:
         self._pieces = defaultdict(list, state["pieces"])
         self._marks = {at: Mark(*map(add, mark, now)) for at, mark in state["marks"].items()}
         self._held = {at: seconds + now.seconds for at, seconds in state["held"].items()}
-        self.ledger.rows = state["events"].tolist()
+        self.event_log.rows = state["events"].tolist()
 
     def evaluate(
-        self, problem: Problem, comm: Communicator, start: Callable[[int], int], apart: bool
+        self, problem: Problem, comm: Communicator, start: Callable[[int], int], asynchronous: bool
     ) -> Task[Curve | None]:
         """Evaluate all snapshots and return the curve on rank 0; collective.
 
         Parameters
         ----------
-        problem : Problem
-            Provides the loss and the gradient.
         comm : Communicator
             An uncounted communicator. Sums use rank order, so MPI and the simulator agree.
         start : callable
             Maps a round to the number of steps before it.
-        apart : bool
+        asynchronous : bool
             Whether workers can be in different rounds at the same time.
         """
-        shown = (yield from self._shown(comm)) if apart else self.due_clocks
+        shown = (yield from self._shown(comm)) if asynchronous else self.due_clocks
         marks = [latest(clock, self._marks, NOTHING) for clock in shown]
         before = latest(0, self._marks, NOTHING)  # earlier runs may have used this communicator
         sent = np.array([np.subtract(mark[1:], before[1:]) for mark in marks], np.float64)
         yield from total(comm, sent.reshape(-1))
         seconds = np.array([mark.seconds for mark in marks])
-        if self.served:
+        if self.has_servers:
             seconds = yield from last(comm, [self._held.get(c, -inf) for c in self.due_clocks])
-        elif apart:
+        elif asynchronous:
             seconds = yield from last(comm, seconds)
         metrics: list[tuple[float, ...]] = []
         group = max(1, AT_ONCE // max(problem.layout.size, 1))
@@ -293,12 +289,12 @@ class Recorder:
         """
         models, consensus2 = np.zeros((len(due), problem.layout.size)), np.zeros(len(due))
         for model, clock, own in zip(models, due, shown, strict=True):
-            if not self.served:
+            if not self.has_servers:
                 model[...] = self._own_model(own)
             for begin, end, index in self._pieces.get(clock, ()):
                 model[begin:end] = self.snapshots.get(index)
         yield from total(comm, models.reshape(-1))
-        if not self.served:
+        if not self.has_servers:
             models /= len(self.clocks)
         if self.own_clocks >= 0:
             for row, own in enumerate(shown):
@@ -329,16 +325,15 @@ class Recorder:
 
         The point for round c is when, judging by the snapshots, the workers' total number of rounds
         is what it would be had each reached round c or finished. The selection is logged, and
-        follows the replay script if there is one.
+        follows the replay order if there is one.
         """
-        if self.script is not None:
-            shown = [int(clock) for clock in self.script.get((SHOWN, comm.rank), ())]
+        if self.replay_order is not None:
+            shown = [int(clock) for clock in self.replay_order.get((SNAPSHOT_LOG, comm.rank), ())]
         else:
             before = yield from self._before(comm)
             shown = [clocks[-1] for clocks in before]
         for due, clock in zip(self.due_clocks, shown, strict=True):
-            # take_in: add a row to the event log
-            self.ledger.take_in(SHOWN, comm.rank, clock, comm.rank, due)
+            self.event_log.record(SNAPSHOT_LOG, comm.rank, clock, comm.rank, due)
         return tuple(shown)
 
     def _before(self, comm: Communicator) -> Task[list[Array]]:

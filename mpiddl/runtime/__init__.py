@@ -1,0 +1,10 @@
+"""What surrounds the training core (core.py): set-up, progress, stopping and recording.
+
+session       what `Trainer` and `DistributedOptimizer` share
+driver        runs the engine from blocking calls and from a progress thread
+coordinator   lets all ranks stop, save and load together
+resume        the checkpoints of `mpiddl.run`
+record        training curves; `snapshots` stores their models
+agreement     checks that all ranks have the same problem
+shared_files  sends the files that a variant names from rank 0 to the others
+"""
