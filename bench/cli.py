@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import sys
 from collections.abc import Callable, Sequence
 from enum import Enum, auto
 from functools import partial
@@ -66,7 +67,7 @@ COMMANDS = {
     ),
     "doctor": Command(
         "bench.commands.doctor.command:doctor",
-        "check MPI, launcher, cores, shared memory and GPUs; run it alone or under the launcher",
+        "check MPI, launcher, cores, shared memory and GPUs, alone or under the launcher",
         mode=Mode.DIAGNOSTIC,
     ),
     "verify": Command(
@@ -92,7 +93,7 @@ COMMANDS = {
     ),
     "cells": Command(
         "bench.commands.cells.command:cells",
-        "compare synchronization modes on every architecture",
+        "compare bsp, local, ssp and asp on all-reduce, parameter servers and gossip",
         ADD["cells"],
         Mode.SIMULATED,
     ),
@@ -111,7 +112,7 @@ COMMANDS = {
     ),
     "edges": Command(
         "bench.commands.edges:edges",
-        "round-trip every compressor on edge-case inputs",
+        "show what each compressor does to zeros, ties, outliers, NaN and infinity",
         mode=Mode.SERIAL,
     ),
     "advise": Command(
@@ -122,7 +123,7 @@ COMMANDS = {
     ),
     "peers": Command(
         "bench.commands.peers.command:peers",
-        "compare time and memory with PyTorch DDP",
+        "train the same models with mpiddl and PyTorch DDP, and compare time and memory",
         ADD["peers"],
     ),
     "survey": Command(
@@ -133,7 +134,7 @@ COMMANDS = {
     ),
     "speed": Command(
         "bench.commands.speed.command:speed",
-        "check timing ratios against their limits",
+        "time the library against plain NumPy and MPI baselines",
         ADD["speed"],
     ),
     "machine": Command(
@@ -141,9 +142,16 @@ COMMANDS = {
     ),
     "links": Command(
         "bench.commands.links.command:links",
-        "measure all-reduce, traffic and compression between hosts",
+        "measure all-reduce speed, bytes and the gain of compression between hosts",
         add_links,
     ),
+}
+GROUPS = {
+    "check the library against theory": ("run", "verify"),
+    "compare algorithms": ("sweep", "cells", "compressors", "edges"),
+    "plan for a cluster": ("advise", "survey"),
+    "measure this machine or cluster": ("doctor", "machine", "links", "speed", "peers"),
+    "look at results and options": ("report", "replay", "trace", "list"),
 }
 
 
@@ -159,24 +167,35 @@ def mode_of(argv: Sequence[str]) -> Mode:
     return COMMANDS[name].mode
 
 
+def _program() -> str:
+    return sys.argv[0] if sys.argv[0] == "mpiddl bench" else "python -m mpiddl.bench"
+
+
 def _parser() -> ArgumentParser:
+    groups = [
+        "\n".join([f"{purpose}:", *(f"  {name:12} {COMMANDS[name].about}" for name in names)])
+        for purpose, names in GROUPS.items()
+    ]
     parser = ArgumentParser(
-        prog="python -m mpiddl.bench",
-        description=ABOUT,
+        prog=_program(),
+        usage="%(prog)s [-h] [--version] [COMMAND] ...",
+        description="\n\n".join([ABOUT, *groups]),
         epilog="COMMAND --help lists a command's options. The default command is run.",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     version = f"mpiddl {mpiddl.__version__}"
     parser.add_argument("--version", action="version", version=version)
-    commands = parser.add_subparsers(dest="command", metavar="COMMAND", required=True)
+    commands = parser.add_subparsers(
+        dest="command", required=True, prog=_program(), metavar="COMMAND", help=argparse.SUPPRESS
+    )
     for name, command in COMMANDS.items():
-        command.add(commands.add_parser(name, help=command.about, description=command.about))
+        command.add(commands.add_parser(name, description=command.about))
     return parser
 
 
 def load_plugins(argv: Sequence[str]) -> None:
     """Load the files that --plugin names on every rank; rank 0 reads them; collective."""
-    parser = ArgumentParser(prog="python -m mpiddl.bench", add_help=False)
+    parser = ArgumentParser(prog=_program(), add_help=False)
     add_plugin(parser)
     parser.add_argument("--p")
     paths = parser.parse_known_args(argv)[0].plugin

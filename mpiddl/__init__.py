@@ -3,12 +3,12 @@
     import mpiddl
     problem = mpiddl.problem("breast_cancer", workers=4, seed=0)
     variant = mpiddl.Variant.parse("bsp / allreduce / ef+topk:0.1 / whole / sgd:0.1")
-    job = mpiddl.Run(variant, problem, clocks=100)
+    job = mpiddl.Run(variant, problem, rounds=100)
     results = mpiddl.simulate(job)      # in one process
     result = mpiddl.run(job)            # under mpirun -np 4
 
 To keep your own loop, use `Trainer` for arrays or `pytorch.DistributedOptimizer`.
-Public names are imported lazily, so each rank loads only the modules it uses.
+Public names and submodules are imported lazily, so each rank loads only what it uses.
 """
 
 from __future__ import annotations
@@ -16,7 +16,18 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from mpiddl import _compat  # noqa: F401 - makes former module paths importable
+from mpiddl import _compat  # noqa: F401 - makes former names work
+from mpiddl.errors import (
+    BufferMismatch,
+    CheckpointError,
+    ConfigurationError,
+    Deadlock,
+    Diverged,
+    MpiddlError,
+    PeerFailed,
+    ProtocolError,
+    Timeout,
+)
 
 if TYPE_CHECKING:
     from mpiddl.architecture.excess import TrafficWarning
@@ -30,7 +41,7 @@ if TYPE_CHECKING:
     from mpiddl.trainer import Trainer
     from mpiddl.variant import Variant
 
-__version__ = "0.1.0"
+__version__ = "0.3.0.dev0"
 
 _HOMES = {
     "MPICommunicator": "mpiddl.comm.mpi",
@@ -51,11 +62,20 @@ _HOMES = {
 }
 
 __all__ = [
+    "BufferMismatch",
+    "CheckpointError",
+    "ConfigurationError",
+    "Deadlock",
+    "Diverged",
     "MPICommunicator",
+    "MpiddlError",
     "Network",
+    "PeerFailed",
+    "ProtocolError",
     "Result",
     "Run",
     "SharedGradient",
+    "Timeout",
     "TrafficWarning",
     "Trainer",
     "Variant",
@@ -73,10 +93,8 @@ __all__ = [
 if not TYPE_CHECKING:  # hidden, so that type checkers report misspelled names
 
     def __getattr__(name: str) -> Any:
-        if name == "pytorch":
-            return import_module("mpiddl.pytorch")
         if name not in _HOMES:
-            raise AttributeError(f"module 'mpiddl' has no attribute {name!r}")
+            return _compat.submodule(__name__, name)
         globals()[name] = getattr(import_module(_HOMES[name]), name)
         return globals()[name]
 

@@ -799,8 +799,17 @@ def _spec(module: str) -> Any:
         return None
 
 
+def submodule(package: str, name: str) -> ModuleType:
+    """Import a current or former submodule on first access; the `__getattr__` of a package."""
+    if name.startswith("_") or not name.isidentifier() or _spec(f"{package}.{name}") is None:
+        raise AttributeError(f"module {package!r} has no attribute {name!r}")
+    return import_module(f"{package}.{name}")
+
+
 def _execute(execute: Callable[[ModuleType], None], module: ModuleType) -> None:
     execute(module)
+    if hasattr(module, "__path__"):
+        vars(module).setdefault("__getattr__", partial(submodule, module.__name__))
     _apply_rows(module)
     for cls in [cls for cls in _undecorated if cls.__module__ == module.__name__]:
         _undecorated.remove(cls)
@@ -975,9 +984,7 @@ def _align(cls: type) -> None:
 
 def _await_decorator(cls: Any) -> None:
     """Prepare a new subclass of a dataclass, whose `__init__` may not be generated yet."""
-    fields = cls.__dataclass_fields__
-    members = {old: new for old, new in _inherited(cls).items() if new in fields}
-    if not members:
+    if not (members := _former_fields(cls)):
         return
     cls.__annotations__ = {members.get(name, name): a for name, a in cls.__annotations__.items()}
     if cls.__module__.partition(".")[0] in _tables and cls.__module__ in sys.modules:
@@ -992,9 +999,15 @@ def _await_decorator(cls: Any) -> None:
         cls.__new__ = staticmethod(new)
 
 
+def _former_fields(cls: Any) -> Names:
+    from dataclasses import fields, is_dataclass
+
+    names = [one.name for one in fields(cls)] if is_dataclass(cls) else getattr(cls, "_fields", ())
+    return {old: new for old, new in _inherited(cls).items() if new in names}
+
+
 def _accept_former_fields(cls: Any) -> None:
-    fields = vars(cls).get("__dataclass_fields__") or vars(cls).get("_fields", ())
-    names = {old: new for old, new in _inherited(cls).items() if new in fields}
+    names = _former_fields(cls)
     for method in ("__new__", "_replace") if issubclass(cls, tuple) else ("__init__",):
         function = vars(cls).get(method)
         if names and function and not hasattr(function, "_plain"):

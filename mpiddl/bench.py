@@ -56,7 +56,7 @@ def stranger(name: str) -> str | None:
     place = spec.origin or ", ".join(spec.submodule_search_locations or ())
     return (
         f"mpiddl's package {name!r} is shadowed by {place}. Rename it, run from another directory, "
-        "or exclude the current directory from the import path: python -P -m mpiddl.bench"
+        "or use one of the commands mpiddl bench and python -P -m mpiddl.bench"
     )
 
 

@@ -44,6 +44,11 @@ class Progress(NamedTuple):
     seconds: float
     bytes: int
 
+    @property
+    def round(self) -> int:
+        """The number of completed rounds; the same as `clock`."""
+        return self.clock
+
 
 @dataclass(frozen=True)
 class Result:
@@ -67,7 +72,7 @@ class Result:
     worked: float = 0.0
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, init=False)
 class Run:
     """The configuration of a training run, identical on all ranks.
 
@@ -77,8 +82,8 @@ class Run:
         The algorithm.
     problem : Problem
         The training problem; its seed is the seed of the run.
-    clocks : int
-        Number of communication rounds, at least 1.
+    clocks, rounds : int
+        Number of communication rounds, at least 1, under either name; `rounds` takes precedence.
     every : int or None
         Rounds between snapshots; None gives about fifty snapshots.
     compute : float or callable
@@ -106,6 +111,28 @@ class Run:
     shares: tuple[float, ...] | None = None
     curve: bool = True
 
+    def __init__(
+        self,
+        variant: Variant,
+        problem: Problem,
+        clocks: int | None = None,
+        every: int | None = None,
+        compute: float | Callable[[int, int], float] = 0.0,
+        replay_order: ReplayOrder | None = None,
+        ends: tuple[int, ...] | None = None,
+        shares: tuple[float, ...] | None = None,
+        curve: bool = True,
+        *,
+        rounds: int | None = None,
+    ) -> None:
+        # `rounds` is not a field, so that `dataclasses.replace` works with either name.
+        clocks = clocks if rounds is None else rounds
+        if clocks is None:
+            raise ConfigurationError("a run needs its number of rounds (clocks): add rounds=100")
+        vars(self).update(variant=variant, problem=problem, clocks=clocks, every=every, ends=ends)
+        vars(self).update(compute=compute, replay_order=replay_order, shares=shares, curve=curve)
+        self.__post_init__()
+
     def __post_init__(self) -> None:
         """Check types early, since ranks compare these fields before `check` runs."""
         for name, value, kind, remedy in (
@@ -122,6 +149,11 @@ class Run:
         ):
             if not isinstance(value, kind):
                 raise ConfigurationError(f"{name} = {value!r} has the wrong type: {remedy}")
+
+    @property
+    def rounds(self) -> int:
+        """Number of communication rounds; the same as `clocks`."""
+        return self.clocks
 
     @property
     def ranks(self) -> int:

@@ -1,4 +1,4 @@
-"""Programs and files from release 0.1.0 keep working.
+"""Programs and files from releases 0.1.0 and 0.2.0 keep working.
 
 `released/0.1.0` was recorded with that release and must not be regenerated:
 
@@ -6,6 +6,8 @@ api.json        public names with their parameters (`*x` is keyword-only, `x=` h
                 flags of every command, and the final losses of six runs
 objects.pickle  variants and a straggler model, by the strings they were parsed from
 results.tar.xz  the output folder of a small benchmark on 4 ranks
+
+`released/0.2.0/api.json` likewise holds the names and flags of that release.
 """
 
 from __future__ import annotations
@@ -40,6 +42,7 @@ from tests.launcher import ROOT, environment
 
 RELEASE = Path(__file__).parent / "released" / "0.1.0"
 API = json.loads((RELEASE / "api.json").read_text("utf-8"))
+LATER = json.loads((RELEASE.with_name("0.2.0") / "api.json").read_text("utf-8"))
 MOVED = mpiddl._compat.MOVED | theory._compat.MOVED | bench._compat.MOVED
 PACKAGES = ("mpiddl.", "theory.", "bench.")
 RENAMED = mpiddl._compat.RENAMED | theory._compat.RENAMED | bench._compat.RENAMED
@@ -82,8 +85,9 @@ def broken(modules: dict[str, dict[str, str | None]]) -> list[str]:
     return found
 
 
-def test_every_released_name_exists_and_accepts_its_parameters():
-    assert broken(API["names"]) == []
+@pytest.mark.parametrize("release", [API, LATER], ids=["0.1.0", "0.2.0"])
+def test_every_released_name_exists_and_accepts_its_parameters(release):
+    assert broken(release["names"]) == []
 
 
 def test_a_missing_module_a_missing_name_and_changed_parameters_are_reported():
@@ -107,11 +111,12 @@ def test_only_compatible_signatures_are_accepted(function, compatible: bool):
     assert accepts(function, "a b= *c=") == compatible
 
 
-@pytest.mark.parametrize("command", API["flags"])
+@pytest.mark.parametrize("command", API["flags"] | LATER["flags"])
 def test_every_released_flag_exists(command: str):
     text = python("-m", *command.split(), "--help").stdout
     flags = set(re.findall(r"(?:^ +|, )(--[a-z][\w-]*)", text, re.MULTILINE))
-    assert {*API["flags"][command], "--never-existed"} - flags == {"--never-existed"}
+    released = [flag for one in (API, LATER) for flag in one["flags"].get(command, ())]
+    assert {*released, "--never-existed"} - flags == {"--never-existed"}
 
 
 @pytest.mark.parametrize("variant", API["losses"])

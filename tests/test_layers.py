@@ -82,6 +82,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl": (*LIBRARY, "numpy"),
     "mpiddl.reference": ("numpy", "mpi4py"),  # standalone programs
     "mpiddl.bench": ("bench.*", "mpiddl.launcher"),
+    "mpiddl.__main__": ("mpiddl", "mpiddl.bench", "mpiddl.launcher"),
     "mpiddl.launcher": ("mpiddl.errors",),
     # an optional dependency, loaded on demand
     "mpiddl.pytorch": (*LIBRARY, "numpy", "torch"),

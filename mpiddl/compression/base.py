@@ -54,7 +54,7 @@ class Key(NamedTuple):
     shapes: Shapes = ()
     depth: int = 0
 
-    def at(self, sequence: int) -> Key:
+    def at(self, sequence: int, /) -> Key:
         """Return the key of message number `sequence`."""
         return type(self)._make((*self[:3], sequence, *self[4:]))  # much faster than _replace
 

@@ -79,8 +79,7 @@ class MyRandomK(BaseCompressor):
 def main() -> None:
     """Train with the compressor in the simulator."""
     variant = mpiddl.Variant.parse("bsp / allreduce / my_random_k:8 / whole / sgd:0.2")
-    # clocks: communication rounds
-    job = mpiddl.Run(variant, mpiddl.problem("breast_cancer", workers=8), clocks=200, every=50)
+    job = mpiddl.Run(variant, mpiddl.problem("breast_cancer", workers=8), rounds=200, every=50)
     curve = mpiddl.simulate(job)[0].curve
     assert curve is not None  # rank 0 records the curve
     for clock, loss, nbytes in zip(curve["clock"], curve["loss"], curve["bytes"], strict=True):

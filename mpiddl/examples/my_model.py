@@ -46,8 +46,7 @@ def main() -> None:
     model = Chain(Dense(2, 32, first=True), Relu(), Dense(32, 32), Relu(), Dense(32, 2))
     problem = Network("spirals", 4, 0, spirals(400, 1), spirals(200, 2), model, lam=0.0)
     variant = mpiddl.Variant.parse("bsp / allreduce / identity / layerwise / sgd:0.3")
-    # clocks: communication rounds
-    curve = mpiddl.simulate(mpiddl.Run(variant, problem, clocks=160, every=40))[0].curve
+    curve = mpiddl.simulate(mpiddl.Run(variant, problem, rounds=160, every=40))[0].curve
     assert curve is not None  # rank 0 records the curve
     for clock, loss, score in zip(curve["clock"], curve["loss"], curve["accuracy"], strict=True):
         print(f"round {clock:4.0f}   loss {loss:.4f}   accuracy {score:.0%}")

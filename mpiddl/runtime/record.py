@@ -61,11 +61,15 @@ COLUMNS = (
 
 @dataclass(frozen=True)
 class Curve:
-    """A training curve: one row per snapshot and one column per name in COLUMNS."""
+    """A training curve: one row per snapshot and one column per name in COLUMNS.
+
+    ``curve["loss"]`` returns a column; "round" is another name for "clock".
+    """
 
     rows: tuple[tuple[float, ...], ...]
 
     def __getitem__(self, column: str) -> np.ndarray[Any, np.dtype[np.float64]]:
+        column = "clock" if column == "round" else column
         if column not in COLUMNS:
             raise KeyError(f"unknown column {column!r}; available: {', '.join(COLUMNS)}")
         index = COLUMNS.index(column)

@@ -1,0 +1,47 @@
+"""The command `mpiddl`, also run as `python -m mpiddl`."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Sequence
+from importlib import import_module
+
+import mpiddl
+from mpiddl.bench import HOME
+from mpiddl.launcher import ArgumentParser
+
+COMMANDS = {"bench": "mpiddl.bench", "theory": "theory.__main__"}
+ABOUT = """\
+Distributed SGD over MPI, with the theory that predicts it.
+
+commands:
+  bench    train variants and check them against theory; start it with mpirun
+  theory   show and verify the theorems, and apply them to your own run"""
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run the command in `argv` (default: the command line) and return its exit code."""
+    parser = ArgumentParser(
+        prog="mpiddl",
+        usage="mpiddl [-h] [--version] {bench,theory} ...",
+        description=ABOUT,
+        epilog="mpiddl bench --help and mpiddl theory --help list their commands.",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("--version", action="version", version=f"mpiddl {mpiddl.__version__}")
+    parser.add_argument("command", choices=COMMANDS, help=argparse.SUPPRESS)
+    argv = sys.argv[1:] if argv is None else argv
+    command = parser.parse_args(argv[:1] or ["--help"]).command
+    # Import our packages before the working directory, which may hold a bench.py or a theory/.
+    sys.path.insert(0, str(HOME))
+    for package in COMMANDS:
+        import_module(package)
+    sys.path.remove(str(HOME))
+    sys.argv = [f"mpiddl {command}", *argv[1:]]  # usage messages name the command
+    code: int = import_module(COMMANDS[command]).main(argv[1:])
+    return code
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,156 @@
+"""The public API: docs/api.md lists it, nothing else is newly exported, and one command runs it."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+import runpy
+import subprocess
+import sys
+from configparser import ConfigParser
+from dataclasses import replace
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+import bench._compat
+import mpiddl
+import theory._compat
+from bench.cli import COMMANDS, GROUPS
+from tests.launcher import ROOT, environment
+
+GENERATOR = runpy.run_path(str(ROOT / "docs" / "api.py"))
+SUPPORTED = {(module, name) for _, module, name, _ in GENERATOR["supported"]()}
+RENAMED = mpiddl._compat.RENAMED | theory._compat.RENAMED | bench._compat.RENAMED
+
+
+def python(*arguments: str, cwd: Path = ROOT) -> subprocess.CompletedProcess[str]:
+    env = environment() | {"PYTHONPATH": str(ROOT)}
+    command = [sys.executable, *arguments]
+    return subprocess.run(command, cwd=cwd, env=env, capture_output=True, text=True, timeout=300)
+
+
+def test_the_reference_is_current():
+    assert GENERATOR["PAGE"].read_text("utf-8") == GENERATOR["page"](), "run python docs/api.py"
+    assert len(SUPPORTED) <= 90
+
+
+def current(module: str, name: str) -> tuple[str, str]:
+    """Follow the tables of former names to where a released name is now."""
+    home, names = mpiddl._compat._row(module) or (module, RENAMED.get(module, {}))
+    other, _, new = names.get(name, name).rpartition(":")
+    found = other or home, new
+    return found if found == (module, name) else current(*found)
+
+
+def unlisted(sources: dict[str, str]) -> list[str]:
+    """Return the names in `__all__` of these modules that are neither supported nor released."""
+    allowed = set(SUPPORTED)
+    for snapshot in (ROOT / "tests" / "released").glob("*/api.json"):
+        for module, names in json.loads(snapshot.read_text("utf-8"))["names"].items():
+            allowed |= {current(module, name) for name in names if "." not in name}
+    return [
+        f"{module}:{name}"
+        for module, text in sources.items()
+        for node in ast.parse(text).body
+        if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "__all__"
+        for name in ast.literal_eval(node.value)
+        if (module, name) not in allowed
+    ]
+
+
+def test_every_export_is_supported_or_released():
+    files = [file for top in ("mpiddl", "theory", "bench") for file in (ROOT / top).rglob("*.py")]
+    sources = {
+        ".".join(file.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): text
+        for file in files
+        if file.name != "__main__.py" and "__all__" in (text := file.read_text("utf-8"))
+    }
+    assert unlisted(sources) == []
+
+
+def test_a_new_export_is_refused():
+    assert unlisted({"mpiddl.core": '__all__ = ["Core", "helper"]'}) == ["mpiddl.core:helper"]
+
+
+RESOLVE = """
+import functools, sys, mpiddl
+for name in sys.argv[1:]:
+    try:
+        functools.reduce(getattr, name.split(".")[1:], mpiddl)
+    except AttributeError:
+        print(name)
+"""
+
+
+def test_every_dotted_name_in_the_docs_resolves_after_importing_the_package():
+    pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
+    text = "\n".join(page.read_text("utf-8") for page in pages)
+    names = set(re.findall(r"(?<![\w/.-])mpiddl(?:\.[A-Za-z_]\w*)+", text))
+    assert {"mpiddl.devices.select", "mpiddl.ConfigurationError"} <= names
+    if not (find_spec("torch") and find_spec("transformers")):
+        names = {name for name in names if "gpt2" not in name}
+    if not find_spec("torch"):
+        names = {name for name in names if "torch" not in name}
+    wrong = ["mpiddl.nothing", "mpiddl.problems.nothing"]
+    done = python("-c", RESOLVE, *sorted(names), *wrong)
+    assert done.stdout.split() == wrong, done.stderr
+
+
+def test_every_exception_is_exported():
+    assert set(mpiddl.errors.__all__) <= set(mpiddl.__all__)
+    assert {("mpiddl", name) for name in mpiddl.__all__ if name != "__version__"} <= SUPPORTED
+
+
+def test_rounds_is_another_name_for_clocks():
+    variant, problem, seen = mpiddl.Variant.parse("bsp"), mpiddl.problem("iso", 1, 0), []
+    job = mpiddl.Run(variant, problem, rounds=3)
+    assert job == mpiddl.Run(variant, problem, clocks=3) == mpiddl.Run(variant, problem, 3)
+    assert replace(job, rounds=5).clocks == replace(job, clocks=5).rounds == 5
+    curve = mpiddl.simulate(job, callback=lambda progress: seen.append(progress.round))[0].curve
+    assert [0, *seen] == list(curve["round"]) == list(curve["clock"]) == [0, 1, 2, 3]
+    with pytest.raises(mpiddl.ConfigurationError, match="rounds="):
+        mpiddl.Run(variant, problem)
+
+
+@pytest.fixture
+def crowded(tmp_path: Path) -> Path:
+    """A working directory with the user's own bench.py and theory/."""
+    (tmp_path / "theory").mkdir()
+    for file in ("bench.py", "theory/__init__.py"):
+        (tmp_path / file).write_text("raise SystemExit('the wrong module')\n", "utf-8")
+    return tmp_path
+
+
+@pytest.mark.parametrize(("command", "shown"), [("bench", "breast_cancer"), ("theory", "bsp-sc")])
+def test_the_command_runs_beside_modules_of_the_same_name(crowded, command: str, shown: str):
+    done = python("-m", "mpiddl", command, "list", cwd=crowded)
+    assert done.returncode == 0, done.stderr
+    assert shown in done.stdout
+    released = "mpiddl.bench" if command == "bench" else "theory"
+    assert python("-m", released, "list", cwd=crowded).returncode != 0
+
+
+def test_the_console_script_is_the_same_command():
+    setup = ConfigParser()
+    setup.read(ROOT / "setup.cfg")
+    name, target = setup["options.entry_points"]["console_scripts"].strip().split(" = ")
+    module, function = target.split(":")
+    done = python("-c", f"import sys, {module}; sys.exit({module}.{function}())", "--version")
+    assert done.stdout.split() == [name, mpiddl.__version__]
+
+
+def test_an_unknown_command_is_a_usage_error():
+    done = python("-m", "mpiddl", "run")
+    assert done.returncode == 2
+    assert "bench" in done.stderr
+
+
+def test_help_groups_every_command_and_says_what_it_does():
+    assert sorted(name for names in GROUPS.values() for name in names) == sorted(COMMANDS)
+    text = python("-m", "mpiddl", "bench", "--help").stdout
+    assert text.startswith("usage: mpiddl bench ")
+    assert all(f"{purpose}:" in text for purpose in GROUPS)
+    assert all(command.about in text for command in COMMANDS.values())
