@@ -185,7 +185,10 @@ def _cells(report: Report) -> list[str]:
 
 def as_json(report: Report) -> dict[str, Any]:
     """Return the report as JSON types; numbers that are not finite become text."""
-    plain: dict[str, Any] = _plain(report) | {"ok": report.ok, "problems": list(report.problems)}
+    plain: dict[str, Any] = json_types(report) | {
+        "ok": report.ok,
+        "problems": list(report.problems),
+    }
     plain["bound"] = str(THEOREMS[report.name].bound)
     for kind in ("runs", "controls"):
         for one, result in zip(plain[kind], getattr(report, kind), strict=True):
@@ -197,19 +200,20 @@ def as_json(report: Report) -> dict[str, Any]:
 
 def _stored(cls: type, entries: Mapping[str, Any]) -> dict[str, Any]:
     keys = stored_keys(cls)
-    return {keys.get(name, name): _plain(value) for name, value in entries.items()}
+    return {keys.get(name, name): json_types(value) for name, value in entries.items()}
 
 
-def _plain(value: Any) -> Any:
+def json_types(value: Any) -> Any:
+    """Return `value` in JSON types, with the stored keys of dataclasses."""
     if is_dataclass(value):
         entries = {field.name: getattr(value, field.name) for field in fields(value)}
         if isinstance(value, Control):
             entries["overrides"] = _stored(Trial, value.overrides)
         return _stored(type(value), entries)
     if isinstance(value, dict):
-        return {str(key): _plain(entry) for key, entry in value.items()}
+        return {str(key): json_types(entry) for key, entry in value.items()}
     if isinstance(value, (list, tuple)):
-        return [_plain(entry) for entry in value]
+        return [json_types(entry) for entry in value]
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, float):

@@ -14,7 +14,7 @@ from tests.bench.test_curves_theory import table_of
 from theory.catalogue import THEOREMS
 from theory.curves.algorithm import Algorithm
 from theory.curves.guarantees import _largest_lead
-from theory.curves.measures import measure
+from theory.curves.measures import _steps_of_v, measure
 from theory.curves.orders import Order
 from theory.summary.table import Setting, rows
 
@@ -113,12 +113,12 @@ def test_a_misplaced_entry_is_detected(setting, theorem, remarks, why):
     assert why in mismatch(Setting(*setting), result)
 
 
-def measured(text, step_factor=1.0):
+def measured(text, step_factor=1.0, **changes):
     """Return the guarantee of a variant, and a measurement of the quantity that it bounds."""
     table, plan, found = planned(text, "servers=1" in text)
     job = table.job(plan.entry, plan.step or plan.grid[0])
     order = order_of(plan.algorithm, simulated(job).services, job.run.clocks)
-    experiment = replace(found.experiment, step=step_factor * found.experiment.step)
+    experiment = replace(found.experiment, step=step_factor * found.experiment.step, **changes)
     rounds, model = plan.algorithm.rounds_for(256), table.objective(plan.entry)
     return found, measure(
         plan.algorithm, model, plan.optimum, experiment, rounds, 4, 0, order, True
@@ -147,6 +147,23 @@ def test_the_bound_holds_and_fails_for_gradient_ascent(text, theorem):
             theorem,
             sign > 0,
         )
+
+
+@pytest.mark.parametrize(
+    "text", ["ssp-3", "local:2 / allreduce / identity / whole / momentum:0.01"]
+)
+def test_the_virtual_sequence_stays_near_the_model_at_the_right_speed_only(text):
+    def error(*step_factor, **changes):
+        return measured(text, *step_factor, **changes)[1].samples.mean()
+
+    at_model = error(quantity="gradient")
+    assert abs(error() - at_model) < abs(error(0.5) - at_model) / 4
+
+
+def test_the_virtual_sequence_takes_gradients_by_round_or_by_arrival():
+    order = Order(2, [[0, 0, 1, 1]], None)
+    assert _steps_of_v(order, 2, 2, by_arrival=False).tolist() == [[0, 0], [1, 1]]
+    assert _steps_of_v(order, 2, 2, by_arrival=True).tolist() == [[0, 1], [0, 1]]
 
 
 def test_compression_enlarges_the_bound_on_shards():

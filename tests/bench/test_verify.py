@@ -10,13 +10,13 @@ import pytest
 from rich.console import Console
 
 from bench.commands.verify import _compared, _jobs, _judge, _read, _specs, execution
-from bench.commands.verify.caching import decoding_once
+from bench.commands.verify.caching import with_cached_decoding
 from bench.commands.verify.report import Entry, report, table
 from bench.commands.verify.runs import arrays, build
 from bench.commands.verify.spec import Spec
 from bench.commands.verify.stacking import separable
 from bench.harness.jobs import Job, timing_dependent
-from mpiddl.compression.direct import DirectLine
+from mpiddl.compression.direct import DirectState
 from mpiddl.compression.error_feedback import ErrorFeedback
 from mpiddl.compression.topk import TopK
 from mpiddl.errors import ConfigurationError
@@ -116,7 +116,13 @@ def test_trials_run_the_components_of_the_library():
     for index, (spec, _) in SPECS.items():
         variant = build(spec, 0).variant
         channel, architecture = variant.channel, variant.architecture
-        parts = [variant.sync, architecture.open, channel, channel.compressor, variant.seats.outer]
+        parts = [
+            variant.sync,
+            architecture.open,
+            channel,
+            channel.compressor,
+            variant.optimizers.outer,
+        ]
         if TRIALS[index].control is None:
             assert all(part.__module__.startswith("mpiddl.") for part in parts), TRIALS[index]
         assert (spec.gossip == "pairs") == (architecture.name == "pairwise")
@@ -126,7 +132,7 @@ def test_a_pairwise_trial_detects_a_partner_that_does_not_average(simulated, mon
     index = KINDS["adpsgd-sync", None]
     specs = {index: (SPECS[index][0], 2)}
     assert _judge(specs, simulated(_jobs(specs, 0)))[0].ok
-    monkeypatch.setattr(DirectLine, "said", lambda self: 0.0)
+    monkeypatch.setattr(DirectState, "decompressed", lambda self: 0.0)
     (tried,) = _judge(specs, simulated(_jobs(specs, 0)))
     assert "identity" in [stage.name for stage in tried.stages if not stage.ok]
 
@@ -166,7 +172,7 @@ def test_caching_leaves_a_run_bitwise_unchanged(simulated, compressor):
     spec = next(spec for spec, _ in SPECS.values() if spec.compressor == compressor)
     run = replace(build(replace(spec, start="common"), 1), clocks=4)
     plain = replace(run, problem=problem(spec.problem, spec.n, 1, **spec.options))
-    found = simulated([Job(0, plain), Job(1, run), Job(2, decoding_once(run))])
+    found = simulated([Job(0, plain), Job(1, run), Job(2, with_cached_decoding(run))])
     assert len({outcome.curve["loss"].tobytes() for outcome in found.values()}) == 1
 
 
@@ -181,9 +187,16 @@ def test_every_trial_runs_under_mpi_with_all_seeds_if_timing_dependent():
     assert {job.key[0] for job in jobs if job.mpi} == set(SPECS)
     for job in jobs:
         assert job.mpi == (
-            job.key[1] == 0 or (timing_dependent(job.run) and job.run.script is None)
+            job.key[1] == 0 or (timing_dependent(job.run) and job.run.replay_order is None)
         )
     assert any(timing_dependent(job.run) and job.key[1] for job in jobs)
+
+
+def test_the_report_keeps_the_stored_keys_of_a_trial():
+    trial = next(one for one in TRIALS if one.control)
+    (stored,) = Entry("", None, [TrialResult(trial, (), None)]).as_dict()["mpi"]["controls"]
+    assert {"after", "late", "order", "pace"} <= stored["trial"].keys()
+    assert stored["trial"]["control"].keys() == {"what", "fails", "run"}
 
 
 def test_a_spec_holds_only_plain_values():
@@ -197,14 +210,14 @@ def test_a_spec_holds_only_plain_values():
 class UndeclaredFeedback(ErrorFeedback):
     """Error feedback that does not declare its residual, so it gets no inner optimizer."""
 
-    remembers = False
+    has_residual = False
 
 
 def test_a_decaying_step_size_must_be_applied_before_error_feedback(simulated):
     """Otherwise e holds gradients, and v = x - gam_t mean e jumps when the step changes."""
     inside = Variant.parse("bsp / allreduce / ef+topk:0.2 / whole / sgd:0.5@sqrt")
     outside = replace(
-        inside, channel=UndeclaredFeedback(TopK(0.2)), seats=Optimizers(None, SGD("0.5@sqrt"))
+        inside, channel=UndeclaredFeedback(TopK(0.2)), optimizers=Optimizers(None, SGD("0.5@sqrt"))
     )
     steps = 0.5 / np.sqrt(np.arange(1, 22))
     defects = []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -310,4 +311,5 @@ def test_side_conditions_fail_for_a_wrong_last_argument(name):
         witness.line = line
         if CONDITIONS[kind].text and kind != "whole_rounds":  # that is about the theorem
             assert CONDITIONS[kind].holds(witness, *others, last)
-            assert not CONDITIONS[kind].holds(witness, *others, wrong(last)), (line, kind)
+            with suppress(Refused):  # an argument that cannot be tested is rejected too
+                assert not CONDITIONS[kind].holds(witness, *others, wrong(last)), (line, kind)

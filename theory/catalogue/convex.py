@@ -136,9 +136,8 @@ def entry(nonconvex: Entry, adjusted: Callable[[Values], Values] = dict) -> Entr
         step, error = nonconvex.step_sizes(values)[0], measured.distance2
         progress = (error[:, 0] - error[:, -1]) / (step * values["T"])
         noise = step * adjusted(values)["sigma2"] / values["n"]
-        return 2 * average_gap(measured), progress + noise + values["L"] * time_average(
-            measured.perturbation
-        )
+        drift = values["L"] * time_average(measured.perturbation)
+        return 2 * average_gap(measured), progress + noise + drift
 
     return replace(nonconvex, stages={**nonconvex.stages, "descent": lemma}, quantity=average_gap)
 

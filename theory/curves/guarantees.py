@@ -1,9 +1,6 @@
 """Which theorem of the catalogue covers an algorithm on a data set, and with which constants.
 
-`algorithm.up` and `.down` are the compression of workers and of servers. Their `memory` is error
-feedback (ef, efg) or difference coding (diff, diana). `averages` means that every round moves one
-common model by the mean update, and `mixes` means synchronous gossip, after the gradient step (atc)
-or before it (cta). The virtual sequence v moves by the uncompressed, undelayed mean gradient.
+The virtual sequence v moves by the uncompressed, undelayed mean gradient.
 
 Constants are keyed by their names in `theory.symbols`.
 """
@@ -88,9 +85,7 @@ class Guarantee:
         """Return whether a step size meets the theorem's conditions."""
         if self.experiment.shift:
             return step <= self.experiment.step
-        return not self.theorem.violated_conditions(
-            **self._values(step, steps)
-        )  # lists the violated ones
+        return not self.theorem.violated_conditions(**self._values(step, steps))
 
     def bound(self, step: float, steps: int, **constants: float) -> float:
         """Return the bound after `steps` steps; `constants` replace those at x_0."""
@@ -107,11 +102,7 @@ def guarantee(
     """Return the theorem, with the admissible step size that gives its best bound after `steps`.
 
     `order` returns the arrival order. It is called only if the theorem depends on the delays.
-
-    Raises
-    ------
-    NoTheorem
-        If no theorem covers the algorithm, or no step size meets its conditions.
+    Raises `NoTheorem` if no theorem covers the algorithm, or no step size meets its conditions.
     """
     name, specific = _select(algorithm, model, order)
     theorem, x0, L = catalogue.THEOREMS[name], model.x0[None], model.smoothness

@@ -4,10 +4,7 @@ A vector is an array (steps, n, d), or (steps, 1, d) if all workers share it. A 
 (steps, 1, 1). A quantity of a round has the same value at all of its steps. The terms of a window
 have a further leading axis j. The run continues beyond T, so that step T - 1 has a successor.
 
-A round is the H steps between two exchanges, and a window is the steps between reading a model and
-applying its gradient. `oracle` is the test problem. `trial` is the configuration, with `warmup`
-synchronous warm-up steps, a gradient delay of `delay` steps, momentum `mom`, and the gossip
-algorithm `gossip`.
+A window is the steps between reading a model and applying its gradient.
 """
 
 from __future__ import annotations
@@ -231,7 +228,6 @@ class Run:
         name, n = self.trial.topology, self.y.shape[1]
         if self.trial.gossip in COMPRESSED_GOSSIP:
             name, _ = graph_and_consensus_step(name)
-        # TURNS: the time-varying graphs; shares: the mixing or push-sum matrix of a fixed one.
         return cycle(name, n) if name in TIME_VARYING else (push_sum_matrix(name, n),)
 
     def mix(self, u: Array, ago: int = 0) -> Array:

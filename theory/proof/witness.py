@@ -5,10 +5,6 @@ are tested at every step of a run, to rounding error, with no statistics. The ru
 that nothing holds by accident: the objectives are not quadratic and differ between workers, and
 the runs share no parameter value. The values are drawn from a hash of the side conditions, so a
 proof cannot be fitted to them: changing it changes them. The runs use `simulate`, as trials do.
-
-A `Setting` selects the algorithm and says what the proof's names mean. `Facts` holds what the proof
-has defined and derived. A `Trial` configures the simulation, and the keys of `values` are the
-symbols of `theory.symbols`.
 """
 
 from __future__ import annotations
@@ -153,7 +149,6 @@ def _run(
         if fields.get("topology") == "ring" and fields.get("gossip") != "pairs":
             fields["topology"] = "exponential"
         if fields.get("compressor") == "topk":
-            # 0.8 times top-k
             fields["compressor"] = "damped"
     n, period = values["n"], chosen["H"]
     values["T"] = fields.get("warmup", 0) + chosen["rounds"] * period
@@ -168,7 +163,7 @@ def _run(
         s = fields["staleness"] = chosen["s"]
         values |= {"Pw": n, "n": 1, "s": s, "tau": (2 * s + 1) * (n - 1)}
         steps = n * math.ceil(steps / n)
-    if "Fd" in free:  # stale views, with the step size falling / sqrt(t + 1)
+    if "Fd" in free:  # stale views, with step sizes that fall as 1 / sqrt(t + 1)
         fields["sqrt_schedule"] = values["Fd"] / math.sqrt(2 * values["G2"] * (values["s"] + 1) * n)
     if "problem" in fields:
         trial = Trial("", n=n, T=steps, gam=values["gam"], seeds=1, **fields)
@@ -191,13 +186,7 @@ def _run(
 
 
 class Witness:
-    """The values of a derivation's names on one run.
-
-    Raises
-    ------
-    Refused
-        From any method, if a name has no meaning.
-    """
+    """The values of a derivation's names on one run; a name without a meaning raises `Refused`."""
 
     def __init__(self, setting: Setting, facts: Facts, run: Run) -> None:
         self.setting, self.facts, self.run = setting, facts, run
@@ -320,8 +309,7 @@ class Witness:
         for t in steps:
             at = int(r.last[t]) if event == "compression" else int(t)
             at -= r.trial.lead or 0  # under SSP, a read of s rounds earlier may come later in time
-            # Steps from the event until each record depends on it: gradient points, virtual model,
-            # residuals, decompressed gradients, then gradients and compressor inputs.
+            # The steps from the event until each record depends on it.
             unknown = {"y": int(not r.trial.lead), "v": 1, "e": 1, "decompressed": 0}
             unknown |= dict.fromkeys(("g", "inputs"), int(event == "compression"))
             hidden = {x: _nan_from(getattr(r.record, x), at + wait) for x, wait in unknown.items()}

@@ -1,9 +1,6 @@
 """Symbols, measures and assumptions in LaTeX, in the subset that Markdown renderers leave intact.
 
 A measure or assumption without an entry here is shown as plain text.
-
-A measure is the quantity that a theorem bounds. The tables are keyed by the names in
-`theory.symbols`, and by the members of `Measure` and `Assumption` in `theory.statement`.
 """
 
 from __future__ import annotations
@@ -66,6 +63,8 @@ MEASURES = {
     "GROWTH_X": r"\limsup_{t \to \infty} \max_i |x_{i,t} - x*|^{1/t}",
 }
 ASSUMPTIONS = {
+    "LEAD": r"the model read for round $t$ has all updates of rounds before $t - s$ and none after "
+    "$t + s$; the arrival order is independent of the noise",
     "SMOOTH": "$f$ is $L$-smooth, and so is every $f_i$ where workers hold different models",
     "SMOOTH_BY_ENTRY": r"$f(x + z) \le f(x) + \langle \nabla f(x), z \rangle + \frac{1}{2} \sum_j "
     r"\ell_j z_j^2$, and $L_1 = \sum_j \ell_j$",

@@ -1,9 +1,4 @@
-"""The documentation page that states every theorem: `python -m theory page`.
-
-A family is one module of `theory.catalogue`. A theorem's `measure` is the quantity that it bounds,
-`where` holds its abbreviations, and `tuned` its recommended step size gam. `basis` lists the facts
-behind its proof: sampled (tested numerically) or proved.
-"""
+"""The documentation page that states every theorem: `python -m theory page`."""
 
 from __future__ import annotations
 

@@ -2,22 +2,6 @@
 
 No theorem is listed by name. Its assumptions and symbols say which setting it is about, and which
 others it covers as a special case, such as H = 1. A cell shows the most direct result.
-
-`at` is the substitution that gives the special case. The assumptions `A` that identify a setting:
-
-GATE, VIEWS               an SSP server
-LEAD                      servers or a partial all-reduce, with a bounded lead
-DELAYS, LATE              delayed gradients
-MIXING, SYMMETRIC, TURNS  gossip on a fixed or (TURNS) time-varying graph
-SHARING, PULLING          push-sum; compressed gossip
-MEETINGS, BY_LOT          random pairs average; one random worker steps at a time
-CONTRACTION, FAITHFUL     a contractive compressor (delta); an unbiased one (omega)
-SMOOTH_BY_ENTRY           sign methods
-UNBIASED                  stochastic gradients
-
-Notation  n, Pw: workers; T: steps; H: local steps; gam: step size; mom: momentum;
-          s: staleness bound; tau: delay; tauC: other gradients in flight; lam = 1 - spectral gap;
-          gc: consensus step size; b: entries; w: bytes per entry
 """
 
 from __future__ import annotations
@@ -30,7 +14,7 @@ from typing import NamedTuple
 import sympy as sp
 
 from theory import catalogue, cost
-from theory.statement import Assumption as A
+from theory.statement import Assumption
 from theory.summary.orders import SHOWN, order, rescaled, transient
 from theory.symbols import symbol
 from theory.theorem import Theorem
@@ -54,13 +38,13 @@ SYSTEMS = (
 )
 NO_RATE = ("CONSENSUS", "GROWTH")  # measures of averaging and of stability
 RESTRICTIONS = {
-    A.IDENTICAL_OBJECTIVES: "IID data",
-    A.UNIFORM_SAMPLES: "finite sum",
-    A.SHARED_MASK: "shared mask",
-    A.FINITE_TIME_CONSENSUS: "exponential graph",
-    A.UNIFORM_WORKER: "one random worker at a time",
-    A.QUADRATIC: "quadratic",
-    A.STALE_VIEWS: "regret",
+    Assumption.IDENTICAL_OBJECTIVES: "IID data",
+    Assumption.UNIFORM_SAMPLES: "finite sum",
+    Assumption.SHARED_MASK: "shared mask",
+    Assumption.FINITE_TIME_CONSENSUS: "exponential graph",
+    Assumption.UNIFORM_WORKER: "one random worker at a time",
+    Assumption.QUADRATIC: "quadratic",
+    Assumption.STALE_VIEWS: "regret",
 }
 
 Substitution = dict[sp.Symbol, sp.Expr]
@@ -79,20 +63,9 @@ class Setting(NamedTuple):
 class Result:
     """One theorem in one setting.
 
-    Parameters
-    ----------
-    theorem, objective : str
-        Its name, and the class of functions.
-    rate : tuple of Expr
-        Monomials of the rate; the bound itself if it is not `tuned`.
-    tuned, logarithmic : bool
-        Whether the step size is eliminated, and whether logarithmic factors are hidden.
-    speedup_after : tuple of Expr or None
-        Monomials of the iterations before linear speed-up; None if the bound shows none.
-    remarks : tuple of str
-        Restrictions, and the values that make the setting a special case.
-    others : tuple of str
-        Further theorems about exactly this setting and objective.
+    `rate` and `speedup_after` (the iterations before linear speed-up, if any) are sums of
+    monomials; a rate that is not `tuned` is the bound itself. `remarks` are restrictions and the
+    values of the special case, and `others` further theorems about exactly this setting.
     """
 
     theorem: str
@@ -120,14 +93,19 @@ def _symbols(theorem: Theorem) -> set[str]:
 
 
 def _objective(theorem: Theorem) -> str:
-    if A.STRONGLY_CONVEX in theorem.assumes:
+    if Assumption.STRONGLY_CONVEX in theorem.assumes:
         return STRONG
-    return CONVEX if theorem.assumes & {A.CONVEX, A.EACH_CONVEX} else NONCONVEX
+    return CONVEX if theorem.assumes & {Assumption.CONVEX, Assumption.EACH_CONVEX} else NONCONVEX
 
 
 def _on_server(theorem: Theorem) -> bool:
     """Whether a server applies one gradient per step."""
-    delayed = theorem.assumes & {A.DELAYS, A.BOUNDED_STALENESS, A.STALE_VIEWS, A.BOUNDED_DELAY}
+    delayed = theorem.assumes & {
+        Assumption.DELAYS,
+        Assumption.BOUNDED_STALENESS,
+        Assumption.STALE_VIEWS,
+        Assumption.BOUNDED_DELAY,
+    }
     return bool(delayed) and "n" not in _symbols(theorem)
 
 
@@ -136,98 +114,107 @@ def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
     assumes, symbols = theorem.assumes, _symbols(theorem)
     if theorem.setting and "elastic" in theorem.setting.fields:
         return  # EASGD has no row in this taxonomy
-    if A.LEAD in assumes:
+    if Assumption.LEAD in assumes:
         yield from ((SERVER, SSP, {}), (SERVER, ASP, {}), (ALLREDUCE, ASP, {}))
-    elif assumes & {A.BOUNDED_STALENESS, A.STALE_VIEWS}:
+    elif assumes & {Assumption.BOUNDED_STALENESS, Assumption.STALE_VIEWS}:
         yield SERVER, SSP, {}
     elif _on_server(theorem):
         yield SERVER, ASP, {}
         yield SERVER, SSP, {tau: (2 * s + 1) * (n - 1)}  # the longest delay under SSP
-    elif A.UNIFORM_WORKER in assumes:
+    elif Assumption.UNIFORM_WORKER in assumes:
         yield GOSSIP, ASP, {}
     else:
         graph = assumes & {
-            A.MIXING,
-            A.FINITE_TIME_CONSENSUS,
-            A.COLUMN_STOCHASTIC,
-            A.SYMMETRIC_MIXING,
-            A.RANDOM_MIXING,
+            Assumption.MIXING,
+            Assumption.FINITE_TIME_CONSENSUS,
+            Assumption.COLUMN_STOCHASTIC,
+            Assumption.SYMMETRIC_MIXING,
+            Assumption.RANDOM_MIXING,
         }
         architectures: dict[str, Substitution] = {GOSSIP if graph else CENTRAL: {}}
-        if A.MIXING in assumes and symbols & {"H", "tau"} and A.GOSSIP_UPDATE_NORM not in assumes:
+        if (
+            Assumption.MIXING in assumes
+            and symbols & {"H", "tau"}
+            and Assumption.GOSSIP_UPDATE_NORM not in assumes
+        ):
             architectures[CENTRAL] = {lam: 0}
         every_step = {H: 1} if "H" in symbols else {}
         no_delay = {tau: 0} if "tau" in symbols else {}
-        for architecture, at in architectures.items():
-            yield architecture, BSP, at | every_step | no_delay
+        for architecture, case in architectures.items():
+            yield architecture, BSP, case | every_step | no_delay
             if every_step:
-                yield architecture, LOCAL, at | no_delay
+                yield architecture, LOCAL, case | no_delay
             if no_delay and architecture == CENTRAL:  # stale gossip delays models, not gradients
-                yield ALLREDUCE, SSP, at | every_step
+                yield ALLREDUCE, SSP, case | every_step
 
 
 def _compressions(theorem: Theorem, architecture: str) -> dict[str, Substitution]:
-    if A.LEAD in theorem.assumes:  # an unbiased message is just a noisier stochastic gradient
+    # An unbiased message is just a noisier stochastic gradient.
+    if Assumption.LEAD in theorem.assumes:
         variances = {UNBIASED: omega, SPARSE: 1 / delta - 1}
         noisier = {x: {sigma2: sigma2 + v * G2, G2: (1 + v) * G2} for x, v in variances.items()}
         return {NONE: {}, **noisier}
-    uncompressed = (
-        A.GOSSIP_UPDATE_NORM not in theorem.assumes
-    )  # else it does not reduce to plain gossip
-    if A.CONTRACTION in theorem.assumes:  # an unbiased compressor over 1 + omega is a contraction
-        exact = {NONE: {delta: 1}} if uncompressed else {}
-        if architecture == GOSSIP and uncompressed:  # it compresses updates, but sends full models
+    compresses_models = Assumption.GOSSIP_UPDATE_NORM in theorem.assumes
+    # An unbiased compressor over 1 + omega is a contraction.
+    if Assumption.CONTRACTION in theorem.assumes:
+        exact = {} if compresses_models else {NONE: {delta: 1}}
+        if architecture == GOSSIP and not compresses_models:  # it sends full models
             return exact
         return {SPARSE: {}, BIASED: {}, UNBIASED: {delta: 1 / (1 + omega)}, **exact}
-    if A.SHARED_MASK in theorem.assumes:
+    if Assumption.SHARED_MASK in theorem.assumes:
         return {SPARSE: {}}
-    if A.UNBIASED_COMPRESSION in theorem.assumes:
-        return {UNBIASED: {}, NONE: {omega: 0}} if uncompressed else {UNBIASED: {}}
-    return {BIASED if A.SMOOTH_BY_ENTRY in theorem.assumes else NONE: {}}
+    if Assumption.UNBIASED_COMPRESSION in theorem.assumes:
+        return {UNBIASED: {}} if compresses_models else {UNBIASED: {}, NONE: {omega: 0}}
+    return {BIASED if Assumption.SMOOTH_BY_ENTRY in theorem.assumes else NONE: {}}
 
 
 def _coverage(theorem: Theorem) -> Iterator[tuple[Setting, Substitution]]:
     momenta: dict[bool, Substitution] = {False: {}}
     if "mom" in _symbols(theorem):
         momenta = {True: {}, False: {symbol("mom"): 0}}
-    for architecture, synchronization, at in _systems(theorem):
+    for architecture, synchronization, case in _systems(theorem):
         for (kind, compressed), momentum in product(
             _compressions(theorem, architecture).items(), momenta
         ):
             setting = Setting(architecture, synchronization, kind, momentum)
-            yield setting, at | compressed | momenta[momentum]
+            yield setting, case | compressed | momenta[momentum]
 
 
 def _rate(theorem: Theorem) -> sp.Expr:
     return theorem.expand(theorem.tuned.value if theorem.tuned else theorem.bound)
 
 
-def _preference(theorem: Theorem, at: Substitution) -> tuple[int | str, ...]:
+def _preference(theorem: Theorem, case: Substitution) -> tuple[int | str, ...]:
     """Rank stochastic, tuned, direct and general results first."""
     untuned = theorem.tuned is None and "gam" in _symbols(theorem)
     # Unbiased compressed gossip without error compensation needs omega below the spectral gap.
-    directness = len(at) + 2 * ({A.GOSSIP_UPDATE_NORM, A.UNBIASED_COMPRESSION} <= theorem.assumes)
-    restrictions = len(theorem.assumes & {*RESTRICTIONS, A.SECOND_MOMENT})
-    exact = A.UNBIASED not in theorem.assumes
+    directness = len(case) + 2 * (
+        {Assumption.GOSSIP_UPDATE_NORM, Assumption.UNBIASED_COMPRESSION} <= theorem.assumes
+    )
+    restrictions = len(theorem.assumes & {*RESTRICTIONS, Assumption.SECOND_MOMENT})
+    exact = Assumption.UNBIASED not in theorem.assumes
     return exact, untuned, directness, restrictions, _rate(theorem).has(sp.log), theorem.name
 
 
-def _result(setting: Setting, theorem: Theorem, at: Substitution, others: Iterable[str]) -> Result:
+def _result(
+    setting: Setting, theorem: Theorem, case: Substitution, others: Iterable[str]
+) -> Result:
     remarks = [text for assumption, text in RESTRICTIONS.items() if assumption in theorem.assumes]
-    remarks += ["exact gradients"] * (A.UNBIASED not in theorem.assumes)
-    if A.BOUNDED_DELAY in theorem.assumes and not _on_server(theorem) and tau not in at:
+    remarks += ["exact gradients"] * (Assumption.UNBIASED not in theorem.assumes)
+    if Assumption.BOUNDED_DELAY in theorem.assumes and not _on_server(theorem) and tau not in case:
         remarks.append("fixed delay")
-    if A.LEAD in theorem.assumes:
+    if Assumption.LEAD in theorem.assumes:
         remarks += ["no worker is over s rounds ahead"] * (setting.synchronization == ASP)
         remarks += ["random-k without error feedback"] * (setting.compression == SPARSE)
-    remarks += [f"{name}={value}".replace(" ", "") for name, value in at.items()]
+    remarks += [f"{name}={value}".replace(" ", "") for name, value in case.items()]
     common = {"Pw": n, "tauC": n - 1, "tauavg": n - 1, "taumax": tau, "gc": (1 - lam) * delta / 16}
-    if _on_server(theorem) or A.UNIFORM_WORKER in theorem.assumes:  # these count single gradients
+    # These count single gradients.
+    if _on_server(theorem) or Assumption.UNIFORM_WORKER in theorem.assumes:
         common["T"] = n * T
 
     def specialized(expression: sp.Expr) -> sp.Expr:
         expression = expression.xreplace({symbol(name): value for name, value in common.items()})
-        return expression.xreplace({name: sp.sympify(value) for name, value in at.items()})
+        return expression.xreplace({name: sp.sympify(value) for name, value in case.items()})
 
     value = specialized(_rate(theorem))
     tuned, after = not value.has(gam), None
@@ -275,8 +262,8 @@ def rows(theorems: Iterable[Theorem] | None = None) -> list[Row]:
     covering: dict[tuple[Setting, str], list[tuple[Theorem, Substitution]]] = {}
     for theorem in catalogue.THEOREMS.values() if theorems is None else theorems:
         if theorem.measure.quantity not in NO_RATE:
-            for setting, at in _coverage(theorem):
-                covering.setdefault((setting, _objective(theorem)), []).append((theorem, at))
+            for setting, case in _coverage(theorem):
+                covering.setdefault((setting, _objective(theorem)), []).append((theorem, case))
     table = []
     for setting in _settings():
         row = Row(setting, _traffic(setting), [], [])
@@ -284,6 +271,8 @@ def rows(theorems: Iterable[Theorem] | None = None) -> list[Row]:
             if candidates := covering.get((setting, objective)):
                 best, *rest = sorted(candidates, key=lambda pair: _preference(*pair))
                 cell = row.nonconvex if objective == NONCONVEX else row.convex
-                cell.append(_result(setting, *best, (other.name for other, at in rest if not at)))
+                cell.append(
+                    _result(setting, *best, (other.name for other, case in rest if not case))
+                )
         table.append(row)
     return table

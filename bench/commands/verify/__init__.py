@@ -52,7 +52,7 @@ def verify(options: Options) -> None:
     assert options.theory is not None
     code = 0
     with MPICommunicator() as comm:
-        require_writable(comm, options.out)  # raises on all ranks if --out is unusable
+        require_writable(comm, options.out)
         theory, error = _read(options.theory) if comm.rank == 0 else (None, None)
         from_rank_0 = (_specs(options.only, options.quick), error) if comm.rank == 0 else None
         specs, error = comm.allgather(from_rank_0)[0]
@@ -61,21 +61,21 @@ def verify(options: Options) -> None:
         _validate(specs, options.only, comm.size)
         plan = Plan(specs, _jobs(specs, options.seed))
         validate_jobs(plan.jobs)
-        console, machine = print_header(comm)  # prints the header; console is None except on rank 0
+        console, machine = print_header(comm)  # console is None except on rank 0
         with LoggedProgress(console) as progress:
             runner = TrialRunner(comm, progress)
-            found = runner.run("trials", plan.jobs)
+            outcomes = runner.run("trials", plan.jobs)
         if console is not None:
             from bench.commands.verify.report import report
 
             assert theory is not None
             console.print(f"evaluating {len(specs)} trials and negative controls")
-            found = plan.outcomes(found)
-            tried, machine = _judge(specs, found), machine | {"stages": runner.seconds}
+            outcomes = plan.outcomes(outcomes)
+            results, machine = _judge(specs, outcomes), machine | {"stages": runner.seconds}
             skipped = len(_specs(options.only)) - len(specs)
-            code = report(console, options.out, machine, theory, tried, options.only, skipped)
-            console.print("\n".join(_compared(found)), markup=False)
-            code = code or int(any(outcome.identical is False for outcome in found.values()))
+            code = report(console, options.out, machine, theory, results, options.only, skipped)
+            console.print("\n".join(_compared(outcomes)), markup=False)
+            code = code or int(any(outcome.identical is False for outcome in outcomes.values()))
     if code:
         raise SystemExit(code)
 
@@ -132,40 +132,39 @@ def _jobs(specs: Mapping[int, tuple[Spec, int]], first: int) -> list[Job]:
         for seed in range(seeds):
             run = build(spec, first + seed)
             asynchronous = timing_dependent(run) and run.replay_order is None
-            # watched: record iterates, gradients and messages
             jobs.append(Job((index, seed), run, traced=True, mpi=seed == 0 or asynchronous))
     return jobs
 
 
-def _compared(found: Outcomes) -> list[str]:
+def _compared(outcomes: Outcomes) -> list[str]:
     """Return a summary of the MPI-simulator comparison and one line per mismatch."""
-    compared = [outcome for outcome in found.values() if outcome.identical is not None]
+    compared = [outcome for outcome in outcomes.values() if outcome.identical is not None]
     wrong = [outcome for outcome in compared if not outcome.identical]
     right = len(compared) - len(wrong)
     lines = [f"{right} of {len(compared)} MPI runs are bitwise identical to the simulator"]
-    if rounded := sum(outcome.rounding_only for outcome in found.values()):
+    if rounded := sum(outcome.rounding_only for outcome in outcomes.values()):
         lines += [f"{rounded} MPI runs differ from the simulator on ranks that round differently"]
-    if simulated := len(found) - len(compared) - rounded:
+    if simulated := len(outcomes) - len(compared) - rounded:
         lines += [f"{simulated} runs with additional seeds were only simulated"]
     return lines + [f"{one.job.run.variant}: MPI differs: {one.difference}" for one in wrong]
 
 
-def _judge(specs: dict[int, tuple[Spec, int]], found: Outcomes) -> list[TrialResult]:
+def _judge(specs: dict[int, tuple[Spec, int]], outcomes: Outcomes) -> list[TrialResult]:
     """Evaluate the stages of each theorem on the recorded runs. Call on rank 0."""
     from theory.empirical.measured import Stage, Trajectory
     from theory.empirical.stages import evaluate
     from theory.empirical.suite import TRIALS
     from theory.report import TrialResult
 
-    tried = []
+    results = []
     for index, (spec, seeds) in specs.items():
         trial = TRIALS[index]
-        outcomes = [found[index, seed] for seed in range(seeds)]
-        if diverged := sum(outcome.diverged for outcome in outcomes):
+        runs = [outcomes[index, seed] for seed in range(seeds)]
+        if diverged := sum(outcome.diverged for outcome in runs):
             stage = Stage("divergence", diverged, diverged, diverged, limit=0.0)
-            tried.append(TrialResult(trial, (stage,), exact=None))
+            results.append(TrialResult(trial, (stage,), exact=None))
             continue
-        run = Trajectory(**vars(arrays(spec, outcomes)))
+        run = Trajectory(**vars(arrays(spec, runs)))
         stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed(run))
-        tried.append(TrialResult(trial, stages, exact=None))
-    return tried
+        results.append(TrialResult(trial, stages, exact=None))
+    return results

@@ -1,7 +1,6 @@
 """Memoization of pure functions of the library that trials call with the same arguments.
 
-Trials, the short runs that test the theorems, share their seeds. They therefore draw the same
-Gaussian noise and the same random-k masks.
+Trials share their seeds, so they draw the same Gaussian noise and the same random-k masks.
 """
 
 from __future__ import annotations
@@ -19,13 +18,11 @@ from mpiddl.problems import Problem
 from mpiddl.problems.synthetic import Synthetic
 from mpiddl.train import Run
 
-__all__ = ["decoding_once", "drawing_once"]
-
 _NORMALS: dict[tuple[int, int, int], Array] = {}  # by (seed, worker, step)
 _MASKS: dict[tuple[RandK, int, Key], Array] = {}
 
 
-def drawing_once(problem: Problem) -> Problem:
+def with_cached_noise(problem: Problem) -> Problem:
     """Let `problem` share its normal vectors with others; a short one is a prefix of a long one."""
     if isinstance(problem, Synthetic):
         draw, seed, size = problem.normal, problem.seed, problem.layout.size
@@ -46,7 +43,7 @@ def _mask(compressor: RandK, v: Array, key: Key) -> Array:
     return mask
 
 
-def decoding_once(run: Run) -> Run:
+def with_cached_decoding(run: Run) -> Run:
     """Return `run` for the simulator, where a message's receivers can share the decoded vector."""
     channel: Any = run.variant.channel
     if isinstance(channel.compressor, Identity):
@@ -58,7 +55,7 @@ def decoding_once(run: Run) -> Run:
 
     def decode(payload: Array, out: Array, key: Key) -> None:
         message = key, payload.tobytes()
-        known, decoded = latest.get(key.sender, (None, None))  # speaker: the sender's rank
+        known, decoded = latest.get(key.sender, (None, None))
         if known == message:
             out[...] = decoded
         else:

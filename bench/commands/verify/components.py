@@ -1,11 +1,4 @@
-"""Optimizers, noise, compressors and channels of trials, including deliberately faulty ones.
-
-A trial is a short run that tests a theorem, and its `Spec` holds the settings. A negative control
-is a trial with a fault that the test must detect. A channel is a compressor plus what its sender
-and receivers keep between messages: nothing (`Direct`), the compression error (`ErrorFeedback`), or
-a reference vector whose difference from the input is sent (`Difference`, `Diana`). Its `open`
-returns that state, an instance of a class named `...Line`.
-"""
+"""Optimizers, noise, compressors and channels of trials, including deliberately faulty ones."""
 
 from __future__ import annotations
 
@@ -38,7 +31,7 @@ from mpiddl.optim.sgd import SGD
 from mpiddl.optim.signs import Signs as SignSGD
 from theory.dynamics.compressed import OVERSCALE, skewed
 
-__all__ = ["SkewedNoise", "channel", "displaces", "news", "rule"]
+__all__ = ["SkewedNoise", "channel", "rule"]
 
 
 def rule(spec: Spec, rate: float | Rate) -> OptimizerConfig:
@@ -74,14 +67,14 @@ class DoubledResidual(ErrorFeedback):
 
 @dataclass(frozen=True)
 class WrongStepDiana(Diana):
-    """Negative control: DIANA with the wrong step size, `share`, for its reference vectors."""
+    """Negative control: DIANA with the wrong step size for its reference vectors."""
 
-    share: float = 1.0
+    reference_step: float = 1.0
 
     def open(self, like: Array, key: Key, start: Array | None = None) -> DianaState:
-        """Return a channel state that updates its reference vectors with step size `share`."""
+        """Return a channel state that updates its reference vectors by `reference_step`."""
         state = super().open(like, key, start)
-        state.step_size = self.share
+        state.step_size = self.reference_step
         return state
 
 
@@ -90,47 +83,39 @@ class AmplifiedTopK(TopK):
     """Negative control: top-k scaled up so that it is not contractive."""
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
-        """Decode into `out` (b,) and multiply by `LOUD`."""
+        """Decode into `out` (b,) and multiply by `OVERSCALE`."""
         super().decode(payload, out, key)
         out *= OVERSCALE
 
 
 def channel(spec: Spec, d: int) -> Channel:
-    """Return the channel of a trial whose vectors have `d` entries.
-
-    Raises
-    ------
-    ConfigurationError
-        If mpiddl has no such compressor.
-    """
+    """Return the channel of a trial whose vectors have `d` entries."""
     compressor = _compressor(spec, d)
-    if spec.reference_step:  # refers: the reference vector's step size, 0 if there is none
+    if spec.reference_step:
         # 1 / (1 + omega) for an unbiased compressor of relative variance omega, and otherwise 1.
         correct_step = compressor.quality(d).factor
         if not isclose(correct_step, spec.reference_step):
             return WrongStepDiana(compressor, spec.reference_step)
         return Difference(compressor) if correct_step == 1 else Diana(compressor)
-    # `spec.memory` is how many times the residual is added to the next message.
     channels: dict[int, Any] = {0: Direct, 1: ErrorFeedback, 2: DoubledResidual}
-    opened: Channel = channels[spec.feedback if displaces(spec) else 0](compressor)
+    opened: Channel = channels[spec.feedback if sends_updates(spec) else 0](compressor)
     return opened
 
 
-def displaces(spec: Spec) -> bool:
+def sends_updates(spec: Spec) -> bool:
     """Whether workers send model updates instead of gradients, as error feedback requires."""
     return spec.compressor != "identity" and spec.feedback > 0 and not spec.reference_step
 
 
-def news(spec: Spec, g: Array, said: Array) -> Array:
+def innovations(spec: Spec, g: Array, decompressed: Array) -> Array:
     """Return what was compressed: the gradients `g` minus the previous reference vectors.
 
-    `said` holds the gradients as the receivers reconstructed them. All arrays have the shape
-    (seeds, steps, workers, parameters).
+    All arrays have the shape (seeds, steps, workers, parameters).
     """
     differences, reference = np.empty_like(g), np.zeros_like(g[:, 0])
     for t in range(spec.T):
         differences[:, t] = g[:, t] - reference
-        reference += spec.reference_step * (said[:, t] - reference)
+        reference += spec.reference_step * (decompressed[:, t] - reference)
     return differences
 
 

@@ -3,13 +3,8 @@
 A forced graph is one that mpiddl rejects or does not provide: a W that is not column-stochastic,
 isolated workers, a spectrum on which D2 is unstable, or one of the theory's push-sum matrices.
 
-`Turns` and `Meetings` express the update in the AD-PSGD theorem as synchronous gossip on one edge
-per round. The trials take only the order of workers from them, and run the library (pairwise.py).
-
-A trial is a short run that tests a theorem. In its `Spec`, `order` names the algorithm (atc: adapt
-then combine; share: push-sum; pairs: AD-PSGD), `gam` is the step size and `mom` the momentum.
-W is a mixing matrix, `clocks` counts rounds, and `seats` are the optimizers. A trial has n workers
-and T steps, H of them per round.
+`ActiveWorkers` and `RandomEdgeGossip` express the update in the AD-PSGD theorem as synchronous
+gossip. The trials take only the order of workers from them, and run the library (pairwise.py).
 """
 
 from __future__ import annotations
@@ -40,75 +35,67 @@ from mpiddl.problems import READY, Event, Problem
 from mpiddl.synchronization import Synchronization
 from theory.dynamics.events import activation_probabilities
 
-__all__ = [
-    "Meetings",
-    "Turns",
-    "architecture",
-    "meetings",
-    "observed",
-    "of_models",
-    "turns",
-    "weights",
-]
+__all__ = ["architecture", "weights"]
 
 
-class Turns(Wrapped):
-    """A problem whose gradient is multiplied by n on worker `turns[step]` and by 0 elsewhere."""
+class ActiveWorkers(Wrapped):
+    """A problem whose gradient is multiplied by n on worker `active[step]` and by 0 elsewhere."""
 
-    def __init__(self, inner: Problem, turns: Array) -> None:
+    def __init__(self, inner: Problem, active: Array) -> None:
         super().__init__(inner)
-        self.turns = turns
+        self.active = active
 
     def batch(self, worker: int, step: int) -> Any:
         """Return the inner batch and the gradient's scale factor."""
-        return self.inner.batch(worker, step), self.workers * (self.turns[step] == worker)
+        return self.inner.batch(worker, step), self.workers * (self.active[step] == worker)
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Compute the gradient of `inner` and scale it."""
         inner_batch, factor = batch
         for event, layer in self.inner.gradient(x, inner_batch, out):
-            if event is READY:  # READY: a layer's gradient is final
+            if event is READY:
                 out[self.layout.span(layer)] *= factor
             yield event, layer
 
 
 @dataclass(frozen=True)
-class Meetings(Gossip):
-    """Gossip on one uniformly sampled edge of `graph` per round; `nobody` disables averaging."""
+class RandomEdgeGossip(Gossip):
+    """Gossip on one uniformly sampled edge of `graph` per round, or none if `isolated`."""
 
-    clocks: int = 1
+    rounds: int = 1
     seed: int = 0
-    nobody: bool = False
+    isolated: bool = False
 
     def matrices(self, n: int) -> tuple[Matrix, ...]:
         """Return the mixing matrix W (n, n) of every round."""
         (links,) = cycle(find(self.graph), n)  # a static graph has one mixing matrix
         pairs = np.argwhere(np.triu(links, 1) > 0)
-        drawn = np.random.default_rng([self.seed, 3]).integers(len(pairs), size=self.clocks)
+        drawn = np.random.default_rng([self.seed, 3]).integers(len(pairs), size=self.rounds)
         matrices = [np.eye(n) for _ in drawn]
         for w, edge in zip(matrices, drawn, strict=True):
-            if not self.nobody:
+            if not self.isolated:
                 w[np.ix_(pairs[edge], pairs[edge])] = 0.5
         return tuple(matrices)
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Skip validation, since a single edge is not a connected graph."""
 
 
-def turns(spec: Spec, learnt: Problem, seed: int) -> Turns:
-    """Wrap the problem `learnt` so that one random worker is active per step."""
+def active_workers(spec: Spec, problem: Problem, seed: int) -> ActiveWorkers:
+    """Wrap `problem` so that one random worker is active per step."""
     stream = np.random.default_rng([seed, 4])
-    # pace: the workers' speed profile
-    return Turns(
-        learnt, stream.choice(spec.n, spec.T, p=activation_probabilities(spec.n, spec.speeds))
+    return ActiveWorkers(
+        problem, stream.choice(spec.n, spec.T, p=activation_probabilities(spec.n, spec.speeds))
     )
 
 
-def meetings(spec: Spec, seed: int) -> Meetings:
+def random_edge_gossip(spec: Spec, seed: int) -> RandomEdgeGossip:
     """Return the trial's pairwise gossip. The topology "alone" never averages."""
-    nobody = spec.topology == "alone"
-    graph = "ring" if nobody else spec.topology
-    return Meetings(graph, clocks=spec.T, seed=seed, nobody=nobody)
+    isolated = spec.topology == "alone"
+    graph = "ring" if isolated else spec.topology
+    return RandomEdgeGossip(graph, rounds=spec.T, seed=seed, isolated=isolated)
 
 
 def _lopsided(n: int) -> Matrix:
@@ -153,7 +140,9 @@ class Forced:
         """Return a tuple of one matrix W (n, n)."""
         return (FORCED[self.forced](n),)
 
-    def check(self, channel: Channel, seats: Optimizers, sync: Synchronization, size: int) -> None:
+    def check(
+        self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
+    ) -> None:
         """Skip validation, since the matrix may be invalid on purpose."""
 
 
@@ -182,7 +171,7 @@ def architecture(spec: Spec, seed: int = 0) -> Architecture:
     if spec.elastic:
         return ElasticAveraging(servers=1, beta=spec.elastic)
     if spec.gossip == "pairs":
-        return meetings(spec, seed)
+        return random_edge_gossip(spec, seed)
     if spec.topology == "complete" and spec.gossip == "atc":
         return AllReduce()
     graph, _, gamma_text = spec.topology.partition(",gamma=")
@@ -203,34 +192,31 @@ def architecture(spec: Spec, seed: int = 0) -> Architecture:
     return (ForcedGossip if forced else Gossip)(graph, gamma, order=spec.gossip, **options)
 
 
-def weights(spec: Spec, clocks: int) -> Array:
-    """Return the push-sum weights at each round boundary, (clocks + 1, n); 1 for other methods."""
-    history = np.ones((clocks + 1, spec.n))
+def weights(spec: Spec, rounds: int) -> Array:
+    """Return the push-sum weights at each round boundary, (rounds + 1, n); 1 for other methods."""
+    history = np.ones((rounds + 1, spec.n))
     method = architecture(spec)
     if isinstance(method, PushSum):
         (p,) = method.matrices(spec.n)
-        for clock in range(clocks):
-            history[clock + 1] = p @ history[clock]
+        for t in range(rounds):
+            history[t + 1] = p @ history[t]
     return history
 
 
-def of_models(spec: Spec) -> bool:
+def compresses_models(spec: Spec) -> bool:
     """Whether the trial compresses model differences (CHOCO-SGD or DCD-PSGD)."""
     return spec.gossip in ("choco", "dcd")
 
 
-def observed(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array | None, ...]:
-    """Return y, g, v, e, said and wanted of `theory.empirical.measured.Trajectory`.
+def trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array | None, ...]:
+    """Return y, g, v, e, decompressed and inputs of `theory.empirical.measured.Trajectory`.
 
     For CHOCO-SGD, e is the model minus its public estimate after a message. For DCD-PSGD, the
     compression error moves v and is attributed to the last gradient of the round.
-
-    y: where gradients were evaluated; g: the gradients; v: the mean model, corrected for momentum;
-    said: the gradients as received; wanted: the compressor's inputs divided by the step size.
     """
     y, g, decoded, inputs = (
         np.stack([np.stack([getattr(one, x) for one in run.traces], axis=1) for run in outcomes])
-        for x in ("y", "g", "said", "spoken")  # the last two: compressor output and input
+        for x in ("y", "g", "decompressed", "inputs")
     )
     final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
     v = np.concatenate((y, final_models[:, None]), axis=1).mean(axis=2)
@@ -242,7 +228,6 @@ def observed(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array | None, ...
         scaled_inputs[:, round_ends], received = -inputs / spec.gam, g.copy()
         received[:, round_ends] += error / spec.gam
         return y, g, v, None, received, scaled_inputs
-    # refers: the reference vector's step size, 0 if there is none
     estimates = np.concatenate((y[:, :1], decoded[:, :-1]), axis=1) if spec.reference_step else 0
     scaled_inputs[:, round_ends] = (inputs - estimates) / spec.gam
     e = np.concatenate((np.zeros_like(error[:, :1]), error), axis=1)

@@ -2,9 +2,6 @@
 
 Under MPI a round of a trial is mostly latency, so each rank interleaves several runs in one engine,
 as it does the buckets of a model.
-
-A trial is a short run that tests a theorem. It is separable if its algorithm treats each coordinate
-separately, so that the models of several trials can be stacked into one.
 """
 
 from __future__ import annotations
@@ -14,7 +11,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
-from bench.commands.verify.caching import decoding_once
+from bench.commands.verify.caching import with_cached_decoding
 from bench.commands.verify.spec import Spec
 from bench.commands.verify.stacking import separable, stacked, unstacked
 from bench.harness.jobs import Execution, Job, Outcome, Outcomes, digest, timing_dependent
@@ -50,12 +47,12 @@ class Plan:
         self._stacks = [[*stack.values()] for stack in stacks.values()]
         self.jobs = [stacked([equal[0] for equal in stack]) for stack in self._stacks]
 
-    def outcomes(self, found: Outcomes) -> Outcomes:
+    def outcomes(self, results: Outcomes) -> Outcomes:
         """Return the outcomes of the original jobs, given those of `self.jobs`."""
         return {
             job.key: replace(outcome, job=job)
             for executed, stack in zip(self.jobs, self._stacks, strict=True)
-            for equal, outcome in zip(stack, unstacked(found[executed.key]), strict=True)
+            for equal, outcome in zip(stack, unstacked(results[executed.key]), strict=True)
             for job in equal
         }
 
@@ -73,7 +70,7 @@ class TrialRunner(JobRunner):
             run = replace(
                 job.run, replay_order=arrival_orders.get(job.key, job.run.replay_order), compute=0.0
             )
-            ordered.append(replace(job, run=decoding_once(run)))
+            ordered.append(replace(job, run=with_cached_decoding(run)))
         simulations = self._simulate(f"{title}, simulated", ordered)
         return {
             job.key: Outcome.of(job, simulations[job.key], mpi_results.get(job.key), None)
@@ -84,7 +81,7 @@ class TrialRunner(JobRunner):
         """Simulate on just enough ranks to keep the cores busy, since each fills its own caches."""
         self._begin(title, len(jobs))
         comm, results = self.comm, []
-        stride = max(1, int(min(comm.allgather(comm.crowding))) - 1)  # crowding: ranks per core
+        stride = max(1, int(min(comm.allgather(comm.crowding))) - 1)
         ranks = range(0, comm.size, stride)
         my_jobs = (
             assign_to_ranks(jobs, len(ranks))[ranks.index(comm.rank)] if comm.rank in ranks else []
@@ -98,8 +95,8 @@ class TrialRunner(JobRunner):
         self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
     ) -> list[tuple[Job, RankResult]]:
         """Run `jobs` in up to `CONCURRENT` queues, each with its own tags and traffic counters."""
-        paced = any(callable(job.run.compute) for job in jobs)
-        queues = [list[Job]() for _ in jobs[: CONCURRENT_TIMED if paced else CONCURRENT]]
+        timed = any(callable(job.run.compute) for job in jobs)
+        queues = [list[Job]() for _ in jobs[: CONCURRENT_TIMED if timed else CONCURRENT]]
         lengths = [0.0] * len(queues)
         for job in sorted(jobs, key=_seconds, reverse=True):
             shortest = lengths.index(min(lengths))
@@ -113,7 +110,7 @@ class TrialRunner(JobRunner):
 
         def work(queue: list[Job], view: MPICommunicator) -> Task[None]:
             for job in queue:
-                done.append((job, (yield from _part(job, view, engine, stretch))))
+                done.append((job, (yield from _run_job(job, view, engine, stretch))))
                 self.progress.advance(groups)
 
         def work_all() -> Task[None]:
@@ -141,11 +138,11 @@ def _view(comm: MPICommunicator, index: int) -> MPICommunicator:
     return view
 
 
-def _part(job: Job, comm: MPICommunicator, engine: Engine, stretch: float) -> Task[RankResult]:
+def _run_job(job: Job, comm: MPICommunicator, engine: Engine, stretch: float) -> Task[RankResult]:
     """Run `job` on this rank, with its compute times multiplied by `stretch`."""
-    (run, log), pace, traffic = with_tracing(job.run), job.run.compute, comm.traffic
-    if callable(pace):
-        run = replace(run, compute=lambda worker, step: stretch * pace(worker, step))
+    (run, log), durations, traffic = with_tracing(job.run), job.run.compute, comm.traffic
+    if callable(durations):
+        run = replace(run, compute=lambda worker, step: stretch * durations(worker, step))
     sent, received = traffic.sent.bytes, traffic.received.bytes
     result = yield from program(run, comm, engine)
     trace = None if result.diverged else log.trace(comm.rank, result.x)

@@ -1,12 +1,9 @@
 """AD-PSGD trials: the library's `pairwise` architecture, one exchange at a time.
 
-The active worker of each step is sampled before the run, and a replay script enforces this order.
+The active worker of each step is sampled before the run, and a replay enforces this order.
 The library differs from the recursion of adpsgd-sync in two ways: the active worker is one of the
 pair, and its gradient is taken at the model that it last read. It must still satisfy every
 inequality of the proof. After the T steps, each worker takes one more to reveal its last read.
-
-A trial is a short run that tests a theorem. Shapes are given for S seeds, T steps, n workers and d
-parameters.
 """
 
 from __future__ import annotations
@@ -17,7 +14,7 @@ from typing import Any
 
 import numpy as np
 
-from bench.commands.verify.decentralized import Forced, turns
+from bench.commands.verify.decentralized import Forced, active_workers
 from bench.commands.verify.spec import Spec
 from bench.harness.jobs import Outcome
 from mpiddl.architecture.pairwise import Pairwise, partners
@@ -33,7 +30,7 @@ from mpiddl.synchronization.asp import ASP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["build", "observed"]
+__all__ = ["build"]
 
 
 @dataclass(frozen=True)
@@ -51,7 +48,7 @@ def _architecture(spec: Spec) -> Pairwise:
 
 def _exchanges(spec: Spec, problem: Problem) -> list[tuple[int, int]]:
     """Return the active worker and its partner in every step; an isolated worker is its own."""
-    active = [*turns(spec, problem, problem.seed).turns.tolist(), *range(spec.n)]
+    active = [*active_workers(spec, problem, problem.seed).active.tolist(), *range(spec.n)]
     drawn = partners(_architecture(spec).links(spec.n), problem.seed, np.bincount(active).tolist())
     remaining = [iter(own.tolist()) for own in drawn]
     return [(worker, next(remaining[worker], worker)) for worker in active]
@@ -60,21 +57,22 @@ def _exchanges(spec: Spec, problem: Problem) -> list[tuple[int, int]]:
 def build(spec: Spec, problem: Problem) -> Run:
     """Return the run of a pairwise trial."""
     # (bucket, rank) -> the workers whose events that rank handles, in order
-    script: dict[tuple[int, int], list[int]] = {(0, worker): [] for worker in range(spec.n)}
+    order: dict[tuple[int, int], list[int]] = {(0, worker): [] for worker in range(spec.n)}
     rounds = [0] * spec.n
     for worker, partner in _exchanges(spec, problem):
         rounds[worker] += 1
-        script[0, worker] += [worker, worker]  # its request, then its read
+        order[0, worker] += [worker, worker]  # its request, then its read
         if partner != worker:
-            script[0, partner].append(worker)  # the reply
-    clocks, optimizers = max(rounds), Optimizers(SGD(spec.gam), SGD(1))  # rounds; gam: step size
-    # SHOWN: the snapshots that enter the curve, here the first and the last.
-    script |= {(SNAPSHOT_LOG, worker): [0, clocks] for worker in range(spec.n)}
+            order[0, partner].append(worker)  # the reply
+    most_rounds, optimizers = max(rounds), Optimizers(SGD(spec.gam), SGD(1))
+    order |= {(SNAPSHOT_LOG, worker): [0, most_rounds] for worker in range(spec.n)}
     variant = Variant(ASP(), _architecture(spec), Direct(Identity()), Whole(), optimizers)
-    return Run(variant, problem, clocks, every=clocks, replay_order=script, ends=tuple(rounds))
+    return Run(
+        variant, problem, most_rounds, every=most_rounds, replay_order=order, ends=tuple(rounds)
+    )
 
 
-def observed(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
+def trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
     """Return y, g (S, T, n, d) and the mean model v (S, T + 1, d).
 
     y is each worker's last read, and g is n times the gradient on the active worker and else 0.

@@ -3,9 +3,6 @@
 For each theorem, the table shows the largest lower confidence limit of measured / bound over all
 stages, which must be at most 1, and how many negative controls failed as expected. Only rank 0
 imports this module.
-
-A stage is one inequality of the proof. `Tried` holds a trial, which is a short run that tests the
-theorem, with its measured stages.
 """
 
 from __future__ import annotations
@@ -23,7 +20,7 @@ from rich.text import Text
 from bench.output.files import write
 from bench.output.tables import plain_table
 from theory.catalogue import THEOREMS
-from theory.report import TrialResult
+from theory.report import TrialResult, json_types
 
 __all__ = ["report"]
 
@@ -42,22 +39,22 @@ class Entry:
 
     name: str
     theory: Mapping[str, Any] | None
-    tried: Sequence[TrialResult]
+    results: Sequence[TrialResult]
 
     @property
     def problems(self) -> list[str]:
         """Descriptions of the failed checks."""
         failures = ["missing from the theory file"] if self.theory is None else []
         failures += [f"theory: {what}" for what in (self.theory or {}).get("problems", ())]
-        failures += [f"MPI: {one.problem}" for one in self.tried if not one.ok]
-        if all(one.trial.control for one in self.tried):
+        failures += [f"MPI: {one.problem}" for one in self.results if not one.ok]
+        if all(one.trial.control for one in self.results):
             failures.append("MPI: no trial was run")
         return failures
 
     def split(self) -> tuple[list[TrialResult], list[TrialResult]]:
         """Return the MPI trials as (regular runs, negative controls)."""
-        runs = [one for one in self.tried if one.trial.control is None]
-        return runs, [one for one in self.tried if one.trial.control is not None]
+        runs = [one for one in self.results if one.trial.control is None]
+        return runs, [one for one in self.results if one.trial.control is not None]
 
     def as_dict(self) -> dict[str, Any]:
         """Return the entry as a JSON-serializable dictionary."""
@@ -68,15 +65,15 @@ class Entry:
             "problems": self.problems,
             "theory": self.theory,
             "mpi": {
-                "runs": [_tried(one) for one in runs],
-                "controls": [_tried(one) for one in controls],
+                "runs": [_as_dict(one) for one in runs],
+                "controls": [_as_dict(one) for one in controls],
             },
         }
 
 
-def _tried(one: TrialResult) -> dict[str, Any]:
+def _as_dict(one: TrialResult) -> dict[str, Any]:
     stages = [asdict(stage) | {"ok": stage.ok} for stage in one.stages]
-    return {"trial": asdict(one.trial), "stages": stages, "ok": one.ok}
+    return {"trial": json_types(one.trial), "stages": stages, "ok": one.ok}
 
 
 def report(
@@ -84,7 +81,7 @@ def report(
     out: Path | None,
     machine: Mapping[str, Any],
     theory: Sequence[Mapping[str, Any]],
-    tried: Sequence[TrialResult],
+    results: Sequence[TrialResult],
     only: Sequence[str] = (),
     skipped: int = 0,
 ) -> int:
@@ -94,7 +91,7 @@ def report(
     """
     by_name = {entry["name"]: entry for entry in theory}
     entries = [
-        Entry(name, by_name.get(name), [one for one in tried if one.trial.theorem == name])
+        Entry(name, by_name.get(name), [one for one in results if one.trial.theorem == name])
         for name in only or THEOREMS
     ]
     console.print()
@@ -121,7 +118,7 @@ def _not_checked(entries: Sequence[Entry], skipped: int) -> list[str]:
     if quick := sum(one.theory is not None and one.theory["slopes"] is None for one in entries):
         omitted.append(f"mutants and slopes of {quick} of {len(entries)} theorems")
     if skipped:
-        total = skipped + sum(len(entry.tried) for entry in entries)
+        total = skipped + sum(len(entry.results) for entry in entries)
         omitted.append(f"{skipped} of {total} trials and negative controls under MPI")
     return omitted
 

@@ -4,10 +4,7 @@ Only rank 0 reads the trials, because `theory.empirical.suite` imports SymPy; th
 receive a `Spec` per trial. Negative controls inject actual faults, such as shared noise, a W that
 is not doubly stochastic, or a discarded residual.
 
-A trial is a short run that tests a theorem: S seeds of T steps, with n workers and d parameters.
-In its `Spec`, `gam` is the step size, `mom` the momentum, `H` the steps per round, `after` the
-synchronous steps before local ones begin, and `late` a constant gradient delay. `memory` is 1 with
-error feedback, and the `order` "pairs" is AD-PSGD. W is the mixing matrix of gossip.
+Shapes are given for S seeds of T steps, with n workers and d parameters.
 """
 
 from __future__ import annotations
@@ -18,8 +15,8 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bench.commands.verify import components, decentralized, pairwise, server
-from bench.commands.verify.caching import drawing_once
-from bench.commands.verify.server import observed_views
+from bench.commands.verify.caching import with_cached_noise
+from bench.commands.verify.server import view_trajectories
 from bench.commands.verify.spec import Spec
 from bench.harness.jobs import Outcome
 from bench.harness.wrappers import FrozenNoise, PureAveraging, SharedNoise
@@ -43,27 +40,19 @@ __all__ = ["Arrays", "arrays", "build"]
 
 
 def build(spec: Spec, seed: int) -> Run:
-    """Return the run for a trial and seed. The result is identical on all ranks.
-
-    Raises
-    ------
-    ConfigurationError
-        If mpiddl lacks a component that the trial needs.
-    """
-    # drawing_once: cache the noise vectors between trials
-    objective = drawing_once(problem(spec.problem, spec.n, seed, **spec.options))
-    apart = spec.start == "apart"  # pure averaging: distinct starting points, then no gradients
-    if apart:
+    """Return the run for a trial and seed. The result is identical on all ranks."""
+    objective = with_cached_noise(problem(spec.problem, spec.n, seed, **spec.options))
+    pure_averaging = spec.start == "apart"
+    if pure_averaging:
         objective = PureAveraging(objective)
     elif spec.noise == "shared":
         objective = SharedNoise(objective)
-    elif spec.noise == "frozen":  # the same noise at every step
+    elif spec.noise == "frozen":
         objective = FrozenNoise(objective)
-    elif spec.noise == "skewed":  # zero-mean noise that usually points the wrong way
+    elif spec.noise == "skewed":
         objective = components.SkewedNoise(objective)
     if spec.sqrt_schedule is not None:
-        # Falling: gradients decay as 1 / sqrt(t + 1)
-        objective = server.Falling(objective, spec.sqrt_schedule, spec.n)
+        objective = server.SqrtSchedule(objective, spec.sqrt_schedule, spec.n)
         spec = replace(spec, gam=1.0)
     if spec.staleness is not None:
         return server.build(spec, objective, spec.staleness, seed)
@@ -72,18 +61,17 @@ def build(spec: Spec, seed: int) -> Run:
         return server.build(per_gradient, objective, spec.lead, seed)
     if spec.gossip == "pairs":
         return pairwise.build(spec, objective)
-    rate = 1.0 if apart else _rate(spec, objective)
+    rate = 1.0 if pure_averaging else _rate(spec, objective)
     optimizer = components.rule(spec, rate)
     architecture = decentralized.architecture(spec, seed)
-    channel = components.channel(spec, objective.layout.size)  # the compressor with its state
+    channel = components.channel(spec, objective.layout.size)
     averages_gradients = isinstance(architecture, AllReduce | Tracking) and spec.H == 1
-    # displaces: workers send model updates, not gradients
-    averages_gradients = averages_gradients and not components.displaces(spec)
+    averages_gradients = averages_gradients and not components.sends_updates(spec)
     optimizers = (
         Optimizers(None, optimizer) if averages_gradients else Optimizers(optimizer, SGD(1))
     )
     rounds = spec.warmup + (spec.T - spec.warmup) // spec.H
-    rounds += apart  # the first round moves the workers to distinct starting points
+    rounds += pure_averaging  # the first round moves the workers to distinct starting points
     rounds += spec.delay + 1 if spec.delay else 0  # until a gradient is evaluated at v_T
     variant = Variant(_synchronization(spec), architecture, channel, Whole(), optimizers)
     return Run(variant, objective, rounds, every=rounds)
@@ -122,22 +110,22 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
 
     The virtual sequence is the mean model (weighted, in push-sum) minus the mean residual, plus the
     pending momentum updates. A first round that only sets distinct starting points is omitted. With
-    delayed averaging, gradients are evaluated at the model from `late` steps earlier.
+    delayed averaging, gradients are evaluated at the model from `delay` steps earlier.
     """
     if spec.sqrt_schedule is not None:
-        y, g, v, misplaced = observed_views(spec, outcomes)
+        y, g, v, misplaced = view_trajectories(spec, outcomes)
         return Arrays(y, g, v, misplaced=misplaced)
     if spec.staleness is not None:
-        y, g, decoded, e, x, delays = server.observed(outcomes)
-        if components.displaces(spec):
+        y, g, decoded, e, x, delays = server.trajectories(outcomes)
+        if components.sends_updates(spec):
             return Arrays(y, g, x - e[:, :, 0], e, delays=delays)
         return Arrays(y, g, x, decompressed=decoded, delays=delays)
     if spec.lead is not None or spec.elastic:
-        return Arrays(*server.by_worker(spec, outcomes))
+        return Arrays(*server.round_trajectories(spec, outcomes))
     if spec.gossip == "pairs":
-        return Arrays(*pairwise.observed(spec, outcomes))
-    if decentralized.of_models(spec):
-        y, g, v, e, received, inputs = decentralized.observed(spec, outcomes)
+        return Arrays(*pairwise.trajectories(spec, outcomes))
+    if decentralized.compresses_models(spec):
+        y, g, v, e, received, inputs = decentralized.trajectories(spec, outcomes)
         return Arrays(y, g, v, e, received, inputs=inputs)
     first = 1 if spec.start == "apart" else 0
     last = -1 - spec.delay if spec.delay else None
@@ -157,15 +145,16 @@ def _compressed(spec: Spec, outcomes: Sequence[Outcome], y: Array, g: Array, v: 
     """Return the trajectory of a compressed run, with or without error feedback."""
     last = slice(spec.H - 1, None, spec.H)  # steps that end with a message
     inputs, compression_error = _round_sums(g, spec.H), np.zeros_like(g)
-    if components.displaces(spec):
+    if components.sends_updates(spec):
         e = _stacked([[trace.e for trace in run.traces] for run in outcomes])
         inputs[:, last] += spec.feedback * e[:, :-1] / spec.gam
         e = e[:, np.arange(spec.T + 1) // spec.H]  # the residual is constant within a round
         return Arrays(y, g, v - e.mean(axis=2), e, inputs=inputs)
     decoded = _stacked([[trace.decompressed for trace in run.traces] for run in outcomes])
     if spec.H == 1:
-        # news: the gradients minus the reference vectors
-        return Arrays(y, g, v, decompressed=decoded, inputs=components.news(spec, g, decoded))
+        return Arrays(
+            y, g, v, decompressed=decoded, inputs=components.innovations(spec, g, decoded)
+        )
     compression_error[:, last] = decoded / spec.gam - inputs[:, last]
     return Arrays(y, g, v, decompressed=g + compression_error, inputs=inputs)
 

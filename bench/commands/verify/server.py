@@ -1,13 +1,12 @@
 """Parameter-server trials: n workers and one server that applies one gradient per step.
 
 The server scales each push by 1/n, so runs use n times the trial's step size. T steps correspond to
-T/n clocks per worker. The server's event log gives the arrival order.
+T/n rounds per worker. The server's event log gives the arrival order.
 
-In SSP regret trials the step size decays with a gradient's index t = clock n + worker, regardless
+In SSP regret trials the step size decays with a gradient's index t = round n + worker, regardless
 of when it arrives. Workers therefore push gam_t g_t, which the server applies unscaled.
 
-A trial is a short run that tests a theorem, here with S seeds and d parameters. A clock is a round
-of one worker, gam is the step size, and y is the model (the view) at which a gradient g was taken.
+Shapes are given for S seeds and d parameters.
 """
 
 from __future__ import annotations
@@ -37,19 +36,13 @@ from mpiddl.variant import Variant
 from theory.dynamics.events import SPEED_MODELS
 from theory.dynamics.views import misplaced
 
-__all__ = ["UNIT", "Falling", "build", "observed", "observed_views"]
+__all__ = ["UNIT", "build"]
 
 UNIT = 5e-4  # seconds per unit of gradient computation time
 
 
-def build(spec: Spec, learnt: Problem, staleness: float, seed: int) -> Run:
-    """Return the run of a trial with a server, on the problem `learnt`.
-
-    Raises
-    ------
-    ConfigurationError
-        If T is not a multiple of the number of workers, or the staleness is 0.
-    """
+def build(spec: Spec, problem: Problem, staleness: float, seed: int) -> Run:
+    """Return the run of a trial with a server."""
     if not staleness:
         raise ConfigurationError(
             "ssp:0 averages a whole round, but a server trial applies one gradient per step: give "
@@ -58,23 +51,23 @@ def build(spec: Spec, learnt: Problem, staleness: float, seed: int) -> Run:
     if spec.T % spec.n:
         raise ConfigurationError(f"{spec.T} steps cannot be divided evenly among {spec.n} workers")
     sync = SSP(int(staleness)) if isfinite(staleness) else ASP()
-    # pace: the workers' speed profile
-    pace, clocks = SPEED_MODELS[spec.speeds](spec.n, seed), spec.T // spec.n
+    durations, rounds = SPEED_MODELS[spec.speeds](spec.n, seed), spec.T // spec.n
     rule = SGD(spec.n * spec.gam)
-    # displaces: workers send model updates, not gradients
-    optimizers = Optimizers(rule, SGD(1)) if components.displaces(spec) else Optimizers(None, rule)
-    channel = components.channel(spec, learnt.layout.size)
+    optimizers = (
+        Optimizers(rule, SGD(1)) if components.sends_updates(spec) else Optimizers(None, rule)
+    )
+    channel = components.channel(spec, problem.layout.size)
     variant = Variant(sync, ParameterServer(servers=1), channel, Whole(), optimizers)
     return Run(
         variant,
-        learnt,
-        clocks,
-        every=clocks,
-        compute=lambda worker, step: UNIT * pace(worker, step),
+        problem,
+        rounds,
+        every=rounds,
+        compute=lambda worker, step: UNIT * durations(worker, step),
     )
 
 
-def observed(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
+def trajectories(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
     """Return the recorded arrays in the server's arrival order.
 
     These are y, g and the decompressed messages (S, T, 1, d), the combined residual (S, T + 1, 1,
@@ -86,13 +79,12 @@ def observed(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
 
 
 def _in_order(run: Outcome) -> tuple[Array, ...]:
-    assert run.event_log is not None  # services: the event log
+    assert run.event_log is not None
     *workers, server = run.traces
     worker, clock, delays = (
         run.event_log[:, FIELDS.index(x)] for x in ("worker", "clock", "delay")
     )
     y, g = (np.stack([getattr(trace, name) for trace in workers]) for name in ("y", "g"))
-    # said: the decompressed gradients
     decoded = np.stack(
         [trace.g if trace.decompressed is None else trace.decompressed for trace in workers]
     )
@@ -106,12 +98,14 @@ def _in_order(run: Outcome) -> tuple[Array, ...]:
     return y[worker, clock], g[worker, clock], decoded[worker, clock], e, x, delays
 
 
-def by_worker(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
+def round_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
     """Return y, g (S, T, n, d) and v (S, T + 1, d) of SSP by rounds, or of EASGD."""
-    return tuple(map(np.stack, zip(*(_by_worker(spec, run) for run in outcomes), strict=True)))
+    return tuple(
+        map(np.stack, zip(*(_round_trajectory(spec, run) for run in outcomes), strict=True))
+    )
 
 
-def _by_worker(spec: Spec, run: Outcome) -> tuple[Array, Array, Array]:
+def _round_trajectory(spec: Spec, run: Outcome) -> tuple[Array, Array, Array]:
     *workers, server = run.traces
     y, g = (np.stack([getattr(trace, name) for trace in workers], axis=1) for name in ("y", "g"))
     assert server.v is not None
@@ -123,22 +117,22 @@ def _by_worker(spec: Spec, run: Outcome) -> tuple[Array, Array, Array]:
     return y, g, (totals + centres) / (spec.n + 1)
 
 
-class Falling(Wrapped):
+class SqrtSchedule(Wrapped):
     """A problem whose gradients are multiplied by first / sqrt(t + 1)."""
 
     def __init__(self, inner: Problem, first: float, workers: int) -> None:
         super().__init__(inner)
-        self.first, self.with_seconds = first, workers
+        self.first, self.senders = first, workers
 
     def batch(self, worker: int, step: int) -> Any:
         """Return the inner batch and the step size of this gradient."""
-        return self.inner.batch(worker, step), _step(self.first, step * self.with_seconds + worker)
+        return self.inner.batch(worker, step), _step(self.first, step * self.senders + worker)
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Compute the gradient of `inner` and multiply it by the step size."""
         inner_batch, factor = batch
         for event, layer in self.inner.gradient(x, inner_batch, out):
-            if event is READY:  # READY: a layer's gradient is final
+            if event is READY:
                 out[self.layout.span(layer)] *= factor
             yield event, layer
 
@@ -147,7 +141,7 @@ def _step(first: float, t: Any) -> Any:
     return first / np.sqrt(t + 1)
 
 
-def observed_views(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, Array, Array, Array]:
+def view_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, Array, Array, Array]:
     """Return y, g (S, T, 1, d), v (S, T + 1, d) in the fixed order, and `misplaced` (S,).
 
     v applies the updates in the order of t. `misplaced` is the largest number of steps for which
@@ -164,11 +158,11 @@ def observed_views(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, Arra
     shape = (len(outcomes), spec.T, -1)
     y, updates = y.reshape(shape), updates.reshape(shape)
     v = np.concatenate((y[:, :1], y[:, :1] - np.cumsum(updates, axis=1)), axis=1)
-    misplaced_steps = np.array([misplaced(_seen(spec, run)) for run in outcomes])
+    misplaced_steps = np.array([misplaced(_visible_updates(spec, run)) for run in outcomes])
     return y[:, :, None], (updates / step_sizes)[:, :, None], v, misplaced_steps
 
 
-def _seen(spec: Spec, run: Outcome) -> Array:
+def _visible_updates(spec: Spec, run: Outcome) -> Array:
     """Return how many updates of each worker every view includes, (T, n)."""
     assert run.event_log is not None
     worker, clock, delay = (run.event_log[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))

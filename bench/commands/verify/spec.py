@@ -1,7 +1,4 @@
-"""The parameters of a trial, as rank 0 sends them to the other ranks.
-
-A trial is a short run on a synthetic problem that tests a theorem.
-"""
+"""The parameters of a trial, as rank 0 sends them to the other ranks."""
 
 from __future__ import annotations
 
@@ -23,7 +20,7 @@ class Spec:
     H: int  # steps per round
     gam: float  # step size
     offset: float | None  # if set, the step size is 1 / (mu (t + offset))
-    sqrt_schedule: float | None  # if set, the step size is falling / sqrt(t + 1)
+    sqrt_schedule: float | None  # if set, the step size is this / sqrt(t + 1)
     mom: float  # momentum
     rule: str  # the optimizer: sgd, signs or clipped
     clip: float  # the norm to which gradients are clipped

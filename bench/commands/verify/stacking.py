@@ -1,4 +1,4 @@
-"""Several trials (test runs of theorems) in one run, for coordinate-wise algorithms.
+"""Several trials in one run, for coordinate-wise algorithms.
 
 A trial's model has about ten entries, so a round costs the same if the models of many trials and
 seeds are concatenated. Each slice then has bitwise the trajectory that it would have alone.
@@ -48,11 +48,11 @@ class Stacked(Wrapped):
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Let each part write its slice of `out`."""
-        yield NEED, 0  # layer 0 of x is about to be read
+        yield NEED, 0
         for (part, span), part_batch in zip(self.parts, batch, strict=True):
             for _ in part.gradient(x[span], part_batch, out[span]):
                 pass
-        yield READY, 0  # its gradient is final
+        yield READY, 0
 
     def loss(self, x: Array) -> float:
         """Return the sum of the losses."""
