@@ -51,16 +51,24 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Protocol
+from typing import TYPE_CHECKING, Any, Literal, Protocol
 
-from bench.harness.jobs import Job, Outcomes
+import numpy as np
+
+from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound
 from bench.perfmodel.cluster import NETWORKS
+from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
+from mpiddl.problems import Problem
 from mpiddl.registry import Registry
 from mpiddl.train import Run
+from mpiddl.variant import Variant
 
-DEFAULT_WORKERS = 8  # default number of workers
+if TYPE_CHECKING:
+    from theory.theorem import Theorem
+
+DEFAULT_WORKERS = 8
 
 
 @dataclass(frozen=True)
@@ -79,7 +87,7 @@ class Budget:
         return range(self.seed, self.seed + self.seeds)
 
     def workers(self, min_ranks: int) -> int:
-        """Return one worker per rank (at most 8 in quick mode), or 8 if `ranks < least`.
+        """Return one worker per rank (at most 8 in quick mode), or 8 if there are too few.
 
         Runs that use only some ranks, such as 8 of 32, execute concurrently.
         """
@@ -91,6 +99,10 @@ class Budget:
         """Return `run` as a job; the first seed also runs under MPI if there are enough ranks."""
         under_mpi = run.problem.seed == self.seed and run.ranks <= self.ranks
         return Job(key, run, traced, under_mpi)
+
+    def by_seed(self, outcomes: Outcomes, *key: Hashable) -> list[Outcome]:
+        """Return the outcomes of the jobs `(*key, seed)`, for every seed."""
+        return [outcomes[*key, seed] for seed in self.all_seeds]
 
     def describe(self, ranks: int) -> str:
         """Describe the seeds of a run on `ranks` ranks, and whether one ran under MPI."""
@@ -115,6 +127,44 @@ class Claim(Protocol):
 claims: Registry[Claim] = Registry("bench.claims", "claim")
 
 
+def every_round(text: str, problem: Problem, rounds: int, **options: Any) -> Run:
+    """Return a run of the variant string `text` with a snapshot after every round."""
+    return Run(Variant.parse(text), problem, rounds, every=1, **options)
+
+
+def gaps(outcome: Outcome) -> Array:
+    """Return f - f* at every snapshot."""
+    return outcome.curve["loss"] - (outcome.job.run.problem.constants.f_star or 0.0)
+
+
+def find_theorem(name: str) -> Theorem:
+    """Return a theorem of the catalogue, which imports SymPy; for rank 0."""
+    from theory.catalogue import THEOREMS
+
+    return THEOREMS[name]
+
+
+def rate_in(theorem: Theorem, symbol: Literal["T", "n"]) -> float:
+    """Return the exponent of `symbol` in the theorem's bound at its tuned step size."""
+    assert theorem.tuned is not None
+    return float(theorem.tuned.rate_T if symbol == "T" else theorem.tuned.rate_n)
+
+
+def delayed_errors(
+    read_at: Array, step_size: float, d: int, sigma2: float, radius: float = 0.0
+) -> Array:
+    """Return the exact E|x_t|^2, (T + 1,), of SGD on |x|^2 / 2 from |x_0| = `radius`.
+
+    Step t applies a gradient that was evaluated at iterate `read_at[t]`.
+    """
+    from theory.dynamics.delayed import second_moments
+    from theory.testbed import Quadratic
+
+    objective = Quadratic(1, d, 1.0, sigma2, 0.0, radius, np.ones(d))
+    moments = second_moments(read_at, np.full(len(read_at), step_size), objective)
+    return np.asarray(moments.squares.sum(axis=1))
+
+
 def check_ratio(
     subject: Subject,
     measured: Sequence[float],
@@ -124,7 +174,7 @@ def check_ratio(
     exact: bool = False,
 ) -> Verdict:
     """Test E[measured] / E[baseline] <= `limit`. The verdict shows that ratio and the limit."""
-    verdict = check_bound(subject, measured, [limit * one for one in baseline], "", exact=exact)
+    verdict = check_bound(subject, measured, [limit * one for one in baseline], exact=exact)
     ratio, low, high = (limit * one for one in (verdict.measured, verdict.low, verdict.high))
     return replace(verdict, predicted=limit, measured=ratio, low=low, high=high)
 

@@ -32,11 +32,7 @@ from mpiddl.stragglers import Constant
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-SCENARIOS = (
-    (1, 5.0),
-    (100, 2.0),
-    (100, 0.2),
-)  # scenarios: link slowdown, compute / all-reduce time
+SCENARIOS = (1, 5.0), (100, 2.0), (100, 0.2)  # link slowdown, compute / all-reduce time
 FAMILIES = 6  # method families run per scenario
 STEPS = 8
 
@@ -75,9 +71,8 @@ class AdvisorIsRight:
             ratios.append(_step_seconds(outcomes, scenario, recommended) / min(times))
             points += zip((one.seconds for one in rivals), times, strict=True)
             if ratios[-1] > 1 + MODEL_ERROR:
-                misses.append(
-                    f"{recommended.short_name}, not {rivals[times.index(min(times))].short_name}"
-                )
+                winner = rivals[times.index(min(times))]
+                misses.append(f"{recommended.short_name}, not {winner.short_name}")
         right = len(SCENARIOS) - len(misses)
         missed = f"; missed: {'; '.join(misses)}" if misses else ""
         reason = (
@@ -92,22 +87,16 @@ class AdvisorIsRight:
 
 @cache
 def _setting(scenario: tuple[int, float], network: Network, seed: int) -> Setting:
-    """Return the workload and cluster of the scenario `scenario`."""
+    """Return the workload and cluster of a scenario."""
     slowdown, compute_ratio = scenario
     link = replace(network, beta=slowdown * network.beta)
     cluster = Cluster("", link, nodes=DEFAULT_WORKERS)
     layout = problem("digits_mlp", DEFAULT_WORKERS, seed).layout
-    layers = [
-        Layer(name, shape, size)
-        for name, shape, size in zip(layout.names, layout.shapes, layout.sizes, strict=True)
-    ]
-    allreduce_seconds = float(
-        allreduce_costs(cluster)["halving_doubling"](np.array(4.0 * layout.size))
-    )
+    layers = map(Layer, layout.names, layout.shapes, layout.sizes)
+    allreduce = allreduce_costs(cluster)["halving_doubling"]
+    allreduce_seconds = float(allreduce(np.array(4.0 * layout.size)))
     workload = Workload("digits_mlp", 16, compute_ratio * allreduce_seconds, tuple(layers))
-    costless = tuple(
-        replace(compressor, encode=0.0, decode=0.0) for compressor in candidate_compressors(layout)
-    )
+    costless = tuple(replace(one, encode=0.0, decode=0.0) for one in candidate_compressors(layout))
     return Setting(workload, cluster, costless, Constant(workload.seconds))
 
 
@@ -121,14 +110,9 @@ def job(scenario: tuple[int, float], method: Method, setting: Setting) -> Job:
     """Return the job for `method`, with the per-layer compute times that the advisor assumes."""
     variant = Variant.parse(f"{method.text} / sgd:0.01")
     task = problem("digits_mlp", DEFAULT_WORKERS, 0, dtype="float32")
-    run = Run(
-        variant,
-        task,
-        _rounds(method),
-        every=_rounds(method),
-        compute=setting.workload.seconds,
-        shares=tuple(one.work for one in setting.workload.layers),
-    )
+    rounds, workload = _rounds(method), setting.workload
+    work = tuple(layer.work for layer in workload.layers)
+    run = Run(variant, task, rounds, every=rounds, compute=workload.seconds, shares=work)
     return Job(("advisor_is_right", scenario, method.text), run, network=setting.cluster.link)
 
 

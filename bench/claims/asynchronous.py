@@ -18,7 +18,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, delayed_errors, find_theorem
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_attained, check_bound, require_control_fails
 from bench.output.series import Series, line, mean_line
@@ -79,7 +79,7 @@ class DelayNoise:
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the mean of |x_t|^2 with its exact value for each seed."""
         n = self.workers
-        runs = [outcomes["asynchronous", "random", n, seed] for seed in budget.all_seeds]
+        runs = budget.by_seed(outcomes, "asynchronous", "random", n)
         expected = [self.exact(delays(run)) for run in runs]
         observed = [squared_norms(run) for run in runs]
         longest = max(int(delays(run).max()) for run in runs)
@@ -98,15 +98,9 @@ class DelayNoise:
 
     def exact(self, recorded: Ints) -> Array:
         """Return E|x_t|^2 before every push, given its delay, (T,)."""
-        from theory.dynamics.delayed import second_moments
-        from theory.testbed import Quadratic
-
         steps = np.arange(recorded.size)
         read_at = steps - np.minimum(steps, (self.believed * recorded).astype(np.int64))
-        objective = Quadratic(1, DIM, 1.0, 1.0, 0.0, RADIUS, np.ones(DIM))
-        moments = second_moments(read_at, np.full(read_at.size, STEP_SIZE), objective)
-        total: Array = moments.squares[:-1].sum(axis=1)
-        return total
+        return delayed_errors(read_at, STEP_SIZE, DIM, 1.0, RADIUS)[:-1]
 
 
 @dataclass(frozen=True)
@@ -129,25 +123,15 @@ class DelayBound:
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the mean of |grad f(x_t)|^2 with both bounds."""
-        from theory.catalogue import THEOREMS
-
         n = self.workers
-        runs = [outcomes["asynchronous", "even", n, seed] for seed in budget.all_seeds]
+        runs = budget.by_seed(outcomes, "asynchronous", "even", n)
         observed, stats = [squared_norms(run) for run in runs], Delays.of(delays(runs[0]))
-        symbols = {
-            "T": ROUNDS * n,
-            "gam": STEP_SIZE,
-            "L": 1.0,
-            "sigma2": 1.0,
-            "Delta": RADIUS**2 / 2,
-        }
+        symbols = dict(T=ROUNDS * n, gam=STEP_SIZE, L=1.0, sigma2=1.0, Delta=RADIUS**2 / 2)
         delay_terms = {"taumax": stats.longest, "tauC": stats.concurrency, "tauavg": stats.mean}
-        limit = THEOREMS[self.subject.theorem].at(**symbols, **delay_terms)
-        delay_free = THEOREMS["bsp-nonconvex"].at(n=1, **symbols)
-        main, control = (
-            check_bound(self.subject, [one.mean() for one in observed], [value] * len(observed), "")
-            for value in (limit, delay_free)
-        )
+        limit = find_theorem(self.subject.theorem).at(**symbols, **delay_terms)
+        delay_free = find_theorem("bsp-nonconvex").at(n=1, **symbols)
+        means = [one.mean() for one in observed]
+        main, control = (check_bound(self.subject, means, value) for value in (limit, delay_free))
         reason = (
             f"mean |grad f|^2 / bound; ratio to the delay-free bound {control.measured:.2f}; "
             f"n = {n}, delay {stats.longest}, {budget.seeds} seeds, simulated"

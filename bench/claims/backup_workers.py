@@ -21,7 +21,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, delayed_errors, every_round
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import (
     Subject,
@@ -37,8 +37,6 @@ from mpiddl.comm.simulated import Network
 from mpiddl.problems.quadratic import iso
 from mpiddl.runtime.record import Curve
 from mpiddl.stragglers import parse
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, BACKUPS, SLOWDOWN = 5, 1, 10.0
 DIM, ITEMSIZE, STEP_SIZE = 400, 8, 0.2
@@ -65,7 +63,7 @@ class BackupWorkers:
         for seed in budget.all_seeds:
             stragglers = parse(f"slow:{seconds!r},worker={WORKERS - 1},factor={SLOWDOWN}", seed)
             problem = iso(WORKERS, seed, d=DIM, radius=0.0)
-            run = Run(Variant.parse(text), problem, ROUNDS, every=1, compute=stragglers)
+            run = every_round(text, problem, ROUNDS, compute=stragglers)
             jobs.append(Job(("backup_workers", self.backups, seed), run, network=budget.network))
         return jobs
 
@@ -73,16 +71,11 @@ class BackupWorkers:
         """Check time and error, and return the worse verdict."""
         runs = [outcomes["backup_workers", self.backups, seed].curve for seed in budget.all_seeds]
         round_times = [float(np.diff(run["seconds"])[1:].mean()) for run in runs]
-        time_verdict = check_equal(
-            self.subject,
-            1.0,
-            [one / _round_seconds(budget.network) for one in round_times],
-            "",
-            TOLERANCE,
-        )
+        ratios = [seconds / _round_seconds(budget.network) for seconds in round_times]
+        time_verdict = check_equal(self.subject, 1.0, ratios, "", TOLERANCE)
         noise = [run["distance2"][BURN_IN:].mean() for run in runs]
         few, full = (
-            check_attained(self.subject, noise, [exact(n)[BURN_IN:].mean()] * len(noise), "")
+            check_attained(self.subject, noise, exact(n)[BURN_IN:].mean())
             for n in (WORKERS - BACKUPS, WORKERS)
         )
         reason = (
@@ -135,13 +128,7 @@ def _round_seconds(network: Network) -> float:
 
 def exact(workers: int) -> Array:
     """Return E|x_t|^2 after t rounds with this number of workers, (T + 1,)."""
-    from theory.dynamics.delayed import second_moments
-    from theory.testbed import Quadratic
-
-    objective = Quadratic(1, DIM, 1.0, 1.0 / workers, 0.0, 0.0, np.ones(DIM))
-    moments = second_moments(np.arange(ROUNDS), np.full(ROUNDS, STEP_SIZE), objective)
-    total: Array = moments.squares.sum(axis=1)
-    return total
+    return delayed_errors(np.arange(ROUNDS), STEP_SIZE, DIM, 1.0 / workers)
 
 
 claims.register("backup_workers")(BackupWorkers())

@@ -16,13 +16,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, every_round
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import prediction_plot
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run
 from mpiddl.variant import Variant
 
 if TYPE_CHECKING:
@@ -58,16 +57,11 @@ class CollectiveCost:
         """Return one run per exchange."""
         n = budget.workers(MIN_WORKERS)
         problem = iso(n, budget.seed, d=_vector_length(n))
-        return [
-            replace(
-                budget.job(
-                    ("collective_cost", text),
-                    Run(Variant.parse(f"bsp / {text} / whole / sgd:0.1"), problem, ROUNDS, every=1),
-                ),
-                network=budget.network,
-            )
-            for text in exchanges()
-        ]
+        jobs = []
+        for text in exchanges():
+            run = every_round(f"bsp / {text} / whole / sgd:0.1", problem, ROUNDS)
+            jobs.append(replace(budget.job(("collective_cost", text), run), network=budget.network))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the exchanges whose cost matches the formula."""

@@ -21,7 +21,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, every_round, find_theorem
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import (
     Decision,
@@ -36,8 +36,6 @@ from bench.harness.wrappers import PureAveraging
 from bench.output.series import Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, GRAPH, GAMMA, LEVELS, ENTRIES, ROUNDS = 4, "ring", 0.28, 16, 100, 60
 TOLERANCE = 0.01  # relative, of the contraction per round
@@ -65,7 +63,7 @@ class CompressedGossip:
         return [
             budget.job(
                 ("few_words", channel, seed),
-                Run(Variant.parse(VARIANT.format(channel)), _problem(seed), ROUNDS, every=1),
+                every_round(VARIANT.format(channel), _problem(seed), ROUNDS),
             )
             for channel in dict.fromkeys((self.with_reference, self.without_reference))
             for seed in budget.all_seeds
@@ -76,21 +74,16 @@ class CompressedGossip:
         from theory.mixing import lam
 
         names = self.with_reference, self.without_reference
-        distances = [
-            [
-                np.sqrt(outcomes["few_words", channel, seed].curve["consensus2"])
-                for seed in budget.all_seeds
-            ]
-            for channel in names
-        ]
+        groups = [budget.by_seed(outcomes, "few_words", channel) for channel in names]
+        distances = [[np.sqrt(run.curve["consensus2"]) for run in runs] for runs in groups]
         limits = np.array([limit(seed) for seed in budget.all_seeds])
         main, control = (
-            check_bound(self.subject, [run[-1] for run in runs], limits[:, -1], "")
+            check_bound(self.subject, [run[-1] for run in runs], limits[:, -1])
             for runs in distances
         )
         half, exact = ROUNDS // 2, lam(f"{GRAPH},gamma={GAMMA}", WORKERS)
         rates = [(run[-1] / run[-1 - half]) ** (1 / half) for run in distances[0]]
-        verdict = check_close(self.subject, rates, [exact] * len(rates), "", TOLERANCE)
+        verdict = check_close(self.subject, rates, exact, "", TOLERANCE)
         if (bounded := require_control_fails(main, control)).outcome is not Decision.HOLDS:
             verdict = worst([verdict, bounded])
         reason = (
@@ -112,7 +105,6 @@ class CompressedGossip:
 
 def limit(seed: int) -> Array:
     """Return the bound after 1, 2, .. rounds; the initial reference is x0."""
-    from theory.catalogue import THEOREMS
     from theory.dynamics.compressor_constants import error_constants
     from theory.dynamics.graph_constants import compressed_gossip_constants
 
@@ -122,7 +114,7 @@ def limit(seed: int) -> Array:
     symbols["delta"] = 1 / (1 + error_constants("qsgd", LEVELS, ENTRIES)["omega"])
     symbols["C0"] = float(np.sqrt(((offsets - offsets.mean(axis=0)) ** 2).sum() / WORKERS))
     symbols["B0"] = float(np.sqrt((offsets**2).sum() / WORKERS))
-    return np.array([THEOREMS["choco"].at(T=T, **symbols) for T in range(1, ROUNDS + 1)])
+    return np.array([find_theorem("choco").at(T=T, **symbols) for T in range(1, ROUNDS + 1)])
 
 
 claims.register("few_words")(CompressedGossip())

@@ -16,20 +16,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import product
 from math import inf, isfinite
 from typing import Any, ClassVar
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, every_round, find_theorem
 from bench.claims.critical_staleness import problem, tuned_step_size
 from bench.harness.critical import SEEDS, Grid, Point
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 RATIOS = (1, 2, 4, 8, 20)  # compression ratios d/k
 ROUNDS, BURN_IN = 64, 32
-GRID, QUICK_GRID = Grid((2, 4), (0.1, 0.5)), Grid((2,), (0.1,))
+GRIDS = Grid((2, 4), (0.1, 0.5)), Grid((2,), (0.1,))  # by default and in quick mode
 VARIANT = "bsp / allreduce / ef+randk:{} / whole / sgd:{}>sgd:1"
 
 
@@ -46,24 +45,17 @@ class CriticalDensity:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one simulated run per (n, sigma2), density and seed."""
-        return [
-            Job(
-                ("critical_density", n, sigma2, ratio, seed),
-                Run(
-                    Variant.parse(VARIANT.format(1 / ratio, tuned_step_size(n, sigma2))),
-                    problem(n, seed, sigma2),
-                    ROUNDS,
-                    every=1,
-                ),
-            )
-            for n, sigma2 in _grid(budget).points
-            for ratio in RATIOS
-            for seed in budget.all_seeds[:SEEDS]
-        ]
+        jobs = []
+        for (n, sigma2), ratio in product(GRIDS[budget.quick].points, RATIOS):
+            text = VARIANT.format(1 / ratio, tuned_step_size(n, sigma2))
+            for seed in budget.all_seeds[:SEEDS]:
+                run = every_round(text, problem(n, seed, sigma2), ROUNDS)
+                jobs.append(Job(("critical_density", n, sigma2, ratio, seed), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the critical density at every (n, sigma2)."""
-        grid = _grid(budget)
+        grid = GRIDS[budget.quick]
         points = {("", *at): self.point(outcomes, budget, *at) for at in grid.points}
         return grid.judge(self.subject, points, "Density", "1 / density")
 
@@ -79,11 +71,6 @@ class CriticalDensity:
         return Point(n, RATIOS, errors, bounds, exact)
 
 
-def _grid(budget: Budget) -> Grid:
-    """Return the grid of n and sigma2."""
-    return QUICK_GRID if budget.quick else GRID
-
-
 def error(run: Any) -> float:
     """Return the mean of |x_t|^2 over t = BURN_IN .. ROUNDS - 1."""
     result = float(run.curve["distance2"][BURN_IN:ROUNDS].mean())
@@ -92,16 +79,14 @@ def error(run: Any) -> float:
 
 def predicted(n: int, sigma2: float, density: float) -> tuple[float, float]:
     """Return the bound (inf where it does not apply) and the exact error."""
-    from theory.catalogue import THEOREMS
     from theory.exact.noise import random_mask_distances
 
-    theorem, step_size = THEOREMS["ef-sgd-nonconvex"], tuned_step_size(n, sigma2)
+    theorem, step_size = find_theorem("ef-sgd-nonconvex"), tuned_step_size(n, sigma2)
     symbols = {"n": n, "T": ROUNDS, "gam": step_size, "L": 1.0, "sigma2": sigma2, "zeta2": 0.0}
     symbols |= {"Delta": 0.0, "delta": density}
     limit = inf if theorem.violated_conditions(**symbols) else theorem.at(**symbols)
-    return limit, float(
-        random_mask_distances(n, density, step_size, sigma2, ROUNDS)[BURN_IN:ROUNDS].mean()
-    )
+    errors = random_mask_distances(n, density, step_size, sigma2, ROUNDS)
+    return limit, float(errors[BURN_IN:ROUNDS].mean())
 
 
 claims.register("critical_density")(CriticalDensity())

@@ -18,11 +18,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
+from itertools import product
 from typing import Any, ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, find_theorem
 from bench.harness.critical import SEEDS, Grid, Point
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict
@@ -36,7 +37,7 @@ from mpiddl.variant import Variant
 STEP_SIZE, CURVATURE_SPREAD = 0.1, 1 / 3
 PERIODS = (1, 2, 4, 8, 16, 32)
 STEPS, SNAPSHOT_STEPS = 64, 32  # total steps, and steps between snapshots, for every H
-GRID, QUICK_GRID = Grid((2, 6, 16), (0.5, 5.0, 50.0)), Grid((2, 8), (5.0,))
+GRIDS = Grid((2, 6, 16), (0.5, 5.0, 50.0)), Grid((2, 8), (5.0,))  # by default and in quick mode
 KINDS = ("alike", "unlike")
 _LABELS = {"alike": "iid", "unlike": "non-iid"}
 DIM = {"alike": 10, "unlike": 2000}  # small d: much noise per entry; large d: a precise mean
@@ -48,9 +49,8 @@ def problem(kind: str, n: int, seed: int, sigma2: float) -> Problem:
     """Return the problem, started at its minimum."""
     if kind == "alike":
         return AtMinimum(Softplus(n, seed, sigma2=sigma2, d=DIM[kind]))
-    return UnequalCurvature(
-        iso(n, seed, sigma2=sigma2, d=DIM[kind], zeta2=1.0, radius=0.0), CURVATURE_SPREAD
-    )
+    quadratic = iso(n, seed, sigma2=sigma2, d=DIM[kind], zeta2=1.0, radius=0.0)
+    return UnequalCurvature(quadratic, CURVATURE_SPREAD)
 
 
 @dataclass(frozen=True)
@@ -67,25 +67,17 @@ class CriticalPeriod:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one simulated run per problem, (n, sigma2), H and seed."""
-        return [
-            Job(
-                ("critical_period", kind, n, sigma2, H, seed),
-                Run(
-                    Variant.parse(VARIANT.format(H, STEP_SIZE)),
-                    problem(kind, n, seed, sigma2),
-                    STEPS // H,
-                    every=SNAPSHOT_STEPS // H,
-                ),
-            )
-            for kind in KINDS
-            for n, sigma2 in _grid(budget).points
-            for H in dict.fromkeys(self.periods)
-            for seed in budget.all_seeds[:SEEDS]
-        ]
+        jobs, periods = [], dict.fromkeys(self.periods)
+        for kind, (n, sigma2), H in product(KINDS, GRIDS[budget.quick].points, periods):
+            variant = Variant.parse(VARIANT.format(H, STEP_SIZE))
+            for seed in budget.all_seeds[:SEEDS]:
+                run = Run(variant, problem(kind, n, seed, sigma2), STEPS // H, SNAPSHOT_STEPS // H)
+                jobs.append(Job(("critical_period", kind, n, sigma2, H, seed), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the critical period at every (n, sigma2) of both problems."""
-        grid = _grid(budget)
+        grid = GRIDS[budget.quick]
         points = {
             (_LABELS[kind], *at): self.point(outcomes, budget, kind, *at)
             for kind in KINDS
@@ -95,11 +87,9 @@ class CriticalPeriod:
 
     def point(self, outcomes: Outcomes, budget: Budget, kind: str, n: int, sigma2: float) -> Point:
         """Return the measured and predicted errors at one (n, sigma2)."""
+        key = "critical_period", kind, n, sigma2
         errors = [
-            [
-                error(kind, outcomes["critical_period", kind, n, sigma2, H, seed])
-                for H in self.periods
-            ]
+            [error(kind, outcomes[*key, H, seed]) for H in self.periods]
             for seed in budget.all_seeds[:SEEDS]
         ]
         assumed = [max(1, round(self.counted * H)) for H in PERIODS]
@@ -107,11 +97,6 @@ class CriticalPeriod:
             return Point(n, PERIODS, errors, [_iid_bound(n, sigma2, H) for H in assumed])
         bounds, exact = zip(*(_non_iid_prediction(n, sigma2, H) for H in assumed), strict=True)
         return Point(n, PERIODS, errors, bounds, exact)
-
-
-def _grid(budget: Budget) -> Grid:
-    """Return the grid of n and sigma2."""
-    return QUICK_GRID if budget.quick else GRID
 
 
 def error(kind: str, run: Any) -> float:
@@ -124,22 +109,19 @@ def error(kind: str, run: Any) -> float:
 
 def _iid_bound(n: int, sigma2: float, H: int) -> float:
     """Return the bound for homogeneous workers."""
-    from theory.catalogue import THEOREMS
-
     L = Softplus(n, 0).constants.L or 0.0
     symbols = {"n": n, "T": STEPS, "gam": STEP_SIZE, "L": L, "sigma2": sigma2, "R2": 0.0}
-    return THEOREMS["local-sgd-convex-iid"].at(H=H, **symbols)
+    return find_theorem("local-sgd-convex-iid").at(H=H, **symbols)
 
 
 def _non_iid_prediction(n: int, sigma2: float, H: int) -> tuple[float, float]:
     """Return the bound and the exact error for heterogeneous workers."""
-    from theory.catalogue import THEOREMS
     from theory.exact.bias import HeterogeneousCurvature as Exact
 
     analysis = Exact(n, CURVATURE_SPREAD, 1.0, sigma2)
     mean, variance = analysis.moments(H, STEPS, STEP_SIZE)
     zeta2 = analysis.heterogeneity(mean, variance)
-    bound = THEOREMS["local-sgd-nonconvex"].at(
+    bound = find_theorem("local-sgd-nonconvex").at(
         n=n, T=STEPS, H=H, gam=STEP_SIZE, L=analysis.L, sigma2=sigma2, zeta2=zeta2, Delta=0.0
     )
     return bound, float((mean**2 + variance)[SNAPSHOT_STEPS::SNAPSHOT_STEPS].mean())

@@ -18,24 +18,23 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
+from itertools import product
 from math import inf, isfinite, sqrt
 from typing import Any, ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, delayed_errors, every_round, find_theorem
 from bench.harness.critical import SEEDS, Grid, Point
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict
 from mpiddl.problems import Problem
 from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 STALENESS = (0, 1, 2, 4, 8, 16)
 UPDATES, BURN_IN, DIM = 48, 24, 1000
 HORIZON, DELTA = 2048, 0.5  # the rounds and the f(x0) - f* for which the step size is tuned
-GRID, QUICK_GRID = Grid((2, 6, 16), (0.1, 1.0, 10.0)), Grid((2, 8), (1.0,))
+GRIDS = Grid((2, 6, 16), (0.1, 1.0, 10.0)), Grid((2, 8), (1.0,))  # by default and in quick mode
 VARIANT = "ssp:{} / allreduce:naive / identity / whole / sgd:{}"
 
 
@@ -63,24 +62,17 @@ class CriticalStaleness:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one simulated run per (n, sigma2), s and seed."""
-        return [
-            Job(
-                ("critical_staleness", n, sigma2, s, seed),
-                Run(
-                    Variant.parse(VARIANT.format(s, tuned_step_size(n, sigma2))),
-                    problem(n, seed, sigma2),
-                    UPDATES + s,
-                    every=1,
-                ),
-            )
-            for n, sigma2 in _grid(budget).points
-            for s in STALENESS
-            for seed in budget.all_seeds[:SEEDS]
-        ]
+        jobs = []
+        for (n, sigma2), s in product(GRIDS[budget.quick].points, STALENESS):
+            text = VARIANT.format(s, tuned_step_size(n, sigma2))
+            for seed in budget.all_seeds[:SEEDS]:
+                run = every_round(text, problem(n, seed, sigma2), UPDATES + s)
+                jobs.append(Job(("critical_staleness", n, sigma2, s, seed), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the critical staleness at every (n, sigma2)."""
-        grid = _grid(budget)
+        grid = GRIDS[budget.quick]
         points = {("", *at): self.point(outcomes, budget, *at) for at in grid.points}
         return grid.judge(self.subject, points, "Delay", "s in rounds", log_y=False)
 
@@ -96,11 +88,6 @@ class CriticalStaleness:
         return Point(n, STALENESS, errors, bounds, [exact(step_size, noise, s) for s in assumed])
 
 
-def _grid(budget: Budget) -> Grid:
-    """Return the grid of n and sigma2."""
-    return QUICK_GRID if budget.quick else GRID
-
-
 def error(run: Any, s: int) -> float:
     """Return the mean of |x_t|^2 over t = BURN_IN .. UPDATES - 1; x_t is reached in round t + s."""
     result = float(run.curve["distance2"][BURN_IN + s : UPDATES + s].mean())
@@ -109,31 +96,17 @@ def error(run: Any, s: int) -> float:
 
 def limit(step_size: float, noise: float, s: int) -> float:
     """Return the bound on the mean of |x_t|^2, inf where it does not apply."""
-    from theory.catalogue import THEOREMS
-
-    theorem = THEOREMS["asgd-nonconvex"]
+    theorem = find_theorem("asgd-nonconvex")
     delay_terms = dict.fromkeys(("taumax", "tauC", "tauavg"), s)
-    symbols = {
-        "T": UPDATES,
-        "gam": step_size,
-        "L": 1.0,
-        "sigma2": noise,
-        "Delta": 0.0,
-        **delay_terms,
-    }
+    symbols = dict(T=UPDATES, gam=step_size, L=1.0, sigma2=noise, Delta=0.0, **delay_terms)
     return inf if theorem.violated_conditions(**symbols) else theorem.at(**symbols)
 
 
 @cache
 def exact(step_size: float, noise: float, s: int) -> float:
     """Return the mean of E|x_t|^2 over t = BURN_IN .. UPDATES - 1."""
-    from theory.dynamics.delayed import second_moments
-    from theory.testbed import Quadratic
-
     read_at = np.maximum(np.arange(UPDATES) - s, 0)
-    objective = Quadratic(1, 1, 1.0, noise, 0.0, 0.0, np.ones(1))
-    squares = second_moments(read_at, np.full(UPDATES, step_size), objective).squares.sum(axis=1)
-    return float(squares[BURN_IN:UPDATES].mean())
+    return float(delayed_errors(read_at, step_size, 1, noise)[BURN_IN:UPDATES].mean())
 
 
 claims.register("critical_staleness")(CriticalStaleness())

@@ -17,13 +17,11 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, every_round, find_theorem
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
 from bench.output.series import Series, line
 from mpiddl.problems.heta import Quadratics, heta
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, ROUNDS, STEP_SIZE, DENSITY = 4, 300, 0.1, 0.2
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
@@ -48,45 +46,30 @@ class Difference:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per compressor."""
-        return [
-            budget.job(
-                ("difference", channel),
-                Run(
-                    Variant.parse(VARIANT.format(channel, STEP_SIZE)),
-                    _problem(budget.seed),
-                    ROUNDS,
-                    every=1,
-                ),
-            )
-            for channel in dict.fromkeys(
-                (self.with_reference, self.without_reference, ERROR_FEEDBACK)
-            )
-        ]
+        problem, jobs = _problem(budget.seed), []
+        for channel in dict.fromkeys((self.with_reference, self.without_reference, ERROR_FEEDBACK)):
+            run = every_round(VARIANT.format(channel, STEP_SIZE), problem, ROUNDS)
+            jobs.append(budget.job(("difference", channel), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check that EF21 meets the bound and plain top-k violates it."""
-        from theory.catalogue import THEOREMS
-
         problem = _problem(budget.seed)
         x, constants = problem.start(), problem.constants
         initial_norms2 = [float(np.sum(problem.full_gradient(x, i) ** 2)) for i in range(WORKERS)]
-        symbols = {
-            "gam": STEP_SIZE,
-            "L": constants.L or 0.0,
-            "Ltil": constants.L or 0.0,
-            "delta": DENSITY,
-        }
+        L = constants.L or 0.0
+        symbols = {"gam": STEP_SIZE, "L": L, "Ltil": L, "delta": DENSITY}
         # After the first message, starting from zero reference vectors.
         symbols["G0"] = (1 - DENSITY) * sum(initial_norms2) / WORKERS
         symbols["Delta"] = problem.loss(x) - (constants.f_star or 0.0)
-        theorem = THEOREMS[self.subject.theorem]
+        theorem = find_theorem(self.subject.theorem)
         limit = theorem.at(T=ROUNDS, **symbols)
         runs = {
             channel: outcomes["difference", channel].curve["grad_norm2"]
             for channel in (self.with_reference, self.without_reference, ERROR_FEEDBACK)
         }
         main, control = (
-            check_bound(self.subject, [runs[channel][:-1].mean()], [limit], "", exact=True)
+            check_bound(self.subject, [runs[channel][:-1].mean()], [limit], exact=True)
             for channel in (self.with_reference, self.without_reference)
         )
         reason = (

@@ -21,16 +21,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from itertools import product
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, every_round, find_theorem
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
 from bench.output.series import Series, line, mean_line
 from mpiddl.problems.heta import Quadratics, bez
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 ROUNDS, SIGMA2 = 200, 0.1
 THEOREM = "ef-sgd-nonconvex"
@@ -68,33 +67,21 @@ class ErrorFeedback:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return two runs per seed."""
-        return [
-            budget.job(
-                ("error_feedback", channel, seed),
-                Run(
-                    Variant.parse(VARIANT.format(channel, self.step_size)),
-                    self.problem(seed),
-                    ROUNDS,
-                    every=1,
-                ),
-                traced=True,
-            )
-            for channel in dict.fromkeys(self.channels)
-            for seed in budget.all_seeds
-        ]
+        jobs = []
+        for channel, seed in product(dict.fromkeys(self.channels), budget.all_seeds):
+            run = every_round(VARIANT.format(channel, self.step_size), self.problem(seed), ROUNDS)
+            jobs.append(budget.job(("error_feedback", channel, seed), run, traced=True))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check that the bound holds with error feedback and is violated without."""
         runs, without_feedback = (
-            [outcomes["error_feedback", channel, seed] for seed in budget.all_seeds]
-            for channel in self.channels
+            budget.by_seed(outcomes, "error_feedback", channel) for channel in self.channels
         )
         limits, workers = [self.limit(run) for run in runs], runs[0].job.run.problem.workers
         main, control = (
-            check_bound(
-                self.subject, [run.curve["grad_norm2"][:-1].mean() for run in group], limits, ""
-            )
-            for group in (runs, without_feedback)
+            check_bound(self.subject, [one.curve["grad_norm2"][:-1].mean() for one in some], limits)
+            for some in (runs, without_feedback)
         )
         reason = (
             f"|grad f|^2 / bound; {control.measured:.2g} without error feedback; n = {workers}, "
@@ -106,23 +93,15 @@ class ErrorFeedback:
             mean_line("without", rounds, [run.curve["grad_norm2"] for run in without_feedback]),
             line("bound on the mean", rounds, sum(limits) / len(limits), "bound"),
         )
-        return replace(require_control_fails(main, control), reason=reason).with_plots(
-            Series(
-                f"{self.without_feedback} with and without error feedback",
-                "round",
-                "|grad f|^2",
-                lines,
-                log_y=True,
-            )
-        )
+        title = f"{self.without_feedback} with and without error feedback"
+        plot = Series(title, "round", "|grad f|^2", lines, log_y=True)
+        return replace(require_control_fails(main, control), reason=reason).with_plots(plot)
 
     def limit(self, run: Outcome) -> float:
         """Return the error-feedback bound, using the largest zeta2 along the trajectory."""
-        from theory.catalogue import THEOREMS
-
         problem = self.problem(0)
         curvatures = np.linalg.eigvalsh(problem.matrices.mean(axis=0))  # of f; smaller than of f_i
-        return THEOREMS[THEOREM].at(
+        return find_theorem(THEOREM).at(
             n=problem.workers,
             T=ROUNDS,
             gam=self.step_size,

@@ -17,9 +17,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import product
 from typing import Any, ClassVar
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, every_round, find_theorem, rate_in
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_exponent
 from bench.output.series import Series, line, mean_line
@@ -64,42 +65,28 @@ class Tuned:
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per T and seed."""
         n = self.workers
-        return [
-            budget.job(
-                ("tuned", self.compressor, self.power, T, seed),
-                Run(
-                    Variant.parse(VARIANT.format(self.compressor, self.step_size_for(T))),
-                    iso(n, seed, d=100, sigma2=self.sigma2),
-                    T,
-                    every=1,
-                ),
-            )
-            for T in self.lengths
-            for seed in budget.all_seeds
-        ]
+        jobs = []
+        for T, seed in product(self.lengths, budget.all_seeds):
+            text = VARIANT.format(self.compressor, self.step_size_for(T))
+            run = every_round(text, iso(n, seed, d=100, sigma2=self.sigma2), T)
+            jobs.append(budget.job(("tuned", self.compressor, self.power, T, seed), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the slope of the mean suboptimality against T."""
-        from theory.catalogue import THEOREMS
-
-        theorem, n = THEOREMS[self.subject.theorem], self.workers
-        assert theorem.tuned is not None
+        theorem, n = find_theorem(self.subject.theorem), self.workers
         symbols = {"n": n, "L": 1.0, "R2": 1.0, "sigma2": self.sigma2}
         symbols |= {"zeta2": 0.0, "delta": DENSITY}
         limits = [theorem.at(T=T, gam=self.step_size_for(T), **symbols) for T in self.lengths]
+        key = "tuned", self.compressor, self.power
         gaps = [
-            [
-                outcomes["tuned", self.compressor, self.power, T, seed].curve["loss"][:-1].mean()
-                for T in self.lengths
-            ]
+            [outcomes[*key, T, seed].curve["loss"][:-1].mean() for T in self.lengths]
             for seed in budget.all_seeds
         ]
         reason = (
             f"slope over T = {self.lengths[0]} .. {self.lengths[-1]}, n = {n}, {budget.describe(n)}"
         )
-        verdict = check_exponent(
-            self.subject, self.lengths, gaps, float(theorem.tuned.rate_T), reason
-        )
+        verdict = check_exponent(self.subject, self.lengths, gaps, rate_in(theorem, "T"), reason)
         lines = (
             mean_line("measured", self.lengths, gaps),
             line(theorem.name, self.lengths, limits, "bound"),
@@ -133,17 +120,12 @@ class Decreasing:
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the slope of the error against T along each run."""
-        from theory.catalogue import THEOREMS
-
-        theorem, n = THEOREMS[self.subject.theorem], self.workers
-        assert theorem.tuned is not None
+        theorem, n = find_theorem(self.subject.theorem), self.workers
         errors = [self.errors(outcomes["decreasing", self.rate, s].curve) for s in budget.all_seeds]
         limits = [theorem.at(n=n, T=T, L=1, mu=1, R2=1, sigma2=1, a=1) for T in T_DECREASING]
         where = f"T = {T_DECREASING[0]} .. {T_DECREASING[-1]}"
         reason = f"slope over {where}, n = {n}, {budget.describe(n)}"
-        verdict = check_exponent(
-            self.subject, T_DECREASING, errors, float(theorem.tuned.rate_T), reason
-        )
+        verdict = check_exponent(self.subject, T_DECREASING, errors, rate_in(theorem, "T"), reason)
         lines = (
             mean_line("measured", T_DECREASING, errors),
             line(theorem.name, T_DECREASING, limits, "theory"),

@@ -14,14 +14,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, every_round
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import Series, line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 MIN_WORKERS = 2
 ENTRIES, ITEMSIZE, HIDDEN_FRACTION = 4000, 8, 0.2
@@ -43,20 +41,12 @@ class FreeDensity:
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per density; simulated."""
         n = budget.workers(MIN_WORKERS)
-        return [
-            Job(
-                ("free_density", density),
-                Run(
-                    Variant.parse(f"ssp:1 / allreduce / ef+topk:{density} / whole / sgd:0.1"),
-                    iso(n, budget.seed, d=ENTRIES),
-                    ROUNDS,
-                    every=1,
-                    compute=_gradient_seconds(budget),
-                ),
-                network=budget.network,
-            )
-            for density in DENSITIES
-        ]
+        problem, jobs = iso(n, budget.seed, d=ENTRIES), []
+        for density in DENSITIES:
+            text = f"ssp:1 / allreduce / ef+topk:{density} / whole / sgd:0.1"
+            run = every_round(text, problem, ROUNDS, compute=_gradient_seconds(budget))
+            jobs.append(Job(("free_density", density), run, network=budget.network))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the densities at which communication is hidden or exposed as predicted."""
@@ -78,18 +68,12 @@ class FreeDensity:
             f"densities (of {len(right)}) hidden or exposed as predicted; threshold {cutoff:.3g}; "
             f"tolerance {TOLERANCE:g}; n = {n}, simulated"
         )
-        return check_equal(self.subject, len(right), [sum(right)], reason).with_plots(
-            Series(
-                "Time per round",
-                "density",
-                "round time / gradient time",
-                (
-                    line("simulated", DENSITIES, [time / compute for time in times]),
-                    line("threshold", [cutoff, cutoff], [1, max(times) / compute], "theory"),
-                ),
-                log_x=True,
-            )
+        lines = (
+            line("simulated", DENSITIES, [time / compute for time in times]),
+            line("threshold", [cutoff, cutoff], [1, max(times) / compute], "theory"),
         )
+        plot = Series("Time per round", "density", "round time / gradient time", lines, log_x=True)
+        return check_equal(self.subject, len(right), [sum(right)], reason).with_plots(plot)
 
 
 def _gradient_seconds(budget: Budget) -> float:

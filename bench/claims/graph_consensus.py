@@ -16,11 +16,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import product
 from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, every_round, find_theorem
 from bench.claims.spectral_gap import GRAPHS, SpectralGap, cycle, cycle_lam
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
@@ -28,8 +29,6 @@ from bench.harness.wrappers import Wrapped
 from bench.output.series import Line, Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, ROUNDS, STEP_SIZE, SIGMA2, ZETA2 = 8, 60, 0.02, 0.01, 1.0
 ORDERS = ("atc", "cta")
@@ -75,45 +74,26 @@ class GraphConsensus:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per order and seed, and one per graph, simulated."""
-        noisy = [
-            budget.job(
-                ("graph_consensus", self.graph, order, seed),
-                Run(
-                    Variant.parse(VARIANT.format(f"{self.graph},order={order}", STEP_SIZE)),
-                    iso(WORKERS, seed, sigma2=SIGMA2, zeta2=ZETA2),
-                    ROUNDS,
-                    every=1,
-                ),
-            )
-            for order in ORDERS
-            for seed in budget.all_seeds
-        ]
-        variants = {
-            graph: Variant.parse(VARIANT.format(graph, STEP_SIZE)) for graph in self.static_modes
-        }
-        return noisy + [
-            Job(
-                ("graph_consensus", graph),
-                Run(
-                    variants[graph], _ShiftedAlongMode(WORKERS, budget.seed, mode), ROUNDS, every=1
-                ),
-            )
-            for graph, mode in self.static_modes.items()
-        ]
+        jobs = []
+        for order, seed in product(ORDERS, budget.all_seeds):
+            text = VARIANT.format(f"{self.graph},order={order}", STEP_SIZE)
+            run = every_round(text, iso(WORKERS, seed, sigma2=SIGMA2, zeta2=ZETA2), ROUNDS)
+            jobs.append(budget.job(("graph_consensus", self.graph, order, seed), run))
+        for graph, mode in self.static_modes.items():
+            problem = _ShiftedAlongMode(WORKERS, budget.seed, mode)
+            run = every_round(VARIANT.format(graph, STEP_SIZE), problem, ROUNDS)
+            jobs.append(Job(("graph_consensus", graph), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the mean squared distances from the average model with their bounds."""
         both, lines = [], list[Line]()
         for order in ORDERS:
-            distances = [
-                outcomes["graph_consensus", self.graph, order, seed].curve["consensus2"]
-                for seed in budget.all_seeds
-            ]
+            runs = budget.by_seed(outcomes, "graph_consensus", self.graph, order)
+            distances = [run.curve["consensus2"] for run in runs]
             limit = _consensus_bound(order, cycle_lam(self.claimed, WORKERS))
             limits = [limit] * len(distances)
-            both.append(
-                check_bound(self.subject, [one[:-1].mean() for one in distances], limits, "")
-            )
+            both.append(check_bound(self.subject, [one[:-1].mean() for one in distances], limits))
             rounds = range(ROUNDS + 1)
             lines += [
                 mean_line(order, rounds, distances),
@@ -139,7 +119,7 @@ class GraphConsensus:
         ]
         limits = [_consensus_bound("atc", lams[graph], 0.0) for graph in order]
         verdicts = {
-            graph: check_bound(self.subject, [distance], [limit], "", exact=True)
+            graph: check_bound(self.subject, [distance], [limit], exact=True)
             for graph, distance, limit in zip(order, distances, limits, strict=True)
         }
         x = [1 - lams[graph] for graph in order]
@@ -151,17 +131,8 @@ class GraphConsensus:
 
 def _consensus_bound(order: str, lam: float, sigma2: float = SIGMA2) -> float:
     """Return the bound on the mean squared distance."""
-    from theory.catalogue import THEOREMS
-
-    return THEOREMS[f"dpsgd-nonconvex-{order}"].perturbation_at(
-        n=WORKERS,
-        T=ROUNDS,
-        gam=STEP_SIZE,
-        L=1.0,
-        lam=lam,
-        sigma2=sigma2,
-        zeta2=ZETA2,
-        Delta=0.5,
+    return find_theorem(f"dpsgd-nonconvex-{order}").perturbation_at(
+        n=WORKERS, T=ROUNDS, gam=STEP_SIZE, L=1.0, lam=lam, sigma2=sigma2, zeta2=ZETA2, Delta=0.5
     )
 
 

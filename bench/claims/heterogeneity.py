@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import product
 from typing import ClassVar
 
 import numpy as np
@@ -48,19 +49,12 @@ class Heterogeneity:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per architecture and zeta2; without noise one seed is enough."""
-        return [
-            Job(
-                ("heterogeneity", architecture, zeta2),
-                Run(
-                    Variant.parse(f"bsp / {architecture} / identity / whole / sgd:{STEP_SIZE}"),
-                    _problem(budget.seed, zeta2),
-                    ROUNDS,
-                    every=4,
-                ),
-            )
-            for architecture in (self.stalls, *self.converge)
-            for zeta2 in ZETA2
-        ]
+        jobs = []
+        for architecture, zeta2 in product((self.stalls, *self.converge), ZETA2):
+            variant = Variant.parse(f"bsp / {architecture} / identity / whole / sgd:{STEP_SIZE}")
+            run = Run(variant, _problem(budget.seed, zeta2), ROUNDS, every=4)
+            jobs.append(Job(("heterogeneity", architecture, zeta2), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the final distances from the minimum."""

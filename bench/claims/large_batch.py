@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import product
 from typing import ClassVar
 
 import numpy as np
@@ -44,37 +45,27 @@ class LargeBatch:
     @property
     def kinds(self) -> dict[str, tuple[int, str]]:
         """The number of workers and the step size of each configuration, by label."""
+        scaled = f"{STEP_SIZE * self.scale!r}@warmup:{WARM_UP}"
         return {
             "1 worker": (1, f"{STEP_SIZE}"),
-            f"{WORKERS} workers, step times {self.scale:g}": (
-                WORKERS,
-                f"{STEP_SIZE * self.scale!r}@warmup:{WARM_UP}",
-            ),
+            f"{WORKERS} workers, step times {self.scale:g}": (WORKERS, scaled),
             f"{WORKERS} workers, the same step": (WORKERS, f"{STEP_SIZE}"),
         }
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per configuration and seed."""
-        return [
-            budget.job(
-                ("large_batch", n, rate, seed),
-                Run(
-                    Variant.parse(VARIANT.format(rate)),
-                    problem("digits_mlp", n, seed, batch=BATCH),
-                    STEPS // n,
-                    every=STEPS // n // SNAPSHOTS,
-                ),
-            )
-            for n, rate in self.kinds.values()
-            for seed in budget.all_seeds
-        ]
+        jobs = []
+        for (n, rate), seed in product(self.kinds.values(), budget.all_seeds):
+            variant, rounds = Variant.parse(VARIANT.format(rate)), STEPS // n
+            task = problem("digits_mlp", n, seed, batch=BATCH)
+            run = Run(variant, task, rounds, every=rounds // SNAPSHOTS)
+            jobs.append(budget.job(("large_batch", n, rate, seed), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the final loss under the scaled step size with that of one worker."""
         losses = {
-            kind: [
-                outcomes["large_batch", n, rate, seed].curve["loss"] for seed in budget.all_seeds
-            ]
+            kind: [run.curve["loss"] for run in budget.by_seed(outcomes, "large_batch", n, rate)]
             for kind, (n, rate) in self.kinds.items()
         }
         single, scaled, unscaled = ([curve[-1] for curve in curves] for curves in losses.values())

@@ -16,14 +16,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, every_round, find_theorem, rate_in
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_exponent
 from bench.output.series import Series, line, mean_line
 from mpiddl.problems import Problem
 from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 VARIANT, STEP_SIZE = "bsp / allreduce / identity / whole / sgd:0.5", 0.5
 ROUNDS, BURN_IN = 24, 12
@@ -44,21 +42,15 @@ class LinearSpeedup:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per size and seed."""
-        variant = Variant.parse(VARIANT)
         return [
-            budget.job(
-                ("linear_speedup", n, seed), Run(variant, self.problem(n, seed), ROUNDS, every=1)
-            )
+            budget.job(("linear_speedup", n, s), every_round(VARIANT, self.problem(n, s), ROUNDS))
             for n in self.sizes(budget.ranks)
-            for seed in budget.all_seeds
+            for s in budget.all_seeds
         ]
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the slope in n with the theorem's exponent."""
-        from theory.catalogue import THEOREMS
-
-        theorem, sizes = THEOREMS[self.subject.theorem], self.sizes(budget.ranks)
-        assert theorem.tuned is not None
+        theorem, sizes = find_theorem(self.subject.theorem), self.sizes(budget.ranks)
         errors = [
             [outcomes["linear_speedup", n, seed].curve["distance2"][BURN_IN:].mean() for n in sizes]
             for seed in budget.all_seeds
@@ -69,7 +61,7 @@ class LinearSpeedup:
         reason = (
             f"slope of the error over n = {sizes[0]} .. {sizes[-1]}, {budget.describe(MIN_WORKERS)}"
         )
-        verdict = check_exponent(self.subject, sizes, errors, float(theorem.tuned.rate_n), reason)
+        verdict = check_exponent(self.subject, sizes, errors, rate_in(theorem, "n"), reason)
         lines = mean_line("measured", sizes, errors), line(theorem.name, sizes, limits, "theory")
         return verdict.with_plots(
             Series("Stationary error", "workers n", "|x - x*|^2", lines, log_x=True, log_y=True)

@@ -17,7 +17,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, find_theorem
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound
 from bench.output.series import Series, line, mean_line
@@ -56,15 +56,13 @@ class LocalConsensus:
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the mean squared distance from the average model with its bound."""
-        runs = [outcomes["local_consensus", self.period, seed] for seed in budget.all_seeds]
+        runs = budget.by_seed(outcomes, "local_consensus", self.period)
         distances = [_consensus_distances(run) for run in runs]
         reason = (
             f"|x_i - xbar|^2 / bound, H = {self.claimed}, n = {WORKERS}, {budget.describe(WORKERS)}"
         )
         limits = [_consensus_bound(self.claimed)] * len(runs)
-        verdict = check_bound(
-            self.subject, [by_step.mean() for by_step in distances], limits, reason
-        )
+        verdict = check_bound(self.subject, [one.mean() for one in distances], limits, reason)
         by_local_step = [by_step.reshape(-1, self.period).mean(axis=0) for by_step in distances]
         steps = range(1, self.claimed)
         per_step = [
@@ -72,9 +70,7 @@ class LocalConsensus:
             for k in range(2, self.claimed + 1)
         ]
         lines = (
-            mean_line(
-                "measured", range(1, self.period), [by_step[1:] for by_step in by_local_step]
-            ),
+            mean_line("measured", range(1, self.period), [one[1:] for one in by_local_step]),
             line("lemma", steps, per_step, "bound"),
         )
         return verdict.with_plots(
@@ -84,12 +80,10 @@ class LocalConsensus:
 
 def _consensus_bound(period: int) -> float:
     """Return the bound on the mean consensus distance for `period` local steps; 0 for period 0."""
-    from theory.catalogue import THEOREMS
-
     if not period:
         return 0.0
     problem = NonConvex(WORKERS, 0, zeta2=ZETA2)
-    return THEOREMS[LocalConsensus.subject.theorem].perturbation_at(
+    return find_theorem(LocalConsensus.subject.theorem).perturbation_at(
         n=WORKERS,
         T=STEPS * period,  # any whole number of rounds
         H=period,

@@ -12,11 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import product
 from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, find_theorem
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
 from bench.output.series import Series, line, mean_line
@@ -41,19 +42,12 @@ class LocalPrice:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per period and seed."""
-        return [
-            budget.job(
-                ("local_price", period, seed),
-                Run(
-                    Variant.parse(VARIANT.format(period, STEP_SIZE)),
-                    Softplus(WORKERS, seed, sigma2=SIGMA2, d=DIM),
-                    STEPS // period,
-                ),
-                traced=True,
-            )
-            for period in dict.fromkeys(self.periods)
-            for seed in budget.all_seeds
-        ]
+        jobs = []
+        for period, seed in product(dict.fromkeys(self.periods), budget.all_seeds):
+            variant = Variant.parse(VARIANT.format(period, STEP_SIZE))
+            run = Run(variant, Softplus(WORKERS, seed, sigma2=SIGMA2, d=DIM), STEPS // period)
+            jobs.append(budget.job(("local_price", period, seed), run, traced=True))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the loss at the longest period with the bound and with period 1."""
@@ -63,8 +57,8 @@ class LocalPrice:
         ]
         limits = [limit(period) for period in self.claimed]
         longest = [row[-1] for row in gaps]
-        vs_bound = check_bound(self.subject, longest, [limits[-1]] * len(longest), "")
-        vs_bsp = check_bound(self.subject, longest, [row[0] for row in gaps], "")
+        vs_bound = check_bound(self.subject, longest, limits[-1])
+        vs_bsp = check_bound(self.subject, longest, [row[0] for row in gaps])
         reason = (
             f"(f(xbar) - f*) / bound, H = {self.claimed[-1]}; it is {vs_bsp.measured:.3g} times "
             f"that of H = 1; n = {WORKERS}, {budget.describe(WORKERS)}"
@@ -88,19 +82,11 @@ def gap(run: Outcome) -> float:
 
 def limit(period: int) -> float:
     """Return the bound for `period` local steps."""
-    from theory.catalogue import THEOREMS
-
     problem = Softplus(WORKERS, 0, sigma2=SIGMA2, d=DIM)
     offset = problem.start() - problem.optimum
-    return THEOREMS[LocalPrice.subject.theorem].at(
-        n=WORKERS,
-        T=STEPS,
-        H=period,
-        gam=STEP_SIZE,
-        L=problem.constants.L or 0.0,
-        sigma2=SIGMA2,
-        R2=float(offset @ offset),
-    )
+    L, R2 = problem.constants.L or 0.0, float(offset @ offset)
+    theorem = find_theorem(LocalPrice.subject.theorem)
+    return theorem.at(n=WORKERS, T=STEPS, H=period, gam=STEP_SIZE, L=L, sigma2=SIGMA2, R2=R2)
 
 
 claims.register("local_price")(LocalPrice())

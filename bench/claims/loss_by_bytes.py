@@ -16,18 +16,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cache
+from itertools import product
 from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, every_round, gaps
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
 from bench.output.series import Series, mean_line
-from mpiddl.arrays import Array
 from mpiddl.problems import Problem, problem
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, BATCH, STEP_SIZE = 4, 128, 1.0
 BUDGET, ROUNDS = 8, 32  # byte budget in uncompressed rounds; maximum number of rounds
@@ -62,30 +60,22 @@ class LossByBytes:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per compressor and seed."""
-        return [
-            budget.job(
-                ("loss_by_bytes", channel, seed),
-                Run(
-                    Variant.parse(f"bsp / allreduce / {channel} / whole / sgd:{STEP_SIZE:g}"),
-                    _problem(seed),
-                    ROUNDS,
-                    every=1,
-                ),
-            )
-            for channel in self.channels(budget)
-            for seed in budget.all_seeds
-        ]
+        jobs = []
+        for channel, seed in product(self.channels(budget), budget.all_seeds):
+            text = f"bsp / allreduce / {channel} / whole / sgd:{STEP_SIZE:g}"
+            run = every_round(text, _problem(seed), ROUNDS)
+            jobs.append(budget.job(("loss_by_bytes", channel, seed), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check that no compressor has a higher loss than the baseline."""
         uncompressed, *compressed = (
-            [outcomes["loss_by_bytes", channel, seed] for seed in budget.all_seeds]
-            for channel in self.channels(budget)
+            budget.by_seed(outcomes, "loss_by_bytes", channel) for channel in self.channels(budget)
         )
         max_bytes = uncompressed[0].curve["bytes"][BUDGET]
         baseline = [gap_at(one, max_bytes) for one in uncompressed]
         verdicts = [
-            check_bound(self.subject, [gap_at(one, max_bytes) for one in runs], baseline, "")
+            check_bound(self.subject, [gap_at(one, max_bytes) for one in runs], baseline)
             for runs in compressed
         ]
         reason = (
@@ -93,21 +83,14 @@ class LossByBytes:
             f"best {min(one.measured for one in verdicts):.2g}; n = {WORKERS}, "
             f"{budget.describe(WORKERS)}"
         )
+        names = "uncompressed", *self.plotted
         lines = (
             mean_line(name, runs[0].curve["bytes"][1:], [gaps(one)[1:] for one in runs])
-            for name, runs in zip(
-                ("uncompressed", *self.plotted), (uncompressed, *compressed), strict=False
-            )
+            for name, runs in zip(names, (uncompressed, *compressed), strict=False)
         )
         return replace(worst(verdicts), reason=reason).with_plots(
             Series("Loss by bytes", "bytes", "f - f*", tuple(lines), log_x=True, log_y=True)
         )
-
-
-def gaps(run: Outcome) -> Array:
-    """Return f - f* at every round."""
-    result: Array = run.curve["loss"] - (run.job.run.problem.constants.f_star or 0.0)
-    return result
 
 
 def gap_at(run: Outcome, max_bytes: float) -> float:

@@ -19,7 +19,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, find_theorem
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_exponent
 from bench.output.series import Series, line, mean_line
@@ -56,9 +56,7 @@ class MajorityVote:
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the slope in n with that of the bound's noise floor."""
-        from theory.catalogue import THEOREMS
-
-        theorem = THEOREMS[self.subject.theorem]
+        theorem = find_theorem(self.subject.theorem)
         losses = [
             [outcomes["majority_vote", n, seed].curve["loss"] for n in WORKERS]
             for seed in budget.all_seeds

@@ -32,10 +32,8 @@ from mpiddl.variant import Variant
 
 WORKERS, PERIOD, ROUNDS = 4, 4, 320
 SPECTRUM = np.geomspace(0.003, 1.0, 10)
-INNER_STEP_SIZES, OUTER_STEP_SIZES = (
-    np.linspace(0.02, 1.98, 99),
-    np.linspace(0.1, 4.0, 40),
-)  # inner, outer step sizes
+INNER_STEP_SIZES = np.linspace(0.02, 1.98, 99)
+OUTER_STEP_SIZES = np.linspace(0.1, 4.0, 40)  # inner, outer step sizes
 TARGET, END = 1e-6, 1e-4  # relative distances; the rate is measured from END to TARGET
 TOLERANCE = 1e-3
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import product
 from typing import ClassVar
 
 import numpy as np
@@ -49,16 +50,12 @@ class Overlap:
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per setting and schedule; simulated."""
         network = _slow_network(budget)
-        return [
-            Job(
-                ("overlap", length, work, name),
-                replace(run, clocks=ROUNDS, every=ROUNDS),
-                network=network,
-            )
-            for length, latencies in LENGTHS.items()
-            for work in WORK
-            for name, run in schedule_runs(network, latencies, work).items()
-        ]
+        jobs = []
+        for (length, latencies), work in product(LENGTHS.items(), WORK):
+            for name, run in schedule_runs(network, latencies, work).items():
+                shorter = replace(run, clocks=ROUNDS, every=ROUNDS)
+                jobs.append(Job(("overlap", length, work, name), shorter, network=network))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare every run with the lower bound, and the planned runs with `whole`."""
@@ -75,13 +72,8 @@ class Overlap:
                 ]
                 planned, whole = [by_schedule[self.planned]], [by_schedule["whole"]]
                 vs_whole.append(check_ratio(self.subject, planned, whole, SLACK, exact=True))
-            ratios = {
-                name: [
-                    by_schedule[name] / t
-                    for by_schedule, t in zip(steps, lower_bounds, strict=True)
-                ]
-                for name in schedules
-            }
+            pairs = list(zip(steps, lower_bounds, strict=True))
+            ratios = {name: [times[name] / limit for times, limit in pairs] for name in schedules}
             plots.append(_plot(length, ratios))
         nearest, slowest = worst(vs_bound), worst(vs_whole)
         reason = (
@@ -92,7 +84,7 @@ class Overlap:
 
     def bound(self, seconds: float, limit: float) -> Verdict:
         """Check that `seconds` is at most `limit`."""
-        return check_bound(self.subject, [seconds], [limit], "", exact=True)
+        return check_bound(self.subject, [seconds], [limit], exact=True)
 
 
 def _slow_network(budget: Budget) -> Network:
@@ -123,14 +115,8 @@ def _plot(length: str, ratios: Mapping[str, Sequence[float]]) -> Series:
     """Return a plot of each schedule's step time relative to the lower bound."""
     lines = [line(name, WORK, steps) for name, steps in ratios.items()]
     lines.append(line("theory.least_step", WORK, 1.0, "bound"))
-    return Series(
-        f"Step time, {length} vectors",
-        "gradient time / message time",
-        "step time / lower bound",
-        tuple(lines),
-        log_x=True,
-        log_y=True,
-    )
+    labels = "gradient time / message time", "step time / lower bound"
+    return Series(f"Step time, {length} vectors", *labels, tuple(lines), log_x=True, log_y=True)
 
 
 claims.register("overlap")(Overlap())

@@ -19,7 +19,7 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, every_round, find_theorem
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.harness.wrappers import PureAveraging
@@ -28,8 +28,6 @@ from mpiddl.architecture import architectures
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 GRAPHS = (
     "complete",
@@ -108,24 +106,16 @@ class SpectralGap:
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run of pure averaging per graph."""
         n = budget.workers(MIN_WORKERS)
-        return [
-            budget.job(
-                ("spectral_gap", graph),
-                Run(
-                    Variant.parse(f"bsp / gossip:{graph} / identity / whole / sgd:1"),
-                    SlowestMode(n, budget.seed, mode),
-                    ROUNDS,
-                    every=1,
-                ),
-            )
-            for graph, mode in self.modes(n).items()
-        ]
+        jobs = []
+        for graph, mode in self.modes(n).items():
+            text = f"bsp / gossip:{graph} / identity / whole / sgd:1"
+            run = every_round(text, SlowestMode(n, budget.seed, mode), ROUNDS)
+            jobs.append(budget.job(("spectral_gap", graph), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the graphs on which every contraction is the predicted one."""
-        from theory.catalogue import THEOREMS
-
-        theorem = THEOREMS[self.subject.theorem]
+        theorem = find_theorem(self.subject.theorem)
         n, lines, matches = budget.workers(MIN_WORKERS), [], 0
         for graph, mode in self.modes(n).items():
             predicted, cycle_length = cycle_lam(self.graphs[graph], n), len(cycle(graph, n))

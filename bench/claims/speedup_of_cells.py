@@ -25,9 +25,9 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, check_ratio, claims
+from bench.claims import Budget, check_ratio, claims, delayed_errors, find_theorem, rate_in
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Decision, Subject, Verdict, check_exponent, undecided, worst
+from bench.harness.judge import Decision, Subject, Verdict, check_exponent, decide, undecided, worst
 from bench.output.series import Series, line, mean_line
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.event_log import FIELDS
@@ -90,20 +90,15 @@ class SpeedupOfCells:
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the slope of every cell, and return the worst verdict."""
-        from theory.catalogue import THEOREMS
-
         seeds, sizes = _seeds_and_sizes(budget)
         runs = {
             cell: [[outcomes["speedup_of_cells", cell, n, seed] for n in sizes] for seed in seeds]
             for cell in CELLS
         }
         errors = {cell: [[error(one) for one in row] for row in runs[cell]] for cell in CELLS}
-        tuned = THEOREMS[self.subject.theorem].tuned
-        assert tuned is not None
+        rate = rate_in(find_theorem(self.subject.theorem), "n")
         slopes = {
-            cell: _within_tolerance(
-                check_exponent(self.subject, sizes, errors[cell], float(tuned.rate_n), "")
-            )
+            cell: _within_tolerance(check_exponent(self.subject, sizes, errors[cell], rate, ""))
             for cell in CELLS
         }
         verdict = worst([*slopes.values()])
@@ -143,12 +138,7 @@ def _seeds_and_sizes(budget: Budget) -> tuple[Sequence[int], Sequence[int]]:
 def _within_tolerance(slope: Verdict) -> Verdict:
     """Return `slope`, judged by whether its interval is within `TOLERANCE` of the prediction."""
     low, high = slope.predicted - TOLERANCE, slope.predicted + TOLERANCE
-    outcome = Decision.UNDECIDED
-    if low <= slope.low and slope.high <= high:
-        outcome = Decision.HOLDS
-    elif slope.high < low or slope.low > high:
-        outcome = Decision.FAILS
-    return replace(slope, outcome=outcome)
+    return replace(slope, outcome=decide(slope.low, slope.high, low, high))
 
 
 def error(run: Outcome) -> float:
@@ -159,26 +149,17 @@ def error(run: Outcome) -> float:
 
 def _step_size_admissible(run: Outcome) -> bool:
     """Return whether the step size satisfies asgd-nonconvex for the logged delays."""
-    from theory.catalogue import THEOREMS
-
     assert run.event_log is not None
     n, delays = run.job.run.problem.workers, Delays.of(run.event_log[:, FIELDS.index("delay")])
     delay_terms = {"taumax": delays.longest, "tauC": delays.concurrency, "tauavg": delays.mean}
     symbols = {"T": STEPS * n, "gam": STEP_SIZE / n, "L": 1.0, "sigma2": 1.0, "Delta": 0.0}
-    return not THEOREMS["asgd-nonconvex"].violated_conditions(**symbols, **delay_terms)
+    return not find_theorem("asgd-nonconvex").violated_conditions(**symbols, **delay_terms)
 
 
 def exact(n: int, delay: int = 0) -> float:
     """Return the stationary E|x - x*|^2 when every update is delayed by `delay` rounds."""
-    from theory.dynamics.delayed import second_moments
-    from theory.testbed import Quadratic
-
-    steps = np.arange(STATIONARY_ROUNDS)
-    objective = Quadratic(1, 1, 1.0, 1.0 / n, 0.0, 0.0, np.ones(1))
-    moments = second_moments(
-        np.maximum(steps - delay, 0), np.full(STATIONARY_ROUNDS, STEP_SIZE), objective
-    )
-    return float(moments.squares[-1].sum())
+    read_at = np.maximum(np.arange(STATIONARY_ROUNDS) - delay, 0)
+    return float(delayed_errors(read_at, STEP_SIZE, 1, 1.0 / n)[-1])
 
 
 def _plots(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Series, Series]:
@@ -186,28 +167,14 @@ def _plots(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Series, Ser
     unit = exact(1)
     scaled = {cell: np.array(errors[cell]) * np.array(sizes) / unit for cell in CELLS}
     known = {"no delay": exact(1) / unit, "delay of 1 round": exact(1, 1) / unit}
+    lines = [mean_line(cell, sizes, errors[cell]) for cell in CELLS]
+    lines.append(line("1/n, exact for bsp", sizes, [exact(n) for n in sizes], "theory"))
+    scaled_lines = [mean_line(cell, sizes, scaled[cell]) for cell in CELLS]
+    scaled_lines += [line(label, sizes, value, "theory") for label, value in known.items()]
+    relative = "n |x - x*|^2, relative to bsp"
     return (
-        Series(
-            "Twelve cells",
-            "workers n",
-            "|x - x*|^2",
-            (
-                *(mean_line(cell, sizes, errors[cell]) for cell in CELLS),
-                line("1/n, exact for bsp", sizes, [exact(n) for n in sizes], "theory"),
-            ),
-            log_x=True,
-            log_y=True,
-        ),
-        Series(
-            "Twelve cells, times n",
-            "workers n",
-            "n |x - x*|^2, relative to bsp",
-            (
-                *(mean_line(cell, sizes, scaled[cell]) for cell in CELLS),
-                *(line(label, sizes, value, "theory") for label, value in known.items()),
-            ),
-            log_x=True,
-        ),
+        Series("Twelve cells", "workers n", "|x - x*|^2", tuple(lines), log_x=True, log_y=True),
+        Series("Twelve cells, times n", "workers n", relative, tuple(scaled_lines), log_x=True),
     )
 
 

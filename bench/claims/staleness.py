@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import product
 from typing import ClassVar
 
 import numpy as np
@@ -55,18 +56,14 @@ class Staleness:
         text = f"{self.variant} / ps:servers=1 / identity / whole / sgd:0.1"
         jobs = []
         for seed in budget.all_seeds:
-            run = Run(
-                Variant.parse(text),
-                iso(WORKERS, seed),
-                ROUNDS,
-                compute=partial(seconds, SPEED_MODELS["random"](WORKERS, seed)),
-            )
+            compute = partial(seconds, SPEED_MODELS["random"](WORKERS, seed))
+            run = Run(Variant.parse(text), iso(WORKERS, seed), ROUNDS, compute=compute)
             jobs.append(budget.job(("staleness", self.variant, seed), run))
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the maximum staleness and the maximum delay."""
-        runs = [outcomes["staleness", self.variant, seed] for seed in budget.all_seeds]
+        runs = budget.by_seed(outcomes, "staleness", self.variant)
         staleness, delay = column(runs, "staleness"), column(runs, "delay")
         max_delay = (2 * self.claimed + 1) * (WORKERS - 1)
         reason = (
@@ -76,14 +73,9 @@ class Staleness:
         verdict = check_equal(self.subject, self.claimed, [int(staleness.max())], reason)
         if delay.max() > max_delay:
             verdict = replace(verdict, outcome=Decision.FAILS)
-        return verdict.with_plots(
-            Series(
-                "Staleness and delay",
-                "staleness in clocks, or delay in pushes",
-                "relative frequency",
-                (frequencies("staleness", staleness), frequencies("delay in pushes", delay)),
-            )
-        )
+        lines = frequencies("staleness", staleness), frequencies("delay in pushes", delay)
+        labels = "staleness in rounds, or delay in pushes", "relative frequency"
+        return verdict.with_plots(Series("Staleness and delay", *labels, lines))
 
 
 def column(runs: Sequence[Outcome], name: str) -> Ints:
@@ -111,19 +103,12 @@ class ZeroStaleness:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return two runs per seed."""
-        return [
-            budget.job(
-                ("zero_staleness", text, seed),
-                Run(
-                    Variant.parse(f"{text} / identity / whole / sgd:0.1"),
-                    iso(BSP_WORKERS, seed),
-                    ROUNDS,
-                    every=4,
-                ),
-            )
-            for text in (self.one, self.other)
-            for seed in budget.all_seeds
-        ]
+        jobs = []
+        for text, seed in product((self.one, self.other), budget.all_seeds):
+            variant = Variant.parse(f"{text} / identity / whole / sgd:0.1")
+            run = Run(variant, iso(BSP_WORKERS, seed), ROUNDS, every=4)
+            jobs.append(budget.job(("zero_staleness", text, seed), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the seeds whose curves are equal in all columns but time and traffic."""

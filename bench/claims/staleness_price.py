@@ -13,18 +13,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import product
 from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, delayed_errors, every_round
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_attained, require_control_fails, worst
 from bench.output.series import Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, DIM, STEP_SIZE = 2, 200, 0.1
 ROUNDS, BURN_IN = 120, 40
@@ -44,38 +43,24 @@ class StalenessPrice:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one run per staleness and seed."""
-        return [
-            budget.job(
-                ("staleness_price", s, seed),
-                Run(
-                    Variant.parse(f"ssp:{s} / allreduce / identity / whole / sgd:{STEP_SIZE}"),
-                    iso(WORKERS, seed, d=DIM, radius=0.0),
-                    ROUNDS,
-                    every=1,
-                ),
-            )
-            for s in dict.fromkeys(self.run)
-            for seed in budget.all_seeds
-        ]
+        jobs = []
+        for s, seed in product(dict.fromkeys(self.run), budget.all_seeds):
+            text = f"ssp:{s} / allreduce / identity / whole / sgd:{STEP_SIZE}"
+            run = every_round(text, iso(WORKERS, seed, d=DIM, radius=0.0), ROUNDS)
+            jobs.append(budget.job(("staleness_price", s, seed), run))
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the error at every staleness with its exact value."""
-        errors = [
-            [
-                float(outcomes["staleness_price", s, seed].curve["distance2"][BURN_IN:-1].mean())
-                for seed in budget.all_seeds
-            ]
-            for s in self.run
-        ]
+        groups = [budget.by_seed(outcomes, "staleness_price", s) for s in self.run]
+        errors = [[run.curve["distance2"][BURN_IN:-1].mean() for run in runs] for runs in groups]
         expected = [exact(s)[BURN_IN:].mean() for s in self.claimed]
         verdicts = [
-            check_attained(self.subject, samples, [value] * len(samples), "")
+            check_attained(self.subject, samples, value)
             for samples, value in zip(errors, expected, strict=True)
         ]
         main, longest = worst(verdicts), self.claimed[-1]
-        control = check_attained(
-            self.subject, errors[-1], [exact(0)[BURN_IN:].mean()] * len(errors[-1]), ""
-        )
+        control = check_attained(self.subject, errors[-1], exact(0)[BURN_IN:].mean())
         reason = (
             f"mean |x_t|^2 / exact value, s = {self.claimed[verdicts.index(main)]}; s = "
             f"{longest} vs. s = 0: {control.measured:.2f}; n = {WORKERS}, "
@@ -92,14 +77,9 @@ class StalenessPrice:
 
 def exact(s: int) -> Array:
     """Return E|x_t|^2 for t < T, (T,); round T, which drains the pipeline, is excluded."""
-    from theory.dynamics.delayed import second_moments
-    from theory.testbed import Quadratic
-
-    rounds = np.arange(ROUNDS)
-    objective = Quadratic(1, DIM, 1.0, 1.0 / WORKERS, 0.0, 0.0, np.ones(DIM))
-    steps = np.full(ROUNDS, STEP_SIZE)
-    moments: Array = second_moments(np.maximum(rounds - s, 0), steps, objective).squares.sum(axis=1)
-    return moments[np.maximum(rounds - s, 0)]  # the first update is applied after s rounds
+    read_at = np.maximum(np.arange(ROUNDS) - s, 0)
+    errors: Array = delayed_errors(read_at, STEP_SIZE, DIM, 1.0 / WORKERS)[read_at]
+    return errors  # the first update is applied after s rounds
 
 
 claims.register("staleness_price")(StalenessPrice())

@@ -23,7 +23,7 @@ from math import inf, nan
 
 import numpy as np
 
-from bench.claims import Budget, check_ratio, claims
+from bench.claims import Budget, check_ratio, claims, gaps
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_bound, worst
 from bench.harness.sweep import cached_problem
@@ -66,11 +66,9 @@ class TimeToTarget:
         }
 
     def _spread(self, outcomes: Outcomes, budget: Budget, stragglers: str, text: str) -> Verdict:
+        key = "time_to_target", stragglers
         mixing, isolated = (
-            [
-                outcomes["time_to_target", stragglers, one, seed].curve["consensus2"][-1]
-                for seed in budget.all_seeds
-            ]
+            [run.curve["consensus2"][-1] for run in budget.by_seed(outcomes, *key, one)]
             for one in (text, self._baselines[text])
         )
         return check_ratio(self.subject, mixing, isolated, SPREAD)
@@ -82,21 +80,18 @@ class TimeToTarget:
             for text in (*self.variants, *self._baselines.values()):
                 for seed in budget.all_seeds:
                     key = ("time_to_target", stragglers, text, seed)
-                    jobs.append(
-                        Job(key, run(text, parse(stragglers, seed)), network=budget.network)
-                    )
+                    planned = run(text, parse(stragglers, seed))
+                    jobs.append(Job(key, planned, network=budget.network))
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the first variant with the last, and check the order of adjacent ones."""
         verdicts, summaries, plots = [], [], []
         for stragglers in self.straggler_models:
-            runs = [
-                [outcomes["time_to_target", stragglers, text, seed] for seed in budget.all_seeds]
-                for text in self.variants
-            ]
+            key = "time_to_target", stragglers
+            runs = [budget.by_seed(outcomes, *key, text) for text in self.variants]
             times = [[_seconds_to_target(one) for one in group] for group in runs]
-            first, middle = (check_bound(self.subject, times[i], times[-1], "") for i in (0, 1))
+            first, middle = (check_bound(self.subject, times[i], times[-1]) for i in (0, 1))
             adjacent = (check_bound(self.subject, *pair, "") for pair in pairwise(times))
             verdicts += [first, *(one for one in adjacent if one.outcome is Decision.FAILS)]
             ratio = np.mean([formula(parse(stragglers, seed)) for seed in budget.all_seeds])
@@ -144,12 +139,6 @@ def formula(stragglers: Pace) -> float:
     """Return the ratio of ASP time to BSP time for n gradients."""
     times = np.array([[stragglers(i, step) for step in range(ROUNDS)] for i in range(WORKERS)])
     return float(1 / (times.max(axis=0).mean() * np.mean(1 / times.mean(axis=1))))
-
-
-def gaps(run: Outcome) -> Array:
-    """Return f - f* at every round."""
-    result: Array = run.curve["loss"] - (run.job.run.problem.constants.f_star or 0.0)
-    return result
 
 
 def _seconds_to_target(run: Outcome) -> float:

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, find_theorem
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_attained, check_bound, require_control_fails
 from bench.output.series import Line, Series, line, mean_line
@@ -50,14 +50,12 @@ class CompressedRuns:
 
     def runs(self, outcomes: Outcomes, budget: Budget) -> list[Outcome]:
         """Return the outcome for each seed."""
-        return [outcomes["unbiased", self, seed] for seed in budget.all_seeds]
+        return budget.by_seed(outcomes, "unbiased", self)
 
     def limit(self, theorem: str, omega: float, rounds: int = ROUNDS) -> float:
         """Return the bound after `rounds` rounds, for f = |x|^2 / 2 and |x0| = 1."""
-        from theory.catalogue import THEOREMS
-
         symbols = {"n": WORKERS, "L": 1.0, "sigma2": 1.0, "zeta2": self.zeta2, "Delta": 0.5}
-        return THEOREMS[theorem].at(T=rounds, gam=self.step_size, omega=omega, **symbols)
+        return find_theorem(theorem).at(T=rounds, gam=self.step_size, omega=omega, **symbols)
 
     def dropped_term(self, theorem: str, omega: float, run: Outcome) -> float:
         """Return the term that the proof drops by using f(x_T) >= f*."""
@@ -104,38 +102,30 @@ class UnbiasedNoise:
         """Check that random-k attains its bound and QSGD stays within its bound."""
         omega, qsgd_omega = omega_of("randk", self.claimed), omega_of("qsgd, s > 1", LEVELS)
         runs, qsgd_runs = self.randk.runs(outcomes, budget), self.qsgd.runs(outcomes, budget)
-        limit, qsgd_limit = (
-            self.randk.limit(INDEPENDENT, omega),
-            self.qsgd.limit(INDEPENDENT, qsgd_omega),
-        )
+        limit = self.randk.limit(INDEPENDENT, omega)
+        qsgd_limit = self.qsgd.limit(INDEPENDENT, qsgd_omega)
         with_dropped_term = [
             mean_square(run) + self.randk.dropped_term(INDEPENDENT, omega, run) for run in runs
         ]
         qsgd_verdict = check_bound(
-            self.subject, [mean_square(run) for run in qsgd_runs], [qsgd_limit] * len(qsgd_runs), ""
+            self.subject, [mean_square(run) for run in qsgd_runs], qsgd_limit
         )
         reason = (
             f"randk: mean |grad f|^2 / bound; qsgd, at most 1: {qsgd_verdict.measured:.2g}; "
             f"n = {WORKERS}, {budget.describe(WORKERS)}"
         )
-        verdict = check_attained(self.subject, with_dropped_term, [limit] * len(runs), reason)
+        verdict = check_attained(self.subject, with_dropped_term, limit, reason)
         if verdict.outcome is qsgd_verdict.outcome.HOLDS:
             verdict = replace(verdict, outcome=qsgd_verdict.outcome)
         rounds = range(ROUNDS)
-        return verdict.with_plots(
-            Series(
-                "Compressed gradients",
-                "round",
-                "|grad f|^2",
-                (
-                    _gradient_line("randk", runs),
-                    _gradient_line("qsgd", qsgd_runs),
-                    line("randk, mean", rounds, limit, "theory"),
-                    line("qsgd, mean", rounds, qsgd_limit, "bound"),
-                ),
-                log_y=True,
-            )
+        lines = (
+            _gradient_line("randk", runs),
+            _gradient_line("qsgd", qsgd_runs),
+            line("randk, mean", rounds, limit, "theory"),
+            line("qsgd, mean", rounds, qsgd_limit, "bound"),
         )
+        plot = Series("Compressed gradients", "round", "|grad f|^2", lines, log_y=True)
+        return verdict.with_plots(plot)
 
 
 @dataclass(frozen=True)
@@ -154,12 +144,10 @@ class SharedMask:
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check that the shared-mask bound is attained and the independent-mask one violated."""
         omega, runs = omega_of("randk", self.claimed), self.shared_mask.runs(outcomes, budget)
-        limit, independent_limit = (
-            self.shared_mask.limit(SHARED, omega),
-            self.shared_mask.limit(INDEPENDENT, omega),
-        )
+        limit = self.shared_mask.limit(SHARED, omega)
+        independent_limit = self.shared_mask.limit(INDEPENDENT, omega)
         squares = [mean_square(run) for run in runs]
-        broken = check_bound(self.subject, squares, [independent_limit] * len(runs), "")
+        broken = check_bound(self.subject, squares, independent_limit)
         reason = (
             f"mean |grad f|^2 / bound; ratio to the independent-mask bound: {broken.measured:.2f}; "
             f"n = {WORKERS}, {budget.describe(WORKERS)}"
@@ -167,23 +155,15 @@ class SharedMask:
         with_dropped_term = [
             mean_square(run) + self.shared_mask.dropped_term(SHARED, omega, run) for run in runs
         ]
-        verdict = require_control_fails(
-            check_attained(self.subject, with_dropped_term, [limit] * len(runs), reason), broken
-        )
+        attained = check_attained(self.subject, with_dropped_term, limit, reason)
+        verdict = require_control_fails(attained, broken)
         rounds = range(ROUNDS)
-        return verdict.with_plots(
-            Series(
-                "Shared mask",
-                "round",
-                "|grad f|^2",
-                (
-                    _gradient_line("shared mask", runs),
-                    line("shared mask, mean", rounds, limit, "theory"),
-                    line("independent masks, mean", rounds, independent_limit, "bound"),
-                ),
-                log_y=True,
-            )
+        lines = (
+            _gradient_line("shared mask", runs),
+            line("shared mask, mean", rounds, limit, "theory"),
+            line("independent masks, mean", rounds, independent_limit, "bound"),
         )
+        return verdict.with_plots(Series("Shared mask", "round", "|grad f|^2", lines, log_y=True))
 
 
 claims.register("unbiased_noise")(UnbiasedNoise())

@@ -21,7 +21,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, check_ratio, claims
+from bench.claims import Budget, check_ratio, claims, delayed_errors, every_round
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, worst
 from bench.harness.wrappers import UnequalCurvature
@@ -30,7 +30,6 @@ from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 N, DIM, STEP_SIZE, SIGMA2, CURVATURE_SPREAD = 4, 200, 0.2, 1.0, 1 / 3
 RADIUS, EPS = 4.0, 0.1  # |x_0|, and the target for |x|^2
@@ -93,11 +92,10 @@ def run(parameter: str, value: int, seed: int) -> Run:
     argument = 1 / value if parameter == "1/delta" else value
     heterogeneous = parameter == "H"
     quadratic = iso(N, seed, d=DIM, sigma2=SIGMA2, radius=RADIUS, zeta2=float(heterogeneous))
-    return Run(
-        Variant.parse(VARIANTS[parameter].format(argument, STEP_SIZE)),
+    return every_round(
+        VARIANTS[parameter].format(argument, STEP_SIZE),
         UnequalCurvature(quadratic, CURVATURE_SPREAD) if heterogeneous else quadratic,
         STEPS // _period(parameter, value),
-        every=1,
         compute=GRADIENT_SECONDS[parameter],
     )
 
@@ -144,42 +142,28 @@ def _exchange_seconds(parameter: str, value: int) -> float:
 
 def exact(parameter: str, value: int) -> Array:
     """Return E|x|^2 after every round."""
-    from theory.dynamics.delayed import second_moments
     from theory.exact.bias import HeterogeneousCurvature as Exact
     from theory.exact.noise import random_mask_distances
-    from theory.testbed import Quadratic
 
     if parameter == "H":
-        mean, variance = Exact(N, CURVATURE_SPREAD, 1.0, SIGMA2).moments(
-            value, STEPS, STEP_SIZE, RADIUS
-        )
+        analysis = Exact(N, CURVATURE_SPREAD, 1.0, SIGMA2)
+        mean, variance = analysis.moments(value, STEPS, STEP_SIZE, RADIUS)
         return (mean**2 + variance)[::value]
     if parameter == "1/delta":
         return random_mask_distances(N, 1 / value, STEP_SIZE, SIGMA2, STEPS, RADIUS**2)
-    rounds = np.arange(STEPS + 1)
-    objective = Quadratic(1, DIM, 1.0, SIGMA2 / N, 0.0, RADIUS, np.ones(DIM))
-    read_at = np.maximum(rounds - value, 0)
-    return second_moments(read_at[:-1], np.full(STEPS, STEP_SIZE), objective).squares.sum(axis=1)[
-        read_at
-    ]
+    read_at = np.maximum(np.arange(STEPS + 1) - value, 0)
+    return delayed_errors(read_at[:-1], STEP_SIZE, DIM, SIGMA2 / N, RADIUS)[read_at]
 
 
 def _choice_from_bounds(parameter: str, believed: float) -> int:
     """Return the index of the value closest to the choice from the bounds."""
     from theory.tradeoffs import best_value
 
-    numbers = {
-        "L": 1.0,
-        "n": N,
-        "sigma2": SIGMA2,
-        "gam": STEP_SIZE,
-        "gs": GRADIENT_SECONDS[parameter],
-    }
+    numbers = dict(L=1.0, n=N, sigma2=SIGMA2, gam=STEP_SIZE, gs=GRADIENT_SECONDS[parameter])
     numbers["es"] = believed * _exchange_seconds(parameter, 1)
     name = parameter.rpartition("/")[2]
-    wanted = best_value(
-        name, eps=EPS if name == "s" else EPS / 2, **numbers
-    )  # |grad f|^2, or f - f*
+    eps = EPS if name == "s" else EPS / 2  # |grad f|^2, or f - f*
+    wanted = best_value(name, eps=eps, **numbers)
     values = np.array(VALUES[parameter], float)
     return int(np.argmin(abs(values - (1 / wanted if parameter == "1/delta" else wanted))))
 

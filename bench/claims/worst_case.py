@@ -16,7 +16,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, claims, find_theorem
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import Series, line
@@ -47,9 +47,7 @@ class WorstCase:
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the final f - f* with the bound."""
-        from theory.catalogue import THEOREMS
-
-        theorem, rounds = THEOREMS[self.subject.theorem], np.arange(ROUNDS + 1)
+        theorem, rounds = find_theorem(self.subject.theorem), np.arange(ROUNDS + 1)
         limits = [theorem.at(T=T, gam=STEP_SIZE, L=1, R2=1) for T in rounds[1:]]
         gaps = outcomes["worst_case", self.step_size].curve["loss"]
         reason = (

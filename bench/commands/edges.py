@@ -23,11 +23,9 @@ if TYPE_CHECKING:
     from bench.options import Options
 
 
-B, DRAWS, SPECIAL_INDEX = (
-    8,
-    50,
-    5,
-)  # vector length, round trips per input, index of the special entry
+B = 8
+DRAWS = 50
+SPECIAL_INDEX = 5  # vector length, round trips per input, index of the special entry
 OTHERS = np.array([1.0, -2.0, 0.5, 1.5, -1.0, 0.0, 2.0, -0.5])  # the ordinary entries
 IS_SPECIAL = np.arange(B) == SPECIAL_INDEX  # mask of the outlier, NaN or infinity
 NUMBERS = {-1: "-1", 0: "0", 1.5: "1.5", 10**9: "10^9"}  # parameter values to try, with labels
@@ -74,6 +72,10 @@ def classify_error(compressor: Compressor, x: Any) -> str:
     unit = np.abs(x).max()  # rescale, since squares of subnormal numbers underflow
     with np.errstate(over="ignore"):  # 1 divided by a subnormal number overflows
         error = (((draws - x) / unit) ** 2).sum(axis=1).mean() / ((x / unit) ** 2).sum()
+    return _grade(error)
+
+
+def _grade(error: float) -> str:
     return "nearly" if error < 0.01 else "partly" if error < 1 else "noise"
 
 
@@ -84,9 +86,7 @@ def _outlier(compressor: Compressor) -> str:
     error = ((draws - x[~IS_SPECIAL]) ** 2).sum(axis=1).mean() / (OTHERS**2).sum()
     if not draws.any():
         return "zeros"
-    return (
-        "itself" if error == 0 else "nearly" if error < 0.01 else "partly" if error < 1 else "noise"
-    )
+    return "itself" if error == 0 else _grade(error)
 
 
 def _non_finite(bad: float) -> Callable[[Compressor], str]:
@@ -129,15 +129,11 @@ COLUMNS: dict[str, Callable[[Compressor], str]] = {
 
 def page(names: Iterable[str]) -> str:
     """Return the Markdown page for the named compressors."""
-    lines = ["", *COLUMNS], ["---"] * (len(COLUMNS) + 1)
-    rows = (
-        [
-            f"[`{name}`]({name}.py)",
-            *(column(compressors.parse(name)) for column in COLUMNS.values()),
-        ]
-        for name in names
-    )
-    table = "\n".join(f"| {' | '.join(row)} |" for row in (*lines, *rows))
+    rows = [["", *COLUMNS], ["---"] * (len(COLUMNS) + 1)]
+    for name in names:
+        cells = (column(compressors.parse(name)) for column in COLUMNS.values())
+        rows.append([f"[`{name}`]({name}.py)", *cells])
+    table = "\n".join(f"| {' | '.join(row)} |" for row in rows)
     return PAGE.format(b=B, table=table)
 
 

@@ -20,15 +20,19 @@ from bench.harness.recordings import Recording, load_all
 from bench.harness.root import communicator
 from bench.options import Options
 from bench.output.numbers import significant
-from bench.output.traces import (
-    write_trace,
-)
+from bench.output.traces import write_trace
 from bench.perfmodel.cluster import Preset
 from mpiddl.compression.draws import device_draws
 from mpiddl.runtime.record import COLUMNS, Curve
 
 if TYPE_CHECKING:
     from mpiddl.comm.simulated import Span
+
+
+HEADERS = (
+    *("\nrun", "\nrounds", "\npushes", "staleness\nmean, max", "\nequal"),
+    *("seconds\nMPI's", "\nown", "f\nMPI's", "\nown"),
+)
 
 
 @dataclass(frozen=True)
@@ -52,13 +56,8 @@ def replay_recording(recording: Recording, network: Preset | None = None) -> Rep
     preset, spans = network or recording.network, list[Any]()
     with device_draws(GPU in recording.arithmetic):
         replayed = simulate_curve(recording.run, preset.network, spans)
-        return Replayed(
-            recording,
-            preset,
-            replayed,
-            simulate_curve(recording.without_order, preset.network),
-            spans,
-        )
+        own_order = simulate_curve(recording.without_order, preset.network)
+        return Replayed(recording, preset, replayed, own_order, spans)
 
 
 def differences(recording: Recording, curve: Curve) -> list[str]:
@@ -77,11 +76,7 @@ def differences(recording: Recording, curve: Curve) -> list[str]:
             return [f"{len(original)} rows were recorded, {len(replayed)} were replayed"]
         if name in METRICS and not recording.bitwise and columns_close(original, replayed):
             continue
-        rows = (
-            range(len(original) - 1, len(original))
-            if name in TRAFFIC_COLUMNS
-            else range(len(original))
-        )
+        rows = range(len(original))[-1 if name in TRAFFIC_COLUMNS else 0 :]
         for row in rows:
             if original[row] != replayed[row]:
                 wrong.append(
@@ -99,11 +94,8 @@ def trace_path(path: Path, name: str, many: bool) -> Path:
 def replay(options: Options) -> None:
     """Replay on rank 0, while the other ranks sleep; exit with code 1 if a replay differs."""
     with communicator() as comm:
-        network = (
-            None
-            if options.replay_network is None
-            else resolve_network(comm, options.replay_network)
-        )
+        text = options.replay_network
+        network = None if text is None else resolve_network(comm, text)
         first = comm.rank == 0
     if first and not _replay(options, network):
         raise SystemExit(1)
@@ -151,33 +143,18 @@ def _table(replays: Sequence[Replayed]) -> Any:
 
     from bench.output.tables import plain_table
 
-    table = plain_table(
-        "\nrun",
-        "\nrounds",
-        "\npushes",
-        "staleness\nmean, max",
-        "\nequal",
-        "seconds\nMPI's",
-        "\nown",
-        "f\nMPI's",
-        "\nown",
-    )
+    table = plain_table(*HEADERS)
     for replayed in replays:
         recording, staleness = replayed.recording, replayed.recording.column("staleness")
         staleness = staleness[staleness >= 0]  # -1 marks events without a read
+        curves = replayed.recorded_order, replayed.own_order
         table.add_row(
             Text(recording.name),
             str(recording.run.clocks),
             f"{len(staleness):,}",
             f"{staleness.mean():.2f}, {staleness.max()}" if staleness.size else "-",
             Text("DIFFERS", "bold red") if replayed.mismatches else Text("yes", "green"),
-            *(
-                significant(curve["seconds"][-1], 3, "diverged")
-                for curve in (replayed.recorded_order, replayed.own_order)
-            ),
-            *(
-                significant(curve["loss"][-1], 5, "diverged")
-                for curve in (replayed.recorded_order, replayed.own_order)
-            ),
+            *(significant(curve["seconds"][-1], 3, "diverged") for curve in curves),
+            *(significant(curve["loss"][-1], 5, "diverged") for curve in curves),
         )
     return table

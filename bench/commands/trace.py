@@ -7,9 +7,7 @@ from typing import TYPE_CHECKING
 from bench.harness.network import resolve_network
 from bench.harness.root import communicator
 from bench.options import Options
-from bench.output.traces import (
-    write_trace,
-)
+from bench.output.traces import write_trace
 from bench.perfmodel.cluster import Preset
 from mpiddl.errors import Diverged
 from mpiddl.runtime.record import Curve

@@ -12,11 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from math import inf
 from typing import Any
 
 import numpy as np
 
-from bench.harness.judge import Decision, Subject, Verdict, check_equal
+from bench.harness.judge import Decision, Subject, Verdict, check_equal, decide
 from bench.output.series import Line, Series
 
 EXTRA_ERROR = 0.25
@@ -62,9 +63,7 @@ class Point:
     def bound_decision(self) -> Decision:
         """Whether the value that the bound allows adds at most `EXTRA_ERROR` when measured."""
         increase = self.error_ratios()[self.predicted(self.bound)]
-        if increase.high <= 1 + EXTRA_ERROR:
-            return Decision.HOLDS
-        return Decision.FAILS if increase.low > 1 + EXTRA_ERROR else Decision.UNDECIDED
+        return decide(increase.low, increase.high, -inf, 1 + EXTRA_ERROR)
 
     @property
     def exact_decision(self) -> Decision:
@@ -72,10 +71,7 @@ class Point:
         if self.exact is None:
             return Decision.HOLDS
         predicted, (_, low, high) = self.predicted(self.exact), self.measured()
-        if predicted - 1 <= low and high <= predicted + 1:
-            return Decision.HOLDS
-        disjoint = high < predicted - 1 or low > predicted + 1
-        return Decision.FAILS if disjoint else Decision.UNDECIDED
+        return decide(low, high, predicted - 1, predicted + 1)
 
 
 def judge_points(subject: Subject, points: Sequence[Point], reason: str) -> Verdict:
@@ -146,19 +142,11 @@ class Grid:
             f"{len(all_points[0].errors)} seeds, simulated"
         )
         kinds = dict.fromkeys(kind for kind, _, _ in points)
-        plots = [
-            Series(
-                f"{parameter} for {EXTRA_ERROR:.0%} more error, sigma2 = {sigma2:g}",
-                "workers n",
-                f"{unit} (capped at {all_points[0].values[-1]})",
-                tuple(
-                    one
-                    for kind in kinds
-                    for one in plot_critical([points[kind, n, sigma2] for n in self.workers], kind)
-                ),
-                log_x=True,
-                log_y=log_y,
-            )
-            for sigma2 in self.noise
-        ]
+        plots, y_label = [], f"{unit} (capped at {all_points[0].values[-1]})"
+        for sigma2 in self.noise:
+            lines: list[Line] = []
+            for kind in kinds:
+                lines += plot_critical([points[kind, n, sigma2] for n in self.workers], kind)
+            title = f"{parameter} for {EXTRA_ERROR:.0%} more error, sigma2 = {sigma2:g}"
+            plots.append(Series(title, "workers n", y_label, tuple(lines), log_x=True, log_y=log_y))
         return judge_points(subject, all_points, reason).with_plots(*plots)

@@ -184,7 +184,6 @@ def first_difference(
             return f"the column {name} of the curve"
     if (one.sent, one.received) != (other.sent, other.received):
         return "the bytes sent or received"
-    wrong = [
-        r for r, pair in enumerate(zip(one.digests, other.digests, strict=True)) if len({*pair}) > 1
-    ]
+    pairs = enumerate(zip(one.digests, other.digests, strict=True))
+    wrong = [rank for rank, (ours, theirs) in pairs if ours != theirs]
     return f"the model or the trace of rank {wrong[0]}" if wrong and bitwise else ""

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, replace
 from enum import Enum
-from math import isfinite, isnan, nan
+from math import inf, isfinite, isnan, nan
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -88,6 +88,13 @@ def format_prediction(verdict: Verdict, number: Callable[[float], str]) -> str:
     return f"{verdict.relation.value} {text}"
 
 
+def decide(low: float, high: float, least: float, most: float) -> Decision:
+    """Return whether the interval [low, high] lies in [least, most], outside it, or neither."""
+    if least <= low and high <= most:
+        return Decision.HOLDS
+    return Decision.FAILS if high < least or low > most else Decision.UNDECIDED
+
+
 def undecided(subject: Subject, reason: str, predicted: float = nan) -> Verdict:
     """Return an UNDECIDED verdict with the given reason."""
     return Verdict(
@@ -127,7 +134,10 @@ def _check_interval(
 def _ratio(
     subject: Subject, measured: Any, other: Any, reason: str, min_seeds: int = MIN_SEEDS
 ) -> Any:
-    """Return an estimate of E[measured] / E[other], or an UNDECIDED verdict if there is none."""
+    """Return an estimate of E[measured] / E[other], or an UNDECIDED verdict if there is none.
+
+    `other` may be one number for all seeds.
+    """
     from theory.empirical.statistics import ratio
 
     estimate, seeds = ratio(measured, other), len(np.atleast_1d(measured))
@@ -138,26 +148,22 @@ def _ratio(
 
 
 def check_bound(
-    subject: Subject, measured: Any, limit: Any, reason: str, *, exact: bool = False
+    subject: Subject, measured: Any, limit: Any, reason: str = "", *, exact: bool = False
 ) -> Verdict:
-    """Test the upper bound E[measured] / E[limit] <= 1; both have one value per seed.
+    """Test the upper bound E[measured] / E[limit] <= 1, given one value per seed.
 
     With `exact`, the run is deterministic, so one seed suffices.
     """
     estimate = _ratio(subject, measured, limit, reason, 1 if exact else MIN_SEEDS)
     if isinstance(estimate, Verdict):
         return replace(estimate, relation=Relation.AT_MOST)
-    outcome = Decision.UNDECIDED
-    if estimate.high <= 1:
-        outcome = Decision.HOLDS
-    elif estimate.low > 1:
-        outcome = Decision.FAILS
+    outcome = decide(estimate.low, estimate.high, -inf, 1)
     numbers = 1.0, estimate.value, estimate.low, estimate.high
     return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason, Relation.AT_MOST)
 
 
-def check_attained(subject: Subject, measured: Any, value: Any, reason: str) -> Verdict:
-    """Test that E[measured] / E[value] = 1; both have one value per seed."""
+def check_attained(subject: Subject, measured: Any, value: Any, reason: str = "") -> Verdict:
+    """Test that E[measured] / E[value] = 1, given one value per seed."""
     estimate = _ratio(subject, measured, value, reason)
     if isinstance(estimate, Verdict):
         return estimate
@@ -171,12 +177,7 @@ def check_close(
     estimate = _ratio(subject, measured, other, reason)
     if isinstance(estimate, Verdict):
         return estimate
-    low, high = 1 - tolerance, 1 + tolerance
-    outcome = Decision.UNDECIDED
-    if low <= estimate.low and estimate.high <= high:
-        outcome = Decision.HOLDS
-    elif estimate.high < low or estimate.low > high:
-        outcome = Decision.FAILS
+    outcome = decide(estimate.low, estimate.high, 1 - tolerance, 1 + tolerance)
     numbers = 1.0, estimate.value, estimate.low, estimate.high
     return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason)
 

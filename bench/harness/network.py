@@ -7,13 +7,7 @@ from typing import TYPE_CHECKING
 
 from bench.harness.root import from_root
 from bench.perfmodel.cluster import MEASURED, Preset, is_file, preset, read_network
-from bench.perfmodel.machine import (
-    Machine,
-    addition_seconds,
-    barrier,
-    fit_machine,
-    message_seconds,
-)
+from bench.perfmodel.machine import Machine, addition_seconds, barrier, fit_machine, message_seconds
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:

@@ -143,14 +143,8 @@ def load(path: Path) -> Recording:
     curve = _columns(saved.curve, COLUMNS, path, "curve", (int, float, type(None)))
     rows = np.array([event_log[name] for name in FIELDS], dtype=np.int64).T
     try:
-        return Recording(
-            path.stem,
-            _run(saved, rows, path.parent),
-            rows,
-            curve,
-            _network(saved.network),
-            frozenset(saved.arithmetic),
-        )
+        run, network = _run(saved, rows, path.parent), _network(saved.network)
+        return Recording(path.stem, run, rows, curve, network, frozenset(saved.arithmetic))
     except (MpiddlError, TypeError, KeyError) as error:
         raise ConfigurationError(f"{path} describes an invalid run: {error}") from error
 
@@ -165,16 +159,11 @@ def _problem(saved: _Content, folder: Path) -> Problem:
 
 
 def _run(saved: _Content, event_log: Any, folder: Path) -> Run:
-    run = Run(
-        Variant.parse(saved.variant),
-        _problem(saved, folder),
-        saved.rounds,
-        saved.every,
-        stragglers.parse(saved.stragglers, saved.seed)
-        if saved.stragglers
-        else saved.gradient_seconds,
-        replay_order_of(event_log),
-    )
+    variant, instance = Variant.parse(saved.variant), _problem(saved, folder)
+    compute: Any = saved.gradient_seconds
+    if saved.stragglers:
+        compute = stragglers.parse(saved.stragglers, saved.seed)
+    run = Run(variant, instance, saved.rounds, saved.every, compute, replay_order_of(event_log))
     if run.variant.architecture.servers != saved.servers:
         raise ConfigurationError(
             f"{run.variant.architecture} does not have {saved.servers} servers"

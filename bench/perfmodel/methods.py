@@ -308,10 +308,8 @@ def _scheduled(
 ) -> Iterator[ScheduledStep]:
     """Yield the BSP step with a single message, and with optimally merged layers."""
     copy_seconds_per_byte = cluster.link.gamma / cluster.gpus  # each GPU compresses its own slice
-    encode, decode = (
-        compressor.encode * copy_seconds_per_byte,
-        exchange.payloads * compressor.decode * copy_seconds_per_byte,
-    )
+    encode = compressor.encode * copy_seconds_per_byte
+    decode = exchange.payloads * compressor.decode * copy_seconds_per_byte
     if exchange.text == SCATTER:
         encode *= 1 + 1 / cluster.nodes  # the mean of the own shard
     costs = Costs(
@@ -322,10 +320,8 @@ def _scheduled(
     )
     empty_and_full = exchange.busy(np.array([0.0, float(workload.bytes)]))
     # Seconds per message and per byte.
-    alpha, beta = (
-        float(empty_and_full[0]),
-        float(empty_and_full[1] - empty_and_full[0]) / workload.bytes,
-    )
+    alpha = float(empty_and_full[0])
+    beta = float(empty_and_full[1] - empty_and_full[0]) / workload.bytes
     plans = {"whole": Plan.of(workload.layout, [range(len(workload.layers))])}
     if beta:
         text = f"merged:{workload.backward.sum():.2g},alpha={alpha:.1e},beta={beta:.1e}"

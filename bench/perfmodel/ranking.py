@@ -82,10 +82,15 @@ def _time_to_goal(setting: Setting, goal: Goal, method: Method) -> Ranked:
     return Ranked(method, steps * method.seconds, theorem, steps)
 
 
+def is_tied(row: Ranked, fastest: Ranked) -> bool:
+    """Return whether `row` is within the model's error of `fastest`."""
+    return row.seconds <= (1 + MODEL_ERROR) * fastest.seconds
+
+
 def recommend(rows: Sequence[Ranked]) -> Ranked:
     """Return the simplest of the methods that tie with the first row."""
     best = rows[0].seconds
-    ties = [one for one in rows if one.seconds <= (1 + MODEL_ERROR) * best]
+    ties = [one for one in rows if is_tied(one, rows[0])]
 
     def order(one: Ranked) -> tuple[object, ...]:
         slower = round(log(one.seconds / best) / RESOLUTION)

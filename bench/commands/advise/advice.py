@@ -12,10 +12,10 @@ from bench.commands.advise.changes import Change, breakeven, changes, sensitivit
 from bench.perfmodel.collectives import allreduce_costs
 from bench.perfmodel.methods import IDENTITY, Candidate, Setting
 from bench.perfmodel.ranking import (
-    MODEL_ERROR,
     Goal,
     Ranked,
     best_of_kinds,
+    is_tied,
     rank_methods,
     recommend,
 )
@@ -39,11 +39,8 @@ class Advice:
     @cached_property
     def shown(self) -> list[Ranked]:
         """The recommendation and the best of each kind; compressed methods only if faster."""
-        others = best_of_kinds(self.rows)
-        return [
-            self.best,
-            *(one for one in others if one.method.short_name != self.best.method.short_name),
-        ]
+        others, name = best_of_kinds(self.rows), self.best.method.short_name
+        return [self.best, *(one for one in others if one.method.short_name != name)]
 
     @cached_property
     def best(self) -> Ranked:
@@ -68,19 +65,13 @@ class Advice:
     @property
     def ties(self) -> list[Ranked]:
         """The shown methods that are within the model's error of the fastest."""
-        return [
-            one for one in self.shown if one.seconds <= (1 + MODEL_ERROR) * self.rows[0].seconds
-        ]
+        return [one for one in self.shown if is_tied(one, self.rows[0])]
 
     @property
     def finalists(self) -> set[Candidate]:
         """The architecture and compressor pairs re-evaluated in the what-if analysis."""
-        finalists = (
-            *best_of_kinds(self.rows)[:FINALISTS],
-            self.best,
-            self.plain,
-            self.best_compressed,
-        )
+        finalists = best_of_kinds(self.rows)[:FINALISTS]
+        finalists += self.best, self.plain, self.best_compressed
         return {(row.method.kind, row.method.compressor.text) for row in finalists}
 
     @cached_property
@@ -124,16 +115,10 @@ class Advice:
         work = 3 * workload.flop * workload.batch
         sizes = np.array([0.0, float(workload.bytes)])
         # The fastest all-reduce algorithm, without its latency (the time for 0 bytes).
-        transfer_seconds = min(
-            float(times[1] - times[0])
-            for times in (
-                seconds(sizes) for seconds in allreduce_costs(self.setting.cluster).values()
-            )
-        )
-        rate, bandwidth = (
-            work / workload.seconds,
-            2 * workload.bytes / transfer_seconds if transfer_seconds else np.inf,
-        )
+        costs = allreduce_costs(self.setting.cluster).values()
+        transfer_seconds = min(float(np.diff(seconds(sizes))[0]) for seconds in costs)
+        rate = work / workload.seconds
+        bandwidth = 2 * workload.bytes / transfer_seconds if transfer_seconds else np.inf
         return work / workload.bytes, float(3 * rate / bandwidth)
 
     def as_dict(self) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from math import log
 
 from bench.perfmodel.cluster import BUSES, FatTree, link_costs
 from bench.perfmodel.methods import Candidate, Setting
-from bench.perfmodel.ranking import MODEL_ERROR, Goal, Ranked, rank_methods, recommend
+from bench.perfmodel.ranking import MODEL_ERROR, Goal, Ranked, is_tied, rank_methods, recommend
 from bench.perfmodel.workload import Layer
 
 FACTORS = (4, 16, 64)  # factors by which each parameter is scaled up and down
@@ -18,28 +18,24 @@ BISECTIONS = 14  # bisection steps for the break-even bandwidth
 SENSITIVITY_FACTOR = 1.1
 
 
+def _with_link(setting: Setting, **costs: float) -> Setting:
+    link = replace(setting.cluster.link, **costs)
+    return replace(setting, cluster=replace(setting.cluster, link=link))
+
+
 def _scale_bandwidth(setting: Setting, factor: float) -> Setting:
-    link = setting.cluster.link
-    return replace(
-        setting, cluster=replace(setting.cluster, link=replace(link, beta=link.beta / factor))
-    )
+    return _with_link(setting, beta=setting.cluster.link.beta / factor)
 
 
 def _scale_latency(setting: Setting, factor: float) -> Setting:
-    link = setting.cluster.link
-    return replace(
-        setting, cluster=replace(setting.cluster, link=replace(link, alpha=link.alpha * factor))
-    )
+    return _with_link(setting, alpha=setting.cluster.link.alpha * factor)
 
 
 def _scale_worker_speed(setting: Setting, factor: float) -> Setting:
-    link, mean = setting.cluster.link, setting.stragglers.mean / factor
-    return replace(
-        setting,
-        workload=setting.workload.with_seconds(setting.workload.seconds / factor),
-        cluster=replace(setting.cluster, link=replace(link, gamma=link.gamma / factor)),
-        stragglers=replace(setting.stragglers, mean=mean),  # type: ignore[type-var]
-    )
+    workload = setting.workload.with_seconds(setting.workload.seconds / factor)
+    stragglers = replace(setting.stragglers, mean=setting.stragglers.mean / factor)  # type: ignore[type-var]
+    faster = _with_link(setting, gamma=setting.cluster.link.gamma / factor)
+    return replace(faster, workload=workload, stragglers=stragglers)
 
 
 def _scale_nodes(setting: Setting, factor: float) -> Setting:
@@ -65,13 +61,9 @@ def coarse(setting: Setting) -> Setting:
     """Merge adjacent layers so that the setting is cheaper to evaluate repeatedly."""
     workload = setting.workload
     count = len(workload.layers)
-    ends = (
-        [count * part // COARSE_LAYERS for part in range(COARSE_LAYERS + 1)]
-        if count > COARSE_LAYERS
-        else []
-    )
-    if not ends:
+    if count <= COARSE_LAYERS:
         return setting
+    ends = [count * part // COARSE_LAYERS for part in range(COARSE_LAYERS + 1)]
     layers = [
         Layer(
             workload.layers[first].name,
@@ -116,17 +108,9 @@ def _kind(one: Ranked) -> tuple[str, str, str]:
     return one.method.sync, one.method.kind, one.method.compressor.text
 
 
-def _differ(one: Ranked, other: Ranked) -> bool:
-    return _kind(one) != _kind(other)
-
-
 def _still_good(rows: list[Ranked], current: Ranked) -> bool:
     """Return whether the current recommendation still ties with the fastest method."""
-    return any(
-        not _differ(one, current)
-        for one in rows
-        if one.seconds <= (1 + MODEL_ERROR) * rows[0].seconds
-    )
+    return any(_kind(one) == _kind(current) and is_tied(one, rows[0]) for one in rows)
 
 
 def sensitivity(setting: Setting, goal: Goal | None, current: Ranked) -> tuple[str, float]:
@@ -135,7 +119,7 @@ def sensitivity(setting: Setting, goal: Goal | None, current: Ranked) -> tuple[s
 
     def seconds(altered: Setting) -> float:
         rows = rank_methods(altered, goal, only)
-        return min(one.seconds for one in rows if not _differ(one, current))
+        return min(one.seconds for one in rows if _kind(one) == _kind(current))
 
     before = seconds(setting)
     slopes = {
@@ -157,9 +141,8 @@ def breakeven(setting: Setting, goal: Goal | None, compressed: Ranked) -> float 
             _scale_bandwidth(setting, factor), goal, {kind, ("allreduce", "identity")}
         )
         plain = next(one.seconds for one in rows if one.method.exact)
-        return (1 + MODEL_ERROR) * next(
-            one.seconds for one in rows if _kind(one) == _kind(compressed)
-        ) < plain
+        seconds = next(one.seconds for one in rows if _kind(one) == _kind(compressed))
+        return (1 + MODEL_ERROR) * seconds < plain
 
     if setting.cluster.workers == 1:
         return None

@@ -63,9 +63,5 @@ def setting_of(options: Options, cluster: Cluster) -> Setting:
         link = replace(link, gamma=GPU_GAMMA)
     cluster = replace(cluster, link=link, nodes=options.nodes or cluster.nodes)
     compute_times = parse(options.stragglers or f"constant:{model.seconds!r}", 0).model
-    return Setting(
-        model.with_seconds(compute_times.mean),
-        cluster,
-        tuple(candidate_compressors(model.layout)),
-        compute_times,
-    )
+    compressors = tuple(candidate_compressors(model.layout))
+    return Setting(model.with_seconds(compute_times.mean), cluster, compressors, compute_times)

@@ -170,9 +170,5 @@ def _upgrades(advice: Advice) -> Table:
     table = plain_table("hardware upgrade", "plain step", "gain")
     before = advice.plain.seconds
     for text, plain, _ in advice.upgrades:
-        table.add_row(
-            text,
-            duration(plain.method.seconds),
-            f"{before / plain.seconds:.2f}x",
-        )
+        table.add_row(text, duration(plain.method.seconds), f"{before / plain.seconds:.2f}x")
     return table

@@ -72,12 +72,11 @@ def _algorithms(results: Results) -> Table:
         table.add_column(name, justify="right")
     for result in results.all:
         cost = result.cost
+        variant = str(result.algorithm.entry.variant(result.step_size))
         table.add_row(
             "*" if id(result) in best else "",
             result.algorithm.name,
-            str(result.algorithm.entry.variant(result.step_size)).replace(
-                " / identity / whole", ""
-            ),
+            variant.replace(" / identity / whole", ""),
             seconds(cost.seconds) if cost else result.outcome,
             size(cost.bytes) if cost else "",
             "" if result.outcome == "diverged" else f"{result.gap:.2e}",

@@ -128,23 +128,18 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
                 slowest[message][phase] = max(slowest[message][phase], took)
                 if request is None:
                     break
-                parts = (
-                    1 if isinstance(request, Gather) else SIMULATED_RANKS
-                )  # gathered parts add up
-                pattern_bytes[message][REQUEST_PATTERNS.get(type(request), "summed")] += (
-                    request.nbytes / parts
-                )
+                parts = 1 if isinstance(request, Gather) else SIMULATED_RANKS  # gathers add up
+                pattern = REQUEST_PATTERNS.get(type(request), "summed")
+                pattern_bytes[message][pattern] += request.nbytes / parts
                 reply = yield from execute(request, 0)
             sent[message] += comm.traffic.sent.bytes - before
 
     World(SIMULATED_RANKS).run(program)
     seconds = [sum(rounds.values()) for rounds in slowest]
+    first, later = pattern_bytes[:2]
     return MeasuredAverage(
         as_allreduce_size(amortized(compressor, *sent[:2])),
-        {
-            pattern: amortized(compressor, pattern_bytes[0][pattern], pattern_bytes[1][pattern])
-            for pattern in pattern_bytes[0]
-        },
+        {name: amortized(compressor, first[name], later[name]) for name in first},
         amortized(compressor, seconds[0], min(seconds[1:])),
     )
 

@@ -100,15 +100,14 @@ def predicted_bytes(compressor: Any, decoded: Any, payload: Any) -> float | None
         return None if cost is None else as_allreduce_size(cost.bytes)
     if compressor.name in PAYLOAD:  # the size depends only on the length
         return payload_size(compressor, decoded.itemsize)(decoded.size)
-    if compressor.name not in DATA_DEPENDENT:  # COUNTED: the size depends on the values
+    if compressor.name not in DATA_DEPENDENT:
         return None
     if (
         compressor.name == "elias"
     ):  # the formula takes integer levels; the smallest nonzero one is 1
         decoded = np.rint(decoded / np.abs(decoded[decoded != 0]).min())
-    return DATA_DEPENDENT[compressor.name](
-        decoded, decoded.itemsize, **formula_parameters(compressor, decoded.itemsize)
-    )
+    parameters = formula_parameters(compressor, decoded.itemsize)
+    return DATA_DEPENDENT[compressor.name](decoded, decoded.itemsize, **parameters)
 
 
 def entropy(decoded: Any, used: float) -> float | None:

@@ -87,19 +87,13 @@ def results(
         predicted, payload_bytes = predicted_bytes(compressor, decoded, payload), payload.size
         encode, decode = np.median(timer.time_compressor(text, REPETITIONS[quick]), axis=0).tolist()
         sent: float = payload_bytes
-        cost = AveragingCost(
-            vector.nbytes,
-            {"gathered": payload_bytes},
-            encode * copy_seconds,
-            decode * copy_seconds,
-            _sharded(compressor, vector),
-        )
+        coding = encode * copy_seconds, decode * copy_seconds
+        sharded = _sharded(compressor, vector)
+        cost = AveragingCost(vector.nbytes, {"gathered": payload_bytes}, *coding, sharded)
         if compressor.linear:
             averaging = measure_average(compressor, vector)  # the simulated cost of one averaging
-            sent, cost = (
-                averaging.bytes,
-                AveragingCost(vector.nbytes, averaging.pattern_bytes, averaging.seconds, 0),
-            )
+            sent = averaging.bytes
+            cost = AveragingCost(vector.nbytes, averaging.pattern_bytes, averaging.seconds, 0)
         yield Result(
             text,
             guarantee_kind(compressor),
@@ -147,9 +141,8 @@ def picture(rows: Sequence[Result]) -> str:
 def _panels(rows: Sequence[Result]) -> Iterator[tuple[str, Markup, list[Stroke]]]:
     for problem in DEFAULT_PROBLEMS:
         curves = {row.text: one for row in rows if (one := row.curves[problem])}
-        ranked = sorted(
-            (name for name in curves if name != IDENTITY), key=lambda x: curves[x].loss[-1]
-        )
+        ranked = sorted(curves, key=lambda name: curves[name].loss[-1])
+        ranked.remove(IDENTITY)
         named = {IDENTITY: "ink", **dict(zip(ranked[:BEST], COLOURS, strict=False))}
         strokes = [
             Stroke("", curves[name].bytes, curves[name].loss, "muted", thin=True)
@@ -202,8 +195,7 @@ def show(console: Console, rows: Sequence[Result]) -> None:
     console.print(table)
     console.print(LEGENDS[0])
     second = plain_table(
-        *("compressor", "messages", "bytes", *(f"n={n:,}" for n in RANKS)),
-        *map(str, DEFAULT_PROBLEMS),
+        "compressor", "messages", "bytes", *(f"n={n:,}" for n in RANKS), *DEFAULT_PROBLEMS
     )
     best = {name: min(_loss(row, name) for row in rows) for name in DEFAULT_PROBLEMS}
     for row in rows:

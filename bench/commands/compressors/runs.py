@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import product
 from math import inf
 
 import numpy as np
@@ -58,12 +59,8 @@ class Runs:
 
     def __init__(self, texts: Sequence[str], steps: int, seeds: int) -> None:
         self.steps, self.seeds = steps, seeds
-        self.variants = {
-            (problem, text): finished
-            for problem in DEFAULT_PROBLEMS
-            for text in dict.fromkeys((IDENTITY, *texts))
-            if (finished := [*self._possible(problem, text)])
-        }
+        cases = product(DEFAULT_PROBLEMS, dict.fromkeys((IDENTITY, *texts)))
+        self.variants = {case: usable for case in cases if (usable := [*self._possible(*case)])}
 
     def _possible(self, problem: str, text: str) -> Iterator[str]:
         for step_size in GRIDS[problem]:
@@ -76,12 +73,8 @@ class Runs:
 
     def _run(self, case: Case, variant: str, seed: int) -> Run:
         snapshot_period = max(1, self.steps // SNAPSHOTS)
-        return Run(
-            Variant.parse(variant),
-            cached_problem(case[0], WORKERS, seed),
-            self.steps,
-            snapshot_period,
-        )
+        problem = cached_problem(case[0], WORKERS, seed)
+        return Run(Variant.parse(variant), problem, self.steps, snapshot_period)
 
     def _key(self, case: Case, variant: str, seed: int) -> Hashable:
         return "compressors", self.steps, case[0], variant, seed
@@ -126,9 +119,8 @@ class Runs:
         self, finished: Outcomes, problem: str, outcome: Outcome
     ) -> tuple[list[float], list[float]]:
         """Return the bytes and f - f* of `outcome` at the snapshots within the byte budget."""
-        uncompressed = finished[
-            self._key((problem, IDENTITY), self.variants[problem, IDENTITY][0], 0)
-        ].curve
+        key = self._key((problem, IDENTITY), self.variants[problem, IDENTITY][0], 0)
+        uncompressed = finished[key].curve
         in_budget = outcome.curve["bytes"] <= uncompressed["bytes"][-1] / 4
         f_star = outcome.job.run.problem.constants.f_star or 0.0
         sent, loss = (outcome.curve[name][in_budget] for name in ("bytes", "loss"))

@@ -23,7 +23,7 @@ from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.machine import Machine
 from bench.perfmodel.methods import Setting, candidate_compressors
 from bench.perfmodel.workload import Layer, Workload
-from mpiddl.stragglers import parse
+from mpiddl.stragglers import Constant
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -48,9 +48,8 @@ def time_advice(
         variants = from_root(group, lambda: _candidates(workload, group.size, machine))  # noqa: B023
         model = ConstantGradient(group.size, workload.layout)
         # seconds per step and seconds waited, (repetitions, methods, 2); None except on rank 0
-        timings = time_runs(
-            group, [timing_run(model, variant, seconds) for variant in variants], REPETITIONS
-        )
+        runs = [timing_run(model, variant, seconds) for variant in variants]
+        timings = time_runs(group, runs, REPETITIONS)
         if timings is None:
             continue
         steps = timings[:, :, 0]
@@ -64,11 +63,7 @@ def time_advice(
 def _candidates(workload: Workload, nodes: int, machine: Machine) -> list[str]:
     """Return the variant strings of the recommendation, then of the best of other kinds."""
     cluster = Cluster("links", machine.preset.network, nodes=nodes)
-    compute_times = parse(
-        f"constant:{workload.seconds!r}", 0
-    ).model  # gradient times, without stragglers
-    advice = Advice(
-        Setting(workload, cluster, tuple(candidate_compressors(workload.layout)), compute_times)
-    )
+    compressors = tuple(candidate_compressors(workload.layout))
+    advice = Advice(Setting(workload, cluster, compressors, Constant(workload.seconds)))
     variants = [one.method.text for one in advice.shown if not one.method.servers]
     return [advice.best.method.text, *variants[1 : 1 + KINDS]]

@@ -45,9 +45,8 @@ class RankGroup(NamedTuple):
 def rank_groups(placement: Placement) -> Iterator[RankGroup]:
     """Yield the groups of ranks to benchmark."""
     hosts, ranks = placement
-    yield RankGroup(
-        Placement(hosts, 1), range(0, hosts * ranks, ranks), ("ring", "halving_doubling")
-    )
+    first_ranks = range(0, hosts * ranks, ranks)
+    yield RankGroup(Placement(hosts, 1), first_ranks, ("ring", "halving_doubling"))
     if ranks > 1:
         both = f"hierarchical:{ranks}", "halving_doubling"
         yield RankGroup(Placement(2, ranks), range(2 * ranks), both)
@@ -99,14 +98,11 @@ def time_group(
     symbols = {"al": machine.alpha.value, "be": machine.beta.value, "ga": machine.gamma.value}
     where = f"{case.nbytes >> 20} MB, {rank_group.placement}"
     for name in rank_group.names:
-        what, max_ratio = (
-            f"{name}, {where}",
-            UPPER_LIMIT if case.nbytes >= rank_group.min_judged_bytes else None,
-        )
+        what = f"{name}, {where}"
+        max_ratio = UPPER_LIMIT if case.nbytes >= rank_group.min_judged_bytes else None
         yield summarize(what, "x lower bound", timings[name] / floor, max_ratio)
-        predicted = _predicted(
-            "ring" if name == "ring" else "halving_doubling", rank_group, case, symbols
-        )
+        formula = "ring" if name == "ring" else "halving_doubling"
+        predicted = _predicted(formula, rank_group, case, symbols)
         unit = "x predicted" + EXTRAPOLATED * machine.extrapolated(case.nbytes / pieces)
         yield summarize(what, unit, timings[name] / case.calls / predicted)
         yield summarize(what, "x as fast as MPI", timings[BLOCKING] / timings[name])

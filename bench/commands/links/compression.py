@@ -74,10 +74,6 @@ def _measure_group(
     for column, text in enumerate(COMPRESSORS, 1):
         breakeven = costs[text].breakeven(group.size) or 0.0
         clear = not 1 / MARGIN < bandwidth / (breakeven or MARGIN * bandwidth) < MARGIN
-        yield summarize(
-            f"{text}, {where}",
-            "x uncompressed",
-            slowest[:, column] / slowest[:, 0],
-            1.0 if clear else None,
-            at_least=bandwidth > breakeven,
-        )
+        ratios, limit = slowest[:, column] / slowest[:, 0], 1.0 if clear else None
+        slower = bandwidth > breakeven
+        yield summarize(f"{text}, {where}", "x uncompressed", ratios, limit, at_least=slower)

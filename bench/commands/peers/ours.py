@@ -38,9 +38,8 @@ class Images(TensorDataset):  # type: ignore[misc]
 def torch_problem(model: Model, problem: Network) -> TorchProblem:
     """Wrap the PyTorch module of `model` as an mpiddl problem."""
     loader = DataLoader(Images(*tensors()), BATCH, collate_fn=lambda batch: batch)
-    return TorchProblem(
-        initialized_module(model, problem), CrossEntropyLoss(), loader, problem.workers
-    )
+    module = initialized_module(model, problem)
+    return TorchProblem(module, CrossEntropyLoss(), loader, problem.workers)
 
 
 class Unmeasured:

@@ -29,9 +29,8 @@ def step_time(comm: MPICommunicator) -> Iterator[Measurement]:
         rows = problem.batch(comm.rank, step).rows
         return torch.nn.functional.cross_entropy(module(inputs[rows]), targets[rows])
 
-    mlp = Workload(
-        partial(initialized_module, MODELS[0], problem), partial(torch.optim.SGD, lr=RATE), loss
-    )
+    build = partial(initialized_module, MODELS[0], problem)
+    mlp = Workload(build, partial(torch.optim.SGD, lr=RATE), loss)
     for architecture, limit in LIMITS.items():
         with Loop(mlp, ddp) as theirs, Loop(mlp, distributed(f"bsp / {architecture}")) as ours:
             contenders = {"DDP": partial(theirs.train, STEPS), "ours": partial(ours.train, STEPS)}

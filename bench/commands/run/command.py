@@ -37,9 +37,7 @@ from bench.harness.variants import (
 from bench.options import Options
 from bench.output.console import Progress
 from bench.perfmodel.cluster import Preset
-from bench.perfmodel.machine import (
-    gradient_seconds,
-)
+from bench.perfmodel.machine import gradient_seconds
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:

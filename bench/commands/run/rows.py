@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import cached_property
 from math import inf, isfinite, nan
 from typing import Any
@@ -80,9 +80,8 @@ class TunedRow:
         """Bytes sent / those of a float32 all-reduce at every step; None for one worker."""
         run = self.first.job.run
         per_step = 2 * (run.problem.workers - 1) * 4 * run.problem.layout.size
-        return (
-            self.first.sent / (per_step * run.variant.sync.start(run.clocks)) if per_step else None
-        )
+        steps = run.variant.sync.start(run.clocks)
+        return self.first.sent / (per_step * steps) if per_step else None
 
     @cached_property
     def target_cost(self) -> TargetCost | None:
@@ -175,9 +174,4 @@ def build_rows(
         edge = len(tried) > 1 and step_size in (tried[0], tried[-1])
         unranked.append(TunedRow(entry, step_size, edge, outcomes, target))
     best = min((row.gap.value for row in unranked), default=inf)
-    return [
-        TunedRow(
-            row.entry, row.step_size, row.edge, row.outcomes, target, row.gap.value == best < inf
-        )
-        for row in unranked
-    ]
+    return [replace(row, best=row.gap.value == best < inf) for row in unranked]

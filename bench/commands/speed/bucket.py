@@ -31,10 +31,8 @@ class BucketExchange:
         layout = Layout(("x",), (step.shape,))
         (bucket,) = variant.schedule.plan(layout, step.itemsize).buckets
         replica = Replica(np.zeros_like(step), accumulate=True)
-        self.lane, self.step = (
-            BucketState(replica, bucket, (slice(0, step.size),), variant.optimizers, True),
-            step,
-        )
+        self.lane = BucketState(replica, bucket, (slice(0, step.size),), variant.optimizers, True)
+        self.step = step
         recorder = Recorder(
             total, (total,) * comm.size, comm.rank, variant.architecture.has_servers
         )

@@ -33,10 +33,8 @@ UNIT = "x memory copy"
 PACK_LIMIT = 1.2  # limit for packing the sign bits alone
 TIME_BUDGET = 0.2  # time budget in seconds: slow compressors get fewer repetitions
 SUMMED = "powersgd:4"  # timed on one rank: both projections and the reconstruction
-SUMMED_LIMIT, LONG_SUMMED_LIMIT = (
-    3.5,
-    5,
-)  # limits; two reads and a write of a long vector take almost 3 copies
+SUMMED_LIMIT = 3.5
+LONG_SUMMED_LIMIT = 5  # limits; two reads and a write of a long vector take almost 3 copies
 TYPICAL = {  # settings for compressors whose defaults do not compress
     "after": "after:10*sign",
     "clip": "clip*terngrad",

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from itertools import product
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -30,12 +31,7 @@ LABELS = {"gossip:ring": "gossip round", "ps": "parameter server round"}
 
 def time_exchanges(comm: MPICommunicator) -> list[Measurement]:
     """Return round times relative to plain mpi4py on rank 0, and [] elsewhere; collective."""
-    return [
-        measure
-        for architecture in LABELS
-        for entries in SIZES
-        for measure in _measured(comm, architecture, entries)
-    ]
+    return [row for case in product(LABELS, SIZES) for row in _measured(comm, *case)]
 
 
 def _measured(comm: MPICommunicator, architecture: str, entries: int) -> Iterator[Measurement]:

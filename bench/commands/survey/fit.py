@@ -125,26 +125,23 @@ def _workload(model: str) -> Workload:
     return workload(MODELS[model])
 
 
+def _by_name(values: Array) -> dict[str, float]:
+    return dict(zip(PARAMETERS, values.tolist(), strict=True))
+
+
 def fit(rows: Mapping[Key, Throughput]) -> Fit:
     """Fit the parameters to `rows`; the result is deterministic."""
     mislabelled = find_mislabelled(rows, *NETWORKS[:2])
     keys, measured, weights = _measured(rows.values())
 
     def residuals(log_values: Array) -> Array:
-        candidate = Fit(
-            dict(zip(PARAMETERS, np.exp(log_values).tolist(), strict=True)), {}, mislabelled
-        )
+        candidate = Fit(_by_name(np.exp(log_values)), {}, mislabelled)
         predicted = np.log([candidate.seconds(*key) for key in keys])
-        return np.append(
-            weights * (predicted - measured) / NOISE, (log_values - PRIOR_MEAN) / PRIOR_STD
-        )
+        prior = (log_values - PRIOR_MEAN) / PRIOR_STD
+        return np.append(weights * (predicted - measured) / NOISE, prior)
 
     log_values, standard_errors = robust_least_squares(residuals, PRIOR_MEAN)
-    values, errors = (
-        dict(zip(PARAMETERS, one.tolist(), strict=True))
-        for one in (np.exp(log_values), standard_errors)
-    )
-    return Fit(values, errors, mislabelled)
+    return Fit(_by_name(np.exp(log_values)), _by_name(standard_errors), mislabelled)
 
 
 def _measured(rows: Iterable[Throughput]) -> tuple[list[Key], Array, Array]:

@@ -205,9 +205,8 @@ def _simulated(
 ) -> Step:
     """Predict a step; cached because the fit repeats most evaluations."""
     plan, options = _plan(workload, method, times), METHODS[method].options
-    return predict_step(
-        workload, plan, transport.costs if isinstance(transport, Ring) else transport, **options
-    )
+    model = transport.costs if isinstance(transport, Ring) else transport
+    return predict_step(workload, plan, model, **options)
 
 
 def simulate(workload: Workload, method: str, cluster: ClusterCosts, workers: int) -> Step:
@@ -229,8 +228,5 @@ def seconds(
     per_layer = overhead.layer + 2 * cluster.latency(workers) * log2(workers)
     negotiation = overhead.step + per_layer * len(workload.layers)
     larger = max(step_time, negotiation)
-    return float(
-        larger
-        * ((step_time / larger) ** SHARPNESS + (negotiation / larger) ** SHARPNESS)
-        ** (1 / SHARPNESS)
-    )
+    powers = (step_time / larger) ** SHARPNESS + (negotiation / larger) ** SHARPNESS
+    return float(larger * powers ** (1 / SHARPNESS))

@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import product
 from pathlib import Path
 
 import numpy as np
@@ -127,10 +128,7 @@ class Results:
     @property
     def keys(self) -> Iterator[Key]:
         """Yield the keys of all predictions in the survey's order."""
-        for model in MODELS:
-            for network in NETWORKS:
-                for method in METHODS:
-                    yield from ((model, network, method, gpus) for gpus in GPUS)
+        yield from product(MODELS, NETWORKS, METHODS, GPUS)
 
     @cached_property
     def scores(self) -> Mapping[str, Score]:
@@ -172,10 +170,8 @@ class Results:
 
 
 MAX_GPUS = 32
-GOOD_SCALING, POOR_SCALING = (
-    0.9,
-    0.8,
-)  # fractions of linear speedup that count as good and as poor scaling
+GOOD_SCALING = 0.9
+POOR_SCALING = 0.8  # fractions of linear speedup that count as good and as poor scaling
 SIGNIFICANT_GAIN = 1.1  # speedup from a single design choice that counts as significant
 
 
@@ -195,20 +191,14 @@ def intensity(fit: Fit, model: str) -> float:
     """
     model_workload = workload(MODELS[model])
     ring = fit.cluster_costs(NETWORKS[2]).ring(MAX_GPUS)
-    return float(model_workload.ready[0]) / (
-        ring.busy_start + ring.busy_byte * model_workload.bytes
-    )
+    allreduce_seconds = ring.busy_start + ring.busy_byte * model_workload.bytes
+    return float(model_workload.ready[0]) / allreduce_seconds
 
 
 def findings(fit: Fit) -> Iterator[Finding]:
     """Yield the survey's two main conclusions, checked against the predictions."""
-    efficiency = {
-        (model, network, method): fit.seconds(model, network, method, 1)
-        / fit.seconds(model, network, method, MAX_GPUS)
-        for model in MODELS
-        for network in NETWORKS
-        for method in METHODS
-    }
+    keys = product(MODELS, NETWORKS, METHODS)
+    efficiency = {key: fit.seconds(*key, 1) / fit.seconds(*key, MAX_GPUS) for key in keys}
     best = {
         model: max(efficiency[model, NETWORKS[2], method] for method in METHODS) for model in MODELS
     }
@@ -228,9 +218,8 @@ def findings(fit: Fit) -> Iterator[Finding]:
     architecture_gain, schedule_gain = 1.0, 1.0
     for setting in {(model, network) for model, network, _ in efficiency}:
         for method in server_methods:
-            ratio = (
-                efficiency[*setting, method] / efficiency[*setting, method.replace("-PS", "-A2A")]
-            )
+            counterpart = method.replace("-PS", "-A2A")
+            ratio = efficiency[*setting, method] / efficiency[*setting, counterpart]
             architecture_gain = max(architecture_gain, ratio, 1 / ratio)
         for family in (server_methods, ring_methods):
             rates = [efficiency[*setting, method] for method in family]
@@ -267,9 +256,8 @@ def figures(fit: Fit) -> Iterator[Figure]:
     """Yield the published Horovod and BytePS results with their predictions."""
     rdma, tcp = fit.cluster_costs(NETWORKS[2]), fit.cluster_costs(NETWORKS[1])
     yield from _horovod(replace(rdma, wire=GBIT / 25))
-    yield from _byteps_against_horovod(
-        replace(_with_nvlink(tcp), wire=GBIT / 20), "20 Gbit/s TCP", (144.0, 200.0)
-    )
+    slow_tcp = replace(_with_nvlink(tcp), wire=GBIT / 20)
+    yield from _byteps_against_horovod(slow_tcp, "20 Gbit/s TCP", (144.0, 200.0))
     yield from _byteps_against_horovod(replace(rdma, gpus=8), "100 Gbit/s RoCE", (107.0, 117.0))
     yield from _compressed(replace(_with_nvlink(tcp), wire=GBIT / 25))
 
@@ -290,9 +278,8 @@ def _horovod(cluster: ClusterCosts) -> Iterator[Figure]:
         model = workload(name).with_seconds(workload(name).batch / P100[name])
         for gpus, percent in published.items():
             share = 100 * model.seconds / _fused(model, cluster, gpus)
-            yield Figure(
-                f"Horovod, 25 Gbit/s RoCE, {name}, {gpus} GPUs", "% of linear", percent, share
-            )
+            what = f"Horovod, 25 Gbit/s RoCE, {name}, {gpus} GPUs"
+            yield Figure(what, "% of linear", percent, share)
 
 
 def _byteps_against_horovod(

@@ -134,10 +134,8 @@ def find_mislabelled(rows: Mapping[Key, Throughput], slow: str, fast: str) -> se
     """
     pairs = set()
     for (model, network, method, gpus), row in rows.items():
-        on_slow, single_gpu = (
-            rows.get((model, slow, method, gpus)),
-            rows.get((model, slow, method, 1)),
-        )
+        on_slow = rows.get((model, slow, method, gpus))
+        single_gpu = rows.get((model, slow, method, 1))
         if (
             network == fast
             and method.endswith("-PS")

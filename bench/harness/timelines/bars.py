@@ -99,10 +99,8 @@ def _message_bars(row: Sequence[Span], plan: Plan, merge_gap: float) -> Iterator
                 current = replace(current, end=span.end)
                 continue
             yield current
-        current, previous = (
-            Bar("message", bucket.layers[0], bucket.layers[-1], begin, span.end),
-            bucket.index,
-        )
+        current = Bar("message", bucket.layers[0], bucket.layers[-1], begin, span.end)
+        previous = bucket.index
     if current is not None:
         yield current
 
