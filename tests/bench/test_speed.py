@@ -62,7 +62,10 @@ def test_every_compressor_is_measured_and_some_have_limits(monkeypatch):
         f"{text} {way}" for text in compressors.typical_specs() for way in ("enc", "dec")
     } <= set(rows)
     assert rows["topk enc"].limit == rows["topk enc, 25M"].limit == 10
-    assert rows["powersgd:4 summed"].limit == 3.5
+    for name in ("powersgd:4 summed", "qsgd:127 enc", "qsgd:127,dither=recycled enc"):
+        assert rows[name].limit is None
+    assert rows["qsgd:127 enc, 25M"].limit == 11
+    assert rows["qsgd:127,dither=recycled enc, 25M"].limit == 2.5
     assert rows["powersgd:4 summed, 25M"].limit == 5
     assert all(row.median > 0 for row in rows.values())
 

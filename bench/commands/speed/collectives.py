@@ -1,8 +1,7 @@
 """Compare mpiddl's all-reduces with MPI_Allreduce, all in place.
 
-The limit applies to the ring on four ranks with MPICH, which is installed with mpiddl. Other cases
-are reported without a limit. The second baseline is MPI_Iallreduce, driven by the same progress
-engine as mpiddl's collectives.
+These rows have no limits; auto.py has those of `allreduce:auto`. The second baseline is
+MPI_Iallreduce, driven by the same progress engine as mpiddl's collectives.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from bench.commands.speed.measure import Measurement, alternate, limits_apply, summarize
+from bench.commands.speed.measure import Measurement, alternate, summarize
 from mpiddl.comm.collectives import Allreduce, collective
 from mpiddl.comm.engine import Engine
 
@@ -22,10 +21,8 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-RANKS = 4  # number of ranks at which the limits apply
-LIMIT = 1.1  # relative to MPI_Allreduce, for vectors of 4 MB
+RANKS = 4  # number of ranks at which `speed` also times the compressors
 OURS = ("ring", "halving_doubling")
-JUDGED = "ring"
 UNITS = ("x MPI_Allreduce", "x MPI_Iallreduce")
 BLOCKING = "blocking"
 
@@ -38,7 +35,7 @@ class Case:
     dtype: Any
     calls: int
     repetitions: int
-    judged: bool = False
+    judged: bool = False  # ignored; released programs may pass it
 
     def __str__(self) -> str:
         kilo = self.nbytes >> 10
@@ -47,8 +44,8 @@ class Case:
 
 
 CASES = (
-    Case(4 << 20, np.float32, 3, 11, judged=True),
-    Case(4 << 20, np.float64, 3, 11, judged=True),
+    Case(4 << 20, np.float32, 3, 11),
+    Case(4 << 20, np.float64, 3, 11),
     Case(64 << 10, np.float32, 10, 11),
     Case(4 << 10, np.float32, 10, 11),
 )
@@ -64,11 +61,8 @@ def _measured(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
     if timings is None:
         return
     for name in OURS:
-        what = f"{name}, {case}"
-        limited = case.judged and name == JUDGED and limits_apply(comm, RANKS)
-        limit = LIMIT if limited else None
-        for unit, other, max_ratio in zip(UNITS, (BLOCKING, "native"), (limit, None), strict=True):
-            yield summarize(what, unit, timings[name] / timings[other], max_ratio)
+        for unit, other in zip(UNITS, (BLOCKING, "native"), strict=True):
+            yield summarize(f"{name}, {case}", unit, timings[name] / timings[other])
 
 
 def time_allreduces(

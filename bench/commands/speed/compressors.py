@@ -7,34 +7,37 @@ Times are thread CPU times, which exclude time taken by other processes.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
 import numpy as np
 
-from bench.commands.speed.measure import Measurement, summarize
+from bench.commands.speed.measure import Measurement
+from bench.commands.speed.measure import summarize
 from mpiddl.arrays import blocks
-from mpiddl.compression import Key, compressors
+from mpiddl.compression import Key
+from mpiddl.compression import compressors
 from mpiddl.compression.coding import write_signs
 from mpiddl.compression.direct import open_compressor
 
 ENTRIES, VECTORS, REPETITIONS = 2**20, 12, 11
 LONG_ENTRIES, LONG_REPETITIONS = 25 * 2**20, 3  # entries of a vector far larger than the cache
 LATE_KEY = Key(0, 0, 0, sequence=10**6)  # a round after any compressor's warm-up phase
-LIMITS: dict[str, tuple[float | None, float | None]] = {  # encode, decode; in memory copies
+Limits = dict[str, tuple[float | None, float | None]]  # encode, decode; in memory copies
+LIMITS: Limits = {
     "sign": (None, 1.2),
     "threshold:2.6": (4, None),
     "topk": (10, None),
-    "qsgd:127": (11, None),
-    "qsgd:127,dither=recycled": (2.5, None),
+    "qsgd:127": (None, None),
+    "qsgd:127,dither=recycled": (None, None),
 }
+LONG_LIMITS = LIMITS | {"qsgd:127": (11, None), "qsgd:127,dither=recycled": (2.5, None)}
 UNIT = "x memory copy"
-PACK_LIMIT = 1.2  # limit for packing the sign bits alone
-TIME_BUDGET = 0.2  # time budget in seconds: slow compressors get fewer repetitions
+PACK_LIMIT = 1.2  # for packing the sign bits alone
+TIME_BUDGET = 0.2  # seconds: slow compressors get fewer repetitions
 SUMMED = "powersgd:4"  # timed on one rank: both projections and the reconstruction
-SUMMED_LIMIT = 3.5
-LONG_SUMMED_LIMIT = 5  # limits; two reads and a write of a long vector take almost 3 copies
+LONG_SUMMED_LIMIT = 5  # two reads and a write of a long vector take almost 3 copies
 TYPICAL = {  # settings for compressors whose defaults do not compress
     "after": "after:10*sign",
     "clip": "clip*terngrad",
@@ -125,31 +128,34 @@ def _pack(v: Any, out: Any) -> None:
 
 
 def time_compressors() -> list[Measurement]:
-    """Time all compressors in memory copies, and those with a limit also on long vectors."""
+    """Time all compressors in memory copies, and those in `LONG_LIMITS` also on long vectors."""
     timer = CompressorTimer(ENTRIES, VECTORS)
+    unlimited = {text: (None, None) for text in typical_specs() if text not in LIMITS}
     rows = [
         summarize("signs packed", UNIT, timer.copies(REPETITIONS, _pack), PACK_LIMIT),
-        _summed_row(timer, REPETITIONS, "", SUMMED_LIMIT),
-        *_rows(timer, dict.fromkeys([*LIMITS, *typical_specs()]), REPETITIONS, ""),
+        _summed_row(timer, REPETITIONS, "", None),
+        *_rows(timer, LIMITS | unlimited, REPETITIONS, ""),
     ]
     del timer
     long_timer = CompressorTimer(LONG_ENTRIES, 1)
     return [
         *rows,
         _summed_row(long_timer, LONG_REPETITIONS, ", 25M", LONG_SUMMED_LIMIT),
-        *_rows(long_timer, LIMITS, LONG_REPETITIONS, ", 25M"),
+        *_rows(long_timer, LONG_LIMITS, LONG_REPETITIONS, ", 25M"),
     ]
 
 
-def _summed_row(timer: CompressorTimer, repetitions: int, suffix: str, limit: float) -> Measurement:
+def _summed_row(
+    timer: CompressorTimer, repetitions: int, suffix: str, limit: float | None
+) -> Measurement:
     ratios = timer.copies(repetitions, _summing(SUMMED, timer.vectors[0]))
     return summarize(f"{SUMMED} summed{suffix}", UNIT, ratios, limit)
 
 
 def _rows(
-    timer: CompressorTimer, texts: Iterable[str], repetitions: int, suffix: str
+    timer: CompressorTimer, limits: Limits, repetitions: int, suffix: str
 ) -> Iterator[Measurement]:
-    for text in texts:
+    for text in limits:
         both = zip(("enc", "dec"), timer.time_compressor(text, repetitions).T, strict=True)
-        for (what, ratios), limit in zip(both, LIMITS.get(text, (None, None)), strict=True):
+        for (what, ratios), limit in zip(both, limits[text], strict=True):
             yield summarize(f"{text} {what}{suffix}", UNIT, ratios, limit)

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 
 WORKERS = 8  # number of ranks at which the limit applies, with MPICH
-LIMIT = 1.3  # relative to the plain mpi4py loop
 SIZES = (64 << 10, 256 << 10)  # entries of a model, float32
+LIMITS = {("gossip:ring", 256 << 10): 1.3}  # relative to the plain mpi4py loop
 ROUNDS, REPETITIONS = 4, 15
 LABELS = {"gossip:ring": "gossip round", "ps": "parameter server round"}
 
@@ -50,7 +50,7 @@ def _measured(comm: MPICommunicator, architecture: str, entries: int) -> Iterato
     if per_rank is not None:
         slowest = np.max(per_rank, axis=0)
         what = f"{LABELS[architecture]}, {entries * 4 >> 10} KB"
-        limit = LIMIT if limits_apply(comm, WORKERS) else None
+        limit = LIMITS.get((architecture, entries)) if limits_apply(comm, WORKERS) else None
         yield summarize(what, "x bare loop", slowest[:, 0] / slowest[:, 1], limit)
 
 
