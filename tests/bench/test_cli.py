@@ -47,8 +47,40 @@ def test_quick_has_smaller_defaults_that_flags_override():
         assert set(few) < set(all_)
         objective = problem(name, 2, 0)
         assert len(step_size_grid(objective, quick=True)) < len(step_size_grid(objective))
-    explicit = parse(["--quick", "--clocks", "40", "--seeds", "5", "--grid", "3,1"])
+    explicit = parse(["--quick", "--steps", "40", "--seeds", "5", "--grid", "3,1"])
     assert (explicit.steps, explicit.seeds, explicit.grid) == (40, 5, (1.0, 3.0))
+
+
+@pytest.mark.parametrize(
+    ("command", "flag", "other"),
+    [
+        ("run", "--steps", "--rounds"),
+        ("cells", "--steps", "--rounds"),
+        ("trace bsp --json t.json", "--rounds", "--steps"),
+    ],
+)
+def test_steps_and_rounds_name_what_clocks_counts(command, flag, other):
+    start = command.split()
+    assert parse([*start, flag, "7"]) == parse([*start, "--clocks", "7"]) != parse(start)
+    with pytest.raises(SystemExit):
+        parse([*start, other, "7"])
+
+
+def test_an_abbreviation_from_before_steps_still_means_stragglers():
+    assert parse(["cells", "--st", "constant:2"]).stragglers == "constant:2"
+    assert parse(["--st", "constant:2"]).run_stragglers == "constant:2"
+
+
+@pytest.mark.parametrize("command", ["run", "cells", "sweep", "advise"])
+def test_help_explains_the_straggler_syntax(command, capsys):
+    with pytest.raises(SystemExit):
+        parse([command, "--help"])
+    assert "lognormal:S,sigma=0.5" in capsys.readouterr().out
+
+
+def test_links_accepts_the_former_names_of_its_checks():
+    assert parse(["links", "--only", "sums,words"]).only == ("fixed", "compression")
+    assert parse(["links", "--only", "fixed,compression"]).only == ("fixed", "compression")
 
 
 def test_the_full_tables_cover_modes_architectures_and_compressors():
