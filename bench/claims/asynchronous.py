@@ -116,10 +116,10 @@ class DelayBound:
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
         """Return one simulated run per seed; under MPI, workers are never equally fast."""
-        made = [
+        jobs = [
             job(budget, "even", self.workers, seed, self.step_size) for seed in budget.all_seeds
         ]
-        return [replace(one, mpi=False) for one in made]
+        return [replace(one, mpi=False) for one in jobs]
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the mean of |grad f(x_t)|^2 with both bounds."""

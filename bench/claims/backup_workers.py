@@ -74,17 +74,17 @@ class BackupWorkers:
         ratios = [seconds / _round_seconds(budget.network) for seconds in round_times]
         time_verdict = check_equal(self.subject, 1.0, ratios, "", TOLERANCE)
         noise = [run["distance2"][BURN_IN:].mean() for run in runs]
-        few, full = (
+        fewer, full = (
             check_attained(self.subject, noise, exact(n)[BURN_IN:].mean())
             for n in (WORKERS - BACKUPS, WORKERS)
         )
         reason = (
             f"round time / formula {time_verdict.measured:.4f}, tolerance {TOLERANCE:g}; "
             f"|x|^2 / exact value for n - 1 "
-            f"workers {few.measured:.3f}, for n {full.measured:.2f}; n = {WORKERS}, {budget.seeds} "
+            f"workers {fewer.measured:.3f}, for n {full.measured:.2f}; n = {WORKERS}, {budget.seeds} "
             "seeds, simulated"
         )
-        verdict = worst([time_verdict, require_control_fails(few, full)])
+        verdict = worst([time_verdict, require_control_fails(fewer, full)])
         return replace(verdict, reason=reason).with_plots(*_plots(runs, budget.network))
 
 

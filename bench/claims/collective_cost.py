@@ -72,9 +72,9 @@ class CollectiveCost:
             if cost is None:
                 continue
             seconds = outcome.curve["seconds"]
-            taken = 2 * seconds[1] if text.startswith("ps") else seconds[-1] - seconds[-2]
-            points.append((cost.time, float(taken)))
-            timely = abs(taken - cost.time) <= TOLERANCE * cost.time
+            simulated = 2 * seconds[1] if text.startswith("ps") else seconds[-1] - seconds[-2]
+            points.append((cost.time, float(simulated)))
+            timely = abs(simulated - cost.time) <= TOLERANCE * cost.time
             if not (timely and _counts_match(outcome, cost)):
                 wrong.append(text)
         reason = (

@@ -62,7 +62,7 @@ class CompressedGossip:
         """Return two runs per seed."""
         return [
             budget.job(
-                ("few_words", channel, seed),
+                ("compressed_gossip", channel, seed),
                 every_round(VARIANT.format(channel), _problem(seed), ROUNDS),
             )
             for channel in dict.fromkeys((self.with_reference, self.without_reference))
@@ -74,7 +74,7 @@ class CompressedGossip:
         from theory.mixing import lam
 
         names = self.with_reference, self.without_reference
-        groups = [budget.by_seed(outcomes, "few_words", channel) for channel in names]
+        groups = [budget.by_seed(outcomes, "compressed_gossip", channel) for channel in names]
         distances = [[np.sqrt(run.curve["consensus2"]) for run in runs] for runs in groups]
         limits = np.array([limit(seed) for seed in budget.all_seeds])
         main, control = (
@@ -117,4 +117,4 @@ def limit(seed: int) -> Array:
     return np.array([find_theorem("choco").at(T=T, **symbols) for T in range(1, ROUNDS + 1)])
 
 
-claims.register("few_words")(CompressedGossip())
+claims.register("few_words")(CompressedGossip())  # its key in --claims and verdicts.json

@@ -33,7 +33,7 @@ from mpiddl.variant import Variant
 WORKERS, PERIOD, ROUNDS = 4, 4, 320
 SPECTRUM = np.geomspace(0.003, 1.0, 10)
 INNER_STEP_SIZES = np.linspace(0.02, 1.98, 99)
-OUTER_STEP_SIZES = np.linspace(0.1, 4.0, 40)  # inner, outer step sizes
+OUTER_STEP_SIZES = np.linspace(0.1, 4.0, 40)
 TARGET, END = 1e-6, 1e-4  # relative distances; the rate is measured from END to TARGET
 TOLERANCE = 1e-3
 
@@ -53,8 +53,8 @@ class OuterMomentum:
         """Return one noiseless run with momentum and one without."""
         jobs = []
         for beta in dict.fromkeys((self.beta, 0.0)):
-            step_size, out = _best_step_sizes(beta)
-            optimizers = f"sgd:{step_size!r}>momentum:{out!r},beta={beta}"
+            inner, outer = _best_step_sizes(beta)
+            optimizers = f"sgd:{inner!r}>momentum:{outer!r},beta={beta}"
             variant = Variant.parse(f"local:{PERIOD} / allreduce / identity / whole / {optimizers}")
             problem = het(WORKERS, budget.seed, spectrum=SPECTRUM, sigma2=0.0)
             jobs.append(Job(("outer_momentum", beta), Run(variant, problem, ROUNDS, every=1)))
@@ -92,10 +92,10 @@ class OuterMomentum:
         return verdict.with_plots(Series("Outer momentum", "round", "|x - x*|", lines, log_y=True))
 
 
-def radius(beta: float, step_size: float | Array, out: float | Array) -> Array:
-    """Return the spectral radius of one round; `step_size` and `out` broadcast."""
-    q = 1 - (1 - np.asarray(step_size)[..., None] * SPECTRUM) ** PERIOD
-    trace = 1 + beta - np.asarray(out)[..., None] * q  # of matrices with determinant beta
+def radius(beta: float, inner: float | Array, outer: float | Array) -> Array:
+    """Return the spectral radius of one round; `inner` and `outer` broadcast."""
+    q = 1 - (1 - np.asarray(inner)[..., None] * SPECTRUM) ** PERIOD
+    trace = 1 + beta - np.asarray(outer)[..., None] * q  # of matrices with determinant beta
     root = np.sqrt(trace**2 - 4 * beta + 0j)
     result: Array = np.maximum(abs(trace + root), abs(trace - root)).max(axis=-1) / 2
     return result
@@ -104,8 +104,8 @@ def radius(beta: float, step_size: float | Array, out: float | Array) -> Array:
 def _best_step_sizes(beta: float) -> tuple[float, float]:
     """Return the inner and outer step sizes that minimize the spectral radius."""
     radii = radius(beta, INNER_STEP_SIZES[:, None], OUTER_STEP_SIZES)
-    step_size, out = np.unravel_index(np.argmin(radii), radii.shape)
-    return float(INNER_STEP_SIZES[step_size]), float(OUTER_STEP_SIZES[out])
+    row, column = np.unravel_index(np.argmin(radii), radii.shape)
+    return float(INNER_STEP_SIZES[row]), float(OUTER_STEP_SIZES[column])
 
 
 def _first_round_below(distances: Array, fraction: float) -> int:

@@ -48,7 +48,7 @@ GRAPHS = (
     "star,weights=fastest",
     "ring,gamma=0.5",
 )
-MIN_WORKERS = 4  # minimum number of workers: a ring of three is complete
+MIN_WORKERS = 4  # a ring of three is complete
 ROUNDS = 8
 TOLERANCE = 1e-9
 

@@ -54,7 +54,7 @@ CELLS = (
     "asp / pairwise:complete",
 )
 STEP_SIZE, STEPS, SNAPSHOT_STEPS, DIM = 0.3, 8, 2, 1000
-SIZES, QUICK_SIZES = (8, 32, 256), (8, 32)  # numbers of workers, by default and in quick mode
+SIZES, QUICK_SIZES = (8, 32, 256), (8, 32)  # numbers of workers
 SEEDS = 3  # maximum with 256 workers: d is large, so each run has low variance
 TOLERANCE = 0.25
 SPREAD = 0.5

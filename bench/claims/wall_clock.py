@@ -42,7 +42,7 @@ VARIANTS = {
     "s": "ssp:{} / allreduce / identity / whole / sgd:{}",
 }
 VALUES = {"H": (1, 2, 4, 8, 16), "1/delta": (1, 2, 3, 4, 8), "s": (0, 1, 2, 4, 8)}
-GRADIENT_SECONDS = {"H": 2.5e-5, "1/delta": 3.5e-5, "s": 2e-4}  # seconds
+GRADIENT_SECONDS = {"H": 2.5e-5, "1/delta": 3.5e-5, "s": 2e-4}
 
 
 @dataclass(frozen=True)
@@ -121,12 +121,12 @@ def _predicted_seconds(parameter: str, value: int, believed: float) -> float:
     gradient, exchange = GRADIENT_SECONDS[parameter], believed * _exchange_seconds(parameter, value)
     errors = exact(parameter, value)
     if parameter != "s":
-        clock = _period(parameter, value) * gradient + exchange
-        return _seconds_to_target(errors, clock * np.arange(len(errors)))
+        per_round = _period(parameter, value) * gradient + exchange
+        return _seconds_to_target(errors, per_round * np.arange(len(errors)))
     begun, ended = [0.0], [0.0]
-    for clock in range(len(errors) - 1):  # one all-reduce is in flight at a time
+    for index in range(len(errors) - 1):  # one all-reduce is in flight at a time
         ended.append(max(begun[-1] + gradient, ended[-1]) + exchange)
-        begun.append(max(begun[-1] + gradient, ended[max(clock + 1 - value, 0)]))
+        begun.append(max(begun[-1] + gradient, ended[max(index + 1 - value, 0)]))
     return _seconds_to_target(errors, np.array(begun))
 
 

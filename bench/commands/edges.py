@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from bench.options import Options
 
 
-B = 8
-DRAWS = 50
-SPECIAL_INDEX = 5  # vector length, round trips per input, index of the special entry
+B = 8  # vector length
+DRAWS = 50  # round trips per input
+SPECIAL_INDEX = 5
 OTHERS = np.array([1.0, -2.0, 0.5, 1.5, -1.0, 0.0, 2.0, -0.5])  # the ordinary entries
 IS_SPECIAL = np.arange(B) == SPECIAL_INDEX  # mask of the outlier, NaN or infinity
 NUMBERS = {-1: "-1", 0: "0", 1.5: "1.5", 10**9: "10^9"}  # parameter values to try, with labels

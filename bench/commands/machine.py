@@ -53,8 +53,8 @@ def with_loop_overhead(comm: MPICommunicator, measured: Machine) -> Machine:
     timings = time_runs(comm, [timing_run(model, line, 0.0) for line in lines], REPETITIONS)
 
     def alpha() -> Reading:
-        together, apart = timings[:, :, 0].T
-        each = (apart - together) / (LAYERS - 1) / (2 * comm.size - 2)
+        fused, separate = timings[:, :, 0].T
+        each = (separate - fused) / (LAYERS - 1) / (2 * comm.size - 2)
         return reading(np.maximum(each, measured.alpha.value).tolist())
 
     return replace(measured, alpha=from_root(comm, alpha))

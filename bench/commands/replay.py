@@ -86,9 +86,9 @@ def differences(recording: Recording, curve: Curve) -> list[str]:
     return wrong
 
 
-def trace_path(path: Path, name: str, many: bool) -> Path:
+def trace_path(path: Path, name: str, several: bool) -> Path:
     """Return the trace file of a run: `path`, with `name` appended if there are several runs."""
-    return path.with_name(f"{path.stem}-{name}{path.suffix}") if many else path
+    return path.with_name(f"{path.stem}-{name}{path.suffix}") if several else path
 
 
 def replay(options: Options) -> None:

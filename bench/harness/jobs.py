@@ -22,7 +22,7 @@ from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
 
 TIME_COLUMNS = ("seconds",)  # columns that necessarily differ between the simulator and MPI
-TRAFFIC_COLUMNS = ("bytes", "messages")  # the traffic columns
+TRAFFIC_COLUMNS = ("bytes", "messages")
 METRICS = ("loss", "grad_norm2", "consensus2", "distance2", "accuracy")  # affected by rounding
 
 

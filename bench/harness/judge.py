@@ -102,7 +102,7 @@ def undecided(subject: Subject, reason: str, predicted: float = nan) -> Verdict:
     )
 
 
-MIN_SEEDS = 3  # minimum number of seeds for a confidence interval
+MIN_SEEDS = 3  # for a confidence interval
 MAX_HALF_WIDTH = 0.25  # largest conclusive half-width of an interval, for an exponent or a ratio
 
 

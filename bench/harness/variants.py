@@ -128,7 +128,7 @@ NAMED = {
     "local-4-gossip": "local:4 / gossip:exponential / identity / whole",
     "local-4-gossip-ring": "local:4 / gossip:ring / identity / whole",
 }
-DEFAULT_PROBLEMS = ("breast_cancer", "digits_mlp")  # the default problems
+DEFAULT_PROBLEMS = ("breast_cancer", "digits_mlp")
 FULL_ROWS = {  # rows of --full by problem: (with --quick, without)
     "breast_cancer": (
         "bsp ef-top-k local-4 pipe-1 ps-2 asp gossip-ring stale-gossip-3 ad-psgd",

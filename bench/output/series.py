@@ -11,7 +11,7 @@ from bench.output.schema import Line, Series
 
 __all__ = ["MAX_POINTS", "Line", "Series", "line", "mean_line", "prediction_plot"]
 
-MAX_POINTS = 60  # maximum points per line
+MAX_POINTS = 60  # per line
 
 
 def line(label: str, x: Any, y: Any, kind: str = "measured") -> Line:

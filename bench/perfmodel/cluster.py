@@ -166,7 +166,7 @@ PROTOCOLS = {
     "infiniband": LinkProtocol(1.5e-6, 1e3, "RDMA over InfiniBand"),
 }
 BUS_LATENCY = 5e-6  # latency between the GPUs of a node, in seconds
-PCIE_SLOWDOWN = 2  # PCIe slowdown during computation
+PCIE_SLOWDOWN = 2  # during computation
 
 
 def link_costs(protocol: str, gbit: float, gamma: float) -> Network:

@@ -23,7 +23,7 @@ from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
 
 Seconds = Callable[[Array], Array]  # maps vector sizes in bytes to times
-MAX_CHUNK = 2**18  # maximum chunk size of the double tree, in bytes
+MAX_CHUNK = 2**18  # bytes, in the double tree
 
 
 @dataclass(frozen=True)

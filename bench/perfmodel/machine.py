@@ -34,10 +34,10 @@ if TYPE_CHECKING:
 
 
 SIZES = (8, 2**18, 2**20)  # bytes
-MIN_SECONDS = 0.05  # minimum seconds of ping-pong per size and repetition
-REPETITIONS = 7  # repetitions; sizes are interleaved so that transient load affects them all
+MIN_SECONDS = 0.05  # of ping-pong per size and repetition
+REPETITIONS = 7  # sizes are interleaved so that transient load affects them all
 ADDITION_BYTES = 2**23
-ADDITIONS = 8  # bytes, and additions per repetition: enough to span time slices
+ADDITIONS = 8  # per repetition: enough to span time slices
 GRADIENTS = 101  # repetitions when timing a gradient
 
 

@@ -269,8 +269,8 @@ class Method:
     @property
     def period(self) -> int:
         """Steps per communication round."""
-        when, _, number = self.sync.partition(":")
-        return int(number) if when == "local" else 1
+        mode, _, number = self.sync.partition(":")
+        return int(number) if mode == "local" else 1
 
     @property
     def exact(self) -> bool:

@@ -3,7 +3,7 @@
 Times are for a V100 in float32, on which the quantitative survey measured ResNet-50 and BERT.
 ResNet-101 is assumed to reach the FLOP/s of ResNet-50, and GPT-2 that of BERT-Base. Inception V3
 and VGG-16 are scaled from ResNet-50 by TensorFlow's P100 benchmarks (142 and 154 against 219
-samples/s). `Workload.taking` rescales a workload to another device.
+samples/s). `Workload.with_seconds` rescales a workload to another device.
 
 Normalization, ReLU, GELU, softmax and dropout are charged for their memory traffic. Transformers
 tie the token embedding to the decoder: the decoder's time is assigned to its bias, and the
@@ -130,8 +130,8 @@ def inception() -> Iterator[Layer]:
     for number, (channels, side, branches) in enumerate(MODULES, 1):
         for letter, branch in zip("abcd", branches, strict=False):
             inner = channels
-            for place, (out, kernel) in enumerate(branch, 1):
-                name = f"module{number}{letter}.{place}"
+            for depth, (out, kernel) in enumerate(branch, 1):
+                name = f"module{number}{letter}.{depth}"
                 yield weights(f"{name}.conv", (out, inner, kernel), side * side)
                 yield memory_bound(f"{name}.scale", out, 5 * out * side * side)
                 yield bias(f"{name}.shift", out)
@@ -140,7 +140,7 @@ def inception() -> Iterator[Layer]:
     yield bias("classes.bias", 1000)
 
 
-HEAD_DIM = 64  # dimension of an attention head
+HEAD_DIM = 64  # of an attention head
 
 
 def _layer_norm(name: str, width: int, tokens: int) -> Iterator[Layer]:
@@ -168,7 +168,7 @@ def _block(name: str, width: int, tokens: int, fused_qkv: bool = False) -> Itera
 
 def bert(blocks: int, width: int, tokens: int = 64, vocabulary: int = 30528) -> Iterator[Layer]:
     """Yield the layers of BERT for sequences of `tokens`, with both pretraining heads."""
-    yield Layer("words", (vocabulary, width), 0.0)
+    yield Layer("tokens", (vocabulary, width), 0.0)
     yield Layer("positions", (512, width), 0.0)
     yield Layer("sentences", (2, width), 0.0)
     yield from _layer_norm("embedded", width, tokens)
@@ -189,7 +189,7 @@ def bert(blocks: int, width: int, tokens: int = 64, vocabulary: int = 30528) -> 
 def gpt2(blocks: int = 12, width: int = 768, tokens: int = 1024) -> Iterator[Layer]:
     """Yield the layers of GPT-2, by default the smallest model."""
     vocabulary = 50257
-    yield Layer("words", (vocabulary, width), 0.0)
+    yield Layer("tokens", (vocabulary, width), 0.0)
     yield Layer("positions", (tokens, width), 0.0)
     for block in range(blocks):
         yield from _block(f"block{block + 1}", width, tokens, fused_qkv=True)

@@ -20,7 +20,7 @@ MODEL_ERROR = (
     0.05  # relative model error: at least half of the survey's results are predicted this well
 )
 RESOLUTION = 0.01  # relative resolution at which equally simple methods are compared by time
-STRICTEST_FIRST = ("bsp", "local", "ssp", "asp")  # synchronization modes, strictest first
+STRICTEST_FIRST = ("bsp", "local", "ssp", "asp")
 
 
 @dataclass(frozen=True)

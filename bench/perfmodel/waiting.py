@@ -21,7 +21,7 @@ from mpiddl.stragglers import Constant, Model
 
 STEPS = 32  # at least two rounds of the longest period
 DRAWS = 2**14  # target number of samples, so that rare delays occur
-MAX_SAMPLED = 2**17  # maximum number of workers sampled
+MAX_SAMPLED = 2**17  # workers
 
 
 @lru_cache(2)

@@ -26,7 +26,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 
 ITEMSIZE = 4  # bytes per parameter
-FORWARD_FRACTION = 1 / 3  # fraction of an iteration: the backward pass costs twice the forward pass
+FORWARD_FRACTION = 1 / 3  # of an iteration: the backward pass costs twice the forward pass
 
 
 @dataclass(frozen=True)

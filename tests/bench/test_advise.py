@@ -45,11 +45,14 @@ def advice(
     epsilon: float | None = None,
 ) -> Advice:
     profile = workload(model)
-    pace = parse(stragglers or f"constant:{profile.seconds}", 0).model
+    compute_times = parse(stragglers or f"constant:{profile.seconds}", 0).model
     link = Network(alpha, 8e-9 / gbit, GPU)
     candidates = tuple(candidate_compressors(profile.layout))
     setting = Setting(
-        profile.with_seconds(pace.mean), Cluster("", link, nodes=nodes), candidates, pace
+        profile.with_seconds(compute_times.mean),
+        Cluster("", link, nodes=nodes),
+        candidates,
+        compute_times,
     )
     return Advice(setting, None if epsilon is None else Goal(epsilon))
 

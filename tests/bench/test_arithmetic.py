@@ -36,12 +36,12 @@ def test_only_rounding_errors_between_different_cpus_are_allowed(other_cpu, colu
     made, cpus = simulate_job(job), frozenset(["other" if other_cpu else fingerprint()])
     rows = np.array(made.curve.rows)
     rows[-1, COLUMNS.index(column)] *= 1 + error
-    real = replace(made, curve=Curve(tuple(map(tuple, rows))), arithmetic=cpus)
-    found = SameInBothWorlds().judge({0: Outcome.of(job, made, real, None)}, None)
+    under_mpi = replace(made, curve=Curve(tuple(map(tuple, rows))), arithmetic=cpus)
+    found = SameInBothWorlds().judge({0: Outcome.of(job, made, under_mpi, None)}, None)
     assert found.outcome.value == verdict
     assert ("one node type" in found.reason) == (other_cpu and error > 0)
     assert ("1 by more than" in found.reason) == (error > 1e-6)
-    recorded = Recording("", job.run, None, real.curve.as_dict(), None, cpus)
+    recorded = Recording("", job.run, None, under_mpi.curve.as_dict(), None, cpus)
     assert bool(differences(recorded, made.curve)) == (verdict == "FAILS" or error > 1e-6)
 
 

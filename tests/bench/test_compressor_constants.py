@@ -54,9 +54,9 @@ def make_compressor(name, b):
     return compressors.parse(CASES[name][0].format(share=K / b))
 
 
-def round_trip(compressor, x, turn):
+def round_trip(compressor, x, draw):
     payload, out = np.zeros(compressor.wire(x.size, x.dtype).nbytes, np.uint8), np.empty_like(x)
-    key = Key(0, 0, 0, turn)
+    key = Key(0, 0, 0, draw)
     used = compressor.encode(x, payload, key)
     compressor.decode(payload[:used], out, key)
     return out
@@ -95,7 +95,7 @@ def test_mean_and_compression_error_match_the_theory(name):
     means, losses = MOMENTS[name](rows, parameter)
     for x, mean, loss in zip(rows, means, losses, strict=True):
         draws, two = DRAWS.get(name, 1), (x**2).sum()
-        decoded = np.stack([round_trip(compressor, x, turn) for turn in range(draws)])
+        decoded = np.stack([round_trip(compressor, x, draw) for draw in range(draws)])
         if constant.unbiased:
             tolerance = 5 * decoded.std(axis=0) / np.sqrt(draws) + 0.02 * np.sqrt(two)
             assert (np.abs(decoded.mean(axis=0) - mean) <= tolerance).all()
@@ -107,6 +107,6 @@ def test_mean_and_compression_error_match_the_theory(name):
 def test_a_wrong_number_of_levels_is_detected():
     """Negative control: one level has a larger error than four levels allow."""
     x = np.ones(6)
-    decoded = np.stack([round_trip(compressors.parse("qsgd:1"), x, turn) for turn in range(2000)])
+    decoded = np.stack([round_trip(compressors.parse("qsgd:1"), x, draw) for draw in range(2000)])
     loss = MOMENTS["qsgd, s > 1"](x[None], 4)[1][0]
     assert ((decoded - x) ** 2).sum(axis=1).mean() > 2 * loss

@@ -125,8 +125,8 @@ def test_bytes_match_the_selected_compressor(text):
     compressor, x = compressors.parse(text), np.random.default_rng(0).standard_normal(1000)
     decoded, payload = round_trip(compressor, x)
     found = {
-        predicted_bytes(compressor, decoded, np.array([place]))
-        for place in range(len(compressor.words))
+        predicted_bytes(compressor, decoded, np.array([index]))
+        for index in range(len(compressor.words))
     }
     assert len(found) == len(compressor.words)
     assert payload.size in found

@@ -43,10 +43,10 @@ def test_the_budget_is_rounded_up_to_a_multiple_of_all_periods():
 
 def test_the_best_step_size_is_chosen(found):
     table, outcomes = found
-    for each, gam in table.choose(outcomes).items():
+    for each, step_size in table.choose(outcomes).items():
         curves = {o: outcomes[table.key(each, o, TERMS.seed)].curve["loss"] for o in GRID}
         late = {other: loss[7 * len(loss) // 8 :].mean() for other, loss in curves.items()}
-        assert late[gam] == min(late.values()) < inf
+        assert late[step_size] == min(late.values()) < inf
 
 
 @pytest.mark.parametrize("steps", [1, 2, 3, 4, 9])

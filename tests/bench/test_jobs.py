@@ -91,10 +91,13 @@ def test_an_outcome_compares_mpi_with_the_simulator(made):
 
 def test_a_timing_dependent_run_is_compared_with_its_replay():
     """Each of two runs is reproduced by its own arrival order only."""
-    paces = (lambda worker, step: 1e-3 * (1 + worker)), (lambda worker, step: 1e-3 * (3 - worker))
+    computes = (
+        (lambda worker, step: 1e-3 * (1 + worker)),
+        (lambda worker, step: 1e-3 * (3 - worker)),
+    )
     first, second = (
-        simulate_job(replace(job("asp"), run=replace(job("asp").run, compute=pace)))
-        for pace in paces
+        simulate_job(replace(job("asp"), run=replace(job("asp").run, compute=compute)))
+        for compute in computes
     )
     assert first_difference(first, second, traffic_lags=True)
     outcomes = {}

@@ -113,10 +113,10 @@ def test_the_model_is_sized_for_the_links_and_has_valid_schedules():
 @pytest.mark.parametrize(("step", "holds"), [(1.04, True), (1.1, False)])
 def test_a_planned_schedule_slower_than_whole_fails(monkeypatch, step, holds):
     machine = Machine(reading([2e-5]), reading([8e-9]), reading([1e-10]), 1 << 20)
-    taken = np.ones((3, 5, 2))
-    taken[:, -1, 0] = step
+    timings = np.ones((3, 5, 2))
+    timings[:, -1, 0] = step
     monkeypatch.setattr(overlap, "SECONDS", 1e-3)
     monkeypatch.setattr(overlap, "with_loop_overhead", lambda *_: machine)
-    monkeypatch.setattr(overlap, "time_runs", lambda *_: taken)
+    monkeypatch.setattr(overlap, "time_runs", lambda *_: timings)
     planned, *_ = overlap.overlap(SimpleNamespace(size=4), Placement(4, 1), machine)
     assert planned.holds == holds

@@ -49,7 +49,7 @@ def test_one_outlier_changes_the_interval_but_not_the_estimate():
 def test_a_fixed_overhead_of_long_messages_does_not_change_the_bandwidth():
     seconds = timings(2e-5, 8e-10)
     for size in sorted(seconds)[1:]:
-        seconds[size] = [taken + 1e-3 for taken in seconds[size]]
+        seconds[size] = [timings + 1e-3 for timings in seconds[size]]
     assert fit_machine(seconds, ADDED).beta.value == pytest.approx(8e-10)
 
 

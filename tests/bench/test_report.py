@@ -39,12 +39,12 @@ def material(simulated):
     jobs = [job for t, c in zip(tables, choices, strict=True) for job in t.finals(c)]
     jobs += [job for name in options.claim_names for job in claims[name].jobs(budget)]
     for key, outcome in simulated(jobs).items():
-        real = outcome.curve if outcome.job.mpi else None
-        backends = 2 if real else 1
+        mpi_curve = outcome.curve if outcome.job.mpi else None
+        backends = 2 if mpi_curve else 1
         found[key] = replace(
             outcome,
-            mpi_curve=real,
-            identical=True if real else None,
+            mpi_curve=mpi_curve,
+            identical=True if mpi_curve else None,
             exposed=outcome.exposed * backends,
         )
     return options, FullRun(tables, choices, LEFT, budget, found, {"variants": 1.5})

@@ -30,10 +30,10 @@ SMALL = Workload(
 )
 
 
-def timed_step(model, schedule, operation, priority=False, crossing=False, **more):
+def timed_step(model, schedule, operation, priority=False, overlap_forward=False, **more):
     plan = schedules.parse(schedule).plan(model.layout, ITEMSIZE)
     return predict_step(
-        model, plan, Costs(operation, **more), priority=priority, overlap_forward=crossing
+        model, plan, Costs(operation, **more), priority=priority, overlap_forward=overlap_forward
     )
 
 
@@ -82,13 +82,15 @@ def test_priority_and_crossing_let_the_first_layers_begin_earlier():
     model = Workload("even", 1, 12.0, tuple(Layer(name, (1,), 1.0) for name in "abcd"))
     slow = {"operation": lambda size: size, "schedule": "layerwise"}
     plain = timed_step(model, **slow)
-    crossing = timed_step(model, **slow, crossing=True, priority=True)
-    assert [span[0].start for span in sorted(crossing.messages, key=lambda one: one[1])] == [
+    overlap_forward = timed_step(model, **slow, overlap_forward=True, priority=True)
+    assert [span[0].start for span in sorted(overlap_forward.messages, key=lambda one: one[1])] == [
         *(3, 1, 0, 2)
     ]
     assert plain.exposed == 2 + 16 - 8
-    assert crossing.exposed == 18 - 8 - 2  # the last to come is c: a and b are read before
-    assert timed_step(model, **slow, crossing=True).exposed == 10  # first in, first out: a is last
+    assert overlap_forward.exposed == 18 - 8 - 2  # the last to come is c: a and b are read before
+    assert (
+        timed_step(model, **slow, overlap_forward=True).exposed == 10
+    )  # first in, first out: a is last
 
 
 def test_encoding_delays_the_following_layers():

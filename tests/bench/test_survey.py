@@ -42,8 +42,8 @@ INITIAL = Fit(
 BERT = workload("bert_base")
 
 
-def exposed(method: str, site: ClusterCosts, workers: int, model: Workload = BERT) -> float:
-    return simulate(model, method, site, workers).exposed
+def exposed(method: str, cluster: ClusterCosts, workers: int, model: Workload = BERT) -> float:
+    return simulate(model, method, cluster, workers).exposed
 
 
 def test_the_vendored_table_is_complete_and_mislabelled_networks_are_found():

@@ -30,10 +30,11 @@ PATTERNS: dict[str, Callable[[int], float]] = {
     "summed": lambda n: 2 * (n - 1) / n,
     "gathered": lambda n: n - 1,
     "shared": lambda n: (n - 1) / n,  # all-to-all, or all-gather of one of n parts per rank
-    "told": lambda n: ceil(log2(n)),  # tree broadcast from one rank
+    "broadcast": lambda n: ceil(log2(n)),  # along a tree
     "merged": lambda n: 2 * ceil(log2(n)),  # tree reduction and broadcast
 }
 """By communication pattern, how often a payload is sent sequentially when n ranks average."""
+PATTERNS["told"] = PATTERNS["broadcast"]  # the released key
 
 
 @dataclass(frozen=True)
@@ -81,9 +82,9 @@ class AveragingCost:
         return 8e-9 * saved / self.seconds(n) if saved > 0 else None
 
 
-SIMULATED_RANKS, MESSAGES = 4, 4  # simulated ranks, and averages that they compute
+SIMULATED_RANKS, MESSAGES = 4, 4
 # The pattern of each collective that a compressor can request; any other is an all-reduce.
-REQUEST_PATTERNS = {Merge: "merged", Gather: "shared", Broadcast: "told", AllToAll: "shared"}
+REQUEST_PATTERNS = {Merge: "merged", Gather: "shared", Broadcast: "broadcast", AllToAll: "shared"}
 
 
 @dataclass(frozen=True)
@@ -119,11 +120,11 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
         execute = CollectiveRunner(comm, allreduces["halving_doubling"], allgathers["bruck"])
         state = open_compressor(compressor, like, Key(0, comm.rank, 0, senders=SIMULATED_RANKS))
         for message in range(MESSAGES):
-            # `rounds` yields the collectives of one average, and is sent their results.
-            before, rounds, reply = comm.traffic.sent.bytes, state.average(like), None
+            # The generator yields the collectives of one average, and is sent their results.
+            before, phases, reply = comm.traffic.sent.bytes, state.average(like), None
             for phase in count():
                 began = time.thread_time()
-                request = _next(rounds, reply)
+                request = _next(phases, reply)
                 took = time.thread_time() - began
                 slowest[message][phase] = max(slowest[message][phase], took)
                 if request is None:
@@ -135,7 +136,7 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
             sent[message] += comm.traffic.sent.bytes - before
 
     World(SIMULATED_RANKS).run(program)
-    seconds = [sum(rounds.values()) for rounds in slowest]
+    seconds = [sum(phases.values()) for phases in slowest]
     first, later = pattern_bytes[:2]
     return MeasuredAverage(
         as_allreduce_size(amortized(compressor, *sent[:2])),
@@ -144,9 +145,9 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
     )
 
 
-def _next(rounds: Generator[Any, Any, Any], reply: Any) -> Any:
+def _next(phases: Generator[Any, Any, Any], reply: Any) -> Any:
     """Return the next requested collective, or None at the end."""
     try:
-        return rounds.send(reply)
+        return phases.send(reply)
     except StopIteration:
         return None

@@ -75,7 +75,7 @@ def measured_constant(compressor: Compressor) -> float:
     return 1 - worst if guarantee_kind(compressor) == "contraction" else worst
 
 
-COLLECTIVES = ALLREDUCE["halving_doubling"], "bruck"  # as used by `travelled`
+COLLECTIVES = ALLREDUCE["halving_doubling"], "bruck"  # as used by `measure_average`
 
 
 def predicted_bytes(compressor: Any, decoded: Any, payload: Any) -> float | None:

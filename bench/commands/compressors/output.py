@@ -158,7 +158,7 @@ def _panels(rows: Sequence[Result]) -> Iterator[tuple[str, Markup, list[Stroke]]
         yield problem, panel(strokes, axes, alt), strokes
 
 
-BANDWIDTH = 10.0  # bandwidth in Gbit/s that the recommendation assumes
+BANDWIDTH = 10.0  # Gbit/s that the recommendation assumes
 NEVER = "never"
 LEGENDS = (
     """

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-LIMIT = 1.05  # limit on the step time, relative to the fastest method
+LIMIT = 1.05  # on the step time, relative to the fastest method
 GRADIENT_SECONDS = (
     2 * SECONDS,
     SECONDS / 4,

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 CASES = (Case(1 << 20, np.float32, 5, 9), Case(16 << 20, np.float32, 1, 5))
 LONG = 8 << 20  # bytes from which links, rather than shared cores, are the bottleneck
-UPPER_LIMIT, LOWER_LIMIT = 1.25, 0.95  # upper and lower limit, relative to the lower bound
+UPPER_LIMIT, LOWER_LIMIT = 1.25, 0.95  # relative to the lower bound
 AUTO_LIMITS = {Placement(2, 2): 1.15}  # tighter limits for `auto` on long vectors
 EXTRAPOLATED = " ~"  # marks predictions extrapolated beyond the largest message timed
 

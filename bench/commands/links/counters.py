@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 HEADERS = 66  # bytes: Ethernet 14, IP 20, TCP 32
-MAX_DEVIATION = 5.0  # maximum deviation on any host, in percent
+MAX_DEVIATION = 5.0  # percent, on any host
 ENTRIES, ROUNDS = 1 << 20, 2
 EXCHANGES = (
     "allreduce:ring / identity",

@@ -31,17 +31,17 @@ class BucketExchange:
         layout = Layout(("x",), (step.shape,))
         (bucket,) = variant.schedule.plan(layout, step.itemsize).buckets
         replica = Replica(np.zeros_like(step), accumulate=True)
-        self.lane = BucketState(replica, bucket, (slice(0, step.size),), variant.optimizers, True)
+        self.state = BucketState(replica, bucket, (slice(0, step.size),), variant.optimizers, True)
         self.step = step
         recorder = Recorder(
             total, (total,) * comm.size, comm.rank, variant.architecture.has_servers
         )
         self.engine, key = Engine(comm), Key(0, comm.rank, 0, senders=comm.size)
-        self.lane.exchange = variant.architecture.open(
+        self.state.exchange = variant.architecture.open(
             ExchangeContext(
                 comm.for_bucket(0),
                 self.engine,
-                self.lane,
+                self.state,
                 variant.channel,
                 key,
                 variant.sync,
@@ -55,7 +55,7 @@ class BucketExchange:
         self._run(self._rounds(count))
 
     def _rounds(self, count: int) -> Task[None]:
-        state = self.lane
+        state = self.state
         for _ in range(count):
             state.x -= self.step
             state.push(self.round)
@@ -64,7 +64,7 @@ class BucketExchange:
 
     def _run(self, task: Task[None]) -> None:
         # Wait for this task only: server tasks stay alive between measurements.
-        handle, engine = self.engine.start(task, "clocks"), self.engine
+        handle, engine = self.engine.start(task, "rounds"), self.engine
         transport = engine.transport
         assert transport is not None
         while not handle.done:
@@ -74,4 +74,4 @@ class BucketExchange:
 
     def close(self) -> None:
         """Shut down the servers."""
-        self.engine.run(self.lane.exchange.close())
+        self.engine.run(self.state.exchange.close())

@@ -12,7 +12,7 @@ from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.simulated import SimulatedCommunicator, World
 
 RANKS, ENTRIES, REPETITIONS = 64, 1024, 5
-MIN_RATE = 20_000  # minimum messages per second
+MIN_RATE = 20_000  # messages per second
 
 
 def message_rate() -> Measurement:

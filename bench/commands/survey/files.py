@@ -26,7 +26,7 @@ def save(folder: Path, results: Results) -> list[str]:
 
 
 COLOURS = ("blue", "green", "orange", "red", "purple", "muted", "ink")
-CAPTION = "solid: predicted, dotted: measured"  # the caption
+CAPTION = "solid: predicted, dotted: measured"
 
 
 def pictures(results: Results) -> Iterator[tuple[str, str]]:

@@ -78,7 +78,7 @@ PARAMETERS = {
 PRIOR_MEAN = np.log(
     [one.initial for one in PARAMETERS.values()]
 )  # prior means of the log parameters
-PRIOR_STD = np.array([one.log_std for one in PARAMETERS.values()])  # their standard deviations
+PRIOR_STD = np.array([one.log_std for one in PARAMETERS.values()])
 NOISE = 0.03  # expected relative error of a prediction; larger errors are down-weighted
 
 

@@ -170,8 +170,7 @@ class Results:
 
 
 MAX_GPUS = 32
-GOOD_SCALING = 0.9
-POOR_SCALING = 0.8  # fractions of linear speedup that count as good and as poor scaling
+GOOD_SCALING, POOR_SCALING = 0.9, 0.8  # fractions of linear speedup
 SIGNIFICANT_GAIN = 1.1  # speedup from a single design choice that counts as significant
 
 
@@ -277,9 +276,9 @@ def _horovod(cluster: ClusterCosts) -> Iterator[Figure]:
     for name, published in PUBLISHED.items():
         model = workload(name).with_seconds(workload(name).batch / P100[name])
         for gpus, percent in published.items():
-            share = 100 * model.seconds / _fused(model, cluster, gpus)
+            predicted = 100 * model.seconds / _fused(model, cluster, gpus)
             what = f"Horovod, 25 Gbit/s RoCE, {name}, {gpus} GPUs"
-            yield Figure(what, "% of linear", percent, share)
+            yield Figure(what, "% of linear", percent, predicted)
 
 
 def _byteps_against_horovod(

@@ -48,9 +48,9 @@ def show(console: Console, summary: SweepRecord) -> None:
         console.print(
             Text(f"\n{title}; target accuracy {percent(rows[0].target, 1)}", "bold"), table
         )
-    network, most = summary.network, max(row.epochs for row in summary.rows)
+    network, longest = summary.network, max(row.epochs for row in summary.rows)
     legend = (
-        f"\n{count(summary.epochs, 'epoch')} (up to {most:.3g} in whole rounds), "
+        f"\n{count(summary.epochs, 'epoch')} (up to {longest:.3g} in whole rounds), "
         f"{count(summary.batch, 'sample')} per worker and gradient, float32",
         f"step size  lowest final training loss with seed {summary.seeds[0]}; ! edge of the grid",
         f"accuracy   of the averaged or server model; mean ± standard deviation, "
