@@ -80,9 +80,8 @@ class BackupWorkers:
         )
         reason = (
             f"round time / formula {time_verdict.measured:.4f}, tolerance {TOLERANCE:g}; "
-            f"|x|^2 / exact value for n - 1 "
-            f"workers {fewer.measured:.3f}, for n {full.measured:.2f}; n = {WORKERS}, {budget.seeds} "
-            "seeds, simulated"
+            f"|x|^2 / exact value for n - 1 workers {fewer.measured:.3f}, "
+            f"for n {full.measured:.2f}; n = {WORKERS}, {budget.seeds} seeds, simulated"
         )
         verdict = worst([time_verdict, require_control_fails(fewer, full)])
         return replace(verdict, reason=reason).with_plots(*_plots(runs, budget.network))

@@ -174,8 +174,8 @@ CONTROLS = {
     "everyone has a mask of its own": SharedMask(CompressedRuns("randk:0.25", 0.3)),
     "top-k lacks error feedback": ErrorFeedback(with_feedback="topk:0.3"),
     "the top-k baseline has error feedback": ErrorFeedback(without_feedback="ef+topk:0.3"),
-    "sign lacks error feedback": replace(SIGNS, remembering="sign"),
-    "the sign baseline has error feedback": replace(SIGNS, forgetting="ef+sign"),
+    "sign lacks error feedback": replace(SIGNS, with_feedback="sign"),
+    "the sign baseline has error feedback": replace(SIGNS, without_feedback="ef+sign"),
     "scalecom lacks error feedback": LossByBytes(plotted=("ef+sign", "scalecom:0.1")),
     "bytes are spent on one entry at a time": LossByBytes(plotted=("ef+topk:0.03",)),
     "top-k lacks a reference vector": Difference(with_reference="topk:0.2"),
@@ -355,7 +355,7 @@ def test_mpi_matches_the_simulator_only_if_every_run_does(some_runs):
     assert verdict.outcome is Decision.HOLDS
     assert verdict.measured == len(equal)
     key = next(iter(equal))
-    equal[key] = replace(equal[key], same=False, differs="the column loss of the curve")
+    equal[key] = replace(equal[key], identical=False, difference="the column loss of the curve")
     verdict = SameInBothWorlds().judge(equal, BUDGET)
     assert verdict.outcome is Decision.FAILS
     assert "loss" in verdict.reason

@@ -65,7 +65,7 @@ def round_trip(compressor, x, draw):
 def test_every_compressor_is_compared():
     """Wrappers derive their constants from the inner compressor and are tested separately."""
     ours = {
-        one for one in map(compressors.__getitem__, compressors) if compressors.room in str(one)
+        one for one in map(compressors.__getitem__, compressors) if compressors.package in str(one)
     }
     compared = {make_compressor(name, 8).name for name in CASES} | JOINT | CODED | {"signs"}
     assert {one.name for one in ours if not issubclass(one, CompressorWrapper)} == compared

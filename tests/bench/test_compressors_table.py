@@ -126,9 +126,9 @@ def test_bytes_match_the_selected_compressor(text):
     decoded, payload = round_trip(compressor, x)
     found = {
         predicted_bytes(compressor, decoded, np.array([index]))
-        for index in range(len(compressor.words))
+        for index in range(len(compressor.delegates))
     }
-    assert len(found) == len(compressor.words)
+    assert len(found) == len(compressor.delegates)
     assert payload.size in found
 
 

@@ -77,7 +77,7 @@ def test_plots_show_measured_exact_and_bound_values():
 @pytest.mark.parametrize("n", [2, 3, 6])
 def test_heterogeneous_curvature_matches_the_theory(n):
     problem, exact = UnequalCurvature(iso(n, 0, d=7, zeta2=4.0), 0.4), Exact(n, 0.4, 4.0, 1.0)
-    assert problem.bends == pytest.approx(0.4 * exact.c)
+    assert problem.curvatures == pytest.approx(0.4 * exact.c)
     x = np.linspace(-1, 1, 7)
     slopes = [problem.full_gradient(x, worker) for worker in range(n)]
     assert np.mean(slopes, axis=0) == pytest.approx(x)

@@ -12,7 +12,7 @@ from bench.harness.runner import assign_to_ranks, estimated_cost, simulate_job
 from bench.harness.sweep import TableSettings, TunedTable
 from bench.harness.variants import NAMED, full_entries
 from bench.perfmodel.cluster import NETWORKS
-from mpiddl.event_log import script_of
+from mpiddl.event_log import replay_order_of
 from mpiddl.problems import problem
 from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
@@ -28,63 +28,65 @@ def job(name="ef-top-k", seed=0, **more) -> Job:
 
 
 @pytest.fixture(scope="module")
-def made():
+def execution():
     return simulate_job(job())
 
 
-def altered(made, column, row=-1, by=1e-16):
-    rows = [list(values) for values in made.curve.rows]
+def altered(execution, column, row=-1, by=1e-16):
+    rows = [list(values) for values in execution.curve.rows]
     rows[row][COLUMNS.index(column)] += by or 1
-    return replace(made, curve=Curve(tuple(map(tuple, rows))))
+    return replace(execution, curve=Curve(tuple(map(tuple, rows))))
 
 
-def test_the_network_changes_only_the_time(made):
-    assert not first_difference(made, made, traffic_lags=False)
+def test_the_network_changes_only_the_time(execution):
+    assert not first_difference(execution, execution, traffic_lags=False)
     elsewhere = simulate_job(job(network=NETWORK))
-    assert elsewhere.curve["seconds"][-1] > made.curve["seconds"][-1]
-    assert not first_difference(made, elsewhere, traffic_lags=False)
+    assert elsewhere.curve["seconds"][-1] > execution.curve["seconds"][-1]
+    assert not first_difference(execution, elsewhere, traffic_lags=False)
 
 
 @pytest.mark.parametrize(
     "column", [name for name in COLUMNS if name not in ("seconds", "accuracy")]
 )
-def test_a_slightly_different_column_is_named(made, column):
-    other = altered(made, column, by=0 if column in ("clock", "step") else 1e-12)
-    assert column in first_difference(made, other, traffic_lags=False)
+def test_a_slightly_different_column_is_named(execution, column):
+    other = altered(execution, column, by=0 if column in ("clock", "step") else 1e-12)
+    assert column in first_difference(execution, other, traffic_lags=False)
 
 
-def test_seed_model_bytes_and_divergence_are_compared(made):
-    assert first_difference(made, simulate_job(job(seed=1)), traffic_lags=False)
+def test_seed_model_bytes_and_divergence_are_compared(execution):
+    assert first_difference(execution, simulate_job(job(seed=1)), traffic_lags=False)
     for other, what in (
-        (replace(made, digests=(*made.digests[:-1], "")), "rank 3"),
-        (replace(made, sent=made.sent + 1), "bytes"),
-        (replace(made, received=made.received - 1), "bytes"),
-        (replace(made, diverged=True), "diverged"),
+        (replace(execution, digests=(*execution.digests[:-1], "")), "rank 3"),
+        (replace(execution, sent=execution.sent + 1), "bytes"),
+        (replace(execution, received=execution.received - 1), "bytes"),
+        (replace(execution, diverged=True), "diverged"),
     ):
-        assert what in first_difference(made, other, traffic_lags=False)
+        assert what in first_difference(execution, other, traffic_lags=False)
 
 
-def test_two_diverged_runs_count_as_equal(made):
-    diverged = replace(made, diverged=True)
+def test_two_diverged_runs_count_as_equal(execution):
+    diverged = replace(execution, diverged=True)
     assert not first_difference(diverged, altered(diverged, "loss"), traffic_lags=False)
 
 
-def test_timing_dependent_runs_compare_bytes_only_at_the_end(made):
-    early = altered(made, "bytes", row=1, by=8.0)
-    assert first_difference(made, early, traffic_lags=False)
-    assert not first_difference(made, early, traffic_lags=True)
-    assert first_difference(made, altered(made, "bytes", by=8.0), traffic_lags=True)
-    assert first_difference(made, altered(made, "loss", row=1, by=1e-9), traffic_lags=True)
+def test_timing_dependent_runs_compare_bytes_only_at_the_end(execution):
+    early = altered(execution, "bytes", row=1, by=8.0)
+    assert first_difference(execution, early, traffic_lags=False)
+    assert not first_difference(execution, early, traffic_lags=True)
+    assert first_difference(execution, altered(execution, "bytes", by=8.0), traffic_lags=True)
+    assert first_difference(
+        execution, altered(execution, "loss", row=1, by=1e-9), traffic_lags=True
+    )
 
 
-def test_an_outcome_compares_mpi_with_the_simulator(made):
-    alone = Outcome.of(job(), made, None, None)
+def test_an_outcome_compares_mpi_with_the_simulator(execution):
+    alone = Outcome.of(job(), execution, None, None)
     assert alone.identical is None
     assert alone.mpi_curve is None
-    assert alone.sent == alone.received == made.sent
-    both = Outcome.of(job(), made, made, None)
+    assert alone.sent == alone.received == execution.sent
+    both = Outcome.of(job(), execution, execution, None)
     assert both.identical is True
-    other = Outcome.of(job(), made, altered(made, "loss"), None)
+    other = Outcome.of(job(), execution, altered(execution, "loss"), None)
     assert other.identical is False
     assert "loss" in other.difference
 
@@ -101,10 +103,10 @@ def test_a_timing_dependent_run_is_compared_with_its_replay():
     )
     assert first_difference(first, second, traffic_lags=True)
     outcomes = {}
-    for script in (first, second):
-        again = replace(job("asp").run, script=script_of(script.event_log))
+    for recorded in (first, second):
+        again = replace(job("asp").run, replay_order=replay_order_of(recorded.event_log))
         replay = simulate_job(replace(job("asp"), run=again))
-        outcomes[script is second] = Outcome.of(job("asp"), first, second, replay).identical
+        outcomes[recorded is second] = Outcome.of(job("asp"), first, second, replay).identical
     assert outcomes == {False: False, True: True}
 
 
@@ -130,8 +132,8 @@ def test_jobs_are_assigned_once_and_balanced_over_ranks():
         assert assign_to_ranks(jobs, ranks) == assignments
 
 
-def test_watched_jobs_have_traces_and_the_same_curve(made):
-    seen = simulate_job(replace(job(), watched=True))
+def test_watched_jobs_have_traces_and_the_same_curve(execution):
+    seen = simulate_job(replace(job(), traced=True))
     assert len(seen.traces) == 4
-    assert np.array_equal(seen.curve["loss"], made.curve["loss"])
-    assert seen.digests != made.digests  # digests include the traces
+    assert np.array_equal(seen.curve["loss"], execution.curve["loss"])
+    assert seen.digests != execution.digests  # digests include the traces

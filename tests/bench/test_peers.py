@@ -18,7 +18,13 @@ def judged(monkeypatch, ours, ddp, name="MLP", ranks=2):
     peer = SimpleNamespace(seconds=lambda _: ddp)
     comm = SimpleNamespace(size=ranks, library="MPICH")
     pairs.__dict__.update(
-        comm=comm, name=name, apart=0.0, problem=None, adapted=None, usual=peer, fastest=peer
+        comm=comm,
+        name=name,
+        loss_difference=0.0,
+        problem=None,
+        torch_problem=None,
+        default_ddp=peer,
+        fastest=peer,
     )
     return next(one for one in pairs.measures() if one.what == f"{name} vs DDP")
 

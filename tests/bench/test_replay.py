@@ -33,7 +33,7 @@ def record(folder, name, problem_name="breast_cancer", **options):
     result = simulate(run, NETWORK.network, shuffle=8)[0]
     path = folder / "replays" / f"{name}--{problem_name}.json"
     path.parent.mkdir(exist_ok=True)
-    write(path, to_json(run, result.curve, result.services, NETWORK, 1e-5))
+    write(path, to_json(run, result.curve, result.events, NETWORK, 1e-5))
     return path
 
 
@@ -112,7 +112,7 @@ def test_a_diverged_run_is_replayed(tmp_path):
         simulate(run, NETWORK.network, shuffle=8)
     result = ended.value.result
     path = tmp_path / "wild.json"
-    write(path, to_json(run, result.curve, result.services, NETWORK, 0.0))
+    write(path, to_json(run, result.curve, result.events, NETWORK, 0.0))
     again = replay_recording(load(path))
     assert again.recording.curve["loss"][-1] is None
     assert not again.mismatches

@@ -51,13 +51,13 @@ def material(simulated):
 
 
 def make(material, change=None, **options) -> Report:
-    given, made = material
+    given, full_run = material
     found = (
-        {key: change(outcome) for key, outcome in made.outcomes.items()}
+        {key: change(outcome) for key, outcome in full_run.outcomes.items()}
         if change
-        else made.outcomes
+        else full_run.outcomes
     )
-    return Report(replace(given, **options), replace(made, found=found), NETWORK)
+    return Report(replace(given, **options), replace(full_run, outcomes=found), NETWORK)
 
 
 def shown(this: Report, width: int = 100) -> str:
@@ -162,11 +162,11 @@ def folder(material, tmp_path_factory):
 
 
 def test_curves_hold_every_run_with_predictions_beside_measurements(material, folder):
-    curves, made = load(folder, "curves.json"), material[1]
+    curves, full_run = load(folder, "curves.json"), material[1]
     simulated = [curve for curve in curves if curve["world"] == "simulator"]
-    keys = {key for key in made.outcomes if key[0] == "table"}
+    keys = {key for key in full_run.outcomes if key[0] == "table"}
     assert len(simulated) == len(keys)
-    assert len(curves) == len(keys) + sum(map(len, (t.entries for t in made.tables)))
+    assert len(curves) == len(keys) + sum(map(len, (t.entries for t in full_run.tables)))
     for curve in curves:
         assert len({len(curve[name]) for name in (*COLUMNS, "bytes_predicted")}) == 1
         if not curve["variant"].startswith("asp"):

@@ -20,7 +20,7 @@ import numpy as np
 import mpiddl
 from mpiddl.compression import Key
 from mpiddl.errors import ConfigurationError
-from mpiddl.event_log import SHOWN
+from mpiddl.event_log import SNAPSHOT_LOG
 from mpiddl.layout import Layout
 
 FOLDER = Path(mpiddl.__file__).parent / "reference"
@@ -87,7 +87,7 @@ def with_straggler(comm, gradient, workers, lead):
 
 def run_program(comm, signals, program, problem, options, buggy):
     """Return this rank's final model, and the replay order if the result depends on timing."""
-    name, x, script = program.__name__, problem.start(), None
+    name, x, replay_order = program.__name__, problem.start(), None
     serves = comm.rank == problem.workers
 
     def gradient(x, t):
@@ -101,7 +101,7 @@ def run_program(comm, signals, program, problem, options, buggy):
         return problem._rows[rows, :-1], np.eye(10)[problem._rows[rows, -1].astype(int)]
 
     def draw(t):
-        return Key(SEED, comm.rank, 0, t).private().random(x.size)
+        return Key(SEED, comm.rank, 0, t).sender_rng().random(x.size)
 
     if "staleness" in options:
         lead = min(options["staleness"] + buggy, 8)
@@ -116,11 +116,13 @@ def run_program(comm, signals, program, problem, options, buggy):
             order = program.server(comm, x, STEPS, LR, **options)
         else:
             program.worker(comm, gradient, x, STEPS)
-        script = comm.bcast({(0, 0): order}, root=problem.workers)
+        replay_order = comm.bcast({(0, 0): order}, root=problem.workers)
     elif name == "stale_gossip":
         history = program.train(comm, gradient, x, STEPS, LR, **options)
-        script = dict(comm.allgather(((0, comm.rank), history)))
-        script |= {(SHOWN, rank): [0, STEPS] for rank in range(comm.size)}  # the loss snapshots
+        replay_order = dict(comm.allgather(((0, comm.rank), history)))
+        replay_order |= {
+            (SNAPSHOT_LOG, rank): [0, STEPS] for rank in range(comm.size)
+        }  # the loss snapshots
     elif name == "wait_free_backprop":
         program.train(comm, batch, problem._arrays(x), STEPS, LR)
     elif name == "powersgd":
@@ -130,7 +132,7 @@ def run_program(comm, signals, program, problem, options, buggy):
         program.train(comm, gradient, x, STEPS, LR, draw=draw, **options)
     else:
         program.train(comm, gradient, x, STEPS, LR, **options)
-    return x, script
+    return x, replay_order
 
 
 def difference(comm, signals, case, buggy):
@@ -139,12 +141,14 @@ def difference(comm, signals, case, buggy):
     options, *bug = CASES[case]
     program = load(name, bug if buggy else None)
     problem = make_problem(name, comm.size - name.endswith("server"))
-    x, script = run_program(comm, signals, program, problem, options, buggy)
+    x, replay_order = run_program(comm, signals, program, problem, options, buggy)
     documented, rest = re.search(r"^Variant +(\S+)(.*)", program.__doc__, re.M).groups()
     variant = mpiddl.Variant.parse(f"{synchronization or documented}{rest} / sgd:{LR}")
     clocks = STEPS // options.get("period", 1)
     try:
-        expected = mpiddl.run(mpiddl.Run(variant, problem, clocks, every=clocks, script=script)).x
+        expected = mpiddl.run(
+            mpiddl.Run(variant, problem, clocks, every=clocks, replay_order=replay_order)
+        ).x
     except ConfigurationError as error:
         return str(error)
     ours, theirs = np.stack(comm.allgather((x, expected))[: problem.workers], axis=1)

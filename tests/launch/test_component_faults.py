@@ -63,8 +63,8 @@ PLACEMENTS = {
     "colocated servers": "ps",
 }
 FAULTS = {
-    "a server that receives": ("Server.heard", "rank == size - 1"),
-    "a server that replies": ("Server.answer", "rank == size - 1"),
+    "a server that receives": ("Server.decode_push", "rank == size - 1"),
+    "a server that replies": ("Server.send_reply", "rank == size - 1"),
     "a worker that samples": ("type(mpiddl.problem('breast_cancer', 2)).batch", "rank == 1"),
 }
 

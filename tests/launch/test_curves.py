@@ -19,16 +19,16 @@ import sys
 from mpiddl.architecture import easgd, stale_gossip
 from mpiddl.bench import main
 
-def pushed_away(self, right=easgd.ElasticEnd.pull):
+def pushed_away(self, right=easgd.ElasticClient.pull):
     before = self.x.copy()
     right(self)
     self.x[...] = 2 * before - self.x
 
 def own_model(self, *arguments, right=stale_gossip.StaleGossipExchange._take):
     right(self, *arguments)
-    return self.line.said()
+    return self.state.decompressed()
 
-easgd.ElasticEnd.pull, stale_gossip.StaleGossipExchange._take = pushed_away, own_model
+easgd.ElasticClient.pull, stale_gossip.StaleGossipExchange._take = pushed_away, own_model
 sys.exit(main(sys.argv[1:]))
 """
 PLUGIN = """

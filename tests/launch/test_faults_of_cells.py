@@ -30,7 +30,7 @@ import mpiddl
 from mpi4py import MPI
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.event_log import FIELDS, SHOWN, script_of
+from mpiddl.event_log import FIELDS, SNAPSHOT_LOG, replay_order_of
 from mpiddl.train import Run, run, simulate
 from tests.simulated.test_faults_of_cells import LATE, TOGETHER, UNEVEN, Poisoned, line_of, shards
 
@@ -40,11 +40,11 @@ CELLS = [*LATE, *TOGETHER]
 def started():
     open(os.environ["STARTED"], "w").close()
 
-def job(cell, clocks=6, made=None, rule="sgd:0.1", **options):
+def job(cell, clocks=6, problem=None, rule="sgd:0.1", **options):
     variant = line_of(cell, rule)
     workers = size - variant.architecture.servers
-    made = made or mpiddl.problem("nc", workers, seed=1, d=6, layers=2, zeta2=0.5)
-    return Run(variant, made, clocks, **options)
+    problem = problem or mpiddl.problem("nc", workers, seed=1, d=6, layers=2, zeta2=0.5)
+    return Run(variant, problem, clocks, **options)
 
 def equal_on_all(value):
     everyone = MPI.COMM_WORLD.allgather(value)
@@ -67,8 +67,8 @@ FAILING = {  # (cell, what fails, the rank)
     "an asynchronous neighbour": ("asp / gossip:ring", "gradient", 3),
     "a passive peer": ("asp / pairwise:ring", "gradient", 1),
     "a backup worker": ("bsp / ps:backup=1", "gradient", 1),
-    "a server": ("asp / dc_asgd:servers=1", "heard", 3),
-    "an EASGD server": ("asp / easgd", "heard", 2),
+    "a server": ("asp / dc_asgd:servers=1", "decode_push", 3),
+    "an EASGD server": ("asp / easgd", "decode_push", 2),
 }
 
 
@@ -157,8 +157,8 @@ def test_nan_is_reported_on_all_ranks_in_every_cell(run_program):
             variant, clocks = line_of(cell), 6
             worker = at % (size - variant.architecture.servers)
             step = variant.sync.start(clocks) - 1 if at % 3 == 0 else at % 3
-            made = mpiddl.problem("iso", size - variant.architecture.servers, 1, d=6, layers=2)
-            bad = Poisoned(made, worker, step, np.nan)
+            problem = mpiddl.problem("iso", size - variant.architecture.servers, 1, d=6, layers=2)
+            bad = Poisoned(problem, worker, step, np.nan)
             this, found = job(cell, clocks, bad, every=1), None
             try:
                 run(this, comm)
@@ -185,8 +185,8 @@ def test_mismatched_or_invalid_runs_are_rejected_before_any_message(run_program)
         def asp(**options):
             return job("asp / gossip:ring", **options)
 
-        once = script_of(simulate(asp())[0].services)
-        other = script_of(simulate(asp(clocks=5))[0].services)
+        once = replay_order_of(simulate(asp())[0].events)
+        other = replay_order_of(simulate(asp(clocks=5))[0].events)
         lost = {at: order for at, order in once.items() if at != (0, 1)}
         changed = {**once, (0, 2): [*once[0, 2][:-1], once[0, 2][-1] - 3]}
         different = "asp / pairwise:ring" if rank == 2 else "asp / gossip:ring"
@@ -194,15 +194,15 @@ def test_mismatched_or_invalid_runs_are_rejected_before_any_message(run_program)
         wrong = {
             "other texts": lambda: job(different),
             "other graphs": lambda: job(f"bsp / d2:random_regular:2;seed={rank // 3}"),
-            "other seeds": lambda: asp(made=two),
+            "other seeds": lambda: asp(problem=two),
             "other clocks": lambda: asp(clocks=6 + (rank == 3)),
             "other ends": lambda: asp(ends=(6, 6, 6, 6 - rank % 2)),
-            "a script here only": lambda: asp(script=once if rank else None),
-            "a script of another run": lambda: asp(script=other),
-            "a script with a gap": lambda: asp(script=lost),
-            "a script that goes back": lambda: asp(script=changed),
-            "a script of another cell": lambda: job("asp / pairwise:ring", script=once),
-            "a script of nothing": lambda: job("bsp / d2:ring", script=once),
+            "an order here only": lambda: asp(replay_order=once if rank else None),
+            "an order of another run": lambda: asp(replay_order=other),
+            "an order with a gap": lambda: asp(replay_order=lost),
+            "an order that goes back": lambda: asp(replay_order=changed),
+            "an order of another cell": lambda: job("asp / pairwise:ring", replay_order=once),
+            "an order of nothing": lambda: job("bsp / d2:ring", replay_order=once),
             "more backups than workers": lambda: job("bsp / ps:servers=1,backup=3"),
             "more than all": lambda: job("asp / allreduce:quorum=5"),
             "ends of others": lambda: asp(ends=(6, 6)),
@@ -225,7 +225,7 @@ def test_mismatched_or_invalid_runs_are_rejected_before_any_message(run_program)
             assert comm.traffic.sent.messages == 0, what
             if rank == 0:
                 print(what, "|", message)
-        run(asp(script=once), comm)  # and it still works
+        run(asp(replay_order=once), comm)  # and it still works
         """
     )
     assert job.code == 0, job.all
@@ -250,7 +250,7 @@ def test_an_invalid_variant_on_one_rank_ends_the_job(run_program):
 
 BAD_GRAPH = """
 from dataclasses import replace
-from mpiddl.event_log import script_of
+from mpiddl.event_log import replay_order_of
 folder = {folder!r} + f"/of-{{rank}}"
 os.mkdir(folder)
 os.chdir(folder)
@@ -259,8 +259,8 @@ started()
 with mpiddl.guard():
     result = run(job({cell!r}))
     if rank == 0:
-        script = None if result.services is None else script_of(result.services)
-        print((simulate(replace(job({cell!r}), script=script))[0].x == result.x).all())
+        order = None if result.events is None else replay_order_of(result.events)
+        print((simulate(replace(job({cell!r}), replay_order=order))[0].x == result.x).all())
 """
 
 
@@ -283,14 +283,14 @@ def test_every_cell_matches_the_simulator_with_uneven_shards(run_program):
         for at, cell in enumerate(CELLS):
             workers = size - line_of(cell).architecture.servers
             rows = max(2, list(UNEVEN.values())[at % len(UNEVEN)](workers))
-            this, script = job(cell, made=shards(workers, rows)), None
+            this, order = job(cell, problem=shards(workers, rows)), None
             result = run(this, comm)
-            if this.variant.left_to_chance and rank == 0:
-                script = script_of(result.services)
-            this = replace(this, script=MPI.COMM_WORLD.bcast(script))
+            if this.variant.timing_dependent and rank == 0:
+                order = replay_order_of(result.events)
+            this = replace(this, replay_order=MPI.COMM_WORLD.bcast(order))
             assert np.array_equal(simulate(this)[rank].x, result.x), cell
-            if this.variant.left_to_chance and rank == 0:
-                rows = result.services[result.services[:, 0] != SHOWN]
+            if this.variant.timing_dependent and rank == 0:
+                rows = result.events[result.events[:, 0] != SNAPSHOT_LOG]
                 missing = rows[:, FIELDS.index("staleness")]
                 assert missing.max() <= this.variant.sync.staleness, cell
                 if "backup" not in cell:
@@ -321,9 +321,9 @@ for cell in {ON_ONE!r}:
     alone = subprocess.run([sys.executable, str(file)], timeout=60, **options)
     assert launched.code == alone.returncode == 0, launched.all + alone.stderr
     assert launched.out == alone.stdout
-    made = problem("nc", 1, seed=1, d=6, layers=2, zeta2=0.5)
+    task = problem("nc", 1, seed=1, d=6, layers=2, zeta2=0.5)
     for cell, line in zip(ON_ONE, launched.out.splitlines(), strict=True):
-        again = simulate(Run(line_of(cell), made, 6))[0]
+        again = simulate(Run(line_of(cell), task, 6))[0]
         assert line == f"{sha256(again.x.tobytes()).hexdigest()} 0.0", cell
 
 
@@ -333,17 +333,17 @@ def test_a_paused_rank_increases_staleness(run_program):
     job = run_program(
         """
         class Sleepy:
-            def __init__(self, made):
-                self.made = made
+            def __init__(self, problem):
+                self.problem = problem
 
             def __getattr__(self, name):
-                return getattr(self.made, name)
+                return getattr(self.problem, name)
 
             def gradient(self, x, batch, out):
                 if rank == 1 and self.steps == 3:
                     time.sleep(pause)
                 self.steps += 1
-                return self.made.gradient(x, batch, out)
+                return self.problem.gradient(x, batch, out)
 
             steps = 0
 
@@ -360,7 +360,7 @@ def test_a_paused_rank_increases_staleness(run_program):
             pause = 10 * min(MPI.COMM_WORLD.allgather(time.monotonic() - began))
             result = run(replace(this, problem=Sleepy(this.problem)))
             if rank == 0:
-                rows = result.services[result.services[:, 0] != SHOWN]
+                rows = result.events[result.events[:, 0] != SNAPSHOT_LOG]
                 late, delays = rows[:, FIELDS.index("staleness")], rows[:, FIELDS.index("delay")]
                 print(cell, "|", late.max(), delays.max())
         """
@@ -401,7 +401,7 @@ def test_deterministic_variants_are_reproducible(run_program):
         """
         for cell in CELLS:
             this = job(cell, clocks=8)
-            if not this.variant.left_to_chance:
+            if not this.variant.timing_dependent:
                 everyone = MPI.COMM_WORLD.gather(sha256(run(this).x.tobytes()).hexdigest())
                 if rank == 0:
                     print(cell, "|", *everyone)
@@ -413,8 +413,8 @@ def test_deterministic_variants_are_reproducible(run_program):
     for line in lines:
         cell, sums = line.split(" | ")
         variant = line_of(cell)
-        made = problem("nc", 4 - variant.architecture.servers, seed=1, d=6, layers=2, zeta2=0.5)
-        again = simulate(Run(variant, made, 8))
+        task = problem("nc", 4 - variant.architecture.servers, seed=1, d=6, layers=2, zeta2=0.5)
+        again = simulate(Run(variant, task, 8))
         assert sums.split() == [sha256(one.x.tobytes()).hexdigest() for one in again]
         if "allreduce" in cell:
             assert len(set(sums.split())) == 1, line

@@ -20,7 +20,7 @@ from pathlib import Path
 import mpiddl
 from bench.output.files import write
 from bench.perfmodel.cluster import NETWORKS
-from bench.harness.recordings import content
+from bench.harness.recordings import to_json
 from mpiddl.comm.mpi import MPICommunicator
 
 VARIANTS = {
@@ -36,7 +36,7 @@ with mpiddl.guard(), MPICommunicator() as comm:
         if comm.rank == 0:
             folder = Path(sys.argv[1]) / "replays"
             folder.mkdir(exist_ok=True)
-            record = content(job, result.curve, result.services, NETWORKS["1gbe"], 1e-5)
+            record = to_json(job, result.curve, result.events, NETWORKS["1gbe"], 1e-5)
             write(folder / f"{name}--{problem.name}.json", record)
 """
 

@@ -29,12 +29,12 @@ pytestmark = pytest.mark.mpi
 VARIANT = "bsp / allreduce / ef+topk:0.3 / whole / sgd:0.1>sgd:1"
 
 
-def jobs(most, watched=False):
+def jobs(most, traced=False):
     return [
         Job(
             (n, seed),
             Run(Variant.parse(VARIANT), problem("nc", n, seed), 5, every=1),
-            watched,
+            traced,
             mpi=True,
         )
         for n in (1, 2, 3, most)
@@ -43,9 +43,9 @@ def jobs(most, watched=False):
     ]
 
 
-@pytest.mark.parametrize("watched", [False, True])
-def test_jobs_of_every_size_match_the_simulator(comm, watched):
-    found = JobRunner(comm, Progress(None)).run("test", jobs(comm.size, watched))
+@pytest.mark.parametrize("traced", [False, True])
+def test_jobs_of_every_size_match_the_simulator(comm, traced):
+    found = JobRunner(comm, Progress(None)).run("test", jobs(comm.size, traced))
     if comm.rank:
         assert not found
         return
@@ -54,7 +54,7 @@ def test_jobs_of_every_size_match_the_simulator(comm, watched):
         assert outcome.identical is True, outcome.difference
         assert np.array_equal(outcome.mpi_curve["loss"], alone[0].curve["loss"])
         assert outcome.sent == outcome.received == alone[0].curve["bytes"][-1]
-        assert len(outcome.traces) == (job.size if watched else 0)
+        assert len(outcome.traces) == (job.size if traced else 0)
         for trace, result in zip(outcome.traces, alone, strict=False):
             assert np.array_equal(trace.x, result.x)
 

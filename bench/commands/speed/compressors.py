@@ -13,11 +13,9 @@ from typing import Any
 
 import numpy as np
 
-from bench.commands.speed.measure import Measurement
-from bench.commands.speed.measure import summarize
+from bench.commands.speed.measure import Measurement, summarize
 from mpiddl.arrays import blocks
-from mpiddl.compression import Key
-from mpiddl.compression import compressors
+from mpiddl.compression import Key, compressors
 from mpiddl.compression.coding import write_signs
 from mpiddl.compression.direct import open_compressor
 
