@@ -165,5 +165,5 @@ def test_a_folder_without_runs_and_an_unknown_run_are_refused(tmp_path, path):
 
 
 def test_every_run_has_a_trace_of_its_own(tmp_path):
-    assert trace_path(tmp_path / "t.json", "a", many=False) == tmp_path / "t.json"
-    assert trace_path(tmp_path / "t.json", "a", many=True) == tmp_path / "t-a.json"
+    assert trace_path(tmp_path / "t.json", "a", several=False) == tmp_path / "t.json"
+    assert trace_path(tmp_path / "t.json", "a", several=True) == tmp_path / "t-a.json"
