@@ -14,7 +14,7 @@ from tests.sampling import sweep
 pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Python nor on PATH")
 BENCH = ("-m", "mpiddl.bench")
 SMALL = (
-    *("--variant", "bsp", "--variant", "ef-sign", "--variant", "asp", "--clocks", "8"),
+    *("--variant", "bsp", "--variant", "ef-sign", "--variant", "asp", "--steps", "8"),
     *("--seeds", "4", "--compute", "1e-5", "--quick", "--full"),
     *sweep(quick=("--problem", "breast_cancer"), full=()),
     *("--claims", "bytes_on_the_wire,same_in_both_worlds,linear_speedup,overlap"),
@@ -70,7 +70,7 @@ def check_usage(job, code, expected):
 
 
 def test_the_cells_command_prints_every_winner_that_it_writes(tmp_path):
-    small = ("--workers", "4", "--clocks", "4", "--grid", "0.3", "--seeds", "1")
+    small = ("--workers", "4", "--steps", "4", "--grid", "0.3", "--seeds", "1")
     job = launch(1, [*BENCH, "cells", *small, "--out", str(tmp_path)])
     assert job.code == 0, job.all
     best = [one["algorithm"] for one in load(tmp_path, "cells") if one["best_of_cell"]]
@@ -137,7 +137,7 @@ def test_rank_0_reads_the_network_file(tmp_path):
     """All ranks use rank 0's copy of the file."""
     path = tmp_path / "net.toml"
     path.write_text(NET)
-    few = ("--problem", "iso", "--variant", "bsp", "--clocks", "4", "--claims", "none")
+    few = ("--problem", "iso", "--variant", "bsp", "--steps", "4", "--claims", "none")
     job = launch(2, [*BENCH, "--full", *few, "--network", str(path), "--out", str(tmp_path)], 100)
     assert job.code == 0, job.all
     assert load(tmp_path, "machine")["run"]["network"]["name"] == "net"
@@ -155,7 +155,7 @@ def test_any_rank_count_works_and_omitted_variants_are_reported(ranks, tmp_path)
         "--quick",
         "--problem",
         "breast_cancer",
-        "--clocks",
+        "--steps",
         "4",
         "--claims",
         "same_in_both_worlds",

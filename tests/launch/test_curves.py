@@ -141,6 +141,18 @@ def test_an_interrupted_run_keeps_its_rows_in_a_new_folder(tmp_path, stop):
     assert "did not finish" in write_report(folder).read_text("utf-8")
 
 
+def test_an_interrupted_full_run_keeps_its_finished_tables(tmp_path):
+    problems = (*CANCER, "--problem", "hamlet_lstm", "--problem", "hamlet_decoder")
+    with started(tmp_path, "--full", *problems, "--variant", "bsp", "--steps", "64") as job:
+        assert any("step sizes of hamlet_lstm" in line for line in job.stdout)
+        job.send_signal(signal.SIGINT)
+        job.communicate(timeout=HANG)
+    (folder,) = (tmp_path / "out").iterdir()
+    assert rows_of(folder)[0]["problem"] == "breast_cancer"
+    assert "HOLDS: bsp" in (folder / "report.html").read_text("utf-8")
+    assert "did not finish" in write_report(folder).read_text("utf-8")
+
+
 def test_an_unwritable_default_folder_gives_a_notice(tmp_path):
     (tmp_path / "out").write_text("a file")
     with started(tmp_path, "--problem", "iso", "--variant", "bsp") as job:

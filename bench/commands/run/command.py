@@ -5,10 +5,8 @@ A table is one problem, with a row per variant.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import chain
 from pathlib import Path
 from time import perf_counter
 from typing import TYPE_CHECKING, Any
@@ -23,7 +21,6 @@ from bench.harness.root import communicator, from_root, require_writable
 from bench.harness.runner import JobRunner
 from bench.harness.sweep import StepSizes, TableSettings, TunedTable, cached_problem, round_up
 from bench.harness.timelines import timelines
-from bench.harness.timelines.bars import Timeline
 from bench.harness.variants import (
     DEFAULT_PROBLEMS,
     SEEDS,
@@ -41,7 +38,8 @@ from bench.perfmodel.machine import gradient_seconds
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
-    from bench.commands.cells.runs import Cells, Choice
+    from bench.commands.cells.runs import Cells
+    from bench.commands.run.report import Report
     from mpiddl.comm.mpi import MPICommunicator
 
 
@@ -90,24 +88,6 @@ def _cells(options: Options, network: Preset) -> Cells | None:
     from bench.commands.cells.runs import Cells, Setting  # deferred: only --full needs them
 
     return Cells(Setting(network.network, seed=options.seed))
-
-
-def _timelines(
-    comm: MPICommunicator, options: Options, network: Preset, progress: Progress
-) -> list[Timeline]:
-    """Return the timelines on rank 0, if a report will be written; collective."""
-    progress.stage("report", 1)
-    return timelines(comm, network.network) if options.out else []
-
-
-def _tuned_step_sizes(
-    comm: MPICommunicator, outcomes: Outcomes, tables: Sequence[TunedTable], cell_runs: Cells | None
-) -> tuple[list[StepSizes], tuple[Cells, Choice] | None]:
-    """Return the step sizes of the tables, and of the cells, if there are any; collective."""
-    choices = from_root(comm, lambda: [table.choose(outcomes) for table in tables])
-    if cell_runs is None:
-        return choices, None
-    return choices, (cell_runs, from_root(comm, lambda: cell_runs.choose(outcomes, None)))
 
 
 def _with_folder(comm: MPICommunicator, options: Options, console: Any) -> Options:
@@ -160,37 +140,49 @@ def _curves(
 def _full(
     comm: MPICommunicator, options: Options, network: Preset, budget: Budget, claim_jobs: list[Job]
 ) -> int:
-    """Compare variants at tuned step sizes, and the twelve cells; return rank 0's exit code."""
+    """Compare variants at tuned step sizes, and the twelve cells; return rank 0's exit code.
+
+    Each table is saved when it is finished, so an interrupted run keeps it.
+    """
     tables, left_out = _tables(comm, options, network)
     cell_runs = _cells(options, network)
-    trials = [
-        *chain(*(table.trials() for table in tables)),
-        *(cell_runs.trials() if cell_runs else ()),
-    ]
-    validate_jobs(trials)
-    on_device = partial(replace, device=options.device)
+    validate_jobs(job for sweep in (*tables, cell_runs) if sweep for job in sweep.trials())
     console, machine = print_header(comm, options.device)
     options = _with_folder(comm, options, console)
+    choices, cells = list[StepSizes](), None
+
+    def train(title: str, jobs: list[Job]) -> Outcomes:
+        return runner.run(title, [replace(job, device=options.device) for job in jobs])
+
+    def report(selected: Options) -> Report:
+        from bench.commands.run.report import FullRun, Report  # rank 0 only
+
+        done, outcomes = tables[: len(choices)], runner.outcomes
+        so_far = FullRun(done, choices, left_out, budget, outcomes, runner.seconds, cells)
+        return Report(selected, so_far, network)
+
     with Progress(console) as progress:
         runner = JobRunner(comm, progress)
-        outcomes = runner.run("claims and step sizes", [*claim_jobs, *map(on_device, trials)])
-        choices, cells = _tuned_step_sizes(comm, outcomes, tables, cell_runs)
-        finals = [one.finals(steps) for one, steps in zip(tables, choices, strict=True)]
-        jobs = chain(*finals, cells[0].finals(cells[1]) if cells else ())
-        runner.run("variants", [*map(on_device, jobs)])
-        schedules = _timelines(comm, options, network, progress)
+        for table in tables:
+            trials = train(f"step sizes of {table.name}", table.trials())
+            choices.append(from_root(comm, partial(table.choose, trials)))
+            train(table.name, table.finals(choices[-1]))
+            if console is not None:
+                report(replace(options, claims=())).save(machine | {"finished": False})
+        if cell_runs is not None:
+            trials = train("step sizes of cells", cell_runs.trials())
+            cells = cell_runs, from_root(comm, partial(cell_runs.choose, trials, None))
+            train("cells", cell_runs.finals(cells[1]))
+        runner.run("claims", claim_jobs)
+        progress.stage("report", 1)
+        schedules = timelines(comm, network.network) if options.out else []
         machine |= _memory(comm)
         if console is None:
             return 0
-        from bench.commands.run.report import FullRun, Report
-
-        full_run = FullRun(
-            tables, choices, left_out, budget, runner.outcomes, runner.seconds, cells
-        )
-        report = Report(options, full_run, network)
-        report.save(machine, schedules)
-    report.show(console)
-    return report.code
+        final = report(options)
+        final.save(machine, schedules)
+    final.show(console)
+    return final.code
 
 
 def run(options: Options) -> None:

@@ -149,8 +149,9 @@ class Report:
         if self.options.out is None:
             return
         from bench.commands.cells.files import save as save_cells
-        from bench.html import write_report
-        from bench.output.files import write
+        from bench.html import NAME, write_report
+        from bench.html.checks import unfinished_page
+        from bench.output.files import write, write_text
 
         full_run, out = self.full_run, self.options.out
         (out / "replays").mkdir(exist_ok=True)
@@ -162,8 +163,11 @@ class Report:
         ):
             write(out / name, content)
         write(out / "timelines.json", [asdict(one) for one in timelines])
-        (out / "plots.json").unlink(missing_ok=True)
-        (out / "cells.json").unlink(missing_ok=True)
+        for name in ("plots.json", "cells.json"):
+            (out / name).unlink(missing_ok=True)
         if self.cells is not None:
             save_cells(out, self.cells.contents())
-        write_report(out)
+        if machine.get("finished", True):
+            write_report(out)
+        else:
+            write_text(out / NAME, unfinished_page([row.as_dict() for row in self.rows], out))
