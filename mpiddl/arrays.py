@@ -86,12 +86,8 @@ def finite(v: Array) -> bool:
 def stream(seed: int, purpose: Purpose, *key: int) -> np.random.Generator:
     """Return the random stream of (seed, purpose, key).
 
-    Parameters
-    ----------
-    seed : int
-        Seed of the run, nonnegative.
-    *key : int
-        Nonnegative integers that identify the stream, such as worker, step and bucket.
+    `seed` is the seed of the run, nonnegative. `key` holds nonnegative integers that identify the
+    stream, such as worker, step and bucket.
     """
     sequence = np.random.SeedSequence(seed, spawn_key=(int(purpose), *key))
     return np.random.Generator(np.random.SFC64(sequence))

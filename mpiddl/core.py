@@ -45,12 +45,8 @@ def replica_for(variant: Variant, x0: Array, comm: Communicator) -> Replica:
 class Core:
     """The training state of one worker or server.
 
-    Parameters
-    ----------
-    recorder : RecorderProtocol
-        Knows the planned rounds of each worker, and records events.
-    seed : int
-        Seed of the compressors and the gossip partners.
+    `recorder` knows the planned rounds of each worker, and records events. `seed` is the seed of
+    the compressors and the gossip partners.
     """
 
     def __init__(

@@ -73,10 +73,7 @@ class Device(Protocol):
 class Cuda:
     """One NVIDIA GPU, through CuPy.
 
-    Parameters
-    ----------
-    index : int
-        Index of the GPU among those visible to this process.
+    `index` is the index of the GPU among those visible to this process.
     """
 
     def __init__(self, index: int) -> None:
@@ -178,10 +175,7 @@ def register(kind: type, find: Callable[[Any], Device]) -> None:
 def cuda(index: int = 0) -> Cuda:
     """Return GPU number `index`.
 
-    Raises
-    ------
-    ConfigurationError
-        If CuPy is not installed or does not load.
+    Raises ConfigurationError if CuPy is not installed or does not load.
     """
     return _GPUS.setdefault(index, Cuda(index))
 
@@ -205,10 +199,8 @@ def _summary(error: BaseException) -> str:
 def gpu_count() -> int:
     """Return the number of GPUs that CUDA_VISIBLE_DEVICES leaves to this process.
 
-    Raises
-    ------
-    ConfigurationError
-        If there is no CuPy, no driver or no GPU; the message is one line with the remedy.
+    Raises ConfigurationError if there is no CuPy, no driver or no GPU; the message is one line with
+    the remedy.
     """
     cupy, count = _import_cupy(), 0
     try:
@@ -270,11 +262,8 @@ def select(device: str | Device = "cuda") -> Device | None:
 def device_of(x: Any) -> Device | None:
     """Return the device that holds `x`, or None for a NumPy array.
 
-    Raises
-    ------
-    BufferMismatch
-        If `x` is not a NumPy array, a CuPy array or of a registered type. Masked arrays are
-        rejected because the mask would not be transmitted.
+    Raises BufferMismatch if `x` is not a NumPy array, a CuPy array or of a registered type. Masked
+    arrays are rejected because the mask would not be transmitted.
     """
     if type(x) is np.ndarray:
         return None
@@ -302,10 +291,7 @@ def _cupy_device(x: Any) -> Device:
 def common_device(*arrays: Any) -> Device | None:
     """Return the common device of `arrays`, or None for NumPy arrays.
 
-    Raises
-    ------
-    BufferMismatch
-        If they are on different devices; arrays are never copied implicitly.
+    Raises BufferMismatch if they are on different devices; arrays are never copied implicitly.
     """
     if not {*map(type, arrays)} - {np.ndarray}:  # fast path
         return None

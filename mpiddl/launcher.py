@@ -76,10 +76,7 @@ def rank() -> int:
 def library_version() -> str:
     """Return MPI_Get_library_version from a child process, so that MPI is not initialized.
 
-    Raises
-    ------
-    ConfigurationError
-        If mpi4py or its MPI library cannot be loaded.
+    Raises ConfigurationError if mpi4py or its MPI library cannot be loaded.
     """
     import subprocess
 

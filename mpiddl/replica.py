@@ -17,9 +17,7 @@ Source  Peng et al., "A generic communication scheduler for distributed DNN trai
         distributed DNN training" (P3), MLSys 2019.  arXiv:1905.03960
 Paper   send the ready bucket of the earliest layer while at most `credit` bytes are in flight,
         because the next forward pass needs the earliest layers first
-Notation
-        credit: `limit`
-        bytes in flight: `in_flight`
+Notation credit: `limit`
 Safety  Ranks schedule independently, so one could block in bucket 3 and another in bucket 1, each
         without credit for the other's bucket. Therefore a bucket whose predecessors are all
         complete needs no credit. Let k be the first bucket that is incomplete on some rank. Every
@@ -231,10 +229,8 @@ class BucketStates:
 class Credit:
     """Priority scheduler that limits the bytes one rank has in flight.
 
-    Parameters
-    ----------
-    count : int
-        Number of buckets; each is sent once per round and completes before the next round's sends.
+    `count` is the number of buckets; each is sent once per round and completes before the next
+    round's sends.
     """
 
     def __init__(self, engine: Engine, limit: int, count: int) -> None:

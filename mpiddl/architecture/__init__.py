@@ -160,9 +160,8 @@ class ServerlessArchitecture(Described):
     servers: ClassVar[int] = 0
     has_servers: ClassVar[bool] = False
     global_mean: ClassVar[bool] = False
-    shares_memory: ClassVar[bool] = (
-        False  # whether ranks read each other's updates from shared memory
-    )
+    # whether ranks read each other's updates from shared memory
+    shares_memory: ClassVar[bool] = False
 
     def timing_dependent(self, sync: Synchronization) -> bool:
         """Return whether results depend on timing, which they do if staleness is allowed."""

@@ -63,11 +63,8 @@ class _Round(NamedTuple):
 class Pipelined(Exchange):
     """Synchronous or pipelined all-reduce of one bucket on one rank.
 
-    Parameters
-    ----------
-    means : Means
-        Computes up to s + 1 means concurrently. Collectives start in the same order of rounds and
-        buckets on all ranks, as MPI's native ones require.
+    `means` computes up to s + 1 means concurrently. Collectives start in the same order of rounds
+    and buckets on all ranks, as MPI's native ones require.
     """
 
     def __init__(
@@ -146,10 +143,7 @@ def require_eager(
 ) -> None:
     """Raise ConfigurationError if the configuration does not support a partial quorum.
 
-    Parameters
-    ----------
-    architecture : object
-        The architecture, with its `collective` and `quorum`.
+    `architecture` provides `collective` and `quorum`.
     """
     quorum = getattr(architecture, "quorum", "all")
     if not sync.staleness:

@@ -52,10 +52,8 @@ class BackupClient(ShardClient):
     ) -> None:
         super().__init__(context, shard, down, local_server)
         self.late: Array = namespace(self.x).zeros_like(self.x)
-        self.round, self.awaits_reply = (
-            -1,
-            False,
-        )  # round of the last reply; whether a reply is pending
+        # round of the last reply; whether a reply is pending
+        self.round, self.awaits_reply = -1, False
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the update plus any carried-over updates, unless the round has closed."""
@@ -159,12 +157,8 @@ def require_rounds(
 ) -> None:
     """Raise ConfigurationError unless the servers can process pushes in `replay_order`.
 
-    Parameters
-    ----------
-    replay_order : mapping
-        The order of the workers by (bucket, server).
-    places : iterable of tuple
-        The (bucket, server) pairs with a nonempty shard.
+    `replay_order` is the order of the workers by (bucket, server). `places` are the
+    (bucket, server) pairs with a nonempty shard.
     """
     if not can_be_followed([replay_order.get(place, ()) for place in places], clocks, backups):
         raise ConfigurationError(
@@ -207,10 +201,7 @@ class _DryRunServer:
 def can_be_followed(orders: Sequence[Sequence[int]], clocks: Sequence[int], backups: int) -> bool:
     """Return whether every worker finishes if the servers process pushes in these `orders`.
 
-    Parameters
-    ----------
-    orders : sequence of sequence of int
-        The order of the workers for each bucket and server.
+    `orders` holds the order of the workers for each bucket and server.
     """
     servers = [_DryRunServer(order, clocks, backups) for order in orders]
     current = [0] * len(clocks)  # the round each worker is pushing

@@ -17,9 +17,8 @@ __all__ = [
     "require_stale",
 ]
 
-LOSSLESS_TOLERANCE = (
-    2.0**-20
-)  # largest squared compression error, relative to |v|^2, that counts as lossless
+# largest squared compression error, relative to |v|^2, that counts as lossless
+LOSSLESS_TOLERANCE = 2.0 ** (-20)
 
 
 def require_models(
@@ -27,10 +26,7 @@ def require_models(
 ) -> None:
     """Raise ConfigurationError unless the optimizers and the channel support exchanging models.
 
-    Parameters
-    ----------
-    feedback : bool
-        Whether error feedback on models is allowed.
+    `feedback` sets whether error feedback on models is allowed.
     """
     channel.compressor.quality(1)  # rejects compressors without an error bound
     if optimizers.inner is None:
@@ -103,10 +99,7 @@ def require_stale(architecture: object, sync: Synchronization) -> None:
 def require_gradients(architecture: object, channel: Channel, optimizers: Optimizers) -> None:
     """Raise ConfigurationError unless servers receive gradients whose squares are not inflated.
 
-    Parameters
-    ----------
-    optimizers : Optimizers
-        The optimizers; with an inner one, model updates are sent instead of gradients.
+    With an inner optimizer, model updates are sent instead of gradients.
     """
     if optimizers.inner is not None:
         raise ConfigurationError(

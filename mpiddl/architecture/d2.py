@@ -55,11 +55,9 @@ class D2(Neighbours):
     ) -> None:
         """Validate the configuration for D2.
 
-        Raises
-        ------
-        ConfigurationError
-            If W is time-varying, asymmetric or has too small an eigenvalue, `sync` has local steps
-            or staleness, the outer optimizer is not sgd:1, or the channel keeps a residual.
+        Raises ConfigurationError if W is time-varying, asymmetric or has too small an eigenvalue,
+        `sync` has local steps or staleness, the outer optimizer is not sgd:1, or the channel keeps
+        a residual.
         """
         self.require_synchronous(sync)
         if sync.period > 1:

@@ -41,12 +41,8 @@ __all__ = ["DelayCompensated"]
 class DelayCompensated(ServerArchitecture):
     """Parameter server that compensates for gradient delay.
 
-    Parameters
-    ----------
-    lam : float
-        Strength of the correction, nonnegative; 0 is equivalent to ps.
-    decay : float
-        Decay of the moving average of squared gradients, in [0, 1); 0 keeps lam constant.
+    `lam` is the strength of the correction, nonnegative; 0 is equivalent to ps. `decay` is the
+    decay of the moving average of squared gradients, in [0, 1); 0 keeps lam constant.
     """
 
     lam: float = 0.04

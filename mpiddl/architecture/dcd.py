@@ -49,11 +49,9 @@ class DCD(Neighbours):
     ) -> None:
         """Validate the configuration for DCD-PSGD.
 
-        Raises
-        ------
-        ConfigurationError
-            If `sync` allows staleness, the graph is time-varying or does not mix, the outer
-            optimizer is not sgd:1, or the channel keeps a residual or a reference vector.
+        Raises ConfigurationError if `sync` allows staleness, the graph is time-varying or does not
+        mix, the outer optimizer is not sgd:1, or the channel keeps a residual or a reference
+        vector.
         """
         self.require_synchronous(sync)
         require_models(self, channel, optimizers)

@@ -48,12 +48,8 @@ DRIFT_TAG = 1  # tag of the scalar all-reduce; updates use tag 0
 class Dynamic(ServerlessArchitecture):
     """Average the models when their drift exceeds a threshold.
 
-    Parameters
-    ----------
-    threshold : float
-        Delta, nonnegative: the mean squared distance above which workers synchronize.
-    collective, gather, reduce : str
-        As in `AllReduce`.
+    `threshold` is Delta, nonnegative: the mean squared distance above which workers synchronize.
+    `collective`, `gather` and `reduce` are as in `AllReduce`.
     """
 
     threshold: float
@@ -61,9 +57,8 @@ class Dynamic(ServerlessArchitecture):
     gather: str = field(default="bruck", kw_only=True)
     reduce: str = field(default="", kw_only=True)
 
-    sends_gradients: ClassVar[bool] = (
-        False  # workers update their own models between synchronizations
-    )
+    # workers update their own models between synchronizations
+    sends_gradients: ClassVar[bool] = False
     global_mean: ClassVar[bool] = True
 
     def __post_init__(self) -> None:

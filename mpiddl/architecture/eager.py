@@ -63,12 +63,8 @@ class GlobalModel:
 
     During replay, rounds that complete earlier than the replay order reads them are queued.
 
-    Parameters
-    ----------
-    bucket : BucketState
-        Provides the initial model and the outer optimizer.
-    until : int or None
-        Maximum number of rounds to apply for now; None for no limit.
+    `bucket` provides the initial model and the outer optimizer. `until` is the maximum number of
+    rounds to apply for now; None for no limit.
     """
 
     transient: ClassVar[tuple[str, ...]] = ("clocks",)
@@ -117,14 +113,9 @@ EMPTY_MESSAGE = np.empty(0, np.uint8)
 class RoundStarter:
     """One rank's side of the protocol that starts rounds.
 
-    Parameters
-    ----------
-    engine : Engine
-        Runs the tasks in which rank 0 receives push notifications.
-    quorum : int
-        Number of ranks that must have a pending update.
-    replay_order : sequence of sequence of int, or None
-        The cumulative updates per rank to replay in each round; None for arrival order.
+    `engine` runs the tasks in which rank 0 receives push notifications. `quorum` is the number of
+    ranks that must have a pending update. `replay_order` holds the cumulative updates per rank to
+    replay in each round; None for arrival order.
     """
 
     transient: ClassVar[tuple[str, ...]] = ("clocks",)
@@ -209,10 +200,7 @@ class EagerExchange(Exchange):
     gradient was pulled (-1 without a new update). Each pull logs one at place n + rank, with the
     number of rounds in x as `choice`. A replay order fixes both.
 
-    Parameters
-    ----------
-    quorum : int
-        Number of ranks that must have a pending update.
+    `quorum` is the number of ranks that must have a pending update.
     """
 
     transient: ClassVar[tuple[str, ...]] = ("clocks", "limits", "event_log", "pending", "zeros")
@@ -240,10 +228,7 @@ class EagerExchange(Exchange):
                 zip(*(recorder.replay_order[index, place] for place in places), strict=True)
             )
             self.due = [int(number) for number in recorder.replay_order[self.pull_place]]
-        self.pending, self.pending_finite = (
-            bucket.x.copy(),
-            True,
-        )  # the pending update; whether it is finite
+        self.pending, self.pending_finite = bucket.x.copy(), True
         self.zeros = namespace(bucket.x).zeros_like(bucket.x)  # sent when no update is pending
         self.pushed = self.sent = self.read = 0  # updates pushed and contributed; rounds in x
         self.limits = context.limits
@@ -313,13 +298,9 @@ def require_rounds(
 ) -> None:
     """Raise ConfigurationError unless the rounds and pulls of `replay_order` are feasible.
 
-    Parameters
-    ----------
-    replay_order : mapping
-        By (bucket, rank): the rank's cumulative updates in each round. By (bucket, n + rank): the
-        number of rounds in x at each pull.
-    at_least : callable
-        Maps a clock to the clock all workers must have pushed before its pull completes.
+    `replay_order` gives, by (bucket, rank), the rank's cumulative updates in each round; by
+    (bucket, n + rank), the number of rounds in x at each pull. `at_least` maps a clock to the clock
+    all workers must have pushed before its pull completes.
     """
     n = len(clocks)
     rounds = [len(replay_order.get((bucket, 0), ())) for bucket in range(buckets)]

@@ -81,9 +81,7 @@ class ElasticAsyncServer(AsyncServer):
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel, alpha: float) -> None:
         super().__init__(context, shard, down)
         self.elastic_term = _ElasticTerm(self.x, alpha)
-        self.worker_models = [
-            self.x.copy() for _ in self.clocks
-        ]  # models of workers awaiting a reply
+        self.worker_models = [self.x.copy() for _ in self.clocks]
 
     def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
         """Store the model of `worker` until the reply."""
@@ -135,11 +133,8 @@ class ElasticClient(ShardClient):
 class ElasticAveraging(ServerArchitecture):
     """Parameter server that holds the centre variable of EASGD.
 
-    Parameters
-    ----------
-    beta : float
-        Moving rate of the centre toward the mean model per round, in (0, 1]. Workers move toward
-        the centre at rate beta/n.
+    `beta` is the moving rate of the centre toward the mean model per round, in (0, 1]. Workers move
+    toward the centre at rate beta/n.
     """
 
     beta: float = 0.9

@@ -47,10 +47,7 @@ __all__ = ["Gossip"]
 class Gossip(Neighbours):
     """Gossip averaging; see `Neighbours` for `graph`, `gamma` and `weights`.
 
-    Parameters
-    ----------
-    order : str
-        "atc": adapt, then combine; "cta": combine, then adapt, as Lian et al.
+    `order` is "atc" (adapt, then combine) or "cta" (combine, then adapt), as Lian et al.
     """
 
     order: str = "atc"

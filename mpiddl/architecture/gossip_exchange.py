@@ -20,12 +20,8 @@ __all__ = ["GossipExchange", "Mixer", "Round"]
 class Round:
     """One rank's weights and neighbours in one gossip step.
 
-    Parameters
-    ----------
-    weights : sequence of float
-        Its row of W (n,).
-    dests, sources : sequence of int
-        Its out- and in-neighbours, in cyclic order so that senders do not contend for a receiver.
+    `weights` is its row of W (n,). `dests` and `sources` hold its out- and in-neighbours, in cyclic
+    order so that senders do not contend for a receiver.
     """
 
     weights: Sequence[float]
@@ -44,12 +40,8 @@ class Round:
 class Mixer:
     """Gossip averaging of one bucket, with receive buffers for vectors like `start` (b,).
 
-    Parameters
-    ----------
-    start : array (b,)
-        Initial reference vector, identical on all ranks.
-    matrices : sequence of float64 array (n, n)
-        Mixing matrices, used cyclically.
+    `start` (b,) is the initial reference vector, identical on all ranks. `matrices` (n, n) are used
+    cyclically.
     """
 
     transient: ClassVar[tuple[str, ...]] = ("recv_buffers", "mixed", "scratch")
@@ -119,12 +111,8 @@ class Mixer:
 class GossipExchange(Exchange):
     """Synchronous gossip of one bucket on one rank.
 
-    Parameters
-    ----------
-    matrices : sequence of float64 array (n, n)
-        Mixing matrices, used cyclically.
-    adapt_later : bool
-        Whether to mix the models from before the step and apply the step afterwards (cta).
+    `matrices` (n, n) are used cyclically. `adapt_later` sets whether to mix the models from before
+    the step and apply the step afterwards (cta).
     """
 
     transient: ClassVar[tuple[str, ...]] = ("scratch",)

@@ -60,14 +60,9 @@ class CollectiveRunner:
 class Means:
     """Channel state and buffers for averaging one bucket across ranks.
 
-    Parameters
-    ----------
-    depth : int
-        Maximum number of means in flight; they use tags 0 to `depth` - 1.
-    reduce : str
-        The form for payloads that cannot be summed: ``gather``, ``scatter`` or ``auto``.
-    warn : bool
-        Whether to warn if all-gathers send more than no compression would.
+    `depth` is the maximum number of means in flight; they use tags 0 to `depth` - 1. `reduce` is
+    the form for payloads that cannot be summed: ``gather``, ``scatter`` or ``auto``. `warn` sets
+    whether to warn if all-gathers send more than no compression would.
     """
 
     transient: ClassVar[tuple[str, ...]] = ("like", "parts", "rows", "monitor", "persistent")

@@ -18,14 +18,10 @@ __all__ = ["Neighbours"]
 class Neighbours(ServerlessArchitecture):
     """A communication graph and its mixing weights.
 
-    Parameters
-    ----------
-    graph : str
-        Name of a topology from `architecture/graphs`, or a path; see `topology.find`.
-    gamma : float
-        Consensus step size in (0, 1]: the mixing matrix is (1 - gamma) I + gamma W.
-    weights : str
-        "graph" (the topology's own), "metropolis" or "fastest"; see `topology.matrices_of`.
+    `graph` is the name of a topology from `architecture/graphs`, or a path; see `topology.find`.
+    `gamma` is the consensus step size in (0, 1]: the mixing matrix is (1 - gamma) I + gamma W.
+    `weights` is "graph" (the topology's own), "metropolis" or "fastest"; see
+    `topology.matrices_of`.
     """
 
     graph: str

@@ -109,12 +109,8 @@ class _Partners:
 def require_replayable(replay_order: ReplayOrder, all_partners: Sequence[Any]) -> None:
     """Raise ConfigurationError unless all ranks finish under the event order of `replay_order`.
 
-    Parameters
-    ----------
-    replay_order : mapping
-        By (bucket, rank): the rank itself for a request or read, otherwise the rank it replies to.
-    all_partners : sequence of int array
-        Each worker's partner in each round.
+    `replay_order` gives, by (bucket, rank), the rank itself for a request or read, otherwise the
+    rank it replies to. `all_partners` holds each worker's partner in each round.
     """
     # SHOWN marks the log of model snapshots, which is not a bucket's
     remaining = {
@@ -156,10 +152,7 @@ def require_replayable(replay_order: ReplayOrder, all_partners: Sequence[Any]) -
 class ReplayGate:
     """Enforces the replay order of events on one rank and bucket.
 
-    Parameters
-    ----------
-    order : sequence of int or None
-        The rank of each event, in order; None for arrival order.
+    `order` holds the rank of each event, in order; None for arrival order.
     """
 
     def __init__(self, order: Sequence[int] | None) -> None:
@@ -192,10 +185,8 @@ REQUEST_TAG, REPLY_TAG = 0, 1  # tags of requests and replies
 class PairwiseExchange(Exchange):
     """Pairwise averaging of one bucket on one rank.
 
-    Parameters
-    ----------
-    all_partners : sequence of int array (clocks,)
-        Each worker's partner in each round; shape (0,) without neighbours.
+    `all_partners` (clocks,) holds each worker's partner in each round; shape (0,) without
+    neighbours.
     """
 
     transient: ClassVar[tuple[str, ...]] = (
@@ -217,10 +208,8 @@ class PairwiseExchange(Exchange):
         self.place, replay_order = (bucket.index, self.me), context.recorder.replay_order
         self.gate = ReplayGate(None if replay_order is None else replay_order[self.place])
         self.xp = xp = namespace(bucket.x)
-        self.model, self.scratch = (
-            bucket.x.copy(),
-            xp.empty_like(bucket.x),
-        )  # x_i, and a scratch vector
+        # x_i, and a scratch vector
+        self.model, self.scratch = bucket.x.copy(), xp.empty_like(bucket.x)
         # channel states of the requests (models) and of the replies (half differences)
         self.models, self.halves = (
             context.open_channel(bucket.x),
@@ -232,9 +221,8 @@ class PairwiseExchange(Exchange):
             all_partners[self.me],
             context.recorder.clocks,
         )
-        self.answered_until = [0] * len(
-            all_partners
-        )  # by requester: all requests before this round are answered
+        # by requester: all requests before this round are answered
+        self.answered_until = [0] * len(all_partners)
         self.clock = -1  # the last round applied to the model
         self.replies_sent = self.replies_at_read = 0  # replies sent: in total, and at the last read
         self.reply_tasks = [

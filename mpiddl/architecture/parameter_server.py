@@ -43,17 +43,9 @@ __all__ = ["ParameterServer", "ServerArchitecture"]
 class ServerArchitecture(Described):
     """Base class for parameter-server architectures; subclasses choose the server and client.
 
-    Parameters
-    ----------
-    servers : int
-        Number of dedicated servers (the last ranks); with 0, every rank is worker and server.
-    down : str
-        The compression channel of the replies, such as ``diff+topk:0.1``.
-
-    Raises
-    ------
-    ConfigurationError
-        If `servers` is not a nonnegative integer, or `down` cannot transmit models.
+    `servers` is the number of dedicated servers (the last ranks); with 0, every rank is worker and
+    server. `down` is the compression channel of the replies, such as ``diff+topk:0.1``. Raises Conf
+    igurationError if `servers` is not a nonnegative integer, or `down` cannot transmit models.
     """
 
     servers: int = 0
@@ -149,10 +141,8 @@ class ServerArchitecture(Described):
 class ParameterServer(ServerArchitecture):
     """Sharded parameter server, optionally with backup workers.
 
-    Parameters
-    ----------
-    backup : int
-        Number b of workers that a round does not wait for, less than the number of workers.
+    `backup` is the number b of workers that a round does not wait for, less than the number of
+    workers.
     """
 
     backup: int = 0

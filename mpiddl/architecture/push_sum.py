@@ -53,15 +53,9 @@ ROUNDING = 1e-12
 def check_push_sum_weights(matrices: Sequence[Matrix], name: str) -> None:
     """Validate mixing matrices for push-sum.
 
-    Parameters
-    ----------
-    matrices : sequence of float64 array (n, n)
-        Used cyclically. Entry [i, j] is the fraction that rank j sends to rank i.
-
-    Raises
-    ------
-    ConfigurationError
-        If a column does not sum to 1, a self-weight is 0, or the graph is not strongly connected.
+    `matrices` (n, n) are used cyclically. Entry [i, j] is the fraction that rank j sends to rank i.
+    Raises ConfigurationError if a column does not sum to 1, a self-weight is 0, or the graph is not
+    strongly connected.
     """
     where = f"topology {name} on {len(matrices[0])} ranks"
     for p in matrices:
@@ -184,11 +178,8 @@ class PushSum(Neighbours):
     ) -> None:
         """Validate the configuration for push-sum.
 
-        Raises
-        ------
-        ConfigurationError
-            If `sync` allows staleness, the matrices fail `check_push_sum_weights`, there is no
-            inner optimizer, or the channel keeps a residual.
+        Raises ConfigurationError if `sync` allows staleness, the matrices fail
+        `check_push_sum_weights`, there is no inner optimizer, or the channel keeps a residual.
         """
         self.require_synchronous(sync)
         check_push_sum_weights(self.matrices(size), self.graph)

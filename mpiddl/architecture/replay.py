@@ -33,14 +33,9 @@ def require_orders(
 ) -> None:
     """Raise ConfigurationError unless the servers can process pushes in `replay_order`.
 
-    Parameters
-    ----------
-    replay_order : mapping
-        The order of the workers by (bucket, server).
-    servers : mapping
-        The rank of each server by (bucket, server).
-    at_least : callable
-        Maps a round to the round all workers must have pushed before the server replies.
+    `replay_order` is the order of the workers by (bucket, server). `servers` holds the rank of each
+    server by (bucket, server). `at_least` maps a round to the round all workers must have pushed
+    before the server replies.
     """
     orders = [replay_order.get(place, ()) for place in servers]
     for (place, rank), order in zip(servers.items(), orders, strict=True):
@@ -58,12 +53,8 @@ def can_be_followed(
 ) -> bool:
     """Return whether every worker finishes if the servers process pushes in these `orders`.
 
-    Parameters
-    ----------
-    orders : sequence of sequence of int
-        The order of the workers for each bucket and server; each appears once per round.
-    at_least : callable
-        Maps a round to the round all workers must have pushed before the server replies.
+    `orders` holds the order of the workers for each bucket and server; each appears once per round.
+    `at_least` maps a round to the round all workers must have pushed before the server replies.
     """
     sent = [1] * len(clocks)  # pushes per worker; the first never waits
     received = [[0] * len(clocks) for _ in orders]

@@ -171,9 +171,8 @@ class ScatteredMean:
             payload = state.send(v[start:stop])
             self.nbytes += payload.nbytes
             if owner == comm.rank:
-                self.own = (
-                    state.decompressed().copy()
-                )  # this rank's contribution, later the shard's mean
+                # this rank's contribution, later the shard's mean
+                self.own = state.decompressed().copy()
             else:
                 self.payloads[owner] = payload.copy() if overlaps else payload
 

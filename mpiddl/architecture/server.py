@@ -63,14 +63,8 @@ __all__ = [
 class Shard:
     """The part of a bucket that one server holds.
 
-    Parameters
-    ----------
-    server : int
-        Index of the server, from 0.
-    rank : int
-        Its rank; the servers are the last ranks.
-    part : slice
-        The entries, relative to the start of the bucket; never empty.
+    `server` is the index of the server, from 0. `rank` is its rank; the servers are the last ranks.
+    `part` holds the entries, relative to the start of the bucket; never empty.
     """
 
     server: int
@@ -84,12 +78,7 @@ def shards(span: slice, servers: int, size: int) -> tuple[Shard, ...]:
     Shards have ceil(b/s) and then floor(b/s) entries, starting at server span.start mod s. If
     b < s, only b servers get a shard.
 
-    Parameters
-    ----------
-    servers : int
-        Number s of servers, at least 1.
-    size : int
-        Number of ranks, at least s.
+    `servers` is the number s of servers, at least 1. `size` is the number of ranks, at least s.
     """
     base_size, remainder = divmod(span.stop - span.start, servers)
     found = []
@@ -120,15 +109,11 @@ def open_downlink(
 class Server:
     """Base class for servers: the shard x (b,), its optimizer, channel states and logging.
 
-    Parameters
-    ----------
-    shard : Shard
-        The shard to serve; replies are compressed by the channel `down`.
+    Replies are compressed by the channel `down`. If workers send models rather than updates,
+    reference vectors start at x0.
     """
 
-    exchanges_models: ClassVar[bool] = (
-        False  # whether workers send models; references then start at x0
-    )
+    exchanges_models: ClassVar[bool] = False
     transient: ClassVar[tuple[str, ...]] = (
         "recorder",
         "clocks",
@@ -218,9 +203,8 @@ class SequentialServer(Server):
 
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
         super().__init__(context, shard, down)
-        self.states = [
-            self.open_downlink() for _ in self.clocks
-        ]  # each worker gets different replies
+        # each worker gets different replies
+        self.states = [self.open_downlink() for _ in self.clocks]
         self.pending: dict[int, Request] = {}  # pending pushes, in arrival order
         replay_order = context.recorder.replay_order
         self.order = None if replay_order is None else replay_order[self.place]

@@ -42,10 +42,8 @@ __all__ = ["ReceivedModels", "StaleGossipExchange", "require_versions"]
 class ReceivedModels:
     """The models received from one neighbour, by round; round -1 is the initial model.
 
-    Parameters
-    ----------
-    choices : sequence of int or None
-        The rounds of the models to replay, in order; if None, only the latest model is kept.
+    `choices` holds the rounds of the models to replay, in order; if None, only the latest model is
+    kept.
     """
 
     transient: ClassVar[tuple[str, ...]] = ("spare",)
@@ -210,12 +208,8 @@ def require_versions(
 ) -> None:
     """Raise ConfigurationError unless every pull can mix the model versions in `replay_order`.
 
-    Parameters
-    ----------
-    replay_order : mapping
-        By (bucket, rank): for each pull and each neighbour in rank order, the round of its model.
-    at_least : callable
-        Maps a round to the oldest round that its pull may mix.
+    `replay_order` gives, by (bucket, rank), for each pull and each neighbour in rank order, the
+    round of its model. `at_least` maps a round to the oldest round that its pull may mix.
     """
     sources = [sorted(Round.of(w, rank).sources) for rank in range(len(clocks))]
     counts = [end * len(peers) for end, peers in zip(clocks, sources, strict=True)]

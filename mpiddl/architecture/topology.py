@@ -53,10 +53,7 @@ class Topology(Protocol):
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n); row i holds the weights with which rank i averages.
 
-        Raises
-        ------
-        ConfigurationError
-            If there is no such graph of `n` ranks.
+        Raises ConfigurationError if there is no such graph of `n` ranks.
         """
 
 
@@ -102,10 +99,8 @@ def matrices_of(graph: str, weights: str, n: int) -> tuple[Matrix, ...]:
     `weights` is "graph" for the topology's own weights. "metropolis" and "fastest" assign new
     weights to its edges, treated as undirected.
 
-    Raises
-    ------
-    ConfigurationError
-        If the graph does not exist on `n` ranks, or `weights` is unknown or has no closed form.
+    Raises ConfigurationError if the graph does not exist on `n` ranks, or `weights` is unknown or
+    has no closed form.
     """
     require_weights(weights)
     topology = find(graph)

@@ -52,11 +52,8 @@ class Tracking(Neighbours):
     ) -> None:
         """Validate the configuration for gradient tracking.
 
-        Raises
-        ------
-        ConfigurationError
-            If `sync` allows staleness, the graph does not mix, there is an inner optimizer, or the
-            channel keeps a residual.
+        Raises ConfigurationError if `sync` allows staleness, the graph does not mix, there is an
+        inner optimizer, or the channel keeps a residual.
         """
         self.require_synchronous(sync)
         check_mixing(self.matrices(size), self.graph)

@@ -112,15 +112,9 @@ ROUNDING = 1e-12
 def check_mixing(matrices: Sequence[Matrix], name: str) -> None:
     """Validate mixing matrices for gossip.
 
-    Parameters
-    ----------
-    matrices : sequence of float64 array (n, n)
-        Used cyclically. Row i holds the averaging weights of rank i.
-
-    Raises
-    ------
-    ConfigurationError
-        If a matrix is not doubly stochastic and normal, or the cycle is disconnected or periodic.
+    `matrices` (n, n) are used cyclically. Row i holds the averaging weights of rank i. Raises
+    ConfigurationError if a matrix is not doubly stochastic and normal, or the cycle is disconnected
+    or periodic.
     """
     where = f"topology {name} on {len(matrices[0])} ranks"
     for w in matrices:

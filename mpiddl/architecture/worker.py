@@ -19,16 +19,12 @@ __all__ = ["ServerExchange", "ShardClient"]
 class ShardClient:
     """A worker's connection to the server of one shard.
 
-    Parameters
-    ----------
-    local_server : Server or None
-        The server if it is co-located on this rank, in which case no messages are sent.
+    `local_server` is the server if it is co-located on this rank, in which case no messages are
+    sent.
     """
 
     may_be_late: ClassVar[bool] = False  # whether a round can close without this worker
-    exchanges_models: ClassVar[bool] = (
-        False  # whether workers send models; references then start at x0
-    )
+    exchanges_models: ClassVar[bool] = False
     header_bytes: ClassVar[int] = 0  # header bytes of a reply
     transient: ClassVar[tuple[str, ...]] = (
         "x",

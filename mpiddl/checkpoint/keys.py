@@ -88,7 +88,7 @@ KEYS = {
     "compression.error_feedback:ErrorFeedbackState": (
         "at_once=single_phase capacity decay direct=memoryless memory=residual"
     ),
-    "compression.gradiveq:_State": "all every mine=local ours=averaged",
+    "compression.gradiveq:_State": "all=was_dense every mine=local ours=averaged",
     "compression.gtopk:_State": "rest?",
     "compression.identity:_State": "",
     "compression.joint:GlobalSparsifierState": "k",

@@ -178,12 +178,8 @@ class Encoder:
 class Decoder:
     """Restores JSON trees in the order in which they were encoded.
 
-    Parameters
-    ----------
-    read : callable
-        Returns the stored array with a given index.
-    like : array
-        New device arrays are allocated on its device.
+    `read` returns the stored array with a given index. New device arrays are allocated on the
+    device of `like`.
     """
 
     def __init__(self, read: Callable[[int], Array], like: Array) -> None:

@@ -57,10 +57,7 @@ class BatchedCollectives:
     ) -> None:
         """Add the rank of `operation` to the oldest matching collective it has not joined.
 
-        Raises
-        ------
-        ProtocolError
-            If the ranks' vectors differ in size or dtype.
+        Raises ProtocolError if the ranks' vectors differ in size or dtype.
         """
         rounds, rank = self._open[name, where, tag], operation.rank
         mine = next((one for one in rounds if rank not in one), None)

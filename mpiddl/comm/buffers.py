@@ -14,10 +14,7 @@ __all__ = ["require_flat", "require_peer", "require_target"]
 def require_flat(buf: Array) -> None:
     """Require a one-dimensional C-contiguous buffer.
 
-    Raises
-    ------
-    BufferMismatch
-        If `buf` does not meet these requirements.
+    Raises BufferMismatch if `buf` does not meet these requirements.
     """
     if buf.ndim != 1 or not buf.flags.c_contiguous:
         raise BufferMismatch(
@@ -29,10 +26,7 @@ def require_flat(buf: Array) -> None:
 def require_target(buf: Array) -> None:
     """Require a writable, one-dimensional, C-contiguous buffer.
 
-    Raises
-    ------
-    BufferMismatch
-        If `buf` does not meet these requirements.
+    Raises BufferMismatch if `buf` does not meet these requirements.
     """
     flags = buf.flags
     if buf.ndim != 1 or not flags.c_contiguous:

@@ -133,12 +133,8 @@ class Handle(Request, Generic[T]):
 class Engine:
     """The task scheduler of one rank.
 
-    Parameters
-    ----------
-    transport : Transport or None
-        Completes requests while `run` waits; None if the simulator drives the engine.
-    watchdog : Watchdog or None
-        Reports the waiting tasks if none runs for a long time.
+    `transport` completes requests while `run` waits; None if the simulator drives the engine.
+    `watchdog` reports the waiting tasks if none runs for a long time.
     """
 
     def __init__(

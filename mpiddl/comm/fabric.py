@@ -136,9 +136,8 @@ class Fabric:
         self.now = 0.0
         self.trace = trace
         self._rng = None if shuffle is None else Random(shuffle)
-        self._latest: defaultdict[Envelope, float] = defaultdict(
-            float
-        )  # last arrival, with shuffle
+        # last arrival, with shuffle
+        self._latest: defaultdict[Envelope, float] = defaultdict(float)
         self._events: list[tuple[float, int, Operation, Operation | None]] = []
         self._scheduled = 0
         self._posted: defaultdict[Envelope, deque[Operation]] = defaultdict(deque)
@@ -150,12 +149,8 @@ class Fabric:
     def post(self, envelope: Envelope, /, operation: Operation, network: Network) -> None:
         """Match sends and receives that have the same `envelope`, in FIFO order.
 
-        Raises
-        ------
-        ProtocolError
-            If the two sides have different dtypes.
-        BufferMismatch
-            If the message does not fit into the receiver's buffer.
+        Raises ProtocolError if the two sides have different dtypes. Raises BufferMismatch if the
+        message does not fit into the receiver's buffer.
         """
         if operation.sends:
             time, count = self._turns[envelope[0]]

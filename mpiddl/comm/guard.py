@@ -48,10 +48,7 @@ class Fate(IntEnum):
 def duplicate(comm: MPI.Intracomm) -> MPI.Intracomm:
     """Return a duplicate of `comm` whose errors raise; collective, waits without spinning.
 
-    Raises
-    ------
-    ConfigurationError
-        If MPI is not running, this thread may not call it, or `comm` is null.
+    Raises ConfigurationError if MPI is not running, this thread may not call it, or `comm` is null.
     """
     if not MPI.Is_initialized() or MPI.Is_finalized():
         raise ConfigurationError("MPI is not running: call MPI.Init() before, MPI.Finalize() after")
@@ -74,16 +71,8 @@ def duplicate(comm: MPI.Intracomm) -> MPI.Intracomm:
 def check_launcher(size: int) -> None:
     """Check that the launcher and the MPI library report the same number of ranks.
 
-    Parameters
-    ----------
-    size : int
-        Size of MPI.COMM_WORLD.
-
-    Raises
-    ------
-    ConfigurationError
-        If they differ, as when MPICH's mpirun starts a program that uses Open MPI's library: every
-        process is then rank 0 of 1.
+    `size` is the size of MPI.COMM_WORLD. Raises ConfigurationError if they differ, as when MPICH's
+    mpirun starts a program that uses Open MPI's library: every process is then rank 0 of 1.
     """
     if message := mismatch(size, library_name(MPI.Get_library_version())):
         raise ConfigurationError(message)

@@ -37,19 +37,9 @@ def require_host(like: Array) -> None:
 def mapped(allgather: Callable[[Any], list[Any]], rank: int, rows: int, like: Array) -> Array:
     """Allocate shared zeros (rows, b) with the dtype of `like` (b,); collective.
 
-    Parameters
-    ----------
-    allgather : callable
-        All-gathers a Python object into a list indexed by rank.
-    rows : int
-        Number of rows.
-    like : NumPy array (b,)
-        Gives the length and dtype of a row.
-
-    Raises
-    ------
-    ConfigurationError
-        On all ranks, if any rank cannot access the memory, or `like` is on a device.
+    `allgather` all-gathers a Python object into a list indexed by rank. `rows` is the number of
+    rows. `like` (b,) gives the length and dtype of a row. Raises ConfigurationError on all ranks,
+    if any rank cannot access the memory, or `like` is on a device.
     """
     require_host(like)
     width = -(-max(like.nbytes, 1) // LINE) * LINE

@@ -62,10 +62,7 @@ class _Operation(Request):
 class Node:
     """The placement of a communicator's ranks, and the shared buffer of this rank's node.
 
-    Parameters
-    ----------
-    groups : sequence of list of int
-        The ranks of each node.
+    `groups` holds the ranks of each node.
 
     Attributes
     ----------

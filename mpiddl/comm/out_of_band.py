@@ -83,10 +83,8 @@ class OutOfBand:
     def shared(self, like: Array) -> Array:
         """Allocate shared zeros (n + 1, b) with the dtype of `like` (b,); collective.
 
-        Raises
-        ------
-        ConfigurationError
-            On all ranks, if they span several machines or shared memory is insufficient.
+        Raises ConfigurationError on all ranks, if they span several machines or shared memory is
+        insufficient.
         """
         return mapped(self.allgather, self.rank, self.size + 1, like)
 
@@ -95,10 +93,8 @@ class OutOfBand:
 
         A dict must have the same keys on all ranks; its first differing entry is reported.
 
-        Raises
-        ------
-        ConfigurationError
-            On all ranks, if the values differ; lists `what`, the values and their ranks.
+        Raises ConfigurationError on all ranks, if the values differ; lists `what`, the values and
+        their ranks.
         """
         if self._same_repr(value):
             return
@@ -143,10 +139,7 @@ class OutOfBand:
     def reconcile(self) -> None:
         """Check that sent and received counts match; collective, with no messages in flight.
 
-        Raises
-        ------
-        ProtocolError
-            On all ranks, if they differ; lists the pairs of ranks.
+        Raises ProtocolError on all ranks, if they differ; lists the pairs of ranks.
         """
         sent, received = np.zeros((2, self.size, 2), dtype=np.int64)
         for table, counts in ((sent, self.traffic.sent_to), (received, self.traffic.received_from)):

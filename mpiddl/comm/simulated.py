@@ -27,14 +27,9 @@ NO_TIME = Request("nothing", done=True)
 class SimulatedCommunicator:
     """One rank of a simulated `World`; see `mpiddl.comm.Communicator`.
 
-    Parameters
-    ----------
-    network : Network
-        The cost model of this rank's messages and additions.
-    where : str
-        Label that separates this bucket's messages from those of other buckets.
-    batched : bool
-        Whether to batch collectives; uncounted communicators always do.
+    `network` is the cost model of this rank's messages and additions. `where` is the label that
+    separates this bucket's messages from those of other buckets. `batched` sets whether to batch
+    collectives; uncounted communicators always do.
     """
 
     __slots__ = (
@@ -201,22 +196,10 @@ class World:
 
         Time and traffic accumulate across runs. A `World` cannot be reused after a failed run.
 
-        Parameters
-        ----------
-        program : callable
-            Called once per rank with its communicator and engine; returns that rank's task.
-
-        Returns
-        -------
-        list
-            The return values of the tasks, by rank.
-
-        Raises
-        ------
-        Deadlock
-            If tasks are blocked with no pending event; lists what each one waits for.
-        ProtocolError
-            If a send or receive remains unmatched.
+        `program` is called once per rank with its communicator and engine; returns that rank's
+        task. The result holds the return values of the tasks, by rank. Raises Deadlock if tasks are
+        blocked with no pending event; lists what each one waits for. Raises ProtocolError if a send
+        or receive remains unmatched.
         """
         self._engines = [Engine() for _ in self.communicators]
         handles: list[Handle[T]] = []

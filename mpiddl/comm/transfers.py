@@ -179,12 +179,7 @@ yield_cpu = getattr(os, "sched_yield", lambda: None)  # macOS has none
 class Transfers:
     """The pending sends, receives and timers of one rank.
 
-    Parameters
-    ----------
-    testsome : callable
-        MPI's Testsome(requests, statuses).
-    crowding : float
-        Ranks per core.
+    `testsome` is MPI's Testsome(requests, statuses). `crowding` is the number of ranks per core.
     """
 
     def __init__(self, testsome: Callable[[list[Any], list[Any]], Any], crowding: float) -> None:

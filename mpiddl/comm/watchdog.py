@@ -21,12 +21,8 @@ LISTED = 6  # tasks per report
 class Watchdog:
     """Watches one rank's engine while none of its tasks can run.
 
-    Parameters
-    ----------
-    warn_after : float or None
-        Seconds before the first report on standard error; the interval then doubles.
-    timeout : float or None
-        Seconds before `Timeout` is raised.
+    `warn_after` is the time in seconds before the first report on standard error; the interval then
+    doubles. `timeout` is the time in seconds before `Timeout` is raised.
     """
 
     def __init__(self, rank: int, warn_after: float | None, timeout: float | None) -> None:

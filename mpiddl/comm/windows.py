@@ -39,10 +39,7 @@ class Windows:
     def zeros(self, rows: int, entries: int, dtype: Any) -> Array:
         """Allocate shared zeros (rows, entries) with aligned rows; collective.
 
-        Raises
-        ------
-        ConfigurationError
-            On all ranks of the machine, if the memory is not available.
+        Raises ConfigurationError on all ranks of the machine, if the memory is not available.
         """
         self.collect()
         machine = self.machine

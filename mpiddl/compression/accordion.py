@@ -35,10 +35,7 @@ from mpiddl.registry import is_number
 
 __all__ = ["Accordion"]
 
-HIGH_COMPRESSION, LOW_COMPRESSION = (
-    0,
-    1,
-)  # indices into `delegates`: send little (high compression), or much
+HIGH_COMPRESSION, LOW_COMPRESSION = 0, 1  # indices into `delegates`
 
 
 @compressors.register("accordion")

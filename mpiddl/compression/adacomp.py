@@ -31,10 +31,7 @@ __all__ = ["AdaComp"]
 class AdaComp(VariableSparsifier):
     """Sparsify with a separate threshold for each bin.
 
-    Parameters
-    ----------
-    size : int
-        Entries in a bin, at least 1.
+    `size` is the number of entries in a bin, at least 1.
     """
 
     size: int = 500

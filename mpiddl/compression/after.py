@@ -29,12 +29,8 @@ __all__ = ["After"]
 class After(StagedWrapper):
     """Start compressing after a number of messages.
 
-    Parameters
-    ----------
-    messages : int
-        Number of uncompressed messages, at least 0.
-    inner : Compressor
-        Compressor for all later messages.
+    `messages` is the number of uncompressed messages, at least 0. `inner` is the compressor for all
+    later messages.
     """
 
     messages: int = 100

@@ -31,15 +31,8 @@ __all__ = ["Bernoulli"]
 class Bernoulli(RandK):
     """Send each entry independently with a fixed probability.
 
-    Parameters
-    ----------
-    ratio : float
-        Probability of keeping an entry, in (0, 1].
-
-    Raises
-    ------
-    ConfigurationError
-        If `ratio` is not in (0, 1], `mask` is unknown, or an inner compressor is given.
+    `ratio` is the probability of keeping an entry, in (0, 1]. Raises ConfigurationError if `ratio`
+    is not in (0, 1], `mask` is unknown, or an inner compressor is given.
     """
 
     fixed_size: ClassVar[bool] = False

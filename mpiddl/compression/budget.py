@@ -38,12 +38,8 @@ MAX_CANDIDATES = 16  # number of candidates, up to 2^15 times the initial parame
 class Budget(AdaptiveWrapper):
     """Select the strongest compression that meets an error budget.
 
-    Parameters
-    ----------
-    lost : float
-        Maximum squared error a as a fraction of |v|^2, in (0, 1).
-    inner : Compressor
-        The coarsest candidate. Must have a numeric parameter that increases its accuracy.
+    `lost` is the maximum squared error a as a fraction of |v|^2, in (0, 1). `inner` is the coarsest
+    candidate. Must have a numeric parameter that increases its accuracy.
     """
 
     lost: float = 0.1

@@ -35,12 +35,8 @@ __all__ = ["Clip"]
 class Clip(CompressorWrapper):
     """Clip the entries, then compress.
 
-    Parameters
-    ----------
-    width : float
-        Clipping threshold as a multiple of the root mean square, at least 1.
-    inner : Compressor
-        Compressor for the clipped vector.
+    `width` is the clipping threshold as a multiple of the root mean square, at least 1. `inner` is
+    the compressor for the clipped vector.
     """
 
     width: float = 2.5

@@ -39,12 +39,8 @@ __all__ = ["Sketched"]
 class Sketched(GlobalSparsifier):
     """Send the top-k entries estimated from a count sketch of the mean.
 
-    Parameters
-    ----------
-    rows : int
-        Number of sketch rows, over which the median is taken; odd.
-    columns : int
-        Counters per row for each entry sent, at least 1.
+    `rows` is the number of sketch rows, over which the median is taken; odd. `columns` is the
+    number of counters per row for each entry sent, at least 1.
     """
 
     rows: int = 3

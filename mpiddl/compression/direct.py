@@ -41,10 +41,7 @@ def open_compressor(
 
     With `contractive`, an unbiased C is scaled to C / (1 + omega), as error feedback requires.
 
-    Raises
-    ------
-    BufferMismatch
-        If `like` is not an array of float32 or float64.
+    Raises BufferMismatch if `like` is not an array of float32 or float64.
     """
     if (dtype := str(getattr(like, "dtype", type(like).__name__))) not in ("float32", "float64"):
         raise BufferMismatch(f"compressors require float32 or float64 arrays, got {dtype}")
@@ -111,9 +108,7 @@ class DirectState:
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average the payload values in one all-reduce, then decode."""
         self.send(v)
-        key = self.key.at(
-            self.message_counts[self.key.sender] - 1
-        )  # the counter may advance meanwhile
+        key = self.key.at(self.message_counts[self.key.sender] - 1)  # later sends advance it
         values = self.payload[: self.used].view(self.sent_vector.dtype)
         mean = yield values
         values[...] = mean

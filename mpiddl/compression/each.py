@@ -41,10 +41,7 @@ __all__ = ["Each"]
 class Each(CompressorWrapper):
     """Compress each layer separately.
 
-    Parameters
-    ----------
-    inner : Compressor
-        Compressor for the layers. Must have a fixed payload size.
+    `inner` is the compressor for the layers. Must have a fixed payload size.
     """
 
     shapes: Shapes = field(default=(), init=False)  # layer shapes, if known

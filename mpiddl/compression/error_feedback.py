@@ -34,11 +34,8 @@ __all__ = ["ErrorFeedback", "GradientErrorFeedback"]
 class ErrorFeedback(Memory):
     """A channel whose sender keeps the compression error as a residual.
 
-    Parameters
-    ----------
-    decay : float
-        Factor applied to the residual before each message, in (0, 1]; below 1, old errors decay (Wu
-        et al., "Error compensated quantized SGD", ICML 2018).
+    `decay` is the factor applied to the residual before each message, in (0, 1]; below 1, old
+    errors decay (Wu et al., "Error compensated quantized SGD", ICML 2018).
     """
 
     decay: float = 1.0

@@ -37,12 +37,8 @@ __all__ = ["GradiVeQ"]
 class GradiVeQ(Factors):
     """Send PCA coefficients. Falls back to `Factors` outside a synchronous all-reduce.
 
-    Parameters
-    ----------
-    rank : int
-        Number of principal components; see `LowRankCompressor`.
-    every : int
-        Refitting period in messages, at least 1. The first message of a period is uncompressed.
+    `rank` is the number of principal components; see `LowRankCompressor`. `every` is the refitting
+    period in messages, at least 1. The first message of a period is uncompressed.
     """
 
     every: int = 50
@@ -74,19 +70,18 @@ class _State(DirectState):
 
     def __init__(self, compressor: GradiVeQ, like: Array, key: Key) -> None:
         super().__init__(compressor, like, key)
-        # all: whether the last message was uncompressed
-        self.every, self.all = compressor.every, False
+        self.every, self.was_dense = compressor.every, False
         self.local = LowRankFactors(compressor, like, self.payload)
         self.averaged = LowRankFactors(compressor, like, namespace(like).zeros_like(self.payload))
 
     def decompressed(self) -> Array:
         """Return the decompressed value of this rank's last message, (b,)."""
-        return self.sent_vector if self.all else self.local.expand(self.sent_vector)
+        return self.sent_vector if self.was_dense else self.local.expand(self.sent_vector)
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average P or, at the start of a period, average `v` and refit Q."""
-        self.all = self._next(self.key.sender).sequence % self.every == 0
-        if self.all:
+        self.was_dense = self._next(self.key.sender).sequence % self.every == 0
+        if self.was_dense:
             self.sent_vector[...] = self.received_vector[...] = v
             self.received_vector[...] = yield self.received_vector
             self.averaged.fit_q(self.received_vector)  # Q = the top right singular vectors

@@ -37,10 +37,8 @@ MAX_BLOCK = 2**16
 class Int8(BaseCompressor):
     """Block-wise affine quantization to 8 bits.
 
-    Parameters
-    ----------
-    block : int
-        Number of entries that share a range, in 1 .. 65536; the last block may be shorter.
+    `block` is the number of entries that share a range, in 1 .. 65536; the last block may be
+    shorter.
     """
 
     block: int = 2048

@@ -16,10 +16,8 @@ __all__ = ["LevelQuantizer"]
 class LevelQuantizer(BaseCompressor):
     """A quantizer that sends a norm, plus a sign and a level for each entry.
 
-    Parameters
-    ----------
-    levels : int
-        Number s of nonzero levels, in 1 .. `max_levels`; m bits hold up to 2^m - 1 levels.
+    `levels` is the number s of nonzero levels, in 1 .. `max_levels`; m bits hold up to 2^m - 1
+    levels.
     """
 
     levels: int = 7

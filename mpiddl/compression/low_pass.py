@@ -31,10 +31,7 @@ __all__ = ["LowPass"]
 class LowPass(Memory):
     """A channel whose sender keeps a moving average of the compression error.
 
-    Parameters
-    ----------
-    beta : float
-        Weight of the new error in the moving average, in (0, 1].
+    `beta` is the weight of the new error in the moving average, in (0, 1].
     """
 
     beta: float = 0.1

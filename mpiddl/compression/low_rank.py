@@ -56,12 +56,8 @@ def _layers(b: int, shapes: Shapes, rank: int) -> tuple[Layer, ...]:
 class LowRankCompressor(BaseCompressor):
     """Base class for compressors that send low-rank factors.
 
-    Parameters
-    ----------
-    rank : int
-        Rank r of the approximation, at least 1.
-    shapes : tuple of tuple of int
-        Layer shapes, if known. Set from the problem, not from the variant string.
+    `rank` is the rank r of the approximation, at least 1. `shapes` are the layer shapes, if known.
+    Set from the problem, not from the variant string.
     """
 
     rank: int = 4

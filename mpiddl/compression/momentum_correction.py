@@ -40,15 +40,10 @@ __all__ = ["MomentumCorrection"]
 class MomentumCorrection(Memory):
     """A channel whose sender keeps a momentum buffer and a residual.
 
-    Parameters
-    ----------
-    beta : float
-        Momentum factor m, in [0, 1).
-    mask : bool
-        Whether to reset the momentum of the entries sent ("momentum factor masking").
-    clip : float
-        Each of the n senders clips its input to the norm clip / sqrt(n), so that the sum of n
-        independent inputs has a norm of at most about `clip`.
+    `beta` is the momentum factor m, in [0, 1). `mask` sets whether to reset the momentum of the
+    entries sent ("momentum factor masking"). With `clip`, each of the n senders clips its input to
+    the norm clip / sqrt(n), so that the sum of n independent inputs has a norm of at most about
+    `clip`.
     """
 
     beta: float = 0.9

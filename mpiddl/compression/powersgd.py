@@ -38,10 +38,7 @@ __all__ = ["PowerSGD"]
 class PowerSGD(Factors):
     """Send factors of the mean.
 
-    Parameters
-    ----------
-    warm : bool
-        Whether to start from the previous message's Q rather than a random one.
+    `warm` sets whether to start from the previous message's Q rather than a random one.
     """
 
     warm: bool = True

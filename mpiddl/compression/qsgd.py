@@ -42,13 +42,9 @@ __all__ = ["QSGD"]
 class QSGD(LevelQuantizer):
     """Quantize to uniformly spaced levels.
 
-    Parameters
-    ----------
-    bucket : int
-        Number of entries that share a norm; the last bucket may be shorter. 0 uses a single norm.
-    dither : str
-        "exact" draws a new random number for each entry. "recycled" reads a table from random
-        offsets, in a third of the time.
+    `bucket` is the number of entries that share a norm; the last bucket may be shorter. 0 uses a
+    single norm. The `dither` "exact" draws a new random number for each entry. "recycled" reads a
+    table from random offsets, in a third of the time.
     """
 
     bucket: int = 0

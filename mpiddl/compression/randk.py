@@ -33,10 +33,8 @@ __all__ = ["RandK"]
 class RandK(Sparsifier, WithValueCompressor):
     """Send random entries.
 
-    Parameters
-    ----------
-    mask : str
-        "private": each sender samples its own indices; "shared": all use the same indices.
+    With the `mask` "private", each sender samples its own indices; with "shared", all use the same
+    indices.
     """
 
     mask: str = "private"

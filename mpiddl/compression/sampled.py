@@ -34,12 +34,8 @@ __all__ = ["Sampled"]
 class Sampled(Sparsifier, VariableSparsifier):
     """Send the entries above a sampled estimate of the top-k threshold.
 
-    Parameters
-    ----------
-    ratio : float
-        Maximum fraction of the entries to send; see `Sparsifier`.
-    sample : float
-        Fraction of the entries to sample, in (0, 1].
+    `ratio` is the maximum fraction of the entries to send; see `Sparsifier`. `sample` is the
+    fraction of the entries to sample, in (0, 1].
     """
 
     sample: float = field(default=0.01, kw_only=True)

@@ -43,10 +43,8 @@ SAMPLE = 2**14  # approximate sample size for estimating the top-k threshold
 class Sparsifier(BaseCompressor):
     """Base class for compressors that send a fraction of the entries.
 
-    Parameters
-    ----------
-    ratio : float
-        Fraction of the entries to send, in (0, 1]. A non-empty vector sends at least one.
+    `ratio` is the fraction of the entries to send, in (0, 1]. A non-empty vector sends at least
+    one.
     """
 
     ratio: float = 0.01
@@ -137,11 +135,9 @@ def _magnitude(v: Array) -> Array:
 class WithValueCompressor(BaseCompressor):
     """Base class for sparsifiers that can compress the selected values further.
 
-    Parameters
-    ----------
-    inner : Compressor, optional
-        Compressor for the values, as in ``topk:0.01*qsgd:4``. When entries are selected by
-        magnitude, an unbiased `inner` is scaled to be contractive.
+    `inner` is the compressor for the values, as in
+    ``topk:0.01*qsgd:4``. When entries are selected by magnitude, an unbiased `inner` is scaled to
+    be contractive.
     """
 
     inner: Compressor | None = field(default=None, kw_only=True)

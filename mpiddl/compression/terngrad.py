@@ -71,10 +71,7 @@ class SharedScaleState(DirectState):
 class TernGrad(BaseCompressor):
     """Send ternary digits.
 
-    Parameters
-    ----------
-    scale : str
-        "own" uses the sender's largest magnitude; "shared" uses the largest over all ranks.
+    The `scale` "own" uses the sender's largest magnitude; "shared" uses the largest over all ranks.
     """
 
     scale: str = "own"

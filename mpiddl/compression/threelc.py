@@ -39,10 +39,7 @@ RUNS = 255 - LONGEST  # a run of length n is coded as RUNS + n
 class ThreeLC(BaseCompressor):
     """Deterministic ternary quantization with run-length coding.
 
-    Parameters
-    ----------
-    sparsity : float
-        The factor s, in [1, 2).
+    `sparsity` is the factor s, in [1, 2).
     """
 
     sparsity: float = 1.0

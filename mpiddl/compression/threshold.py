@@ -34,10 +34,7 @@ __all__ = ["Threshold"]
 class Threshold(VariableSparsifier):
     """Send the entries of magnitude at least `least`.
 
-    Parameters
-    ----------
-    least : float
-        The threshold t, at least 0.
+    `least` is the threshold t, at least 0.
     """
 
     least: float = 0.0

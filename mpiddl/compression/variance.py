@@ -45,10 +45,7 @@ SQUARES_DECAY = 0.999  # decay of the sum of squares of an unsent entry
 class Variance(VariableSparsifier):
     """Send the entries with a high signal-to-noise ratio.
 
-    Parameters
-    ----------
-    times : float
-        Threshold alpha on r_j^2 / s_j, at least 1.
+    `times` is the threshold alpha on r_j^2 / s_j, at least 1.
     """
 
     times: float = 1.5

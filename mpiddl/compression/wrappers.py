@@ -45,10 +45,7 @@ __all__ = [
 class CompressorWrapper(BaseCompressor):
     """A compressor that delegates to compressors derived from `inner`.
 
-    Parameters
-    ----------
-    inner : Compressor
-        The wrapped compressor, written after a star in the variant string.
+    `inner` is the wrapped compressor, written after a star in the variant string.
     """
 
     inner: Compressor = field(default=Identity(), kw_only=True)

@@ -19,12 +19,8 @@ MAX_DENSE_ENTRIES = 50_000_000
 def dense_arrays(features: Any, labels: Any) -> tuple[Any, Any]:
     """Return dense features (m, p) and labels (m,); other array-likes are passed through.
 
-    Raises
-    ------
-    BufferMismatch
-        If a column of a data frame is not numeric.
-    ConfigurationError
-        If a value is missing, or a sparse matrix is too large to be made dense.
+    Raises BufferMismatch if a column of a data frame is not numeric. Raises ConfigurationError if a
+    value is missing, or a sparse matrix is too large to be made dense.
     """
     if hasattr(features, "iloc") and hasattr(labels, "iloc"):
         if len(features) == len(labels) and not features.index.equals(labels.index):

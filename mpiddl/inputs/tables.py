@@ -419,6 +419,9 @@ def parse_table(
 ) -> Table:
     """Split the text of a file into a table.
 
+    Raises ConfigurationError if there is no data or too much, or a row has surplus cells. Short
+    rows are padded with empty cells, which `Table.texts` and `Table.numbers` report as missing.
+
     Parameters
     ----------
     text : str
@@ -431,12 +434,6 @@ def parse_table(
         The separator, if the caller knows it.
     numeric_header : bool
         Whether a first row 0, 1, ... can be a header, as pandas writes by default.
-
-    Raises
-    ------
-    ConfigurationError
-        If there is no data or too much, or a row has surplus cells. Short rows are padded with
-        empty cells, which `Table.texts` and `Table.numbers` report as missing.
     """
     lines, comments = split_lines(path, text, max_rows)
     if lines and (hint := re.fullmatch(r'"?sep=([\t;|, :])"?\s*', lines[0].text)):  # for Excel

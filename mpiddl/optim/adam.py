@@ -37,12 +37,8 @@ __all__ = ["Adam", "AdamW", "Adaptive", "Moments"]
 class Adaptive(BaseOptimizerConfig):
     """Base class with the options of Adam and its variants.
 
-    Parameters
-    ----------
-    beta1, beta2 : float
-        Decay rates of the moving averages of g and g^2, in [0, 1).
-    eps : float
-        Added to the denominator; at least 1e-30, so that float32 can represent it.
+    `beta1` and `beta2` are the decay rates of the moving averages of g and g^2, in [0, 1). `eps` is
+    added to the denominator; at least 1e-30, so that float32 can represent it.
     """
 
     beta1: float = 0.9

@@ -33,10 +33,7 @@ __all__ = ["Clipped"]
 class Clipped(WeightDecay):
     """SGD with a maximum gradient norm.
 
-    Parameters
-    ----------
-    norm : float
-        Maximum norm c, at least 1e-30.
+    `norm` is the maximum norm c, at least 1e-30.
     """
 
     norm: float = 1.0

@@ -35,12 +35,8 @@ __all__ = ["LAMB"]
 class LAMB(Adaptive, WeightDecay):
     """Adam with a step size for each layer.
 
-    Parameters
-    ----------
-    rate, beta1, beta2, eps
-        As in Adam; `eps` is 1e-6 unless given.
-    decay : float
-        Weight decay, at least 0; applied before the trust ratio is computed.
+    `rate`, `beta1`, `beta2` and `eps` are as in Adam; `eps` is 1e-6 unless given. `decay` is the
+    weight decay, at least 0; applied before the trust ratio is computed.
     """
 
     eps: float = 1e-6

@@ -32,10 +32,7 @@ __all__ = ["LARS", "Trust"]
 class Trust:
     """Layer-wise norms and trust ratios of LARS and LAMB, for vectors like `like` (b,).
 
-    Raises
-    ------
-    ValueError
-        If `layers` do not cover the vector.
+    Raises ValueError if `layers` do not cover the vector.
     """
 
     def __init__(self, like: Array, layers: tuple[slice, ...]) -> None:
@@ -71,14 +68,8 @@ class Trust:
 class LARS(WeightDecay):
     """Momentum with a step size for each layer.
 
-    Parameters
-    ----------
-    rate : float or Rate
-        Step size gam, the paper's eta times gamma_0.
-    beta : float
-        Momentum factor, in [0, 1).
-    decay : float
-        Weight decay, at least 0; applied before the trust ratio is computed.
+    `rate` is the step size gam, the paper's eta times gamma_0. `beta` is the momentum factor, in
+    [0, 1). `decay` is the weight decay, at least 0; applied before the trust ratio is computed.
     """
 
     beta: float = 0.9

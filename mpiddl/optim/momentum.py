@@ -36,12 +36,8 @@ __all__ = ["Momentum"]
 class Momentum(WeightDecay):
     """SGD with a momentum buffer.
 
-    Parameters
-    ----------
-    beta : float
-        Momentum factor, in [0, 1).
-    nesterov : bool
-        Whether to step along g + beta m instead of m; ``nesterov=yes`` in a variant string.
+    `beta` is the momentum factor, in [0, 1). `nesterov` sets whether to step along g + beta m
+    instead of m; ``nesterov=yes`` in a variant string.
     """
 
     beta: float = 0.9

@@ -42,10 +42,8 @@ __all__ = ["OneBitAdam"]
 class OneBitAdam(Adaptive, WeightDecay):
     """Adam with v frozen after `warmup` rounds. Acts as both inner and outer optimizer.
 
-    Raises
-    ------
-    ConfigurationError
-        If `warmup` is not a positive integer, or another option is out of range.
+    Raises ConfigurationError if `warmup` is not a positive integer, or another option is out of
+    range.
     """
 
     warmup: int = 100

@@ -21,10 +21,7 @@ class BaseOptimizerConfig(Described):
 
     A subclass sets `is_identity` if, as the outer optimizer, it applies the update unchanged.
 
-    Parameters
-    ----------
-    rate : float or Rate
-        Step size gam; a string such as ``"0.1@sqrt"`` is parsed.
+    `rate` is the step size gam; a string such as ``"0.1@sqrt"`` is parsed.
     """
 
     rate: float | Rate

@@ -33,12 +33,8 @@ __all__ = ["QuasiGlobal"]
 class QuasiGlobal(WeightDecay):
     """SGD with quasi-global momentum. Acts as both inner and outer optimizer.
 
-    Parameters
-    ----------
-    rate : float or Rate
-        Step size gam of the local steps.
-    beta : float
-        Weight of m in each step, and its decay per round, in [0, 1).
+    `rate` is the step size gam of the local steps. `beta` is the weight of m in each step, and its
+    decay per round, in [0, 1).
     """
 
     beta: float = 0.9

@@ -139,10 +139,7 @@ class Cosine(Described):
 class Rate:
     """gam_t = base * product of the factors at t. `str` returns a string that `parse` accepts.
 
-    Parameters
-    ----------
-    base : float
-        Base step size; positive and finite.
+    `base` is the base step size; positive and finite.
     """
 
     base: float
@@ -159,10 +156,8 @@ class Rate:
     def parse(cls, text: str) -> Rate:
         """Parse a string such as ``0.1@sqrt``.
 
-        Raises
-        ------
-        ConfigurationError
-            If the base is not a positive number, or a factor is unknown or invalid.
+        Raises ConfigurationError if the base is not a positive number, or a factor is unknown or
+        invalid.
         """
         base, *rest = text.split("@")
         number: object = base
@@ -184,10 +179,7 @@ class Rate:
 def as_rate(value: object) -> float | Rate:
     """Convert a number, string or Rate to a Rate, or to a number if it has no factors.
 
-    Raises
-    ------
-    ConfigurationError
-        If `value` is not a valid step size.
+    Raises ConfigurationError if `value` is not a valid step size.
     """
     if isinstance(value, str):
         rate = Rate.parse(value)
@@ -204,17 +196,9 @@ def rate_at(rate: float | Rate, t: int) -> float:
 def decreasing(mu: float, a: float) -> Rate:
     """Return gam_t = 1 / (mu (t + a)), which averages the noise on strongly convex problems.
 
-    Parameters
-    ----------
-    mu : float
-        Strong convexity, above 0.
-    a : float
-        Offset, above 0; the theorem `bsp-sc-decreasing` requires a >= (L/mu + 1) / 2.
-
-    Raises
-    ------
-    ConfigurationError
-        If `mu` or `a` is not positive.
+    `mu` is the strong convexity, above 0. `a` is the offset, above 0; the theorem
+    `bsp-sc-decreasing` requires a >= (L/mu + 1) / 2. Raises ConfigurationError if `mu` or `a` is
+    not positive.
     """
     if not (mu > 0 and a > 0):
         raise ConfigurationError(f"decreasing steps require mu > 0 and a > 0, got {mu} and {a}")

@@ -38,10 +38,8 @@ QUIET = np.errstate(over="ignore", invalid="ignore")  # the training loop report
 def require_number(name: str, value: object, low: float = 0.0, *, above: bool = False) -> float:
     """Return option `value` as a float.
 
-    Raises
-    ------
-    ConfigurationError
-        If it is not a finite real number, or less than `low` (or equal to it, where `above`).
+    Raises ConfigurationError if it is not a finite real number, or less than `low` (or equal to it,
+    where `above`).
     """
     if isinstance(value, Real) and isfinite(found := float(value)):
         if found > low or (found == low and not above):
@@ -53,10 +51,7 @@ def require_number(name: str, value: object, low: float = 0.0, *, above: bool = 
 def require_integer(name: str, value: object, low: int) -> int:
     """Return option `value` as an int.
 
-    Raises
-    ------
-    ConfigurationError
-        If it is not an integer, or less than `low`.
+    Raises ConfigurationError if it is not an integer, or less than `low`.
     """
     if isinstance(value, Integral) and (found := int(value)) >= low:
         return found

@@ -23,12 +23,8 @@ FOLDER = os.path.join(os.path.dirname(__file__), "data")
 class Dataset(NamedTuple):
     """Features and labels.
 
-    Parameters
-    ----------
-    features : float32, float64 or uint8 (m, p)
-        One row per sample.
-    labels : uint8 or float64 (m,)
-        Class of each row, or its target.
+    `features` (m, p) has one row per sample. `labels` (m,) holds the class of each row, or its
+    target.
     """
 
     features: Array
@@ -46,10 +42,8 @@ def _file(name: str, ending: str) -> str:
 def load(name: str) -> Dataset:
     """Return the data set `name` as new arrays.
 
-    Raises
-    ------
-    ConfigurationError
-        If no set of that name ships with mpiddl; the message lists those that do.
+    Raises ConfigurationError if no set of that name ships with mpiddl; the message lists those that
+    do.
     """
     table = np.load(_file(name, ".npy"), allow_pickle=False)
     return Dataset(table["features"].copy(), table["labels"].copy())
@@ -58,10 +52,8 @@ def load(name: str) -> Dataset:
 def text(name: str) -> tuple[Array, str]:
     """Return the text `name` as character indices, uint8 (m,), and its alphabet.
 
-    Raises
-    ------
-    ConfigurationError
-        If no text of that name ships with mpiddl; the message lists those that do.
+    Raises ConfigurationError if no text of that name ships with mpiddl; the message lists those
+    that do.
     """
     import lzma  # deferred: most runs use no text
 
@@ -73,21 +65,10 @@ def text(name: str) -> tuple[Array, str]:
 def real(name: str, values: Any, axes: int) -> Array:
     """Return `values` as a new C-contiguous float64 array; the input is not touched.
 
-    Parameters
-    ----------
-    name : str
-        Name of the array in error messages.
-    values : array-like of real floats, ints or bools
-        Any memory layout and byte order.
-    axes : int
-        Number of axes it must have; none may be empty.
-
-    Raises
-    ------
-    BufferMismatch
-        A TypeError, if the dtype is not real or a mask would be lost; it names the dtype.
-    ConfigurationError
-        If the number of axes is wrong or an axis is empty.
+    `name` is the name of the array in error messages. `values` may have any memory layout and byte
+    order. `axes` is the number of axes it must have; none may be empty. Raises BufferMismatch, a
+    TypeError, if the dtype is not real or a mask would be lost; it names the dtype. Raises
+    ConfigurationError if the number of axes is wrong or an axis is empty.
     """
     array = np.asanyarray(values)
     if array.dtype.kind not in "fiub" or hasattr(array, "mask"):
@@ -102,22 +83,9 @@ def real(name: str, values: Any, axes: int) -> Array:
 def standardised(features: Any) -> Array:
     """Return `features` with columns of mean 0 and variance 1 (divided by m); a constant one is 0.
 
-    Parameters
-    ----------
-    features : array-like (m, p)
-        See `real`.
-
-    Returns
-    -------
-    float64 (m, p)
-        A new C-contiguous array.
-
-    Raises
-    ------
-    BufferMismatch
-        A TypeError that names the dtype, if it is not real.
-    ConfigurationError
-        If a column contains NaN, inf or values whose squares are out of range.
+    `features` (m, p) is as in `real`. The result (m, p) is a new C-contiguous array. Raises
+    BufferMismatch, a TypeError that names the dtype, if it is not real. Raises ConfigurationError
+    if a column contains NaN, inf or values whose squares are out of range.
     """
     table = real("features", features, 2)
     constant = (table == table[0]).all(axis=0)
@@ -138,22 +106,9 @@ def standardised(features: Any) -> Array:
 def signs(labels: Any) -> Array:
     """Return -1 for the smaller and +1 for the larger of two labels.
 
-    Parameters
-    ----------
-    labels : array-like (m,)
-        Exactly two different real numbers.
-
-    Returns
-    -------
-    float64 (m,)
-        A new array.
-
-    Raises
-    ------
-    BufferMismatch
-        A TypeError that names the dtype, if it is not real.
-    ConfigurationError
-        If there are not two labels, or one is a NaN.
+    `labels` (m,) has exactly two different real numbers. The result (m,) is a new array. Raises
+    BufferMismatch, a TypeError that names the dtype, if it is not real. Raises ConfigurationError
+    if there are not two labels, or one is a NaN.
     """
     values = real("labels", labels, 1)
     classes, indices = np.unique(values, return_inverse=True)
@@ -166,22 +121,9 @@ def signs(labels: Any) -> Array:
 def signed_rows(features: Any, labels: Any) -> Array:
     """Return y_k (a_k, 1): standardised features and a column of ones, times the label's sign.
 
-    Parameters
-    ----------
-    features : array-like (m, p)
-        See `standardised`, also for errors.
-    labels : array-like (m,)
-        See `signs`, also for errors.
-
-    Returns
-    -------
-    float64 (m, p + 1)
-        A new array.
-
-    Raises
-    ------
-    ConfigurationError
-        If the numbers of labels and rows differ.
+    `features` (m, p) is as in `standardised`, also for errors. `labels` (m,) is as in `signs`, also
+    for errors. The result (m, p + 1) is a new array. Raises ConfigurationError if the numbers of
+    labels and rows differ.
     """
     table, y = standardised(features), signs(labels)
     if len(table) != len(y):

@@ -78,17 +78,9 @@ def digits_rows() -> tuple[Array, Array]:
 class Softmax(SoftmaxRegression):
     """Softmax regression on 1437 real images of digits: strongly convex, tested on 360 others.
 
-    Parameters
-    ----------
-    lam : float
-        Weight of the penalty, above 0: without it the minimiser is not unique.
-    **options
-        sharding, batch (16 by default), sort, zeta2 and dtype, see `Sampled`.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range or two options conflict; the message names them.
+    `lam` is the weight of the penalty, above 0: without it the minimiser is not unique. `options`
+    are sharding, batch (16 by default), sort, zeta2 and dtype, see `Sampled`. Raises
+    ConfigurationError if an option is out of range or two options conflict; the message names them.
     """
 
     def __init__(self, workers: int, seed: int, *, lam: float = 1e-2, **options: Any) -> None:

@@ -48,10 +48,8 @@ def fashion_rows(images: int) -> tuple[Array, Array]:
     Takes the first `images`, at most, of the 60,000 training and 10,000 test images, and
     standardises the pixels. The arrays are cached per process and read-only.
 
-    Raises
-    ------
-    ConfigurationError
-        If the data is missing or corrupt; the message explains how to install it.
+    Raises ConfigurationError if the data is missing or corrupt; the message explains how to install
+    it.
     """
     folder = os.environ.get(VARIABLE) or FOLDER
     return _rows(folder, "train", images), _rows(folder, "t10k", images)

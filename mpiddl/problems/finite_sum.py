@@ -40,17 +40,9 @@ __all__ = ["FiniteSum"]
 class FiniteSum(Sampled):
     """The mean loss over rows plus a penalty. Subclasses define the loss.
 
-    Parameters
-    ----------
-    penalty : Ridge or Valleys
-        Regularizer added to the mean loss.
-    **options
-        sharding, batch, sort, zeta2 and dtype, see `Sampled`.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range or two options conflict; the message names them.
+    `penalty` is the regularizer added to the mean loss. `options` are sharding, batch, sort, zeta2
+    and dtype, see `Sampled`. Raises ConfigurationError if an option is out of range or two options
+    conflict; the message names them.
     """
 
     def __init__(

@@ -71,10 +71,7 @@ def _split_text() -> tuple[Array, Array]:
 def _sequences(length: int, extra: int, texts: int) -> tuple[Array, Array]:
     """Return `texts` training and `texts` / 4 test sequences of `length` + `extra` characters.
 
-    Raises
-    ------
-    ConfigurationError
-        If `length` or `texts` is out of range.
+    Raises ConfigurationError if `length` or `texts` is out of range.
     """
     size, found = require_integer("length", length, 1) + extra, []
     for part, count in zip(

@@ -97,14 +97,8 @@ class PseudoHuber(Synthetic):
 
     f(x) = sum_j a_j c^2 (sqrt(1 + (x_j/c)^2) - 1) with noise and shifts.
 
-    Parameters
-    ----------
-    spectrum : sequence of float, (d,)
-        The a_j, each above 0.
-    c : float
-        Scale of the transition from quadratic to linear, above 0.
-    **options
-        sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
+    `spectrum` (d,) holds the a_j, each above 0. `c` is the scale of the transition from quadratic
+    to linear, above 0. `options` are sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
     """
 
     def __init__(

@@ -41,17 +41,9 @@ __all__ = ["LeastSquares", "least_squares"]
 class LeastSquares(FiniteSum):
     """Half the mean square of residuals.
 
-    Parameters
-    ----------
-    rows : float64 (m, d + 1)
-        The a_k with y_k in the last column.
-    **options
-        sharding, batch, sort, zeta2 and dtype, see `Sampled`.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range or two options conflict; the message names them.
+    `rows` (m, d + 1) holds a_k with y_k in the last column. `options` are sharding, batch, sort,
+    zeta2 and dtype, see `Sampled`. Raises ConfigurationError if an option is out of range or two
+    options conflict; the message names them.
     """
 
     def __init__(self, name: str, workers: int, seed: int, rows: Array, **options: Any) -> None:

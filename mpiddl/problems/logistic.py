@@ -116,6 +116,9 @@ def _row_variance(rows: Array) -> float:
 class Logistic(FiniteSum):
     """The mean logistic loss with any penalty; `from_arrays` takes features and labels.
 
+    Raises ConfigurationError if an option is out of range or two options conflict; the message
+    names them.
+
     Parameters
     ----------
     rows : float64 (m, d)
@@ -126,11 +129,6 @@ class Logistic(FiniteSum):
         Name of the problem in results.
     **options
         sharding, batch, sort, zeta2 and dtype, see `FiniteSum`.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range or two options conflict; the message names them.
     """
 
     def __init__(
@@ -152,17 +150,10 @@ class Logistic(FiniteSum):
     ) -> Self:
         """Build the problem from a copy of the user's data.
 
-        Parameters
-        ----------
-        features : array-like, SciPy sparse matrix or data frame (m, p)
-            Real floats or ints in any memory layout; made dense and standardised here.
-        labels : array-like or series (m,)
-            Two different real numbers, or in a series two texts; the larger becomes +1.
-
-        Raises
-        ------
-        BufferMismatch, ConfigurationError
-            As `dense_arrays` and `signed_rows` do.
+        `features` (m, p) holds real floats or ints in any memory layout; made dense and
+        standardised here. `labels` (m,) holds two different real numbers, or in a series two texts;
+        the larger becomes +1. Raises BufferMismatch, ConfigurationError as `dense_arrays` and
+        `signed_rows` do.
         """
         features, labels = dense_arrays(features, labels)
         instance = cls(signed_rows(features, labels), workers, seed, **options)

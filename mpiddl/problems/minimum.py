@@ -22,19 +22,8 @@ def newton(
 ) -> Array:
     """Return the minimiser.
 
-    Parameters
-    ----------
-    gradient : callable
-        (d,) -> (d,) float64.
-    hessian : callable
-        (d,) -> (d, d) float64, positive definite.
-    x : float64 (d,)
-        Starting point; not modified.
-
-    Returns
-    -------
-    float64 (d,)
-        A new array, read only.
+    `gradient` maps (d,) -> (d,) float64. `hessian` maps (d,) -> (d, d) float64, positive definite.
+    `x` (d,) is the starting point; not modified. The result (d,) is a new array, read only.
     """
     g, t = gradient(x), 1.0
     while t > 1e-4 and g.any():

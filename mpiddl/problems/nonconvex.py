@@ -45,14 +45,8 @@ class NonConvex(Synthetic):
 
     f(x) = sum_j (L/2) x_j^2/(1 + x_j^2) with noise and shifts.
 
-    Parameters
-    ----------
-    d : int
-        Number of parameters, at least 1.
-    L : float
-        Smoothness, above 0.
-    **options
-        sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
+    `d` is the number of parameters, at least 1. `L` is the smoothness, above 0. `options` are
+    sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
     """
 
     def __init__(

@@ -29,10 +29,7 @@ SPECTRUM = tuple(float(a) for a in np.geomspace(0.01, 1.0, 10))
 def spectrum_of(values: Any, *, above: bool = False) -> list[float]:
     """Return option `spectrum` as numbers of at least 0, or `above` it.
 
-    Raises
-    ------
-    ConfigurationError
-        If there are none, or one is out of range.
+    Raises ConfigurationError if there are none, or one is out of range.
     """
     entries = np.atleast_1d(np.array(values, dtype=object))  # ragged input is rejected below
     if entries.size and all(type(value) is float and 0 < value < np.inf for value in entries):
@@ -46,14 +43,8 @@ def spectrum_of(values: Any, *, above: bool = False) -> list[float]:
 class Quadratic(Synthetic):
     """f(x) = 1/2 sum_j a_j x_j^2 with noise and shifts.
 
-    Parameters
-    ----------
-    name : str
-        Name of the problem in results.
-    spectrum : sequence of float, (d,)
-        The a_j, each at least 0.
-    **options
-        sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
+    `name` is the name of the problem in results. `spectrum` (d,) holds the a_j, each at least 0.
+    `options` are sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
     """
 
     def __init__(self, name: str, workers: int, seed: int, spectrum: Any, **options: Any) -> None:

@@ -32,14 +32,8 @@ __all__ = ["Batch", "Sampled"]
 class Batch(NamedTuple):
     """The rows of one stochastic gradient.
 
-    Parameters
-    ----------
-    rows : int64 (b,)
-        Row indices; empty if the worker has no data.
-    scale : float
-        Weight n w_i/b of each row.
-    shift : float
-        The shift s_i, added to every entry of the gradient.
+    `rows` (b,) holds the row indices; empty if the worker has no data. `scale` is the weight n
+    w_i/b of each row. `shift` is the shift s_i, added to every entry of the gradient.
     """
 
     rows: Array
@@ -49,6 +43,9 @@ class Batch(NamedTuple):
 
 class Sampled(Base):
     """Objectives over the rows of a table, split over workers.
+
+    Raises ConfigurationError if an option is out of range or two options conflict; the message
+    names them.
 
     Parameters
     ----------
@@ -60,11 +57,6 @@ class Sampled(Base):
         Rows per gradient, drawn with replacement; None: the worker's whole shard, no noise.
     sort : bool
         Whether to sort the rows by label before splitting them into disjoint shards.
-
-    Raises
-    ------
-    ConfigurationError
-        If an option is out of range or two options conflict; the message names them.
     """
 
     def __init__(

@@ -25,14 +25,9 @@ __all__ = ["Shards", "disjoint", "replicated"]
 class Shards:
     """The rows of every worker.
 
-    Parameters
-    ----------
-    rows : tuple of int64 (m_i,)
-        Row numbers, one array per worker.
-    weights : tuple of float
-        n w_i, by which the mean loss over shard i enters f_i; they add up to n.
-    shared : bool
-        Whether all workers have the same rows, hence the same objective.
+    `rows` (m_i,) holds the row numbers, one array per worker. `weights` holds n w_i, by which the
+    mean loss over shard i enters f_i; they add up to n. `shared` sets whether all workers have the
+    same rows, hence the same objective.
     """
 
     rows: tuple[Array, ...]
@@ -55,18 +50,10 @@ def replicated(samples: int, workers: int) -> Shards:
 def disjoint(samples: int, workers: int, seed: int, labels: Array | None = None) -> Shards:
     """Return shards that cover the rows once.
 
-    Parameters
-    ----------
-    samples, workers : int
-        Number m of rows and n of shards, each at least 1; the first m mod n shards are longer.
-    labels : (m,) or None
-        If given, rows are sorted by label before splitting, which maximizes the label skew. Rows
-        with the same label stay shuffled.
-
-    Raises
-    ------
-    ConfigurationError
-        If `samples` or `workers` is below 1.
+    `samples` and `workers` are the numbers m of rows and n of shards, each at least 1; the first m
+    mod n shards are longer. If `labels` (m,) are given, rows are sorted by label before splitting,
+    which maximizes the label skew. Rows with the same label stay shuffled. Raises
+    ConfigurationError if `samples` or `workers` is below 1.
     """
     samples, workers = (
         require_integer("samples", samples, 1),

@@ -36,14 +36,9 @@ class Softplus(Synthetic):
 
     f(x) = sum_j log(1 + exp(a x_j))/a - c x_j + mu x_j^2/2 with noise and shifts.
 
-    Parameters
-    ----------
-    d : int
-        Number of parameters, at least 1.
-    a, c, mu : float
-        Steepness, above 0; tilt; strong convexity, above 0.
-    **options
-        sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
+    `d` is the number of parameters, at least 1. The steepness `a` and the strong convexity `mu` are
+    above 0, and `c` is the tilt. `options` are sigma2, zeta2, radius, layers and dtype, see
+    `Synthetic`.
     """
 
     def __init__(

@@ -115,7 +115,7 @@ class SoftmaxRegression(Network):
         return float(np.linalg.eigvalsh(a.T @ a)[-1]) / (2 * max(len(v), 1))
 
     def _variance(self, v: Array, x: Array) -> float:
-        # _outputs: the logits and labels; e: the gradient of each row's loss in its logits
+        # e is the gradient of each row's loss in its logits
         a, e, m = self._design(v), cross_entropy_slope(*self._outputs(v, x)), max(len(v), 1)
         mean = a.T @ e / m
         squares = float((a * a).sum(axis=1) @ (e * e).sum(axis=1)) / m  # |a_k' e_k|^2

@@ -17,12 +17,8 @@ __all__ = ["as_array", "as_tensor", "on_stream"]
 def as_array(tensor: torch.Tensor) -> Array:
     """Return a NumPy view of a CPU tensor, or a CuPy view of a CUDA tensor.
 
-    Raises
-    ------
-    BufferMismatch
-        If the tensor is sparse, bfloat16, or on another kind of device.
-    ConfigurationError
-        If it is a CUDA tensor and CuPy is not installed.
+    Raises BufferMismatch if the tensor is sparse, bfloat16, or on another kind of device. Raises
+    ConfigurationError if it is a CUDA tensor and CuPy is not installed.
     """
     if tensor.layout != torch.strided or tensor.dtype == torch.bfloat16:
         raise BufferMismatch(

@@ -248,14 +248,9 @@ class Recorder:
     ) -> Task[Curve | None]:
         """Evaluate all snapshots and return the curve on rank 0; collective.
 
-        Parameters
-        ----------
-        comm : Communicator
-            An uncounted communicator. Sums use rank order, so MPI and the simulator agree.
-        start : callable
-            Maps a round to the number of steps before it.
-        asynchronous : bool
-            Whether workers can be in different rounds at the same time.
+        `comm` is an uncounted communicator. Sums use rank order, so MPI and the simulator agree.
+        `start` maps a round to the number of steps before it. `asynchronous` sets whether workers
+        can be in different rounds at the same time.
         """
         shown = (yield from self._shown(comm)) if asynchronous else self.due_clocks
         marks = [latest(clock, self._marks, NOTHING) for clock in shown]

@@ -56,11 +56,8 @@ _temporary: WeakValueDictionary[int, _File] = WeakValueDictionary()
 class Snapshots:
     """Arrays by index.
 
-    Parameters
-    ----------
-    path : Path or None
-        A file in a checkpoint folder, so that checkpoints need not copy earlier snapshots. If None,
-        an unnamed temporary file is used.
+    `path` is a file in a checkpoint folder, so that checkpoints need not copy earlier snapshots. If
+    None, an unnamed temporary file is used.
     """
 
     def __init__(self, path: Path | None = None) -> None:

@@ -34,10 +34,7 @@ __all__ = ["Fused"]
 class Fused(Described):
     """Buckets of whole layers, of at most `size` unless one layer alone is larger.
 
-    Parameters
-    ----------
-    size : str
-        A positive number followed by B, KB, MB or GB (powers of 1024), such as "25MB".
+    `size` is a positive number followed by B, KB, MB or GB (powers of 1024), such as "25MB".
     """
 
     size: str

@@ -45,15 +45,9 @@ def merge(
 ) -> tuple[range, ...]:
     """Return the layers of each message, first layers first.
 
-    Parameters
-    ----------
-    nbytes : sequence of float (L,)
-        Message size of each layer in bytes, in forward order.
-    ready : sequence of float (L,)
-        Time at which each gradient is ready, in nonnegative seconds from a common origin; the last
-        layers are ready first.
-    alpha, beta : float
-        Seconds per message and per byte.
+    `nbytes` (L,) holds the message size of each layer in bytes, in forward order. `ready` (L,)
+    holds the time at which each gradient is ready, in nonnegative seconds from a common origin; the
+    last layers are ready first. `alpha` and `beta` are the seconds per message and per byte.
     """
     count = len(nbytes)
     prefix, starts = [0.0, *accumulate(map(float, nbytes))], list(map(float, ready))

@@ -33,12 +33,8 @@ EXAMPLE = "partitioned:4MB,credit=16MB"
 class Partitioned(Described):
     """Chunks of layers, with priority for earlier layers.
 
-    Parameters
-    ----------
-    size : str
-        Maximum chunk size, in the format of `Fused`.
-    credit : str
-        Maximum bytes in flight per rank; one chunk of any size is always allowed.
+    `size` is the maximum chunk size, in the format of `Fused`. `credit` is the maximum number of
+    bytes in flight per rank; one chunk of any size is always allowed.
     """
 
     size: str

@@ -24,14 +24,10 @@ __all__ = ["Timed"]
 class Timed(Described):
     """A schedule parameterized by backward and communication times.
 
-    Parameters
-    ----------
-    backward : float or str
-        Duration of the backward pass in seconds, split equally among the layers; or a file with the
-        seconds of each layer, one per line in forward order; see `mpiddl.inputs.times`.
-    alpha, beta : float
-        Seconds per exchange and per byte of the vector. For a ring of n ranks, these are 2 (n-1)
-        latencies and 2 (n-1)/n divided by the bandwidth.
+    `backward` is the duration of the backward pass in seconds, split equally among the layers; or a
+    file with the seconds of each layer, one per line in forward order; see `mpiddl.inputs.times`.
+    `alpha` and `beta` are the seconds per exchange and per byte of the vector. For a ring of n
+    ranks, these are 2 (n-1) latencies and 2 (n-1)/n divided by the bandwidth.
     """
 
     backward: float | str
@@ -52,10 +48,8 @@ class Timed(Described):
     def seconds(self, layout: Layout) -> Array:
         """Return how long the backward pass takes in each layer, (L,) in seconds.
 
-        Raises
-        ------
-        ConfigurationError
-            If the file cannot be read, or does not have a number for each layer.
+        Raises ConfigurationError if the file cannot be read, or does not have a number for each
+        layer.
         """
         count = len(layout.names)
         if not isinstance(self.backward, str):

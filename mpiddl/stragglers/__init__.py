@@ -103,17 +103,8 @@ def ends(pace: Pace, workers: int, steps: Sequence[int]) -> tuple[int, ...]:
     An asynchronous run should stop at a common time. With equal round counts, the slowest worker
     would run its last rounds alone.
 
-    Parameters
-    ----------
-    pace : Pace
-        The gradient times; communication time is ignored.
-    steps : sequence of int
-        Number of steps in each round.
-
-    Returns
-    -------
-    tuple of int
-        At least 1 each, for `Run.ends`.
+    `pace` gives the gradient times; communication time is ignored. `steps` holds the number of
+    steps in each round. Each count is at least 1, for `Run.ends`.
     """
     times = np.array([[pace(w, step) for step in range(sum(steps))] for w in range(workers)])
     finish = np.cumsum(times, axis=1)[:, np.cumsum(steps) - 1]  # completion time of each round
@@ -126,10 +117,7 @@ def ends(pace: Pace, workers: int, steps: Sequence[int]) -> tuple[int, ...]:
 class Constant(Described):
     """All gradients take the same time.
 
-    Parameters
-    ----------
-    mean : float
-        Seconds S, at least 0.
+    `mean` is the time S in seconds, at least 0.
     """
 
     mean: float
@@ -151,14 +139,8 @@ class Constant(Described):
 class Intermittent(Described):
     """A gradient takes S seconds or, with probability `chance`, `factor` times as long.
 
-    Parameters
-    ----------
-    mean : float
-        Seconds S of most gradients, at least 0.
-    chance : float
-        Probability of a slow gradient, in [0, 1].
-    factor : float
-        Slowdown factor, at least 1.
+    `mean` is the time S in seconds of most gradients, at least 0. `chance` is the probability of a
+    slow gradient, in [0, 1]. `factor` is the slowdown factor, at least 1.
     """
 
     mean: float
@@ -186,12 +168,8 @@ class Intermittent(Described):
 class LogNormal(Described):
     """Times are log-normal with mean S: exp(N(log S - sigma^2 / 2, sigma^2)).
 
-    Parameters
-    ----------
-    mean : float
-        Seconds S, at least 0.
-    sigma : float
-        Standard deviation of the logarithm, at least 0.
+    `mean` is the time S in seconds, at least 0. `sigma` is the standard deviation of the logarithm,
+    at least 0.
     """
 
     mean: float
@@ -217,14 +195,8 @@ class LogNormal(Described):
 class Slow(Described):
     """One worker takes `factor` times as long as the others.
 
-    Parameters
-    ----------
-    mean : float
-        Gradient time S of the other workers in seconds, at least 0.
-    worker : int
-        Index of the slow worker.
-    factor : float
-        Slowdown factor, at least 1.
+    `mean` is the gradient time S of the other workers in seconds, at least 0. `worker` is the index
+    of the slow worker. `factor` is the slowdown factor, at least 1.
     """
 
     mean: float

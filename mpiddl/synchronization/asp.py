@@ -26,10 +26,7 @@ __all__ = ["ASP"]
 class ASP(FixedPeriod):
     """Unbounded staleness: a pull waits for no other worker.
 
-    Parameters
-    ----------
-    period : int
-        Number H of steps per round, at least 1.
+    `period` is the number H of steps per round, at least 1.
     """
 
     period: int = field(default=1, kw_only=True)

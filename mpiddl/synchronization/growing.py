@@ -30,12 +30,8 @@ __all__ = ["Growing"]
 class Growing(Described):
     """Synchronous rounds of 1, 2, 4, ... steps, up to `period`.
 
-    Parameters
-    ----------
-    period : int
-        Maximum number H of steps per round, a power of two.
-    every : int
-        Number E of rounds after which the period doubles, at least 1.
+    `period` is the maximum number H of steps per round, a power of two. `every` is the number E of
+    rounds after which the period doubles, at least 1.
     """
 
     period: int

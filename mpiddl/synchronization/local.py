@@ -25,10 +25,7 @@ __all__ = ["Local"]
 class Local(FixedPeriod):
     """Synchronous rounds of `period` local steps.
 
-    Parameters
-    ----------
-    period : int
-        Number H of local steps, at least 1; H = 1 is BSP.
+    `period` is the number H of local steps, at least 1; H = 1 is BSP.
     """
 
     period: int

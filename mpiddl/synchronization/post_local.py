@@ -26,12 +26,8 @@ __all__ = ["PostLocal"]
 class PostLocal(Described):
     """Synchronous rounds of one step at first, then of `period` steps.
 
-    Parameters
-    ----------
-    period : int
-        Number H of steps per round in the second phase, at least 1.
-    after : int
-        Number T' of initial single-step rounds, at least 0.
+    `period` is the number H of steps per round in the second phase, at least 1. `after` is the
+    number T' of initial single-step rounds, at least 0.
     """
 
     period: int

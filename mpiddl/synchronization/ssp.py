@@ -28,12 +28,8 @@ __all__ = ["SSP"]
 class SSP(FixedPeriod):
     """Bounded staleness: a pull waits for all updates that are at least `staleness` rounds old.
 
-    Parameters
-    ----------
-    staleness : int
-        The staleness bound s in rounds, at least 0.
-    period : int
-        Number H of steps per round, at least 1.
+    `staleness` is the staleness bound s in rounds, at least 0. `period` is the number H of steps
+    per round, at least 1.
     """
 
     staleness: int

@@ -41,8 +41,8 @@ def compare(comm, this, without=("seconds",)):
 def follow(comm, this, without):
     """Assert that MPI replays a simulated run bitwise; return both results on rank 0."""
     once = simulate(this, Network(1e-5, 1e-9), shuffle=1) if comm.rank == 0 else None
-    script = comm.allgather(once and replay_order_of(once[0].events))[0]
-    again = run(replace(this, replay_order=script), comm)
+    replay_order = comm.allgather(once and replay_order_of(once[0].events))[0]
+    again = run(replace(this, replay_order=replay_order), comm)
     models = comm.gather(again.x)
     if once is None:
         return None

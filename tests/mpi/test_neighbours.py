@@ -42,8 +42,8 @@ def test_the_simulator_replays_an_mpi_run(comm, line, early):
     real = run(this, comm)
     everyone = comm.gather(real.x)
     if comm.rank == 0:
-        script = replay_order_of(real.events)
-        again = simulate(replace(this, replay_order=script), Network(1e-5, 1e-9), shuffle=3)
+        replay_order = replay_order_of(real.events)
+        again = simulate(replace(this, replay_order=replay_order), Network(1e-5, 1e-9), shuffle=3)
         assert curves_agree(real.curve, again[0].curve, NOT_MODEL)
         assert all(np.array_equal(x, other.x) for x, other in zip(everyone, again, strict=True))
         assert real.curve["bytes"][-1] == again[0].curve["bytes"][-1]

@@ -51,8 +51,8 @@ def test_the_simulator_replays_an_mpi_run(comm, servers, sync):
     real = run(this, comm)
     everyone = comm.gather(real.x)
     if comm.rank == 0:
-        script = replay_order_of(real.events)
-        again = simulate(replace(this, replay_order=script), Network(1e-5, 1e-9), shuffle=3)
+        replay_order = replay_order_of(real.events)
+        again = simulate(replace(this, replay_order=replay_order), Network(1e-5, 1e-9), shuffle=3)
         assert curves_agree(real.curve, again[0].curve, NOT_MODEL)
         assert all(np.array_equal(x, other.x) for x, other in zip(everyone, again, strict=True))
         assert real.curve["bytes"][-1] == again[0].curve["bytes"][-1]
@@ -80,8 +80,8 @@ def test_ssp_waits_for_stragglers_but_not_for_finished_workers(comm, s, servers)
         this = replace(this, ends=(8, 4, *[8] * (n - 2)))
     result = run(this, comm)
     if comm.rank == 0:
-        services, received = result.events, {}
-        for _, server, _, worker, clock, delay, missing, *_ in services.tolist():
+        event_log, received = result.events, {}
+        for _, server, _, worker, clock, delay, missing, *_ in event_log.tolist():
             counts = received.setdefault(server, [0] * n)
             behind = [h for h, end in zip(counts, this.all_clocks, strict=True) if h < end]
             assert clock - min(behind) <= s

@@ -29,7 +29,7 @@ from theory.cost import backup_workers
 
 NETWORK = Network(alpha=1e-5, beta=1e-9)
 GAM, D, LAYERS = 0.125, 6, 2
-LANE, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(FIELDS))
+BUCKET, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(FIELDS))
 
 
 def job(line, n, clocks=8, seed=1, d=D, pace="intermittent:1e-3,chance=0.2,factor=8", **options):
@@ -60,7 +60,7 @@ def gradient(run, x, worker, step):
     return g
 
 
-def from_event_log(run, services, code=None):
+def from_event_log(run, event_log, code=None):
     """Return the models of one server, taking only each round's participants from the event log.
 
     With `code`, workers use an inner optimizer and error feedback; without it, they send
@@ -69,7 +69,7 @@ def from_event_log(run, services, code=None):
     n, sync = run.problem.workers, run.variant.sync
     x, late, lost = [run.problem.start()], np.zeros((n, D)), np.zeros((n, D))
     came = {}
-    for _, _, _, i, clock, delay, *_ in services.tolist():
+    for _, _, _, i, clock, delay, *_ in event_log.tolist():
         y = x[clock]  # a push for a round uses the model of that round
         if code is None:
             v = gradient(run, y, i, sync.start(clock)) + late[i]
@@ -111,12 +111,12 @@ def test_server_matches_the_recursion_from_the_event_log(line, n, ends):
         last = (*[8] * (n - 1), 5) if ends else None
         run = job(line.format(spare), n, ends=last)
         results = simulate(run, NETWORK, shuffle=n)
-        services = results[0].events
-        x = from_event_log(run, services, LINES[line])
+        event_log = results[0].events
+        x = from_event_log(run, event_log, LINES[line])
         assert len(x) == 9
         loss = [run.problem.loss(each) for each in x]
         assert np.allclose(results[0].curve["loss"], loss, rtol=0, atol=1e-13)
-        late += np.count_nonzero(services[:, DELAY])
+        late += np.count_nonzero(event_log[:, DELAY])
     assert late
 
 
@@ -197,10 +197,10 @@ def note_order(n, spare, seed):
         raise
 
 
-def check_events(services, run):
+def check_events(event_log, run):
     """Check that rounds complete correctly; return the number of late pushes."""
-    for bucket, server in {(bucket, server) for bucket, server in services[:, :2].tolist()}:
-        rows = services[(services[:, LANE] == bucket) & (services[:, SERVER] == server)]
+    for bucket, server in {(bucket, server) for bucket, server in event_log[:, :2].tolist()}:
+        rows = event_log[(event_log[:, BUCKET] == bucket) & (event_log[:, SERVER] == server)]
         next_round, came, clock = Counter(), [], 0
         for _, _, choice, worker, of, delay, staleness, *_ in rows.tolist():
             assert choice == worker
@@ -215,7 +215,7 @@ def check_events(services, run):
                 came, clock = [], clock + 1
         assert clock == run.clocks
         assert not came
-    return np.count_nonzero(services[:, DELAY])
+    return np.count_nonzero(event_log[:, DELAY])
 
 
 @pytest.mark.parametrize("line", ANY)
@@ -228,29 +228,29 @@ def test_rounds_complete_in_any_delivery_order(line):
         run = job(line.format(spare), n, 5, seed, ends=ends)
         with note_order(n, spare, seed):
             result = simulate(run, NETWORK, shuffle=seed)[0]
-            services, curve = result.events, result.curve
-            late += check_events(services, run)
-            pushes = np.count_nonzero(services[:, UP])
-            places = len({tuple(place) for place in services[:, :2].tolist()})
-            skipped += places * sum(run.all_clocks) - len(services)
+            event_log, curve = result.events, result.curve
+            late += check_events(event_log, run)
+            pushes = np.count_nonzero(event_log[:, UP])
+            places = len({tuple(place) for place in event_log[:, :2].tolist()})
+            skipped += places * sum(run.all_clocks) - len(event_log)
             assert np.isfinite(curve["loss"]).all()
             assert curve["messages"][-1] == 2 * pushes
-            assert curve["bytes"][-1] == services[:, UP:].sum()
+            assert curve["bytes"][-1] == event_log[:, UP:].sum()
     assert late
     assert skipped
 
 
 def test_checks_detect_a_corrupt_event_record():
     run = job(ANY[0].format(1), 4)
-    services = simulate(run, NETWORK, shuffle=1)[0].events
-    check_events(services, run)
-    for change in (services[1:], services[::-1], np.concatenate([services, services[-1:]])):
+    event_log = simulate(run, NETWORK, shuffle=1)[0].events
+    check_events(event_log, run)
+    for change in (event_log[1:], event_log[::-1], np.concatenate([event_log, event_log[-1:]])):
         with pytest.raises(AssertionError):
             check_events(change, run)
 
 
-def by_place(services):
-    return services[np.lexsort((services[:, SERVER], services[:, LANE]))]
+def by_place(event_log):
+    return event_log[np.lexsort((event_log[:, SERVER], event_log[:, BUCKET]))]
 
 
 @pytest.mark.sampled(most=3)
@@ -261,10 +261,10 @@ def test_replay_reproduces_a_run_on_another_network(line, ends):
     differs = False
     for seed in range(sweep(quick=2, full=6)):
         once = simulate(run, NETWORK, shuffle=seed)
-        script = replay_order_of(once[0].events)
+        replay_order = replay_order_of(once[0].events)
         slow = stragglers.parse("slow:1e-3,worker=1,factor=3", 0)
         again = simulate(
-            replace(run, replay_order=script, compute=slow), Network(1e-3, 1e-6), shuffle=9
+            replace(run, replay_order=replay_order, compute=slow), Network(1e-3, 1e-6), shuffle=9
         )
         assert np.array_equal(by_place(once[0].events), by_place(again[0].events))
         assert all(np.array_equal(a.x, b.x) for a, b in zip(once, again, strict=True))
@@ -370,7 +370,7 @@ def test_traffic_matches_the_cost_model(n, servers, spare):
         return 1e-3 if worker < n - spare else 1e3
 
     result = simulate(job(line, n, 8, d=d, compute=pace), NETWORK)[0]
-    curve, services, units = result.curve, result.events, {"b": d, "w": 8}
+    curve, event_log, units = result.curve, result.events, {"b": d, "w": 8}
     cost = backup_workers(n - spare, servers).at(n=n, **units)
     late = (
         spare * min(servers, d),
@@ -383,7 +383,7 @@ def test_traffic_matches_the_cost_model(n, servers, spare):
     assert curve["messages"][-1] == 7 * cost.messages + everyone.messages
     assert curve["bytes"][-1] == 7 * cost.bytes + everyone.bytes
     for server in range(min(servers, d)):
-        rows = services[services[:, SERVER] == server]
+        rows = event_log[event_log[:, SERVER] == server]
         one = backup_workers(len(rows), 1).at(n=n, **(units | {"b": int(rows[0, UP]) // 8}))
         assert rows[:, UP:].sum() == one.bytes
 
@@ -451,8 +451,8 @@ def test_replay_scripts_are_rejected_iff_they_deadlock(data):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("mpiddl.architecture.backup.can_be_followed", lambda *_: True)
         try:
-            services = simulate(run)[0].events
-            followed = {place: list(order) for place, order in replay_order_of(services).items()}
+            event_log = simulate(run)[0].events
+            followed = {place: list(order) for place, order in replay_order_of(event_log).items()}
             good = followed == {place: list(order) for place, order in run.replay_order.items()}
         except Deadlock:
             good = False

@@ -33,7 +33,7 @@ from theory.wire import MESSAGE, PAYLOAD
 
 CLOCKS, D, W = 4, 21, 8
 NETWORK = Network(alpha=1e-5, beta=1e-9)
-LANE, PLACE, UP = (FIELDS.index(name) for name in ("lane", "place", "up_bytes"))
+BUCKET, PLACE, UP = (FIELDS.index(name) for name in ("lane", "place", "up_bytes"))
 MEAN = ALLREDUCE["halving_doubling"]
 
 
@@ -61,8 +61,8 @@ def to_neighbours(kind, graph, encoding):
 def pairwise_cost(encoding):
     """Return the cost formula for the pairwise exchanges in the event log."""
 
-    def total(n, services):
-        meetings = int((services[:, UP] > 0).sum())
+    def total(n, event_log):
+        meetings = int((event_log[:, UP] > 0).sum())
         assert meetings == CLOCKS * n
         cost = pairwise(meetings).at(n=n, b=MESSAGE["pairwise"](encoding, D, W))
         return cost.messages, cost.bytes
@@ -73,8 +73,8 @@ def pairwise_cost(encoding):
 def eager_cost(mean, b=D, w=W):
     """Return the cost formula for the partial all-reduces in rank 0's event log."""
 
-    def total(n, services):
-        rounds = int(((services[:, LANE] == 0) & (services[:, PLACE] == 0)).sum())
+    def total(n, event_log):
+        rounds = int(((event_log[:, BUCKET] == 0) & (event_log[:, PLACE] == 0)).sum())
         cost = eager(mean, CLOCKS * (n - 1), rounds).at(n=n, b=b, w=w)
         return cost.messages, cost.bytes
 
@@ -101,9 +101,9 @@ def to_servers(servers, up, down):
     return total
 
 
-def backup_cost(n, services):
+def backup_cost(n, event_log):
     """Return the traffic of a single server from the replies in its event log."""
-    cost = backup_workers(len(services), 1).at(n=n, b=D, w=W)
+    cost = backup_workers(len(event_log), 1).at(n=n, b=D, w=W)
     return cost.messages, cost.bytes
 
 
@@ -152,8 +152,8 @@ def run(line, n):
 @pytest.mark.parametrize("line", TOTALS)
 @pytest.mark.parametrize("n", [2, 3, 5, 8])
 def test_traffic_matches_the_cost_model(line, n):
-    sent, services = run(line, n)
-    assert sent == TOTALS[line](n, services)
+    sent, event_log = run(line, n)
+    assert sent == TOTALS[line](n, event_log)
 
 
 def test_every_architecture_has_a_formula():
@@ -177,5 +177,5 @@ WRONG = {
 @pytest.mark.parametrize("line", WRONG)
 def test_wrong_formula_is_detected(line):
     """Negative control: a smaller payload, an extra entry or scale, a missing mean or barrier."""
-    sent, services = run(line, 5)
-    assert sent != WRONG[line](5, services)
+    sent, event_log = run(line, 5)
+    assert sent != WRONG[line](5, event_log)

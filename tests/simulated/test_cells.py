@@ -108,8 +108,10 @@ def test_asynchronous_runs_terminate_within_the_staleness_bound(line):
             oldest = max(oldest, int(staleness.max()))
             assert all(np.isfinite(result.x).all() for result in results)
             if seed % 25 == 0:  # timing-dependent choices are recorded
-                script = replay_order_of(results[0].events)
-                again = simulate(job(line, n, compute=pace(seed), script=script), NETWORK)
+                replay_order = replay_order_of(results[0].events)
+                again = simulate(
+                    job(line, n, compute=pace(seed), replay_order=replay_order), NETWORK
+                )
                 for one, other in zip(results, again, strict=True):
                     assert np.array_equal(one.x, other.x)
     if "pairwise" not in line:  # no rank receives from all others there

@@ -11,7 +11,7 @@ from mpiddl.problems import NEED, READY, problem, problems
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.simulated.test_variants import Poisoned
-from tests.unit.test_every_line import every_word, texts
+from tests.unit.test_every_channel import every_compressor, texts
 
 
 class ZeroGradient:
@@ -40,9 +40,9 @@ def job(channel, objective, clocks=8):
 
 
 @pytest.mark.sampled(most=6)
-@every_word
-def test_non_finite_value_stops_all_ranks(word):
-    for channel in texts(word):
+@every_compressor
+def test_non_finite_value_stops_all_ranks(compressor):
+    for channel in texts(compressor):
         objective = Poisoned(problems["iso"](3, seed=0, layers=2), np.nan)
         with pytest.raises(Diverged, match="rank 1 .* round 5;") as error:
             simulate(job(channel, objective))
@@ -51,11 +51,11 @@ def test_non_finite_value_stops_all_ranks(word):
 
 @pytest.mark.sampled(most=4)
 @pytest.mark.filterwarnings("error", "ignore::mpiddl.architecture.excess.TrafficWarning")
-@every_word
-def test_rank_with_zero_gradients_receives_other_updates(word):
+@every_compressor
+def test_rank_with_zero_gradients_receives_other_updates(compressor):
     """Payloads may then differ in size, or be empty."""
     objective = problems["iso"](3, seed=0, layers=2, radius=3.0)
-    for channel in texts(word):
+    for channel in texts(compressor):
         results = simulate(job(channel, ZeroGradient(objective)))
         assert len({result.x.tobytes() for result in results}) == 1
         assert np.isfinite(results[0].x).all()

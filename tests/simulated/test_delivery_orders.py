@@ -82,12 +82,12 @@ def test_synchronous_runs_are_independent_of_delivery_order(line):
                     assert np.array_equal(one, other, equal_nan=True), column
 
 
-def check_events(services, run):
+def check_events(event_log, run):
     """Check that every push got one reply and that the staleness bound held."""
     s = run.variant.sync.staleness
     ends, found = dict(enumerate(run.all_clocks)), 0
-    for bucket, server in {(bucket, server) for bucket, server in services[:, :2].tolist()}:
-        rows = services[(services[:, 0] == bucket) & (services[:, 1] == server)]
+    for bucket, server in {(bucket, server) for bucket, server in event_log[:, :2].tolist()}:
+        rows = event_log[(event_log[:, 0] == bucket) & (event_log[:, 1] == server)]
         found += len(rows)
         received = Counter()
         for _, _, _, worker, clock, delay, missing, *_ in rows.tolist():
@@ -98,8 +98,8 @@ def check_events(services, run):
             assert 0 <= delay <= (2 * s + 1) * (len(ends) - 1)
             received[worker] += 1
         assert received == ends
-    assert found == len(services)
-    return int(services[:, 6].max())
+    assert found == len(event_log)
+    return int(event_log[:, 6].max())
 
 
 def remote_shards(run, worker):
@@ -144,9 +144,9 @@ def test_server_invariants_hold_in_any_delivery_order(line, early):
 
 def test_checks_detect_a_corrupt_event_record():
     run = job(ASYNCHRONOUS[2], 3)
-    services = simulate(run, NETWORK, shuffle=1)[0].events
-    check_events(services, run)
-    for change in (services[1:], services[::-1], np.concatenate([services, services[-1:]])):
+    event_log = simulate(run, NETWORK, shuffle=1)[0].events
+    check_events(event_log, run)
+    for change in (event_log[1:], event_log[::-1], np.concatenate([event_log, event_log[-1:]])):
         with pytest.raises(AssertionError):
             check_events(change, run)
 

@@ -43,10 +43,10 @@ def recursion(run, code=lambda v: v, memory=0):
     for clock in range(run.clocks):
         for step in range(sync.start(clock), sync.start(clock + 1)):
             x = x - GAM * gradients(objective, x, step)
-        for lane, span in enumerate(spans):
+        for index, span in enumerate(spans):
             moved = last[span] - x[:, span]
             if (moved**2).sum() / n > run.variant.architecture.threshold:
-                agreed[lane] += 1
+                agreed[index] += 1
                 p = moved + e[:, span]
                 sent = np.array([code(row) for row in p])
                 e[:, span] = memory * (p - sent)

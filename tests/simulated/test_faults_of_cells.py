@@ -110,9 +110,9 @@ def test_uneven_shards_do_not_block_workers(cell, rows):
         this = job(cell, n, made=shards(n, UNEVEN[rows](n)), compute=irregular_time)
         results = simulate(this, NETWORK, shuffle=n)
         assert all(np.isfinite(result.x).all() for result in results)
-        services = results[0].events
-        if services is not None and "backup" not in cell:
-            events = services[services[:, 0] != SNAPSHOT_LOG]
+        event_log = results[0].events
+        if event_log is not None and "backup" not in cell:
+            events = event_log[event_log[:, 0] != SNAPSHOT_LOG]
             assert {*events[:, 3].tolist()} == set(range(n))
 
 

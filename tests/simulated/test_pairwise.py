@@ -58,7 +58,7 @@ def fp16(v):
     return np.ldexp(np.ldexp(v, exponent).astype(np.float16).astype(np.float64), -exponent)
 
 
-def recursion(run, services, share=0.5):
+def recursion(run, event_log, share=0.5):
     """Return the models (n, d) and the sum of their updates, following the event log."""
     code = fp16 if str(run.variant.channel) == "fp16" else np.copy
     objective, n, whom = run.problem, run.ranks, chosen_peers(run)
@@ -69,7 +69,7 @@ def recursion(run, services, share=0.5):
     sent, answer = {}, {}
     past = {(bucket, i): 0 for bucket in buckets for i in range(n)}
     left = {
-        place: column(rows(services, lane=place[0], place=place[1]), "choice").tolist()[::-1]
+        place: column(rows(event_log, lane=place[0], place=place[1]), "choice").tolist()[::-1]
         for place in past
     }
     moved = True
@@ -109,12 +109,12 @@ def recursion(run, services, share=0.5):
     return live, total
 
 
-def check_events(services, run):
+def check_events(event_log, run):
     """Check every event; return the most exchanges between a gradient and its update."""
     whom, buckets = chosen_peers(run), len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
     delays = []
     for bucket in range(buckets):
-        place = [rows(services, lane=bucket, place=i) for i in range(run.ranks)]
+        place = [rows(event_log, lane=bucket, place=i) for i in range(run.ranks)]
         answered = [(j, i, c) for i in range(run.ranks) for _, _, j, _, c, *_ in place[i] if j != i]
         assert sorted(answered) == sorted(
             (j, i, c) for j in range(run.ranks) for c, i in enumerate(whom[j])
@@ -160,10 +160,10 @@ def test_pairwise_averaging_matches_the_recursion_and_keeps_the_sum(line, n, end
 def test_comparison_detects_wrong_weight_and_order():
     run = job(LINES[0], 5, 20)
     results = simulate(run, NETWORK, shuffle=1)
-    services = results[0].events
-    right, total = recursion(run, services)
+    event_log = results[0].events
+    right, total = recursion(run, event_log)
     assert np.allclose(models(results), right, rtol=0, atol=1e-14)
-    wrong, _ = recursion(run, services, share=0.4)
+    wrong, _ = recursion(run, event_log, share=0.4)
     assert not np.allclose(models(results), wrong, rtol=0, atol=1e-5)
     other = simulate(run, NETWORK, shuffle=2)
     assert not np.allclose(models(other), right, rtol=0, atol=1e-5)
@@ -179,13 +179,13 @@ def test_any_delivery_order_completes_and_can_be_replayed(line):
         run = job(line, n, 4, seed, ends=early(n, 4) if index % 3 == 2 else None)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
-            services, curve = results[0].events, results[0].curve
-            late = max(late, check_events(services, run))
+            event_log, curve = results[0].events, results[0].curve
+            late = max(late, check_events(event_log, run))
             buckets = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
             assert curve["messages"][-1] == 2 * sum(run.all_clocks) * buckets
-            assert curve["bytes"][-1] == rows(services)[:, 7:].sum()
+            assert curve["bytes"][-1] == rows(event_log)[:, 7:].sum()
             if index % 10 == 0:
-                again = simulate(replace(run, replay_order=replay_order_of(services), compute=0.0))
+                again = simulate(replace(run, replay_order=replay_order_of(event_log), compute=0.0))
                 assert np.array_equal(models(again), models(results))
                 assert np.array_equal(again[0].curve["loss"], curve["loss"])
     assert late >= 2
@@ -193,11 +193,11 @@ def test_any_delivery_order_completes_and_can_be_replayed(line):
 
 def test_checks_detect_a_corrupt_event_record():
     run = job(LINES[0], 3)
-    services = simulate(run, NETWORK, shuffle=1)[0].events
-    check_events(services, run)
-    changes = [services[1:], services[::-1]]
+    event_log = simulate(run, NETWORK, shuffle=1)[0].events
+    check_events(event_log, run)
+    changes = [event_log[1:], event_log[::-1]]
     for field, value in (("delay", 7), ("staleness", 7), ("clock", 5), ("choice", 2)):
-        changes.append(services.copy())
+        changes.append(event_log.copy())
         changes[-1][0, FIELDS.index(field)] = value
     for change in changes:
         with pytest.raises(AssertionError):
@@ -217,8 +217,10 @@ def test_one_worker_is_serial_sgd_without_messages(line):
 def test_replay_reproduces_a_run_on_another_network(line):
     run = job(line, 4, 12, ends=early(4, 12))
     once = simulate(run, NETWORK, shuffle=3)
-    script = replay_order_of(once[0].events)
-    other = replace(run, replay_order=script, compute=lambda worker, step: 1e-3 * (worker + 1))
+    replay_order = replay_order_of(once[0].events)
+    other = replace(
+        run, replay_order=replay_order, compute=lambda worker, step: 1e-3 * (worker + 1)
+    )
     again = simulate(other, Network(1e-2, 1e-6), shuffle=8)
     for one, two in zip(once, again, strict=True):
         assert np.array_equal(one.x, two.x)
@@ -229,24 +231,29 @@ def test_replay_reproduces_a_run_on_another_network(line):
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        (lambda script: {**script, (0, 1): [*script[0, 1], 1]}, "does not match the round counts"),
-        (lambda script: {**script, (0, 7): [1]}, "does not match the round counts"),
-        (lambda script: {**script, (0, 1): script[0, 1][::-1]}, "would deadlock"),
-        (lambda script: {**script, (0, 1): [*script[0, 1], 0]}, "would deadlock"),
+        (
+            lambda replay_order: {**replay_order, (0, 1): [*replay_order[0, 1], 1]},
+            "does not match the round counts",
+        ),
+        (lambda replay_order: {**replay_order, (0, 7): [1]}, "does not match the round counts"),
+        (lambda replay_order: {**replay_order, (0, 1): replay_order[0, 1][::-1]}, "would deadlock"),
+        (lambda replay_order: {**replay_order, (0, 1): [*replay_order[0, 1], 0]}, "would deadlock"),
     ],
 )
-def test_invalid_replay_script_is_rejected(change, message):
+def test_invalid_replay_order_is_rejected(change, message):
     run = job(LINES[0], 3)
-    script = replay_order_of(simulate(run, NETWORK, shuffle=1)[0].events)
-    simulate(replace(run, replay_order=script))
+    replay_order = replay_order_of(simulate(run, NETWORK, shuffle=1)[0].events)
+    simulate(replace(run, replay_order=replay_order))
     with pytest.raises(ConfigurationError, match=message):
-        simulate(replace(run, replay_order=change(script)))
+        simulate(replace(run, replay_order=change(replay_order)))
 
 
-def test_script_of_another_seed_is_rejected():
+def test_replay_order_of_another_seed_is_rejected():
     run = job(LINES[1], 4)
-    script = replay_order_of(simulate(run)[0].events)
-    other = replace(run, problem=problems["nc"](4, seed=2, d=6, layers=2), replay_order=script)
+    replay_order = replay_order_of(simulate(run)[0].events)
+    other = replace(
+        run, problem=problems["nc"](4, seed=2, d=6, layers=2), replay_order=replay_order
+    )
     with pytest.raises(ConfigurationError, match="this seed does not pair"):
         simulate(other)
 

@@ -26,7 +26,7 @@ from theory.cost import parameter_server
 NETWORK = Network(alpha=1e-5, beta=1e-9)
 GAM = 0.125
 MODEL = ("loss", "grad_norm2", "consensus2", "distance2", "accuracy")
-LANE, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(FIELDS))
+BUCKET, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(FIELDS))
 
 
 def job(line, workers=4, clocks=12, **options):
@@ -95,9 +95,9 @@ def test_layer_slices_of_a_shard():
 @pytest.mark.parametrize("plan", ["whole", "layerwise"])
 def test_server_count_balances_traffic_and_preserves_the_result(servers, plan):
     results = simulate(job(f"bsp / ps:servers={servers} / identity / {plan}"), NETWORK)
-    services = results[0].events
+    event_log = results[0].events
     for column in (UP, DOWN):
-        at = np.bincount(services[:, SERVER], services[:, column])
+        at = np.bincount(event_log[:, SERVER], event_log[:, column])
         assert np.count_nonzero(at) == min(servers, 12)
         if servers <= 3:  # 12 entries can be shared evenly
             assert at.max() <= 1.1 * at.min()
@@ -191,10 +191,10 @@ def test_layerwise_optimizers_work_on_one_server():
 # --------------------------------------------------------------------------------- asynchronous
 
 
-def from_event_log(run, services):
+def from_event_log(run, event_log):
     """Return every model of one server: x_{t+1} = x_t - gam/n g(x_{t - delay})."""
     x = [run.problem.start()]
-    for t, (_, _, _, worker, clock, delay, *_) in enumerate(services.tolist()):
+    for t, (_, _, _, worker, clock, delay, *_) in enumerate(event_log.tolist()):
         g = np.empty_like(x[0])
         for _ in run.problem.gradient(x[t - delay], run.problem.batch(worker, clock), g):
             pass
@@ -207,22 +207,22 @@ def from_event_log(run, services):
 def test_gradient_delays_match_the_event_log(sync, n):
     run = job(f"{sync} / ps:servers=1 / identity / whole", n)
     results = simulate(run, NETWORK, shuffle=5)
-    services = results[0].events
-    assert len(services) == n * run.clocks
-    assert services[:, DELAY].any()
-    x = from_event_log(run, services)
+    event_log = results[0].events
+    assert len(event_log) == n * run.clocks
+    assert event_log[:, DELAY].any()
+    x = from_event_log(run, event_log)
     curve = results[0].curve
     expected = [run.problem.loss(x[n * clock]) for clock in range(run.clocks + 1)]
     assert np.allclose(curve["loss"], expected, rtol=0, atol=1e-14)
-    services[3, DELAY] += 1 if services[3, DELAY] < 3 else -1  # negative control: a wrong delay
-    assert not np.allclose(from_event_log(run, services)[-1], x[-1], rtol=0, atol=1e-10)
+    event_log[3, DELAY] += 1 if event_log[3, DELAY] < 3 else -1  # negative control: a wrong delay
+    assert not np.allclose(from_event_log(run, event_log)[-1], x[-1], rtol=0, atol=1e-10)
 
 
-def distances(services, ends):
+def distances(event_log, ends):
     """Return each worker's lead over the slowest active worker at every push."""
-    for bucket, server in {(bucket, server) for bucket, server in services[:, :2].tolist()}:
+    for bucket, server in {(bucket, server) for bucket, server in event_log[:, :2].tolist()}:
         received = [0] * len(ends)
-        for row in services[(services[:, LANE] == bucket) & (services[:, SERVER] == server)]:
+        for row in event_log[(event_log[:, BUCKET] == bucket) & (event_log[:, SERVER] == server)]:
             behind = [h for h, end in zip(received, ends, strict=True) if h < end]
             yield int(row[CLOCK] - min(behind))
             received[row[WORKER]] += 1
@@ -240,10 +240,10 @@ def test_lead_over_a_straggler_respects_the_staleness_bound(s, ends, servers):
         ends=ends,
     )
     result = simulate(run, NETWORK)[0]
-    services, clocks = result.events, run.all_clocks
-    assert max(distances(services, clocks)) == s == services[:, STALENESS].max()
-    assert services[:, STALENESS].min() >= 0
-    assert services[:, DELAY].max() <= (2 * s + 1) * 3 * (s > 0)
+    event_log, clocks = result.events, run.all_clocks
+    assert max(distances(event_log, clocks)) == s == event_log[:, STALENESS].max()
+    assert event_log[:, STALENESS].min() >= 0
+    assert event_log[:, DELAY].max() <= (2 * s + 1) * 3 * (s > 0)
     alone = 12 - clocks[2] - s if clocks[2] < 12 else 0  # rounds after the straggler finishes
     last = slow * clocks[2] + 1e-3 * alone
     assert last <= result.curve["seconds"][-1] <= last + 2e-3
@@ -336,8 +336,8 @@ AGAIN = [
 ]
 
 
-def by_server(services):
-    return services[np.lexsort((services[:, SERVER], services[:, LANE]))]  # keeps their order
+def by_server(event_log):
+    return event_log[np.lexsort((event_log[:, SERVER], event_log[:, BUCKET]))]  # keeps their order
 
 
 @pytest.mark.sampled
@@ -346,8 +346,8 @@ def by_server(services):
 def test_replay_reproduces_a_run_on_another_network(line, ends):
     first = job(line, 3, ends=ends)
     once = simulate(first, NETWORK, shuffle=1)
-    script = replay_order_of(once[0].events)
-    again = simulate(replace(first, replay_order=script), Network(1e-3, 1e-6), shuffle=9)
+    replay_order = replay_order_of(once[0].events)
+    again = simulate(replace(first, replay_order=replay_order), Network(1e-3, 1e-6), shuffle=9)
     assert curves_agree(once[0].curve, again[0].curve)
     assert all(np.array_equal(a.x, b.x) for a, b in zip(once, again, strict=True))
     assert np.array_equal(by_server(once[0].events), by_server(again[0].events))

@@ -147,10 +147,10 @@ def test_results_depend_neither_on_delivery_order_nor_on_when_means_are_taken(ch
     expected = finish(run)
     for shuffle in range(3):
         assert finish(run, network=Network(1e-3, 1e-6), shuffle=shuffle) == expected
-    travel, decode, taken = ScatteredMean.communicate, ScatteredMean.decode, {}
+    communicate, decode, taken = ScatteredMean.communicate, ScatteredMean.decode, {}
 
-    def travel_and_take(self):
-        yield from travel(self)
+    def communicate_and_decode(self):
+        yield from communicate(self)
         yield lambda: not self.number or (self.comm.rank, self.number - 1) in taken
         taken[self.comm.rank, self.number] = yield from decode(self)
 
@@ -158,7 +158,7 @@ def test_results_depend_neither_on_delivery_order_nor_on_when_means_are_taken(ch
         yield from ()
         return taken[self.comm.rank, self.number]
 
-    monkeypatch.setattr(ScatteredMean, "communicate", travel_and_take)
+    monkeypatch.setattr(ScatteredMean, "communicate", communicate_and_decode)
     monkeypatch.setattr(ScatteredMean, "decode", stored)
     assert finish(run) == expected
 

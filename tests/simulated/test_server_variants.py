@@ -29,7 +29,7 @@ from theory.cost import parameter_server
 
 NETWORK = Network(alpha=1e-5, beta=1e-9)
 GAM, D, LAYERS = 0.125, 6, 2
-LANE, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(FIELDS))
+BUCKET, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(FIELDS))
 
 
 def job(line, n, clocks=8, seed=1, rate=GAM, pace="lognormal:1e-3,sigma=1", **options):
@@ -56,13 +56,13 @@ def moved(run, x, worker, clock):
 # ------------------------------------------------------ stale gradients, one server, one bucket
 
 
-def pushed(run, services, move, decoded=np.copy):
+def pushed(run, event_log, move, decoded=np.copy):
     """Return every model of the server; `move` takes x, the stale x, g and tau.
 
     `decoded` maps a server model to the model that workers receive.
     """
     x = [run.problem.start()]
-    for t, (_, _, _, i, clock, tau, *_) in enumerate(services.tolist()):
+    for t, (_, _, _, i, clock, tau, *_) in enumerate(event_log.tolist()):
         read = decoded(x[t - tau]) if t > tau else x[0]
         if run.variant.optimizers.inner is None:
             sent = gradient(run, read, i, run.variant.sync.start(clock))
@@ -124,9 +124,9 @@ def test_server_matches_the_recursion_from_the_event_log(line, n, ends):
     last = (*[8] * (n - 1), 5) if ends else None
     run = job(f"{line} / identity / whole", n, ends=last)
     result = simulate(run, NETWORK, shuffle=n)[0]
-    services = result.events
-    assert services[:, DELAY].any()
-    x = pushed(run, services, PUSHED[line](n))
+    event_log = result.events
+    assert event_log[:, DELAY].any()
+    x = pushed(run, event_log, PUSHED[line](n))
     due = [sum(min(clock, end) for end in run.all_clocks) for clock in range(9)]
     loss = [run.problem.loss(x[t]) for t in due]
     assert np.allclose(result.curve["loss"], loss, rtol=0, atol=1e-13)
@@ -194,11 +194,11 @@ def test_synchronous_easgd_matches_the_recursion(sync, servers, n):
     assert n == 1 or not np.allclose(elastic_rounds(run, n, 0.6)[0], x, atol=1e-9)
 
 
-def elastic_arrivals(run, services, n, beta):
+def elastic_arrivals(run, event_log, n, beta):
     """Return models (n, d) and centres by Algorithm 1, elastic force after the steps."""
     x, c = np.tile(run.problem.start(), (n, 1)), [run.problem.start()]
     received, waiting = np.zeros(n, int), []
-    for _, _, _, i, clock, *_ in services.tolist():
+    for _, _, _, i, clock, *_ in event_log.tolist():
         x[i] = moved(run, x[i], i, clock)
         received[i] += 1
         waiting.append(i)
@@ -299,8 +299,8 @@ def note_order(n, seed):
         raise
 
 
-def by_place(services):
-    return services[np.lexsort((services[:, SERVER], services[:, LANE]))]
+def by_place(event_log):
+    return event_log[np.lexsort((event_log[:, SERVER], event_log[:, BUCKET]))]
 
 
 @pytest.mark.sampled(most=2)
@@ -313,19 +313,19 @@ def test_server_invariants_hold_in_any_delivery_order(line):
         run = job(line, n, 4, seed, ends=ends)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
-            services, curve = results[0].events, results[0].curve
-            attained = max(attained, check_events(services, run))
+            event_log, curve = results[0].events, results[0].curve
+            attained = max(attained, check_events(event_log, run))
             assert all(np.isfinite(result.x).all() for result in results)
             assert np.isfinite(curve["loss"]).all()
-            assert curve["messages"][-1] == 2 * np.count_nonzero(services[:, UP])
-            assert curve["bytes"][-1] == services[:, UP:].sum()
+            assert curve["messages"][-1] == 2 * np.count_nonzero(event_log[:, UP])
+            assert curve["bytes"][-1] == event_log[:, UP:].sum()
             if index % 12 == 0:
-                again = replace(run, replay_order=replay_order_of(services))
+                again = replace(run, replay_order=replay_order_of(event_log))
                 again = simulate(again, Network(1e-3, 1e-6), shuffle=99)
                 pairs = zip(results, again, strict=True)
                 assert all(np.array_equal(one.x, other.x) for one, other in pairs)
                 assert np.array_equal(curve["loss"], again[0].curve["loss"])
-                assert np.array_equal(by_place(services), by_place(again[0].events))
+                assert np.array_equal(by_place(event_log), by_place(again[0].events))
     assert attained == min(run.variant.sync.staleness, 4)
 
 
@@ -372,8 +372,8 @@ def test_stale_gradients_take_smaller_steps():
     """Only the pushes of a worker that is ten times slower are scaled by a tenth."""
     run = job("asp / staleness_aware:servers=1 / identity / whole", 2, 40, ends=(40, 4))
     run = replace(run, compute=stragglers.parse("slow:1e-3,worker=1,factor=10", 0))
-    services = simulate(run, Network(0, 0))[0].events
-    tau = {worker: services[services[:, WORKER] == worker][:, DELAY] for worker in range(2)}
+    event_log = simulate(run, Network(0, 0))[0].events
+    tau = {worker: event_log[event_log[:, WORKER] == worker][:, DELAY] for worker in range(2)}
     assert tau[0].max() <= 1
     assert tau[1][1:].min() >= 9
 

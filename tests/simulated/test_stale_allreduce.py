@@ -237,25 +237,25 @@ def test_allreduce_overlaps_gradient_computation():
 # ---------------------------------------------------------------- eager-SGD: partial all-reduce
 
 
-def rows(services, **fixed):
+def rows(event_log, **fixed):
     """Return the exchange records whose fields equal `fixed`."""
-    chosen = services[services[:, 0] != SNAPSHOT_LOG]
+    chosen = event_log[event_log[:, 0] != SNAPSHOT_LOG]
     for field, value in fixed.items():
         chosen = chosen[chosen[:, FIELDS.index(field)] == value]
     return chosen
 
 
-def column(services, field):
-    return services[:, FIELDS.index(field)]
+def column(event_log, field):
+    return event_log[:, FIELDS.index(field)]
 
 
-def choices(services, run):
+def choices(event_log, run):
     """Return per bucket the update counts (rounds + 1, n) and the rounds applied at each pull."""
     n, found = run.problem.workers, []
     for bucket in range(len(spans_of(run))):
-        sent = [column(rows(services, lane=bucket, place=i), "choice") for i in range(n)]
+        sent = [column(rows(event_log, lane=bucket, place=i), "choice") for i in range(n)]
         read = [
-            column(rows(services, lane=bucket, place=n + i), "choice").tolist() for i in range(n)
+            column(rows(event_log, lane=bucket, place=n + i), "choice").tolist() for i in range(n)
         ]
         found.append((np.vstack([np.zeros(n, int), np.array(sent).T]), read))
     return found
@@ -265,10 +265,10 @@ def slowest(counts, ends):
     return min((count for count, end in zip(counts, ends, strict=True) if count < end), default=99)
 
 
-def recursion(run, services, code=lambda v: v, memory=0):
+def recursion(run, event_log, code=lambda v: v, memory=0):
     """Return x (d,), taking each round's updates and their stale models from the event log."""
     objective, n, period = run.problem, run.problem.workers, run.variant.sync.period
-    made, spans = choices(services, run), spans_of(run)
+    made, spans = choices(event_log, run), spans_of(run)
     x = [[objective.start()[span]] for span in spans]  # by bucket and round
     e = np.zeros((n, D))
     outer, rate = run.variant.optimizers.outer, 1.0
@@ -325,12 +325,12 @@ def test_eager_sgd_matches_the_recursion_from_the_event_log(line, code, memory, 
     n, clocks = 4, 12
     run = job(f"{line} / {plan}", n, clocks, 3, ends=early(n, clocks) if ends else None)
     results = simulate(run, NETWORK, shuffle=5)
-    services, x = results[0].events, models(results)
+    event_log, x = results[0].events, models(results)
     assert (x == x[0]).all()
-    assert np.allclose(x[0], recursion(run, services, code, memory), rtol=0, atol=1e-14)
-    pulls = np.flatnonzero((services[:, 0] == 0) & (services[:, 1] == n + 1))
-    services[pulls[3], 2] -= 1  # negative control: a wrong delay
-    assert not np.allclose(x[0], recursion(run, services, code, memory), rtol=0, atol=1e-9)
+    assert np.allclose(x[0], recursion(run, event_log, code, memory), rtol=0, atol=1e-14)
+    pulls = np.flatnonzero((event_log[:, 0] == 0) & (event_log[:, 1] == n + 1))
+    event_log[pulls[3], 2] -= 1  # negative control: a wrong delay
+    assert not np.allclose(x[0], recursion(run, event_log, code, memory), rtol=0, atol=1e-9)
 
 
 def test_eager_sgd_step_sizes_follow_the_included_updates():
@@ -357,10 +357,10 @@ def need(run):
     return {"solo": 1, "majority": n // 2 + 1}.get(quorum, quorum)
 
 
-def check_events(services, run):
+def check_events(event_log, run):
     """Check each round's initiators, updates and staleness; return the maximum staleness."""
     s, ends, n, worst = run.variant.sync.staleness, run.all_clocks, run.problem.workers, 0
-    for bucket, (sent, read) in enumerate(choices(services, run)):
+    for bucket, (sent, read) in enumerate(choices(event_log, run)):
         assert set(np.diff(sent, axis=0).ravel()) <= {0, 1}
         assert tuple(sent[-1]) == ends
         for before, after in zip(sent, sent[1:], strict=False):
@@ -369,7 +369,7 @@ def check_events(services, run):
             behind = [f for f, end in zip(after, ends, strict=True) if f < min(news) and f < end]
             assert news.size >= need(run) or news.size + len(behind) < need(run)
         for i in range(n):
-            mine = rows(services, lane=bucket, place=n + i)
+            mine = rows(event_log, lane=bucket, place=n + i)
             assert column(mine, "clock").tolist() == [*range(ends[i])]
             assert (np.diff([0, *read[i], len(sent) - 1]) >= 0).all()
             for c, rounds in enumerate(read[i]):
@@ -378,7 +378,7 @@ def check_events(services, run):
                 assert column(mine, "staleness")[c] == missing <= s
                 worst = max(worst, missing)
             assert slowest(sent[read[i][-1]], ends) >= ends[i]  # the last pull waits for all
-            joins = rows(services, lane=bucket, place=i)
+            joins = rows(event_log, lane=bucket, place=i)
             at = [0, *read[i]]
             for r, (clock, delay) in enumerate(joins[:, [4, 5]].tolist()):
                 new = sent[r + 1, i] > sent[r, i]
@@ -387,11 +387,11 @@ def check_events(services, run):
     return worst
 
 
-def priced(run, services):
+def priced(run, event_log):
     """Return messages and bytes of a run, by the formulas of theory.cost."""
     n, compression = run.problem.workers, run.variant.channel.compressor
     messages = total = 0
-    for span, (sent, _) in zip(spans_of(run), choices(services, run), strict=True):
+    for span, (sent, _) in zip(spans_of(run), choices(event_log, run), strict=True):
         b = span.stop - span.start
         if compression.linear:
             mean, b, w = ALLREDUCE[run.variant.architecture.collective], b, W
@@ -410,11 +410,11 @@ def test_eager_sgd_invariants_hold_in_any_delivery_order(line):
         run = job(line, n, 4, seed, ends=early(n, 4) if seed % 2 else None)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
-            x, services, curve = models(results), results[0].events, results[0].curve
+            x, event_log, curve = models(results), results[0].events, results[0].curve
             assert (x == x[0]).all()
-            attained = max(attained, check_events(services, run))
+            attained = max(attained, check_events(event_log, run))
             if seed % 10 < 2:  # SymPy is slow
-                assert (curve["messages"][-1], curve["bytes"][-1]) == priced(run, services)
+                assert (curve["messages"][-1], curve["bytes"][-1]) == priced(run, event_log)
     assert attained == min(run.variant.sync.staleness, 3)  # the last pull waits for all
 
 
@@ -447,11 +447,11 @@ def test_quorum_that_needs_a_rank_blocked_on_another_bucket_deadlocks(monkeypatc
 
 def test_checks_detect_a_corrupt_event_record():
     run = job(EAGER[1], 3)
-    services = simulate(run, NETWORK, shuffle=1)[0].events
-    check_events(services, run)
+    event_log = simulate(run, NETWORK, shuffle=1)[0].events
+    check_events(event_log, run)
     for field, by in (("choice", 1), ("staleness", 1), ("delay", 1), ("clock", 1)):
         for place in (1, 4):
-            wrong = services.copy()
+            wrong = event_log.copy()
             if (field, place) in (("staleness", 1), ("delay", 4)):
                 continue  # the field is unused there
             at = np.flatnonzero((wrong[:, 0] == 0) & (wrong[:, 1] == place))[2]
@@ -459,7 +459,7 @@ def test_checks_detect_a_corrupt_event_record():
             with pytest.raises((AssertionError, IndexError)):
                 check_events(wrong, run)
     curve = simulate(run, NETWORK, shuffle=1)[0].curve
-    assert curve["messages"][-1] != priced(replace(run, clocks=7), services)[0]
+    assert curve["messages"][-1] != priced(replace(run, clocks=7), event_log)[0]
 
 
 def test_majority_quorum_waits_and_solo_does_not():
@@ -523,8 +523,8 @@ def test_replay_reproduces_a_run_on_another_network(line, n, ended):
         assert not np.array_equal(models(once), models(other))
 
 
-def changed(script, place, change):
-    return {**script, place: change(list(script[place]))}
+def changed(replay_order, place, change):
+    return {**replay_order, place: change(list(replay_order[place]))}
 
 
 @pytest.mark.parametrize(
@@ -545,12 +545,12 @@ def changed(script, place, change):
         (lambda s: changed(s, (0, 1), lambda c: [5] * len(c)), "too stale|would deadlock"),
     ],
 )
-def test_invalid_replay_script_is_rejected(change, message):
+def test_invalid_replay_order_is_rejected(change, message):
     run = job("ssp:2 / allreduce:quorum=solo / identity / whole", 3, 5)
-    script = replay_order_of(simulate(run, NETWORK, shuffle=2)[0].events)
-    simulate(replace(run, replay_order=script))
+    replay_order = replay_order_of(simulate(run, NETWORK, shuffle=2)[0].events)
+    simulate(replace(run, replay_order=replay_order))
     with pytest.raises(ConfigurationError, match=message):
-        simulate(replace(run, replay_order=change(script)))
+        simulate(replace(run, replay_order=change(replay_order)))
 
 
 # -------------------------------------------------------------- validation, divergence, devices

@@ -48,16 +48,16 @@ def models(results):
     return np.array([result.x for result in results])
 
 
-def rows(services, **fixed):
+def rows(event_log, **fixed):
     """Return the exchange records whose fields equal `fixed`."""
-    chosen = services[services[:, 0] != SNAPSHOT_LOG]
+    chosen = event_log[event_log[:, 0] != SNAPSHOT_LOG]
     for field, value in fixed.items():
         chosen = chosen[chosen[:, FIELDS.index(field)] == value]
     return chosen
 
 
-def column(services, field):
-    return services[:, FIELDS.index(field)]
+def column(event_log, field):
+    return event_log[:, FIELDS.index(field)]
 
 
 @contextmanager
@@ -86,7 +86,7 @@ def local_update(objective, x, worker, clock, period):
     return y
 
 
-def recursion(run, services, code=lambda v: v, refer=False):
+def recursion(run, event_log, code=lambda v: v, refer=False):
     """Return the models (n, d), mixing at every pull the rounds given in the event log."""
     objective, of, n = run.problem, run.variant.architecture, run.ranks
     w, period = find(of.graph).matrix(n), run.variant.sync.period
@@ -96,7 +96,7 @@ def recursion(run, services, code=lambda v: v, refer=False):
     mixed = {}
     for bucket in range(len(spans)):
         for rank in range(n):
-            choices = column(rows(services, lane=bucket, place=rank), "choice").tolist()
+            choices = column(rows(event_log, lane=bucket, place=rank), "choice").tolist()
             k = len(sources[rank])
             for clock in range(run.all_clocks[rank]):
                 mixed[bucket, rank, clock] = choices[clock * k : (clock + 1) * k]
@@ -135,14 +135,14 @@ def recursion(run, services, code=lambda v: v, refer=False):
     return x
 
 
-def check_events(services, run):
+def check_events(event_log, run):
     """Check what every pull mixed; return the greatest staleness."""
     s, ends, sources = run.variant.sync.staleness, run.all_clocks, neighbours(run)
     buckets = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
     found = 0
     for bucket in range(buckets):
         for i in range(run.ranks):
-            mine = rows(services, lane=bucket, place=i)
+            mine = rows(event_log, lane=bucket, place=i)
             assert column(mine, "worker").tolist() == sources[i] * ends[i]
             assert column(mine, "clock").tolist() == sorted([*range(ends[i])] * len(sources[i]))
             for j in sources[i]:
@@ -156,8 +156,8 @@ def check_events(services, run):
                 assert choice[-1] >= min(ends[i], ends[j]) - 1  # the last pull waits for all
                 assert ((column(one, "up_bytes") > 0) == (choice >= 0)).all()
             found += len(mine)
-    assert found == len(rows(services))
-    return int(column(rows(services), "staleness").max(initial=0))
+    assert found == len(rows(event_log))
+    return int(column(rows(event_log), "staleness").max(initial=0))
 
 
 CASES = [  # variant, compression function, whether it keeps references
@@ -188,12 +188,12 @@ def test_stale_gossip_matches_the_recursion(line, code, refer, n, ends):
 def test_comparison_detects_wrong_round_and_order():
     run = job(LINES[0], 5, 20)
     results = simulate(run, NETWORK, shuffle=1)
-    services = results[0].events
-    late = np.flatnonzero((column(services, "staleness") > 0) & (column(services, "clock") < 18))
-    changed = services.copy()
+    events = results[0].events
+    late = np.flatnonzero((column(events, "staleness") > 0) & (column(events, "clock") < 18))
+    changed = events.copy()
     changed[late[0], FIELDS.index("choice")] += 1
     other = replace(run, variant=Variant.parse(str(run.variant).replace("ring", "ring,order=cta")))
-    for one, event_log in ((run, changed), (other, services)):
+    for one, event_log in ((run, changed), (other, events)):
         assert not np.allclose(models(results), recursion(one, event_log), rtol=0, atol=1e-5)
 
 
@@ -205,13 +205,13 @@ def test_any_delivery_order_respects_staleness_and_can_be_replayed(line):
         run = job(line, n, 4, seed, ends=early(n, 4) if index % 3 == 2 else None)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
-            services, curve = results[0].events, results[0].curve
-            attained = max(attained, check_events(services, run))
+            event_log, curve = results[0].events, results[0].curve
+            attained = max(attained, check_events(event_log, run))
             sent = [run.all_clocks[j] for received in neighbours(run) for j in received]
             buckets = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
             assert curve["messages"][-1] == sum(sent) * buckets
             if index % 10 == 0:
-                again = simulate(replace(run, replay_order=replay_order_of(services), compute=0.0))
+                again = simulate(replace(run, replay_order=replay_order_of(event_log), compute=0.0))
                 assert np.array_equal(models(again), models(results))
                 assert np.array_equal(again[0].curve["loss"], curve["loss"])
     assert attained == min(s, 3)  # the last pull waits for all
@@ -219,16 +219,16 @@ def test_any_delivery_order_respects_staleness_and_can_be_replayed(line):
 
 def test_checks_detect_a_corrupt_event_record():
     run = job(LINES[0], 3)
-    services = simulate(run, NETWORK, shuffle=1)[0].events
-    assert check_events(services, run) > 0
-    newer, fresh = services.copy(), services.copy()
+    event_log = simulate(run, NETWORK, shuffle=1)[0].events
+    assert check_events(event_log, run) > 0
+    newer, fresh = event_log.copy(), event_log.copy()
     newer[0, FIELDS.index("choice")] = 9
     fresh[:, FIELDS.index("staleness")] = 0
-    for change in (services[1:], services[::-1], newer, fresh):
+    for change in (event_log[1:], event_log[::-1], newer, fresh):
         with pytest.raises(AssertionError):
             check_events(change, run)
     with pytest.raises(AssertionError):
-        check_events(services, job(LINES[0].replace("ssp:2", "ssp:0"), 3))
+        check_events(event_log, job(LINES[0].replace("ssp:2", "ssp:0"), 3))
 
 
 def synchronous(line):
@@ -249,8 +249,8 @@ def test_zero_staleness_is_bitwise_identical_to_gossip(line, n):
     assert np.array_equal(models(simulate(job(none, n), NETWORK, shuffle=1)), expected)
     # so is a stale run in which every pull mixes models of the current round
     run = job(line, n)
-    services = simulate(run)[0].events
-    own = services.copy()
+    event_log = simulate(run)[0].events
+    own = event_log.copy()
     mixed = own[:, 0] != SNAPSHOT_LOG
     own[mixed, FIELDS.index("choice")] = own[mixed, FIELDS.index("clock")]
     again = simulate(replace(run, replay_order=replay_order_of(own)), NETWORK, shuffle=2)
@@ -270,8 +270,10 @@ def test_one_worker_is_serial_sgd(line):
 def test_replay_reproduces_a_run_on_another_network(line):
     run = job(line, 5, 12, ends=early(5, 12))
     once = simulate(run, NETWORK, shuffle=3)
-    script = replay_order_of(once[0].events)
-    other = replace(run, replay_order=script, compute=lambda worker, step: 1e-3 * (worker + 1))
+    replay_order = replay_order_of(once[0].events)
+    other = replace(
+        run, replay_order=replay_order, compute=lambda worker, step: 1e-3 * (worker + 1)
+    )
     again = simulate(other, Network(1e-2, 1e-6), shuffle=8)
     assert np.array_equal(models(once), models(again))
     for one, two in zip(once, again, strict=True):
@@ -284,22 +286,28 @@ def test_replay_reproduces_a_run_on_another_network(line):
     ("change", "message"),
     [
         (
-            lambda script: {**script, (0, 1): script[0, 1][:-1]},
+            lambda replay_order: {**replay_order, (0, 1): replay_order[0, 1][:-1]},
             "11 entries for location 1 of bucket 0",
         ),
-        (lambda script: {**script, (0, 7): [1]}, "location 7"),
-        (lambda script: {**script, (0, 0): [-1] * 12}, "too stale or unavailable"),
-        (lambda script: {**script, (0, 0): [6] * 12}, "too stale or unavailable"),
-        (lambda script: {**script, (0, 0): [1, 1, 0, 0, *[5] * 8]}, "too stale or unavailable"),
-        (lambda script: {**script, **{(0, i): [5] * 12 for i in range(3)}}, "would deadlock"),
+        (lambda replay_order: {**replay_order, (0, 7): [1]}, "location 7"),
+        (lambda replay_order: {**replay_order, (0, 0): [-1] * 12}, "too stale or unavailable"),
+        (lambda replay_order: {**replay_order, (0, 0): [6] * 12}, "too stale or unavailable"),
+        (
+            lambda replay_order: {**replay_order, (0, 0): [1, 1, 0, 0, *[5] * 8]},
+            "too stale or unavailable",
+        ),
+        (
+            lambda replay_order: {**replay_order, **{(0, i): [5] * 12 for i in range(3)}},
+            "would deadlock",
+        ),
     ],
 )
-def test_invalid_replay_script_is_rejected(change, message):
+def test_invalid_replay_order_is_rejected(change, message):
     run = job(LINES[0], 3)
-    script = replay_order_of(simulate(run, NETWORK, shuffle=1)[0].events)
-    simulate(replace(run, replay_order=script))
+    replay_order = replay_order_of(simulate(run, NETWORK, shuffle=1)[0].events)
+    simulate(replace(run, replay_order=replay_order))
     with pytest.raises(ConfigurationError, match=message):
-        simulate(replace(run, replay_order=change(script)))
+        simulate(replace(run, replay_order=change(replay_order)))
 
 
 @pytest.mark.sampled(pairs=True)

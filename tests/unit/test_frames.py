@@ -13,7 +13,7 @@ from mpiddl.problems.logistic import LogisticRegression
 X = np.array([[0, 1, 2.5], [3, 0, 0], [1, 1, 0], [0, 0, 4], [7, 1, 1], [2, 0, 0]])
 Y = np.array([1, 0, 0, 1, 1, 0])
 FRAME = pd.DataFrame(X, columns=["count", "flag", "size"]).astype({"count": "Int64", "flag": bool})
-WORDS = pd.Series(np.where(Y, "yes", "no"))
+COMPRESSORS = pd.Series(np.where(Y, "yes", "no"))
 
 
 def gradient(features, labels):
@@ -26,8 +26,8 @@ def gradient(features, labels):
         (sparse.csr_matrix(X), Y),
         (sparse.coo_array(X), sparse.csr_matrix(Y)),
         (sparse.dok_array(X), list(Y)),
-        (FRAME, WORDS),
-        (FRAME.astype(object), WORDS.astype("category")),
+        (FRAME, COMPRESSORS),
+        (FRAME.astype(object), COMPRESSORS.astype("category")),
         (FRAME.set_axis(["a"] * 3, axis=1), pd.DataFrame({"y": Y}, dtype="boolean")),
         (pd.DataFrame(X).astype(pd.SparseDtype(float, 0)), pd.Series(Y)),
     ],
@@ -38,17 +38,17 @@ def test_the_problem_is_that_of_the_dense_arrays(features, labels):
 
 def test_errors_name_the_column_or_the_limit():
     with pytest.raises(BufferMismatch, match="column 'answer': expected numbers"):
-        gradient(FRAME.assign(answer=WORDS), Y)
+        gradient(FRAME.assign(answer=COMPRESSORS), Y)
     with pytest.raises(ConfigurationError, match="column 'count': .* position 0 is missing"):
         gradient(FRAME.shift(), Y)
     with pytest.raises(ConfigurationError, match="labels: .* position 0 is missing"):
-        gradient(FRAME, WORDS.shift())
+        gradient(FRAME, COMPRESSORS.shift())
     with pytest.raises(ConfigurationError, match="sparse matrix .* exceeds the limit"):
         gradient(sparse.coo_array((10**6, 10**6)), Y)
 
 
 def test_labels_in_another_order_draw_a_notice(caplog):
-    gradient(FRAME, WORDS)
+    gradient(FRAME, COMPRESSORS)
     assert not caplog.text
-    gradient(FRAME, WORDS[::-1])
+    gradient(FRAME, COMPRESSORS[::-1])
     assert "paired by position" in caplog.text

@@ -25,7 +25,7 @@ parse = Variant.parse
 
 
 @pytest.mark.parametrize(
-    ("position", "typed", "meant"),
+    ("position", "typed", "sent"),
     [
         (0, "Post-Local : 4 , After = 8", "post_local:4,after=8"),
         (1, "All-Reduce:RecursiveDoubling,quorum=Solo", "allreduce:recursive_doubling,quorum=solo"),
@@ -42,11 +42,11 @@ parse = Variant.parse
         (4, "None > SGD: 0.1 @ Warm-Up: 20", "sgd:0.1@warmup:20"),
     ],
 )
-def test_a_typed_part_prints_in_standard_spelling(position, typed, meant):
+def test_a_typed_part_prints_in_standard_spelling(position, typed, sent):
     parts = ["bsp", "allreduce", "identity", "whole", "sgd:0.1"]
     parts[position] = "{}"
     for slash in ("/", " / ", "/ ", "\u00a0/"):
-        assert str(parse(slash.join(parts).format(typed))) == " / ".join(parts).format(meant)
+        assert str(parse(slash.join(parts).format(typed))) == " / ".join(parts).format(sent)
 
 
 @pytest.mark.parametrize("slash", ["/", " / ", "/ ", " /"])

@@ -43,10 +43,8 @@ class FromFile:
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n).
 
-        Raises
-        ------
-        ConfigurationError
-            If the file cannot be read, or does not describe a graph of `n` ranks.
+        Raises ConfigurationError if the file cannot be read, or does not describe a graph of `n`
+        ranks.
         """
         from mpiddl.inputs.graphs import read_graph  # the registry imports this module in any case
 

@@ -45,17 +45,9 @@ __all__ = ["DirectedRandom", "ErdosRenyi", "RandomRegular"]
 class DirectedRandom(Described):
     """A directed ring plus random directed edges; column-stochastic, so for `push_sum` only.
 
-    Parameters
-    ----------
-    chance : float
-        Probability of each edge outside the ring, in [0, 1].
-    seed : int
-        Random seed, nonnegative.
-
-    Raises
-    ------
-    ConfigurationError
-        If `chance` is outside [0, 1], or `seed` is not an integer of at least 0.
+    `chance` is the probability of each edge outside the ring, in [0, 1]. `seed` is the random seed,
+    nonnegative. Raises ConfigurationError if `chance` is outside [0, 1], or `seed` is not an
+    integer of at least 0.
     """
 
     chance: float
@@ -86,17 +78,8 @@ ATTEMPTS = 50
 class ErdosRenyi(Described):
     """Erdos-Renyi graph with Metropolis weights.
 
-    Parameters
-    ----------
-    chance : float
-        Edge probability P, in (0, 1].
-    seed : int
-        Random seed, nonnegative.
-
-    Raises
-    ------
-    ConfigurationError
-        If `chance` is outside (0, 1], or `seed` is not an integer of at least 0.
+    `chance` is the edge probability P, in (0, 1]. `seed` is the random seed, nonnegative. Raises
+    ConfigurationError if `chance` is outside (0, 1], or `seed` is not an integer of at least 0.
     """
 
     chance: float
@@ -113,10 +96,7 @@ class ErdosRenyi(Described):
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n).
 
-        Raises
-        ------
-        ConfigurationError
-            If none of `ATTEMPTS` samples is connected.
+        Raises ConfigurationError if none of `ATTEMPTS` samples is connected.
         """
         for attempt in range(ATTEMPTS):
             rng = stream(self.seed, Purpose.GRAPH, n, attempt)
@@ -135,12 +115,8 @@ class ErdosRenyi(Described):
 class RandomRegular(Described):
     """Random regular graph with weights 1/(degree + 1).
 
-    Parameters
-    ----------
-    degree : int
-        Number D of neighbours per rank, at least 1.
-    seed : int
-        Random seed, nonnegative.
+    `degree` is the number D of neighbours per rank, at least 1. `seed` is the random seed,
+    nonnegative.
     """
 
     degree: int
@@ -157,10 +133,7 @@ class RandomRegular(Described):
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n); a single rank has no neighbours.
 
-        Raises
-        ------
-        ConfigurationError
-            If no connected regular graph of this degree exists on `n` ranks.
+        Raises ConfigurationError if no connected regular graph of this degree exists on `n` ranks.
         """
         if n == 1:
             return np.eye(1)

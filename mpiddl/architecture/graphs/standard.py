@@ -91,10 +91,7 @@ class Hypercube(Described):
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n).
 
-        Raises
-        ------
-        ConfigurationError
-            If `n` is not a power of two.
+        Raises ConfigurationError if `n` is not a power of two.
         """
         m = n.bit_length() - 1
         if n != 1 << m:
@@ -190,15 +187,8 @@ class TwoLevel(Described):
     1/(G + 2). If the last node is smaller, some rings are open. One node gives `complete`, and
     G = 1 gives `ring`.
 
-    Parameters
-    ----------
-    group : int
-        Number G of ranks per node, at least 1.
-
-    Raises
-    ------
-    ConfigurationError
-        If `group` is not an integer of at least 1.
+    `group` is the number G of ranks per node, at least 1. Raises ConfigurationError if `group` is
+    not an integer of at least 1.
     """
 
     group: int

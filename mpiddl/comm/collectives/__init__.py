@@ -60,10 +60,7 @@ class Allreduce(Protocol):
     def __call__(self, comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
         """Replace x (b,), float32 or float64, by the sum over all ranks; collective.
 
-        Raises
-        ------
-        BufferMismatch
-            If x is not one-dimensional, C-contiguous and writable.
+        Raises BufferMismatch if x is not one-dimensional, C-contiguous and writable.
         """
 
 
@@ -75,23 +72,10 @@ class Allgather(Protocol):
     ) -> Task[list[int]]:
         """Fill `out` with all ranks' payloads, sending only the used bytes; collective.
 
-        Parameters
-        ----------
-        mine : array of uint8, (used,)
-            This rank's payload; `used` may differ between ranks and may be 0.
-        out : array of uint8, (n, capacity)
-            Row i receives the payload of rank i; the rest of the row is unchanged.
-            The same capacity on every rank.
-
-        Returns
-        -------
-        list of int
-            Bytes in use per row.
-
-        Raises
-        ------
-        BufferMismatch
-            If `out` does not have n rows, or a payload exceeds the capacity.
+        `mine` (used,) is this rank's payload; `used` may differ between ranks and may be 0. Row i
+        of `out` (n, capacity) receives the payload of rank i; the rest of the row is unchanged. The
+        same capacity on every rank. The result holds the bytes in use per row. Raises
+        BufferMismatch if `out` does not have n rows, or a payload exceeds the capacity.
         """
 
 
@@ -102,17 +86,9 @@ allgathers: Registry[Allgather] = Registry("mpiddl.comm.collectives", "all-gathe
 def collective(text: str, size: int | None = None) -> Allreduce:
     """Return the all-reduce NAME, or NAME:G for groups of G ranks.
 
-    Parameters
-    ----------
-    text : str
-        As in a variant: ``ring``, ``hierarchical``, ``hierarchical:4``.
-    size : int, optional
-        Number of ranks, if known.
-
-    Raises
-    ------
-    ConfigurationError
-        If the name is unknown, the algorithm takes no group size, or G does not divide `size`.
+    `text` is as in a variant: ``ring``, ``hierarchical``, ``hierarchical:4``. `size` is the number
+    of ranks, if known. Raises ConfigurationError if the name is unknown, the algorithm takes no gro
+    up size, or G does not divide `size`.
     """
     name, colon, number = text.partition(":")
     algorithm = allreduces[name.strip()]

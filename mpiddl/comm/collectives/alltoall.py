@@ -26,19 +26,10 @@ def alltoall(
 ) -> Task[list[int]]:
     """Fill `out` with the payloads addressed to this rank; collective.
 
-    Parameters
-    ----------
-    mine : array of uint8, (at least the sum of sizes,)
-        The concatenated payloads for ranks 0 to n - 1.
-    sizes : sequence of int
-        Size of each payload in bytes; this rank's own is copied locally.
-    out : array of uint8, (n, capacity)
-        Row i receives the payload of rank i; the rest of the row is unchanged.
-
-    Returns
-    -------
-    list of int
-        Bytes in use per row.
+    `mine` (at least the sum of sizes,) holds the concatenated payloads for ranks 0 to n - 1.
+    `sizes` holds the size of each payload in bytes; this rank's own is copied locally. Row i of
+    `out` (n, capacity) receives the payload of rank i; the rest of the row is unchanged. The result
+    holds the bytes in use per row.
     """
     n, rank, ends = comm.size, comm.rank, [0, *accumulate(sizes)]
     parts = [mine[start:end] for start, end in zip(ends, ends[1:], strict=False)]

@@ -109,10 +109,7 @@ def _segments(x: Array | None, split: bool) -> list[Array]:
 def fold_in(comm: Communicator, x: Array, scratch: Array | None, tag: int) -> Task[int | None]:
     """Reduce the first 2 r ranks pairwise; x has shape (b,), and `scratch` is not used.
 
-    Returns
-    -------
-    int or None
-        This rank's index among the 2^k members, or None if it is inactive.
+    The result is this rank's index among the 2^k members, or None if it is inactive.
     """
     extra = comm.size - (1 << levels(comm.size))
     if comm.rank >= 2 * extra:

@@ -30,14 +30,9 @@ def merge(
 ) -> Task[Array]:
     """Return the merged payload, identical on all ranks.
 
-    Parameters
-    ----------
-    mine : array of uint8, (used,)
-        This rank's payload.
-    capacity : int
-        Maximum payload size in bytes, identical on all ranks.
-    join : callable
-        Merges the payloads of two adjacent ranges of ranks, the lower first, into one (used,).
+    `mine` (used,) is this rank's payload. `capacity` is the maximum payload size in bytes,
+    identical on all ranks. `join` merges the payloads of two adjacent ranges of ranks, the lower
+    first, into one (used,).
     """
     buffer, distance = namespace(mine).empty(capacity, mine.dtype), 1
     while distance < comm.size and not comm.rank & distance:

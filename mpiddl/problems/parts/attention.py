@@ -31,12 +31,8 @@ __all__ = ["Attention"]
 class Attention(Layer):
     """Self-attention from concatenated Q, K and V, (b, T, 3 p), to (b, T, p).
 
-    Parameters
-    ----------
-    heads : int
-        Number of heads, each of width p/heads.
-    causal : bool
-        Whether to mask later positions.
+    `heads` is the number of heads, each of width p/heads. `causal` sets whether to mask later
+    positions.
     """
 
     def __init__(self, heads: int, causal: bool) -> None:

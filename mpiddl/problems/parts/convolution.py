@@ -40,21 +40,15 @@ def _patches(a: Array, k: int) -> Array:
 class Convolution(Dense):
     """A dense layer on the patch around every pixel; the image keeps its height and width.
 
-    Parameters
-    ----------
-    channels, filters : int
-        Numbers of input and output channels.
-    size : int
-        Height and width k of a patch, odd.
-    first : bool
-        As in `Dense`.
+    `channels` and `filters` are the numbers of input and output channels. `size` is the height and
+    width k of a patch, odd. `first` is as in `Dense`.
     """
 
     names = ("filters", "bias")
 
     def __init__(self, channels: int, filters: int, size: int = 3, *, first: bool = False) -> None:
         super().__init__(size * size * channels, filters, first=True)  # skip the patch gradient
-        self._size, self._data = size, first  # _data: whether the input needs no gradient
+        self._size, self._is_first = size, first
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Array]]:
         """Return z (b, height, width, filters)."""
@@ -64,7 +58,7 @@ class Convolution(Dense):
         self, w: Sequence[Array], kept: Array, e: Array, g: Sequence[Array]
     ) -> Steps[Array | None]:
         """Return the input gradient, or None for the first layer."""
-        grad_input = None if self._data else self._input_gradient(w[0], e)  # must precede READY
+        grad_input = None if self._is_first else self._input_gradient(w[0], e)  # must precede READY
         yield from super().backward(w, kept, e, g)
         return grad_input
 

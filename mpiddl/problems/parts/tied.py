@@ -27,14 +27,8 @@ __all__ = ["Tied"]
 class Tied(Layer):
     """Embed the characters, apply F = `between`, and project to logits.
 
-    Parameters
-    ----------
-    characters : int
-        Vocabulary size C.
-    width : int
-        Embedding size p.
-    between : Layer
-        From (b, T, p) to (b, T, p).
+    `characters` is the vocabulary size C. `width` is the embedding size p. `between` maps from
+    (b, T, p) to (b, T, p).
     """
 
     def __init__(self, characters: int, width: int, between: Layer) -> None:

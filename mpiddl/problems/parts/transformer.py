@@ -28,10 +28,8 @@ __all__ = ["transformer"]
 def transformer(length: int, width: int, heads: int, blocks: int, causal: bool) -> Chain:
     """Return a Transformer on (b, length, width); `causal` masks later positions.
 
-    Raises
-    ------
-    ConfigurationError
-        If a size is below 1, `blocks` is negative, or `heads` does not divide `width`.
+    Raises ConfigurationError if a size is below 1, `blocks` is negative, or `heads` does not divide
+    `width`.
     """
     if require_integer("width", width, 1) % require_integer("heads", heads, 1):
         raise ConfigurationError(f"heads = {heads}: must divide width = {width}")

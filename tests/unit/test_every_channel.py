@@ -22,12 +22,12 @@ COMPRESSORS = [
 ]
 SIZES = (0, 1, 2, 3, 9, 40)
 DTYPES = (np.float32, np.float64)
-every_word = pytest.mark.parametrize("word", COMPRESSORS)
+every_compressor = pytest.mark.parametrize("compressor", COMPRESSORS)
 pytestmark = pytest.mark.filterwarnings("error")
 
 
 def texts(compressor):
-    """Return the specs of compressor `word` alone and in every channel that accepts it."""
+    """Return the specs of compressor `compressor` alone and in every channel that accepts it."""
     return [
         compressor,
         *(f"{memory}+{compressor}" for memory in memories if compressor not in SILENT),
@@ -46,10 +46,10 @@ def stored_vectors(text, state):
 
 @pytest.mark.sampled(most=12)
 @pytest.mark.parametrize(
-    "word", [compressor for compressor in COMPRESSORS if compressor != "signs"]
+    "compressor", [name for name in COMPRESSORS if name != "signs"]
 )  # a bit has no 0
-def test_zeros_decode_to_zeros_and_leave_the_channel_usable(word):
-    for text, dtype, b in product(texts(word), DTYPES, SIZES):
+def test_zeros_decode_to_zeros_and_leave_the_channel_usable(compressor):
+    for text, dtype, b in product(texts(compressor), DTYPES, SIZES):
         state, v = open_channel(text, b, dtype), np.linspace(-1, 2, b, dtype=dtype)
         for _ in range(3):
             state.send(np.zeros(b, dtype))
@@ -61,11 +61,11 @@ def test_zeros_decode_to_zeros_and_leave_the_channel_usable(word):
         assert state.decompressed().shape == (b,)
 
 
-@every_word
-def test_any_memory_layout_gives_the_same_payload_and_is_not_modified(word):
+@every_compressor
+def test_any_memory_layout_gives_the_same_payload_and_is_not_modified(compressor):
     table = np.random.default_rng(0).standard_normal((40, 3))
     views = table[:, 1], table[::-1, 2], np.asfortranarray(table)[:, 0], table.T[1, ::2]
-    for text, view in product(texts(word), views):
+    for text, view in product(texts(compressor), views):
         view.flags.writeable = False
         before, states = view.copy(), [open_channel(text, view.size) for _ in range(2)]
         for _ in range(2):
@@ -76,9 +76,9 @@ def test_any_memory_layout_gives_the_same_payload_and_is_not_modified(word):
         assert np.array_equal(view, before)
 
 
-@every_word
-def test_nonfinite_values_are_received_but_not_stored(word):
-    for text, bad in product(texts(word), (np.nan, np.inf)):
+@every_compressor
+def test_nonfinite_values_are_received_but_not_stored(compressor):
+    for text, bad in product(texts(compressor), (np.nan, np.inf)):
         v = np.random.default_rng(1).standard_normal(40)
         state, receiver = open_channel(text, 40), open_channel(text, 40, sender=1)
         receiver.receive(0, state.send(v).copy())
@@ -93,9 +93,9 @@ def test_nonfinite_values_are_received_but_not_stored(word):
         assert np.isfinite(state.decompressed()).all()
 
 
-@every_word
-def test_unsupported_dtype_is_named_in_the_error(word):
-    for text in texts(word):
+@every_compressor
+def test_unsupported_dtype_is_named_in_the_error(compressor):
+    for text in texts(compressor):
         for dtype in ("float16", "longdouble", "complex128", "int32", "bool", ">f8", "object"):
             with pytest.raises(BufferMismatch, match=re.escape(f"got {np.dtype(dtype)}")):
                 open_channel(text, 8, dtype)
