@@ -122,6 +122,7 @@ MOVED: Table = {
 }
 
 RENAMED: Renames = {
+    "bench.html.curves": {"WHEN": "MODE_COLOURS"},
     "bench.claims": {"at_most": "check_ratio"},
     "bench.claims.advisor_is_right:AdvisorIsRight": {"said": "recommended"},
     "bench.claims.asynchronous:DelayBound": {"gam": "step_size"},

@@ -1,7 +1,4 @@
-"""The report's twelve cells: four synchronization modes on three architectures.
-
-`SYNCHRONIZATIONS` holds the labels of the modes, and `ARCHITECTURES` those of the architectures.
-"""
+"""The report's twelve cells: four synchronization modes on three architectures."""
 
 from __future__ import annotations
 
@@ -10,7 +7,7 @@ from math import inf
 
 import numpy as np
 
-from bench.html.curves import WHEN as COLOURS
+from bench.html.curves import MODE_COLOURS
 from bench.html.markup import Markup, element, join
 from bench.html.pictures import Axes, Stroke, legend, panel
 from bench.html.tables import scrolling
@@ -83,7 +80,7 @@ def _or_inf(value: float | None) -> float:
 
 def panels(cells: Sequence[CellRecord]) -> Iterator[tuple[str, Markup, list[Stroke]]]:
     """Yield each architecture's name, its plot of loss against time, and the plotted lines."""
-    colours = {name: COLOURS[sync] for sync, name in SYNCHRONIZATIONS.items()}
+    colours = {name: MODE_COLOURS[sync] for sync, name in SYNCHRONIZATIONS.items()}
     y_label = "loss" if cells[0].f_star is None else "f - f*"
     curves = {id(one): _curve(one) for one in cells}
     flat = np.concatenate([y for _, y in curves.values()])

@@ -1,4 +1,4 @@
-"""The opening section of the report: every variant's curve against theory."""
+"""The details of every row, folded: its curves and each of its checks."""
 
 from __future__ import annotations
 
@@ -13,39 +13,30 @@ from bench.html.markup import Markup, element, join
 from bench.html.pictures import Axes, Stroke, legend, panel
 from bench.html.results import Bench
 from bench.html.tables import badge
-from bench.output.schema import CheckRecord, RowRecord, Series
+from bench.output.schema import CHECK_LABELS, CheckRecord, RowRecord, Series
 
 __all__ = ["sections", "unfinished_page"]
 
 LINE_STYLES = {"measured": ("blue", ""), "reference": ("orange", "5 2"), "theory": ("ink", "3 3")}
 # status -> (symbol, CSS class)
 MARKS = {"passed": ("✓", "right"), "failed": ("✗", "wrong"), "undecided": ("?", "star")}
-ALWAYS_SHOWN = (
-    "reference",
-    "prediction",
-    "rate",
-    "bound",
-    "distance",
-    "bytes",
-)  # of the others, `_figure` omits those that do not apply, and routine passes
+# Of the other checks, those that do not apply and routine passes are omitted.
+ALWAYS_SHOWN = ("reference", "prediction", "rate", "bound", "distance", "bytes")
 
 
 def sections(bench: Bench, draws: bool) -> Iterator[tuple[str, str, Markup]]:
-    """Yield the id, title and content of one section per problem with checked rows.
-
-    `bench` is the content of a result folder. Plots are included if `draws` is true.
-    """
+    """Yield the id, title and content of one section per problem; with plots if `draws`."""
     plots = {(one.problem, one.name): one.series for one in bench.plots if draws}
     for number, problem in enumerate(bench.problems, 1):
         rows = [row for row in bench.rows if row.problem == problem and row.verdict]
         rows.sort(key=lambda row: (row.verdict != "FAILS", row.verdict == "HOLDS"))
         if rows:
             figures = (_figure(row, plots.get((problem, row.name), ())) for row in rows)
-            yield f"checks-{number}", f"{problem}: curves against theory", join(figures)
+            yield f"checks-{number}", f"{problem}: each variant in detail", join(figures)
 
 
 def _figure(row: RowRecord, plots: Sequence[Series]) -> Markup:
-    title = element("h4", row.name, " ", badge(row.verdict), element("small", row.variant))
+    title = row.name, " ", badge(row.verdict, row.evidence), element("small", row.variant)
     names = [name for name in ALWAYS_SHOWN if name in row.checks]
     for name, check in row.checks.items():
         if name not in ALWAYS_SHOWN and check.status in MARKS:
@@ -53,12 +44,14 @@ def _figure(row: RowRecord, plots: Sequence[Series]) -> Markup:
                 names.append(name)
     checks = element("ul", *(_check(name, row.checks[name]) for name in names), class_="checks")
     panels = (_plot(row, series) for series in plots)
-    return element("figure", title, element("div", *panels, checks, class_="pictures checked"))
+    body = element("div", *panels, checks, class_="pictures checked")
+    unfolded = row.verdict != "HOLDS"
+    return element("details", element("summary", *title), body, class_="row", open=unfolded)
 
 
 def _check(name: str, check: CheckRecord) -> Markup:
     sign, style = MARKS.get(check.status, ("–", "note"))
-    label = element("b", f"{sign} {name}", class_=style, title=check.status)
+    label = element("b", f"{sign} {CHECK_LABELS.get(name, name)}", class_=style, title=check.status)
     meter = None
     if name == "bound" and check.value is not None and check.status in MARKS:
         meter = element("meter", value=check.value, max=1, aria_label="measured / bound")

@@ -1,17 +1,18 @@
-"""The report's plots of claims (measurements against theory) and its staleness histograms."""
+"""The report's plots of laws and claims against theory, and its staleness histograms."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from functools import partial
 
 import numpy as np
 
-from bench.html.markup import Markup, element
+from bench.html.markup import Markup, Piece, element
 from bench.html.pictures import DASHES, Axes, Stroke, bars, legend, panel
 from bench.html.tables import badge
-from bench.output.numbers import plain, symbols
-from bench.output.schema import Line, Replay, Series, VerdictRecord
+from bench.output.numbers import interval, plain, symbols
+from bench.output.schema import LawRecord, Line, Replay, Series, VerdictRecord
 
 __all__ = ["claims", "staleness"]
 
@@ -26,20 +27,46 @@ HISTOGRAMS = (
 
 def claims(records: Sequence[VerdictRecord]) -> Markup:
     """Return one plot per series of each verdict."""
-    figures = [_figure(verdict, one) for verdict in records for one in verdict.series]
+    figures = [
+        _figure(one, verdict.outcome, symbols(verdict.claim))
+        for verdict in records
+        for one in verdict.series
+    ]
     return element("div", *figures, class_="pictures")
 
 
-def _figure(verdict: VerdictRecord, series: Series) -> Markup:
+def laws(records: Sequence[LawRecord], with_plots: bool) -> Markup:
+    """Return one figure per law, with its exponents, formula and theorem."""
+    figures = []
+    for law in records:
+        limits = interval(law.low, law.high, partial(plain, digits=3))
+        theory = f"theory {'≤ ' * (law.relation == '<=')}{plain(law.predicted, 3)}"
+        exponents = f"exponent {plain(law.measured, 3)} {limits}; {theory}"
+        formula = element(
+            "details",
+            element("summary", f"formula, and the term of {law.theorem}"),
+            *(element("p", element("code", text)) for text in (law.formula, law.term)),
+            class_="row",
+        )
+        reason = element("p", law.reason, class_="wrong") if law.reason else None
+        figures += [
+            _figure(one, law.verdict, exponents, reason, formula, with_plot=with_plots)
+            for one in law.series
+        ]
+    return element("div", *figures, class_="pictures")
+
+
+def _figure(
+    series: Series, outcome: str, subtitle: str, *notes: Piece, with_plot: bool = True
+) -> Markup:
     strokes = _strokes(series.lines)
     axes = Axes(symbols(series.x_label), symbols(series.y_label), series.log_x, series.log_y)
-    alt = f"{series.title}: {', '.join(stroke.label for stroke in strokes)}; {verdict.outcome}"
-    claim = element("small", symbols(verdict.claim))
+    alt = f"{series.title}: {', '.join(stroke.label for stroke in strokes)}; {outcome}"
     return element(
         "figure",
-        element("h4", symbols(series.title), " ", badge(verdict.outcome), claim),
-        panel(strokes, axes, alt),
-        element("figcaption", legend(strokes)),
+        element("h4", symbols(series.title), " ", badge(outcome), element("small", subtitle)),
+        panel(strokes, axes, alt) if with_plot else None,
+        element("figcaption", legend(strokes) if with_plot else None, *notes),
     )
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from bench.html import cells, checks, costs, curves, evidence, graphs, tables, timelines
 from bench.html.markup import Markup, Piece, element, join
-from bench.html.pictures import can_draw, swatch
+from bench.html.pictures import can_draw
 from bench.html.results import Bench
 from bench.output.numbers import count, plain, scientific, seconds
 from bench.output.schema import Machine
@@ -25,13 +25,6 @@ ABOUT = (
     "the architecture, the compressor and the communication schedule. A round is the interval "
     "between two exchanges of a worker."
 )
-# The description of each synchronization mode.
-WHEN = {
-    "bsp": "synchronize after every step",
-    "local": "synchronize after several local steps",
-    "ssp": "no worker is more than s rounds ahead",
-    "asp": "no worker waits for another",
-}
 HOW_TO_READ = (
     "The tables show each variant at the best step size of its grid. Curves come from a simulator "
     "of the network above, which sends the same bytes and computes the same values as MPI. For "
@@ -41,10 +34,14 @@ HOW_TO_READ = (
     "agrees with theory, FAILS if it does not, and is UNDECIDED if the interval is too wide."
 )
 CHECKED = (
-    "Every variant was trained under MPI and compared with an independent NumPy recursion on the "
-    "same batches, random draws and arrival order. Many runs of that recursion are compared with "
-    "the predicted curve, the theorem's rate and its bound. A dash marks a check that does not "
-    "apply."
+    "Each variant was trained under MPI and must equal an independent NumPy recursion on the same "
+    "batches. Thin lines are the mean of many runs of that recursion. The broad, pale line under "
+    "each is the curve that theory predicts from the data; networks have none."
+)
+LAWS = (
+    "MPI runs that start at the optimum, against formulas without fitted constants. P is the mean "
+    "squared distance of the workers' models from the path of their mean gradient. Limits: 0.15 "
+    "for the exponent and 20 % for each value, plus sampling error."
 )
 UNFINISHED = "This run did not finish; the page shows the rows that did."
 
@@ -61,17 +58,15 @@ def page(bench: Bench) -> str:
         element("title", "mpiddl bench"),
         element("style", style),
     )
-    sections = [*_problems(bench, with_plots), *cells.section(bench.cells, with_plots)]
-    sections += [*timelines.section(bench.timelines), *_claims(bench, with_plots), _graphs(bench)]
+    sections = [*_problems(bench, with_plots), *checks.sections(bench, with_plots)]
+    sections += [*cells.section(bench.cells, with_plots), *timelines.section(bench.timelines)]
+    sections += [*_claims(bench, with_plots), _graphs(bench)]
     sections += [*_staleness(bench, with_plots), *_costs(bench, with_plots)]
-    checked = [*checks.sections(bench, with_plots)]
     introduction = [element("p", text, class_="reading") for text in (ABOUT, HOW_TO_READ)]
-    introduction = [_machine(bench.machine), *introduction, *([_colours()] if with_plots else [])]
+    introduction.insert(0, _machine(bench.machine))
     if bench.plots:
         introduction = [element("p", CHECKED, class_="about")]
-        sections = [*checked, *sections, ("machine", "Machine", _machine(bench.machine))]
-    else:
-        sections += checked
+        sections.append(("machine", "Machine", _machine(bench.machine)))
     links = (element("a", title, href=f"#{name}") for name, title, _ in sections)
     body = element(
         "body",
@@ -91,25 +86,18 @@ def page(bench: Bench) -> str:
     return f"<!DOCTYPE html>\n{element('html', head, body, lang='en')}\n"
 
 
-def _colours() -> Markup:
-    """Return the legend of the curve colours."""
-    entries = (
-        element("li", swatch(colour, ""), element("span", f"{sync}: {WHEN[sync]}"))
-        for sync, colour in curves.WHEN.items()
-    )
-    about = "Curves: the best are numbered and coloured by synchronization mode, the rest are grey"
-    return element("ul", element("li", about), *entries, class_="legend colours")
-
-
 def _summary(bench: Bench) -> Markup:
-    outcomes = Counter(one.outcome for one in bench.verdicts)
-    outcomes.update(row.verdict for row in bench.rows if row.verdict)
+    outcomes = Counter((row.verdict, row.evidence) for row in bench.rows if row.verdict)
+    outcomes.update((one.outcome, "") for one in bench.verdicts)
+    outcomes.update((law.verdict, "law") for law in bench.laws)
     names = {row.name for row in bench.rows}
     text = f"{count(len(names), 'variant')} on {count(len(bench.problems), 'problem')}"
+    if bench.laws:
+        text += f", {count(len(bench.laws), 'law')}"
     if bench.verdicts or not bench.plots:
         text += f", {count(len(bench.verdicts), 'claim')}"
     badges = [
-        element("span", tables.badge(outcome), f" {total}") for outcome, total in outcomes.items()
+        element("span", tables.badge(*outcome), f" {total}") for outcome, total in outcomes.items()
     ]
     return element("p", text, *badges, class_="summary")
 
@@ -147,10 +135,12 @@ def _problems(bench: Bench, with_plots: bool) -> Iterator[tuple[str, str, Markup
     for number, name in enumerate(bench.problems, 1):
         rows = [row for row in bench.rows if row.problem == name]
         about = element("p", _about(bench, name, rows[0].target), class_="about")
-        parts: list[Piece] = [about, tables.variants(rows, name, curves.gap_name(bench, name))]
-        if with_plots:
-            parts.append(curves.curves(bench, name))
-        yield f"problem-{number}", name, join(parts)
+        plots = curves.curves(bench, name) if with_plots else None
+        table = tables.variants(rows, name, curves.gap_name(bench, name))
+        yield f"problem-{number}", name, join([about, plots, table])
+        if laws := [law for law in bench.laws if law.problem == name]:
+            parts = element("p", LAWS, class_="about"), evidence.laws(laws, with_plots)
+            yield f"laws-{number}", f"{name}: laws", join(parts)
 
 
 def _about(bench: Bench, name: str, target: float | None) -> str:
@@ -161,7 +151,7 @@ def _about(bench: Bench, name: str, target: float | None) -> str:
         None if gradient is None else f"{seconds(gradient)} per gradient",
         "f* unknown: the loss is shown" if f_star is None else f"f* = {f_star:.6g}",
         None if target is None else f"target: {scientific(target)}{meaning and f', {meaning}'}",
-        facts.grid and f"step sizes tried: {', '.join(map(plain, facts.grid))}",
+        facts.grid and f"step sizes tuned among {', '.join(map(plain, facts.grid))}",
     ]
     return "; ".join(item for item in text if item) + "."
 

@@ -40,7 +40,7 @@ __all__ = [
     "swatch",
 ]
 
-COLOURS = ("ink", "muted", "rule", "paper", "blue", "green", "orange", "purple", "red")
+COLOURS = ("ink", "muted", "rule", "paper", "blue", "green", "orange", "purple", "red", "teal")
 _serial = count(1)
 
 
@@ -176,7 +176,7 @@ LOG_TICKS = ((30.0, (1.0, 2.0, 5.0)), (300.0, (1.0, 3.0)))  # (largest ratio, ti
 
 @dataclass(frozen=True)
 class Stroke:
-    """A styled line; x, y, low and high are arrays (m,), and colour is one of `COLOURS`."""
+    """A styled line of arrays (m,) in one of `COLOURS`; a wide one is pale, to lie underneath."""
 
     label: str
     x: Any
@@ -187,6 +187,7 @@ class Stroke:
     dash: str = ""
     number: int | None = None
     thin: bool = False
+    wide: bool = False
 
 
 @dataclass(frozen=True)
@@ -304,13 +305,13 @@ def _draw(ax: Any, stroke: Stroke, order: int, floor: float) -> None:
         style: dict[str, Any] = {"color": colour, "alpha": 0.12, "linewidth": 0, "zorder": 1}
         ax.fill_between(stroke.x, low, stroke.high, where=shown, **style)
     dashes = [float(length) for length in stroke.dash.split()]
-    markers = len(stroke.x) <= 12 and not stroke.thin and not dashes
+    markers = len(stroke.x) <= 12 and not (stroke.thin or stroke.wide or dashes)
     ax.plot(
         stroke.x,
         stroke.y,
         color=colour,
-        linewidth=0.6 if stroke.thin else 1.5,
-        alpha=0.65 if stroke.thin else 1,
+        linewidth=0.6 if stroke.thin else 4.5 if stroke.wide else 1.2,
+        alpha=0.65 if stroke.thin else 0.22 if stroke.wide else 1,
         linestyle=(0, dashes) if dashes else "-",
         marker="o" if markers else None,
         markersize=2.6,

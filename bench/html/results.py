@@ -15,6 +15,7 @@ from bench.output.schema import (
     CellRecord,
     CurveRecord,
     Facts,
+    LawRecord,
     Machine,
     PlotRecord,
     Replay,
@@ -42,6 +43,7 @@ class Bench:
     cells: list[CellRecord] = field(default_factory=list)
     timelines: list[Timeline] = field(default_factory=list)
     plots: list[PlotRecord] = field(default_factory=list)
+    laws: list[LawRecord] = field(default_factory=list)
 
     @property
     def problems(self) -> list[str]:
@@ -64,7 +66,7 @@ def read(folder: Path) -> Bench:
     machine, table, curves, verdicts = (_load(folder / name) for name in FILES)
     replays = sorted((folder / "replays").glob("*.json"))
     cells, timelines = folder / "cells.json", folder / "timelines.json"
-    plots = folder / "plots.json"
+    plots, laws = folder / "plots.json", folder / "laws.json"
     return Bench(
         build(Machine, machine, str(folder / "machine.json")),
         _all(RowRecord, table, folder / "table.json"),
@@ -74,6 +76,7 @@ def read(folder: Path) -> Bench:
         _all(CellRecord, _load(cells), cells) if cells.exists() else [],
         _all(Timeline, _load(timelines), timelines) if timelines.exists() else [],
         _all(PlotRecord, _load(plots), plots) if plots.exists() else [],
+        _all(LawRecord, _load(laws), laws) if laws.exists() else [],
     )
 
 

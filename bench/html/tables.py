@@ -13,16 +13,21 @@ __all__ = ["badge", "scrolling", "variants", "verdicts"]
 
 COLUMNS = (
     ("variant", "synchronization / architecture / compressor / schedule (unless whole)"),
+    ("verdict", "theory: follows the predicted curve; recursion: equals its NumPy recursion only"),
     ("workers", "workers + dedicated servers"),
     ("step", "step size; ! if the tuned one is at the edge of the grid"),
     ("gap", "f - f* of the averaged or server model: mean and 95 % interval over seeds"),
+    ("relative to bsp", "the gap divided by that of bsp: measured, and predicted below"),
+    ("bytes to target", "sent by all ranks until the target is reached"),
     ("accuracy", "accuracy on held-out samples"),
     ("bytes", "total sent by all ranks, and the number of communication rounds"),
     ("bytes per round", "sent by all ranks per round, and whether this matches the formula"),
     ("simulated time", "duration of the run on the simulated network"),
     ("time waiting", "fraction of simulated time that workers wait for communication"),
-    ("time to target", "simulated time until the gap is below the target, at the tuned step size"),
-    ("bytes to target", "sent by all ranks until the target is reached"),
+    (
+        "time to target",
+        "simulated time until the gap is below the target; below, at the tuned step",
+    ),
     ("staleness", "rounds of the slowest worker missing in a pull: mean, max"),
     ("MPI vs simulator", "whether the MPI and simulated curves are bitwise identical"),
 )
@@ -34,10 +39,10 @@ def scrolling(table: Markup, label: str) -> Markup:
     return element("div", table, class_="scroll", tabindex=0, role="region", aria_label=label)
 
 
-def badge(outcome: str) -> Markup:
-    """Return an outcome as a coloured badge."""
-    sign = OUTCOMES.get(outcome, "")
-    return element("span", f"{sign} {outcome}", class_=f"badge {outcome.lower()}")
+def badge(outcome: str, evidence: str = "") -> Markup:
+    """Return an outcome as a coloured badge, which names the evidence if there is any."""
+    text = ": ".join(filter(None, (f"{OUTCOMES.get(outcome, '')} {outcome}", evidence)))
+    return element("span", text, class_=f"badge {outcome.lower()} {evidence}".strip())
 
 
 def _mark(right: bool | None, yes: str, no: str) -> Markup:
@@ -82,13 +87,8 @@ def variants(rows: Sequence[RowRecord], problem: str, gap: str) -> Markup:
 def _name(row: RowRecord) -> Markup:
     star = element("span", "★ ", element("span", "best", class_="unseen"), class_="star")
     schedule = row.variant.split(" / ")[3:4]  # usually "whole"
-    # with_whom: the architecture; when: the synchronization; words: the compressor
-    parts = (
-        row.synchronization,
-        row.architecture,
-        row.compressor,
-        *(part for part in schedule if part != "whole"),
-    )
+    parts = [row.synchronization, row.architecture, row.compressor]
+    parts += [part for part in schedule if part != "whole"]
     components = " / ".join(part for part in parts if part)
     unnamed = row.name.count("/") > 0  # the name is already the variant string
     return element(
@@ -109,22 +109,31 @@ def _cells(row: RowRecord) -> list[list[Piece]]:
     gap: list[Piece] = [element("span", "diverged", class_="wrong")]
     if row.gap is not None:
         gap = [scientific(row.gap), _small(interval(row.gap_low, row.gap_high, scientific))]
-    never = None if row.target is None else "never"
     stale = row.staleness or {}
     return [
+        [badge(row.verdict, row.evidence) if row.verdict else DASH],
         [f"{row.n} + {row.servers}" if row.servers else str(row.n)],
         _step(row),
         gap,
+        _with_note(plain(row.gap_over_bsp, 3), "predicted", plain(row.predicted_gap_over_bsp, 3)),
+        _to_target(row, seconds(row.seconds_to_target), seconds(row.tuned_seconds_to_target)),
+        _to_target(row, size(row.bytes_to_target), size(row.tuned_bytes_to_target)),
         [percent(row.accuracy, 1)],
         [size(row.total_bytes), element("small", f"{plain(row.rounds)} rounds")],
-        [plain(row.bytes_per_clock), element("small", formula)],
+        [plain(row.bytes_per_clock and round(row.bytes_per_clock)), element("small", formula)],
         [seconds(row.virtual_seconds)],
         [percent(row.exposed.get("simulator")), _small(_under_mpi(row))],
-        [seconds(row.seconds_to_target) if row.seconds_to_target is not None else never or DASH],
-        [size(row.bytes_to_target) if row.bytes_to_target is not None else never or DASH],
         [f"{plain(stale.get('mean'), 2)}, {plain(stale.get('max'))}" if stale else DASH],
         [_mark(row.same, "same", "differs")],
     ]
+
+
+def _with_note(value: str, label: str, other: str) -> list[Piece]:
+    return [value] if other == DASH else [value, _small(f"{label} {other}")]
+
+
+def _to_target(row: RowRecord, cost: str, tuned: str) -> list[Piece]:
+    return _with_note("never" if cost == DASH and row.target is not None else cost, "tuned", tuned)
 
 
 def _step(row: RowRecord) -> list[Piece]:

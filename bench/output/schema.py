@@ -31,6 +31,7 @@ STORED_KEYS = {
 # The labels in cells.json.
 SYNCHRONIZATIONS = {"bsp": "BSP", "local": "Local SGD", "ssp": "SSP", "asp": "ASP"}
 ARCHITECTURES = {"allreduce": "all-reduce", "ps": "parameter server", "gossip": "gossip"}
+CHECK_LABELS = {"rate": "stall test"}  # where a stored key does not say what the check is
 
 
 @dataclass(frozen=True)
@@ -96,6 +97,11 @@ class RowRecord:
     rate_measured: float | None = None
     bound_ratio: float | None = None
     bytes_over_float32: float | None = None
+    evidence: str = ""
+    gap_over_bsp: float | None = None
+    predicted_gap_over_bsp: float | None = None
+    tuned_seconds_to_target: float | None = None
+    tuned_bytes_to_target: float | None = None
 
 
 @dataclass(frozen=True)
@@ -191,6 +197,31 @@ class VerdictRecord:
     relation: str = "="
     series: Sequence[Series] = field(default_factory=list)
     name: str = ""
+
+
+@dataclass(frozen=True)
+class LawRecord:
+    """An entry of laws.json.
+
+    `predicted` and `measured` are exponents, and [low, high] is the interval of the measured one.
+    `ratios` has the measured value over the formula's at each point. `term` is the part of
+    `theorem` that the formula explains.
+    """
+
+    law: str
+    verdict: str
+    predicted: float
+    measured: float | None = None
+    low: float | None = None
+    high: float | None = None
+    relation: str = "="
+    ratios: Numbers = field(default_factory=list)
+    reason: str = ""
+    problem: str = ""
+    formula: str = ""
+    theorem: str = ""
+    term: str = ""
+    series: Sequence[Series] = field(default_factory=list)
 
 
 @dataclass(frozen=True)

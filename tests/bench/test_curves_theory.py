@@ -1,14 +1,13 @@
-"""Prediction, rate and bound of a row, each with a control that must fail."""
+"""Prediction, stall test and bound of a row, each with a control that must fail."""
 
 from dataclasses import replace
-from functools import cache
 from itertools import product
 from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
-from bench.commands.run.curves.checks import Check, Status, verdict
+from bench.commands.run.curves.checks import Check, Status, evidence, verdict
 from bench.commands.run.curves.convergence import (
     check_bound,
     check_compressor,
@@ -16,53 +15,35 @@ from bench.commands.run.curves.convergence import (
     check_prediction,
     check_rate,
 )
-from bench.commands.run.curves.planning import plan_row
+from bench.commands.run.curves.planning import _plan, plan_row
 from bench.commands.run.curves.rows import CheckedRow
 from bench.commands.run.curves.study import Sampler, study
-from bench.commands.run.curves.tables import Table, default_entries, problem_options
+from bench.commands.run.curves.tables import default_entries
 from bench.commands.run.rows import TunedRow, excess_warning
 from bench.harness.jobs import Outcome
 from bench.harness.predict import cost_per_round
 from bench.harness.runner import simulate_job
 from bench.harness.variants import full_entries, parse_entry
 from bench.html.pictures import Axes, Stroke, panel
-from bench.inputs.dataset import Dataset
-from mpiddl import stragglers
-from mpiddl.comm.simulated import Network
+from tests.bench.tables import table_of
 from theory.curves.algorithm import Algorithm, Channel, Optimizer
 from theory.curves.draws import Draws
 from theory.curves.measures import Experiment, constants_at, measure
 from theory.curves.objective import LinearModel
-from theory.curves.prediction import expected_loss, obstacle
+from theory.curves.orders import Order
+from theory.curves.prediction import expected_loss, obstacle, step_limit
 from theory.curves.recursion import iterate
 
 
-def made_up(loss):
-    rng = np.random.default_rng(0)
-    features = rng.standard_normal((60, 4))
-    score = features[:, 0] + rng.standard_normal(60)
-    labels = {"logistic": score > 0.8, "softmax": np.digitize(score, (-1, 1))}.get(loss, score)
-    return Dataset(loss, features, labels.astype(float), loss)
-
-
-@cache
-def table_of(name="breast_cancer", ranks=4, sharding=None, steps=32, quick=True):
-    source = made_up(name) if name in ("logistic", "least_squares", "softmax") else name
-    pace, options = (
-        stragglers.parse("lognormal:1e-3,sigma=1", 0),
-        problem_options(source, 4, sharding),
-    )
-    return Table(source, options, ranks, 0, Network(2e-5, 1e-9), pace, steps, quick)
-
-
-def test_default_rows_cover_the_twelve_cells_and_ten_are_predicted():
+def test_default_rows_cover_the_twelve_cells_with_one_step_size_and_all_are_predicted():
     table = table_of(ranks=32, steps=128)
-    plans = [plan_row(table, one, None)[0] for one in default_entries(True, False)]
+    plans = [_plan(table, one, None) for one in default_entries(True, False)]
     cells = {
         (p.entry.parsed.sync.name, p.algorithm.served, bool(p.algorithm.matrices)) for p in plans
     }
-    reasons = [obstacle(p.algorithm.with_step(p.step), table.objective(p.entry)) for p in plans]
-    assert (len(plans), len(cells), reasons.count("")) == (21, 12, 11)
+    order = Order(128, [], None)
+    reasons = {obstacle(p.algorithm, table.objective(p.entry), order) for p in plans}
+    assert (len(plans), len(cells), reasons, {p.step for p in plans}) == (21, 12, {""}, {0.3})
     model = table.objective()
     assert sum(len(np.unique(model.targets[shard])) == 1 for shard in model.shards) == 31
 
@@ -113,18 +94,18 @@ def test_least_squares_prediction_is_the_exact_mean_over_all_batches(parts):
 def test_prediction_includes_the_noise_of_compression(name, compressor):
     table = table_of(name)
     plan, _ = plan_row(table, parse_entry(f"bsp / allreduce / {compressor} / whole"), None)
-    sampler, algorithm = Sampler(table, plan), plan.algorithm.with_step(plan.step)
-    measured = sampler.gaps([plan.step] * 2000).mean(axis=0)
+    step = step_limit(plan.algorithm, table.objective())
+    sampler, algorithm = Sampler(table, plan), plan.algorithm.with_step(step)
+    measured = sampler.gaps([step] * 2000).mean(axis=0)
     for channel, agrees in ((algorithm.up, True), (Channel(), False)):
         losses = expected_loss(replace(algorithm, up=channel), table.objective(), sampler.points)
         assert (losses - plan.f_star == pytest.approx(measured, rel=0.08)) is agrees
 
 
-def test_a_step_outside_the_range_and_a_large_covariance_are_not_predicted():
+def test_a_large_covariance_is_not_predicted():
     table = table_of("digits", ranks=32)
     plan, _ = plan_row(table, parse_entry("gossip-ring"), None)
     assert "too large" in obstacle(plan.algorithm.with_step(plan.step), table.objective())
-    assert "step size" in obstacle(plan.algorithm.with_step(2 * plan.step), table.objective())
 
 
 @pytest.mark.parametrize(
@@ -178,6 +159,28 @@ def test_workers_that_never_mix_miss_prediction_rate_and_bound():
     vacuous = check_bound(right, replace(found, initial=1e-9))
     assert vacuous.status is Status.NOT_APPLICABLE
     assert "vacuous" in vacuous.detail
+
+
+def test_a_bound_that_isolated_workers_meet_is_no_evidence():
+    table = table_of(ranks=32, steps=128)
+    plan, found = plan_row(table, parse_entry("local-4"), None)
+    check = check_bound(study(table, plan), found)
+    assert (check.status, check.value < 1) == (Status.NOT_APPLICABLE, True)
+    assert "never communicate" in check.detail
+
+
+@pytest.mark.parametrize(
+    ("passed", "expected"),
+    [
+        ("reference prediction bound", "theory"),
+        ("reference distance", "bound"),
+        ("reference rate bytes", "recursion"),
+    ],
+)
+def test_a_verdict_names_its_evidence(passed, expected):
+    checks = {name: Check(Status.PASSED, "") for name in passed.split()}
+    assert evidence(checks) == expected
+    assert evidence(checks | {"rules": Check(Status.FAILED, "")}) == ""
 
 
 def test_top_k_without_feedback_misses_the_rate_that_it_has_with_feedback():

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from bench.html import evidence, graphs, pictures
-from bench.html.curves import WHEN
+from bench.html.curves import MODE_COLOURS
 from bench.html.markup import Markup, element, join
 from bench.output import numbers, schema
 from mpiddl.architecture.topology import contraction, cycle, find, topologies
@@ -183,8 +183,8 @@ def test_every_line_of_a_claim_is_named_however_many_there_are(many, numbered):
 
 
 def test_curve_colours_are_distinct():
-    assert len(set(WHEN.values())) == len(WHEN)
-    assert set(WHEN.values()) <= set(pictures.COLOURS)
+    assert len(set(MODE_COLOURS.values())) == len(MODE_COLOURS)
+    assert set(MODE_COLOURS.values()) <= set(pictures.COLOURS)
 
 
 def test_every_colour_is_defined_for_a_light_and_a_dark_page():

@@ -89,13 +89,14 @@ def test_own_data_gets_every_check_and_can_be_replayed(tmp_path):
     assert (local["theorem"], local["rate_predicted"]) == ("local-sgd-nonconvex", -0.5)
     assert local["predicted_gap"] == pytest.approx(local["gap"], rel=0.15)
     assert 0 < local["bound_ratio"] < 1
-    assert [asp[key] for key in ("predicted_gap", "theorem", "bound_ratio")] == [None] * 3
+    assert asp["predicted_gap_over_bsp"] == pytest.approx(asp["gap_over_bsp"], rel=0.15)
+    assert {(row["evidence"], row["step_size"]) for row in rows} == {("theory", asp["step_size"])}
     assert asp["virtual_seconds"] < ssp["virtual_seconds"]
     assert data.name in job.out
     assert max(map(len, job.out.splitlines()[:-1])) <= 100
     page = (out / "report.html").read_text("utf-8")
     assert data.name not in page
-    assert page.index("prediction, with tolerance") < page.index("<table")
+    assert page.index("against steps") < page.index("<table") < page.index("with tolerance")
     data.unlink()
     replay = launch(1, ["-m", "mpiddl.bench", "replay", str(out)])
     assert (replay.code, replay.out.count(" yes ")) == (0, 3), replay.all

@@ -11,7 +11,10 @@ inputs, so one recursion can follow an MPI run exactly or sample hundreds of run
 | `recursion`, `workers`           | the driver, and the workers' local steps              |
 | `allreduce`, `servers`, `gossip` | the update rule of each architecture                  |
 | `channels`, `optimizers`         | compressors with their residuals, and optimizers      |
-| `prediction`                     | the expected curve, from mean and covariance          |
+| `prediction`                     | the expected curve, and the step size of a table      |
+| `propagation`, `moments`         | each algorithm as assignments to Gaussian vectors     |
+| `gaussian`, `particles`          | gradients and compression of these, or of samples     |
+| `laws`                           | how errors grow with n, H, gap, delay (imports SymPy) |
 | `measures`                       | the quantities that theorems bound, along a recursion |
 | `guarantees`                     | which theorem covers an algorithm (imports SymPy)     |
 """

@@ -98,6 +98,10 @@ class LinearModel:
         """Return stochastic gradients at x (k, S, d) of k `workers` at their `steps`."""
         drawn = draws.batches(workers, steps, self.sizes[workers], self.batch)
         rows = self.rows.take(drawn + self.rows.shape[1] * workers[:, None, None])
+        return self.on_batches(x, workers, rows)
+
+    def on_batches(self, x: Array, workers: Array, rows: Array) -> Array:
+        """Return the gradients at x (k, S, d) of k `workers` on the rows (k, S, batch)."""
         a = self.features.take(rows, axis=0)
         z = a @ x.reshape(*x.shape[:2], -1, self.outputs)
         slopes = self.dphi(z, self.targets.take(rows, axis=0))
@@ -159,5 +163,15 @@ class LinearModel:
     @cached_property
     def row_smoothness(self) -> float:
         """The smoothness of one row's loss, averaged with weights proportional to itself."""
-        mean = self._norms2 @ self._norms2 / (self._norms2.sum() or 1.0)
-        return float(CURVATURE[self.kind] * mean * self.weights.max())
+        return _self_weighted(CURVATURE[self.kind] * self._norms2) * float(self.weights.max())
+
+    def row_curvature(self, x: Array) -> float:
+        """Return the same average of the rows' curvatures at x (d,), in place of their bounds."""
+        if self.kind == "least_squares":
+            return _self_weighted(self._norms2)
+        p = np.abs(self.dphi(self.features @ x.reshape(-1, self.outputs), self.targets))
+        return _self_weighted((p * (1 - p)).max(axis=1) * self._norms2)
+
+
+def _self_weighted(values: Array) -> float:
+    return float(values @ values / (values.sum() or 1.0))

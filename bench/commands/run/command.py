@@ -12,7 +12,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
 from bench.claims import Budget, claims, verdicts
-from bench.commands.run.curves.command import select_rows, train_rows
+from bench.commands.run.curves.command import measure_laws, select_rows, train_rows
 from bench.harness.device import require_device
 from bench.harness.header import peak_memory_mb, print_header
 from bench.harness.jobs import Job, Outcomes, validate_jobs
@@ -129,6 +129,9 @@ def _curves(
         runner = JobRunner(comm, progress)
         train_rows(runner, rows, results)
         runner.seconds["rows"] = perf_counter() - began
+        if not options.entries:
+            measure_laws(runner, (table for table, _ in rows), results)
+            runner.seconds["laws"] = perf_counter() - began - runner.seconds["rows"]
         runner.run("claims", claim_jobs)
     schedules, memory = timelines(comm, network.network) if options.out else [], _memory(comm)
     if results is None:

@@ -8,6 +8,7 @@ from enum import Enum
 from typing import Any
 
 from bench.harness.judge import Decision
+from bench.output.schema import CHECK_LABELS
 
 __all__ = ["Check", "Status", "passed_if", "reasons", "summary", "verdict"]
 
@@ -45,13 +46,23 @@ def verdict(checks: Iterable[Check]) -> Decision:
     return Decision.HOLDS if statuses == {Status.PASSED} else Decision.UNDECIDED
 
 
+def evidence(checks: Mapping[str, Check]) -> str:
+    """Return the strongest agreement of a row that holds: "theory", "bound" or "recursion"."""
+    passed = {name for name, check in checks.items() if check.status is Status.PASSED}
+    if verdict(checks.values()) is not Decision.HOLDS:
+        return ""
+    if "prediction" in passed:
+        return "theory"
+    return "bound" if passed & {"bound", "distance"} else "recursion"
+
+
 def reasons(checks: Mapping[str, Check]) -> str:
     """Return why a row fails or, if it does not, why it is undecided; empty if it holds."""
     for status in (Status.FAILED, Status.UNDECIDED):
         names: dict[str, list[str]] = {}
         for name, check in checks.items():
             if check.status is status:
-                names.setdefault(check.detail, []).append(name)
+                names.setdefault(check.detail, []).append(CHECK_LABELS.get(name, name))
         if names:
             return "; ".join(
                 f"{', '.join(check_names)}: {detail}" for detail, check_names in names.items()
@@ -64,6 +75,7 @@ def summary(checks: Mapping[str, Check]) -> dict[str, Any]:
     theory_keys = ("predicted_gap", "theorem", "rate_predicted", "rate_measured", "bound_ratio")
     return {
         "verdict": verdict(checks.values()).value,
+        "evidence": evidence(checks),
         "reference_error": checks["reference"].value,
         **dict.fromkeys(theory_keys),
         "checks": {

@@ -3,19 +3,17 @@
 Rows are processed in waves. Rank 0 plans the rows of a wave, several ranks study one each, and then
 all ranks train each row under MPI. While a wave is studied, rank 0 judges and prints the last one
 and plans the next.
-
-A row is one variant (`Entry`) on one problem (`Table`). To study it is to do everything that needs
-no MPI: tune its step size and sample its NumPy reference implementation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from bench.commands.run.curves.law_runs import LawRun, execute
 from bench.commands.run.curves.study import Plan, Study, study
 from bench.commands.run.curves.tables import Table, default_entries, default_steps, problem_options
 from bench.harness.device import require_device
@@ -58,6 +56,12 @@ def _sources(options: Options) -> list[str | Dataset]:
             data = replace(data, name=f"{data.name}-{len(sources) + 1}")
         sources[data.name] = data
     return [*sources.values()]
+
+
+def _step_size(table: Table, entries: Sequence[Entry]) -> float:
+    from bench.commands.run.curves.planning import table_step_size  # imports SymPy
+
+    return table_step_size(table, entries)
 
 
 def select_rows(
@@ -110,7 +114,8 @@ def select_rows(
                 omitted.setdefault(str(error), []).append(entry.name)
         table.steps = round_up(options.steps or default_steps(table.linear, options.quick), entries)
         if options.steps not in (None, table.steps):
-            notices.append(f"--clocks {options.steps} is rounded up to whole rounds: {table.steps}")
+            notices.append(f"--steps {options.steps} is rounded up to whole rounds: {table.steps}")
+        table.step_size = from_root(comm, partial(_step_size, table, entries))
         rows += [(table, entry) for entry in entries]
     for reason, names in omitted.items():
         notices.append(f"left out: {', '.join(dict.fromkeys(names))}: {reason}")
@@ -122,7 +127,7 @@ def train_rows(
 ) -> None:
     """Study, train and judge all rows; `results` is None on ranks other than 0; collective."""
     comm, progress = runner.comm, runner.progress
-    cores = from_root(comm, lambda: round(comm.size / comm.crowding))  # crowding: ranks per core
+    cores = from_root(comm, lambda: round(comm.size / comm.crowding))
     first_wave_size, wave_size = min(comm.size, cores), min(comm.size, ROWS_PER_CORE * cores)
     waves = [
         rows[:first_wave_size],
@@ -157,3 +162,20 @@ def train_rows(
                 trained.append((table, plans[k], studies[-1 - k], job, mpi_result))
         if wave is waves[0] or wave is waves[-1]:
             judge()
+
+
+def measure_laws(runner: JobRunner, tables: Iterable[Table], results: Results | None) -> None:
+    """Measure and judge the laws on each linear problem; collective."""
+    comm, progress = runner.comm, runner.progress
+    for table in dict.fromkeys(table for table in tables if table.linear):
+        progress.clear()
+        planned = from_root(comm, partial(_plan_laws, results, table))
+        for name, runs in planned.items():
+            samples = [execute(comm, table, run) for run in runs]
+            if results is not None:
+                results.add_law(table, name, runs, samples)
+
+
+def _plan_laws(results: Results | None, table: Table) -> dict[str, list[LawRun]]:
+    assert results is not None
+    return results.plan_laws(table)

@@ -1,9 +1,6 @@
-"""Judge a row's reference runs against the predicted curve, the rate and the bound.
+"""Judge a row's reference runs: against the predicted curve, for stalls, and against bounds.
 
-A row is one variant on one problem. Its reference runs, held in a `Study`, come from the NumPy
-implementation in `theory.curves`; their `gaps` are f - f*. A `Guarantee` is the theorem that covers
-the variant; a string in its place says why none does. The rate is the exponent of the number of
-steps T in the error, and mu is the strong convexity constant.
+A `Guarantee` is the theorem that covers the variant; a string in its place says why none does.
 """
 
 from __future__ import annotations
@@ -31,8 +28,8 @@ __all__ = [
     "horizons",
 ]
 
-PREDICTION_TOLERANCE = 0.05
-STANDARD_ERRORS = 3.0  # the sampling error that is allowed beside it
+SIGNIFICANCE = 1e-5  # of the rank test between reference runs and particles, at each point
+UNTRUSTED = "no trustworthy prediction: the noise is too heavy-tailed or too far from Gaussian"
 RATE_TOLERANCE = 0.1  # for lower-order terms at finite horizons, as in verify-theory
 # Plot labels. "Virtual" quantities are taken at v <- v - (step size) (mean gradient).
 QUANTITIES = {
@@ -46,32 +43,53 @@ QUANTITIES = {
 
 def band(study: Study) -> Array:
     """Return the allowed distance (points,) between the prediction and the mean of the runs."""
-    error = study.gaps.std(axis=0, ddof=1) / np.sqrt(len(study.gaps))
-    return PREDICTION_TOLERANCE * study.gaps.mean(axis=0) + STANDARD_ERRORS * error + 1e-12
+    return study.band(study.gaps)
 
 
+@np.errstate(all="ignore")
 def check_prediction(study: Study) -> Check:
-    """Check the expected curve at every point; the value is the largest relative difference."""
+    """Check the expected curve at every point; the value is the largest relative difference.
+
+    A difference is excused only if the prediction's own process, sampled without the Gaussian
+    approximation, misses the prediction too and cannot be told from the reference runs.
+    """
     if study.prediction is None:
         return Check(Status.NOT_APPLICABLE, f"no prediction: {study.no_prediction}")
-    measured = study.gaps.mean(axis=0)
-    difference = np.abs(study.prediction - measured)
-    worst = float((difference / np.maximum(measured, 1e-12)).max())
+    measured, doubt = study.gaps.mean(axis=0), study.doubt
+    worst = float((np.abs(study.prediction - measured) / np.maximum(measured, 1e-12)).max())
     detail = f"differs from the mean of {len(study.gaps)} reference runs by up to {worst:.1%}"
-    return Check(passed_if((difference <= band(study)).all()), detail, worst)
+    if not doubt.any():
+        return Check(Status.PASSED, f"{detail}; limit {study.tolerance:.0%}", worst)
+    if study.particles is None or _differ(study.gaps[:, doubt], study.particles[:, doubt]):
+        return Check(Status.FAILED, detail, worst)
+    bias = np.abs(study.particles.mean(axis=0) / study.prediction - 1)
+    if (bias[doubt] <= study.tolerance / 2).all() and study.outside(study.gaps).any():
+        return Check(Status.UNDECIDED, f"{detail}, which may be chance: try another --seed", worst)
+    return Check(Status.NOT_APPLICABLE, UNTRUSTED, worst)
+
+
+def _differ(runs: Array, particles: Array) -> bool:
+    """Return whether two samples differ at some point, by a test that heavy tails do not blunt."""
+    from scipy.stats import mannwhitneyu
+
+    runs, particles = (np.nan_to_num(one, nan=np.inf, posinf=np.inf) for one in (runs, particles))
+    equal = np.isclose(np.median(runs, axis=0), np.median(particles, axis=0), 1e-9, 1e-12)
+    return bool((mannwhitneyu(runs, particles).pvalue[~equal] < SIGNIFICANCE).any())
 
 
 def horizons(study: Study) -> Array:
-    """Return the abscissae of the rate: T, or T + a for step sizes 1 / (mu (t + a))."""
+    """Return the abscissae of the stall test: T, or T + a for step sizes 1 / (mu (t + a))."""
     return np.array([one.steps + study.rate_experiment.shift for one in study.rate])
 
 
 def check_rate(study: Study, guarantee: Guarantee | str) -> Check:
-    """Fail if the whole 95 % interval of the exponent is slower than the theorem's."""
-    samples, experiment = (
-        np.transpose([measurement.samples for measurement in study.rate]),
-        study.rate_experiment,
-    )
+    """Test for stalls: fail if the exponent's whole 95 % interval is slower than the theorem's.
+
+    Any method that converges passes, because the step sizes are chosen to give that exponent.
+    """
+    if not study.rate:
+        return Check(Status.NOT_APPLICABLE, "no theorem gives an exponent")
+    samples, experiment = np.transpose([one.samples for one in study.rate]), study.rate_experiment
     exponent = None if isinstance(guarantee, str) else guarantee.exponent
     if not (np.isfinite(samples).all() and (samples > 0).all()):
         status = Status.NOT_APPLICABLE if exponent is None else Status.UNDECIDED
@@ -96,16 +114,19 @@ def check_rate(study: Study, guarantee: Guarantee | str) -> Check:
     if not experiment.shift and min(decreases) > 0:
         early |= excess <= exact_slope(horizons(study), decreases).value
     if early if excess > 0 else fit.high >= 0:  # slow too early to tell, or perhaps a stall
-        detail += "; the runs are too short to tell: raise --clocks"
+        detail += "; the runs are too short to tell: raise --steps"
         return Check(Status.UNDECIDED, detail, *astuple(fit))
     return Check(passed_if(excess <= 0), detail, *astuple(fit))
 
 
 def check_bound(study: Study, guarantee: Guarantee | str) -> Check:
-    """Fail if the lower confidence limit of measured / bound is above 1."""
+    """Fail if the lower confidence limit of measured / bound is above 1.
+
+    The check passes only if workers that never communicate violate the same bound.
+    """
     if isinstance(guarantee, str):
         return Check(Status.NOT_APPLICABLE, f"no theorem applies: {guarantee}")
-    return _within_bound(study.bound, guarantee)
+    return _within_bound(study.bound, study.isolated_bound, guarantee)
 
 
 def check_distance(study: Study, strongly_convex: Guarantee) -> Check:
@@ -113,10 +134,12 @@ def check_distance(study: Study, strongly_convex: Guarantee) -> Check:
     if study.distance is None:
         detail = f"{strongly_convex.theorem.name} is vacuous: it promises almost no progress yet"
         return Check(Status.NOT_APPLICABLE, detail)
-    return _within_bound(study.distance, strongly_convex)
+    return _within_bound(study.distance, study.isolated_distance, strongly_convex)
 
 
-def _within_bound(measured: Measurement | None, guarantee: Guarantee) -> Check:
+def _within_bound(
+    measured: Measurement | None, isolated: Measurement | None, guarantee: Guarantee
+) -> Check:
     assert measured is not None
     experiment, (steps, samples, _, constants) = guarantee.experiment, measured
     where = f"{guarantee.theorem.name} at step size {experiment.step:.2g}, T = {steps}"
@@ -132,6 +155,9 @@ def _within_bound(measured: Measurement | None, guarantee: Guarantee) -> Check:
         return Check(Status.NOT_APPLICABLE, detail, *astuple(ratio))
     if ratio.low <= 1 < ratio.value:
         return Check(Status.UNDECIDED, f"{detail}, but not significantly above it", *astuple(ratio))
+    if ratio.low <= 1 and isolated is not None and mean(isolated.samples / bound).low <= 1:
+        detail += ", which is no evidence: workers that never communicate meet it too"
+        return Check(Status.NOT_APPLICABLE, detail, *astuple(ratio))
     return Check(passed_if(ratio.low <= 1), detail, *astuple(ratio))
 
 

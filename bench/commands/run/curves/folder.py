@@ -16,6 +16,7 @@ from bench.harness.timelines.bars import Timeline
 from bench.html import NAME, write_report
 from bench.html.checks import unfinished_page
 from bench.output.files import write, write_text
+from bench.output.schema import LawRecord
 from bench.perfmodel.cluster import Preset
 
 __all__ = ["Folder"]
@@ -45,6 +46,7 @@ class Folder:
             for old in (*path.glob("replays/*.json"), path / "cells.json", path / "timelines.json"):
                 old.unlink(missing_ok=True)
             write(path / "verdicts.json", [])
+            self.write_laws([])
         if table.name not in self.machine["run"]["problems"]:
             self._describe(row)
         if outcome.event_log is not None:  # the event log of an asynchronous run
@@ -70,6 +72,10 @@ class Folder:
         write(path / "plots.json", self.plots, indent=None)
         write(path / "table.json", self.rows)
         write_text(path / NAME, unfinished_page(self.rows, path))
+
+    def write_laws(self, laws: Sequence[LawRecord]) -> None:
+        """Write the laws that have been judged so far."""
+        write(self.path / "laws.json", [asdict(law) for law in laws])
 
     def _describe(self, row: CheckedRow) -> None:
         table, run, problem = row.table, self.machine["run"], row.table.problem()

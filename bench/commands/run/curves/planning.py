@@ -1,14 +1,15 @@
-"""Decide a row's step size and theorem, and a table's target, before anything runs; rank 0.
+"""Decide a table's step size, baseline and target, and a row's theorem; rank 0.
 
-A table is one problem, a row one variant (`Entry`) on it, and the target the loss at which the
-rows' times and bytes are compared. L is the smoothness constant of the loss.
+L is the smoothness constant of the loss.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from decimal import ROUND_DOWN, Context
-from math import floor, isfinite, log10
+from math import floor, isfinite, log10, nan
+from typing import NamedTuple
 
 import numpy as np
 
@@ -22,12 +23,21 @@ from bench.harness.variants import GRIDS, NAMED, Entry, step_size_grid
 from theory.curves.guarantees import Guarantee, NoTheorem, guarantee
 from theory.curves.objective import LinearModel
 from theory.curves.orders import Order, RuleViolation
-from theory.curves.prediction import step_limit
+from theory.curves.prediction import common_step
 
 __all__ = ["default_grid", "default_target", "plan_row"]
 
 # As a fraction of the initial distance to x*. A tiny step size always gives a bound just below 1.
 MAX_USEFUL_BOUND = 0.99
+BSP = Entry(NAMED["bsp"])
+
+
+class Baseline(NamedTuple):
+    """BSP's final gap, measured and predicted (NaN if there is none), and the default target."""
+
+    gap: float = nan
+    predicted_gap: float = nan
+    target: Target | None = None
 
 
 def default_grid(table: Table) -> tuple[float, ...]:
@@ -39,17 +49,30 @@ def default_grid(table: Table) -> tuple[float, ...]:
     return tuple(float(f"{10 ** (k / 2):.0e}") for k in range(first, first + 8))
 
 
+@np.errstate(all="ignore")
+def table_step_size(table: Table, entries: Iterable[Entry]) -> float:
+    """Return the step size of all rows that do not set their own."""
+    model, grid = table.objective(), default_grid(table)
+    if isinstance(model, LinearModel):
+        algorithms = (
+            algorithm_of(table.job(one, 1.0).run) for one in entries if not one.has_optimizer
+        )
+        step = common_step(model, table.problem().optimum, algorithms)
+        return float(Context(2, ROUND_DOWN).create_decimal(step))
+    if table.name in GRIDS:
+        return grid[0]  # larger steps make the training of a network chaotic
+    return Sampler(table, _plan(table, BSP, grid)).tune(grid)[0]
+
+
 def _plan(table: Table, entry: Entry, grid: tuple[float, ...] | None) -> Plan:
-    run, model, default = table.job(entry, 1.0).run, table.objective(entry), default_grid(table)
+    run, default = table.job(entry, 1.0).run, default_grid(table)
     algorithm, step = algorithm_of(run), None
     if entry.has_optimizer:  # the variant sets its own step size
         step = float(algorithm.optimizer.rate)
         grid = (step,)
         default = default if algorithm.plain_sgd else grid
-    elif grid is None and isinstance(model, LinearModel):
-        step = float(Context(2, ROUND_DOWN).create_decimal(step_limit(algorithm, model)))
-    elif grid is None and table.name in GRIDS:
-        step = default[0]  # larger steps make the training of a network chaotic
+    elif grid is None:
+        step = table.step_size or table_step_size(table, [entry])
     minimum = table.problem().constants.f_star or 0.0, table.problem().optimum
     return Plan(entry, algorithm, missing_reference(run), step, grid or default, default, *minimum)
 
@@ -59,14 +82,16 @@ def plan_row(
 ) -> tuple[Plan, Guarantee | str]:
     """Return the plan of a row, and its theorem or the reason why none applies."""
     plan, model = _plan(table, entry, grid), table.objective(entry)
-    # `plan.missing` says why the variant has no NumPy reference implementation.
     if plan.missing or plan.optimum is None or not isinstance(model, LinearModel):
         return plan, plan.missing or "the problem's constants are not computed"
 
     def order() -> Order:
         """Return the order in which updates arrive in a simulated run."""
+        nonlocal plan
         job = table.job(entry, plan.step or plan.grid[0])
-        found = order_of(plan.algorithm, simulate_job(job).event_log, job.run.clocks)
+        simulation = plan.simulation or simulate_job(job)
+        plan = replace(plan, simulation=simulation)
+        found = order_of(plan.algorithm, simulation.event_log, job.run.clocks)
         assert found is not None
         return found
 
@@ -85,9 +110,17 @@ def plan_row(
 
 
 @np.errstate(all="ignore")
+def baseline(table: Table, grid: tuple[float, ...] | None) -> Baseline:
+    """Return what a row `bsp` gives, whether or not the table has one."""
+    sampler = Sampler(table, _plan(table, BSP, grid))
+    step = sampler.plan.step or sampler.tune(sampler.plan.grid)[0]
+    gaps, prediction = sampler.ensemble(step).mean(axis=0), sampler.predict(step)[0]
+    quarter = max(1, len(gaps) // 4)
+    target = Target(float(gaps[quarter]), f"bsp after {sampler.points[quarter]} steps")
+    predicted = nan if prediction is None else float(prediction[-1])
+    return Baseline(float(gaps[-1]), predicted, target if isfinite(target.value) else None)
+
+
 def default_target(table: Table, grid: tuple[float, ...] | None) -> Target | None:
-    """Return what tuned BSP reaches in an eighth of the steps; None if it diverges."""
-    short = replace(table, steps=max(1, table.steps // 8))
-    plan = _plan(short, Entry(NAMED["bsp"]), grid)
-    value = float(Sampler(short, plan).tune(plan.grid)[1][-1])
-    return Target(value, f"tuned bsp after {short.steps} steps") if isfinite(value) else None
+    """Return what BSP reaches in a quarter of the steps; None if it diverges."""
+    return baseline(table, grid).target

@@ -1,7 +1,6 @@
-"""The plots of a row as data: the loss curve and the rate.
+"""The plots of a row as data: the loss curve and the stall test.
 
-A row is one variant on one problem. The rate plot shows the error against the run length T, for
-reference runs of the variant's NumPy implementation; a is the offset of a 1 / (t + a) step size.
+The stall test shows the error against the run length T; a is the offset of a 1 / (t + a) step size.
 """
 
 from __future__ import annotations
@@ -19,17 +18,17 @@ __all__ = ["plots"]
 
 
 def plots(row: CheckedRow) -> Iterator[Series]:
-    """Yield the loss curve and, where it was measured, the rate."""
-    study, curve = row.study, row.outcome.mpi_curve or row.outcome.curve  # MPI, or else simulated
+    """Yield the loss curve and, where it was measured, the stall test."""
+    study, curve = row.study, row.outcome.mpi_curve or row.outcome.curve
     steps = curve["step"]
     lines = [line("MPI run", steps, curve["loss"] - row.plan.f_star)]
-    if study.prediction is not None:
-        low, high = (tuple(study.prediction + sign * band(study)) for sign in (-1, 1))
-        predicted = line("prediction, with tolerance", steps, study.prediction, "theory")
-        lines.append(replace(predicted, low=low, high=high))
-    elif not study.violation:  # the event log kept the algorithm's rules
+    if not study.violation:  # the event log kept the algorithm's rules
         label = f"mean of {len(study.gaps)} {'simulated' if row.plan.missing else 'reference'} runs"
         lines.append(line(label, steps, study.gaps.mean(axis=0), "reference"))
+    if row.prediction is not None:
+        low, high = (tuple(row.prediction + sign * band(study)) for sign in (-1, 1))
+        predicted = line("prediction, with tolerance", steps, row.prediction, "theory")
+        lines.append(replace(predicted, low=low, high=high))
     quantity = "f" if row.table.problem().constants.f_star is None else "f - f*"
     yield Series("loss", "gradients per worker", quantity, tuple(lines), log_y=True)
     if row.checks["rate"].value is None:
@@ -43,4 +42,4 @@ def plots(row: CheckedRow) -> Iterator[Series]:
         lines.append(line(label, t, means[0] * (t / t[0]) ** exponent, "theory"))
     experiment = study.rate_experiment
     axes = "T + a" if experiment.shift else "horizon T", QUANTITIES[experiment.quantity]
-    yield Series("rate", *axes, tuple(lines), log_x=True, log_y=True)
+    yield Series("stall test", *axes, tuple(lines), log_x=True, log_y=True)

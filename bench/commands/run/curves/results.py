@@ -1,7 +1,4 @@
-"""Rank 0's side of the default run: it plans rows, judges them, prints and saves them.
-
-A row is one variant (`Entry`) on one problem (`Table`).
-"""
+"""Rank 0's side of the default run: it plans rows and laws, judges, prints and saves them."""
 
 from __future__ import annotations
 
@@ -14,7 +11,9 @@ from rich.console import Console
 from rich.text import Text
 
 from bench.commands.run.curves.folder import Folder
-from bench.commands.run.curves.planning import default_target, plan_row
+from bench.commands.run.curves.law_runs import LawRun
+from bench.commands.run.curves.laws import judge_law, plan_laws
+from bench.commands.run.curves.planning import Baseline, baseline, plan_row
 from bench.commands.run.curves.rows import CheckedRow
 from bench.commands.run.curves.study import Plan, Study
 from bench.commands.run.curves.tables import Table
@@ -28,7 +27,9 @@ from bench.harness.timelines.bars import Timeline
 from bench.harness.variants import Entry
 from bench.html import NAME
 from bench.options import Options
+from bench.output.schema import LawRecord
 from bench.perfmodel.cluster import Preset
+from mpiddl.arrays import Array
 from mpiddl.errors import MpiddlError
 from mpiddl.event_log import replay_order_of
 from theory.curves.guarantees import Guarantee
@@ -63,34 +64,53 @@ class Results:
         self.folder = Folder(options.out, machine, network, **run_options) if options.out else None
         self.rows: list[CheckedRow] = []
         self._guarantees: dict[tuple[Table, Entry], Guarantee | str] = {}
-        self._targets: dict[Table, Target | None] = {}
+        self.laws: list[LawRecord] = []
+        self._baselines: dict[Table, Baseline] = {}
 
     def plan(self, rows: Sequence[tuple[Table, Entry]]) -> list[Plan]:
         """Return the plans of some rows."""
         plans, given, grid = [], self.options.target, self.options.grid
         for table, entry in rows:
-            if table not in self._targets:
-                target = default_target(table, grid) if given is None else Target(given, "given")
-                self._targets[table] = target
+            if table not in self._baselines:
+                found = baseline(table, grid)
+                target = found.target if given is None else Target(given, "given")
+                self._baselines[table] = found._replace(target=target)
             plan, self._guarantees[table, entry] = plan_row(table, entry, grid)
-            target = self._targets[table]
+            target = self._baselines[table].target
             plans.append(plan if target is None else replace(plan, target=target.value))
         return plans
 
     def add(self, table: Table, plan: Plan, study: Study, job: Job, real: Execution) -> Outcome:
         """Judge, save and print a row whose MPI run has ended."""
+        bsp = self._baselines[table]
         if not self.rows or self.rows[-1].table is not table:
-            self.printer.heading(table, self._targets[table])
+            self.printer.heading(table, bsp.target)
         outcome = _outcome(
             job, study.simulated, real, "same_in_both_worlds" in self.options.claim_names
         )
         guarantee = self._guarantees[table, plan.entry]
-        self.rows.append(CheckedRow(table, plan, guarantee, study, outcome, self._targets[table]))
+        self.rows.append(CheckedRow(table, plan, guarantee, study, outcome, bsp.target, bsp))
         if self.folder is not None:
             with self._writing():
                 self.folder.add(self.rows[-1])
         self.printer.row(self.rows[-1])
         return outcome
+
+    def plan_laws(self, table: Table) -> dict[str, list[LawRun]]:
+        """Return the runs of each law that can be measured, and print why others cannot."""
+        planned, left_out = plan_laws(table)
+        self.printer.laws_heading(table, left_out, bool(planned))
+        return planned
+
+    def add_law(
+        self, table: Table, name: str, runs: Sequence[LawRun], samples: Sequence[Array]
+    ) -> None:
+        """Judge, save and print a law whose runs have ended."""
+        self.laws.append(judge_law(table, name, runs, samples))
+        if self.folder is not None:
+            with self._writing():
+                self.folder.write_laws(self.laws)
+        self.printer.law(self.laws[-1])
 
     @contextmanager
     def _writing(self) -> Iterator[None]:
@@ -114,6 +134,10 @@ class Results:
                 self.folder.finish(claims, timelines, **machine)
         printer.text("")
         printer.summary("row", row_verdicts)
+        printer.evidence(self.rows)
+        law_verdicts = [law.verdict for law in self.laws]
+        if law_verdicts:
+            printer.summary("law", law_verdicts)
         if claims:
             printer.summary("claim", claim_verdicts)
         where = "no report was written; --out DIR chooses a folder"
@@ -121,4 +145,6 @@ class Results:
             where = f"report: {self.folder.path / NAME}"
         printer.console.print(Text(where), soft_wrap=True)
         unsaved = self.folder is None and self.options.out is not None
-        return 1 if "FAILS" in (*row_verdicts, *claim_verdicts) else 2 if unsaved else 0
+        return (
+            1 if "FAILS" in (*row_verdicts, *law_verdicts, *claim_verdicts) else 2 if unsaved else 0
+        )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from math import inf, nan
 from typing import Any
@@ -17,11 +17,14 @@ from bench.commands.run.curves.convergence import (
     check_prediction,
     check_rate,
 )
+from bench.commands.run.curves.planning import Baseline
 from bench.commands.run.curves.study import Plan, Study
 from bench.commands.run.curves.tables import Table
 from bench.commands.run.rows import TunedRow
 from bench.harness.jobs import Outcome
 from bench.harness.targets import Target, TargetCost
+from mpiddl.arrays import Array
+from mpiddl.runtime.record import Curve
 from theory.curves.guarantees import Guarantee
 from theory.empirical.statistics import Estimate, mean
 
@@ -32,9 +35,8 @@ __all__ = ["CheckedRow"]
 class CheckedRow:
     """One variant on one problem. `guarantee` is its theorem, or the reason why it has none.
 
-    `outcome` holds the library's curves: `real` under MPI, and `curve` in the simulator. `study`
-    holds the reference runs, of the independent NumPy implementation, and their `gaps` f - f*. If
-    there is no such implementation, `plan.missing` says why.
+    `outcome` holds the library's curves under MPI and in the simulator, and `study` the reference
+    runs.
     """
 
     table: Table
@@ -43,6 +45,7 @@ class CheckedRow:
     study: Study
     outcome: Outcome
     target: Target | None
+    baseline: Baseline = Baseline()
 
     @property
     def name(self) -> str:
@@ -59,13 +62,16 @@ class CheckedRow:
             checks["compressor"] = check_compressor(self.plan.algorithm)
         if checks["divergence"].status is Status.PASSED and not (study.gaps < 1e100).all():
             checks["divergence"] = Check(Status.UNDECIDED, "other seeds diverge: lower the step")
-        if not study.rate:
+        if not self.table.linear or self.plan.missing or study.violation:
             absent = Check(Status.NOT_APPLICABLE, "computed for linear models only")
             if self.table.linear:
                 absent = Check(Status.UNDECIDED, self.plan.missing or "the log cannot be followed")
             return checks | dict.fromkeys(("prediction", "rate", "bound"), absent)
         checks["prediction"] = check_prediction(study)
         checks["rate"] = check_rate(study, guarantee)
+        predicted = checks["prediction"].status is Status.PASSED
+        if predicted and checks["rate"].status is Status.UNDECIDED:  # the curve is the finer test
+            checks["rate"] = replace(checks["rate"], status=Status.NOT_APPLICABLE)
         checks["bound"] = check_bound(study, guarantee)
         if not isinstance(guarantee, str) and guarantee.strongly_convex is not None:
             checks["distance"] = check_distance(study, guarantee.strongly_convex)
@@ -92,14 +98,22 @@ class CheckedRow:
         return mean(final, 0.95) if (final < 1e100).all() else Estimate(inf, inf, inf)
 
     @property
+    def prediction(self) -> Array | None:
+        """The expected gaps (points,), unless there are none or they cannot be trusted."""
+        judged = self.checks["prediction"].status is not Status.NOT_APPLICABLE
+        return self.study.prediction if judged else None
+
+    @property
     def reached(self) -> TargetCost:
-        """Simulated seconds and bytes until the target at the tuned step size; NaN for never."""
+        """Simulated seconds and bytes until the mean gap reaches the target; NaN for never."""
+        return self._cost(self.study.gaps.mean(axis=0), self.study.simulated.curve)
+
+    def _cost(self, gaps: Array, curve: Curve) -> TargetCost:
         target = self.target.value if self.target else nan
         # The default target is a point of BSP's own curve, computed on another rank.
-        below = np.flatnonzero(self.study.tuned_gaps <= target + 1e-9 * abs(target))
+        below = np.flatnonzero(gaps <= target + 1e-9 * abs(target))
         if not below.size:
             return TargetCost(nan, nan)
-        curve = self.study.tuned_curve
         return TargetCost(float(curve["seconds"][below[0]]), float(curve["bytes"][below[0]]))
 
     @cached_property
@@ -119,6 +133,8 @@ class CheckedRow:
     def record(self) -> dict[str, Any]:
         """The row of table.json."""
         study, rate, guarantee = self.study, self.checks["rate"], self.guarantee
+        tuned = self._cost(study.tuned_gaps, study.tuned_curve)
+        predicted = nan if self.prediction is None else float(self.prediction[-1])
         return {
             **self.traffic.as_dict(),
             **summary(self.checks),
@@ -130,9 +146,17 @@ class CheckedRow:
             "tuned_step_size": None if self.plan.entry.has_optimizer else study.tuned,
             "seconds_to_target": self.reached.seconds,
             "bytes_to_target": self.reached.bytes,
-            "predicted_gap": None if study.prediction is None else float(study.prediction[-1]),
+            "tuned_seconds_to_target": tuned.seconds,
+            "tuned_bytes_to_target": tuned.bytes,
+            "predicted_gap": None if self.prediction is None else predicted,
+            "gap_over_bsp": _ratio(self.gap.value, self.baseline.gap),
+            "predicted_gap_over_bsp": _ratio(predicted, self.baseline.predicted_gap),
             "theorem": None if isinstance(guarantee, str) else guarantee.theorem.name,
             "rate_predicted": None if isinstance(guarantee, str) else guarantee.exponent,
             "rate_measured": rate.value,
             "bound_ratio": self.checks["bound"].value,
         }
+
+
+def _ratio(gap: float, of_bsp: float) -> float | None:
+    return gap / of_bsp if 0 < of_bsp < inf and 0 <= gap < inf else None

@@ -1,11 +1,8 @@
-"""Everything about a row that needs no MPI run: tuning, interval, prediction, rate and bound.
+"""Everything about a row that needs no MPI run: reference runs, prediction, stall test, bounds.
 
 One rank studies one row, and returns raw samples for rank 0 to judge. The message-level simulator
-runs once, for simulated time and for the arrival order of the reference runs.
-
-A row is one variant on one problem. Its reference runs come from its recursion, the independent
-NumPy implementation in `theory.curves`. The rate is the exponent of the error in the run length
-(horizon) T. A gap is f - f*, and `points` are the rounds at which a curve is evaluated.
+runs once, for simulated time and for the arrival order of the reference runs. A gap is f - f*, and
+`points` are the rounds at which a curve is evaluated.
 """
 
 from __future__ import annotations
@@ -28,16 +25,19 @@ from theory.curves.algorithm import Algorithm
 from theory.curves.measures import Experiment, Measurement, measure
 from theory.curves.objective import LinearModel
 from theory.curves.orders import Order, RuleViolation
-from theory.curves.prediction import expected_loss, obstacle
+from theory.curves.prediction import TOO_LARGE, expected_loss, obstacle, sampled_loss
 from theory.curves.recursion import groups, iterate
 
 __all__ = ["BOUND_STEPS", "Plan", "Sampler", "Study", "study"]
 
 BOUND_STEPS = 512
-RATE_STEPS = 128  # the shortest horizon of a rate; doubled where the transient is longer
+RATE_STEPS = 128  # the shortest horizon of the stall test; doubled where the transient is longer
 RATE_STEP_SIZE = 0.3  # there, as a fraction of the tuned one, which is close to instability
 PILOT_RUNS, MAX_RUNS = 64, 4096
 PRECISION = 0.05  # the relative 95 % half-width from which the number of runs is chosen
+TOLERANCE, TOP_K_TOLERANCE = 0.05, 0.15  # of a prediction, relative
+STANDARD_ERRORS = 3.0  # the sampling error that is allowed beside it
+MIN_PARTICLES = 256
 
 
 @dataclass(frozen=True)
@@ -53,7 +53,7 @@ class Plan:
     step : float or None
         The step size of the MPI run; None takes the best of `grid`.
     grid, default_grid : tuple of float
-        Step sizes to tune, and those from which the rate's first step size is tuned.
+        Step sizes to tune, and those from which the stall test's first step size is tuned.
     f_star, optimum
         The minimum (0 if unknown) and the minimizer (None if unknown).
     experiment : Experiment or None
@@ -62,6 +62,8 @@ class Plan:
         The gap to reach, for which the step size is tuned.
     distance_experiment : Experiment or None
         As `experiment`, for the strongly convex theorem; None if its bound is vacuous.
+    simulation : Execution or None
+        The simulated run at the first step size, if the choice of theorem needed its arrival order.
     """
 
     entry: Entry
@@ -75,6 +77,7 @@ class Plan:
     experiment: Experiment | None = None
     target: float = -np.inf
     distance_experiment: Experiment | None = None
+    simulation: Execution | None = None
 
 
 @dataclass
@@ -83,6 +86,9 @@ class Study:
 
     `gaps` (runs, points) is f - f* at `step`, and `tuned_gaps` (points,) the mean at `tuned`, whose
     simulated time and bytes are in `tuned_curve`. `violation` is a rule that its log broke.
+    `particles` (runs, points) samples the process that `prediction` approximates; it is drawn only
+    if the prediction is in `doubt`. `rate` is the stall test. `isolated_bound` and
+    `isolated_distance` repeat `bound` and `distance` with workers that never communicate.
     """
 
     step: float
@@ -98,6 +104,26 @@ class Study:
     rate: list[Measurement] = field(default_factory=list)
     bound: Measurement | None = None
     distance: Measurement | None = None
+    tolerance: float = TOLERANCE
+    particles: Array | None = None
+    isolated_bound: Measurement | None = None
+    isolated_distance: Measurement | None = None
+
+    def band(self, gaps: Array) -> Array:
+        """Return the allowed distance (points,) between the prediction and the mean of `gaps`."""
+        error = gaps.std(axis=0, ddof=1) / sqrt(len(gaps))
+        return self.tolerance * gaps.mean(axis=0) + STANDARD_ERRORS * error + 1e-12
+
+    def outside(self, gaps: Array) -> Array:
+        """Return at which points the mean of `gaps` is too far from the prediction."""
+        return ~(np.abs(self.prediction - gaps.mean(axis=0)) <= self.band(gaps))
+
+    @property
+    def doubt(self) -> Array:
+        """The points at which the runs miss the prediction, or vary too much to confirm it."""
+        assert self.prediction is not None
+        widest = (self.tolerance + STANDARD_ERRORS * PRECISION) * self.prediction + 2e-12
+        return self.outside(self.gaps) | ~(self.band(self.gaps) <= widest)
 
 
 class Sampler:
@@ -142,11 +168,8 @@ class Sampler:
             self._curves[grid] = gaps.reshape(len(grid), runs, -1).mean(axis=1)
         curves = self._curves[grid]
         final_points_below = np.cumprod(curves[:, ::-1] <= target, axis=1).sum(axis=1)
-        best = int(
-            np.lexsort((curves[:, 7 * len(self.points) // 8 :].mean(axis=1), -final_points_below))[
-                0
-            ]
-        )
+        final_loss = curves[:, 7 * len(self.points) // 8 :].mean(axis=1)
+        best = int(np.lexsort((final_loss, -final_points_below))[0])
         return grid[best], curves[best]
 
     def ensemble(self, step: float) -> Array:
@@ -155,91 +178,113 @@ class Sampler:
             return self.gaps([step] * (8 if self.table.linear and not self.plan.missing else 3))
         pilot = self.gaps([step] * PILOT_RUNS)
         relative_std = (pilot.std(axis=0) / pilot.mean(axis=0)).max()
-        needed = (
-            min(MAX_RUNS, ceil((2 * relative_std / PRECISION) ** 2))
-            if np.isfinite(relative_std)
-            else 0
-        )
-        return np.vstack((pilot, self.gaps([step] * (needed - PILOT_RUNS))))
+        needed = min(MAX_RUNS, np.nan_to_num(2 * relative_std / PRECISION, posinf=0) ** 2)
+        return np.vstack((pilot, self.gaps([step] * (ceil(needed) - PILOT_RUNS))))
+
+    def predict(self, step: float) -> tuple[Array | None, str]:
+        """Return the expected gaps, or the reason why there are none."""
+        plan, model = self.plan, self.objective
+        if plan.missing or not isinstance(model, LinearModel):
+            return None, plan.missing or "computed for linear models only"
+        algorithm = plan.algorithm.with_step(step, plan.algorithm.optimizer.schedule)
+        if reason := obstacle(algorithm, model, self.order):
+            return None, reason
+        try:
+            return expected_loss(algorithm, model, self.points, self.order) - plan.f_star, ""
+        except MemoryError:
+            return None, TOO_LARGE
+        except np.linalg.LinAlgError:
+            return None, "the moments diverge at this step size"
 
 
 @np.errstate(all="ignore")  # a step size of the grid may diverge
 def study(table: Table, plan: Plan) -> Study:
     """Return the samples of a row."""
-    first_step_size = plan.step or plan.grid[0]
-    job = table.job(plan.entry, first_step_size)
-    runs = {first_step_size: simulate_job(job)}
+    step = plan.step or plan.grid[0]
+    job = table.job(plan.entry, step)
+    simulation = plan.simulation or simulate_job(job)
     try:
-        # `services` is the run's event log, and `clocks` its number of rounds.
-        order = order_of(plan.algorithm, runs[first_step_size].event_log, job.run.clocks)
-        return _study(Sampler(table, plan, order), runs)
+        order = order_of(plan.algorithm, simulation.event_log, job.run.clocks)
+        return _study(Sampler(table, plan, order), {step: simulation})
     except RuleViolation as violation:
-        simulation = runs[first_step_size]
         gaps = simulation.curve["loss"] - plan.f_star
-        return Study(
-            first_step_size,
-            simulation,
-            gaps[None],
-            first_step_size,
-            gaps,
-            simulation.curve,
-            str(violation),
-        )
+        return Study(step, simulation, gaps[None], step, gaps, simulation.curve, str(violation))
 
 
 def _study(sampler: Sampler, runs: dict[float, Execution]) -> Study:
     table, plan, model = sampler.table, sampler.plan, sampler.objective
-    tuned, tuned_gaps = sampler.tune(plan.grid, plan.target)
     step = plan.step or sampler.tune(plan.grid)[0]
+    gaps = sampler.ensemble(step)
+    tuned, tuned_gaps = sampler.tune(plan.grid, plan.target)
     # Simulated time and bytes depend on the step size only if the traffic depends on the values.
     fixed_size = plan.entry.parsed.channel.compressor.fixed_size
     timed_step = step if fixed_size and plan.algorithm.architecture != "dynamic" else tuned
     for step_size in {step, timed_step} - runs.keys():
         runs[step_size] = simulate_job(table.job(plan.entry, step_size))
-    result = Study(
-        step, runs[step], sampler.ensemble(step), tuned, tuned_gaps, runs[timed_step].curve
-    )
-    if plan.missing or not isinstance(model, LinearModel):
-        return result
-    algorithm = plan.algorithm.with_step(step, plan.algorithm.optimizer.schedule)
-    result.no_prediction = obstacle(algorithm, model)
-    if not result.no_prediction:
-        result.prediction = expected_loss(algorithm, model, sampler.points) - plan.f_star
-    _rate_and_bound(result, sampler, model, sampler.tune(plan.default_grid)[0])
+    result = Study(step, runs[step], gaps, tuned, tuned_gaps, runs[timed_step].curve)
+    add_prediction(result, sampler)
+    if plan.experiment is not None and isinstance(model, LinearModel):
+        _stall_test(result, sampler, model, plan.experiment)
+        result.bound, result.isolated_bound = _bounded(sampler, plan.experiment)
+    if plan.distance_experiment is not None:
+        result.distance, result.isolated_distance = _bounded(sampler, plan.distance_experiment)
     return result
 
 
-def _rate_and_bound(result: Study, sampler: Sampler, model: LinearModel, tuned: float) -> None:
-    table, plan, order = sampler.table, sampler.plan, sampler.order
-    runs = 8 if sampler.vectorised else 4
+def add_prediction(result: Study, sampler: Sampler) -> None:
+    """Predict the curve and, if the runs cast doubt on it, sample the prediction's own process."""
+    plan, model = sampler.plan, sampler.objective
+    result.prediction, result.no_prediction = sampler.predict(result.step)
+    result.tolerance = TOP_K_TOLERANCE if plan.algorithm.up.compressor == "topk" else TOLERANCE
+    if result.prediction is not None and isinstance(model, LinearModel) and result.doubt.any():
+        algorithm, runs = (
+            plan.algorithm.with_step(result.step),
+            max(MIN_PARTICLES, len(result.gaps)),
+        )
+        result.particles = sampled_loss(algorithm, model, sampler.points, sampler.order, runs)
+        result.particles -= plan.f_star
 
-    # Rates start halfway to the optimum. From x_0 the first few gradients would dominate the mean,
-    # which would then fall as 1/T even for a method that stalls.
+
+def _measure(
+    sampler: Sampler,
+    model: LinearModel,
+    experiment: Experiment,
+    steps: int,
+    constants: bool = False,
+) -> Measurement:
+    plan, order = sampler.plan, sampler.order
+    multiple = 1 if order is None else order.rounds
+    rounds = multiple * ceil(plan.algorithm.rounds_for(steps) / multiple)
+    sampling = rounds, 8 if sampler.vectorised else 4, sampler.table.seed, order, constants
+    return measure(plan.algorithm, model, plan.optimum, experiment, *sampling)
+
+
+def _stall_test(result: Study, sampler: Sampler, model: LinearModel, theorem: Experiment) -> None:
+    table, plan = sampler.table, sampler.plan
+    # The runs start halfway to the optimum. From x_0 the first few gradients would dominate the
+    # mean, which would then fall as 1/T even for a method that stalls.
     halfway = copy(model)
-    if plan.optimum is not None:
-        halfway.x0 = (model.x0 + plan.optimum) / 2
-
-    def measured(experiment: Experiment, steps: int, constants: bool = False) -> Measurement:
-        multiple = 1 if order is None else order.rounds
-        rounds = multiple * ceil(plan.algorithm.rounds_for(steps) / multiple)
-        sampling = rounds, runs, table.seed, order, constants
-        start = model if constants else halfway
-        return measure(plan.algorithm, start, plan.optimum, experiment, *sampling)
-
-    theorem = plan.experiment or Experiment()
+    halfway.x0 = (model.x0 + plan.optimum) / 2
     # An asynchronous recursion takes one update at a time, so its long runs are slow.
-    factors = (1, 4, 16) if sampler.vectorised and order is None and not table.quick else (1, 2, 4)
+    fast = sampler.vectorised and sampler.order is None and not table.quick
     shortest = table.steps * ceil(RATE_STEPS * (1 + (theorem.transient > RATE_STEPS)) / table.steps)
-    if theorem.shift:  # decreasing step sizes; otherwise constant ones, scaled by 1 / sqrt(T)
-        result.rate_experiment = theorem
-        result.rate = [measured(theorem, shortest * factor) for factor in factors]
-    else:
+    result.rate_experiment = base = theorem
+    if not theorem.shift:  # constant step sizes, scaled by 1 / sqrt(T); otherwise decreasing ones
         quantity = "virtual" if theorem.quantity == "virtual" else "gradient"
-        step = RATE_STEP_SIZE * tuned * sqrt(table.steps / shortest)
+        step = RATE_STEP_SIZE * sampler.tune(plan.default_grid)[0] * sqrt(table.steps / shortest)
         result.rate_experiment = base = replace(theorem, quantity=quantity, step=step)
-        scaled = {factor: replace(base, step=base.step / sqrt(factor)) for factor in factors}
-        result.rate = [measured(one, shortest * factor) for factor, one in scaled.items()]
-    if plan.experiment is not None:
-        result.bound = measured(plan.experiment, BOUND_STEPS, constants=True)
-    if plan.distance_experiment is not None:
-        result.distance = measured(plan.distance_experiment, BOUND_STEPS, constants=True)
+    for factor in (1, 4, 16) if fast else (1, 2, 4):
+        scaled = base if base.shift else replace(base, step=base.step / sqrt(factor))
+        result.rate.append(_measure(sampler, halfway, scaled, shortest * factor))
+
+
+def _bounded(sampler: Sampler, experiment: Experiment) -> tuple[Measurement, Measurement]:
+    """Measure what a theorem bounds: for the algorithm, and for workers that train alone."""
+    plan, model, n = sampler.plan, sampler.objective, sampler.plan.algorithm.n
+    assert isinstance(model, LinearModel)
+    measured = _measure(sampler, model, experiment, BOUND_STEPS, constants=True)
+    alone = Algorithm(
+        n, plan.algorithm.buckets, "gossip", inner=plan.algorithm.optimizer, matrices=(np.eye(n),)
+    )
+    sampling = measured.steps, len(measured.samples), sampler.table.seed
+    return measured, measure(alone, model, plan.optimum, experiment, *sampling)

@@ -85,7 +85,8 @@ class Table:
     """What the rows of one table share. Every rank has an equal copy.
 
     `ranks` counts workers and servers, `pace` gives the seconds of each gradient, and `steps` the
-    gradients per worker. All rows train on the same batches, with the same gradient times.
+    gradients per worker. All rows train on the same batches, with the same gradient times and,
+    unless a variant or --grid sets another, the same `step_size`.
     """
 
     source: str | Dataset
@@ -99,6 +100,7 @@ class Table:
     _problems: dict[int, Problem] = field(default_factory=dict, repr=False)
     _objectives: dict[int, Objective] = field(default_factory=dict, repr=False)
     device: str = "cpu"
+    step_size: float | None = None
 
     def __post_init__(self) -> None:
         self._seconds = lru_cache(CACHED_DRAWS)(self.pace.__call__)
@@ -119,6 +121,10 @@ class Table:
         """Whether the problem is a linear model, to which all checks apply."""
         return linear_loss(self.problem()) is not None
 
+    def divided(self, workers: int) -> Problem:
+        """Return a new instance of the problem, divided among `workers`."""
+        return _build(self.source, workers, self.seed, **self.options)
+
     def problem(self, entry: Entry | None = None) -> Problem:
         """Return the problem divided among the workers of a row, or among all ranks."""
         workers = self.ranks - (entry.parsed.architecture.servers if entry else 0)
@@ -128,7 +134,7 @@ class Table:
                 "use ps, where every worker also serves"
             )
         if workers not in self._problems:
-            instance: Any = _build(self.source, workers, self.seed, **self.options)
+            instance: Any = self.divided(workers)
             if linear_loss(instance):  # drawing a batch takes longer than its gradient
                 instance.batch = lru_cache(CACHED_DRAWS)(instance.batch)
             self._problems[workers] = instance

@@ -1,12 +1,9 @@
-"""The tables of the default run in a terminal: one line per row, within 100 columns.
-
-A row is one variant on one problem. `Printer.legend` explains the columns.
-"""
+"""The tables of the default run in a terminal: one line per row or law, within 100 columns."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from math import isfinite
 from string import ascii_lowercase
 
@@ -14,31 +11,29 @@ from rich.console import Console
 from rich.text import Text
 
 from bench.commands.run.curves.checks import Status, reasons
-from bench.commands.run.curves.reference import FLOOR, TOLERANCE
 from bench.commands.run.curves.rows import CheckedRow
 from bench.commands.run.curves.tables import Table
 from bench.commands.run.rows import excess_warning
 from bench.harness.targets import Target
 from bench.output.numbers import compact, compact_size, exponential
+from bench.output.schema import LawRecord
 from bench.perfmodel.cluster import Preset
 
 __all__ = ["Printer"]
 
-NAME_WIDTH = 19
+WIDTH, NAME_WIDTH = 100, 18
 STYLES = {"HOLDS": "green", "FAILS": "bold red", "UNDECIDED": "yellow"}
-TUNED_COLUMNS = {"tuned": 5, "ms": 4, "bytes": 5}  # title -> width
-LINEAR_COLUMNS = {
-    "step": 5,
-    "f - f*": 10,
-    "ref": 5,
-    "pred": 4,
-    "rate": 9,
-    "thm": 4,
-    "bound": 7,
-    "sent": 5,
-}
-OTHER_COLUMNS = {"step": 5, "f": 12, "accuracy": 9, "ref": 6, "/fp32": 6, "sent": 6}
-WIDTH = 100
+# The two lines of each column's title, and its width.
+STEP, SENT = ("step", "size", 4), ("bytes", "sent", 6)
+TO_TARGET = ("ms to", "target", 6), ("bytes to", "target", 8)
+LINEAR_COLUMNS = ("final", "gap", 6), ("gap/bsp", "measured", 8), ("gap/bsp", "predicted", 9)
+OTHER_COLUMNS = ("final", "loss", 6), ("loss/", "bsp", 5), ("test", "accuracy", 8)
+LAW_COLUMNS = (
+    ("", "against", 20),
+    ("exponent", "predicted", 9),
+    ("exponent", "measured", 11),
+    ("measured /", "formula", 14),
+)
 
 
 class Printer:
@@ -55,10 +50,7 @@ class Printer:
 
     def heading(self, table: Table, target: Target | None) -> None:
         """Start a table."""
-        problem, columns = (
-            table.problem(),
-            (LINEAR_COLUMNS if table.linear else OTHER_COLUMNS) | TUNED_COLUMNS,
-        )
+        problem = table.problem()
         f_star = problem.constants.f_star
         facts = [f"d = {problem.layout.size}", f"{table.steps} gradients per worker"]
         facts += [f"sharding {table.sharding}" if table.sharding else "no sharding option"]
@@ -66,74 +58,75 @@ class Printer:
         self.text("", f"{table.name}: {', '.join(facts)}")
         if target is not None:
             self.text(f"target: {target.value:.3g} ({target.meaning})")
-        self._widths = [*columns.values()]
-        names = ("f - f*" if name == "f" and f_star is not None else name for name in columns)
-        self._line("variant", names, "verdict", "bold")
+        if table.linear:
+            self._titles("variant", STEP, *LINEAR_COLUMNS, ("curve", "error", 5), SENT, *TO_TARGET)
+        else:
+            self._titles("variant", STEP, *OTHER_COLUMNS, SENT, ("bytes/", "fp32", 6), *TO_TARGET)
+
+    def _titles(self, name: str, *columns: tuple[str, str, int]) -> None:
+        upper, lower, widths = zip(*columns, strict=True)
+        self._widths = [*widths]
+        self._line("", upper, "", "bold")
+        self._line(name, lower, "verdict", "bold")
 
     def _line(self, name: str, cells: Iterable[str], verdict: str, style: str = "") -> None:
         if len(name) > NAME_WIDTH:
             self.text(name)
             name = ""
-        line = " ".join([name.ljust(NAME_WIDTH), *map(str.rjust, cells, self._widths), ""])
+        line = " ".join([name.ljust(NAME_WIDTH), *map(str.rjust, cells, self._widths), " "])
         while len(line + verdict) > WIDTH and "  " in line:
             line = " ".join(line.rsplit("  ", 1))
-        text = Text.assemble(line, (verdict, STYLES.get(verdict, "")), style=style)
+        colour = STYLES.get(verdict.partition(":")[0], "")
+        text = Text.assemble(line if verdict else line.rstrip(), (verdict, colour), style=style)
         self.console.print(text, soft_wrap=True)
 
     def row(self, row: CheckedRow) -> None:
         """Print a row and, unless it holds, the reason."""
-        gap, error, reached = row.gap, row.checks["reference"].value, row.reached
-        loss = exponential(gap.value, 1) if isfinite(gap.value) else "diverged"
-        if gap.high > gap.value > 0:
-            loss += f"±{max(0.01, gap.high / gap.value - 1):.0%}"
-        reference = "-" if error is None else compact(error, 1)
-        accuracy = row.record["accuracy"]
-        middle = [f"{accuracy:.1%}" if isfinite(accuracy) else "-", reference]
-        ratio = row.traffic.over_float32
-        middle.append("-" if ratio is None else compact(ratio))
-        if row.table.linear:
-            middle = [reference, *self._theory(row)]
-        mark = {Status.PASSED: "=", Status.FAILED: "!"}.get(row.checks["bytes"].status, "?")
-        tuned = (
-            "-"
-            if row.plan.entry.has_optimizer
-            else compact(row.study.tuned) + "^" * row.traffic.edge
-        )
-        cost = ["-", "-"]
+        record, reached, prediction = row.record, row.reached, row.checks["prediction"]
+        gap = exponential(row.gap.value, 1) if isfinite(row.gap.value) else "diverged"
+        cells = [compact(row.study.step), gap, _ratio(record["gap_over_bsp"])]
+        sent = compact_size(row.outcome.sent)
+        if not row.table.linear:
+            accuracy, ratio = record["accuracy"], record["bytes_over_float32"]
+            cells += [f"{accuracy:.1%}" if isfinite(accuracy) else "-", sent, _ratio(ratio)]
+        elif prediction.status is Status.NOT_APPLICABLE:
+            cells += [self._note(prediction.detail), "-", sent]
+        else:
+            value = prediction.value
+            error = "-" if value is None else f"{value:.{int(value < 0.0995)}%}"
+            cells += [_ratio(record["predicted_gap_over_bsp"]), error, sent]
         if isfinite(reached.seconds):
-            cost = [compact(1e3 * reached.seconds, 3), compact_size(reached.bytes)]
-        cells = [
-            compact(row.study.step),
-            loss,
-            *middle,
-            compact_size(row.outcome.sent) + mark,
-            tuned,
-            *cost,
-        ]
-        self._line(row.name, cells, row.verdict)
+            cells += [compact(1e3 * reached.seconds, 3), compact_size(reached.bytes)]
+        else:
+            cells += ["-", "-"]
+        self._line(row.name, cells, ": ".join(filter(None, (row.verdict, record["evidence"]))))
         if row.verdict != "HOLDS":
             self.text(f"  {reasons(row.checks)}")
         if warning := excess_warning(row.traffic):
             self.text(f"  warning: {warning}")
 
-    def _theory(self, row: CheckedRow) -> list[str]:
-        """Return the cells of the columns pred, rate, thm and bound."""
-        prediction, rate, bound = (row.checks[name] for name in ("prediction", "rate", "bound"))
-        cells = ["-", "-", "-", "-"]
-        if prediction.value is not None:
-            cells[0] = f"{prediction.value:.{1 if prediction.value < 0.0995 else 0}%}"
-        elif prediction.status is Status.NOT_APPLICABLE:
-            cells[0] = self._note(prediction.detail)
-        if rate.value is not None and rate.low is not None and rate.high is not None:
-            half = f"{max(0.01, (rate.high - rate.low) / 2):.2f}".lstrip("0")
-            cells[1] = f"{rate.value:.2f}±{half}"
-        if row.record["rate_predicted"] is not None:
-            cells[2] = f"{row.record['rate_predicted']:g}"
-        if bound.status is Status.NOT_APPLICABLE:
-            cells[3] = self._note(bound.detail) if bound.value is None else "vacuous"
-        elif bound.value is not None:
-            cells[3] = compact(bound.value)
-        return cells
+    def laws_heading(self, table: Table, left_out: Mapping[str, str], any_left: bool) -> None:
+        """Start the laws of a table, with a notice for those that are left out."""
+        self.text("", f"{table.name}: laws, measured on MPI runs that start at the optimum")
+        for reason in dict.fromkeys(left_out.values()):
+            names = ", ".join(name for name, why in left_out.items() if why == reason)
+            self.text(f"left out: {names}: {reason}")
+        if any_left:
+            self._titles("law", *LAW_COLUMNS)
+
+    def law(self, law: LawRecord) -> None:
+        """Print a law and, unless it holds, the reason."""
+        (series,) = law.series
+        value, high, ratios = law.measured or 0.0, law.high or 0.0, [r or 0.0 for r in law.ratios]
+        cells = [
+            f"{series.y_label.removesuffix(' / gam^2')}, {series.x_label}",
+            f"{law.relation.strip('=') and '<= '}{law.predicted:.2f}",
+            f"{value:.2f}±{max(0.01, high - value):.2f}" if isfinite(value) else "-",
+            f"{_ratio(min(ratios))} to {_ratio(max(ratios))}",
+        ]
+        self._line(law.law, cells, law.verdict)
+        if law.reason:
+            self.text(f"  {law.reason}")
 
     def _note(self, text: str) -> str:
         """Register a footnote and return its mark, such as (a)."""
@@ -143,31 +136,29 @@ class Printer:
 
     def legend(self, rows: Sequence[CheckedRow], network: Preset) -> None:
         """Explain the columns and footnotes."""
+        lines = [
+            "gap          f - f*, the mean of many runs of the variant's NumPy recursion",
+            "curve error  largest difference of predicted and measured gaps; limit 5 %, top-k 15 %",
+            "P            mean squared distance of the workers' models from the path of their mean",
+            "             gradient; 1 - lam is a ring's spectral gap, and delta top-k's density",
+        ] * any(row.table.linear for row in rows)
+        bounded = any(row.record["evidence"] == "bound" for row in rows)
         self.text(
             "",
-            "f       final value, mean of the reference runs with its 95 % interval",
-            f"ref     MPI run against the reference recursion; limit {compact(TOLERANCE)} relative "
-            f"or {compact(FLOOR)} absolute",
-        )
-        if any(row.table.linear for row in rows):
-            self.text(
-                "pred    predicted curve against the reference runs; limit 5 % plus sampling error",
-                "rate    exponent of T in mean |grad f|^2 (thm -1: |x - x*|^2), and the theorem's;",
-                "        measured at step sizes that may exceed the theorem's conditions",
-                "bound   measured / bound at an admissible step size; limit 1; the verdict adds",
-                "        the strongly convex bound on |x - x*|^2, which the report shows",
-            )
-        if not all(row.table.linear for row in rows):
-            self.text(
-                "/fp32   bytes sent / a dense float32 all-reduce at every step; float64 gives 2"
-            )
-        self.text(
-            "sent    bytes of all ranks: = as the formula, ! different, ? no formula",
-            "tuned   best step size (^ edge of the grid), with simulated ms and bytes to target",
-            f"        on {network.name} ({network.network.alpha:.3g} s per message), "
-            f"gradient times {rows[0].table.pace}",
+            *lines,
+            f"ms           simulated, on {network.name} with gradient times {rows[0].table.pace}",
+            "recursion    the MPI run equals the recursion, and its bytes their formula, if any",
+            "theory       the recursion also follows the predicted curve",
+            *["bound        the recursion also meets a bound that needs communication"] * bounded,
             *(f"{self._note(note)} {note}" for note in self._notes),
         )
+
+    def evidence(self, rows: Sequence[CheckedRow]) -> None:
+        """Count the rows that hold, by their evidence."""
+        count = Counter(row.record["evidence"] for row in rows)
+        kinds = {"theory": "theory", "bound": "a bound", "recursion": "only their recursion"}
+        if parts := [f"{count[kind]} match {text}" for kind, text in kinds.items() if count[kind]]:
+            self.text(f"  {', '.join(parts)}")
 
     def summary(self, noun: str, verdicts: Sequence[str]) -> None:
         """Count verdicts."""
@@ -176,3 +167,9 @@ class Printer:
             f"{len(verdicts)} {noun}{plural}: {count['HOLDS']} hold, {count['FAILS']} fail, "
             f"{count['UNDECIDED']} undecided"
         )
+
+
+def _ratio(value: float | None) -> str:
+    if value is None or not isfinite(value):
+        return "-"
+    return f"{value:.2f}" if 0.0995 <= value < 99.5 else compact(value)

@@ -1,0 +1,144 @@
+"""Plan the runs of each law, and judge what they measure; rank 0."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import cache
+from math import ceil, nan
+from typing import Any
+
+import numpy as np
+
+from bench.commands.run.curves.adapters import objective_of
+from bench.commands.run.curves.law_runs import LawRun
+from bench.commands.run.curves.tables import Table
+from bench.output.schema import LawRecord
+from bench.output.series import Series, line, mean_line
+from mpiddl.arrays import Array
+from theory import mixing
+from theory.curves.algorithm import Algorithm
+from theory.curves.laws import DELAY, DENSITY, LAWS, PERIOD, SPECTRAL_GAP, SPEEDUP, Law, constants
+from theory.curves.prediction import common_step, obstacle
+from theory.empirical.statistics import COVERAGE, Estimate, mean, slope
+
+EXPONENT_TOLERANCE, VALUE_TOLERANCE = 0.15, 0.2  # each beside the sampling error
+MIN_RANKS = {SPEEDUP: 4, PERIOD: 2, SPECTRAL_GAP: 6, DELAY: 1, DENSITY: 2}
+MAX_RING = 16  # workers; a ring takes time n^2 to settle
+MAX_TOP_K = 4  # workers, each of which decodes every message
+FLOOR_STEP = 0.25  # of the table's step size: small enough for the quadratic model of f
+CURVATURE = 0.01  # gam L T, so small that the leading order in gam is exact to 1 %
+
+
+def plan_laws(table: Table) -> tuple[dict[str, list[LawRun]], dict[str, str]]:
+    """Return the runs of each law, and for the laws that are left out the reason."""
+    model: Any = table.objective()
+    optimum, planned, left_out = table.problem().optimum, {}, {}
+    if optimum is None or obstacle(Algorithm(model.n, ()), model):
+        return {}, dict.fromkeys(LAWS, "the data set is too large")
+    for name, law in LAWS.items():
+        if table.ranks < MIN_RANKS[law]:
+            left_out[name] = f"needs {MIN_RANKS[law]} ranks"
+            continue
+        runs = [*_runs(law, table, optimum)]
+        # Relative to what the curvature of f causes; below this there is only rounding error.
+        size = [run.predicted / run.step_size**2 / model.global_smoothness for run in runs]
+        if len(runs) < 2 or min(size) < 1e-12 * model.loss(model.x0[None])[0]:
+            left_out[name] = "the data has too few features, or too little noise at the optimum"
+        else:
+            planned[name] = runs
+    return planned, left_out
+
+
+def _ladder(low: int, high: int, count: int) -> list[int]:
+    return sorted({round(size) for size in np.geomspace(low, high, count)})
+
+
+def _runs(law: Law, table: Table, optimum: Array) -> Iterator[LawRun]:
+    model_of = cache(lambda workers: objective_of(table.divided(workers)))
+    ranks, d = table.ranks, optimum.size
+
+    def run(
+        variant: str, workers: int, steps: int, copies: int, settled: int | None, **values: Any
+    ) -> LawRun:
+        model: Any = model_of(workers)
+        gam = CURVATURE / (steps * (model.smoothness + model.row_smoothness / model.batch))
+        if settled is None:
+            gam = FLOOR_STEP * common_step(model, optimum)
+        values |= constants(law, model, optimum, values.get("w"))
+        x, predicted = law.at(gam=gam, T=steps, **values)
+        return LawRun(variant, workers, steps, copies, gam, settled, optimum, x, predicted)
+
+    tree = "allreduce:tree / identity / whole"
+    if law is SPEEDUP:
+        for n in _ladder(2, ranks, 5):
+            yield run(f"bsp / {tree}", n, 64, 512, None)
+    elif law is PERIOD:
+        for period in (4, 8, 16, 32):
+            copies = max(32, 512 // ranks)
+            yield run(f"local:{period} / {tree}", ranks, max(16, 2 * period), copies, 0, H=period)
+    elif law is SPECTRAL_GAP:
+        for n in _ladder(4, min(ranks, MAX_RING), 4):
+            w = mixing.matrix("ring", n)
+            settled = ceil(5 / (1 - mixing.measured_lam(w)))
+            yield run("bsp / gossip:ring / identity / whole", n, settled + 48, 128, settled, w=w)
+    elif law is DELAY:
+        for tau in (1, 2, 4, 8):
+            yield run(f"ssp:{tau} / {tree}", ranks, 4 + 6 * tau, 256, tau, tau=tau)
+    else:
+        for kept in sorted({ceil(d / 2**k) for k in range(2, 6)} - {d}, reverse=True):
+            variant = f"bsp / allreduce / ef+topk:{(kept - 0.5) / d!r} / layerwise"
+            yield run(variant, min(ranks, MAX_TOP_K), 192, 8, 96, delta=kept / d)
+
+
+@np.errstate(all="ignore")
+def judge_law(
+    table: Table, name: str, runs: Sequence[LawRun], samples: Sequence[Array]
+) -> LawRecord:
+    """Compare the exponent and the values that `runs` measured with those of the law."""
+    # P is proportional to gam^2, which differs between the runs.
+    unit = np.array([1 if run.settled is None else run.step_size**2 for run in runs])
+    law, values = LAWS[name], np.transpose(samples) / unit
+    x, formula = np.array([run.x for run in runs]), [run.predicted for run in runs] / unit
+    exponent, fit = law.exponent(x, formula), Estimate(nan, nan, nan)
+    ratios = [mean(column) for column in (values / formula).T]
+    if np.isfinite(values).all() and (values.mean(axis=0) > 0).all():
+        fit = slope(x, values, coverage=COVERAGE)
+    verdict, reason = _verdict(law, exponent, fit, ratios)
+    kind, label = ("bound", "bound") if law.one_sided else ("theory", "law")
+    lines = mean_line("MPI runs", x, values), line(label, x, formula, kind)
+    quantity = law.quantity if runs[0].settled is None else f"{law.quantity} / gam^2"
+    return LawRecord(
+        name,
+        verdict,
+        exponent,
+        fit.value,
+        fit.low,
+        fit.high,
+        "<=" if law.one_sided else "=",
+        [ratio.value for ratio in ratios],
+        reason,
+        table.name,
+        f"{law.quantity} {'<=' if law.one_sided else '='} {law.value}",
+        law.theorem,
+        str(law.term),
+        [Series(name, str(law.variable), quantity, lines, log_x=True, log_y=True)],
+    )
+
+
+def _verdict(
+    law: Law, exponent: float, fit: Estimate, ratios: Sequence[Estimate]
+) -> tuple[str, str]:
+    def misses(estimate: Estimate, target: float, tolerance: float) -> bool:
+        too_low = not law.one_sided and estimate.high < target - tolerance
+        return too_low or not estimate.low <= target + tolerance
+
+    if np.isnan(fit.value):
+        return "FAILS", f"{law.quantity} is zero or not finite"
+    if misses(fit, exponent, EXPONENT_TOLERANCE):
+        return "FAILS", f"the exponent is off by more than {EXPONENT_TOLERANCE}"
+    if any(misses(ratio, 1, VALUE_TOLERANCE) for ratio in ratios):
+        return "FAILS", f"a value is off by more than {VALUE_TOLERANCE:.0%}"
+    widest = max(ratio.high - ratio.value for ratio in ratios)
+    if not law.one_sided and widest > VALUE_TOLERANCE:
+        return "UNDECIDED", f"the runs vary too much to tell: a value is known to {widest:.0%}"
+    return "HOLDS", ""

@@ -1,0 +1,195 @@
+"""The predicted curve: right for every row, and on its own enough to reject a wrong algorithm."""
+
+from dataclasses import replace
+from functools import cache
+
+import numpy as np
+import pytest
+
+from bench.commands.run.curves.adapters import order_of
+from bench.commands.run.curves.checks import Status
+from bench.commands.run.curves.convergence import check_prediction
+from bench.commands.run.curves.planning import baseline, plan_row, table_step_size
+from bench.commands.run.curves.study import Sampler, Study, add_prediction, study
+from bench.commands.run.curves.tables import LINEAR, default_entries
+from bench.harness.runner import simulate_job
+from bench.harness.variants import parse_entry
+from tests.bench.tables import table_of
+from theory.curves.algorithm import Channel
+from theory.curves.draws import Draws
+from theory.curves.objective import LinearModel
+from theory.curves.prediction import expected_loss, obstacle, sampled_loss
+from theory.curves.recursion import iterate
+
+TRUE_GRADIENT = LinearModel.stochastic
+
+
+def sampler_of(table, text):
+    plan = plan_row(table, parse_entry(text), None)[0]
+    if not plan.algorithm.asynchronous:
+        return Sampler(table, plan)
+    job = table.job(plan.entry, plan.step)
+    order = order_of(plan.algorithm, simulate_job(job).event_log, job.run.clocks)
+    return Sampler(table, plan, order)
+
+
+@cache
+def default_row(name):
+    sampler = sampler_of(table_of(ranks=32, steps=128), name)
+    prediction = sampler.predict(sampler.plan.step)[0]
+    return sampler, dict(zip(sampler.points, prediction, strict=True))
+
+
+def weighted(weights):
+    return lambda self, x, i, *rest: TRUE_GRADIENT(self, x, i, *rest) * weights[i, None, None]
+
+
+def only(workers):
+    chosen = np.isin(np.arange(32), workers)
+    return weighted(chosen / chosen.mean())
+
+
+def noisier(self, x, *rest):
+    mean = self.local(x)[0]
+    return mean + 32**0.5 * (TRUE_GRADIENT(self, x, *rest) - mean)
+
+
+def noiseless(self, x, *_):
+    return self.gradient(x[:, 0])[:, None] + 0 * x  # all runs are equal
+
+
+def frozen(self, *arguments):
+    return TRUE_GRADIENT(self, *arguments) * (np.arange(self.d) >= 10)
+
+
+TOP_K, ALONE = {"ratio": 0.1}, {"matrices": (np.eye(32),)}
+ALTERED = {  # the row, and another gradient function or other fields of its algorithm
+    "gradient descent": ("local-4", noiseless),
+    "even workers": ("local-4", only(range(0, 32, 2))),
+    "first half": ("local-4", only(range(16))),
+    "4 of 32": ("local-4", only(range(4, 32, 8))),
+    "last ignored": ("local-4", only(range(31))),
+    "step halved": ("local-4", weighted(np.full(32, 0.5))),
+    "step times 4": ("local-4", weighted(np.full(32, 4.0))),
+    "variance times 32": ("local-4", noisier),
+    "10 of 31 frozen": ("local-4", frozen),
+    "H = 1": ("local-4", {"period": 1}),
+    "H = 32": ("local-4", {"period": 32}),
+    "H = 128": ("local-4", {"period": 128}),
+    "delay 16": ("pipe-1", {"staleness": 16}),
+    "ring never mixes": ("gossip-ring", ALONE),
+    "local gossip never mixes": ("local-4-gossip", ALONE),
+    "top-k without feedback": ("ps-2-ef-top-k", {"up": Channel("topk", TOP_K)}),
+    "leaky feedback": ("ps-2-ef-top-k", {"up": Channel("topk", TOP_K, "ef", {"decay": 0.9})}),
+    "sign without feedback": ("ps-2-ef-sign", {"up": Channel("sign")}),
+    "bsp, even workers": ("bsp", only(range(0, 32, 2))),
+    "bsp, variance times 32": ("bsp", noisier),
+    "H = 8": ("local-4", {"period": 8}),
+    "no delay": ("pipe-1", {"staleness": 0}),
+    "no compression": ("rand-k", {"up": Channel()}),
+    "half the elastic force": ("easgd-4", {"options": {"servers": 2, "beta": 0.45}}),
+    "gradients overflow": ("bsp", weighted(np.full(32, 1e200))),
+}
+
+
+def judge(monkeypatch, right, prediction, change):
+    """Return the check of an altered recursion against the unaltered row's prediction."""
+    plan, period = right.plan, right.plan.algorithm.period
+    monkeypatch.setattr(f"{Study.__module__}.MAX_RUNS", 128)  # fewer runs only reject less
+    if callable(change):
+        monkeypatch.setattr(LinearModel, "stochastic", change)
+    else:
+        plan = replace(plan, algorithm=replace(plan.algorithm, **change))
+    altered, theory = (Sampler(right.table, one, right.order) for one in (plan, right.plan))
+    theory.points = [t for t in right.points if t * period % plan.algorithm.period == 0]
+    altered.points = [t * period // plan.algorithm.period for t in theory.points]
+    theory.predict = lambda step: (np.array([prediction[t] for t in theory.points]), "")
+    with np.errstate(all="ignore"):
+        result = Study(plan.step, None, altered.ensemble(plan.step), 0, None, None)
+        add_prediction(result, theory)
+    return check_prediction(result)
+
+
+@pytest.mark.parametrize("case", ALTERED)
+def test_theory_alone_rejects_an_altered_recursion(monkeypatch, case):
+    name, change = ALTERED[case]
+    assert judge(monkeypatch, *default_row(name), {}).status is Status.PASSED
+    assert judge(monkeypatch, *default_row(name), change).status is Status.FAILED
+
+
+UNCOMPRESSED = [one.name for one in default_entries(True, False) if not one.compressed]
+OTHERS = [
+    "post-local-4",
+    "eager-3",
+    "async-gossip",
+    "ssp:2,period=4 / ps / identity / layerwise",
+    "bsp / gossip:ring,order=cta / identity / whole",
+    "bsp / allreduce / ef+topk:0.5 / whole",
+    "ssp:2 / allreduce / sign / whole",
+]
+
+
+@pytest.mark.parametrize("text", [*UNCOMPRESSED, *OTHERS])
+def test_without_noise_prediction_and_particles_equal_the_recursion(text):
+    sampler = sampler_of(table_of("logistic", 6), text)
+    full, algorithm = sampler.objective, sampler.plan.algorithm.with_step(sampler.plan.step)
+    rows = [shard[0] for shard in full.shards]  # one row for each worker
+    data = full.features[rows], full.targets[rows, 0], np.arange(full.n)[:, None]
+    model = LinearModel("logistic", *data, 1, full.ridge, full.x0 + np.linspace(0, 1, full.d))
+    problem = model, sampler.points, sampler.order
+    exact = model.loss(iterate(algorithm, model, Draws(1, 0), *problem[1:]).model[:, 0])
+    assert not obstacle(algorithm, model, sampler.order)
+    assert sampled_loss(algorithm, *problem, 1)[0] == pytest.approx(exact, rel=1e-9)
+    if algorithm.up.lossless:
+        assert expected_loss(algorithm, *problem) == pytest.approx(exact, rel=1e-9)
+    assert expected_loss(algorithm.with_step(0.1), *problem) != pytest.approx(exact, rel=1e-2)
+
+
+@pytest.mark.parametrize("text", LINEAR.split())
+@pytest.mark.parametrize("loss", ["least_squares", "softmax"])
+@pytest.mark.sampled
+def test_every_row_is_predicted_for_every_loss(loss, text):
+    sampler = sampler_of(table_of(loss, 6), text)
+    result = Study(0.05, None, sampler.ensemble(0.05), 0, None, None)
+    add_prediction(result, sampler)
+    check = check_prediction(result)
+    gaussian = check.status is Status.PASSED
+    assert gaussian or ("top-k" in text and "trustworthy" in check.detail), check
+
+
+@pytest.mark.parametrize(("data", "text"), [("skewed", "ps-2-top-k"), ("rare", "top-k")])
+def test_far_from_gaussian_a_right_row_is_not_judged_and_a_wrong_one_fails(monkeypatch, data, text):
+    sampler = sampler_of(table_of(data, 5, steps=128), text)
+    prediction = dict(zip(sampler.points, sampler.predict(sampler.plan.step)[0], strict=True))
+    right = judge(monkeypatch, sampler, prediction, {})
+    assert (right.status, right.value > 0.2) == (Status.NOT_APPLICABLE, True)
+    assert "trustworthy" in right.detail
+    assert judge(monkeypatch, sampler, prediction, {"up": Channel()}).status is Status.FAILED
+
+
+def test_one_huge_run_does_not_widen_the_band_enough_to_pass():
+    sampler, prediction = default_row("bsp")
+    gaps = sampler.gaps([0.3] * 64) * 2
+    gaps[0] *= 1e6
+    result = Study(0.3, None, gaps, 0, None, None)
+    add_prediction(result, sampler)
+    assert not result.outside(gaps).any()
+    assert check_prediction(result).status is Status.FAILED
+
+
+def test_the_step_size_is_one_over_l_unless_the_data_needs_less():
+    def relative(name, *texts):
+        table = table_of(name, 5)
+        step = table_step_size(table, map(parse_entry, texts))
+        return step * table.objective().global_smoothness
+
+    assert 0.9 < relative("logistic", "bsp", "rand-k") <= 1
+    assert relative("skewed", "bsp", "rand-k") < 0.5 * relative("skewed", "bsp") < 0.1
+    assert relative("rare", "bsp") < 0.9
+
+
+def test_the_baseline_is_the_row_of_bsp():
+    table = table_of("logistic")
+    row, bsp = study(table, plan_row(table, parse_entry("bsp"), None)[0]), baseline(table, None)
+    assert (bsp.gap, bsp.predicted_gap) == (row.gaps.mean(axis=0)[-1], row.prediction[-1])
+    assert (bsp.target.value, bsp.target.meaning) == (row.gaps.mean(axis=0)[8], "bsp after 8 steps")

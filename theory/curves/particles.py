@@ -1,0 +1,60 @@
+"""The prediction's own error: the same assignments on samples, without assuming a Gaussian.
+
+Every mean (k, d) becomes S samples (k, S, d), and every covariance is zero. Where these samples
+disagree with the prediction, the approximation is at fault and not the algorithm under test.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from theory.curves.algorithm import Algorithm, Array
+from theory.curves.gaussian import Affine, Linearization
+from theory.curves.moments import Moments, Term
+from theory.curves.objective import LinearModel
+
+ZERO = np.zeros((1, 1, 1))
+
+
+class Particles(Moments):
+    """S samples of every vector."""
+
+    def __init__(self, d: int, samples: int) -> None:
+        super().__init__(d)
+        self._mean = np.zeros((0, samples, d))
+
+    def _grow(self, count: int) -> None:
+        self._mean = np.pad(self._mean, ((0, count), (0, 0), (0, 0)))
+
+    def marginal(self, variable: slice) -> tuple[Array, Array]:
+        """Return the samples (k, S, d) of a variable, and no covariance."""
+        return self._mean[variable].copy(), ZERO
+
+    def assign(self, target: slice, *terms: Term, span: slice = slice(None)) -> None:
+        """Set the entries `span` of `target` to the sum of `terms`."""
+        self._assign_mean(target, terms, span)
+
+
+class Sampling(Linearization):
+    """Gradients, compression and the loss of each sample, with new batches and draws."""
+
+    def __init__(self, algorithm: Algorithm, model: LinearModel, seed: int) -> None:
+        self.algorithm, self.model, self.rng = algorithm, model, np.random.default_rng(seed)
+
+    def loss(self, m: Array, c: Array) -> Array:
+        """Return f (S,)."""
+        return self.model.loss(m[0])
+
+    def gradient(self, m: Array, c: Array, workers: slice, batches: int = 1) -> Affine:
+        """Return the stochastic gradients of `workers`, each averaged over `batches`."""
+        model, sizes = self.model, self.model.sizes[workers, None, None]
+        drawn = self.rng.integers(sizes, size=(len(sizes), m.shape[1], batches * model.batch))
+        rows = np.take_along_axis(model.rows[workers, None], drawn, axis=2)
+        a, x = model.features[rows], m.reshape(*m.shape[:2], -1, model.outputs)
+        total = (a.mT @ model.dphi(a @ x, model.targets[rows])).reshape(*rows.shape[:2], -1)
+        weights = model.weights[workers, None, None] / rows.shape[2]
+        return Affine(weights * total + model.ridge * m, ZERO, ZERO)
+
+    def compression(self, m: Array, c: Array) -> Affine:
+        """Return the compressed samples."""
+        return Affine(self._compress(m)[0], ZERO, ZERO)
