@@ -34,7 +34,7 @@ def counts(traffic):
     """Return the messages and bytes sent and received, for each peer with traffic."""
     return {
         way: {peer: (c.messages, c.bytes) for peer, c in by_peer.items() if c.messages}
-        for way, by_peer in (("sent", traffic.to), ("received", traffic.heard))
+        for way, by_peer in (("sent", traffic.sent_to), ("received", traffic.received_from))
     }
 
 

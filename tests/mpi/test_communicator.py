@@ -46,7 +46,11 @@ def test_every_dtype_is_transferred_and_counted(comm, run, dtype, size):
     assert nbytes == size * dtype.itemsize
     assert np.array_equal(y[:size], numbers(before, size, dtype))
     assert not y[size:].any()
-    for count in (comm.traffic.to[after], comm.traffic.heard[before], comm.traffic.sent):
+    for count in (
+        comm.traffic.sent_to[after],
+        comm.traffic.received_from[before],
+        comm.traffic.sent,
+    ):
         assert (count.messages, count.bytes) == (1, nbytes)
     comm.reconcile()
 

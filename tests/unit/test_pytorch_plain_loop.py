@@ -188,7 +188,7 @@ CASES = {
     "weight norm hook": lambda: net(nn.utils.weight_norm(linear())),
     "orthogonal": lambda: net(parametrizations.orthogonal(linear())),
     "pruned": lambda: net(prune.l1_unstructured(linear(), "weight", 0.5)),
-    "scripted": lambda: torch.jit.replay_order(net(nn.BatchNorm1d(8), nn.Dropout())),
+    "scripted": lambda: torch.jit.script(net(nn.BatchNorm1d(8), nn.Dropout())),
     "traced": lambda: torch.jit.trace(net(), INPUTS),
     "fx": lambda: torch.fx.symbolic_trace(net(nn.BatchNorm1d(8))),
     "compiled": lambda: torch.compile(net(nn.BatchNorm1d(8)), backend="eager"),

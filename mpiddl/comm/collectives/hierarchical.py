@@ -42,4 +42,4 @@ def allreduce(comm: Communicator, x: Array, tag: int = 0, group: int = 0) -> Tas
     between = among(comm, range(local_rank, comm.size, group))
     mine = yield from ring.reduce_scatter(inside, x, tag)
     yield from halving_doubling.allreduce(between, mine, tag)
-    yield from ring.share(inside, x, tag)
+    yield from ring.allgather_blocks(inside, x, tag)

@@ -2,7 +2,7 @@
 
 Idea    Split the vector into n blocks. In n-1 steps each block circles the ring while every rank
         adds its part (`reduce_scatter`), leaving rank i with the sum of block i+1. Another n-1
-        steps all-gather the summed blocks (`share`).
+        steps all-gather the summed blocks (`allgather_blocks`).
 Cost    All-reduce: 2 n (n-1) messages, 2 (n-1) m bytes in total; time
             2 (n-1)(al + be c w) + (n-1) ga c w,   c = ceil(b/n):
         the critical path is the longest block, with 2 (n-1) hops and n-1 additions. The algorithm
@@ -26,7 +26,7 @@ from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.collectives.blocks import blocks, require_rows
 from mpiddl.comm.engine import Task
 
-__all__ = ["allgather", "allreduce", "reduce_scatter", "share"]
+__all__ = ["allgather", "allreduce", "reduce_scatter", "allgather_blocks"]
 
 
 @allreduces.register("ring")
@@ -34,7 +34,7 @@ def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place."""
     require_target(x)
     yield from reduce_scatter(comm, x, tag)
-    yield from share(comm, x, tag)
+    yield from allgather_blocks(comm, x, tag)
 
 
 def reduce_scatter(comm: Communicator, x: Array, tag: int = 0) -> Task[Array]:
@@ -53,7 +53,7 @@ def reduce_scatter(comm: Communicator, x: Array, tag: int = 0) -> Task[Array]:
     return parts[rank + 1 - n]
 
 
-def share(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
+def allgather_blocks(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """All-gather the blocks of x (b,) produced by `reduce_scatter`, in place."""
     n, rank = comm.size, comm.rank
     right, left = (rank + 1) % n, (rank - 1) % n

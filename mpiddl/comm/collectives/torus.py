@@ -37,4 +37,4 @@ def allreduce(comm: Communicator, x: Array, tag: int = 0, group: int = 0) -> Tas
     across = among(comm, range(column, comm.size, group))
     mine = yield from ring.reduce_scatter(along, x, tag)
     yield from ring.allreduce(across, mine, tag)
-    yield from ring.share(along, x, tag)
+    yield from ring.allgather_blocks(along, x, tag)
