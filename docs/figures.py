@@ -3,59 +3,53 @@
 from __future__ import annotations
 
 import argparse
-import json
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 from matplotlib.figure import Figure
-from matplotlib.ticker import EngFormatter, LogLocator
+from matplotlib.ticker import EngFormatter
 
 import mpiddl
+from bench.html.curves import FAMILIES, X_AXES, Trace, read_traces
+from bench.html.results import read
 
 PROBLEM = "breast_cancer"
-COLUMNS = 3
-PICTURES = {
-    "curves": ("bsp", "local-16", "pipe-1", "gossip-ring", "ps-2-qsgd", "rand-k"),
+LESSONS = {
     "synchronous-sgd": ("bsp", "ps-2"),
     "local-sgd": ("bsp", "local-4", "local-16"),
-    "staleness": ("pipe-1", "ssp-3", "asp"),
+    "staleness": ("bsp", "pipe-1", "ssp-3", "asp"),
     "gossip": ("bsp", "gossip-ring", "sgp"),
     "unbiased-compression": ("ps-2", "ps-2-qsgd", "rand-k"),
     "error-feedback": ("ps-2", "ps-2-top-k", "ps-2-ef-top-k"),
 }
 CHANNELS = ("fp16", "int8", "qsgd:4", "ef+sign", "ef+topk:0.01")
 RANKS, ENTRIES = (2, 4, 8, 16, 32), 10**5
-STYLES: dict[str, dict[str, Any]] = {
-    "measured": {"color": "#5aa9f0", "linewidth": 2.5},
-    "theory": {"color": "black", "linestyle": "--", "linewidth": 1.2},
-    "reference": {"color": "#9a2a00", "linestyle": ":", "linewidth": 1.8},
-}
+COLOURS = ("#1b1f24", "#0a6ebd", "#c06a00", "#00875f", "#a3478f", "#c8321e", "#0f9fb3")
+UNITS = {"plain": "", "bytes": "B", "seconds": "s"}
 
 
-def loss_plots(folder: Path) -> dict[str, Any]:
-    """Return the loss plot of each row of PROBLEM, by the row's name."""
-    rows = json.loads((folder / "plots.json").read_text("utf-8"))
-    return {row["name"]: row["series"][0] for row in rows if row["problem"] == PROBLEM}
-
-
-def draw(plots: dict[str, Any]) -> Figure:
-    """Return a figure with one panel per plot, on common axes."""
-    rows = -(-len(plots) // COLUMNS)
-    figure = Figure(figsize=(9, 0.5 + 2.3 * rows), layout="constrained")
-    panels = figure.subplots(rows, len(plots) // rows, sharex=True, sharey=True, squeeze=False)
-    for axes, (name, plot) in zip(panels.flat, plots.items(), strict=True):
-        for line in plot["lines"]:
-            axes.plot(line["x"], line["y"], label=line["label"], **STYLES[line["kind"]])
-            if line["low"]:
-                axes.fill_between(line["x"], line["low"], line["high"], color="0.8", linewidth=0)
-        axes.set(title=name, xlabel=plot["x_label"], ylabel=plot["y_label"], yscale="log")
-        axes.yaxis.set_major_locator(LogLocator(subs=(1, 2, 3, 5)))
-        axes.yaxis.set_major_formatter("{x:g}")
-        axes.minorticks_off()
-        axes.spines[["top", "right"]].set_visible(False)
-        axes.grid(color="0.92")
-        axes.legend(frameon=False, fontsize=8)
-        axes.label_outer()
+def draw(groups: Mapping[str, Sequence[Trace]]) -> Figure:
+    """Return the report's comparison: for each group, the gap against steps, bytes and time."""
+    figure = Figure(figsize=(10, 0.6 + 2.1 * len(groups)), layout="constrained")
+    rows = figure.subplots(len(groups), len(X_AXES), sharex="col", sharey=True, squeeze=False)
+    for panels, (title, traces) in zip(rows, groups.items(), strict=True):
+        for axes, (column, label, unit) in zip(panels, X_AXES, strict=True):
+            for trace, colour in zip(traces, COLOURS, strict=False):
+                x = trace.x[column]
+                if trace.predicted is not None:
+                    axes.plot(x, trace.predicted, color=colour, linewidth=5, alpha=0.22)
+                axes.plot(x, trace.y, color=colour, linewidth=1.2, label=trace.row.name, zorder=3)
+            axes.set(xlabel=label, ylabel="f - f*", yscale="log")
+            if column != "step":
+                axes.set_xscale("log", nonpositive="mask")
+            axes.xaxis.set_major_formatter(EngFormatter(UNITS[unit]))
+            axes.yaxis.set_major_formatter("{x:g}")
+            axes.minorticks_off()
+            axes.spines[["top", "right"]].set_visible(False)
+            axes.grid(color="0.92")
+            axes.label_outer()
+        panels[0].set_title(title, loc="left", fontsize=10, fontweight="bold")
+        panels[-1].legend(loc="center left", bbox_to_anchor=(1, 0.5), frameon=False, fontsize=8)
     return figure
 
 
@@ -90,7 +84,7 @@ def draw_bytes() -> Figure:
 
 
 def main() -> None:
-    """Write one PNG file per entry of PICTURES, and bytes-per-rank.png."""
+    """Write one PNG file per lesson, curves.png and bytes-per-rank.png."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path, metavar="RESULT_FOLDER")
     images = Path(__file__).with_name("images")
@@ -98,14 +92,20 @@ def main() -> None:
     options = parser.parse_args()
     remedy = "pass the result folder of mpirun -np 32 python -m mpiddl.bench"
     try:
-        plots = loss_plots(options.folder)
-    except (OSError, ValueError) as error:
-        parser.error(f"cannot read plots.json ({error}): {remedy}")
-    if missing := {name for names in PICTURES.values() for name in names} - plots.keys():
+        traces = {trace.row.name: trace for trace in read_traces(read(options.folder), PROBLEM)}
+    except mpiddl.ConfigurationError as error:
+        parser.error(f"{error}; {remedy}")
+    if missing := {name for names in LESSONS.values() for name in names} - traces.keys():
         parser.error(f"no {PROBLEM} rows for {', '.join(sorted(missing))}: {remedy}")
+    pictures = {name: {"": [traces[one] for one in rows]} for name, rows in LESSONS.items()}
+    bsp = traces.pop("bsp")
+    pictures["curves"] = {
+        family: [bsp, *(trace for trace in traces.values() if trace.family == family)]
+        for family in FAMILIES
+    }
     options.out.mkdir(parents=True, exist_ok=True)
-    for picture, names in PICTURES.items():
-        draw({name: plots[name] for name in names}).savefig(options.out / f"{picture}.png", dpi=120)
+    for name, groups in pictures.items():
+        draw(groups).savefig(options.out / f"{name}.png", dpi=110)
     draw_bytes().savefig(options.out / "bytes-per-rank.png", dpi=120)
 
 

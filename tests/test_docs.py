@@ -10,9 +10,9 @@ import runpy
 import shlex
 import sys
 from collections.abc import Iterator
-from dataclasses import asdict
 from itertools import pairwise
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import sympy
@@ -33,7 +33,6 @@ from bench.commands.survey.methods import METHODS
 from bench.commands.survey.table import calibration_table, find_mislabelled
 from bench.harness.variants import parse_entry
 from bench.output.numbers import short
-from bench.output.series import Series, line
 from mpiddl.compression import compressors
 from mpiddl.problems import problems
 from mpiddl.recipes import recipes
@@ -238,21 +237,20 @@ def test_the_theory_page_lists_every_theorem_with_its_file():
 
 def test_figures_draws_rows_of_the_default_run(tmp_path, monkeypatch, capsys):
     figures = runpy.run_path(str(ROOT / "docs/figures.py"))
-    pictures = figures["PICTURES"]
-    others = "bytes-per-rank", "sweep-workers", "sweep-step-sizes"
+    pictures = figures["LESSONS"]
+    others = "curves", "bytes-per-rank", "sweep-workers", "sweep-step-sizes"
     assert {*pictures, *others} == {path.stem for path in ROOT.glob("docs/images/*")}
     assert {name for rows in pictures.values() for name in rows} <= set(LINEAR.split())
 
-    series = asdict(Series("loss", "step", "gap", (line("MPI run", [0, 1], [1, 0.5]),)))
-    rows = [{"problem": "breast_cancer", "name": "bsp", "series": [series]}]
-    (tmp_path / "plots.json").write_text(json.dumps(rows))
-    (axes,) = figures["draw"](figures["loss_plots"](tmp_path)).axes
-    assert list(axes.lines[0].get_ydata()) == [1, 0.5]
+    x = dict.fromkeys(("step", "bytes", "seconds"), (1, 2))
+    trace = figures["Trace"](SimpleNamespace(name="bsp"), x, [1, 0.5], predicted=[1, 0.4])
+    for axes in figures["draw"]({"": [trace]}).axes:
+        assert [list(line.get_ydata()) for line in axes.lines] == [[1, 0.4], [1, 0.5]]
 
     monkeypatch.setattr(sys, "argv", ["figures.py", str(tmp_path), "--out", str(tmp_path)])
     with pytest.raises(SystemExit):
         figures["main"]()
-    assert "no breast_cancer rows for asp" in capsys.readouterr().err
+    assert "pass the result folder" in capsys.readouterr().err
 
 
 @needs_mpirun

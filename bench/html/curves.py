@@ -67,8 +67,7 @@ def gap_name(bench: Bench, problem: str) -> str:
 
 def curves(bench: Bench, problem: str) -> Markup:
     """Return the plots of `problem`."""
-    f_star = bench.facts(problem).f_star
-    traces = list(_traces(bench, problem, f_star))
+    traces = list(read_traces(bench, problem))
     if not traces:
         return element("p", "No curves were written for this problem.", class_="note")
     y_label = gap_name(bench, problem)
@@ -85,7 +84,7 @@ def curves(bench: Bench, problem: str) -> Markup:
     )
 
 
-def _traces(bench: Bench, problem: str, f_star: float | None) -> Iterator[Trace]:
+def read_traces(bench: Bench, problem: str) -> Iterator[Trace]:
     """Yield the mean curve of every row, with the simulator's bytes and times if there are any."""
     records: defaultdict[tuple[str, str], list[CurveRecord]] = defaultdict(list)
     for record in bench.curves:
@@ -95,7 +94,7 @@ def _traces(bench: Bench, problem: str, f_star: float | None) -> Iterator[Trace]
     for row in bench.rows:
         runs = records[row.name, "simulator"] or records[row.name, "mpi"]
         if row.problem == problem and runs:
-            trace = _trace(row, runs, f_star or 0.0)
+            trace = _trace(row, runs, bench.facts(problem).f_star or 0.0)
             lines = [line for series in plots.get(row.name, [])[:1] for line in series.lines]
             y = {one.kind: np.array(one.y, float) for one in lines if len(one.y) == len(trace.y)}
             # The reference runs do not describe a library that fails.

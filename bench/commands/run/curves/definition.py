@@ -52,7 +52,6 @@ def check_definitions(*compressors: Any) -> Check:
 def check_lossless(compressor: Any) -> Check:
     """Check a bitwise round trip: float32 rounding can stay within the reference's tolerance."""
     v = np.random.default_rng(0).standard_normal(SIDE**2)
-    # opened: one rank's compressor state; speakers: the number of senders
     sender, receiver = (
         open_compressor(compressor, v, Key(0, rank, 0, senders=2)) for rank in (0, 1)
     )

@@ -1,9 +1,6 @@
 """Check an MPI run against the reference recursion, the rules of its log, and the simulator.
 
-The recursion is the algorithm's independent NumPy implementation in `theory.curves`. It uses the
-run's random numbers, and the arrival order in the run's event log (`services`). An `Outcome` has
-the MPI curve in `real` and the simulated one in `curve`. An algorithm's `up` is the compression of
-the workers' messages, and `down` that of a server's replies.
+The recursion uses the run's random numbers, and the arrival order in its event log.
 """
 
 from __future__ import annotations

@@ -138,7 +138,7 @@ class Printer:
         """Explain the columns and footnotes."""
         lines = [
             "gap          f - f*, the mean of many runs of the variant's NumPy recursion",
-            "curve error  largest difference of predicted and measured gaps; limit 5 %, top-k 15 %",
+            "curve error  of the predicted gaps, at most; limit 5 % (top-k 15 %) + sampling error",
             "P            mean squared distance of the workers' models from the path of their mean",
             "             gradient; 1 - lam is a ring's spectral gap, and delta top-k's density",
         ] * any(row.table.linear for row in rows)

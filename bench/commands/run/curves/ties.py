@@ -21,8 +21,7 @@ from mpiddl.train import Run
 __all__ = ["compressor_inputs"]
 
 # (bucket, link, sender) -> the vectors compressed, in order. A link numbers the message streams of
-# a bucket, such as those to different servers. `Key` calls the link `shard` and the sender
-# `speaker`.
+# a bucket, such as those to different servers.
 Inputs: TypeAlias = dict[tuple[int, int, int], list[Array]]
 
 

@@ -1,9 +1,4 @@
-"""Describe a run's variant as the plain data that the reference recursions take.
-
-A recursion is an algorithm's independent NumPy implementation in `theory.curves`. A channel is a
-compressor with its memory, such as error feedback: `up` for the workers' messages, `down` for a
-server's replies. `variant.optimizers` holds the inner (local) and the outer optimizer.
-"""
+"""Describe a run's variant as the plain data that the reference recursions take."""
 
 from __future__ import annotations
 
