@@ -121,7 +121,7 @@ def formula(text: str, budget: Budget) -> Evaluated | None:
     if "gather=" in name:
         payload = int(PAYLOAD["topk"](b, ITEMSIZE, DENSITY))
         return at(ALLGATHER[name.removeprefix("gather=")], payload)
-    if architecture.served:
+    if architecture.has_servers:
         return at(parameter_server(architecture.servers or None), b, ITEMSIZE)
     return at(ALLREDUCE[name], b, ITEMSIZE) if name in ALLREDUCE else None
 

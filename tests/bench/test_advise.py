@@ -169,7 +169,7 @@ def test_every_printed_variant_is_accepted_by_the_bench(options):
     assert len(lines) > 10
     assert {one.method.short_name for one in advice(**options).shown} <= set(lines)
     for line in lines:
-        variant = parse_entry(line).plain
+        variant = parse_entry(line).parsed
         variant.check(problem("iso", 8, 0), 8 + variant.architecture.servers)
 
 

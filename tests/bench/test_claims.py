@@ -191,7 +191,7 @@ CONTROLS = {
     "averages arrive without delay": StalenessPrice(run=(0, 0, 0, 0, 0)),
     "s = 8 runs, s = 0 is claimed": StalenessPrice((8,), (0,)),
     "s = 2 runs, s = 4 is claimed": StalenessPrice((2,), (4,)),
-    "asp and bsp are swapped": TimeToTarget(TimeToTarget().lines[::-1]),
+    "asp and bsp are swapped": TimeToTarget(TimeToTarget().variants[::-1]),
     "D-PSGD is claimed to converge": Heterogeneity(converge=("gossip:ring", "tracking:ring")),
     "D2 is claimed to stall": Heterogeneity(stalls="d2:ring"),
     "the prediction ignores outer momentum": OuterMomentum(claimed=0.0),
@@ -226,7 +226,7 @@ def test_all_ef_compressors_reach_a_lower_loss_at_equal_bytes(judged):
 @pytest.mark.parametrize("name", ["speedup_of_cells", "time_to_target_gossip"])
 def test_gossip_that_does_not_mix_fails(simulated, monkeypatch, name):
     monkeypatch.setattr(speedup_of_cells, "QUICK_SIZES", (5, 10))
-    monkeypatch.setattr(Mixer, "end", lambda self, line, model: model.copy())
+    monkeypatch.setattr(Mixer, "combine", lambda self, state, model: model.copy())
     verdict = claims[name].judge(simulated(claims[name].jobs(BUDGET)), BUDGET)
     assert verdict.outcome is Decision.FAILS, verdict
     assert (verdict.predicted, verdict.measured) == pytest.approx((0.5, 1), rel=0.1)

@@ -203,7 +203,7 @@ def test_the_cheaper_form_is_priced_against_float32(rows):
 
 
 def test_compressors_that_save_no_time_are_reported(rows):
-    lines = [*advice([replace(row, price=replace(row.cost, sharded={})) for row in rows])]
+    lines = [*advice([replace(row, cost=replace(row.cost, sharded={})) for row in rows])]
     assert any(line.startswith("1,024 ranks, any network") and "sign" in line for line in lines)
     assert not any("identity" in line for line in lines)
 

@@ -49,5 +49,5 @@ def test_a_compressor_without_a_formula_is_not_judged():
 def test_a_faulty_compressor_fails_its_row(simulated, monkeypatch, text):
     run = Run(Variant.parse(f"bsp / {text} / whole / sgd:0.1"), problem("het", 2, 0), 2)
     assert check_run(simulated([Job(0, run)])[0])["definition"].status is Status.PASSED
-    monkeypatch.setattr(Key, "private", Key.shared)
+    monkeypatch.setattr(Key, "sender_rng", Key.shared_rng)
     assert check_run(simulated([Job(0, run)])[0])["definition"].status is Status.FAILED

@@ -29,7 +29,7 @@ def test_advised_methods_parse_back(seed):
     rng = random.Random(seed)
     options = Options("advise", model="vgg16", nodes=rng.randint(2, 64))
     for method in methods(setting_of(options, read(rng.choice([*bundled_clusters().values()])))):
-        full, short = parse_entry(method.text).plain, parse_entry(method.short_name).plain
+        full, short = parse_entry(method.text).parsed, parse_entry(method.short_name).parsed
         architecture = full.architecture
         if method.kind == "allreduce":  # the short name leaves out the collective and the schedule
             architecture = replace(architecture, collective=short.architecture.collective)
