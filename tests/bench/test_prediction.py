@@ -189,7 +189,12 @@ def test_the_step_size_is_one_over_l_unless_the_data_needs_less():
 
 
 def test_the_baseline_is_the_row_of_bsp():
-    table = table_of("logistic")
+    table = table_of()
     row, bsp = study(table, plan_row(table, parse_entry("bsp"), None)[0]), baseline(table, None)
     assert (bsp.gap, bsp.predicted_gap) == (row.gaps.mean(axis=0)[-1], row.prediction[-1])
     assert (bsp.target.value, bsp.target.meaning) == (row.gaps.mean(axis=0)[8], "bsp after 8 steps")
+
+
+def test_the_target_lies_above_the_noise_floor():
+    bsp = baseline(table_of("logistic", steps=128), None)
+    assert (bsp.target.value, bsp.target.meaning) == (2 * bsp.gap, "twice the final gap of bsp")

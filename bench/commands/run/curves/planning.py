@@ -117,10 +117,13 @@ def baseline(table: Table, grid: tuple[float, ...] | None) -> Baseline:
     gaps, prediction = sampler.ensemble(step).mean(axis=0), sampler.predict(step)[0]
     quarter = max(1, len(gaps) // 4)
     target = Target(float(gaps[quarter]), f"bsp after {sampler.points[quarter]} steps")
+    # On the noise floor, chance would decide which rows cross the target and when.
+    if table.linear and target.value < 2 * gaps[-1] < gaps[0]:
+        target = Target(2 * float(gaps[-1]), "twice the final gap of bsp")
     predicted = nan if prediction is None else float(prediction[-1])
     return Baseline(float(gaps[-1]), predicted, target if isfinite(target.value) else None)
 
 
 def default_target(table: Table, grid: tuple[float, ...] | None) -> Target | None:
-    """Return what BSP reaches in a quarter of the steps; None if it diverges."""
+    """Return what BSP reaches in a quarter of the steps, kept above its noise floor; None if it diverges."""
     return baseline(table, grid).target
