@@ -6,8 +6,6 @@ difference of the bounds on the first theorem's domain. ``python -m theory.limit
 A `Limit` names the other theorem (`to`), and the values to substitute in this one (`substitution`)
 and in the other (`target`). A `Domain` proves signs under given conditions. `written` expands a
 theorem's abbreviations.
-
-Notation  lam = 1 - spectral gap; H: local steps; n: workers; delta = 1: no compression
 """
 
 from __future__ import annotations

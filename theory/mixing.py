@@ -32,8 +32,6 @@ nu = 1 - l_1/(2 edges).
 Source  Xiao & Boyd, "Fast linear iterations for distributed averaging", Systems & Control Letters,
         2004; Boyd, Diaconis, Parrilo & Xiao, "Fastest mixing Markov chain on graphs with
         symmetries", SIAM J. Optim., 2009.
-
-Notation  bW = |I - W|_2; n: workers; S: seeds; d: parameters
 """
 
 from __future__ import annotations

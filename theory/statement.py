@@ -4,9 +4,9 @@ The virtual model is the mean model less any updates still held in residuals or 
 is a named inequality that a proof uses without deriving it. Constants such as sigma2 are listed in
 `theory.symbols`.
 
-Notation  f_i, g_i: worker i's objective and stochastic gradient; X: all models; C: compressor;
-          W: mixing matrix; J: exact averaging; P, w: push-sum matrix and weights;
-          c: clipping threshold, or a worker's count of updates (clock); s: staleness bound
+Notation  f_i, g_i: worker i's objective and stochastic gradient; X: all models;
+          P, w: push-sum matrix and weights;
+          c: clipping threshold, or a worker's count of updates (clock)
 """
 
 from __future__ import annotations

@@ -31,9 +31,6 @@ Ethernet and 0.1 s per gradient, one entry in thirty can be hidden:
 >>> from theory.tradeoffs import hidden_density
 >>> round(float(hidden_density(0.1, n=32, b=25_000_000, w=4, al=2e-5, be=8e-10)), 3)
 0.033
-
-Notation  gam: step size; sigma2: gradient variance; zeta2: heterogeneity; tauavg: mean delay;
-          al: seconds per message; be: seconds per byte; w: bytes per entry; eps: target error
 """
 
 from __future__ import annotations

@@ -9,12 +9,6 @@ which decreases in T, so bisection finds the smallest T. `TUNED_BOUNDS` stores t
 coefficients as strings in the notation of `theory.symbols`, because importing SymPy and the
 catalogue would dominate the run time of `advise`. tests/theory/test_wall_clock.py checks them
 against the catalogue.
-
-Notation  mom: momentum; sigma2: gradient variance; zeta2: heterogeneity; Delta = f(x0) - f*;
-          G2: bound on E|g|^2; omega: relative variance of an unbiased compressor;
-          lam = 1 - spectral gap; Pw: workers of the server; taumax: largest delay;
-          tauC: most other gradients in flight; H: local steps; tau: delay; s: staleness bound;
-          delta: contraction of a biased compressor
 """
 
 from __future__ import annotations

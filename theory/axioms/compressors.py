@@ -2,16 +2,6 @@
 
 In this module `loss` is the compression error q_i = C(p_i) - p_i of worker i, `lost` its second
 moment and `said` the input p. Contractive compressors are in `theory.axioms.workers`.
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances. Each
-returns labelled `Terms` and asserts that their sum is >= 0, or = 0 with `equality`. `Form.of(a, c)`
-is the term c * a.
-
-Notation:
-    n:     number of workers
-    omega: variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
-    known: a vector fixed before compression
-    pbar:  the mean of p over workers
 """
 
 from __future__ import annotations
@@ -22,7 +12,6 @@ from theory.statement import Assumption, Status
 from theory.symbols import n, omega
 
 
-# FAITHFUL: the compressor is unbiased.
 @axiom(Status.SAMPLED, "E C(p) = p given p", Assumption.UNBIASED_COMPRESSION, equality=True)
 def compression_orthogonal(known: Vector, error: Vector) -> Terms:
     """The compression error is orthogonal to any u fixed beforehand: E<u, C(p) - p> = 0."""

@@ -4,21 +4,6 @@ The gradient applied at step t was computed at x_{t - tau_t}. Its window W_t is 
 with t - tau_t <= s < t, during which it is in flight. The number of windows that contain a step is
 the concurrency (`under_way`): the number of other gradients in flight at that step. Axioms marked
 `averaged` hold on average over t < T, the others for every t.
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
-ones are hypotheses of a theorem. Each returns labelled `Terms` and asserts that their sum is >= 0,
-or = 0 with `equality`. `Form.of(a, c)` is the term c * a.
-
-Notation:
-    sigma2: variance of a worker's stochastic gradient
-    taumax: largest delay
-    tauavg: mean delay
-    tauC:   largest number of other gradients in flight
-    Pw:     number of workers of the parameter server
-    s:      in `ssp_max_delay`, the staleness bound; elsewhere a step
-    xi:     gradient noise
-    total:  the sum of the vectors in a window
-    within: the sum of their squared norms
 """
 
 from __future__ import annotations
@@ -63,7 +48,6 @@ def orthogonal_sum(total: Vector, squares: Scalar) -> Terms:
     return {"sum": inner(total, total), "squares": Form.of(squares, -1)}
 
 
-# EQUAL: all workers have the same objective.
 @axiom(Status.ASSUMED, "assumption on sigma2", Assumption.VARIANCE, Assumption.IDENTICAL_OBJECTIVES)
 def summed_variance(squares: Scalar, count: Scalar) -> Terms:
     """For m stochastic gradients of f from any workers, sum_s E|xi_s|^2 <= m sigma2."""

@@ -2,17 +2,6 @@
 
 For stacks (one vector per worker) each inequality is averaged over workers. Every worker has its
 own point and, unless stated otherwise, its own f_i. `here` is f(x) and `there` is f(y).
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances. Each
-returns labelled `Terms` and asserts that their sum is >= 0. `Form.of(a, c)` is the term c * a.
-
-Notation:
-    L, mu:       smoothness and strong convexity constants
-    Ltil:        mean-square smoothness constant of the f_i
-    gap, offset: f(x) - f*, and x - x*
-    step:        y - x
-    moved:       grad f_i(x) - grad f_i(x*)
-    u~:          the deviation of u from its mean over workers
 """
 
 from __future__ import annotations
@@ -90,7 +79,6 @@ def interpolation(
     }
 
 
-# EQUAL: all workers have the same objective.
 @axiom(
     Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH, Assumption.IDENTICAL_OBJECTIVES
 )

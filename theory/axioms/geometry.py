@@ -1,13 +1,4 @@
-"""Elementary inequalities. Those for inner products are proved in `theory.proof.identities`.
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, PROVED
-ones are verified symbolically. Each returns labelled `Terms` and asserts that their sum is >= 0, or
-= 0 with `equality`. `Form.of(a, c)` is the term c * a.
-
-Notation:
-    ubar:  the mean of the vectors u_i of the n workers
-    whole: a name for the sum `parts`
-"""
+"""Elementary inequalities. Those for inner products are proved in `theory.proof.identities`."""
 
 from __future__ import annotations
 

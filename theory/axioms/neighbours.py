@@ -2,23 +2,6 @@
 
 For a symmetric positive semidefinite mixing matrix W, S is the square root of I - W. Then
 0 <= S <= I, and S maps consensus vectors to zero. A stack holds one vector per worker.
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
-ones are hypotheses of a theorem. Each returns labelled `Terms` and asserts that their sum is >= 0,
-or = 0 with `equality`. `Form.of(a, c)` is the term c * a.
-
-Notation:
-    zs:     heterogeneity at the minimizer: mean_i |grad f_i(x*)|^2
-    lam:    1 - spectral gap of the mixing matrix W
-    bW:     |I - W|_2
-    skew:   imbalance of the push-sum weights
-    ubar:   the mean of u over workers
-    apart:  a deviation from the mean
-    way:    the gossip update W u - u
-    moved:  S u
-    P, phi: the push-sum matrix and its stationary vector
-    w, z:   the push-sum weights, and the de-biased models x / w
-    scaled: (z_i - xbar) w_i / sqrt(phi_i)
 """
 
 from __future__ import annotations
@@ -29,7 +12,6 @@ from theory.statement import Assumption, Status
 from theory.symbols import bW, lam, skew, zs
 
 
-# APART_AT_MINIMUM: heterogeneity at x* is at most zs.
 @axiom(Status.ASSUMED, "assumption on zs", Assumption.HETEROGENEITY_AT_MINIMUM)
 def heterogeneity_at_minimum(gradients: Vector) -> Terms:
     """Heterogeneity at the minimizer is bounded: (1/n) sum_i |grad f_i(x*)|^2 <= zs."""
@@ -48,7 +30,6 @@ def gossip_update(deviation: Vector, update: Vector) -> Terms:
     return {"apart": bW**2 * inner(deviation, deviation), "way": -1 * inner(update, update)}
 
 
-# POSITIVE: W is symmetric positive semidefinite.
 @axiom(Status.SAMPLED, "S is symmetric", Assumption.PSD_MIXING, equality=True)
 def symmetric(u: Vector, s_u: Vector, v: Vector, s_v: Vector) -> Terms:
     """<S u, v> = <u, S v>."""
@@ -84,7 +65,6 @@ def d2_stable_modes(growth: Scalar) -> Terms:
     return {"one": Form.of(ONE), "growth": Form.of(growth, -1)}
 
 
-# SHARING: P is column-stochastic, with contraction factor lam.
 @axiom(Status.SAMPLED, "assumption on lam for the push-sum matrix", Assumption.COLUMN_STOCHASTIC)
 def push_sum_contraction(before: Vector, after: Vector) -> Terms:
     """P contracts zero-sum vectors: sum_i (P u)_i^2 / phi_i <= lam^2 sum_i u_i^2 / phi_i."""

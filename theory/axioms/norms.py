@@ -1,14 +1,4 @@
-"""Norm bounds for gradients, stacks (one vector per worker) and time-varying mixing.
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
-ones are hypotheses of a theorem. Each returns labelled `Terms` and asserts that their sum is >= 0,
-or = 0 with `equality`. `Form.of(a, c)` is the term c * a.
-
-Notation:
-    G2:  bound on E|g|^2 for the stochastic gradients g
-    tau: gradient delay, in steps
-    W:   the mixing matrix of a gossip step
-"""
+"""Norm bounds for gradients, stacks (one vector per worker) and time-varying mixing."""
 
 from __future__ import annotations
 
@@ -36,7 +26,6 @@ def projection(stack: Vector, part: Vector) -> Terms:
     return {"whole": inner(stack, stack), "part": -1 * inner(part, part)}
 
 
-# TURNS: W varies, and any m consecutive rounds average exactly.
 @axiom(Status.SAMPLED, "Birkhoff-von Neumann theorem", Assumption.FINITE_TIME_CONSENSUS)
 def nonexpansive_deviation(before: Vector, after: Vector) -> Terms:
     """A doubly stochastic W is non-expansive on deviations: |W u| <= |u|."""
@@ -51,7 +40,7 @@ def nonexpansive_deviation(before: Vector, after: Vector) -> Terms:
 )
 def finite_time_consensus(
     remainder: Vector,
-) -> Terms:  # left: what remains of the initial deviation
+) -> Terms:
     """Any m consecutive mixing steps reduce the initial deviation to zero."""
     (base,) = remainder.terms
     return {"left": Form.of(Norm(base))}

@@ -3,16 +3,6 @@
 Let u_i = n g_i for the active worker i and 0 for the others (`turn` is u). The active worker is
 sampled uniformly after all other randomness of the step. So u is an unbiased estimate of g, like a
 sparsifier that keeps one of n blocks and scales it by n.
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances. Each
-returns labelled `Terms` and asserts that their sum is >= 0, or = 0 with `equality`.
-
-Notation:
-    n:    number of workers
-    nu:   mean-square contraction factor of random gossip
-    g_i:  the stochastic gradient of worker i
-    ubar: the mean of u over workers
-    W:    the random mixing matrix
 """
 
 from __future__ import annotations
@@ -23,7 +13,6 @@ from theory.statement import Assumption, Status
 from theory.symbols import n, nu
 
 
-# BY_LOT: the active worker is sampled uniformly.
 @axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.UNIFORM_WORKER, equality=True)
 def active_unbiased(known: Vector, update: Vector, gradients: Vector) -> Terms:
     """E<w, u> = E<w, g> for any mean or deviation w fixed before the worker is sampled."""
@@ -42,7 +31,6 @@ def active_deviation(update: Vector, gradients: Vector) -> Terms:
     return {"apart": inner(update, update), "all": -(n - 1) * inner(gradients, gradients)}
 
 
-# MEETINGS: W is random, with contraction factor nu.
 @axiom(Status.SAMPLED, "assumption on nu", Assumption.RANDOM_MIXING)
 def random_mixing(before: Vector, after: Vector) -> Terms:
     """Gossip contracts in expectation: E sum_i |(W u)_i - ubar|^2 <= nu sum_i E|u_i - ubar|^2."""

@@ -5,20 +5,6 @@ before t. Gradient t is computed at the view y_t, which contains the updates vis
 The difference w_t = y_t - x_t consists of the updates that are in only one of the two.
 `exchange_view_sums` and `mean_sqrt_schedule` hold on average over t < T, the other axioms for every
 t.
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
-ones are hypotheses of a theorem, PROVED ones are verified symbolically. Each returns labelled
-`Terms` and asserts that their sum is >= 0. `Form.of(a, c)` is the term c * a.
-
-Notation:
-    T:           number of steps
-    Fd:          distance bound: E|x - x*|^2 / 2 <= Fd^2
-    G2:          bound on E|g|^2 for the stochastic gradients g
-    Pw:          number of workers of the parameter server
-    s:           staleness bound, in clocks (a worker's iterations)
-    gam_t:       the step size of update t
-    gap, offset: f(x) - f(x*), and x - x*
-    missed:      w_t
 """
 
 from __future__ import annotations
@@ -39,7 +25,6 @@ def convex_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
     return {"gap": Form.of(gap, -1), "slope": inner(gradient, offset)}
 
 
-# REACH: E|x_t - x*|^2 / 2 <= Fd^2 for all t.
 @axiom(Status.ASSUMED, "assumption on Fd", Assumption.BOUNDED_DISTANCE)
 def bounded_distance(offset: Vector) -> Terms:
     """The iterates stay near x*: (1/2) E|x_t - x*|^2 <= Fd^2."""

@@ -1,17 +1,6 @@
 """Axioms for gradients sampled uniformly from a finite sum f = (1/m) sum_j f_j.
 
 For vectors that depend on the sample j, <u, v> denotes the mean over samples.
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
-ones are hypotheses of a theorem. Each returns labelled `Terms` and asserts that their sum is >= 0,
-or = 0 with `equality`. `Form.of(a, c)` is the term c * a.
-
-Notation:
-    Lmax:  smoothness constant of each sample's loss
-    ss:    variance of the per-sample gradients at x*
-    xi_i:  the sampling noise of worker i; `total` is its variance
-    gap:   f(x) - f*
-    moved: grad f_j(x) - grad f_j(x*)
 """
 
 from __future__ import annotations
@@ -24,7 +13,6 @@ from theory.symbols import Lmax, ss
 GOWER = "Gower et al. 2019, SGD: general analysis and improved rates, section 3"
 
 
-# DRAWN: samples are drawn uniformly.
 @axiom(
     Status.SAMPLED, "mean and deviation are orthogonal", Assumption.UNIFORM_SAMPLES, equality=True
 )

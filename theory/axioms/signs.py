@@ -1,18 +1,4 @@
-"""Axioms for signSGD, majority vote and gradient clipping.
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances. Each
-returns labelled `Terms` and asserts that their sum is >= 0, or = 0 with `equality`. `Form.of(a, c)`
-is the term c * a.
-
-Notation:
-    n:           number of workers
-    gam:         step size
-    L1:          sum of the coordinate-wise smoothness constants
-    s1:          sum of the coordinate-wise standard deviations of the noise
-    here, there: f before and after the step
-    length:      the 1-norm of the gradient
-    cut:         the clipped gradient
-"""
+"""Axioms for signSGD, majority vote and gradient clipping."""
 
 from __future__ import annotations
 

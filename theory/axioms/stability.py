@@ -3,14 +3,6 @@
 For a quadratic f the iteration decouples along the eigenvectors of the Hessian. Each component
 follows a recursion with constant coefficients, so it is a sum of modes z^t, where z is a root of
 the characteristic polynomial.
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances. Each
-returns labelled `Terms` and asserts that their sum is >= 0, or = 0 with `equality`. `Form.of(a, c)`
-is the term c * a.
-
-Notation:
-    before, after: the number of roots inside the unit circle at two step sizes
-    growth:        limsup |x_t|^(1/t), the growth factor per step
 """
 
 from __future__ import annotations

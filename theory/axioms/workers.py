@@ -1,19 +1,4 @@
-"""Axioms for gradient noise, heterogeneity, gossip and contractive compressors.
-
-Proofs use these facts without deriving them; SAMPLED ones are tested on random instances, ASSUMED
-ones are hypotheses of a theorem. Each returns labelled `Terms` and asserts that their sum is >= 0,
-or = 0 with `equality`. `Form.of(a, c)` is the term c * a.
-
-Notation:
-    n:      number of workers
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    lam:    1 - spectral gap of the mixing matrix W
-    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
-    xi_i:   the gradient noise of worker i; `total` is mean_i E|xi_i|^2
-    spread: grad f_i(x) - grad f(x)
-    ubar:   the mean of u over workers
-"""
+"""Axioms for gradient noise, heterogeneity, gossip and contractive compressors."""
 
 from __future__ import annotations
 
@@ -50,7 +35,6 @@ def heterogeneity(deviation: Vector) -> Terms:
     return {"zeta2": Form.of(ONE, zeta2), "spread": -1 * inner(deviation, deviation)}
 
 
-# EQUAL: all workers have the same objective.
 @axiom(Status.ASSUMED, "identical objectives", Assumption.IDENTICAL_OBJECTIVES, equality=True)
 def identical_objectives(deviation: Vector) -> Terms:
     """All workers have the same objective: grad f_i(x) - grad f(x) = 0."""

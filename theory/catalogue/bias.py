@@ -8,23 +8,6 @@ from x*, and `way` its distance from x_0.
 Each step contracts towards the fixed point X by rho = 1 - gam mu, so runs must satisfy:
 
 end  | |v_T - x*| - |mean X - x*| | <= rho^T |x_0 - X|
-
-Notation:
-    T:      number of steps
-    H:      local steps per round of communication
-    k:      index of a step within its round
-    gam:    step size
-    L, mu:  smoothness and strong convexity constants
-    R2:     |x_0 - x*|^2
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    zs:     heterogeneity at the minimizer: mean_i |grad f_i(x*)|^2
-    lam:    1 - spectral gap of the mixing matrix W
-    rho:    contraction factor of a gradient step
-    v:      the mean model, also written xbar
-    u':     the value of u after the step
-
-Test problems: heta (quadratics with different curvatures).
 """
 
 from __future__ import annotations
@@ -68,10 +51,6 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `star` is x*; `exact` is the noise-free gradients; `local` is the models before communication;
-# `start` is a value at the round's first step; `end` is a value at the round's last step; `mix` is
-# multiplication by W.
 
 
 def _descended(run: Run, point: Array) -> Array:
@@ -171,7 +150,6 @@ def local(proof: Proof) -> sp.Expr:
     drift = bounds.triangle_inequality(
         proof, after, q - gam * ubar, bounds.lipschitz_gradient(proof, u, y, ubar)
     )
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     drift = proof.substitute(drift, mean, norm(y))
     first, last = Vector.mean("q_0"), Vector.mean("q_H")
     drift = add_over_round(proof, drift, norm(q), norm(after), norm(last), norm(first))
@@ -183,7 +161,6 @@ def local(proof: Proof) -> sp.Expr:
     contracted = contract_over_round(
         proof, bounds.gradient_contraction(proof, z, w, p), norm(z), norm(p), norm(end), norm(s)
     )
-    # shorter: a mean or a deviation is no larger than the norm over all workers.
     contracted = proof.substitute(
         proof.root(proof.axiom("projection", end, end_mean)), contracted, norm(end)
     )
@@ -216,7 +193,6 @@ def gossip(proof: Proof) -> sp.Expr:
     step = bounds.triangle_inequality(
         proof, before, p - gam * u, bounds.gradient_contraction(proof, z, g, p), changed
     )
-    # no_farther: gossip does not increase the norm.
     claim = proof.substitute(
         proof.root(proof.axiom("nonexpansive_mixing", before, after)), step, norm(before)
     )
@@ -248,7 +224,6 @@ YUAN = Source(
     "On the convergence of decentralized gradient descent",
     "arXiv:1310.7063; adapted: adapt-then-combine order, by a contraction argument",
 )
-# APART_AT_MINIMUM: heterogeneity at x* is at most zs.
 WITHOUT_NOISE = frozenset(
     {Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, Assumption.HETEROGENEITY_AT_MINIMUM}
 )
@@ -266,7 +241,6 @@ THEOREMS = (
         where={rho: 1 - gam * mu},
         derive=local,
         setting=LOCAL_GD,
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-sc-const", {H: sp.Integer(1)}, target={sigma2: ZERO}),),
     ),
     Theorem(
@@ -287,8 +261,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`.
 
 
 def _fixed_point_error(measured: Measured, values: Values) -> tuple[Floats, float]:

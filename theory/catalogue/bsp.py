@@ -7,19 +7,8 @@ bsp-sc-decreasing  e_{t+1} <= (1 - gam_t mu)^2 e_t + gam_t^2 sigma2 / n
 bsp-convex         e_{t+1} <= e_t - 2 gam (f(v_t) - f*) + gam^2 sigma2 / n
 
 Notation:
-    n, T:   numbers of workers and of steps
-    gam:    step size
-    L, mu:  smoothness and strong convexity constants
-    Delta:  f(x_0) - f*
-    R2:     |x_0 - x*|^2
-    sigma2: variance of a worker's stochastic gradient
-    a:      shift of the decreasing step size 1 / (mu (t + a))
-    rho:    contraction factor of a gradient step
-    v:      the model x, which all workers share
-    z, g:   x - x*, and grad f(x)
-    X':     |z|^2 after the step
-
-Test problems: iso (isotropic quadratic), spec (quadratic with a given spectrum), nc (nonconvex).
+    z, g: x - x*, and grad f(x)
+    X':   |z|^2 after the step
 """
 
 from __future__ import annotations
@@ -94,10 +83,7 @@ def convex(proof: Proof) -> sp.Expr:
     claim = proof.define(X_NEXT, z - gam * (g + NOISE.part("mean")))
     claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
     (cross,) = inner(z, g).terms
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", F, g, z), cross)
-    # absorb drops a term after proving that its sign allows it.
-    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     claim = proof.absorb(claim, sq(g), at={gam: 1 / L})
     return proof.isolate(telescope(proof, claim, sq(z), X_NEXT, R2), F)
 
@@ -146,9 +132,8 @@ THEOREMS = (
             rate_n=-HALF,
             compute=tune_power_step(1 / L, enlarge((1 / (2 - gam * L), sp.Integer(1)))),
         ),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", SPEED_UP, target={n: 1}),),
-        attained=True,  # some problem meets the bound with equality
+        attained=True,
     ),
     Theorem(
         name="bsp-sc-const",
@@ -220,10 +205,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   error: |v - x*|^2
-#   loss:  f(v) - f*
 
 
 def _decreasing_steps(values: Values) -> Floats:
@@ -269,7 +250,7 @@ def trials() -> list[Trial]:
     exact = replace(nc, options={"sigma2": 0.0}, seeds=2)  # gradients exact up to rounding
     const = Trial("bsp-sc-const", "iso", n=8, T=200, gam=0.3)
     spec = replace(const, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, gam=0.5)
-    decaying = Trial("bsp-sc-decreasing", "iso", n=8, T=200, offset=1.0)  # offset: the shift a
+    decaying = Trial("bsp-sc-decreasing", "iso", n=8, T=200, offset=1.0)
     decaying_spec = replace(
         decaying, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, offset=5.5
     )
@@ -293,7 +274,6 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "bsp-nonconvex": (RATE_ISO, T_GRID, N_GRID),
     "bsp-sc-const": (RATE_FAR_START, T_GRID, N_GRID),

@@ -11,30 +11,7 @@ bound         choco: the last recorded |X - J X|, divided by the initial value o
               sqrt(|X - J X|^2 + |X - H|^2) >= V
 
 Notation:
-    T:      number of steps
-    H:      in X - H, the public estimates; as a number, the local steps per round
-    gam:    step size
-    mom:    momentum coefficient
-    L:      smoothness constant
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    G2:     bound on E|g|^2 for the stochastic gradients g
-    lam:    1 - spectral gap of the mixing matrix W
-    bW:     |I - W|_2
-    gc:     consensus step size
-    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
-    tau:    gradient delay, in steps
-    C0:     initial consensus distance
-    B0:     initial error of the public estimates
-    r:      contraction factor per step
-    R0:     the models' distance from v at the start of a round, in units of step size times
-            sqrt(G2)
-    X, J X: the workers' models, and their mean
-    v:      the mean model
-    u':     the value of u after the step
-    u~:     the deviation of u from its mean over workers
-
-Test problems: iso (isotropic quadratic), nc (nonconvex).
+    H: in X - H, the public estimates; as a number, the local steps per round
 """
 
 from __future__ import annotations
@@ -70,9 +47,6 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `local` is the models before communication; `e` is the residuals; `end` is a value at the round's
-# last step; `mix` is multiplication by W.
 
 EXCHANGE = GOSSIP.extended(
     "gc",
@@ -94,7 +68,6 @@ EXCHANGE = GOSSIP.extended(
         ),
     },
     gossip="choco",
-    # refers: the step size of the estimate that is subtracted before compression; 0 for none.
     reference_step=1.0,
     feedback=0,  # no error feedback
     **TOP_K,
@@ -123,10 +96,8 @@ def exchange(proof: Proof) -> CoupledNorms:
     e_claim = proof.root(proof.axiom("contraction", p, e))
 
     x_bound = proof.axiom("minkowski", moved, (1 - gc) * x + gc * mixed - gc * e_update)
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     x_bound = proof.substitute(x_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
     p_claim = proof.axiom("minkowski", mismatch, e + gc * x_update - gc * e_update)
-    # pulled: |W u - u| <= bW |u - mean u|.
     p_claim = proof.substitute(
         p_claim, proof.root(proof.axiom("gossip_update", x, x_update)), norm(x_update)
     )
@@ -135,7 +106,6 @@ def exchange(proof: Proof) -> CoupledNorms:
         claim = proof.substitute(
             claim, proof.root(proof.axiom("gossip_update", e_dev, e_update)), norm(e_update)
         )
-        # shorter: a mean or a deviation is no larger than the norm over all workers.
         projection = proof.root(proof.axiom("projection", e, e_dev))
         claim = proof.substitute(claim, projection, norm(e_dev))
         claims.append(proof.substitute(claim, e_claim, norm(e)))
@@ -200,7 +170,6 @@ KOLOSKOVA_2020 = Source(
     "arXiv:1907.09356; here with local steps, by Minkowski's inequality",
 )
 # Assumptions on the mixing matrix and the compressor.
-# PULLING: |I - W|_2 = bW.
 ASSUMPTIONS = frozenset({Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM, Assumption.CONTRACTION})
 
 THEOREMS = (
@@ -214,8 +183,7 @@ THEOREMS = (
         bound=r**T * sp.sqrt(C0**2 + RELATIVE_ERROR * B0**2),
         where={r: R},
         derive=consensus,
-        setting=EXCHANGE.extended(start="apart"),  # "apart": distinct initial models, no gradients
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
+        setting=EXCHANGE.extended(start="apart"),
         limits=(Limit("gossip-consensus", {delta: UNIT, gc: UNIT}),),
     ),
     Theorem(
@@ -231,7 +199,6 @@ THEOREMS = (
         where={R0: H * DRIFT_PER_STEP},
         derive=nonconvex,
         setting=EXCHANGE.extended("H"),
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=gam**2 * G2 * bounds.mean_square_radius(R0),
         tuned=bounds.tuned_step(bounds.mean_square_radius(H * DRIFT_PER_STEP)),
         limits=(
@@ -249,10 +216,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   spread: mean squared distance from v at which gradients are computed
-#   pushed: mean_i |compressor input|^2
 
 
 def _estimate_error(measured: Measured) -> Floats:
@@ -305,7 +268,6 @@ NO_ESTIMATES = Control(
     "models are sent instead of differences", "perturbation", {"reference_step": False}
 )
 TOP_1 = Control("top-1 instead of top-9", "contraction", {"k": 1})
-# A topology's gamma is the consensus step size: W becomes (1 - gamma) I + gamma W.
 RING = Control("the graph is replaced by a ring", "perturbation", {"topology": "ring,gamma=0.4"})
 LARGE_CONSENSUS_STEP = Control("the consensus step size violates the condition", "conditions")
 FULL_MIXING = Control("consensus step size 1, which diverges", "perturbation", {"topology": "ring"})
@@ -343,7 +305,7 @@ def trials() -> list[Trial]:
 def _sgd_trials(base: Trial) -> list[Trial]:
     """Return the CHOCO-SGD trials, with local steps and strongly heterogeneous data."""
     local = replace(base, problem="nc", options=HIGH_HETEROGENEITY, H=4)
-    far = replace(local, n=8, options={"sigma2": 5.0, "radius": 100.0})  # radius: |x_0 - x*|
+    far = replace(local, n=8, options={"sigma2": 5.0, "radius": 100.0})
     cube = replace(local, n=8, topology=tuned_topology("hypercube", 8), k=8)
     return [
         *with_controls(local, faults.SHARED_NOISE, faults.LONGER_ROUNDS),
@@ -351,7 +313,6 @@ def _sgd_trials(base: Trial) -> list[Trial]:
         *with_controls(replace(local, options={"sigma2": 5.0}, H=1), TOP_1),
         *with_controls(replace(far, topology=tuned_topology("complete", 5), k=5), NO_ESTIMATES),
         replace(cube, H=1),
-        # shown: use the delta measured in the run, not the worst case.
         replace(cube, problem="pseudo_huber", options={"zeta2": 4.0}, H=8, empirical_delta=True),
     ]
 
@@ -367,7 +328,6 @@ RATE_CHOCO = replace(
     feedback=0,
 )
 RATE_CHOCO = replace(RATE_CHOCO, options={"d": 10, "radius": 0.3, "sigma2": 10.0}, k=9)
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "choco-sgd": (RATE_CHOCO, T_GRID, N_GRID[:4]),
 }

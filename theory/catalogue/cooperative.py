@@ -3,19 +3,8 @@
 The per-step inequalities are those of local SGD, with the consensus bound of this theorem.
 
 Notation:
-    n, T:   numbers of workers and of steps
-    H:      local steps per round of communication
-    k:      index of a step within its round
-    gam:    step size
-    L:      smoothness constant
-    R2:     |x_0 - x*|^2
-    sigma2: variance of a worker's stochastic gradient
-    lam:    1 - spectral gap of the mixing matrix W
-    v:      the mean model
-    s, s':  the models at the start of this round and of the next
-    x_H:    the models after H local steps, before gossip
-
-Test problems: iso (isotropic quadratic).
+    s, s': the models at the start of this round and of the next
+    x_H:   the models after H local steps, before gossip
 """
 
 from __future__ import annotations
@@ -53,7 +42,6 @@ def convex_iid(proof: Proof) -> sp.Expr:
     step, mixed = consensus_step(proof), Vector.deviation("s'")
     first, last = Vector.deviation("s"), Vector.deviation("x_H")
     whole_round = add_over_round(proof, step, sq(z_dev), D_NEXT, sq(last), sq(first))
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(proof.axiom("mixing", last, mixed), whole_round, sq(last))
     after_gossip = unroll(proof, claim, sq(first), sq(mixed), sp.Integer(0), forever=True)
     d_bound = unroll(proof, step, sq(z_dev), D_NEXT, after_gossip, steps=k)
@@ -84,7 +72,6 @@ THEOREMS = (
         measure=Measure.GAP,
         statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- sum_j W_ij x_j. Common initial "
         "model.",
-        # EQUAL: all workers have the same objective.
         assumes=frozenset(
             {
                 Assumption.SMOOTH,
@@ -98,7 +85,6 @@ THEOREMS = (
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * DRIFT,
         derive=convex_iid,
         setting=GOSSIP.extended("H"),
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=CONSENSUS_ERROR,
         tuned=Tuned(
             step=sp.Min(1 / L, sp.sqrt(R2 * n / (T * sigma2)), sp.cbrt(R2 / (2 * DRIFT * T))),
@@ -109,7 +95,6 @@ THEOREMS = (
             rate_n=-HALF,
             compute=tune_power_step(1 / L),
         ),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("local-sgd-convex-iid", {lam: sp.Integer(0)}),
             Limit("bsp-convex", {lam: sp.Integer(0), H: sp.Integer(1)}),
@@ -120,7 +105,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem.
 
 _LOCAL = LOCAL["local-sgd-convex-iid"]
 
@@ -136,7 +120,7 @@ ENTRIES = {
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    far = {"radius": 5.0, "spectrum": (0.1,) * 100}  # radius: |x_0 - x*|
+    far = {"radius": 5.0, "spectrum": (0.1,) * 100}
     ring = Trial("cooperative-sgd", "pseudo_huber", 8, 200, 0.2, far, H=4, topology="ring")
     cube = replace(ring, topology="hypercube")
     flat = replace(cube, options={**far, "spectrum": (0.01,) * 100})
@@ -151,7 +135,6 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "cooperative-sgd": (replace(RATE_ISO, topology="hypercube", H=2), T_GRID, N_GRID[:4]),
 }

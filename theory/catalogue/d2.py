@@ -11,24 +11,8 @@ perturbation  the consensus error P is at most E|x_i - x*|^2, which is bounded a
 bound         d2: the last recorded E|x_i - x*|^2; d2-stability: the growth of its square root
 
 Notation:
-    n, T:   numbers of workers and of steps
-    gam:    step size
-    L, mu:  smoothness and strong convexity constants
-    R2:     |x_0 - x*|^2
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    zs:     heterogeneity at the minimizer: mean_i |grad f_i(x*)|^2
-    lam:    1 - spectral gap of the mixing matrix W
-    neg:    max(0, -least eigenvalue of W)
-    tau:    gradient delay, in steps
-    r:      contraction factor per step
-    v:      the mean model
-    X, G:   the workers' models and gradients
-    g*:     the gradients at x*
-    u':     the value of u after the step
-
-Test problems: iso (isotropic quadratic), het (quadratic with shifted worker minima), heta
-(quadratics with different curvatures).
+    X, G: the workers' models and gradients
+    g*:   the gradients at x*
 """
 
 from __future__ import annotations
@@ -77,9 +61,6 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `star` is x*; `exact` is the noise-free gradients; `sampled` is the stochastic gradients;
-# `root` is the square root of I - W.
 
 
 def _uncorrected(run: Run) -> Array:
@@ -96,7 +77,6 @@ def _corrected(run: Run) -> Array:
     return np.asarray(_uncorrected(run) - run.root @ _dual(run))
 
 
-# A topology's gamma is the consensus step size: W becomes (1 - gamma) I + gamma W.
 NOISELESS = Setting(NAMES, {"topology": "ring,gamma=0.5", "gossip": "d2"})
 SETTING = NOISELESS.extended(
     "sigma2",
@@ -136,18 +116,14 @@ def d2(proof: Proof) -> sp.Expr:
     z_next = q - ss_q
     after = proof.define(V_NEXT, z_next.part("mean"), z_next.part("deviation"), y + s_q)
     cross = proof.axiom("symmetric", s_q, ss_q, q, s_q)
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(after, cross, _product(z, ss_q))
-    # root_shrinks: |S u| <= |u|.
     claim = proof.substitute(claim, proof.axiom("root_upper_bound", s_q, ss_q), sq(ss_q))
     claim = proof.substitute(claim, proof.axiom("symmetric", y, s_y, q, s_q), _product(y, s_q))
     claim = lemmas.stack_noise(proof, lemmas.drop_noise(proof, claim))
-    # root_keeps: |S u|^2 >= (1 - lam) |u|^2 for a deviation u.
     claim = proof.substitute(claim, proof.axiom("root_lower_bound", y, s_y), sq(s_y))
 
     cocoercive = proof.axiom("strongly_cocoercive", g, z)
     claim = proof.substitute(claim, cocoercive, _product(z.part("mean"), g.part("mean")))
-    # expanding: |g| >= mu |z|, by strong convexity.
     claim = proof.substitute(claim, proof.axiom("expansive_gradient", g, z), sq(g.part("mean")))
     expected: dict[Atom, sp.Expr] = {sq(y): lam, ONE: gam**2 * sigma2, V_NEXT: MINUS_ONE}
     expected |= {sq(z.part(part)): (1 - gam * mu) ** 2 for part in ("mean", "deviation")}
@@ -167,13 +143,10 @@ def _unroll_lyapunov(proof: Proof, claim: Claim, z: Vector, y: Vector) -> sp.Exp
     slow = proof.domain.nonnegative((1 - gam * mu) ** 2 - lam)
     claim = proof.substitute(claim, named, sq(z.part("mean")) if slow else sq(y))
     for part in (y,) if slow else (z.part("mean"), z.part("deviation")):
-        # absorb drops a term after proving that its sign allows it.
         claim = proof.absorb(claim, sq(part))
     star, dev, y0 = whole_stack("g*"), Vector.deviation("g*"), Vector.deviation("y0")
     first = proof.axiom("root_lower_bound", y0, gam * dev)
-    # shorter: a mean or a deviation is no larger than the norm over all workers.
     first = proof.substitute(first, proof.axiom("projection", star, dev), sq(dev))
-    # pull_at_minimum: mean_i |grad f_i(x*)|^2 <= zs.
     first = proof.substitute(first, proof.axiom("heterogeneity_at_minimum", star), sq(star))
     initial, z0, z_next = Scalar("V0"), whole_stack("z0"), whole_stack("z'")
     first = proof.substitute(proof.define(initial, z0, y0), first, sq(y0))
@@ -191,7 +164,6 @@ def stability(proof: Proof) -> sp.Expr:
         if not any(is_zero(slack - each) for each in needed):
             proof.refuse(f"{condition} is not one of the required conditions: {needed}")
     growth = Scalar("growth")
-    # settles: if every eigenmode is stable, the growth factor is at most 1.
     return proof.isolate(proof.axiom("d2_stable_modes", growth), growth)
 
 
@@ -222,13 +194,11 @@ THEOREMS = (
         "Common initial model. The f_i may differ; the effect of zs vanishes as T grows.",
         assumes=frozenset(
             {
-                # APART_AT_MINIMUM: heterogeneity at x* is at most zs.
                 *(
                     Assumption.SMOOTH,
                     Assumption.STRONGLY_CONVEX,
                     Assumption.HETEROGENEITY_AT_MINIMUM,
                 ),
-                # POSITIVE: W is symmetric positive semidefinite.
                 *(Assumption.MIXING, Assumption.PSD_MIXING),
                 *(Assumption.UNBIASED, Assumption.VARIANCE),
             }
@@ -238,7 +208,6 @@ THEOREMS = (
         where={r: sp.Max((1 - gam * mu) ** 2, lam)},
         derive=d2,
         setting=SETTING,
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("bsp-sc-const", ONE_MODEL, target={n: sp.Integer(1)}),
             Limit("bsp-sc-const", ONE_MODEL, Kind.IMPLIED_BY),
@@ -251,7 +220,6 @@ THEOREMS = (
         measure=Measure.GROWTH_X,
         statement="D2 without noise. If W has an eigenvalue below -1/3, the models diverge for "
         "small step sizes. A ring of even length with weights 1/3 is exactly at this limit.",
-        # ALIKE: the f_i differ only by linear terms.
         assumes=frozenset(
             {Assumption.QUADRATIC, Assumption.LINEAR_HETEROGENEITY, Assumption.SYMMETRIC_MIXING}
         ),
@@ -260,16 +228,12 @@ THEOREMS = (
         derive=stability,
         setting=NOISELESS,
         limits=(Limit("delay-stability", {neg: ZERO}, target={tau: ZERO}),),
-        attained=True,  # some problem meets the bound with equality
+        attained=True,
     ),
 )
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each of S seeds, from the claimed constants `values` and from `measured`:
-#   error:  |v - x*|^2
-#   spread: mean squared distance from v at which gradients are computed
 
 
 def _consensus(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -309,7 +273,6 @@ ENTRIES = {
 # --- Trials ---
 
 DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
-# "atc" (adapt then combine) is plain decentralized SGD.
 NO_CORRECTION = Control("plain gossip without the correction", "bound", {"gossip": "atc"})
 FULL_MIXING = Control("W instead of (I + W)/2", "bound", {"topology": "hypercube"})
 UNSTABLE_EIGENVALUE = Control("an eigenvalue of W is below -1/3", "conditions")

@@ -1,27 +1,7 @@
 """Convergence of DCD-PSGD: decentralized SGD with unbiased compression of model differences.
 
 Notation:
-    n:      number of workers
-    H:      local steps per round of communication
-    gam:    step size
-    mom:    momentum coefficient
-    L:      smoothness constant
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    G2:     bound on E|g|^2 for the stochastic gradients g
-    lam:    1 - spectral gap of the mixing matrix W
-    bW:     |I - W|_2
-    omega:  variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
-    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
-    tau:    gradient delay, in steps
-    r:      contraction factor per step
-    R0:     the models' distance from v at the start of a round, in units of step size times
-            sqrt(G2)
-    v:      the mean model
-    s, s':  the models at the start of this round and of the next
-    u~:     the deviation of u from its mean over workers
-
-Test problems: nc (nonconvex).
+    s, s': the models at the start of this round and of the next
 """
 
 from __future__ import annotations
@@ -50,8 +30,6 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `start` is a value at the round's first step; `mix` is multiplication by W.
 
 SETTING = GOSSIP.extended(
     "H",
@@ -85,11 +63,9 @@ def exchange(proof: Proof, moved: Claim) -> tuple[Claim, Claim]:
         Vector.stack("q"),
     )
     y_bound = proof.axiom("minkowski", y, mixed - d_dev)
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     y_bound = proof.substitute(y_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
     y_bound = bounds.substitute_projection(proof, y_bound, d_dev, whole_stack("d_H"), moved)
     z_bound = proof.axiom("minkowski", z, x_update - whole_stack("d_H"))
-    # pulled: |W u - u| <= bW |u - mean u|.
     z_bound = proof.substitute(
         z_bound, proof.root(proof.axiom("gossip_update", x, x_update)), norm(x_update)
     )
@@ -101,9 +77,7 @@ def exchange(proof: Proof, moved: Claim) -> tuple[Claim, Claim]:
     cross = Inner(*sorted((*y.terms, *q_dev.terms)))
     claim = proof.substitute(claim, proof.axiom("compression_orthogonal", y, q_dev), cross)
     claim = proof.substitute(claim, proof.axiom("pythagoras", q, variance), sq(q_dev))
-    # absorb drops a term after proving that its sign allows it.
     claim = proof.absorb(claim, sq(q.part("mean")))
-    # relative_loss: the compression variance is at most omega |input|^2.
     claim = proof.substitute(claim, proof.axiom("compression_variance", z, variance), variance)
     return add_in_quadrature(proof, claim, norm(after), norm(x), y_bound, z_bound), z_bound
 
@@ -117,13 +91,10 @@ def nonconvex(proof: Proof) -> sp.Expr:
     x_bound = unroll(proof, claim, norm(x), norm(after), ZERO, forever=True)
 
     h, variance, z = Vector.mean("h_H"), Scalar("Var q"), whole_stack("p")
-    # F_ROUND and F_LAST are f(v) - f* before and after the round's communication.
     increase = proof.axiom(
         "descent", lemmas.F_BEFORE_SYNC, lemmas.F_AFTER_SYNC, h, COMPRESSION_ERROR
     )
-    # drop_loss removes cross terms with the compression error, which has zero mean.
     increase = lemmas.drop_compression_error(proof, increase)
-    # own_losses: averaging independent compression errors divides their variance by n.
     increase = proof.substitute(
         increase,
         proof.axiom("independent_compression", COMPRESSION_ERROR, variance),
@@ -138,7 +109,6 @@ def nonconvex(proof: Proof) -> sp.Expr:
     size = proof.isolate(upper, norm(z)) ** 2
     increase = proof.substitute(increase, proof.bounded(sq(z), size, "for all t"), sq(z))
 
-    # apart: the consensus distance at the start of a round.
     return bounds.descent_with_bounded_gradients(
         proof, Mechanisms(consensus_distance=R0 * STEP_NORM), R0, exchange=increase
     )
@@ -171,8 +141,6 @@ THEOREMS = (
         assumes=bounds.BOUNDED_GRADIENTS
         | {
             *(Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM),
-            # FAITHFUL: the compressor is unbiased.
-            # OWN_ERRORS: compression errors are independent across workers.
             *(Assumption.UNBIASED_COMPRESSION, Assumption.INDEPENDENT_COMPRESSION),
         },
         conditions=(gam * L <= 1, lam**2 + omega * bW**2 < 1, bounds.H_DIVIDES_T),
@@ -181,10 +149,8 @@ THEOREMS = (
         where={R0: START_RADIUS},
         derive=nonconvex,
         setting=SETTING,
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=gam**2 * G2 * bounds.mean_square_radius(R0),
         tuned=bounds.tuned_step(bounds.mean_square_radius(START_RADIUS), noise=noise(START_RADIUS)),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit(
                 "composition-G",
@@ -194,8 +160,6 @@ THEOREMS = (
             ),
             Limit("bsp-nonconvex", {omega: ZERO, lam: ZERO, H: UNIT}, Kind.IMPLIED_BY),
         ),
-        # Mutation tests alter each term of the proof; these changes leave the bound intact.
-        # "descent#1.slope" is the term "slope" in the first use of the axiom `descent`.
         equivalent_mutants={
             f"descent#1.slope {kind}": "the compression error is orthogonal to the gradient"
             for kind in ("doubled", "dropped", "negated")
@@ -209,7 +173,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem.
 
 ENTRIES = {"dcd-psgd": compressed_entry("dcd-psgd")}
 
@@ -224,8 +187,6 @@ FEWER_ENTRIES = Control("5 entries are sent instead of 8", "compression", {"k": 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     ring = Trial("dcd-psgd", "nc", 8, 128, 0.01, HIGH_HETEROGENEITY, topology="ring", gossip="dcd")
-    # memory=0: no error feedback.
-    # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
     ring = replace(ring, compressor="qsgd", k=16, feedback=0)
     randk = replace(ring, options={}, n=4, topology="complete", compressor="randk", k=8)
     return [
@@ -241,7 +202,6 @@ def trials() -> list[Trial]:
 # --- Rates ---
 
 RATE_DCD = replace(RATE_LOCAL_QSGD, H=1, topology="complete", gossip="dcd", k=16)
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "dcd-psgd": (RATE_DCD, SHORT_T_GRID, N_GRID[:4]),
 }

@@ -18,29 +18,8 @@ A trial has T server steps for any number of workers. Without a staleness bound 
 largest delay possible in T steps, and uses a correspondingly small step size.
 
 Notation:
-    n:      gradients averaged per step, here 1; in a trial, the number of workers
-    T:      number of steps
-    H:      local steps per round of communication
-    gam:    step size
-    mom:    momentum coefficient
-    L:      smoothness constant
-    Delta:  f(x_0) - f*
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    G2:     bound on E|g|^2 for the stochastic gradients g
-    lam:    1 - spectral gap of the mixing matrix W
-    omega:  variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
-    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
-    tau:    gradient delay, in steps
-    taumax: largest delay
-    tauavg: mean delay
-    tauC:   largest number of other gradients in flight
-    Pw:     number of workers of the parameter server
-    s:      staleness bound, in clocks (a worker's iterations)
-    v:      the server model, minus the residuals under error feedback
-    u':     the value of u after the step
-
-Test problems: iso (isotropic quadratic), nc (nonconvex).
+    n: gradients averaged per step, here 1; in a trial, the number of workers
+    v: the server model, minus the residuals under error feedback
 """
 
 from __future__ import annotations
@@ -127,9 +106,6 @@ __all__ = [
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `exact` is the noise-free gradients; `e` is the residuals; `errors` is the compression errors;
-# `senders` is which worker sends at each step; `read` is a value when the model was read.
 
 
 def _residuals(run: Run) -> Array:
@@ -190,7 +166,6 @@ MAX_DELAY, CONCURRENCY = Scalar("max tau"), Scalar("concurrency")
 
 def _delayed(proof: Proof, *, compressed: bool) -> sp.Expr:
     max_delay = proof.isolate(proof.axiom("max_delay", MAX_DELAY), MAX_DELAY)
-    # most_under_way: at most tauC other gradients are in flight.
     concurrency = proof.isolate(proof.axiom("max_concurrency", CONCURRENCY), CONCURRENCY)
     return bounds.descent_with_delays(
         proof,
@@ -213,15 +188,11 @@ def quantized(proof: Proof) -> sp.Expr:
 
 def stale(proof: Proof) -> sp.Expr:
     """Derive the bound from the delays that SSP permits."""
-    # gate: SSP limits the delay to (2 s + 1)(Pw - 1).
     max_delay = proof.isolate(proof.axiom("ssp_max_delay", MAX_DELAY), MAX_DELAY)
-    # one_each: each other worker has at most one gradient in flight.
     others = proof.axiom("ssp_concurrency", CONCURRENCY)
     concurrency = proof.isolate(others, CONCURRENCY)
 
     def mean() -> Claim:
-        # substitute(a, b, term) eliminates the term from inequality a by using b.
-        # delays_add_up: the mean delay is at most the concurrency.
         return proof.substitute(
             proof.axiom("delay_by_concurrency", bounds.DELAY, CONCURRENCY), others, CONCURRENCY
         )
@@ -284,7 +255,6 @@ def _tuned(mean: sp.Expr, typical: sp.Expr, larger: sp.Expr = ONE) -> Tuned:
 
 
 ONE_BY_ONE = "x_{t+1} = x_t - gam g(x_{t - tau_t}): the server applies each gradient on arrival"
-# EQUAL: all workers have the same objective.
 ASSUMPTIONS = frozenset(
     {Assumption.SMOOTH, Assumption.UNBIASED, Assumption.VARIANCE, Assumption.IDENTICAL_OBJECTIVES}
 )
@@ -300,7 +270,6 @@ DELAY_THEOREMS = (
         derive=asynchronous,
         setting=SERVER,
         tuned=_tuned(tauavg, EFFECTIVE_DELAY),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit(
                 "bsp-nonconvex",
@@ -316,7 +285,6 @@ DELAY_THEOREMS = (
         measure=Measure.GRADSQ_X,
         statement="x_{t+1} = x_t - gam C(g(x_{t - tau_t})): the server applies each message on "
         "arrival; C is unbiased.",
-        # FAITHFUL: the compressor is unbiased.
         assumes=ASSUMPTIONS | {Assumption.DELAYS, Assumption.UNBIASED_COMPRESSION},
         conditions=(gam * L * (1 + omega) + 2 * gam**2 * L**2 * (taumax + omega) * tauC <= 1,),
         bound=INITIAL_TERM + gam * L * (1 + 2 * gam * L * tauavg) * (1 + omega) * sigma2,
@@ -339,8 +307,7 @@ DELAY_THEOREMS = (
         measure=Measure.GRADSQ_X,
         statement=f"{ONE_BY_ONE}; each of the Pw workers waits if it is more than s clocks ahead "
         "of the slowest.",
-        assumes=ASSUMPTIONS
-        | {Assumption.BOUNDED_STALENESS},  # GATE: the staleness bound of SSP is enforced
+        assumes=ASSUMPTIONS | {Assumption.BOUNDED_STALENESS},
         conditions=(gam * L + 2 * gam**2 * L**2 * (2 * s + 1) * (Pw - 1) ** 2 <= 1,),
         bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * (Pw - 1),
         derive=stale,
@@ -413,7 +380,6 @@ FEEDBACK_THEOREMS = (
         bound=bounds.leading_terms(gam, UNAVERAGED_VARIANCE) + gam**2 * L**2 * G2 * RADIUS**2,
         derive=with_feedback,
         setting=SERVER_FEEDBACK,
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=gam**2 * G2 * RADIUS**2,
         tuned=replace(bounds.tuned_step(RADIUS**2, noise=UNAVERAGED_VARIANCE), rate_n=ZERO),
         limits=(
@@ -428,11 +394,6 @@ THEOREMS = (*DELAY_THEOREMS, *FEEDBACK_THEOREMS)
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   mean_gradient: |mean exact gradient|^2
-#   noise:         |mean gradient noise|^2
-#   spread:        mean squared distance from v at which gradients are computed
 
 _DEFAULT = bounded_gradient_entry("asgd-feedback")
 
@@ -485,7 +446,6 @@ _PLAIN = _delayed_entry("asgd-nonconvex")
 _COMPRESSION = {"perturbation": _compressed_delay_error, "descent": quantized_descent}
 _COMPRESSION |= {"compression": independent_compression, "faithful": unbiased_compression}
 
-# moves: the direction along which v must step.
 DELAY_ENTRIES = {
     "asgd-nonconvex": _PLAIN,
     "ssp-nonconvex": _delayed_entry("ssp-nonconvex"),
@@ -508,12 +468,10 @@ ASYNCHRONOUS = Control("6 asynchronous workers instead of 1", "perturbation", {"
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     asp = Trial("asgd-nonconvex", "iso", n=4, T=600, gam=0.015, staleness=inf, seeds=8)
-    # pace: the workers' speed profile.
     slow = replace(asp, problem="nc", T=400, gam=0.018, speeds="slow")
     ssp = Trial("ssp-nonconvex", "iso", n=4, T=400, gam=0.1, staleness=1)
     very_stale = replace(ssp, problem="nc", n=2, T=200, gam=0.15, staleness=3, speeds="slow")
     noiseless = replace(ssp, options={"sigma2": 0.0}, seeds=2)
-    # radius: |x_0 - x*|.
     single_worker = Trial(
         "bsp-nonconvex", "iso", 1, 600, 0.2, {"radius": 0.3}, staleness=inf, seeds=8
     )
@@ -537,8 +495,7 @@ def trials() -> list[Trial]:
 def _compressed_trials() -> list[Trial]:
     """Return the trials with random-k and QSGD."""
     randk = Trial("asgd-quant", "iso", n=4, T=400, gam=0.08, staleness=1, seeds=8)
-    randk = replace(randk, compressor="randk", k=5, feedback=0)  # memory=0: no error feedback
-    # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
+    randk = replace(randk, compressor="randk", k=5, feedback=0)
     asp_qsgd = replace(randk, problem="nc", staleness=inf, gam=0.015, compressor="qsgd", k=1)
     return [
         *with_controls(randk, faults.FEWER_ENTRIES),
@@ -574,7 +531,6 @@ RATE_ASYNC_TOPK = replace(
     RATE_ASYNC_RANDK, problem="nc", T=4000, feedback=1, compressor="topk", k=3, seeds=8
 )
 RATE_ASYNC_TOPK = replace(RATE_ASYNC_TOPK, options={"d": 4, "radius": 0.3, "sigma2": 1.5})
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "asgd-nonconvex": (RATE_ASYNC, T_GRID, N_GRID),
     "asgd-quant": (RATE_ASYNC_RANDK, SHORT_T_GRID, N_GRID[:3]),

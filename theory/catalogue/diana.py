@@ -8,21 +8,9 @@ perturbation  a avg D_t <= D_0 / T + a (avg (1/n) sum |grad f_i(x_t) - grad f_i(
 compression   the compression variance is proportional to |g_i - h_i|^2, not to |g_i|^2
 
 Notation:
-    n, T:   numbers of workers and of steps
-    gam:    step size
-    L, mu:  smoothness and strong convexity constants
-    R2:     |x_0 - x*|^2
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    zs:     heterogeneity at the minimizer: mean_i |grad f_i(x*)|^2
-    omega:  variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
-    v:      the model x, which all workers share
-    e_t:    |x_t - x*|^2
-    m:      the mean of the exact gradients
-    q:      the compression error
-    u':     the value of u after the step
-
-Test problems: iso (isotropic quadratic), heta (quadratics with different curvatures).
+    e_t: |x_t - x*|^2
+    m:   the mean of the exact gradients
+    q:   the compression error
 """
 
 from __future__ import annotations
@@ -63,8 +51,6 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `star` is x*; `y` is the points where gradients are computed; `exact` is the noise-free gradients.
 
 
 def _shifts(run: Run) -> Array:
@@ -101,9 +87,7 @@ SHIFT_STEP, ONE = 1 / (1 + omega), sp.Integer(1)
 
 def _compression_error(proof: Proof, claim: Claim) -> Claim:
     """Bound the compression variance by omega |g_i - h_i|^2, g_i - h_i = u_i - d_i + xi_i."""
-    # relative_loss: the compression variance is at most omega |input|^2.
     upper = lemmas.drop_noise(proof, proof.axiom("compression_variance", u - d + NOISE, Q_VARIANCE))
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     return proof.substitute(claim, lemmas.stack_noise(proof, upper), Q_VARIANCE)
 
 
@@ -118,11 +102,9 @@ def _model_step(proof: Proof) -> Claim:
     claim = proof.define(
         X_NEXT, z - gam * (u.part("mean") + NOISE.part("mean") + COMPRESSION_ERROR)
     )
-    # drop_loss removes cross terms with the compression error, which has zero mean.
     claim = lemmas.mean_noise(
         proof, lemmas.drop_noise(proof, lemmas.drop_compression_error(proof, claim))
     )
-    # own_losses: averaging independent compression errors divides their variance by n.
     claim = proof.substitute(
         claim,
         proof.axiom("independent_compression", COMPRESSION_ERROR, Q_VARIANCE),
@@ -153,9 +135,7 @@ def _absorb_gradients(proof: Proof, claim: Claim) -> Claim:
     claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, ubar, z), cross)
     gap = proof.axiom("smooth_gap_on_average", F, u)
     claim = proof.substitute(claim, gap, rest)
-    # absorb drops a term after proving that its sign allows it.
     claim = proof.substitute(claim, proof.absorb(gap, rest), sq(ubar))
-    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     return proof.absorb(claim, F, at={L: 1 / (gam * (1 + 6 * omega / n))})
 
 
@@ -172,7 +152,6 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, before, sq(z))
     claim = proof.absorb(claim, SHIFT_ERROR, at={mu: SHIFT_STEP / (2 * gam)})
     first = whole_stack("g*")
-    # pull_at_minimum: mean_i |grad f_i(x*)|^2 <= zs.
     heterogeneity = proof.isolate(proof.axiom("heterogeneity_at_minimum", first), sq(first))
     reached = unroll(proof, claim, V, V_NEXT, R2 + weight * heterogeneity, forever=True)
     return bounds.lyapunov_component(proof, after, V_NEXT, reached, X_NEXT)
@@ -225,22 +204,12 @@ THEOREMS = (
             ),
             assuming=(K >= 1, sp.log(K) <= MAX_STEP * mu * T),
         ),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-sc-const", {omega: sp.Integer(0)}, Kind.IMPLIED_BY),),
     ),
 )
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   error:         |v - x*|^2
-#   loss:          f(v) - f*
-#   mean_gradient: |mean exact gradient|^2
-#   words:         the compression statistics
-#   words.lost:    |mean compression error|^2
-#   words.away:    mean_i |grad f_i(x) - grad f_i(x*)|^2
-#   words.astray:  mean_i |h_i - grad f_i(x*)|^2
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -262,7 +231,6 @@ def _reference_sides(measured: Measured, values: Values) -> tuple[Floats, Floats
 _DEFAULT = standard_entry("diana", _descent, final_distance2, perturbation=_reference_sides)
 _COMPRESSION = {"compression": independent_compression, "faithful": unbiased_compression}
 
-# moves: the direction along which v must step.
 ENTRIES = {
     "diana": replace(
         _DEFAULT, stages={**_DEFAULT.stages, **_COMPRESSION}, directions=mean_decompressed
@@ -274,7 +242,6 @@ ENTRIES = {
 
 NOISELESS = {"zeta2": 1.0, "sigma2": 0.0}
 
-# refers: the step size of the estimate that is subtracted before compression; 0 for none.
 NO_SHIFTS = Control(
     "gradients are compressed without shifts", "perturbation", {"reference_step": 0.0}
 )
@@ -284,9 +251,8 @@ FULL_SHIFT_STEP = Control("the shifts use step size 1", "perturbation", {"refere
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     randk = Trial("diana", "iso", 4, 100, 0.1, {"zeta2": 1.0}, compressor="randk", k=6)
-    randk = replace(randk, feedback=0, reference_step=0.6)  # memory=0: no error feedback
+    randk = replace(randk, feedback=0, reference_step=0.6)
     rand2 = replace(randk, k=2, gam=0.05, reference_step=0.2)
-    # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
     qsgd = replace(
         randk, options={"zeta2": 1.0, "d": 4}, compressor="qsgd", k=1, reference_step=0.5
     )
@@ -305,9 +271,7 @@ def trials() -> list[Trial]:
 # --- Rates ---
 
 RATE_SHIFTS = replace(RATE_RANDK, T=1000, reference_step=0.5, seeds=100)
-# radius: |x_0 - x*|.
 RATE_SHIFTS = replace(RATE_SHIFTS, options={"d": 2, "radius": 3.0, "sigma2": 0.1, "zeta2": 0.1})
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "diana": (RATE_SHIFTS, SHORT_T_GRID, N_GRID[:4]),
 }

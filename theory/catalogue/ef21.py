@@ -10,23 +10,8 @@ perturbation  theta avg G_t <= G_0 / T + (1 - delta)/theta Ltil^2 avg |x_{t+1} -
 The theorem writes h_i for c_i. The trials have no noise, so all seeds give the same run.
 
 Notation:
-    T:      number of steps
-    gam:    step size
-    L:      smoothness constant
-    Ltil:   mean-square smoothness constant of the f_i
-    Delta:  f(x_0) - f*
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    G0:     initial squared error of the gradient estimates
-    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
-    theta:  1 - sqrt(1 - delta)
-    v:      the model x, which all workers share
-    m:      the mean of the exact gradients
-    A:      the average of |grad f(x_t)|^2
-    u':     the value of u after the step
-
-Test problems: spec (quadratic with a given spectrum), het (quadratic with shifted worker minima),
-nc (nonconvex).
+    m: the mean of the exact gradients
+    A: the average of |grad f(x_t)|^2
 """
 
 from __future__ import annotations
@@ -64,8 +49,6 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `exact` is the noise-free gradients; `errors` is the compression errors.
 
 SETTING = Setting(NAMES).extended(
     names={
@@ -76,7 +59,6 @@ SETTING = Setting(NAMES).extended(
             "the change of grad f_i(x) in the step", lambda run: later(run.exact) - run.exact
         ),
     },
-    # refers: the step size of the estimate that is subtracted before compression; 0 for none.
     reference_step=1.0,
     **TOP_K,
 )
@@ -99,12 +81,10 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
     f_claim = proof.axiom("descent", F, F_NEXT, h, -gam * s)
     (cross,) = inner(h, s).terms
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     f_claim = proof.substitute(f_claim, proof.define(mean_error, s - h), cross)
     f_claim = proof.substitute(f_claim, proof.define(mean_error, d.part("mean")), mean_error)
     total = proof.define(G, d.part("mean"), d.part("deviation"))
     f_claim = proof.substitute(f_claim, total, sq(d.part("mean")))
-    # absorb drops a term after proving that its sign allows it.
     f_claim = proof.absorb(f_claim, sq(d.part("deviation")))
 
     error = Vector.stack("d'")
@@ -122,7 +102,6 @@ def nonconvex(proof: Proof) -> sp.Expr:
     before = potential(proof, V, {F: sp.Integer(1), G: weight})
     then = potential(proof, V_NEXT, {F_NEXT: sp.Integer(1), G_next: weight})
     claim = lyapunov_step(proof, before, then, F, (f_claim, F_NEXT), (g_claim, G_next))
-    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     claim = proof.absorb(claim, sq(s), at={L: (1 - (gam * Ltil * DECAY_SUM) ** 2) / gam})
     claim = telescope(proof, claim, V, V_NEXT, Delta + weight * G0)
     return proof.isolate(claim, sq(h))
@@ -158,23 +137,12 @@ THEOREMS = (
             rate_n=sp.Integer(0),
             compute=tune_largest_step(1 / (L + Ltil * DECAY_SUM), {delta: 1 - 1 / (1 + c) ** 2}),
         ),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {delta: 1, G0: 0}, Kind.IMPLIED_BY, target={sigma2: 0}),),
     ),
 )
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   loss:              f(v) - f*
-#   gradient:          |grad f(v)|^2
-#   words:             the compression statistics
-#   words.wrong:       mean_i |compression error|^2
-#   words.news:        mean_i |gradient - its previous estimate|^2
-#   words.heard:       |update direction|^2
-#   words.heard_wrong: |update direction - mean gradient|^2
-#   words.change:      mean_i |change of grad f_i in the step|^2
 
 
 def _contraction(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -220,7 +188,6 @@ ENTRIES = {
     "ef21": replace(
         _DEFAULT,
         stages={**_DEFAULT.stages, "smoothness": _smoothness, "contraction": _contraction},
-        # moves: the direction along which v must step.
         directions=mean_decompressed,  # each step's mean decompressed gradient
     )
 }
@@ -229,7 +196,6 @@ ENTRIES = {
 # --- Trials ---
 
 OVERSCALED = Control("top-5 is scaled by 2.5", "contraction", {"compressor": "loud"})
-# memory=0: no error feedback.
 NO_ESTIMATES = Control(
     "the gradient estimates are discarded", "contraction", {"reference_step": 0.0, "feedback": 0}
 )
@@ -255,7 +221,6 @@ def trials() -> list[Trial]:
 
 NOISELESS = {"d": 4, "sigma2": 0.0, "zeta2": 0.1}
 RATE_EF21 = replace(RATE_FEEDBACK, options=NOISELESS, reference_step=1.0, seeds=1)
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "ef21": (RATE_EF21, SHORT_T_GRID, N_GRID[1:4]),
 }

@@ -11,21 +11,9 @@ ef-sgd-sc      e_{t+1} <= (1 - gam mu) e_t - (gam/L - gam^2) |grad f(x_t)|^2
                           + gam L |mean e|^2 + gam^2 sigma2 / n
 
 Notation:
-    n, T:   numbers of workers and of steps
-    gam:    step size
-    L, mu:  smoothness and strong convexity constants
-    Delta:  f(x_0) - f*
-    R2:     |x_0 - x*|^2
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
-    h:      grad f(x)
-    p:      the compressor input
-    ebar:   the mean residual
-    u':     the value of u after the step
-
-Test problems: iso (isotropic quadratic), spec (quadratic with a given spectrum), het (quadratic
-with shifted worker minima), nc (nonconvex).
+    h:    grad f(x)
+    p:    the compressor input
+    ebar: the mean residual
 """
 
 from __future__ import annotations
@@ -75,7 +63,6 @@ __all__ = [
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`.
 
 FEEDBACK = SGD.extended(
     names=NAMES_AT_X
@@ -100,18 +87,15 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v = x - mean e, whose update does not involve the compressor."""
     h, e, u, residual = Vector.mean("h"), Vector.stack("e"), Vector.mean("u"), Scalar("E")
     ebar, sent = e.part("mean"), Vector.mean("C(p)")
-    # error_memory bounds the time average of the squared residuals.
     residuals = lemmas.average_residual(proof, h, e, residual)
 
     p = ebar + gam * (h + NOISE.part("mean"))
     x_step, ebar_step = -sent, p - sent - ebar
     claim = lemmas.descent(proof, gradient=h - u, step=x_step - ebar_step)
     (cross,) = inner(h, u).terms
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, proof.axiom("square", h - u), cross)
     claim = proof.substitute(claim, proof.axiom("smooth", u, ebar), sq(u))
     total = proof.define(residual, ebar, e.part("deviation"))
-    # absorb drops a term after proving that its sign allows it.
     claim = proof.absorb(proof.substitute(claim, total, sq(ebar)), sq(e.part("deviation")))
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
     bound = proof.isolate(proof.substitute(claim, residuals, residual), sq(h))
@@ -150,7 +134,6 @@ NONCONVEX_THEOREMS = (
         bound=BOUND,
         derive=nonconvex,
         setting=FEEDBACK,
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=gam**2 * (1 - delta) * (4 * (BOUND + zeta2) / delta**2 + 2 * sigma2 / delta),
         tuned=Tuned(
             step=sp.Min(
@@ -167,7 +150,6 @@ NONCONVEX_THEOREMS = (
                 delta / (4 * L), enlarge((1 / (1 - gam * L - GRADIENT_TERM), sp.Integer(2)))
             ),
         ),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {delta: 1}, Kind.IMPLIED_BY),),
     ),
 )
@@ -205,7 +187,6 @@ def convex(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, residuals, RESIDUAL)
     # The condition holds with equality at this step size.
     max_step = (sp.sqrt(1 + 16 * (1 - delta) / delta**2) - 1) * delta**2 / (16 * L * (1 - delta))
-    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     return proof.isolate(proof.absorb(claim, sq(h), at={gam: max_step}), F)
 
 
@@ -218,7 +199,6 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = proof.substitute(_virtual_step(proof), proof.axiom("descent", F, at_v, h, -ebar), F)
     claim = proof.substitute(claim, proof.axiom("quadratic_growth", at_v, z), at_v)
     claim = _mean_residual(proof, claim)
-    # memory_step bounds the squared residuals after one step.
     residuals = lemmas.residual_step(proof, h, e, RESIDUAL, RESIDUAL_NEXT)
 
     c = 4 * gam * L / delta
@@ -320,15 +300,6 @@ THEOREMS = (*NONCONVEX_THEOREMS, *CONVEX_THEOREMS)
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   error:         |v - x*|^2
-#   loss_at_x:     f - f* where the gradient is computed
-#   mean_gradient: |mean exact gradient|^2
-#   noise:         |mean gradient noise|^2
-#   spread:        mean squared distance from v at which gradients are computed
-#   kept:          mean_i |residual|^2
-#   pushed:        mean_i |compressor input|^2
 
 
 def contraction(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -394,7 +365,6 @@ def trials() -> list[Trial]:
         *with_controls(high_dimensional, faults.FROZEN_NOISE)[1:],
         *with_controls(sign, faults.RESIDUAL_DROPPED),
     )
-    # shown: use the delta measured in the run, not the worst case.
     measured_delta = replace(top, empirical_delta=True)
     return [
         *with_controls(
@@ -429,7 +399,6 @@ def _convex_trials() -> list[Trial]:
 
 # --- Rates ---
 
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "ef-sgd-nonconvex": (RATE_FEEDBACK, SHORT_T_GRID, N_GRID[:4]),
     "ef-sgd-convex": (replace(RATE_FEEDBACK, k=3), SHORT_T_GRID, N_GRID[:4]),

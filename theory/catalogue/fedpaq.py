@@ -4,18 +4,7 @@ The per-step inequalities combine those of `second_moment` and `unbiased`. The c
 a round counts as additional noise in its last step.
 
 Notation:
-    n:      number of workers
-    H:      local steps per round of communication
-    gam:    step size
-    L:      smoothness constant
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    G2:     bound on E|g|^2 for the stochastic gradients g
-    omega:  variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
-    v:      the mean model
-    q:      the compression error
-
-Test problems: nc (nonconvex).
+    q: the compression error
 """
 
 from __future__ import annotations
@@ -56,12 +45,8 @@ def _exchange(proof: Proof) -> Claim:
     The linear term vanishes: q has zero mean given h, the gradient at v before communication.
     """
     h, variance = Vector.mean("h_H"), Scalar("Var q")
-    # F_ROUND and F_LAST are f(v) - f* before and after the round's communication.
     claim = proof.axiom("descent", lemmas.F_BEFORE_SYNC, lemmas.F_AFTER_SYNC, h, COMPRESSION_ERROR)
-    # drop_loss removes cross terms with the compression error, which has zero mean.
     claim = lemmas.drop_compression_error(proof, claim)
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
-    # own_losses: averaging independent compression errors divides their variance by n.
     claim = proof.substitute(
         claim,
         proof.axiom("independent_compression", COMPRESSION_ERROR, variance),
@@ -69,7 +54,6 @@ def _exchange(proof: Proof) -> Claim:
     )
     g, g_bound = bounds.gradient_bound(proof)
     d, d_bound = bounds.round_update(proof, gam * g, g_bound)
-    # relative_loss: the compression variance is at most omega |input|^2.
     claim = proof.substitute(claim, proof.axiom("compression_variance", d, variance), variance)
     return proof.substitute(claim, proof.bounded(sq(d), d_bound**2, "within a round"), sq(d))
 
@@ -100,19 +84,14 @@ THEOREMS = (
         statement="x_i <- x_i - gam g_i(x_i); every H steps all x_i <- s - mean_j C(s - x_j), "
         "where s is the model after the previous round. Common initial model. C is unbiased and "
         "independent across workers. The f_i may differ. v = mean x.",
-        # FAITHFUL: the compressor is unbiased.
-        # OWN_ERRORS: compression errors are independent across workers.
         assumes=bounds.BOUNDED_GRADIENTS
         | {Assumption.UNBIASED_COMPRESSION, Assumption.INDEPENDENT_COMPRESSION},
         conditions=(gam * L <= 1, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(gam, VARIANCE) + L**2 * CONSENSUS_ERROR,
         derive=nonconvex,
-        # The iteration that the proof is about: SGD with H local steps and compression.
         setting=SGD.extended("H", names=LOCAL_UPDATE_NAMES, **QSGD),
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=CONSENSUS_ERROR,
         tuned=bounds.tuned_step(bounds.mean_square_radius(sp.Integer(0)), noise=VARIANCE),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("pr-sgd", {omega: sp.Integer(0)}),
             Limit(
@@ -122,8 +101,6 @@ THEOREMS = (
                 (gam * L * (1 + omega / n) <= 1, G2 >= sigma2 + zeta2),
             ),
         ),
-        # Mutation tests alter each term of the proof; these changes leave the bound intact.
-        # "descent#1.slope" is the term "slope" in the first use of the axiom `descent`.
         equivalent_mutants={
             f"descent#1.slope {kind}": "the compression error is orthogonal to the gradient"
             for kind in ("doubled", "dropped", "negated")
@@ -133,7 +110,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem.
 
 _COMPRESSION = {
     "descent": quantized_descent,
@@ -145,7 +121,6 @@ _COMPRESSION = {
 def compressed_entry(theorem: str) -> Entry:
     """Return the inequalities for bounded gradients and unbiased compression of each exchange."""
     local = bounded_gradient_entry(theorem)
-    # moves: the direction along which v must step.
     return replace(local, stages={**local.stages, **_COMPRESSION}, directions=mean_decompressed)
 
 
@@ -157,11 +132,10 @@ ENTRIES = {"fedpaq-nonconvex": compressed_entry("fedpaq-nonconvex")}
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
     qsgd = Trial(
         "fedpaq-nonconvex", "nc", 4, 128, 0.02, HIGH_HETEROGENEITY, H=4, compressor="qsgd", k=1
     )
-    qsgd = replace(qsgd, feedback=0)  # memory=0: no error feedback
+    qsgd = replace(qsgd, feedback=0)
     randk = replace(qsgd, options={}, H=2, compressor="randk", k=5)
     return [
         *with_controls(qsgd, faults.SHARED_NOISE, faults.LONGER_ROUNDS),
@@ -174,7 +148,6 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "fedpaq-nonconvex": (RATE_LOCAL_QSGD, SHORT_T_GRID, N_GRID[:4]),
 }

@@ -6,20 +6,9 @@ gd-convex   V_{t+1} <= V_t,  V_t = e_t + 2 s (f(x_t) - f*) + s (s + 1/L)|grad f(
 clipped-gd  f(x_{t+1}) <= f(x_t) - gam (1 - gam L/2) <grad f(x_t), k_t>,  k_t the clipped gradient
 
 Notation:
-    T:      number of steps
-    gam:    step size
-    L:      smoothness constant
-    Delta:  f(x_0) - f*
-    R2:     |x_0 - x*|^2
-    sigma2: variance of a worker's stochastic gradient
-    v:      the model x, which all workers share
-    e_t:    |x_t - x*|^2
-    z:      x - x*
-    g, h:   grad f(x)
-    u':     the value of u after the step
-
-Test problems: iso (isotropic quadratic), het (quadratic with shifted worker minima), nc
-(nonconvex).
+    e_t:  |x_t - x*|^2
+    z:    x - x*
+    g, h: grad f(x)
 """
 
 from __future__ import annotations
@@ -56,8 +45,6 @@ __all__ = ["ENTRIES", "THEOREMS", "extremal", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `exact` is the noise-free gradients.
 
 NOISELESS = Setting(NAMES).extended(
     names={
@@ -83,7 +70,6 @@ def convex_last(proof: Proof) -> sp.Expr:
     z_next = Vector.mean("z'")
     before = _potential(proof, V, gam * t, z, F, g)
     after = _potential(proof, V_NEXT, s, z_next, F_NEXT, g_next)
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     stepped = proof.substitute(after, proof.identify(z_next, z - gam * g), sq(z_next))
     multiplier = 2 * s * (s + 1 / L - gam) / gam
     parts = {
@@ -144,7 +130,6 @@ THEOREMS = (
         derive=convex_last,
         setting=NOISELESS,
         # The bound depends on T and gam only through their product.
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit(
                 "gd-convex",
@@ -153,7 +138,7 @@ THEOREMS = (
                 target={},
             ),
         ),
-        attained=True,  # some problem meets the bound with equality
+        attained=True,
     ),
     Theorem(
         name="clipped-gd",
@@ -173,12 +158,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   error:    |v - x*|^2
-#   loss:     f(v) - f*
-#   gradient: |grad f(v)|^2
-#   along:    <grad f(v), v_t - v_{t+1}> / step size
 
 
 def _lyapunov_factor(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -213,7 +192,6 @@ _CLIPPED = standard_entry(
     "clipped-gd", _clipped_descent, lambda measured: time_average(measured.alignment)
 )
 
-# moves: the direction along which v must step.
 ENTRIES = {
     "gd-convex": replace(_DEFAULT, stages={**_DEFAULT.stages, "noise": no_noise}),
     "clipped-gd": replace(

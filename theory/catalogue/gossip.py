@@ -3,23 +3,6 @@
 The theorems cover plain gossip and D-PSGD in both orders: adapt-then-combine (atc) and
 combine-then-adapt (cta). Plain gossip has no gradients, so its per-step inequality is
 |X_{t+1} - J X_{t+1}| <= lam |X_t - J X_t|.
-
-Notation:
-    n, T:   numbers of workers and of steps
-    H:      local steps per round of communication
-    gam:    step size
-    L:      smoothness constant
-    Delta:  f(x_0) - f*
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    lam:    1 - spectral gap of the mixing matrix W
-    C0:     initial consensus distance
-    r:      contraction factor per step
-    X, J X: the workers' models, and their mean
-    v:      the mean model, also written xbar
-
-Test problems: iso (isotropic quadratic), het (quadratic with shifted worker minima), nc
-(nonconvex).
 """
 
 from __future__ import annotations
@@ -71,7 +54,6 @@ def nonconvex_atc(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at xbar; gossip after each step bounds the consensus error."""
     atom, growth = lemmas.consensus(proof, gossip=True)
     proof.perturbation = growth.squared
-    # perturbed: the descent proof for gradients computed at a bounded distance from v.
     return lemmas.perturbed_descent(proof, proof.bounded(atom, growth.squared, "for all t"), atom)
 
 
@@ -125,10 +107,9 @@ THEOREMS = (
         conditions=(),
         bound=lam**T * C0,
         derive=contraction,
-        setting=GOSSIP.extended(start="apart"),  # "apart": distinct initial models, no gradients
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
+        setting=GOSSIP.extended(start="apart"),
         limits=(Limit("gossip-consensus", {T: 2 * T}, target={C0: lam**T * C0}),),
-        attained=True,  # some problem meets the bound with equality
+        attained=True,
     ),
     Theorem(
         name="dpsgd-nonconvex-atc",
@@ -142,7 +123,6 @@ THEOREMS = (
         where={r: FACTOR},
         derive=nonconvex_atc,
         setting=GOSSIP,
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=CONSENSUS_ERROR,
         tuned=Tuned(
             step=sp.Min(
@@ -207,9 +187,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   spread: mean squared distance from v at which gradients are computed
 
 
 def _mixing(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -259,7 +236,6 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "dpsgd-nonconvex-atc": (replace(RATE_ISO, topology="ring"), T_GRID, N_GRID[:4]),
     "dpsgd-nonconvex-cta": (

@@ -10,19 +10,8 @@ local-sgd-convex-iid  e_{t+1} <= e_t - 2 gam (f(v_t) - f*) + gam L D_t + gam^2 s
 local-sgd-sc-iid      e_{t+1} <= (1 - gam mu) e_t + gam L (1 + gam L) D_t + gam^2 sigma2 / n
 
 Notation:
-    n, T:   numbers of workers and of steps
-    H:      local steps per round of communication
-    k:      index of a step within its round
-    gam:    step size
-    L, mu:  smoothness and strong convexity constants
-    Delta:  f(x_0) - f*
-    R2:     |x_0 - x*|^2
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
     z, g:   x_i - x*, and grad f_i(x_i); zbar is the mean of z, and z_dev = z - zbar
     X', D': |zbar|^2 and D after the step
-
-Test problems: iso (isotropic quadratic), spec (quadratic with a given spectrum), nc (nonconvex).
 """
 
 from __future__ import annotations
@@ -94,7 +83,6 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at xbar; the mean gradient is within L sqrt(D) of grad f(xbar)."""
     atom, growth = lemmas.consensus(proof)
     consensus, proof.perturbation = round_average(proof, atom, growth.squared)
-    # perturbed: the descent proof for gradients computed at a bounded distance from v.
     return lemmas.perturbed_descent(proof, consensus, atom)
 
 
@@ -153,7 +141,6 @@ NONCONVEX_THEOREMS = (
         bound=BSP + L**2 * CONSENSUS_ERROR,
         derive=nonconvex,
         setting=SGD.extended("H"),
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=CONSENSUS_ERROR,
         tuned=Tuned(
             step=sp.Min(
@@ -168,7 +155,6 @@ NONCONVEX_THEOREMS = (
             rate_n=-HALF,
             compute=tune_power_step(1 / (4 * L * H), short_rounds),
         ),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("bsp-nonconvex", {H: 1}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {n: 1, zeta2: 0}, Kind.IMPLIED_BY),
@@ -181,7 +167,6 @@ NONCONVEX_THEOREMS = (
         measure=Measure.GRADSQ,
         statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial "
         "model.",
-        # EQUAL: all workers have the same objective.
         assumes=frozenset({Assumption.SMOOTH, Assumption.IDENTICAL_OBJECTIVES}) | INDEPENDENT_NOISE,
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
         bound=BSP + L**2 * CONSENSUS_ERROR_IID,
@@ -192,8 +177,6 @@ NONCONVEX_THEOREMS = (
             Limit("bsp-nonconvex", {H: 1}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {n: 1}, Kind.IMPLIED_BY),
         ),
-        # Mutation tests alter each term of the proof; these changes leave the bound intact.
-        # "minkowski#1.w~" is the term "w~" in the first use of the axiom `minkowski`.
         equivalent_mutants={
             f"minkowski#1.w~ {kind}": "w = 0 for identical objectives"
             for kind in ("doubled", "negated")
@@ -235,11 +218,8 @@ def mean_gap(proof: Proof, consensus: Claim) -> sp.Expr:
     claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
     (cross,) = inner(zbar, gbar).terms
     gaps = Scalar("mean_i f(x_i) - f*")
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", gaps, g, z), cross)
     claim = proof.substitute(claim, proof.axiom("descent", gaps, F, g, -z_dev), gaps)
-    # absorb drops a term after proving that its sign allows it.
-    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     claim = proof.absorb(claim, sq(gbar), at={gam: 1 / L})
     claim = proof.absorb(claim, sq(g_dev))
     claim = telescope(proof, claim, sq(zbar), X_NEXT, R2)
@@ -361,11 +341,6 @@ THEOREMS = (*NONCONVEX_THEOREMS, *CONVEX_THEOREMS)
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   error:  |v - x*|^2
-#   loss:   f(v) - f*
-#   spread: mean squared distance from v at which gradients are computed
 
 
 def _convex(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -405,7 +380,7 @@ ENTRIES = {
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    sc = Trial("local-sgd-sc-iid", "iso", 8, 200, 0.1, {"radius": 0.2}, H=4)  # radius: |x_0 - x*|
+    sc = Trial("local-sgd-sc-iid", "iso", 8, 200, 0.1, {"radius": 0.2}, H=4)
     flat = replace(sc, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10, "radius": 0.3})
     iid = Trial("local-sgd-nonconvex-iid", "nc", n=8, T=200, gam=0.05, H=4)
     convex = Trial("local-sgd-convex-iid", "pseudo_huber", 8, 200, 0.2, {"radius": 5.0}, H=4)
@@ -426,7 +401,6 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "local-sgd-sc-iid": (replace(RATE_FAR_START, H=4), T_GRID, N_GRID),
     "local-sgd-convex-iid": (replace(RATE_ISO, H=4), T_GRID, N_GRID),

@@ -10,19 +10,8 @@ perturbation  avg |x - v|^2 <= 2 eta^2 mom^2 (avg |grad f(x)|^2 / (1 - mom)^2
                                              + sigma2 / (n (1 - mom^2))), measured gradients
 
 Notation:
-    n, T:   numbers of workers and of steps
-    gam:    step size
-    eta:    effective step size, gam / (1 - mom)
-    mom:    momentum coefficient
-    L:      smoothness constant
-    Delta:  f(x_0) - f*
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    h, g:   grad f(v) and grad f(x)
-    p, r:   the gradient and noise parts of the momentum m = p + r
-    u':     the value of u after the step
-
-Test problems: iso (isotropic quadratic), nc (nonconvex).
+    h, g: grad f(v) and grad f(x)
+    p, r: the gradient and noise parts of the momentum m = p + r
 """
 
 from __future__ import annotations
@@ -59,8 +48,6 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `exact` is the noise-free gradients.
 
 SETTING = SGD.extended(
     "mom",
@@ -97,7 +84,6 @@ def _gradients(proof: Proof) -> Claim:
     after = Scalar("|p'|^2")
     claim = proof.define(after, mom * p + g)
     (cross,) = inner(p, g).terms
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, proof.axiom("young", mom * p, g, (1 - mom) / mom), cross)
     return telescope(proof, claim, sq(p), after, ZERO)
 
@@ -117,7 +103,6 @@ def nonconvex(proof: Proof) -> sp.Expr:
     claim = lemmas.descent(proof, gradient=h, step=_virtual_step(g + XI))
     (cross,) = inner(h, g).terms
     claim = proof.substitute(claim, proof.axiom("smooth", h - g, eta * mom * (p + r)), cross)
-    # absorb drops a term after proving that its sign allows it.
     claim = proof.absorb(claim, sq(h))
     (cross,) = inner(p, r).terms
     claim = proof.substitute(claim, proof.axiom("young", p, r, sp.Integer(1)), cross)
@@ -160,17 +145,12 @@ THEOREMS = (
             rate_n=-HALF,
             compute=tune_power_step(MAX_STEP, relax_to(RELAXED_BOUND)),
         ),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {mom: ZERO}, Kind.IMPLIED_BY),),
     ),
 )
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   mean_gradient: |mean exact gradient|^2
-#   spread:        mean squared distance from v at which gradients are computed
 
 
 def _eta(values: Values) -> float:
@@ -213,7 +193,6 @@ def trials() -> list[Trial]:
     heavy = replace(plain, mom=0.9, gam=0.005)
     nc = replace(heavy, problem="nc", options={"zeta2": 1.0}, n=4)
     return [
-        # radius: |x_0 - x*|.
         *with_controls(replace(plain, T=400, options={"radius": 0.0}), UNEXPECTED_MOMENTUM),
         *with_controls(half, MORE_MOMENTUM, faults.SHARED_NOISE),
         *with_controls(half, faults.STEP_TOO_LARGE, gam=0.4)[1:],
@@ -226,7 +205,6 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "momentum-nonconvex": (replace(RATE_ISO, mom=0.5), T_GRID, N_GRID),
 }

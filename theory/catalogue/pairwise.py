@@ -10,14 +10,6 @@ unbiased   uniform sampling: (1/n) sum_i |sum_t (g_i - grad f_i(x_i))|^2 / T <= 
 descent    A + B <= 2 n (f(v_0) - f(v_T)) / (gam T) + gam L G2 / n + Q
 
 Notation:
-    n, T:    numbers of workers and of steps
-    gam:     step size
-    L:       smoothness constant
-    Delta:   f(x_0) - f*
-    sigma2:  variance of a worker's stochastic gradient
-    zeta2:   heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    G2:      bound on E|g|^2 for the stochastic gradients g
-    nu:      mean-square contraction factor of random gossip
     g:       the stochastic gradients of all workers
     u_i:     n g_i for the active worker, else 0
     h:       grad f(v)
@@ -25,8 +17,6 @@ Notation:
     z:       the deviations from the mean model
     y:       z - (gam/n) g, the deviations after a step, averaged over the choice of worker
     A, B, Q: the averages of |h|^2, |m|^2 and |h - m|^2, for the mean exact gradient m
-
-Test problems: nc (nonconvex).
 """
 
 from __future__ import annotations
@@ -65,7 +55,6 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`.
 
 SETTING = GOSSIP.extended(
     names=STOCHASTIC_NAMES
@@ -88,25 +77,19 @@ def _consensus(proof: Proof) -> ConsensusBound:
     y, g, u, after = (Vector.deviation(one) for one in ("y", "g", "u", "x'"))
     g_bound = proof.axiom("second_moment", GRADIENTS)
     y_bound = proof.axiom("minkowski", y, z - STEP * g)
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
-    # shorter: a mean or a deviation is no larger than the norm over all workers.
     y_bound = proof.substitute(
         y_bound, proof.root(proof.axiom("projection", GRADIENTS, g)), norm(g)
     )
     y_bound = proof.substitute(y_bound, proof.root(g_bound), norm(GRADIENTS))
 
     consensus = Scalar("D'")
-    # meeting: random gossip contracts the squared deviation by nu.
     claim = proof.axiom("random_mixing", z - STEP * u, after)
     claim = proof.substitute(claim, proof.define(consensus, after), sq(after))
     (cross,) = inner(z, u).terms
-    # by_lot: u is an unbiased estimate of g.
     claim = proof.substitute(claim, proof.axiom("active_unbiased", z, u, g), cross)
     (cross,) = inner(z, g).terms
     claim = proof.substitute(claim, proof.identify(y, z - STEP * g), cross)
-    # others_stay: the deviation of u has second moment (n - 1) |g|^2.
     claim = proof.substitute(claim, proof.axiom("active_deviation", u, GRADIENTS), sq(u))
-    # absorb drops a term after proving that its sign allows it.
     claim = proof.absorb(claim, sq(g))
     claim = proof.substitute(claim, g_bound, sq(GRADIENTS))
     return unroll_drift_and_noise(proof, y_bound, claim, sq(z), consensus, forever=True)
@@ -125,7 +108,6 @@ def nonconvex(proof: Proof) -> sp.Expr:
         claim, proof.axiom("active_unbiased", h, u, h + dbar + NOISE.part("mean")), cross
     )
     claim = drop_noise(proof, claim)
-    # one_moves: the mean of u has second moment |g|^2.
     claim = proof.substitute(claim, proof.axiom("active_mean", u, GRADIENTS), sq(u))
     claim = proof.substitute(claim, proof.axiom("second_moment", GRADIENTS), sq(GRADIENTS))
     (cross,) = inner(h, dbar).terms
@@ -167,7 +149,6 @@ THEOREMS = (
         bound=2 * n * Delta / (gam * T) + gam * L * G2 / n + gam**2 * DRIFT,
         derive=nonconvex,
         setting=SETTING,
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=(gam / n) ** 2 * G2 * RADIUS**2,
         tuned=Tuned(
             step=sp.Min(
@@ -182,7 +163,6 @@ THEOREMS = (
             rate_n=sp.Integer(0),
             compute=tune_power_step(n / L),
         ),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit(
                 "bsp-nonconvex",
@@ -197,14 +177,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   loss:          f(v) - f*
-#   gradient:      |grad f(v)|^2
-#   mean_gradient: |mean exact gradient|^2
-#   deviation:     |grad f(v) - mean exact gradient|^2
-#   steepness:     mean_i |g_i|^2
-#   drift:         mean_i |gradient error summed over t|^2 / T
 
 
 def _steps(values: Values) -> Floats:
@@ -241,10 +213,8 @@ ENTRIES = {"adpsgd-sync": Entry(_STAGES, average_gradient2, _steps)}
 # --- Trials ---
 
 DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
-# pace: the workers' speed profile.
 SAME_WORKER = Control("the same worker is always active", "unbiased", {"speeds": "first"})
 MORE_NOISE = Control("the noise is scaled by 3", "steepness", {"options": {"sigma2": 9.0}})
-# "atc" (adapt then combine) is plain decentralized SGD.
 SYNCHRONOUS = Control("all workers step at once", "identity", {"gossip": "atc"})
 
 
@@ -265,7 +235,6 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "adpsgd-sync": (
         replace(RATE_NONCONVEX, H=1, gossip="pairs", topology="complete"),

@@ -5,15 +5,9 @@ There are no gradients. The per-step inequality is the bound of the theorem at e
 perturbation  |z_t - xbar| <= skew lam^t |z_0 - xbar|
 
 Notation:
-    T:      number of steps
     lam:    contraction factor of P in the norm weighted by 1 / phi
-    skew:   imbalance of the push-sum weights
-    C0:     initial consensus distance
-    v:      the mean model, also written xbar
     P, phi: the mixing matrix and its stationary vector, P phi = phi
     w, z:   the push-sum weights, and the de-biased models x / w
-
-Test problems: iso (isotropic quadratic).
 """
 
 from __future__ import annotations
@@ -47,11 +41,7 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `y` is the points where gradients are computed.
 
-# "apart": distinct initial models, no gradients.
-# "share" selects push-sum.
 SETTING = Setting(
     {
         "z0": Meaning("x_i - xbar at the start", lambda run: run.initial(run.y - run.v)),
@@ -72,10 +62,7 @@ SETTING = Setting(
 def consensus(proof: Proof) -> sp.Expr:
     """Show that s = (x - w xbar)/sqrt(phi) contracts, then use z - xbar = s sqrt(phi)/w."""
     s, mixed, s0, z, first = map(whole_stack, ("s", "s'", "s0", "z'", "z0"))
-    # sharing: P contracts s by lam.
     claim = proof.root(proof.axiom("push_sum_contraction", s, mixed))
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
-    # written_in: |s| <= skew |z - xbar|.
     begin = proof.substitute(
         proof.root(proof.axiom("max_weight", s0, first)),
         bounds.known_norm(proof, first, C0),
@@ -83,7 +70,6 @@ def consensus(proof: Proof) -> sp.Expr:
     )
     distance = unroll(proof, claim, norm(s), norm(mixed), proof.isolate(begin, norm(s0)))
     s_bound = proof.bounded(norm(mixed), distance, "after T steps")
-    # read_out: |z - xbar| <= |s|.
     z_bound = proof.substitute(
         proof.root(proof.axiom("min_weight", mixed, z)), s_bound, norm(mixed)
     )
@@ -105,23 +91,18 @@ THEOREMS = (
         measure=Measure.CONSENSUS,
         statement="X <- P X, w <- P w, w_0 = 1; the bound applies to the de-biased models Z = "
         "X/w. The sums of X and w are preserved; X alone tends to n phi xbar, not to xbar.",
-        # SHARING: P is column-stochastic, with contraction factor lam.
         assumes=frozenset({Assumption.COLUMN_STOCHASTIC, Assumption.PUSH_SUM_WEIGHTS}),
         conditions=(),
         bound=skew * lam**T * C0,
         derive=consensus,
         setting=SETTING,
         # If P is doubly stochastic, w stays 1 and push-sum reduces to gossip.
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("gossip-consensus", {skew: sp.Integer(1)}),),
     ),
 )
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   spread: mean squared distance from v at which gradients are computed
 
 
 def _consensus_ratio(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -146,7 +127,6 @@ ENTRIES = {
 
 # --- Trials ---
 
-# "atc" (adapt then combine) is plain decentralized SGD.
 NO_DEBIASING = Control("models are not divided by their weights", "perturbation", {"gossip": "atc"})
 ROW_STOCHASTIC = Control("P is row- but not column-stochastic", "identity", {"topology": "rows"})
 DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})

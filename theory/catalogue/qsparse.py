@@ -4,20 +4,7 @@ The per-step inequalities are those of `second_moment` plus the contraction of t
 trials use either the worst-case delta or the delta measured in the run.
 
 Notation:
-    H:      local steps per round of communication
-    gam:    step size
-    eta:    effective step size, gam / (1 - mom)
-    mom:    momentum coefficient
-    L:      smoothness constant
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    G2:     bound on E|g|^2 for the stochastic gradients g
-    lam:    1 - spectral gap of the mixing matrix W
-    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
-    tau:    gradient delay, in steps
-    v:      the mean model minus the mean residual
-
-Test problems: nc (nonconvex).
+    v: the mean model minus the mean residual
 """
 
 from __future__ import annotations
@@ -76,12 +63,9 @@ THEOREMS = (
         conditions=(gam * L <= 1, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(gam) + L**2 * PERTURBATION,
         derive=nonconvex,
-        # The iteration that the proof is about: SGD with H local steps and compression.
         setting=SGD.extended("H", names=LOCAL_UPDATE_NAMES, **TOP_K),
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=PERTURBATION,
         tuned=bounds.tuned_step(bounds.mean_square_radius(RESIDUAL)),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("pr-sgd", {delta: UNIT}),
             Limit("composition-G", {}, target={lam: ZERO, mom: ZERO, tau: ZERO}),
@@ -92,7 +76,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem.
 
 _LOCAL = bounded_gradient_entry("qsparse-local-sgd")
 
@@ -120,16 +103,13 @@ def trials() -> list[Trial]:
         ),
         *with_controls(top, faults.STEP_TOO_LARGE, gam=1.5)[1:],
         *with_controls(noisy, faults.TOP_1),
-        replace(
-            noisy, empirical_delta=True
-        ),  # shown: use the delta measured in the run, not the worst case
+        replace(noisy, empirical_delta=True),
         replace(top, problem="pseudo_huber", options={"zeta2": 4.0}, compressor="sign", k=0, H=8),
     ]
 
 
 # --- Rates ---
 
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "qsparse-local-sgd": (RATE_LOCAL_TOPK, (500, *T_GRID[:3]), N_GRID[:4]),
 }

@@ -6,15 +6,7 @@ bsp-sc-sampling  E|xi_i|^2 <= 4 Lmax (f(x) - f*) + 2 ss - |grad f(x)|^2,  S = L 
                  e_{t+1} <= (1 - gam mu) e_t - 2 gam (1 - gam S)(f(x_t) - f*) + 2 gam^2 ss / n
 
 Notation:
-    n, T:   numbers of workers and of steps
-    gam:    step size
-    L, mu:  smoothness and strong convexity constants
-    Lmax:   smoothness constant of each sample's loss
-    R2:     |x_0 - x*|^2
-    sigma2: variance of a worker's stochastic gradient
-    ss:     variance of the per-sample gradients at x*
-    v:      the model x, which all workers share
-    z, g:   x - x*, and grad f(x)
+    z, g: x - x*, and grad f(x)
 """
 
 from __future__ import annotations
@@ -45,8 +37,6 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `star` is x*; `sampled` is the stochastic gradients.
 
 SETTING = SGD.extended(
     names={
@@ -72,12 +62,10 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = proof.define(after, z - gam * (g + NOISE.part("mean")))
     claim = lemmas.drop_noise(proof, claim)
     averaged = proof.axiom("independent", NOISE, total)
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, averaged, sq(NOISE.part("mean")))
 
     # grad f_j(x) = moved + still, still = grad f_j(x*)
     moved, still = whole_stack("moved"), whole_stack("still")
-    # drawn: the variance is the second moment minus the squared mean.
     claim = proof.substitute(
         claim, proof.axiom("sampling_variance", moved + still, g, total), total
     )
@@ -88,12 +76,10 @@ def strongly_convex(proof: Proof) -> sp.Expr:
 
     # f* <= f(y), y = x - g / L, gives |g|^2 <= 2 L (f(x) - f*).
     lowest = Scalar("f(y) - f*")
-    # absorb drops a term after proving that its sign allows it.
     below = proof.absorb(proof.axiom("descent", F, lowest, g, -1 / L * g), lowest)
     claim = proof.substitute(claim, below, sq(g))
     (cross,) = inner(z, g).terms
     claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, g, z), cross)
-    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     claim = proof.absorb(claim, F, at={gam: 1 / BATCH_SMOOTHNESS})
     return unroll(proof, claim, sq(z), after, R2, forever=True)
 
@@ -135,10 +121,7 @@ THEOREMS = (
             compute=tune_log_step(1 / BATCH_SMOOTHNESS, noise=2 * ss),
             assuming=(K >= 1, sp.log(K) * BATCH_SMOOTHNESS <= mu * T),
         ),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-sc-const", {}, Kind.IMPLIED_BY, target={sigma2: 2 * ss}),),
-        # Mutation tests alter each term of the proof; these changes leave the bound intact.
-        # "descent#1.f(y)" is the term "f(y)" in the first use of the axiom `descent`.
         equivalent_mutants={
             f"descent#1.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
             for kind in ("doubled", "dropped")
@@ -148,13 +131,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each of S seeds, from the claimed constants `values` and from `measured`:
-#   error:         |v - x*|^2
-#   loss:          f(v) - f*
-#   mean_gradient: |mean exact gradient|^2
-#   noise:         |mean gradient noise|^2
-#   drift:         mean_i |gradient error summed over t|^2 / T
 
 
 def _variance(measured: Measured, values: Values) -> Floats:
@@ -205,7 +181,6 @@ def trials() -> list[Trial]:
 RATE_LEAST_SQUARES = Trial(
     "", "least_squares", 4, 4000, options={"samples": 50, "spectrum": (1.0, 1.0)}
 )
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "bsp-sc-sampling": (RATE_LEAST_SQUARES, (500, *T_GRID[:3]), N_GRID),
 }

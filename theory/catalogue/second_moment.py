@@ -15,30 +15,7 @@ contraction  the residual, if recorded, satisfies |p - C(p)|^2 <= (1 - delta) |p
 Heterogeneity dominates in the trials (zeta2 = 25), so |g|^2 is close to G2 everywhere.
 
 Notation:
-    n, T:   numbers of workers and of steps
-    H:      local steps per round of communication
-    gam:    step size
-    eta:    effective step size, gam / (1 - mom)
-    mom:    momentum coefficient
-    L:      smoothness constant
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    G2:     bound on E|g|^2 for the stochastic gradients g
-    lam:    1 - spectral gap of the mixing matrix W
-    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
-    tau:    gradient delay, in steps
-    taumax: largest delay
-    tauavg: mean delay
-    tauC:   largest number of other gradients in flight
-    R0:     the models' distance from v at the start of a round, in units of step size times
-            sqrt(G2)
-    m:      log2(n), the period of the one-peer exponential graph
-    Tp:     synchronous steps before local steps begin
-    v:      mean model - mean residual - eta mom (mean momentum buffer)
-    u':     the value of u after the step
-    u~:     the deviation of u from its mean over workers
-
-Test problems: nc (nonconvex).
+    v: mean model - mean residual - eta mom (mean momentum buffer)
 """
 
 from __future__ import annotations
@@ -116,9 +93,6 @@ __all__ = [
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `y` is the points where gradients are computed; `sampled` is the stochastic gradients; `mix` is
-# multiplication by W.
 
 
 def _recent(run: Run) -> Array:
@@ -236,10 +210,8 @@ COMPOSED_THEOREMS = (
         bound=bounds.leading_terms(gam) + L**2 * CONSENSUS_ERROR,
         derive=local,
         setting=PERIODIC,
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=CONSENSUS_ERROR,
         tuned=bounds.tuned_step(bounds.mean_square_radius(ZERO)),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("bsp-nonconvex", {H: UNIT}, Kind.IMPLIED_BY),),
     ),
     Theorem(
@@ -290,7 +262,6 @@ COMPOSED_THEOREMS = (
         "m_i; every H steps p_i = s_i - x_i + e_i, x_i <- sum_j W_ij (s_j - C(p_j)), e_i <- p_i "
         "- C(p_i), s_i <- x_i. Common initial model, m_i = e_i = 0. The f_i may differ. v = mean "
         "x - mean e - eta mom mean m. For a server that applies one gradient per step, set n = 1.",
-        # LATE: delays are at most tau.
         assumes=bounds.BOUNDED_GRADIENTS
         | {Assumption.MIXING, Assumption.CONTRACTION, Assumption.BOUNDED_DELAY},
         conditions=(gam * L <= 1 - mom, bounds.H_DIVIDES_T),
@@ -324,12 +295,10 @@ def one_peer_radius(proof: Proof) -> sp.Expr:
     """
     _, g_bound = bounds.gradient_bound(proof)
     z, y, mixed, g_dev = (Vector.deviation(name) for name in ("a_j", "y", "a_j'", "g_j"))
-    # no_longer: gossip does not increase the deviation.
     claim = proof.root(proof.axiom("nonexpansive_deviation", y, mixed))
     moved = bounds.substitute_projection(
         proof, proof.axiom("minkowski", y, z - gam * g_dev), g_dev, whole_stack("g_j"), g_bound
     )
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, moved, norm(y))
     added = unroll(proof, claim, norm(z), norm(mixed), sp.Integer(0), steps=m - 1)
 
@@ -344,7 +313,6 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at the mean model; only the last m - 1 steps separate the models."""
     x, x_bound = Vector.deviation("x"), one_peer_radius(proof)
     proof.perturbation = x_bound**2
-    # perturbed: the descent proof for gradients computed at a bounded distance from v.
     return lemmas.perturbed_descent(proof, proof.bounded(sq(x), x_bound**2, "for all t"), sq(x))
 
 
@@ -364,7 +332,6 @@ ONE_PEER_THEOREMS = (
         measure=Measure.GRADSQ,
         statement="X <- W_t (X - gam G(X)): gradient step, then worker i averages with worker i - "
         "2^(t mod m), n = 2^m. Common initial model. The f_i may differ.",
-        # TURNS: W varies, and any m consecutive rounds average exactly.
         assumes=bounds.BOUNDED_GRADIENTS | {Assumption.FINITE_TIME_CONSENSUS},
         conditions=(gam * L <= 1, sp.Eq(n, 2**m)),
         bound=bounds.leading_terms(gam) + L**2 * CONSENSUS_ERROR_ONE_PEER,
@@ -376,8 +343,6 @@ ONE_PEER_THEOREMS = (
             Limit("pr-sgd", {n: sp.Integer(2), m: sp.Integer(1)}, target={n: 2, H: sp.Integer(1)}),
             Limit("bsp-nonconvex", {n: sp.Integer(2), m: sp.Integer(1)}, Kind.IMPLIED_BY),
         ),
-        # Mutation tests alter each term of the proof; these changes leave the bound intact.
-        # "minkowski#2.left~" is the term "left~" in the second use of the axiom `minkowski`.
         equivalent_mutants={
             f"minkowski#2.left~ {kind}": "the term is zero regardless of its coefficient"
             for kind in ("doubled", "negated")
@@ -390,10 +355,6 @@ THEOREMS = (*COMPOSED_THEOREMS, *ONE_PEER_THEOREMS)
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   noise:     |mean gradient noise|^2
-#   steepness: mean_i |g_i|^2
 
 
 def _eta(values: Values) -> float:
@@ -450,13 +411,11 @@ HETEROGENEOUS = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
 LOW_CURVATURE = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
 
 MORE_NOISE = Control("the noise is scaled by 3", "steepness", {"options": {"d": 2, "sigma2": 9.0}})
-# after: Tp.
 NO_SYNCHRONOUS_PHASE = Control("the synchronous phase is skipped", "perturbation", {"warmup": 0})
 UNEXPECTED_MOMENTUM = Control("momentum 0.9 instead of none", "identity", {"mom": 0.9})
 RING = Control("the graph is replaced by a ring", "perturbation", {"topology": "ring"})
 SIX_WORKERS = Control("n = 6 is not a power of two", "conditions")
 UNBOUNDED_STALENESS = Control("the staleness bound is not enforced", "delays", {"staleness": inf})
-# late: the delay in steps.
 LONGER_DELAY = Control("a delay of 60 steps instead of 2", "perturbation", {"delay": 60})
 
 
@@ -508,7 +467,6 @@ def _composed() -> list[Trial]:
         with_momentum,
         *with_controls(sparse, faults.RESIDUAL_DROPPED),
         *with_controls(server, faults.STEP_TOO_LARGE, gam=1.5),
-        # pace: the workers' speed profile.
         *with_controls(replace(server, staleness=0, speeds="slow"), UNBOUNDED_STALENESS)[1:],
         *with_controls(pipelined, LONGER_DELAY),
     ]
@@ -517,9 +475,7 @@ def _composed() -> list[Trial]:
 # --- Rates ---
 
 RATE_PEERS = replace(RATE_NONCONVEX, T=8000, H=1, topology="one_peer_exponential")
-# radius: |x_0 - x*|.
 RATE_PEERS = replace(RATE_PEERS, options={"d": 1, "radius": 0.3, "sigma2": 20.0})
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "pr-sgd": (RATE_NONCONVEX, T_GRID, N_GRID[:4]),
     "post-local-sgd": (replace(RATE_NONCONVEX, warmup=100), T_GRID, N_GRID[:4]),

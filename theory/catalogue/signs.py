@@ -7,16 +7,6 @@ Per-step inequalities, with h = grad f(x_t) and the applied sign vector s:
 
 descent  f(x_{t+1}) <= f(x_t) - gam <h, s> + (L1/2) gam^2
 signs    the cost of wrong signs, |h|_1 - <h, s>, is on average at most the floor of the theorem
-
-Notation:
-    n, T:  numbers of workers and of steps
-    gam:   step size
-    L1:    sum of the coordinate-wise smoothness constants
-    Delta: f(x_0) - f*
-    s1:    sum of the coordinate-wise standard deviations of the noise
-    v:     the model x, which all workers share
-
-Test problems: iso (isotropic quadratic), nc (nonconvex).
 """
 
 from __future__ import annotations
@@ -56,7 +46,6 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`.
 
 SETTING = SGD.extended(
     names={
@@ -84,9 +73,7 @@ def _signs(proof: Proof, cost: str) -> sp.Expr:
     """Telescope f, which decreases by gam |h|_1 minus the cost of wrong signs."""
     claim = proof.axiom("descent_by_entry", F, F_NEXT, h, s)
     (along,) = inner(h, s).terms
-    # right_or_wrong: |h|_1 = <h, s> + 2 w.
     split = proof.axiom("sign_decomposition", L1_NORM, h, s, WRONG_SIGNS)
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, split, along)
     claim = proof.substitute(claim, proof.axiom(cost, WRONG_SIGNS), WRONG_SIGNS)
     return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), L1_NORM)
@@ -135,9 +122,8 @@ THEOREMS = (
         bound=NOISELESS_BOUND + s1 / sp.sqrt(n),
         derive=sign_of_mean,
         setting=SETTING,
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("sign-sgd", {s1: sp.sqrt(n) * s1}, target={n: 1}),),
-        attained=True,  # some problem meets the bound with equality
+        attained=True,
     ),
     Theorem(
         name="sign-majority",
@@ -157,7 +143,7 @@ THEOREMS = (
         conditions=(),
         bound=NOISELESS_BOUND + sp.sqrt(3) * s1 / sp.sqrt(n),
         derive=majority,
-        setting=SETTING.extended(compressor="signs", feedback=0),  # memory=0: no error feedback
+        setting=SETTING.extended(compressor="signs", feedback=0),
         # Equal to the bound of sign-sgd with the noise scaled by sqrt(3).
         limits=(Limit("sign-sgd", {s1: s1 / sp.sqrt(3)}, target={}),),
     ),
@@ -165,11 +151,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   loss:    f(v) - f*
-#   entries: |grad f(v)|_1
-#   along:   <grad f(v), v_t - v_{t+1}> / step size
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -198,7 +179,6 @@ def _entry(theorem: str, floor: float, of: Callable[[Trajectory, Values], Floats
 
     usual = standard_entry(theorem, _descent, _l1_norm)
     stages = {**usual.stages, "signs": wrong_signs}
-    # moves: the direction along which v must step.
     return replace(usual, stages=stages, directions=partial(_sign_directions, of))
 
 
@@ -214,7 +194,7 @@ ENTRIES = {
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     mean = Trial("sign-sgd", "iso", n=4, T=200, gam=0.02, rule="signs")
-    skewed_mean = replace(mean, n=1, noise="skewed")  # allowed: the noise has zero mean
+    skewed_mean = replace(mean, n=1, noise="skewed")
     vote = replace(mean, theorem="sign-majority", n=8, compressor="signs", feedback=0)
     skewed = Control("the noise is skewed", "signs", {"noise": "skewed"})
     return [

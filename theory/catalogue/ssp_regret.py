@@ -21,15 +21,6 @@ perturbation  avg |y_t - x_t| <= (2 s + 1)(Pw - 1) sqrt(G2) avg gam_t
 The trials use a steep function with a sharp minimum, so |g|^2 is close to G2 almost everywhere.
 
 Notation:
-    n, T:     numbers of workers and of steps
-    gam:      step size
-    L:        smoothness constant
-    R2:       |x_0 - x*|^2
-    Fd:       distance bound: E|x - x*|^2 / 2 <= Fd^2
-    sigma2:   variance of a worker's stochastic gradient
-    G2:       bound on E|g|^2 for the stochastic gradients g
-    Pw:       number of workers of the parameter server
-    s:        staleness bound, in clocks (a worker's iterations)
     x_t, y_t: the model with all updates before t, and the view that gradient t uses
     z, w:     x_t - x*, and y_t - x_t
     e_t:      |z|^2
@@ -67,8 +58,6 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `star` is x*; `y` is the points where gradients are computed.
 
 SETTING = SGD.extended(
     "Pw",
@@ -109,23 +98,18 @@ def regret(proof: Proof) -> sp.Expr:
     xi = NOISE.part("mean")
     claim = proof.axiom("convex_gap", F, g - xi, z + w)
     (first, _) = inner(z + w, xi).terms
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = proof.substitute(claim, proof.axiom("martingale_orthogonal", z + w, xi), first)
     (cross,) = inner(z, g).terms
     claim = proof.substitute(claim, proof.define(X_NEXT, z - STEP * g), cross)
     claim = proof.substitute(claim, proof.axiom("second_moment", g), sq(g))
     (cross,) = inner(w, g).terms
-    # apart: <g, w> is at most G2 times the sum of the step sizes in w.
     claim = proof.substitute(claim, proof.axiom("view_error", g, w, STEP_SUM), cross)
-    # within_reach: |z|^2 <= 2 Fd^2.
     upper = proof.isolate(proof.axiom("bounded_distance", z), sq(z))
     claim = abel_sum(proof, claim, sq(z), X_NEXT, upper, (STEP_SIZE, STEP))
     times = proof.isolate(proof.axiom("misplaced_views", VIEW_COUNT), VIEW_COUNT)
-    # swapped: exchange the sums over views and updates.
     claim = proof.substitute(
         claim, proof.axiom("exchange_view_sums", STEP_SUM, STEP_SIZE, times), STEP_SUM
     )
-    # falling_steps: the mean step size is at most 2 gam_0 / sqrt(T).
     claim = proof.substitute(
         claim, proof.axiom("mean_sqrt_schedule", STEP_SIZE, FIRST_STEP), STEP_SIZE
     )
@@ -171,7 +155,6 @@ THEOREMS = (
         derive=regret,
         setting=SETTING,
         # For one worker and R2 = 2 Fd^2, a constant step size equal to the last one does better.
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit(
                 "bsp-convex",
@@ -198,13 +181,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   error:     |v - x*|^2
-#   loss_at_x: f - f* where the gradient is computed
-#   spread:    mean squared distance from v at which gradients are computed
-#   steepness: mean_i |g_i|^2
-#   misplaced: the most differences w in which one update occurs
 
 
 def _steps(values: Values) -> Floats:
@@ -262,7 +238,7 @@ ENTRIES = {name: Entry(_STAGES, _regret, _steps) for name in ("ssp-regret", "ssp
 
 # --- Trials ---
 
-STEEP = {"d": 1, "L": 20.0, "c": 0.05, "radius": 0.75}  # radius: |x_0 - x*|
+STEEP = {"d": 1, "L": 20.0, "c": 0.05, "radius": 0.75}
 HIGH_DIMENSIONAL = {"d": 400, "L": 1.0, "c": 0.05, "radius": 0.5}
 
 UNBOUNDED_STALENESS = Control("the staleness bound is not enforced", "views", {"staleness": 900})
@@ -282,7 +258,6 @@ CONSTANT_STEP = Control(
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    # falling: the step size is falling / sqrt(t + 1).
     base = Trial("ssp-regret", "huber", n=4, T=400, options=STEEP, staleness=1, sqrt_schedule=0.2)
     fresh = replace(base, staleness=0, T=800, options={**STEEP, "radius": 0.5}, seeds=6)
     high_dimensional = replace(base, options=HIGH_DIMENSIONAL)
@@ -291,7 +266,6 @@ def trials() -> list[Trial]:
     return [
         *with_controls(base, CONSTANT_STEP),
         *with_controls(high_dimensional, MORE_NOISE, faults.FROZEN_NOISE),
-        # pace: the workers' speed profile.
         *with_controls(replace(base, staleness=3, speeds="slow"), UNBOUNDED_STALENESS),
         *with_controls(replace(fresh, speeds="oldest"), STALE),
         smooth,

@@ -12,15 +12,7 @@ bound         the growth factor of |x_t - x*| per step, estimated from its maxim
               and the last quarter of a run
 
 Notation:
-    gam:    step size
-    L:      smoothness constant
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    tau:    gradient delay, in steps
-    v:      the model x, which all workers share
-    m:      the mean of the exact gradients
-
-Test problems: iso (isotropic quadratic), het (quadratic with shifted worker minima).
+    m: the mean of the exact gradients
 """
 
 from __future__ import annotations
@@ -59,11 +51,9 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`.
 
 
 def _inside(run: Run, step: float) -> Array:
-    # late: the delay in steps.
     return run.scalar(np.sum(root_moduli(run.trial.delay, step * run.values["L"]) < 1).item())
 
 
@@ -98,8 +88,6 @@ def stable(proof: Proof) -> sp.Expr:
     if not isinstance(stated, sp.Lt) or not is_zero(slack - (limit - gam) * L):
         proof.refuse(f"{stated} is not gam < {limit}")
     every = proof.known(INSIDE_AT_SMALL_STEP, tau + 1)
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
-    # modes_stay: the count is constant while no root lies on the circle.
     claim = proof.substitute(
         proof.axiom("constant_root_count", INSIDE_AT_SMALL_STEP, INSIDE),
         every,
@@ -131,19 +119,13 @@ THEOREMS = (
         derive=stable,
         setting=SETTING,
         # Without delay the condition is gam L < 2, which depends only on the product gam L.
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(Limit("delay-stability", {tau: ZERO, gam: gam / 2, L: 2 * L}, target={tau: ZERO}),),
-        attained=True,  # some problem meets the bound with equality
+        attained=True,
     ),
 )
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   error:         |v - x*|^2
-#   mean_gradient: |mean exact gradient|^2
-#   spread:        mean squared distance from v at which gradients are computed
 
 
 def _delay_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:

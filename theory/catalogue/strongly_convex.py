@@ -12,20 +12,6 @@ A strongly convex function has no bounded gradient on the whole space, so G2 is 
 the run. The trials claim a value, and their stage `bounds.gradient_bound` checks it.
 
 Notation:
-    n, T:   numbers of workers and of steps
-    H:      local steps per round of communication
-    gam:    step size
-    L, mu:  smoothness and strong convexity constants
-    R2:     |x_0 - x*|^2
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    G2:     bound on E|g|^2 for the stochastic gradients g
-    lam:    1 - spectral gap of the mixing matrix W
-    omega:  variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
-    delta:  accuracy of the compressor C: E|C(x) - x|^2 <= (1 - delta) |x|^2
-    tau:    gradient delay, in steps
-    rho:    contraction factor of a gradient step
-    m:      log2(n), the period of the one-peer exponential graph
     y_i:    the point at which worker i computes its gradient
     z, h:   v - x*, and grad f(v)
     u:      grad f_i(y_i) - grad f_i(v)
@@ -112,9 +98,7 @@ def _distance(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
     claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
     (cross,) = inner(z, ubar).terms
     young = proof.axiom("young", z - gam * h, -gam * ubar, gam * mu / (1 - gam * mu))
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     claim = lemmas.gradient_step(proof, proof.substitute(claim, young, cross), z, h)
-    # shorter: a mean or a deviation is no larger than the norm over all workers.
     claim = proof.substitute(claim, proof.axiom("projection", u, ubar), sq(ubar))
     claim = proof.substitute(claim, proof.axiom("smooth", u, offset), sq(u))
     claim = proof.substitute(claim, proof.bounded(sq(offset), bound, "for all t"), sq(offset))
@@ -177,17 +161,14 @@ def asynchronous(proof: Proof) -> sp.Expr:
 
 def _compressed(proof: Proof, variance: Callable[[Proof, Claim], Claim], limit: sp.Expr) -> sp.Expr:
     claim = proof.define(X_NEXT, z - gam * (h + NOISE.part("mean") + COMPRESSION_ERROR))
-    # drop_loss removes cross terms with the compression error, which has zero mean.
     claim = lemmas.mean_noise(
         proof, lemmas.drop_noise(proof, lemmas.drop_compression_error(proof, claim))
     )
     claim = variance(proof, claim)
     lowest, (cross,) = Scalar("f(y) - f*"), inner(z, h).terms
-    # absorb drops a term after proving that its sign allows it.
     below = proof.absorb(proof.axiom("descent", F, lowest, h, -1 / L * h), lowest)
     claim = proof.substitute(claim, below, sq(h))
     claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, h, z), cross)
-    # at: where the dropped coefficient is 0, which shows that the condition has no slack.
     return unroll(proof, proof.absorb(claim, F, at={gam: limit}), sq(z), X_NEXT, R2, forever=True)
 
 
@@ -224,7 +205,6 @@ def _theorem(
         assumes=INDEPENDENT_NOISE | {Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, *assumes},
         conditions=(gam * curvature <= 1, *conditions),
         bound=(1 - gam * mu) ** T * R2 + gam * noise / (n * mu) + (gam * L / mu) ** 2 * radius2,
-        # Bounds the mean squared distance from v at which gradients are computed.
         perturbation=None if radius2 == 0 else gam**2 * radius2,
         tuned=Tuned(
             step=log / (mu * T),
@@ -244,8 +224,6 @@ def _synchronous(
     return (Limit("bsp-sc-const", at, Kind.IMPLIED_BY, target=target),)
 
 
-# Mutation tests alter each term of the proof; these changes leave the bound intact.
-# "descent#1.f(y)" is the term "f(y)" in the first use of the axiom `descent`.
 _ONLY_THE_SIGN = {
     f"descent#1.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
     for kind in ("doubled", "dropped")
@@ -263,7 +241,6 @@ THEOREMS = (
         radius2=((H - 1) * sp.sqrt(zeta2) + sp.sqrt((H - 1) * sigma2 * (1 - 1 / n))) ** 2,
         derive=local,
         setting=SGD.extended("H"),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=_synchronous({H: UNIT}),
     ),
     _theorem(
@@ -347,10 +324,6 @@ THEOREMS = (
 )
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   error:  |v - x*|^2
-#   spread: mean squared distance from v at which gradients are computed
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -395,7 +368,6 @@ def trials() -> list[Trial]:
     bounded = replace(base, theorem="composition-sc", second_moment=6.5)
     peers = replace(bounded, theorem="one-peer-sc", n=8, topology="one_peer_exponential")
     server = replace(bounded, theorem="asgd-sc", options={}, staleness=1, second_moment=2.5)
-    # memory=0: no error feedback.
     randk = replace(base, theorem="qsgd-sc", compressor="randk", k=5, feedback=0)
     return [
         *with_controls(periodic, faults.LONGER_ROUNDS),
@@ -404,9 +376,7 @@ def trials() -> list[Trial]:
         *with_controls(replace(bounded, H=4, compressor="topk", k=5), faults.RESIDUAL_DROPPED),
         replace(bounded, H=4, topology="ring"),
         replace(bounded, delay=1),
-        # Faults: RING replaces the graph by a ring, and NO_GATE lifts the staleness bound.
         *with_controls(peers, second_moment.RING),
-        # pace: the workers' speed profile.
         *with_controls(replace(server, T=200, speeds="slow"), second_moment.UNBOUNDED_STALENESS),
         *with_controls(randk, faults.FEWER_ENTRIES),
         *with_controls(
@@ -420,7 +390,6 @@ def trials() -> list[Trial]:
 RATE_BOUNDED = replace(RATE_FAR_START, second_moment=2.5)
 RATE_PEERS = replace(RATE_BOUNDED, topology="one_peer_exponential", options={"d": 16}, seeds=6)
 RATE_SPARSE = replace(RATE_RANDK, options={"d": 2})
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "local-sgd-sc": (replace(RATE_FAR_START, H=4), T_GRID, N_GRID),
     "dpsgd-sc-atc": (replace(RATE_FAR_START, topology="ring"), T_GRID, N_GRID[:4]),

@@ -6,21 +6,7 @@ vanishes for large T. The per-step inequality, without noise:
 perturbation  |x~| is at most V divided by its weight in V; V contracts by 1 - gam mu/2 per step
 
 Notation:
-    T:       number of steps
-    gam:     step size
-    L, mu:   smoothness and strong convexity constants
-    R2:      |x_0 - x*|^2
-    sigma2:  variance of a worker's stochastic gradient
-    zs:      heterogeneity at the minimizer: mean_i |grad f_i(x*)|^2
-    lam:     1 - spectral gap of the mixing matrix W
-    rho:     contraction factor of a gradient step
-    v:       the mean model, also written xbar
     X, G, Y: the workers' models, gradients and estimates of the mean gradient
-    u':      the value of u after the step
-    u~:      the deviation of u from its mean over workers
-
-Test problems: het (quadratic with shifted worker minima), heta (quadratics with different
-curvatures).
 """
 
 from __future__ import annotations
@@ -60,9 +46,6 @@ __all__ = ["ENTRIES", "THEOREMS", "trials"]
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `star` is x*; `exact` is the noise-free gradients; `sampled` is the stochastic gradients; `mix` is
-# multiplication by W.
 
 
 def _tracker(run: Run) -> Array:
@@ -110,7 +93,6 @@ def tracking(proof: Proof) -> sp.Expr:
 
     moved, x_next = Vector.deviation("a"), Vector.deviation("x'")
     x_bound = proof.root(proof.axiom("mixing", moved, x_next))
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
     x_bound = proof.substitute(
         x_bound, bounds.triangle_inequality(proof, moved, x - gam * y), norm(moved)
     )
@@ -154,7 +136,6 @@ def _unroll_lyapunov(
     claim = lyapunov_step(proof, before, then, norm(vectors[0]), *parts)
     claim = proof.restate(claim, Form({a: proof.expand(e) for a, e in claim.form.terms.items()}))
     for vector in vectors[1:]:
-        # absorb drops a term after proving that its sign allows it.
         claim = proof.absorb(claim, norm(vector))
     final = unroll(proof, claim, V, V_NEXT, _initial_value(proof))
     return bounds.lyapunov_component(proof, then, V_NEXT, final, norm(next_vectors[0])) ** 2
@@ -176,7 +157,6 @@ def _initial_value(proof: Proof) -> sp.Expr:
         bounds.lipschitz_gradient(proof, w, z0),
         bounds.gradients_at_minimum(proof, star),
     )
-    # shorter: a mean or a deviation is no larger than the norm over all workers.
     first = proof.substitute(proof.root(proof.axiom("projection", g, dev)), first, norm(g))
     initial = Scalar("V0")
     named = potential(proof, initial, {norm(z0): sp.Integer(1), norm(dev): TRACKING_WEIGHT})
@@ -202,7 +182,6 @@ THEOREMS = (
         assumes=frozenset(
             {
                 *(Assumption.SMOOTH, Assumption.STRONGLY_CONVEX),
-                # APART_AT_MINIMUM: heterogeneity at x* is at most zs.
                 *(Assumption.MIXING, Assumption.HETEROGENEITY_AT_MINIMUM),
             }
         ),
@@ -212,7 +191,6 @@ THEOREMS = (
         derive=tracking,
         setting=SETTING,
         # The bound is invariant under doubling the objectives and halving the step size.
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("gradient-tracking", {gam: gam / 2, L: 2 * L, mu: 2 * mu, zs: 4 * zs}, target={}),
         ),
@@ -221,9 +199,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   spread: mean squared distance from v at which gradients are computed
 
 NAME = "gradient-tracking"
 _WEIGHT = CompiledExpression(NAME, CONSENSUS_WEIGHT)
@@ -247,7 +222,6 @@ ENTRIES = {
 # --- Trials ---
 
 DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
-# "atc" (adapt then combine) is plain decentralized SGD.
 NO_TRACKING = Control("local gradients instead of tracked ones", "bound", {"gossip": "atc"})
 
 

@@ -9,17 +9,7 @@ faithful     (1/n) sum_i (|sum_t q_i|^2 + |sum_t sign(g_i) q_i|^2) / (2 T) <= om
 descent      the perturbed descent lemma with the additional noise term gam L avg |mean q|^2
 
 Notation:
-    n, T:   numbers of workers and of steps
-    gam:    step size
-    L:      smoothness constant
-    Delta:  f(x_0) - f*
-    sigma2: variance of a worker's stochastic gradient
-    zeta2:  heterogeneity: bound on mean_i |grad f_i - grad f|^2
-    omega:  variance of the unbiased compressor C: E|C(x) - x|^2 <= omega |x|^2
-    v:      the model x, which all workers share
-    h, w:   grad f(x), and grad f_i(x) - grad f(x)
-
-Test problems: iso (isotropic quadratic), spec (quadratic with a given spectrum), nc (nonconvex).
+    h, w: grad f(x), and grad f_i(x) - grad f(x)
 """
 
 from __future__ import annotations
@@ -68,8 +58,6 @@ __all__ = [
 
 
 # --- Notation of the proofs ---
-# A setting selects the iteration and evaluates each name of the proof on a simulated `run`, where
-# `errors` is the compression errors.
 
 INDEPENDENT_MASKS = SGD.extended(**QSGD)
 SHARED_MASK = INDEPENDENT_MASKS.extended(
@@ -95,7 +83,6 @@ def _descent(proof: Proof) -> Claim:
     claim = proof.axiom(
         "descent", F, lemmas.F_NEXT, h, -gam * (h + NOISE.part("mean") + COMPRESSION_ERROR)
     )
-    # drop_loss removes cross terms with the compression error, which has zero mean.
     claim = lemmas.drop_compression_error(proof, claim)
     return lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
 
@@ -106,14 +93,11 @@ def _bound(proof: Proof, claim: Claim) -> sp.Expr:
 
 def independent_errors(proof: Proof, claim: Claim) -> Claim:
     """Bound each compression variance by omega |g_i|^2; averaging divides it by n."""
-    # substitute(a, b, term) eliminates the term from inequality a by using b.
-    # own_losses: averaging independent compression errors divides their variance by n.
     claim = proof.substitute(
         claim,
         proof.axiom("independent_compression", COMPRESSION_ERROR, Q_VARIANCE),
         sq(COMPRESSION_ERROR),
     )
-    # relative_loss: the compression variance is at most omega |input|^2.
     upper = proof.axiom("compression_variance", h + w + NOISE, Q_VARIANCE)
     upper = lemmas.stack_noise(proof, lemmas.drop_noise(proof, upper))
     upper = proof.substitute(upper, proof.axiom("heterogeneity", w), sq(w))
@@ -191,12 +175,11 @@ THEOREMS = (
         derive=independent,
         setting=INDEPENDENT_MASKS,
         tuned=_tuned(L * (1 + omega / n), INDEPENDENT_VARIANCE),
-        # Special cases in which the bound equals, or follows from, that of the named theorem.
         limits=(
             Limit("bsp-nonconvex", {omega: 0}),
             Limit("qsgd-nonconvex-shared", {n: 1, zeta2: 0}, target={n: 1}),
         ),
-        attained=True,  # some problem meets the bound with equality
+        attained=True,
     ),
     Theorem(
         name="qsgd-nonconvex-shared",
@@ -223,13 +206,6 @@ THEOREMS = (
 
 
 # --- Per-step inequalities ---
-# ENTRIES holds the checks that runs must pass, by theorem. A check returns both sides of
-# left <= right for each seed, from the claimed constants `values` and from `measured`:
-#   words:           the compression statistics
-#   words.lost:      |mean compression error|^2
-#   words.size:      mean_i |compressor input|^2
-#   words.mean_size: |mean compressor input|^2
-#   words.bias:      the left side of `unbiased_compression` above
 
 
 def independent_compression(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -262,7 +238,6 @@ def quantized_descent(measured: Measured, values: Values) -> tuple[Floats, Float
 def _unbiased(theorem: str, compression: StageCheck) -> Entry:
     usual = standard_entry(theorem, quantized_descent, average_gradient2)
     stages = {**usual.stages, "compression": compression, "faithful": unbiased_compression}
-    # moves: the direction along which v must step.
     return replace(usual, stages=stages, directions=mean_decompressed)
 
 
@@ -282,9 +257,8 @@ NO_SHARED_MASK = Control(
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     randk = Trial("qsgd-nonconvex", "iso", n=4, T=200, gam=0.2, compressor="randk", k=5)
-    randk = replace(randk, options={"zeta2": 1.0}, feedback=0)  # memory=0: no error feedback
+    randk = replace(randk, options={"zeta2": 1.0}, feedback=0)
     exact = replace(randk, options={"sigma2": 0.0})
-    # k counts QSGD's quantization levels, or the entries that a sparsifier keeps.
     qsgd = replace(randk, problem="nc", compressor="qsgd", k=1, gam=0.1)
     shared_mask = replace(randk, theorem="qsgd-nonconvex-shared", masks="shared")
     return [
@@ -304,7 +278,6 @@ def trials() -> list[Trial]:
 
 # --- Rates ---
 
-# For measuring convergence rates: (base trial, step counts T, worker counts n).
 RATES: Rates = {
     "qsgd-nonconvex": (RATE_RANDK, T_GRID, N_GRID),
     "qsgd-nonconvex-shared": (replace(RATE_RANDK, masks="shared"), T_GRID, N_GRID),

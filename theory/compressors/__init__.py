@@ -11,7 +11,7 @@ An entry of `CONSTANTS` is Constant(is it unbiased, omega or delta, the vectors 
 proof). A proof checks the algebra of its docstring with SymPy. It writes a hypothesis x >= y as
 x = y + p, with a slack variable p or q >= 0.
 
-Notation  b: entries; k: entries kept; s: levels; l1 = sum |x_j|; norm2 = |x|^2; rest = b - k;
+Notation  k: entries kept; s: levels; l1 = sum |x_j|; norm2 = |x|^2; rest = b - k;
           kept, dropped: the retained part of |x|^2, and the squared error
 """
 

@@ -4,7 +4,7 @@ A definition maps the inputs of all messages and workers, v (T, n, b), to the de
 C(v) of the same shape. `streams(t, i, layer)` is the random generator of worker i for message t,
 or with i = None the one that workers share. Inputs must have no zeros or ties, and b is a square.
 
-Notation  T: messages; n: workers; b: entries; ratio: the fraction of entries kept
+Notation  T: messages; ratio: the fraction of entries kept
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ matrix of floor(sqrt b) rows and a remainder.
 A guarantee is Constant(is it unbiased, omega or delta, the vectors that attain it, proof, display
 text). E|C(x) - x|^2 / |x|^2 is at most omega if C is unbiased, and else at most 1 - delta.
 
-Notation  b: entries; k: the rank r of the factors; M: the matrix to compress, m1 x m2;
+Notation  k: the rank r of the factors; M: the matrix to compress, m1 x m2;
           s_i, u_i: its singular values and left singular vectors
 """
 

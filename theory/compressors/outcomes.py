@@ -6,8 +6,7 @@ C(x) (m, b) and E|C(x) - x|^2 (m,), with exact expectations over all random outc
 `Moments` is the type of that pair: the mean decompressed vector and the mean squared error. A
 `Constant` bounds that error by omega |x|^2 or by (1 - delta) |x|^2.
 
-Notation  omega: relative variance of an unbiased compressor; m: test vectors; b: entries;
-          k: entries kept; s: quantization levels
+Notation  m: test vectors; k: entries kept; s: quantization levels
 """
 
 from __future__ import annotations

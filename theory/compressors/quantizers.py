@@ -4,8 +4,7 @@ An entry is Constant(is it unbiased, omega or delta, the vectors that attain it,
 text). E|C(v) - v|^2 / |v|^2 is at most omega if C is unbiased, and else at most 1 - delta. A proof
 checks the algebra of its docstring with SymPy; p and q are slack variables >= 0.
 
-Notation  b: entries; s: levels or block size; r: a magnitude, relative to the maximum or the norm;
-          omega: relative variance of an unbiased compressor
+Notation  s: levels or block size; r: a magnitude, relative to the maximum or the norm
 """
 
 from __future__ import annotations

@@ -7,9 +7,8 @@ checks the algebra of its docstring with SymPy; p and q are slack variables >= 0
 `CYCLIC_LEADER` covers cyclic-leader top-k, in which the ranks take turns choosing the indices that
 all send.
 
-Notation  b: entries; k: entries kept, exactly or on average; s: bin size; n: ranks;
-          norm2 = sum_i |x_i|^2, where x_i is the vector of rank i;
-          omega: relative variance of an unbiased compressor
+Notation  k: entries kept, exactly or on average; s: bin size;
+          norm2 = sum_i |x_i|^2, where x_i is the vector of rank i
 """
 
 from __future__ import annotations

@@ -12,9 +12,6 @@ Time    ready[i] is the time at which rank i finishes the previous steps. In eac
         from a child is reduced after both transfers of the step have finished.
 Source  Sanders, Speck & Traff, "Two-tree algorithms for full bandwidth broadcast, reduction and
         scan", 2009.
-
-Notation  n: ranks; b: entries; w: bytes per entry; al: seconds per message;
-          be: seconds per byte sent; ga: seconds per byte added
 """
 
 from __future__ import annotations

@@ -15,9 +15,7 @@ the bytes of their indices, and `factor_entries` the entries of the two low-rank
 is min.
 
 Notation  L = ceil(log2 n); s: servers; e = ceil(b/s), entries of the longest shard;
-          heard (b,): the decompressed vector of one rank; n: ranks; b: entries; w: bytes per entry;
-          m: bytes of the vector; al: seconds per message; be: seconds per byte sent;
-          ga: seconds per byte added
+          heard (b,): the decompressed vector of one rank; m: bytes of the vector
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""`Cost`: the messages, bytes and time of an exchange as formulas, and the symbols they use.
-
-Notation  n: ranks; b: entries; w: bytes per entry; al: seconds per message;
-          be: seconds per byte sent; ga: seconds per byte added
-"""
+"""`Cost`: the messages, bytes and time of an exchange as formulas, and the symbols they use."""
 
 from __future__ import annotations
 

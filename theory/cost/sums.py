@@ -3,9 +3,7 @@
 A `Cost` is (messages, bytes, seconds) as formulas, with the first two summed over ranks.
 
 Notation  k = floor(log2 n); p = 2^k; r = n - p; g: ranks per row or node; N = n / g;
-          P: chunks per half of the vector; n: ranks; b: entries; w: bytes per entry;
-          m: bytes of the vector; al: seconds per message; be: seconds per byte sent;
-          ga: seconds per byte added
+          P: chunks per half of the vector; m: bytes of the vector
 Fold    The first 2 r ranks reduce in pairs, which leaves p ranks, and share the result at the end.
 Totals  All algorithms except recursive doubling send 2 (n - 1) m bytes, for any n and b:
         naive     n - 1 vectors in, n - 1 vectors out

@@ -21,10 +21,6 @@ skewed   zero-mean noise that is small and negative with probability 0.6, else l
 A `Trial` is the configuration of a run, and `oracle` its test problem. The quadratics have
 curvature a and a linear term s_i for worker i. A `Trajectory` records the points y at which the
 gradients g were taken, and the model v.
-
-Notation  gam: step size; sigma2: gradient variance;
-          omega: relative variance of an unbiased compressor; S: seeds; T: steps; n: workers;
-          d: parameters
 """
 
 from __future__ import annotations
@@ -142,11 +138,9 @@ def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
         inputs[:, t] = g[:, t] - reference
         correction = compress(trial.compressor, trial.k, inputs[:, t], u[:, t])
         decoded[:, t] = reference + correction
-        # refers: the reference vector's step size, 0 if there is none
         reference = reference + trial.reference_step * correction
         direction = update_direction(trial.rule, trial.clip, decoded[:, t].mean(axis=1), t)
         v[:, t + 1] = v[:, t] - steps[t] * direction
-    # said: the decompressed gradients; wanted: the compressor inputs
     return Trajectory(y, g, v, decompressed=decoded, inputs=inputs)
 
 

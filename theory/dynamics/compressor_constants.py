@@ -31,7 +31,6 @@ def empirical_delta(run: Trajectory, steps: Floats) -> float:
     This is the minimum over steps, with squared norms averaged over seeds and workers. The proofs
     need only this value, not the worst case over all vectors.
     """
-    # e: the residuals; wanted: the compressor inputs, divided by the step sizes `steps`.
     assert run.e is not None
     assert run.inputs is not None
     input2 = square(steps[:, None, None] * run.inputs).mean(axis=(0, 2))

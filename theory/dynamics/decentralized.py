@@ -46,10 +46,6 @@ one_way    i sends to i + 1, and worker 0 sends to all
 leaves     a star centred on worker 0; lam = 1/2 for n > 2
 rows       negative control: the transpose of one_way, which is only row-stochastic
 others     doubly stochastic: `theory.mixing`
-
-Notation  gam: step size; mom: momentum; neg = max(0, -least eigenvalue of W);
-          gc: consensus step size; W: mixing matrix; C: compressor; S: seeds; T: steps; n: workers;
-          d: parameters
 """
 
 from __future__ import annotations
@@ -78,7 +74,6 @@ def run_compressed_gossip(trial: Trial, oracle: Base, x: Floats, xi: NDArray[Any
     """
     graph, gc = graph_and_consensus_step(trial.topology)
     mixing = gc * (matrix(graph, trial.n) - np.eye(trial.n))
-    # lottery: the compressors' uniform random draws
     steps, u, no_gradients = (
         trial.steps(),
         compressor_draws(trial, oracle.d),
@@ -87,7 +82,6 @@ def run_compressed_gossip(trial: Trial, oracle: Base, x: Floats, xi: NDArray[Any
     shape = (len(x), trial.T, *x.shape[1:])
     y, g, inputs, errors = np.empty(shape), np.zeros(shape), np.zeros(shape), np.zeros(shape)
     v, before, m = np.empty((len(x), trial.T + 1, oracle.d)), x, np.zeros_like(x)
-    # refers: nonzero if workers keep reference vectors
     v[:, 0], e, h = x.mean(axis=1), m, x if trial.reference_step and not no_gradients else m
     for t in range(trial.T):
         y[:, t], e = x, e if trial.gossip == "choco" else m * 0
@@ -107,7 +101,6 @@ def run_compressed_gossip(trial: Trial, oracle: Base, x: Floats, xi: NDArray[Any
         errors[:, t] = e
         v[:, t + 1] = (x - steps[t] * trial.mom / (1 - trial.mom) * m).mean(axis=1)
     if trial.gossip == "dcd":
-        # said: the decompressed gradients; wanted: the compressor inputs
         return Trajectory(y, g, v, decompressed=g + errors / steps[:, None, None], inputs=inputs)
     e = np.concatenate((np.zeros_like(errors[:, :1]), errors), axis=1)
     return Trajectory(y, g, v, e, inputs=inputs)

@@ -10,8 +10,7 @@ Here read_t = t - tau_t is the step whose model was read, m the mean of x, K its
 noise xi, and e_t a unit vector. A `Trial` is the configuration of a run (`memory` is 1 with error
 feedback), and `oracle` its test problem.
 
-Notation  gam: step size; sigma2: gradient variance; y_t = x_{read_t}; C: compressor; S: seeds;
-          T: steps; d: parameters
+Notation  y_t = x_{read_t}
 """
 
 from __future__ import annotations
@@ -44,7 +43,6 @@ def arrival_schedules(trial: Trial) -> list[Schedule]:
     """Return the arrival schedule for each seed of a parameter-server trial."""
     if trial.staleness is None:
         raise ValueError(f"{trial.theorem} has no server")
-    # pace: the workers' speed profile
     durations = (SPEED_MODELS[trial.speeds](trial.n, seed) for seed in range(trial.seeds))
     return [schedule(trial.n, trial.T, trial.staleness, speeds) for speeds in durations]
 
@@ -57,9 +55,7 @@ def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     schedules = arrival_schedules(trial)
     read, worker = (np.stack([getattr(one, x) for one in schedules]) for x in ("read", "worker"))
     steps, seeds = trial.steps(), np.arange(trial.seeds)
-    u = compressor_draws(
-        replace(trial, n=1), oracle.d
-    )  # lottery: the compressors' uniform random draws
+    u = compressor_draws(replace(trial, n=1), oracle.d)
     y, g, decoded = np.empty(xi.shape), np.empty(xi.shape), np.empty(xi.shape)
     x = np.empty((trial.seeds, trial.T + 1, oracle.d))
     e, residual_sum = np.zeros((trial.seeds, trial.n, oracle.d)), np.zeros_like(x)
@@ -78,9 +74,7 @@ def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     delays = np.stack([one.delays for one in schedules])
     if trial.compressor != "identity" and trial.feedback:
         return Trajectory(y, g, x - residual_sum, residual_sum[:, :, None], delays=delays)
-    return Trajectory(
-        y, g, x, decompressed=decoded, delays=delays
-    )  # said: the decompressed gradients
+    return Trajectory(y, g, x, decompressed=decoded, delays=delays)
 
 
 class SecondMoments(NamedTuple):

@@ -4,9 +4,7 @@ The `*_ORDERS` are the values of `Trial.order` that select these algorithms. Pus
 graphs of its own: one_way (a directed ring in which worker 0 also sends to all), leaves (a star),
 and rows (the transpose of one_way, deliberately invalid).
 
-Notation  lam = 1 - spectral gap; bW = |I - W|_2; neg = max(0, -least eigenvalue of W);
-          gc: consensus step size; W: mixing matrix; 1 - delta: relative squared compression error;
-          w: push-sum weights
+Notation  w: push-sum weights
 """
 
 from __future__ import annotations

@@ -39,8 +39,7 @@ staleness  if set, an asynchronous parameter server
 falling    if set, SSP with the step size falling / sqrt(t + 1)
 topology   the graph; those in `TIME_VARYING` change from round to round
 
-Notation  gam: step size; mom: momentum; sigma2: gradient variance; W: mixing matrix;
-          J: exact averaging; C: compressor; G: the workers' gradients
+Notation  G: the workers' gradients
 """
 
 from __future__ import annotations
@@ -88,7 +87,6 @@ def exchanges(trial: Trial) -> list[int]:
 
 def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     """Run the general recursion for all seeds, given the random draws xi (S, T, n, ...)."""
-    # lottery: the compressors' uniform random draws
     steps, u = trial.steps(), compressor_draws(trial, oracle.d)
     period = cycle(trial.topology, trial.n)
     round_of = {step: index for index, step in enumerate(exchanges(trial))}
@@ -121,17 +119,14 @@ def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     if trial.compressor == "identity":
         return Trajectory(y, g, v)
     if trial.feedback:
-        return Trajectory(y, g, v, residuals, inputs=inputs)  # wanted: the compressor inputs
-    return Trajectory(
-        y, g, v, decompressed=decoded, inputs=inputs
-    )  # said: the decompressed gradients
+        return Trajectory(y, g, v, residuals, inputs=inputs)
+    return Trajectory(y, g, v, decompressed=decoded, inputs=inputs)
 
 
 def run_pairwise(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
     """Run pairwise gossip SGD for all seeds, given the gradients' random draws (S, T, n, ...)."""
     pairs, n, seeds = edges(trial.topology, trial.n), trial.n, np.arange(trial.seeds)
     streams = [np.random.default_rng([seed, 3]) for seed in range(trial.seeds)]
-    # pace: the workers' speed profile
     active_workers = np.stack(
         [s.choice(n, trial.T, p=activation_probabilities(n, trial.speeds)) for s in streams]
     )
@@ -196,7 +191,6 @@ def simulate(trial: Trial) -> Trajectory:
     if executed.gossip == "pairs":
         return run_pairwise(executed, oracle, xi)
     if executed.compressor != "identity" or executed.rule != "sgd":
-        # refers: the reference vector's step size, 0 if there is none
         feedback = executed.feedback and not executed.reference_step and executed.rule == "sgd"
         return _feedback(executed, oracle, xi) if feedback else compressed.run(executed, oracle, xi)
     return _mixed(executed, oracle, starts, xi)

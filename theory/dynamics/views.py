@@ -8,7 +8,7 @@ and x_t includes it.
 A clock counts one worker's updates. A `Trial` is the configuration of a run, `oracle` its test
 problem, and `pace` the name of a model of the workers' speeds.
 
-Notation  gam_t: step size; s: staleness bound; S: seeds; T: updates; n: workers; d: parameters
+Notation  T: updates
 """
 
 from __future__ import annotations

@@ -10,10 +10,7 @@ RATE_LEVELS, RATE_KEPT    the same with plain QSGD, and with top-k and error fee
 RATE_LONG, RATE_SHORT     values of T
 RATE_WIDE                 values of n
 
-Notation  sigma2: gradient variance; d: dimension; radius = |x0 - x*|; H: local steps;
-          k: entries kept, or levels; memory=0: no error feedback
-
-Test problems: iso (isotropic quadratic), nc (nonconvex).
+Notation  radius = |x0 - x*|; k: entries kept, or levels; memory=0: no error feedback
 """
 
 from __future__ import annotations

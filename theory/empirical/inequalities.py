@@ -22,8 +22,6 @@ noise                               |mean g - m|^2
 drift                               |sum over t of a worker's noise|^2 / T
 spread                              mean_i |y_i - v|^2; its average is the perturbation P
 loss, error                         f(v) - f* and |v - x*|^2
-
-Notation  gam: step size; sigma2: gradient variance; C0: initial consensus distance
 """
 
 from __future__ import annotations
@@ -60,7 +58,7 @@ def mean_decompressed(run: Trajectory, values: Values) -> Floats:
     ValueError
         If it was not recorded.
     """
-    if run.decompressed is None:  # said: the decompressed gradients
+    if run.decompressed is None:
         raise ValueError("this theorem needs the decompressed messages, which were not recorded")
     mean: Floats = run.decompressed.mean(axis=2)
     return mean

@@ -6,8 +6,6 @@ p_i the compressor's input (g_i unless recorded). If a message covers several st
 except at the last step, which carries the whole compression error.
 
 The virtual sequence is the mean model less any updates still held in residuals or momentum.
-
-Notation  S: seeds; T: steps; n: workers; d: parameters; gam_t: step size
 """
 
 from __future__ import annotations

@@ -13,8 +13,6 @@ theorems the tuned step size is the largest allowed one for every T.
 The error is the quantity that the theorem bounds, and the tuned step size is the one that it
 recommends for given T and n. A `Trial` configures one NumPy simulation of the algorithm: `oracle()`
 is its test problem, `steps()` its step sizes and `values()` its constants by name.
-
-Notation  gam: step size; L: smoothness; S: seeds
 """
 
 from __future__ import annotations

@@ -31,9 +31,6 @@ arrays, an oracle and the claimed constants, so they apply to any implementation
 
 The virtual sequence is the mean model less any updates still held in momentum or in the residuals
 e. An update is misplaced in a worker's view if exactly one of y and v includes it.
-
-Notation  gam: step size; sigma2: gradient variance; G2: bound on E|g|^2;
-          omega: relative variance of an unbiased compressor
 """
 
 from __future__ import annotations
@@ -81,7 +78,6 @@ def evaluate(
     # The theorem's own stages, its step sizes, and the quantity that it bounds (`left`).
     entry = ENTRIES[theorem]
     claim = entry.bound_values(values)
-    # holds() returns the violated conditions: empty if the bound applies
     violated = float(len(THEOREMS[theorem].violated_conditions(**claim)))
     conditions = Stage("conditions", violated, violated, violated, limit=0.0)
     if not conditions.ok:
@@ -107,9 +103,7 @@ def _check_shapes(run: Trajectory, values: Mapping[str, float]) -> None:
         raise ValueError(f"y {run.y.shape}, g {run.g.shape} and v {run.v.shape} disagree")
     if run.e is not None and run.e.shape != (seeds, steps + 1, n, d):
         raise ValueError(f"y {run.y.shape} and e {run.e.shape} disagree")
-    if (
-        run.decompressed is not None and run.decompressed.shape != run.g.shape
-    ):  # said: the decompressed gradients
+    if run.decompressed is not None and run.decompressed.shape != run.g.shape:
         raise ValueError(f"g {run.g.shape} and said {run.decompressed.shape} disagree")
     if run.delays is not None and run.delays.shape != (seeds, steps):
         raise ValueError(f"y {run.y.shape} and delays {run.delays.shape} disagree")

@@ -3,7 +3,7 @@
 A bound counts as violated only if the lower confidence limit of measured / bound exceeds 1, since
 half of the point estimates of a tight bound do. Intervals use Student's t distribution.
 
-Notation  S: seeds; m: points of a curve
+Notation  m: points of a curve
 """
 
 from __future__ import annotations

@@ -4,12 +4,7 @@ A trial is an algorithm and a test problem on which a theorem is tested. Its run
 inequality (stage) of the proof; `theory.empirical.stages` lists them. A negative control injects a
 fault, which one named stage must detect.
 
-Notation  sigma2: gradient variance; zeta2: heterogeneity; G2: bound on E|g|^2;
-          G0: initial squared error of the gradient estimates; Fd^2: bound on E|x - x*|^2 / 2;
-          Ltil: mean-square smoothness; omega: relative variance of an unbiased compressor;
-          nu: mean-square contraction of random gossip; neg = max(0, -least eigenvalue of W);
-          Tp: synchronous steps before local steps begin; Pw: workers of the server;
-          taumax: largest delay; tauavg: mean delay; tauC: most other gradients in flight
+Notation  Fd^2: bound on E|x - x*|^2 / 2
 """
 
 from __future__ import annotations
@@ -191,7 +186,6 @@ class Trial:
         values |= self._graph()
         if self.second_moment is not None:
             values["G2"] = self.second_moment
-        # Heta: quadratics with a Hessian per worker, on which the run has a biased fixed point.
         if isinstance(oracle, HeterogeneousQuadratic) and self.gossip == "atc":
             w = matrix(self.topology, self.n)
             values |= bias.fixed_point_distances(

@@ -20,9 +20,7 @@ local steps multiply x - c_i by M_i = (I - gam A_i)^H, so the fixed point after 
 
 For W = J this is local GD with one common model: sum_i (I - M_i) x = sum_i (I - M_i) c_i.
 
-Notation  gam: step size; sigma2: gradient variance; zeta2: heterogeneity; n: workers;
-          H: local steps; u: the unit vector along (1, .., 1); J: exact averaging;
-          Heta: the test problem with Hessians A_i
+Notation  u: the unit vector along (1, .., 1); Heta: the test problem with Hessians A_i
 """
 
 from __future__ import annotations

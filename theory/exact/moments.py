@@ -28,9 +28,6 @@ where b = (-gam, 1). The distance to v = x - eta mom m is eta mom |m|.
 
 Moments for parameter servers are in `theory.dynamics.delayed`, for least squares in
 `theory.exact.noise`, and for random-k in `theory.dynamics.compressed`.
-
-Notation  gam: step size; mom: momentum; sigma2: gradient variance; W: mixing matrix;
-          H: local steps; eta = gam / (1 - mom)
 """
 
 from __future__ import annotations
@@ -122,13 +119,11 @@ class Moments:
 def has_exact_moments(trial: Trial) -> bool:
     """Whether exact moments are available for `trial.real()`."""
     trial = trial.executed()
-    # "apart": pure averaging from distinct models; order: the gossip algorithm.
     if trial.start == "apart" or trial.gossip in (*CORRECTED_GOSSIP, *COMPRESSED_GOSSIP):
         return False
     if trial.lead is not None or trial.elastic:
         return False
     w = cycle(trial.topology, trial.n)[0]
-    # TURNS: time-varying graphs; after: synchronous steps before local steps begin.
     plain = trial.topology not in TIME_VARYING and not (trial.warmup or trial.delay)
     plain = plain and (not trial.mom or is_heavy_ball(trial))
     plain = (
@@ -198,7 +193,6 @@ def _from_squares(squares: Floats, perturbation: Floats, oracle: Quadratic) -> M
 
 def _is_plain_randk(trial: Trial) -> bool:
     """Whether the trial is synchronous random-k SGD without error feedback."""
-    # refers: the reference vector's step size, 0 if there is none
     stateless = not trial.feedback and not trial.reference_step and trial.noise == "own"
     synchronous = trial.topology == "complete" and trial.H == 1 and trial.staleness is None
     return stateless and synchronous and trial.compressor == "randk"

@@ -18,8 +18,7 @@ mean of a a', and n independently sampled rows,
     M' = M - gam (A M + M A) + gam^2 ((1/n) C + (1 - 1/n) A M A),    m' = m - gam A m,
     C = mean of a a' (a'M a - 2 r a.m + r^2) over the samples.
 
-Notation  gam: step size; sigma2: gradient variance; xi_i: gradient noise; e_i: residual;
-          k of d: entries sent
+Notation  xi_i: gradient noise; e_i: residual; k of d: entries sent
 """
 
 from __future__ import annotations

@@ -15,13 +15,6 @@ gossip-consensus   start at the top singular vector of W - J; 1 at every T
 
 A `Trial` configures one simulated run; `offset` is the a of the step size 1 / (mu (t + a)),
 memory=0 turns error feedback off, and "own" masks are independent between workers.
-
-Notation  gam: step size; sigma2: gradient variance; zeta2: heterogeneity; Delta = f(x0) - f*;
-          L1: sum of coordinate-wise smoothness constants;
-          s1: sum of coordinate-wise noise deviations; lam = 1 - spectral gap;
-          C0: initial consensus distance; W: mixing matrix; J: exact averaging
-
-Test problems: iso (isotropic quadratic).
 """
 
 from __future__ import annotations
@@ -111,7 +104,6 @@ def _clipped() -> WorstCase:
     trial = Trial("clipped-gd", "iso", n=1, T=400, gam=0.5, options={"sigma2": 0.0}, seeds=1)
     trial = replace(trial, rule="clipped", clip=1.0)
     run = measure(simulate(trial), trial.steps(), trial.oracle())
-    # along: the inner product of the gradient and the clipped gradient.
     ratio = run.alignment.mean() / THEOREMS[trial.theorem].at(**trial.values())
     return WorstCase(trial.theorem, "iso, gam = 0.5, clipping inactive", float(ratio))
 
@@ -141,7 +133,6 @@ def _mask(theorem: str, masks: str) -> WorstCase:
 def _delay() -> WorstCase:
     name = "delay-stability"
     limit = CompiledExpression(name, STABILITY_LIMIT)
-    # modes: the moduli of the characteristic roots, largest first.
     moduli = [
         root_moduli(delay, 0.9999 * limit({"tau": delay, "L": 1.0}))[0] for delay in range(21)
     ]
@@ -149,7 +140,6 @@ def _delay() -> WorstCase:
 
 
 def _d2() -> WorstCase:
-    # largest: the largest modulus of D2's characteristic roots.
     found = [d2_spectral_radius(-1 / 3, step) for step in np.geomspace(1e-6, 1.999, 50)]
     return WorstCase("d2-stability", "eigenvalue -1/3, steps from 1e-6 to 1.999", max(found))
 

@@ -35,10 +35,7 @@ parts are 0, so the average over reads is at most the average over steps. The cr
 arises because C(p_i) - p_i + e_i does not cancel in a neighbourhood average. It vanishes if W = J
 or C is the identity.
 
-Notation  d = s - x; p: the compressor input; r = y - v; w: the change of v during the delay;
-          gam: step size; mom: momentum; sigma2: gradient variance; zs: heterogeneity at x*;
-          Delta = f(x0) - f*; G2: bound on E|g|^2;
-          omega: relative variance of an unbiased compressor; lam = 1 - spectral gap
+Notation  d = s - x; p: the compressor input; r = y - v; w: the change of v during the delay
 
 Fixed points
 ------------

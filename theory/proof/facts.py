@@ -7,8 +7,6 @@ is not found. Using it leaves a gap, and `theory.proof.check` rejects a proof wi
 A `Claim` states form >= 0 (or = 0). A `Form` is a linear combination of atoms: inner products and
 norms of named vectors (`Base`), named scalars, and the constant `ONE`. A side condition says what
 those names must be in the algorithm, such as "z' is z after one step".
-
-Notation  t: step, of T; k: step within a round of local steps
 """
 
 from __future__ import annotations

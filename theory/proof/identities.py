@@ -10,8 +10,7 @@ drift and q the part from noise.
 An axiom is a named inequality that proofs use without deriving it. A stack is one formal vector per
 worker, and `inner` expands an inner product into a `Form`, a linear combination of terms.
 
-Notation  gam: step size; H: local steps; tau: delay;
-          THRESHOLD: the largest stable step size at that delay
+Notation  THRESHOLD: the largest stable step size at that delay
 """
 
 from __future__ import annotations

@@ -13,10 +13,8 @@ root, isolate         take square roots; solve for an atom
 telescope, pq_unroll  average over T steps; solve a recursion with drift and noise
 
 Notation  x: the models; z = x - x*, or the deviations of the models; g: the gradients;
-          h = grad f(v); xi: the noise; F = E f - f*; u': the value of u after the step;
-          gam: step size; sigma2: gradient variance; zeta2: heterogeneity; Delta = f(x0) - f*;
-          lam = 1 - spectral gap; v, xbar: the virtual and the mean model;
-          e: error-feedback residual (memory); 1 - delta: relative squared compression error
+          h = grad f(v); xi: the noise; F = E f - f*; v, xbar: the virtual and the mean model;
+          e: error-feedback residual (memory)
 """
 
 from __future__ import annotations

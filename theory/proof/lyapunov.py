@@ -34,7 +34,7 @@ The smallest such step size has k = 0 and phi = pi/(2 tau + 1). Every root on th
 outwards as gam grows, since Re(z'/z) is a positive multiple of (2 tau + 1)(1 - cos phi). So every
 larger step size is unstable, and the limit is exact.
 
-Notation  gam: step size; tau: delay; L: largest curvature
+Notation  L: largest curvature
 """
 
 from __future__ import annotations

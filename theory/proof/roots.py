@@ -3,7 +3,7 @@
 D2 iterates X_{t+1} = W (2 X_t - X_{t-1} - gam (G_t - G_{t-1})) on models X with gradients G. For an
 eigenvalue l of the mixing matrix W, the polynomial is z^2 - l (2 - gam L) z + l (1 - gam L).
 
-Notation  gam: step size; L: curvature; neg = max(0, -least eigenvalue of W)
+Notation  L: curvature
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from theory.symbols import L, gam, neg
 __all__ = []
 
 KINDS = ("doubled", "dropped", "negated")
-z, eigenvalue, b, c0, w = sp.symbols("z l b c0 w")  # own: an eigenvalue of W
+z, eigenvalue, b, c0, w = sp.symbols("z l b c0 w")
 
 
 def jury_criterion() -> bool:

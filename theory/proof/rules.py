@@ -13,8 +13,7 @@ scalars), so `form[x]` is the coefficient of x and `form[ONE]` the constant. A m
 term that mutation tests change to see the proof fail. `proof._facts` records each result as a
 numbered `Line`, whose `Scope` says at which steps it holds.
 
-Notation  t: step, of T; k: step within a round; gam_t: step size;
-          rho: contraction factor of a step; pace: growth of a bound per step;
+Notation  pace: growth of a bound per step;
           window: the steps between reading a model and applying its gradient
 """
 

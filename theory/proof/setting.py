@@ -9,9 +9,7 @@ simulated `Run`, `later` shifts by one step, and `r.start` and `r.end` take the 
 and last step of the round. A read is the step at which a delayed gradient's model was fetched.
 
 Notation  x_i: worker i's model; y_i: where it takes its gradient;
-          v: the mean model less pending updates; gam: step size; H: local steps; Tp: warm-up steps;
-          mom: momentum; tau: delay; a: shift of a decreasing step size; gc: consensus step size;
-          m: period of a time-varying graph
+          v: the mean model less pending updates; m: period of a time-varying graph
 """
 
 from __future__ import annotations

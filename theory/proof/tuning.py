@@ -6,9 +6,6 @@ g_p = (b/(c_p T))^(1/(p+1)) makes its own term equal to b/(g_p T), and 1/min is 
 reciprocals, so the value is ``b/(limit T) + 2 sum_p c_p g_p^p`` (the tuning lemma of Koloskova et
 al. 2020). A bound that is at most ``(1 - gam mu)^T R2 + gam v/mu + ...`` takes gam = log(K)/(mu T),
 where exp(-gam mu T) = 1/K.
-
-Notation  gam: step size; sigma2: gradient variance; R2 = |x0 - x*|^2; T: steps; n: workers;
-          mu: strong convexity
 """
 
 from __future__ import annotations
@@ -171,7 +168,6 @@ def counterexample(theorem: Theorem, tuned: Tuned) -> str:
         with np.errstate(all="ignore"):
             at["gam"], value, *admissible = evaluate(at)
         if all(admissible):
-            # holds() returns the violated conditions.
             if theorem.violated_conditions(**at) or not theorem.at(**at) <= value * (1 + 1e-9):
                 where = ", ".join(f"{x} = {at[x]:.3g}" for x in evaluate.symbol_names)
                 return f"the step size is inadmissible, or the bound exceeds the value, at {where}"

@@ -2,8 +2,6 @@
 
 Constants have the names of `theory.symbols`; `CAUSES` groups them by meaning. A `Bound` is the
 theorem's bound at those constants, and its floor is its limit as T grows.
-
-Notation  gam: step size; T: steps; a: shift in gam_t = 1 / (mu (t + a))
 """
 
 from __future__ import annotations

@@ -4,8 +4,7 @@ Constants have the names of `theory.symbols`. `theorem.written` expands abbrevia
 `CompiledExpression` and `PreciseExpression` compile an expression whose symbol names are `letters`,
 and `with_tolerance` lets an inequality tolerate rounding.
 
-Notation  gam: step size; T: steps; H: steps per round; Tp: warm-up steps;
-          n, Pw: workers, and those of an asynchronous server; sigma2: gradient variance
+Notation  H: steps per round
 """
 
 from __future__ import annotations

@@ -11,9 +11,6 @@ Conversion          lower * logged column <= target <= upper * logged column, wh
 absolute            the curve is 0 at the optimum; False for a loss whose minimum f_star is unknown
 resolution          the size of the curve's rounding errors
 vacuous             the bound is above the curve's initial value
-
-Notation  gam: step size; a: shift in gam_t = 1 / (mu (t + a));
-          Delta, R2, C0: initial f - f*, |x - x*|^2 and consensus distance
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ gives |grad f|^2 >= 2 mu (f - f*) >= mu^2 e.
 The columns grad_norm2, grad_norm1 and distance2 are |grad f|^2, |grad f|_1 and e. The target is the
 column that the theorem bounds directly.
 
-Notation  d: parameters; S: runs; m: logged steps
+Notation  S: runs; m: logged steps
 """
 
 from __future__ import annotations

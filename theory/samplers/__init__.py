@@ -4,8 +4,6 @@ An axiom is a named inequality of `theory.axioms`: its labelled terms sum to >= 
 `SAMPLERS` maps its name to a function that draws Instance(the axiom's arguments, values of the
 vectors, of the scalars, of the symbols). A vector's value, a stack, is an array (equally likely
 outcomes, WORKERS, ENTRIES), and `points` draws one with a single outcome.
-
-Notation  lam = 1 - spectral gap
 """
 
 from __future__ import annotations

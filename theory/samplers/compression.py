@@ -9,11 +9,6 @@ are enumerated, so expectations are exact. For finite sums, each outcome is one 
 
 Skewed noise has a two-point distribution, the worst case for a single sign. Symmetric unimodal
 noise is uniform, with the gradient sometimes just below its standard deviation.
-
-Notation  gam: step size; Ltil: mean-square smoothness; Lmax: per-sample smoothness;
-          L1: sum of coordinate-wise smoothness constants;
-          s1: sum of coordinate-wise noise deviations;
-          omega: relative variance of an unbiased compressor
 """
 
 from __future__ import annotations

@@ -13,8 +13,7 @@ is the model that a worker sees; an update is misplaced if the view lacks an ear
 later one. The delayed recursion is x_{t+1} = x_t - gam a x_{t-delay}, and `root_moduli` returns the
 moduli of its characteristic roots.
 
-Notation  gam: step size; G2: bound on E|g|^2; Pw: workers of the server; s: staleness bound;
-          a: curvature
+Notation  a: curvature
 """
 
 from __future__ import annotations
@@ -70,7 +69,7 @@ def _window_sums(rng: np.random.Generator) -> Instance:
     if rng.random() < 0.5:
         vectors[steps != inside.sum(axis=0).argmax()] = 0.0
     squares = float((inside @ (vectors**2).sum(axis=(1, 2))).mean())
-    times = sp.Integer(Delays.of(delays).concurrency)  # under_way: the most gradients in flight
+    times = sp.Integer(Delays.of(delays).concurrency)
     return Instance((SUM_OF_SQUARES, x, times), {"x": vectors}, {SUM_OF_SQUARES: squares})
 
 

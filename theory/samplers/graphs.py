@@ -8,9 +8,7 @@ stack, is an array (equally likely outcomes, WORKERS, ENTRIES). An argument refe
 The matrices are W, the push-sum matrix P, and S = (I - W)^(1/2). For pairwise gossip, the outcomes
 enumerate all active workers or all edges.
 
-Notation  lam = 1 - spectral gap; nu: mean-square contraction of random gossip; bW = |I - W|_2;
-          skew: imbalance of the push-sum weights; W: mixing matrix; phi: Perron vector of P;
-          mode: an eigenvector
+Notation  phi: Perron vector of P; mode: an eigenvector
 """
 
 from __future__ import annotations

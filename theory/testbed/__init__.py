@@ -12,8 +12,7 @@ least_squares  one random row per gradient            sampling noise
 Every method is vectorised over leading axes (seeds, steps): the last axis is the coordinate, the
 one before it is the worker in methods that take per-worker arrays.
 
-Notation  sigma2: gradient variance; zeta2: heterogeneity; d: dimension; L: smoothness;
-          spectrum: the curvatures a_j; radius = |x0|; c: where the linear tails begin;
+Notation  spectrum: the curvatures a_j; radius = |x0|; c: where the linear tails begin;
           spread: distance of heta's per-worker centres from 0
 """
 
@@ -82,7 +81,6 @@ def problem(name: str, n: int, **options: Any) -> Base:
     if name == "pseudo_huber":
         return PseudoHuber(*common, a, c=options.get("c", 1.0))
     if name == "heta":
-        # bends: the workers' Hessians and centres
         return HeterogeneousQuadratic(
             *common, *hessians_and_centres(n, a, options.get("spread", 1.0))
         )

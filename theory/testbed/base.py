@@ -1,7 +1,4 @@
-"""The oracle protocol and the base class of the test problems.
-
-Notation  Delta = f(x0) - f*; R2 = |x0 - x*|^2; L1: sum of coordinate-wise smoothness constants
-"""
+"""The oracle protocol and the base class of the test problems."""
 
 from __future__ import annotations
 

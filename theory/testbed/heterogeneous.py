@@ -3,8 +3,6 @@
 f_i(x) = (x - b_i)'A_i(x - b_i)/2 + <s_i, x>, A_i = Q_i diag(a) Q_i'. Rotations Q_i and centres b_i
 are generated from a fixed seed per worker; the s_i sum to 0, as in `synthetic`. The name Heta
 stands for heterogeneous A.
-
-Notation  zeta2: heterogeneity; zs: heterogeneity at x*
 """
 
 from __future__ import annotations

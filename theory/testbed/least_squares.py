@@ -3,8 +3,7 @@
 f = (1/m) sum_k (a_k.x - y_k)^2 / 2, a_kj = sqrt(s_j) z_kj, y_k = a_k.1 + z_k, where z is standard
 normal with a fixed seed. Every worker samples one of the m rows with replacement.
 
-Notation  sigma2: gradient variance; zeta2: heterogeneity; Lmax: per-sample smoothness;
-          ss: per-sample gradient variance at x*; s_j: variance of feature j (`spectrum`)
+Notation  s_j: variance of feature j (`spectrum`)
 """
 
 from __future__ import annotations

@@ -5,10 +5,6 @@ Heterogeneity  f_i = f + <s_i, x>, s_i = sqrt(zeta2) c_i u, u = (1, .., 1) / sqr
                so f and its minimum are unchanged, and zeta2 is exact at every x.
 Noise          N(0, sigma2/d I), fresh per worker and step, so sigma2 is exact at every x.
 Start          x0 = radius / sqrt(d) * (1, .., 1); the minimum is f* = 0 at x* = 0.
-
-Notation  zeta2: heterogeneity; zs: heterogeneity at x*; G2: bound on E|g|^2;
-          s1: sum of coordinate-wise noise deviations; sigma2: gradient variance; n: workers;
-          d: dimension; L: smoothness
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ sample the indices from a shared seed, zeros are sent too, so the input must con
 `inner` and `words` are size functions (`PayloadSize`) of another compressor. A joint compressor,
 such as gtopk, normally runs its own collective; `theory.cost` counts that.
 
-Notation  b: entries; w: bytes per entry; heard (b,): the decompressed vector; k: its nonzeros;
+Notation  heard (b,): the decompressed vector; k: its nonzeros;
           other arguments are the compressor's options
 """
 
