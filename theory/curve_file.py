@@ -64,10 +64,7 @@ class Log:
 def read_log(paths: Sequence[Path | str], columns: Mapping[str, str] | None = None) -> Log:
     """Read files as runs of one experiment; `columns` maps keys of COLUMNS to the files' names.
 
-    Raises
-    ------
-    InputError
-        If a file is unreadable or ambiguous; the message has the file, line and cause.
+    An unreadable or ambiguous file raises `InputError`, with its name, line and cause.
     """
     log, columns = Log(), columns or {}
     if unknown := sorted(set(columns) - set(COLUMNS)):

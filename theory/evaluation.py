@@ -1,7 +1,4 @@
-"""Numerical evaluation of SymPy expressions, compiled once and called with symbol values.
-
-`letters` are the names of an expression's symbols, such as "gam" for the step size.
-"""
+"""Numerical evaluation of SymPy expressions, compiled once and called with symbol values."""
 
 from __future__ import annotations
 

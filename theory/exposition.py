@@ -1,9 +1,6 @@
 """A theorem and its proof as text: `python -m theory show`.
 
-Each section is a sequence of (label, text) lines. An axiom is a named inequality that the proof
-uses without deriving it. It is assumed, sampled (tested on random instances) or proved separately.
-A side condition says what a step's vectors must be in the algorithm's update rule (the recursion).
-A limit is a special case in which the theorem reduces to another.
+Each section is a sequence of (label, text) lines.
 """
 
 from __future__ import annotations

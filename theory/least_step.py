@@ -38,14 +38,8 @@ def least_step(
 ) -> float:
     """Return a lower bound on the step time of any schedule, in seconds.
 
-    Parameters
-    ----------
-    forward, backward, transfer : sequence of float
-        Forward, backward and transfer time of each layer in seconds, first layer first.
-    al : float
-        Message latency in seconds.
-    waits : bool
-        Whether a step waits for all messages of the previous step.
+    The times are per layer, first layer first, and `al` is the latency of a message. With `waits`,
+    a step waits for all messages of the previous step.
     """
     computed = [f + b for f, b in zip(forward, backward, strict=True)]
     later = [*accumulate(reversed(computed))][::-1]

@@ -2,10 +2,6 @@
 
 Each reduction is proved symbolically: EQUALS by an exact zero test, IMPLIED_BY by the sign of the
 difference of the bounds on the first theorem's domain. ``python -m theory.limits`` lists them.
-
-A `Limit` names the other theorem (`to`), and the values to substitute in this one (`substitution`)
-and in the other (`target`). A `Domain` proves signs under given conditions. `written` expands a
-theorem's abbreviations.
 """
 
 from __future__ import annotations

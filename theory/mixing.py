@@ -127,10 +127,7 @@ EXTREMES: dict[str, Extremes | Callable[..., Extremes]] = {
 def extremes(graph: str, n: int) -> Extremes:
     """Return the extreme Laplacian eigenvalues and maximum degree for n > 1 workers.
 
-    Raises
-    ------
-    ValueError
-        If `graph`, such as ring or two_level:4, has no closed form here for n workers.
+    Raises ValueError if `graph`, such as ring or two_level:4, has no closed form for n workers.
     """
     name, *arguments = graph.split(":")
     found = EXTREMES.get(name)
@@ -178,13 +175,7 @@ def _parse_topology(topology: str, n: int) -> tuple[str, sp.Expr]:
 
 
 def lam(topology: str, n: int) -> float:
-    """Return |W - J|_2 of a graph of n workers by its closed form.
-
-    Raises
-    ------
-    ValueError
-        If the topology has no closed form here.
-    """
+    """Return |W - J|_2 of a graph of n workers by its closed form; ValueError if it has none."""
     if topology == "one_peer_exponential":
         return _one_peer_lam(n)
     graph, damping = _parse_topology(topology, n)
@@ -204,22 +195,12 @@ def smallest_eigenvalue(topology: str, n: int) -> float:
 def matrix(topology: str, n: int) -> Floats:
     """Return the mixing matrix W (n, n).
 
-    Parameters
-    ----------
-    topology : str
-        A graph name with the options described in the module docstring. Equal weights: complete,
-        ring, torus (as square as possible), hypercube (n a power of two), two_level:G (cliques of
-        G, with two external neighbours per worker), exponential (directed, from offsets 1, 2, 4,
-        ...). Metropolis weights: path (1/3 per edge), star (1/n). Others: one_peer_exponential
-        (product over a period), alone (W = I), lopsided (a ring with W[0, 0] = 2/3, which is only
-        row-stochastic).
-    n : int
-        Workers, at least 1.
-
-    Raises
-    ------
-    ValueError
-        If the topology is unknown, or n workers cannot form it.
+    `topology` is a graph name with the options of the module docstring. Equal weights: complete,
+    ring, torus (as square as possible), hypercube (n a power of two), two_level:G (cliques of G,
+    with two external neighbours per worker), exponential (directed, from offsets 1, 2, 4, ...).
+    Metropolis weights: path (1/3 per edge), star (1/n). Others: one_peer_exponential (product over
+    a period), alone (W = I), lopsided (a ring with W[0, 0] = 2/3, which is only row-stochastic).
+    Raises ValueError if the topology is unknown, or n workers cannot form it.
     """
     graph, damping = _parse_topology(topology, n)
     name, *arguments = graph.split(":")
@@ -333,13 +314,7 @@ def edges(topology: str, n: int) -> NDArray[np.int64]:
 
 
 def nu(topology: str, n: int) -> float:
-    """Return the pairwise mixing rate nu from its closed form; 0 for one worker.
-
-    Raises
-    ------
-    ValueError
-        If the topology has no closed form here.
-    """
+    """Return the pairwise mixing rate nu from its closed form; 0 for one worker."""
     if topology not in NU_FORMULAS:
         raise ValueError(f"no closed form of nu for {topology!r}")
     return float(NU_FORMULAS[topology].subs(_n, n)) if n > 1 else 0.0
@@ -361,7 +336,7 @@ def average_pairs(x: Floats, pairs: NDArray[np.int64]) -> None:
     x[seeds, pairs] = x[seeds, pairs].mean(axis=1, keepdims=True)
 
 
-TIME_VARYING = ("one_peer_exponential",)  # the graphs that change from round to round
+TIME_VARYING = ("one_peer_exponential",)
 
 
 def cycle(topology: str, n: int) -> tuple[Floats, ...]:

@@ -3,8 +3,7 @@
 A theorem holds if its derivation, the axiom samplers and identities behind it, its trials, slopes
 and worst case all pass, and every negative control fails at its designated stage.
 
-derivation        the symbolic proof; a mutant is a copy with one deliberate mistake, to be
-                  `noticed`
+derivation        the symbolic proof; a mutant is a copy with one deliberate mistake, to be detected
 axiom             an inequality that the proof uses; a sampler tests it, or an identity proves it
 trial             a simulation of the algorithm (its recursion) on a test problem
 stage             one inequality of the proof, measured on a trial
@@ -46,14 +45,8 @@ __all__ = ["Report", "abbreviated", "as_json", "legend", "show", "table", "verif
 class TrialResult:
     """A trial and the results of its stages.
 
-    Parameters
-    ----------
-    trial : Trial
-        The claimed configuration and any injected fault.
-    stages : tuple of Stage
-        Measured on its runs.
-    exact : float or None
-        Largest exact measured / bound over T; None for controls and recursions that are not linear.
+    `exact` is the largest exact measured / bound over T; None for controls and nonlinear
+    recursions.
     """
 
     trial: Trial
@@ -124,13 +117,7 @@ def run_trial(trial: Trial) -> TrialResult:
 
 
 def verify(name: str, quick: bool = False) -> Report:
-    """Check the theorem called `name`; quick leaves out mutants and slopes.
-
-    Raises
-    ------
-    KeyError
-        If the theorem is unknown.
-    """
+    """Check the theorem called `name`; quick leaves out mutants and slopes."""
     result = [run_trial(trial) for trial in TRIALS if trial.theorem == name]
     symbolic = check(THEOREMS[name], mutants=not quick)
     return Report(

@@ -1,8 +1,7 @@
 """The parts of a theorem's statement: sources, assumptions, error measures and proof steps.
 
-The virtual model is the mean model less any updates still held in residuals or momentum. An axiom
-is a named inequality that a proof uses without deriving it. Constants such as sigma2 are listed in
-`theory.symbols`.
+The virtual model is the mean model less any updates still held in residuals or momentum. Constants
+such as sigma2 are listed in `theory.symbols`.
 
 Notation  f_i, g_i: worker i's objective and stochastic gradient; X: all models;
           P, w: push-sum matrix and weights;

@@ -33,18 +33,8 @@ __all__ = ["Case", "Kind", "Limit", "Measure", "Source", "Theorem", "Tuned"]
 class Limit:
     """At `substitution` this theorem equals, or is implied by, the theorem called `to`.
 
-    Parameters
-    ----------
-    to : str
-        Name in the catalogue.
-    substitution : Mapping
-        Values substituted for the symbols of this theorem.
-    kind : Kind
-        EQUALS or IMPLIED_BY.
-    assuming : tuple of Relational
-        Additional conditions of the special case.
-    target : Mapping, optional
-        Values substituted in the other theorem; `substitution` by default.
+    `substitution` applies to this theorem, and `target`, by default the same, to the other.
+    `assuming` adds conditions.
     """
 
     to: str
@@ -56,20 +46,10 @@ class Limit:
 
 @dataclass(frozen=True)
 class Tuned:
-    """The recommended step size and the resulting bound.
+    """The recommended step size, at which the bound is at most `value`, `assuming` more conditions.
 
-    Parameters
-    ----------
-    step : Expr
-        The step size.
-    value : Expr
-        The bound at this step is at most `value`.
-    rate_T, rate_n : Rational
-        Exponents of T and n for large T, ignoring logarithmic factors.
-    compute : callable
-        Returns step and value, computed from the bound, to be compared with the stated ones.
-    assuming : tuple of Relational
-        Additional conditions under which the step size is valid.
+    `rate_T` and `rate_n` are the exponents of T and n for large T, ignoring logarithmic factors.
+    `compute` derives step and value from the bound, to be compared with the stated ones.
     """
 
     step: sp.Expr
@@ -95,28 +75,16 @@ class Theorem:
 
     Parameters
     ----------
-    name : str
-        Key in the catalogue.
-    source : Source
-        Where the statement comes from.
-    measure : Measure
-        The bounded quantity.
-    statement : str
-        Description of the algorithm.
     assumes : frozenset of Assumption
         The hypotheses; the derivation uses these and no others.
     conditions : tuple of Relational
         Conditions in addition to the ranges in `theory.symbols.RANGE`.
-    bound : Expr
-        The stated bound.
     derive : callable
         Derives the bound and, if there is one, the perturbation bound.
     where : Mapping
         Definitions of the abbreviations in `bound`.
     perturbation : Expr, optional
         Bound on P = (1/T) sum_t (1/n) sum_i E||y_i^t - v_t||^2.
-    tuned : Tuned, optional
-        The recommended step size.
     limits : tuple of Limit
         Reductions to other theorems in special cases.
     cases : tuple of Case
@@ -170,23 +138,11 @@ class Theorem:
         return self._evaluate_checked(self._bound, values)
 
     def perturbation_at(self, **values: float) -> float:
-        """Return the bound on the perturbation P at `values`; 0 where the theorem has none.
-
-        Raises
-        ------
-        ValueError
-            As `at`.
-        """
+        """Like `at`, for the bound on the perturbation P; 0 where the theorem has none."""
         return self._evaluate_checked(self._perturbation, values)
 
     def violated_conditions(self, **values: float) -> list[str]:
-        """Return the violated conditions as text; empty if the bound applies.
-
-        Raises
-        ------
-        ValueError
-            If a symbol has no value.
-        """
+        """Return the violated conditions as text; ValueError if a symbol has no value."""
         return [str(c) for c, test in self._tests if not test(values)]
 
     def _evaluate_checked(self, function: CompiledExpression, values: Mapping[str, float]) -> float:

@@ -62,7 +62,6 @@ class Tradeoff(NamedTuple):
     step: sp.Expr
 
 
-# The trade-offs by parameter name (`letter`); a family is a module of `theory.catalogue`.
 TRADEOFFS: Mapping[str, Tradeoff] = {
     "H": Tradeoff("local_sgd", "local-sgd-convex-iid", {}, gs + es / H),
     "delta": Tradeoff("error_feedback", "ef-sgd-convex", {zeta2: sp.S.Zero}, gs + delta * es),
@@ -108,16 +107,8 @@ def hidden_density(
 ) -> Fraction:
     """Return the largest density k / b that can be all-gathered in `seconds`; 0 if there is none.
 
-    Parameters
-    ----------
-    seconds : float
-        Computation time that overlaps with communication, such as that of one gradient.
-    n, b, w : int
-        Ranks, entries of the vector, at least 1, and bytes per entry.
-    al, be : float
-        Seconds per message and per byte sent.
-    gather : str
-        Name of an all-gather algorithm in `theory.cost`.
+    `seconds` is the computation that overlaps with communication, such as one gradient, and
+    `gather` an all-gather of `theory.cost`.
     """
 
     def too_slow(k: int) -> bool:

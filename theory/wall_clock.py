@@ -54,26 +54,9 @@ TUNED_BOUNDS = {  # (1 / (L * largest step size), variance term, drift term)
 
 
 def steps_to_reach(theorem: str, epsilon: float, **values: float) -> float:
-    """Return the least T with which the tuned bound of `theorem` is at most `epsilon`.
+    """Return the least T with which the tuned bound of `theorem` is at most `epsilon`, or inf.
 
-    Parameters
-    ----------
-    theorem : str
-        One of `TUNED_BOUNDS`.
-    epsilon : float
-        Positive target for the theorem's error measure.
-    **values : float
-        Values of all symbols in the tuned bound except T.
-
-    Returns
-    -------
-    float
-        An integer value, or inf if no T is large enough.
-
-    Raises
-    ------
-    NameError
-        If a symbol has no value.
+    `theorem` is a key of `TUNED_BOUNDS`. A symbol other than T that has no value raises NameError.
     """
     inverse_step, noise, drift = (eval(part, vars(math) | values) for part in TUNED_BOUNDS[theorem])
     first = 2 * values["L"] * values["Delta"]

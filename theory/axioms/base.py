@@ -1,8 +1,7 @@
 """The `Axiom` class and its registry.
 
-An axiom is a named inequality that the proof kernel uses without deriving it. It is linear in
-atoms: inner products, norms and non-negative scalars (see `theory.proof.forms`). Each axiom has a
-side condition on its arguments in `theory.proof.obligations`.
+An axiom is a named inequality that the proof kernel uses without deriving it. Each axiom has a side
+condition on its arguments in `theory.proof.obligations`.
 """
 
 from __future__ import annotations
@@ -23,24 +22,9 @@ Terms = Mapping[str, Form]  # the labelled terms of a sum that an axiom asserts 
 class Axiom:
     """A named inequality (or equality) between atoms.
 
-    Parameters
-    ----------
-    name : str
-        Key in `AXIOMS`.
-    text : str
-        The statement in words.
-    source : str
-        Author and year, or why no source is needed.
-    status : Status
-        Whether it is proved, tested on random instances or assumed.
-    needs : frozenset of Assumption
-        The assumptions under which it holds.
-    terms : callable
-        Builds the terms of the claim, by label, from vectors, scalars and numbers.
-    equality : bool
-        Whether the sum of the terms is zero rather than non-negative.
-    averaged : bool
-        Whether it holds only on average over t < T.
+    `terms` builds the labelled terms of the claim from vectors, scalars and numbers, and `text`
+    states it. It holds under the assumptions `needs`. `source` is an author and year, or why none
+    is needed.
     """
 
     name: str

@@ -1,7 +1,7 @@
 """Axioms for unbiased compressors, whose error acts as additional noise.
 
-In this module `loss` is the compression error q_i = C(p_i) - p_i of worker i, `lost` its second
-moment and `said` the input p. Contractive compressors are in `theory.axioms.workers`.
+q_i = C(p_i) - p_i is the compression error of worker i. Contractive compressors are in
+`theory.axioms.workers`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ def compression_orthogonal(known: Vector, error: Vector) -> Terms:
 @axiom(Status.SAMPLED, "assumption on omega", Assumption.UNBIASED_COMPRESSION)
 def compression_variance(inputs: Vector, variance: Scalar) -> Terms:
     """The relative compression variance is bounded: E|C(p) - p|^2 <= omega |p|^2."""
-    return {"said": omega * inner(inputs, inputs), "lost": Form.of(variance, -1)}
+    return {"input": omega * inner(inputs, inputs), "error": Form.of(variance, -1)}
 
 
 @axiom(

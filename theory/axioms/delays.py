@@ -2,8 +2,7 @@
 
 The gradient applied at step t was computed at x_{t - tau_t}. Its window W_t is the set of steps s
 with t - tau_t <= s < t, during which it is in flight. The number of windows that contain a step is
-the concurrency (`under_way`): the number of other gradients in flight at that step. Axioms marked
-`averaged` hold on average over t < T, the others for every t.
+the concurrency: the number of other gradients in flight at that step.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ def exchange_window_sums(squares: Scalar, each: Vector, concurrency: sp.Expr) ->
 @axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True)
 def delay_by_concurrency(delay: Scalar, concurrency: Scalar) -> Terms:
     """The mean delay avg_t tau_t is at most the maximum concurrency."""
-    return {"under way": Form.of(concurrency), "delay": Form.of(delay, -1)}
+    return {"concurrency": Form.of(concurrency), "delay": Form.of(delay, -1)}
 
 
 @axiom(
@@ -63,7 +62,7 @@ def max_delay(delay: Scalar) -> Terms:
 @axiom(Status.ASSUMED, "assumption on tauC", Assumption.DELAYS)
 def max_concurrency(concurrency: Scalar) -> Terms:
     """The concurrency is bounded: max_s #{t : s in W_t} <= tauC."""
-    return {"tauC": Form.of(ONE, tauC), "under way": Form.of(concurrency, -1)}
+    return {"tauC": Form.of(ONE, tauC), "concurrency": Form.of(concurrency, -1)}
 
 
 @axiom(Status.ASSUMED, "assumption on tauavg", Assumption.DELAYS, averaged=True)
@@ -87,4 +86,4 @@ def ssp_max_delay(delay: Scalar) -> Terms:
 @axiom(Status.SAMPLED, "a worker reads again only after its push", Assumption.BOUNDED_STALENESS)
 def ssp_concurrency(concurrency: Scalar) -> Terms:
     """Each of the other workers has at most one gradient in flight."""
-    return {"workers": Form.of(ONE, Pw - 1), "under way": Form.of(concurrency, -1)}
+    return {"workers": Form.of(ONE, Pw - 1), "concurrency": Form.of(concurrency, -1)}

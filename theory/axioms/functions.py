@@ -1,7 +1,7 @@
 """Axioms for smooth and convex functions.
 
 For stacks (one vector per worker) each inequality is averaged over workers. Every worker has its
-own point and, unless stated otherwise, its own f_i. `here` is f(x) and `there` is f(y).
+own point and, unless stated otherwise, its own f_i.
 """
 
 from __future__ import annotations

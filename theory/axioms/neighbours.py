@@ -1,7 +1,8 @@
 """Axioms for decentralized methods with heterogeneous data, and for push-sum.
 
-For a symmetric positive semidefinite mixing matrix W, S is the square root of I - W. Then
-0 <= S <= I, and S maps consensus vectors to zero. A stack holds one vector per worker.
+For a symmetric positive semidefinite mixing matrix W, S is the square root of I - W. Then 0 <= S <=
+I, and S maps consensus vectors to zero. Push-sum has the matrix P with stationary vector phi, the
+weights w and the de-biased models z = x / w.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ def nonexpansive_mixing(before: Vector, after: Vector) -> Terms:
 @axiom(Status.SAMPLED, "assumption on bW", Assumption.GOSSIP_UPDATE_NORM)
 def gossip_update(deviation: Vector, update: Vector) -> Terms:
     """A gossip update is bounded by the consensus distance: |W u - u| <= bW |u - ubar|."""
-    return {"apart": bW**2 * inner(deviation, deviation), "way": -1 * inner(update, update)}
+    return {"deviation": bW**2 * inner(deviation, deviation), "update": -1 * inner(update, update)}
 
 
 @axiom(Status.SAMPLED, "S is symmetric", Assumption.PSD_MIXING, equality=True)
@@ -74,10 +75,13 @@ def push_sum_contraction(before: Vector, after: Vector) -> Terms:
 @axiom(Status.SAMPLED, "minimum of w_i^2 / phi_i, normalized to 1", Assumption.PUSH_SUM_WEIGHTS)
 def min_weight(scaled: Vector, deviation: Vector) -> Terms:
     """sum_i |z_i - xbar|^2 <= sum_i w_i^2/phi_i |z_i - xbar|^2."""
-    return {"scaled": inner(scaled, scaled), "apart": -1 * inner(deviation, deviation)}
+    return {"scaled": inner(scaled, scaled), "deviation": -1 * inner(deviation, deviation)}
 
 
 @axiom(Status.SAMPLED, "maximum of w_i^2 / phi_i", Assumption.PUSH_SUM_WEIGHTS)
 def max_weight(scaled: Vector, deviation: Vector) -> Terms:
     """sum_i w_i^2/phi_i |z_i - xbar|^2 <= skew^2 sum_i |z_i - xbar|^2."""
-    return {"scaled": -1 * inner(scaled, scaled), "apart": skew**2 * inner(deviation, deviation)}
+    return {
+        "scaled": -1 * inner(scaled, scaled),
+        "deviation": skew**2 * inner(deviation, deviation),
+    }

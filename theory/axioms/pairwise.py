@@ -1,8 +1,8 @@
 """Axioms for randomized pairwise gossip, in which one worker is active per step.
 
-Let u_i = n g_i for the active worker i and 0 for the others (`turn` is u). The active worker is
-sampled uniformly after all other randomness of the step. So u is an unbiased estimate of g, like a
-sparsifier that keeps one of n blocks and scales it by n.
+Let u_i = n g_i for the active worker i and 0 for the others. The active worker is sampled uniformly
+after all other randomness of the step. So u is an unbiased estimate of g, like a sparsifier that
+keeps one of n blocks and scales it by n.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from theory.symbols import n, nu
 @axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.UNIFORM_WORKER, equality=True)
 def active_unbiased(known: Vector, update: Vector, gradients: Vector) -> Terms:
     """E<w, u> = E<w, g> for any mean or deviation w fixed before the worker is sampled."""
-    return {"turn": inner(known, update), "all": -1 * inner(known, gradients)}
+    return {"active": inner(known, update), "all": -1 * inner(known, gradients)}
 
 
 @axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.UNIFORM_WORKER, equality=True)
@@ -28,7 +28,7 @@ def active_mean(update: Vector, gradients: Vector) -> Terms:
 @axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.UNIFORM_WORKER, equality=True)
 def active_deviation(update: Vector, gradients: Vector) -> Terms:
     """The deviation of u satisfies (1/n) sum_i E|u_i - ubar|^2 = (n - 1)/n sum_i E|g_i|^2."""
-    return {"apart": inner(update, update), "all": -(n - 1) * inner(gradients, gradients)}
+    return {"deviation": inner(update, update), "all": -(n - 1) * inner(gradients, gradients)}
 
 
 @axiom(Status.SAMPLED, "assumption on nu", Assumption.RANDOM_MIXING)

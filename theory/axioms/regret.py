@@ -3,8 +3,6 @@
 Update t = c Pw + p is that of worker p at clock c. The reference iterate x_t contains all updates
 before t. Gradient t is computed at the view y_t, which contains the updates visible to the worker.
 The difference w_t = y_t - x_t consists of the updates that are in only one of the two.
-`exchange_view_sums` and `mean_sqrt_schedule` hold on average over t < T, the other axioms for every
-t.
 """
 
 from __future__ import annotations

@@ -69,7 +69,7 @@ EXCHANGE = GOSSIP.extended(
     },
     gossip="choco",
     reference_step=1.0,
-    feedback=0,  # no error feedback
+    feedback=0,
     **TOP_K,
 )
 
@@ -169,7 +169,6 @@ KOLOSKOVA_2020 = Source(
     "Decentralized deep learning with arbitrary communication compression",
     "arXiv:1907.09356; here with local steps, by Minkowski's inequality",
 )
-# Assumptions on the mixing matrix and the compressor.
 ASSUMPTIONS = frozenset({Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM, Assumption.CONTRACTION})
 
 THEOREMS = (

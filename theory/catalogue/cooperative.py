@@ -53,7 +53,6 @@ def convex_iid(proof: Proof) -> sp.Expr:
     return mean_gap(proof, consensus)
 
 
-# Bound on the average consensus error.
 CONSENSUS_ERROR = gam**2 * sigma2 / 2 * (1 - 1 / n) * ((1 + lam**2) / (1 - lam**2) * H - 1)
 DRIFT = L * sigma2 / 4 * (1 - 1 / n) * ((1 + lam**2) / (1 - lam**2) * H - 1)
 

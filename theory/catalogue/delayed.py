@@ -423,7 +423,7 @@ def _delays(measured: Measured, values: Values) -> tuple[Floats, float]:
     worst = max(
         max(
             _ratio(one.longest, values["taumax"]),
-            _ratio(one.concurrency, values["tauC"]),  # gradients in flight
+            _ratio(one.concurrency, values["tauC"]),
             _ratio(one.mean, values["tauavg"]),
         )
         for one in found

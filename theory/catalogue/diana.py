@@ -166,7 +166,7 @@ MISHCHENKO = Source(
 
 VARIANCE = (1 + 5 * omega) * sigma2  # variance including compression
 INITIAL_SHIFT_TERM = 4 * gam**2 * omega * (1 + omega) * zs / n
-K = error_reduction(VARIANCE)  # the factor by which |x - x*|^2 must shrink
+K = error_reduction(VARIANCE)
 MAX_STEP = 1 / (6 * L * (1 + omega))  # a sufficient step size limit
 
 THEOREMS = (

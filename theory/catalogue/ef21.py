@@ -188,7 +188,7 @@ ENTRIES = {
     "ef21": replace(
         _DEFAULT,
         stages={**_DEFAULT.stages, "smoothness": _smoothness, "contraction": _contraction},
-        directions=mean_decompressed,  # each step's mean decompressed gradient
+        directions=mean_decompressed,
     )
 }
 

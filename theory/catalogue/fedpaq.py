@@ -71,9 +71,7 @@ REISIZADEH = Source(
     "arXiv:1909.13014; here for bounded gradients and heterogeneous data, with full participation",
 )
 
-CONSENSUS_ERROR = (
-    gam**2 * G2 * bounds.mean_square_radius(sp.Integer(0))
-)  # bound on the consensus error
+CONSENSUS_ERROR = gam**2 * G2 * bounds.mean_square_radius(sp.Integer(0))
 VARIANCE = sigma2 + omega * H * G2
 
 THEOREMS = (

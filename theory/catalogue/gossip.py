@@ -66,7 +66,6 @@ def nonconvex_cta(proof: Proof) -> sp.Expr:
 
 HALF = sp.Rational(1, 2)
 
-# Bound on the consensus error.
 CONSENSUS_ERROR = (lam * gam) ** 2 * (
     sp.sqrt(zeta2) / (1 - r) + sp.sqrt(sigma2 * (1 - 1 / n) / (1 - r**2))
 ) ** 2

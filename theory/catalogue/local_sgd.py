@@ -63,11 +63,11 @@ __all__ = [
 
 HALF = sp.Rational(1, 2)
 
-# Step k of a round: sqrt(D_k) <= DRIFT + SPREAD, due to heterogeneity and to noise.
+# Step k of a round: sqrt(D_k) <= DRIFT + DIFFUSION, due to heterogeneity and to noise.
 GROWTH = 1 + gam * L
 DRIFT = sp.sqrt(zeta2) * (GROWTH**k - 1) / L
 DIFFUSION = gam * sp.sqrt(sigma2 * (1 - 1 / n) * (GROWTH ** (2 * k) - 1) / (GROWTH**2 - 1))
-CONSENSUS_ERROR = sp.Sum((DRIFT + DIFFUSION) ** 2, (k, 0, H - 1)) / H  # average consensus error
+CONSENSUS_ERROR = sp.Sum((DRIFT + DIFFUSION) ** 2, (k, 0, H - 1)) / H
 # The same average for zeta2 = 0; (H - 1)/2 times gam^2 sigma2 (1 - 1/n) as gam L -> 0.
 CONSENSUS_ERROR_IID = (
     gam**2
@@ -96,7 +96,7 @@ def nonconvex_iid(proof: Proof) -> sp.Expr:
 def short_rounds(bound: sp.Expr, domain: Domain) -> sp.Expr:
     """Replace the average over a round by a polynomial in H, for gam L (H - 1) <= 1/4.
 
-    (DRIFT + SPREAD)^2 <= 2 DRIFT^2 + 2 SPREAD^2, and r^k - 1 <= k (r - 1) r^(k-1) (identity
+    (DRIFT + DIFFUSION)^2 <= 2 DRIFT^2 + 2 DIFFUSION^2, and r^k - 1 <= k (r - 1) r^(k-1) (identity
     `growth`) for r = GROWTH and r^2, where r^k <= exp(gam L (H - 1)) <= exp(1/4).
     """
     if not domain.nonnegative(sp.Rational(1, 4) - gam * L * (H - 1)):
@@ -247,7 +247,7 @@ def strongly_convex_iid(proof: Proof) -> sp.Expr:
     return unroll(proof, claim, sq(zbar), X_NEXT, R2, forever=True)
 
 
-CONSENSUS_ERROR_CONVEX = gam**2 * sigma2 * (1 - 1 / n) * (H - 1) / 2  # average consensus error
+CONSENSUS_ERROR_CONVEX = gam**2 * sigma2 * (1 - 1 / n) * (H - 1) / 2
 DRIFT_CONVEX = L * sigma2 * (1 - 1 / n) * (H - 1) / 4  # coefficient of gam^2 in the bound
 
 KHALED = Source(

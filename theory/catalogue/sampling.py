@@ -53,7 +53,7 @@ SETTING = SGD.extended(
 
 # Expected smoothness of the mean of n sampled gradients: 2 Lmax for n = 1, L for large n.
 BATCH_SMOOTHNESS = L * (1 - 1 / n) + 2 * Lmax / n
-K = error_reduction(2 * ss)  # the factor by which |x - x*|^2 must shrink
+K = error_reduction(2 * ss)
 
 
 def strongly_convex(proof: Proof) -> sp.Expr:

@@ -154,7 +154,7 @@ def composition(proof: Proof) -> sp.Expr:
     return bounds.descent_with_bounded_gradients(proof, everything, START_RADIUS)
 
 
-CONSENSUS_ERROR = gam**2 * G2 * bounds.mean_square_radius(ZERO)  # bound on the consensus error
+CONSENSUS_ERROR = gam**2 * G2 * bounds.mean_square_radius(ZERO)
 LOCAL_FRACTION = (T - Tp) / T  # fraction of steps in the local phase
 MOMENTUM_OFFSET = mom / (1 - mom)  # momentum offset, in units of eta sqrt(G2)
 START_RADIUS = (

@@ -302,7 +302,7 @@ THEOREMS = (
         _INDEPENDENT.source,
         _INDEPENDENT.statement,
         *_INDEPENDENT.assumes,
-        noise=unbiased.INDEPENDENT_VARIANCE,  # the variance with independent compression
+        noise=unbiased.INDEPENDENT_VARIANCE,
         curvature=L * (1 + omega / n),
         derive=independent,
         setting=unbiased.INDEPENDENT_MASKS,
@@ -314,7 +314,7 @@ THEOREMS = (
         _SHARED.source,
         _SHARED.statement,
         *_SHARED.assumes,
-        noise=unbiased.SHARED_VARIANCE,  # the variance with a shared mask
+        noise=unbiased.SHARED_VARIANCE,
         curvature=L * (1 + omega),
         derive=shared,
         setting=unbiased.SHARED_MASK,
@@ -331,7 +331,7 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     left = time_average(e[:, 1:] - (1 - gam * mu) * e[:, :-1]) / gam**2
     added = values["L"] ** 2 * time_average(measured.perturbation) / (gam * mu)
     if measured.messages is not None:
-        added += time_average(measured.messages.mean_error2)  # |mean compression error|^2
+        added += time_average(measured.messages.mean_error2)
     return left, added + values["sigma2"] / values["n"]
 
 

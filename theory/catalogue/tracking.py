@@ -73,12 +73,12 @@ SETTING = Setting(NAMES).extended(
 
 MINUS_ONE = sp.Integer(-1)
 V, V_NEXT = Scalar("V"), Scalar("V'")
-CONSENSUS_WEIGHT = 2 * mu / (L * (1 - lam))  # weights in V of the consensus and tracking errors
+CONSENSUS_WEIGHT = 2 * mu / (L * (1 - lam))
 TRACKING_WEIGHT = mu / (2 * L**2)
 
 
 def tracking(proof: Proof) -> sp.Expr:
-    """V = |z| + APART |x~| + HEADING |y~| contracts by 1 - gam mu/2, z = xbar - x*.
+    """V = |z| + c1 |x~| + c2 |y~| contracts by 1 - gam mu/2, where z = xbar - x*.
 
     ybar = gbar = h + ubar, h = grad f(xbar), u = grad f_i(x_i) - grad f_i(xbar). y' = W y + j, and
     the change j of the gradients is at most L times the change of x.
@@ -125,7 +125,7 @@ def _unroll_lyapunov(
     vectors: tuple[Vector, ...],
     next_vectors: tuple[Vector, ...],
 ) -> sp.Expr:
-    """Combine the three recursions with weights 1, APART and HEADING, and unroll the result."""
+    """Combine the three recursions with the weights of V, and unroll the result."""
     weights = (sp.Integer(1), CONSENSUS_WEIGHT, TRACKING_WEIGHT)
     before = potential(proof, V, dict(zip(map(norm, vectors), weights, strict=True)))
     then = potential(proof, V_NEXT, dict(zip(map(norm, next_vectors), weights, strict=True)))

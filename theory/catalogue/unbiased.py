@@ -1,7 +1,7 @@
 """Convergence with unbiased compression and no error feedback: x <- x - gam (1/n) sum_i C(g_i).
 
 The compression error q_i = C(g_i) - g_i acts as additional noise. Per-step inequalities
-(`unbiased_compression` tests unbiasedness):
+(`faithful` tests unbiasedness):
 
 compression  avg |mean q|^2 <= (omega/n) avg (1/n) sum |g_i|^2, or omega avg |mean g|^2 with one
              mask shared by all workers
@@ -137,8 +137,8 @@ WANGNI = Source(
     "arXiv:1710.09854; here with one mask for all workers",
 )
 
-INDEPENDENT_VARIANCE = (1 + omega) * sigma2 + omega * zeta2  # variance with independent compression
-SHARED_VARIANCE = (1 + omega) * sigma2  # variance with a shared mask
+INDEPENDENT_VARIANCE = (1 + omega) * sigma2 + omega * zeta2
+SHARED_VARIANCE = (1 + omega) * sigma2
 
 
 def _tuned(curvature: sp.Expr, noise: sp.Expr) -> Tuned:

@@ -7,9 +7,8 @@ contractive  E|C(x) - x|^2 <= (1 - delta) |x|^2
 
 `theory.compressors.outcomes` computes the exact moments of C(x).
 
-An entry of `CONSTANTS` is Constant(is it unbiased, omega or delta, the vectors that attain it,
-proof). A proof checks the algebra of its docstring with SymPy. It writes a hypothesis x >= y as
-x = y + p, with a slack variable p or q >= 0.
+A proof checks the algebra of its docstring with SymPy. It writes a hypothesis x >= y as x = y + p,
+with a slack variable p or q >= 0.
 
 Notation  k: entries kept; s: levels; l1 = sum |x_j|; norm2 = |x|^2; rest = b - k;
           kept, dropped: the retained part of |x|^2, and the squared error
@@ -149,7 +148,7 @@ CONSTANTS: dict[str, Constant] = {
     **QUANTIZERS,
     **SPARSIFIERS,
     "topk*sign": Constant(False, sp.Min(k / b, 1 / k), "", _topk_sign),
-    **LOW_RANK,  # the low-rank compressors
+    **LOW_RANK,
     "Q/(1 + omega)": Constant(False, 1 / (1 + omega), "every vector, if tight for Q", _scaled),
 }
 """Constants by compressor name.

@@ -20,18 +20,9 @@ __all__ = ["Constant"]
 class Constant:
     """A bound on the compression error that holds for every vector.
 
-    Parameters
-    ----------
-    unbiased : bool
-        Whether `value` is omega; else it is delta.
-    value : Expr
-        An expression in b, k, s and, for wrappers, the inner compressor's omega.
-    attained : str
-        The vectors on which the guarantee is an equality; empty if none are known.
-    proof : callable
-        Returns whether sympy confirms the proof in its docstring.
-    text : str
-        Display text for `value`, overriding SymPy's.
+    `value` is omega if `unbiased`, and else delta: an expression in b, k, s and, for wrappers, the
+    inner compressor's omega. `attained` names the vectors that give equality, if any are known.
+    `proof` returns whether SymPy confirms its docstring. `text` overrides the printed value.
     """
 
     unbiased: bool

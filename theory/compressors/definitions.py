@@ -74,7 +74,6 @@ def _stateless(rule: Callable[[Array, Options, Random], Array], shared: bool = F
 
 def _deterministic(name: str, parameter: Callable[[Options, int], Any]) -> Definition:
     """Return the definition from the exact mean, which is the only outcome."""
-    # SAID[name] returns the mean and the squared error of C(v), for rows v and one parameter.
     return _stateless(
         lambda v, options, _: MOMENTS[name](v[None], parameter(options, v.size))[0][0]
     )

@@ -4,9 +4,6 @@ P is an orthonormal basis of M Q0, where Q0 is random with r columns. The decomp
 retains the fraction pi_i = |P' u_i|^2 of singular value i. A vector of b entries is reshaped into a
 matrix of floor(sqrt b) rows and a remainder.
 
-A guarantee is Constant(is it unbiased, omega or delta, the vectors that attain it, proof, display
-text). E|C(x) - x|^2 / |x|^2 is at most omega if C is unbiased, and else at most 1 - delta.
-
 Notation  k: the rank r of the factors; M: the matrix to compress, m1 x m2;
           s_i, u_i: its singular values and left singular vectors
 """

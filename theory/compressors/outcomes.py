@@ -3,9 +3,6 @@
 Each function in `MOMENTS` takes row vectors x (m, b), for small b, and one parameter. It returns E
 C(x) (m, b) and E|C(x) - x|^2 (m,), with exact expectations over all random outcomes.
 
-`Moments` is the type of that pair: the mean decompressed vector and the mean squared error. A
-`Constant` bounds that error by omega |x|^2 or by (1 - delta) |x|^2.
-
 Notation  m: test vectors; k: entries kept; s: quantization levels
 """
 

@@ -1,9 +1,5 @@
 """Worst-case constants of quantizers, with proofs. See `theory.compressors`.
 
-An entry is Constant(is it unbiased, omega or delta, the vectors that attain it, proof, display
-text). E|C(v) - v|^2 / |v|^2 is at most omega if C is unbiased, and else at most 1 - delta. A proof
-checks the algebra of its docstring with SymPy; p and q are slack variables >= 0.
-
 Notation  s: levels or block size; r: a magnitude, relative to the maximum or the norm
 """
 
@@ -19,12 +15,12 @@ from theory.symbols import b, s
 __all__ = ["QUANTIZERS"]
 
 r = sp.Symbol("r", nonnegative=True)
-# Dithering: x is sqrt(b) times the lowest level. omega is NEAR if x < FAR and s > 1, else x - 1.
+# Dithering: x is sqrt(b) times the lowest level. omega is x - 1 unless x < SWITCH and s > 1.
 x = sp.sqrt(b) * 2 ** (1 - s)
 SWITCH, SMALL_OMEGA = sp.Rational(9, 4), sp.Rational(1, 8) + 2 * x**2 / 9
 EPS = sp.Rational(1, 2**8)
 """Bound on the relative error of rounding to 8 significant bits."""
-INT8_INTERVALS = 255  # intervals between the 256 levels of int8
+INT8_INTERVALS = 255
 
 
 def _ternary() -> bool:

@@ -1,9 +1,5 @@
 """Worst-case constants of sparsifiers, with proofs. See `theory.compressors`.
 
-An entry is Constant(is it unbiased, omega or delta, the vectors that attain it, proof, display
-text). E|C(x) - x|^2 / |x|^2 is at most omega if C is unbiased, and else at most 1 - delta. A proof
-checks the algebra of its docstring with SymPy; p and q are slack variables >= 0.
-
 `CYCLIC_LEADER` covers cyclic-leader top-k, in which the ranks take turns choosing the indices that
 all send.
 

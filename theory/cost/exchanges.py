@@ -1,21 +1,15 @@
 """Costs of collectives other than all-reduce, parameter servers, gossip and joint compressors.
 
-A `Cost` is (messages, bytes, seconds) as formulas, with the first two summed over ranks. `Cost.at`
-turns it into numbers, an `Evaluated`. A joint compressor, such as PowerSGD, runs its own
-collectives. A shard is the slice of the vector that one rank or server owns.
+A joint compressor, such as PowerSGD, runs its own collectives. A shard is the slice of the vector
+that one rank or server owns.
 
 For compressed gossip, pass the size from `theory.wire.MESSAGE` as b, with w = 1.
 
 The compressors in `RENEWED` refresh their state periodically. Their functions return the cost of a
 round with a refresh and of one without. They assume that all ranks send the same vector, and count
-its selected entries in `heard`, as `theory.wire.COUNTED` does.
+the selected entries in its `decompressed` value (b,).
 
-From `theory.wire`: `entries_kept` is the number of entries that a sparsifier sends, `index_bytes`
-the bytes of their indices, and `factor_entries` the entries of the two low-rank factors. `smaller`
-is min.
-
-Notation  L = ceil(log2 n); s: servers; e = ceil(b/s), entries of the longest shard;
-          heard (b,): the decompressed vector of one rank; m: bytes of the vector
+Notation  L = ceil(log2 n); s: servers; e = ceil(b/s), entries of the longest shard
 """
 
 from __future__ import annotations
@@ -83,19 +77,10 @@ SHARED = Cost(
 
 
 def gathered(name: str, sizes: Sequence[int], al: float = 0.0, be: float = 0.0) -> Evaluated:
-    """Return the cost of an all-gather of payloads of the recorded lengths, exactly.
+    """Return the exact cost of a "ring" or "bruck" all-gather of `sizes` bytes from each rank.
 
     Messages and bytes are the closed forms at the mean length. The time is a recurrence: a
     transfer starts when both ranks have finished the previous step.
-
-    Parameters
-    ----------
-    name : str
-        "ring" or "bruck".
-    sizes : sequence of int
-        Bytes of the payload of every rank.
-    al, be : float
-        Seconds per message and per byte sent.
     """
     return in_steps((_ring_steps if name == "ring" else _bruck_steps)(sizes), len(sizes), al, be)
 
@@ -164,10 +149,7 @@ def parameter_server(servers: int | sp.Expr | None = None) -> Cost:
     if n divides b. Otherwise workers contend for servers, and it is the lower bound set by the
     longest shard.
 
-    Parameters
-    ----------
-    servers : int or sympy.Expr, optional
-        Number of dedicated servers. If None, each worker hosts a shard and accesses it locally.
+    Without dedicated `servers`, each worker hosts a shard and accesses it locally.
     """
     senders, shards = (n - 1, n) if servers is None else (n, sp.sympify(servers))
     shard = sp.ceiling(b / shards) * w
@@ -180,17 +162,9 @@ def served(
 ) -> Evaluated:
     """Return the cost of one parameter-server round with compression.
 
-    The pattern is that of `parameter_server`. Compressed sizes are rounded up, so each shard is
+    `servers` and the pattern are those of `parameter_server`. `up` and `down` map a number of
+    entries to the bytes of a push and of a reply. Compressed sizes are rounded up, so each shard is
     counted separately. The time depends on contention and is NaN.
-
-    Parameters
-    ----------
-    servers : int, optional
-        Number of dedicated servers. If None, each worker hosts a shard and accesses it locally.
-    n, b : int
-        Workers, and entries of the vector.
-    up, down : callable
-        Map a number of entries to the bytes of a push and of a reply.
     """
     shards, senders = (n, n - 1) if servers is None else (servers, n)
     floor, longer = divmod(b, shards)
@@ -207,12 +181,7 @@ def backup_workers(pushes: int | sp.Expr, servers: int | sp.Expr = 1) -> Cost:
     cases as for `parameter_server`. The number of late pushes is timing-dependent and not
     predicted.
 
-    Parameters
-    ----------
-    pushes : int or sympy.Expr
-        Pushes to each server.
-    servers : int or sympy.Expr
-        Number of servers. If their push counts differ, pass 1 and evaluate each shard separately.
+    `pushes` counts those to each server. If that differs, evaluate each shard with `servers` = 1.
     """
     shards, shard = smaller(servers, b), sp.ceiling(b / sp.sympify(servers)) * w
     time = smaller(1, b) * pushes * (2 * al + be * (2 * shard + REPLY_HEADER))
@@ -225,14 +194,7 @@ def eager(mean: Cost, pushes: int | sp.Expr, rounds: int | sp.Expr) -> Cost:
     A rank reports a push with an empty message. An announcement broadcasts n 8-byte counters
     along a tree. The number and start of rounds are timing-dependent, so the time is NaN.
 
-    Parameters
-    ----------
-    mean : Cost
-        Cost of the all-reduce or all-gather in one round.
-    pushes : int or sympy.Expr
-        Total pushes of the ranks other than 0.
-    rounds : int or sympy.Expr
-        Number of averaging rounds.
+    `mean` is the cost of one round's collective, and `pushes` the total of the ranks other than 0.
     """
     round_bytes = mean.bytes + (n - 1) * n * COUNTER_BYTES
     return Cost(pushes + rounds * (mean.messages + n - 1), rounds * round_bytes, sp.nan)
@@ -241,12 +203,8 @@ def eager(mean: Cost, pushes: int | sp.Expr, rounds: int | sp.Expr) -> Cost:
 def dynamic(number: Cost, mean: Cost, rounds: int | sp.Expr, means: int | sp.Expr) -> Cost:
     """Return the cost of dynamic averaging: an 8-byte all-reduce per round, plus the averages.
 
-    Parameters
-    ----------
-    number, mean : Cost
-        Costs of the scalar all-reduce and of the vector all-reduce or all-gather.
-    rounds, means : int or sympy.Expr
-        Number of times that each runs.
+    The scalar all-reduce `number` runs `rounds` times, and the vector collective `mean` `means`
+    times.
     """
     one = {b: sp.Integer(1), w: sp.Integer(8)}
 
@@ -300,18 +258,8 @@ def oktopk(
 ) -> Evaluated:
     """Return the cost of an Ok-Topk round that does not refresh its regions or threshold.
 
-    Parameters
-    ----------
-    gather : str
-        The all-gather, "ring" or "bruck".
-    w : int
-        Bytes of an entry.
-    sizes : sequence of int
-        Entries of the region of each rank.
-    entries : sequence of sequence of int
-        `entries[i][j]` is the number of entries that rank i selected in region j.
-    reduced : sequence of int
-        Number of reduced entries that reach the threshold in each region.
+    `gather` is "ring" or "bruck". Region j belongs to rank j and has `sizes[j]` entries; rank i
+    selected `entries[i][j]` of them, and `reduced[j]` of their sums reach the threshold.
     """
 
     def nbytes(count: int, size: int) -> int:
@@ -368,13 +316,7 @@ Each function takes the costs of an all-reduce (`mean`) and of an all-gather (`g
 
 
 def gossip(degree: int | sp.Expr) -> Cost:
-    """Return the cost for every rank to send its vector to `degree` neighbours in cyclic order.
-
-    Parameters
-    ----------
-    degree : int or sympy.Expr
-        Neighbours per rank; a rank has at most n - 1 (a ring of two ranks: one).
-    """
+    """Return the cost for each rank to send its vector to `degree` <= n - 1 ranks in turn."""
     neighbours = sp.Min(degree, n - 1)
     return Cost(n * neighbours, n * neighbours * m, neighbours * (al + be * m))
 
@@ -382,13 +324,9 @@ def gossip(degree: int | sp.Expr) -> Cost:
 def gossip_by(matrix: Any) -> Cost:
     """Return the cost of one gossip round with mixing matrix W.
 
-    Each nonzero off-diagonal entry is one message. The time is exact for circulant graphs (ring,
-    complete, exponential), where sending in cyclic order avoids contention, and NaN otherwise.
-
-    Parameters
-    ----------
-    matrix : array, (n, n)
-        Row i holds the mixing weights of rank i.
+    Row i holds the weights of rank i. Each nonzero off-diagonal entry is one message. The time is
+    exact for circulant graphs (ring, complete, exponential), where sending in cyclic order avoids
+    contention, and NaN otherwise.
     """
     adjacency = (np.asarray(matrix) != 0) & ~np.eye(len(matrix), dtype=bool)
     distances = [np.flatnonzero(np.roll(row, -rank)) for rank, row in enumerate(adjacency)]
@@ -400,13 +338,9 @@ def gossip_by(matrix: Any) -> Cost:
 def pairwise(exchanges: int | sp.Expr) -> Cost:
     """Return the cost of pairwise averaging: send a vector, receive half the difference.
 
-    Request and reply have the same size and no header, since both ranks know the peer and the
-    round. The schedule is timing-dependent, so the time is NaN.
-
-    Parameters
-    ----------
-    exchanges : int or sympy.Expr
-        Total number of exchanges: one per round for each worker that has a neighbour.
+    There is one exchange per round for each worker that has a neighbour. Request and reply have the
+    same size and no header, since both ranks know the peer and the round. The schedule is
+    timing-dependent, so the time is NaN.
     """
     return Cost(2 * sp.sympify(exchanges), 2 * exchanges * m, sp.nan)
 

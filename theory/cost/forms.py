@@ -76,15 +76,7 @@ class Evaluated:
 
 @dataclass(frozen=True)
 class Cost:
-    """The symbolic cost of exchanging one vector.
-
-    Parameters
-    ----------
-    messages, bytes : sympy.Expr
-        Totals over all ranks.
-    time : sympy.Expr
-        Seconds until the last rank is done.
-    """
+    """The symbolic cost of exchanging one vector: totals over ranks, and seconds until all end."""
 
     messages: sp.Expr
     bytes: sp.Expr
@@ -100,24 +92,7 @@ class Cost:
         be: float = 0.0,
         ga: float = 0.0,
     ) -> Evaluated:
-        """Evaluate exactly: integers stay integers, seconds are rounded once, at the end.
-
-        Parameters
-        ----------
-        n : int
-            Ranks, at least 1.
-        b : int
-            Entries of the vector, at least 0.
-        w : int
-            Bytes per entry, at least 1.
-        al, be, ga : float
-            Seconds per message, per byte sent, per byte added; at least 0.
-
-        Raises
-        ------
-        ValueError
-            If a number is out of range.
-        """
+        """Evaluate exactly: integers stay integers, seconds are rounded once, at the end."""
         if n < 1 or b < 0 or w < 1 or min(al, be, ga) < 0:
             raise ValueError(
                 f"costs require n, w >= 1 and b, al, be, ga >= 0, got n={n}, b={b}, w={w}, "

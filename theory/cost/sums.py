@@ -1,7 +1,5 @@
 """Costs of the all-reduce algorithms.
 
-A `Cost` is (messages, bytes, seconds) as formulas, with the first two summed over ranks.
-
 Notation  k = floor(log2 n); p = 2^k; r = n - p; g: ranks per row or node; N = n / g;
           P: chunks per half of the vector; m: bytes of the vector
 Fold    The first 2 r ranks reduce in pairs, which leaves p ranks, and share the result at the end.

@@ -18,9 +18,7 @@ signs    step along the signs; a zero counts as +1 at even t and as -1 at odd t
 clipped  clip the direction to norm at most `clip`
 skewed   zero-mean noise that is small and negative with probability 0.6, else large and positive
 
-A `Trial` is the configuration of a run, and `oracle` its test problem. The quadratics have
-curvature a and a linear term s_i for worker i. A `Trajectory` records the points y at which the
-gradients g were taken, and the model v.
+The quadratics have curvature a and a linear term s_i for worker i.
 """
 
 from __future__ import annotations
@@ -73,18 +71,9 @@ _TOP_K = {"topk": 1.0, "damped": 0.8, "loud": OVERSCALE}
 def compress(name: str, k: int, p: Floats, u: Floats | None = None) -> Floats:
     """Return C(p) of every row p (..., d).
 
-    Parameters
-    ----------
-    name : str
-        topk; damped and loud: 0.8 and 2.5 times topk; sign: scaled by the mean magnitude; signs: 1
-        and -1; randk: scaled by d/k; qsgd with k levels.
-    p, u : (..., d)
-        The vectors to compress, and uniform random numbers for randk and qsgd.
-
-    Raises
-    ------
-    ValueError
-        If the compressor is unknown.
+    topk          the k largest magnitudes; damped and loud are 0.8 and 2.5 times that
+    sign, signs   the signs, scaled by the mean magnitude or not
+    randk, qsgd   k entries scaled by d/k, and k levels; both need uniform draws u (..., d)
     """
     if name == "identity":
         return p

@@ -1,18 +1,13 @@
 """NumPy simulations of CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum.
 
-A `Trial` configures the run: `order` names the algorithm, `H` is the number of local steps, and
-start="apart" means pure averaging from distinct models. `oracle` is the test problem. A
-`Trajectory` records the models y, their gradients g, the mean model v (less any pending momentum)
-and the compression errors e.
-
 Compressed gossip. Let X be the models after the local steps, Y the models after the previous
 exchange, and H the public estimates of the models:
 
 choco  H <- H + C(X - H);  X <- X + gc (W H - H)
 dcd    X <- Y + C(W Y - Y + X - Y)
 
-With `trial.refers` = 0, the estimate is C(X). In CHOCO-SGD the compression error stays in X - H
-until the next message; in DCD-PSGD it moves the mean model.
+With `trial.reference_step` = 0, the estimate is C(X). In CHOCO-SGD the compression error stays in
+X - H until the next message; in DCD-PSGD it moves the mean model.
 
 D2 and gradient tracking correct for heterogeneous gradients:
 
@@ -70,7 +65,7 @@ __all__ = ["run_compressed_gossip", "run_push_sum", "run_tracking"]
 def run_compressed_gossip(trial: Trial, oracle: Base, x: Floats, xi: NDArray[Any]) -> Trajectory:
     """Run CHOCO-SGD or DCD-PSGD from models x (S, n, d), without gradients if they start apart.
 
-    xi (S, T, n, ...) holds the gradients' random draws; trial.order is in `COMPRESSED_ORDERS`.
+    xi (S, T, n, ...) holds the gradients' random draws; trial.gossip is in `COMPRESSED_ORDERS`.
     """
     graph, gc = graph_and_consensus_step(trial.topology)
     mixing = gc * (matrix(graph, trial.n) - np.eye(trial.n))
@@ -114,7 +109,7 @@ def d2_spectral_radius(eigenvalue: float, step: float) -> float:
 def run_tracking(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
     """Return the trajectories of all seeds, given the gradients' random draws (S, T, n, ...).
 
-    trial.order is "d2" or "tracking".
+    trial.gossip is "d2" or "tracking".
     """
     w, gam = matrix(trial.topology, trial.n), trial.gam
     y, v = np.empty((*drawn.shape[:3], oracle.d)), np.empty((len(drawn), trial.T + 1, oracle.d))

@@ -7,10 +7,7 @@ where coordinates decouple. For curvature a,
     m_{t+1} = m_t - gam a m_{read_t},             K_{t+1,.} = K_{t,.} - gam a K_{read_t,.} + e_t.
 
 Here read_t = t - tau_t is the step whose model was read, m the mean of x, K its response to the
-noise xi, and e_t a unit vector. A `Trial` is the configuration of a run (`memory` is 1 with error
-feedback), and `oracle` its test problem.
-
-Notation  y_t = x_{read_t}
+noise xi, and e_t a unit vector. The gradient is taken at y_t = x_{read_t}.
 """
 
 from __future__ import annotations

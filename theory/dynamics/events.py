@@ -47,12 +47,7 @@ class Delays:
 class Schedule:
     """T pushes in the order in which the server applied them.
 
-    Parameters
-    ----------
-    worker : (T,)
-        The sender of each push.
-    read : (T,)
-        Number of updates that the server had applied when the sender read the model.
+    `worker` (T,) sent each push, after reading the model when it held `read` (T,) updates.
     """
 
     worker: Ints
@@ -70,14 +65,8 @@ def schedule(
 ) -> Schedule:
     """Return the first `steps` pushes of n workers, breaking ties by worker index.
 
-    Parameters
-    ----------
-    staleness : float
-        Maximum lead over the slowest worker, in clocks; infinite for ASP.
-    durations : callable
-        Maps (worker, clock) to a positive computation time in seconds.
-    clocks : float
-        Maximum number of pushes per worker.
+    `staleness` is infinite for ASP, `durations` are positive, and a worker pushes at most `clocks`
+    times.
     """
     done, read = [0] * n, [0] * n
     waiting, running = set(range(n)), list[tuple[float, int]]()

@@ -1,10 +1,7 @@
 """Graph constants of CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum.
 
-The `*_ORDERS` are the values of `Trial.order` that select these algorithms. Push-sum has three
-graphs of its own: one_way (a directed ring in which worker 0 also sends to all), leaves (a star),
-and rows (the transpose of one_way, deliberately invalid).
-
-Notation  w: push-sum weights
+Push-sum has three graphs of its own: one_way (a directed ring in which worker 0 also sends to all),
+leaves (a star), and rows (the transpose of one_way, deliberately invalid). Its weights are w.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Simulate a trial, one algorithm on one test problem (`oracle`), as a NumPy matrix recursion.
 
-X (S, n, d) holds the models of S seeds and n workers. Every recursion records the query points y,
+X (S, n, d) holds the models, and G their gradients. Every recursion records the query points y,
 the stochastic gradients g, and the virtual sequence v (S, T + 1, d). The latter is the mean model
 minus any mean residual, and moves only by the mean gradient.
 
@@ -14,9 +14,9 @@ to `compressed`, and CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum to 
 
 `run_composed` combines momentum, delays, error feedback and time-varying graphs:
 
-    y_i = x_i of `late` steps before;  m_i <- mom m_i + g_i(y_i);  x_i <- x_i - gam m_i
+    y_i = x_i of `delay` steps before;  m_i <- mom m_i + g_i(y_i);  x_i <- x_i - gam m_i
 
-Workers communicate in each of the first `after` steps, and then every H steps:
+Workers communicate in each of the first `warmup` steps, and then every H steps:
 
     x_i <- sum_j W_ij x_j,  or, with a compressor and s_i the model after the previous exchange,
     p_i = s_i - x_i + e_i;  x_i <- sum_j W_ij (s_j - C(p_j));  e_i <- p_i - C(p_i).
@@ -29,17 +29,6 @@ feedback, the error C(p_i) - p_i also moves v and is attributed to the round's l
     x_i <- x_i - gam g_i(x_i);  x_j, x_k <- (x_j + x_k)/2.
 
 It records g = n g_i for worker i and 0 for the others, so the mean model moves by -gam/n mean g.
-
-The fields of `Trial` that select the recursion:
-
-order      the gossip algorithm; "share" is push-sum and "pairs" pairwise averaging
-start      "apart": distinct initial models and no gradients
-memory     the multiple of the residual e that is added to a message; 1 is error feedback
-staleness  if set, an asynchronous parameter server
-falling    if set, SSP with the step size falling / sqrt(t + 1)
-topology   the graph; those in `TIME_VARYING` change from round to round
-
-Notation  G: the workers' gradients
 """
 
 from __future__ import annotations
@@ -72,13 +61,7 @@ def needs_composed(trial: Trial) -> bool:
 
 
 def exchanges(trial: Trial) -> list[int]:
-    """Return the steps after which workers communicate.
-
-    Raises
-    ------
-    ValueError
-        If H does not divide T - after.
-    """
+    """Return the steps after which workers communicate; H must divide T - warmup."""
     if (trial.T - trial.warmup) % trial.H:
         raise ValueError(f"H={trial.H} does not divide T={trial.T} - {trial.warmup}")
     periodic = range(trial.warmup + trial.H - 1, trial.T, trial.H)
@@ -151,13 +134,7 @@ def run_pairwise(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
 
 
 def simulate(trial: Trial) -> Trajectory:
-    """Simulate all seeds of a trial, including the fault of a negative control.
-
-    Raises
-    ------
-    ValueError
-        If H does not divide T.
-    """
+    """Simulate all seeds of a trial, including the fault of a negative control."""
     executed = trial.executed()
     oracle = executed.oracle()
     if executed.gossip not in COMPRESSED_GOSSIP and needs_composed(executed):

@@ -5,10 +5,7 @@ the first `seen[t, q]` updates of each worker q. The reference model x_t include
 t, that is, the first c + (q < p) of each q. An update is misplaced in a view if exactly one of y_t
 and x_t includes it.
 
-A clock counts one worker's updates. A `Trial` is the configuration of a run, `oracle` its test
-problem, and `pace` the name of a model of the workers' speeds.
-
-Notation  T: updates
+A clock counts one worker's updates.
 """
 
 from __future__ import annotations
@@ -59,13 +56,7 @@ def stalest_views(n: int, clocks: int, staleness: float) -> Views:
 
 
 def views_of(trial: Trial) -> list[Views]:
-    """Return the views of all seeds of a trial.
-
-    Raises
-    ------
-    ValueError
-        If the trial has no server, or n does not divide T.
-    """
+    """Return the views of all seeds of a trial with a server; n must divide T."""
     if trial.staleness is None or trial.T % trial.n:
         raise ValueError(
             f"{trial.theorem}: views require a server and T divisible by n, got {trial.n} "

@@ -1,16 +1,7 @@
 """Shared configurations for measuring how the error falls with the steps T and the workers n.
 
-Modules of `theory.catalogue` use them in `RATES`, which `theory.empirical.slopes` runs. A run is
-Trial(theorem, problem, n, T, ...); the theorem and the step size are filled in there.
-
-RATE_ISO, RATE_FAR        SGD on a quadratic, starting near the optimum and farther from it
-RATE_FEEDBACK, RATE_MASK  the quadratic with top-k and error feedback, and with plain random-k
-RATE_BUMPS                local SGD on the nonconvex problem
-RATE_LEVELS, RATE_KEPT    the same with plain QSGD, and with top-k and error feedback
-RATE_LONG, RATE_SHORT     values of T
-RATE_WIDE                 values of n
-
-Notation  radius = |x0 - x*|; k: entries kept, or levels; memory=0: no error feedback
+Modules of `theory.catalogue` use them in `RATES`, which `theory.empirical.slopes` runs. It fills in
+the theorem and the step size.
 """
 
 from __future__ import annotations

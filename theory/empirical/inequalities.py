@@ -1,12 +1,8 @@
 """Per-step inequalities and measures shared by several theorem families.
 
-A stage is one inequality left <= right of a proof, tested on recorded runs. `measured` holds their
-statistics for S seeds and T steps, and `values` the claimed constants by name. v is the mean model
-less any pending updates, y_i the point at which worker i takes its gradient g_i, and m the mean of
-the exact gradients there.
-
-It is a function (measured, values) -> (left, right); left is (S,), one number per seed, right
-is (S,) or a number. Averages run over t = 0 .. T-1.
+A stage is one inequality left <= right of a proof. Its check is a function (measured, values) ->
+(left, right) of the runs' statistics and the claimed constants; left is (S,), and right is (S,) or
+a number. Averages run over t = 0 .. T-1. v, y_i, g_i and m are as in `theory.empirical.measured`.
 
 The descent stage of every nonconvex theorem is the master lemma. With A, B, Q the averages of
 |grad f(v)|^2, |m|^2 and |grad f(v) - m|^2:
@@ -14,14 +10,6 @@ The descent stage of every nonconvex theorem is the master lemma. With A, B, Q t
 
 The other theorems sum their one-step inequality in e_t = |v_t - x*|^2 with weights 1 / gam_t^2, so
 that all steps contribute equally and the right side is the variance sigma2 / n.
-
-The fields of `measured`:
-
-gradient, mean_gradient, deviation  the three squared norms behind A, B and Q
-noise                               |mean g - m|^2
-drift                               |sum over t of a worker's noise|^2 / T
-spread                              mean_i |y_i - v|^2; its average is the perturbation P
-loss, error                         f(v) - f* and |v - x*|^2
 """
 
 from __future__ import annotations
@@ -51,13 +39,7 @@ def mean_gradients(run: Trajectory, values: Values) -> Floats:
 
 
 def mean_decompressed(run: Trajectory, values: Values) -> Floats:
-    """Return the mean decompressed gradient of every step, (S, T, d).
-
-    Raises
-    ------
-    ValueError
-        If it was not recorded.
-    """
+    """Return the mean decompressed gradient of every step, (S, T, d)."""
     if run.decompressed is None:
         raise ValueError("this theorem needs the decompressed messages, which were not recorded")
     mean: Floats = run.decompressed.mean(axis=2)

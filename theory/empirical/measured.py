@@ -31,28 +31,17 @@ __all__ = [
 
 @dataclass(frozen=True)
 class Messages:
-    """Compression statistics of S runs, where q_i = c_i - g_i is the compression error.
+    """Compression statistics (S, T), where q_i = c_i - g_i is the compression error.
 
-    Parameters
-    ----------
-    mean_error2 : (S, T)
-        |mean q|^2.
-    input2, mean_input2 : (S, T)
-        (1/n) sum |p_i|^2 and |mean p|^2.
-    bias : (S,)
-        (1/n) sum_i (|sum_t q_i|^2 + |sum_t sign(p_i) q_i|^2) / (2 T), signs entry by entry: small
-        only if q has zero mean for every input.
-    error2 : (S, T)
-        (1/n) sum |q_i|^2.
-    innovation2 : (S, T)
-        (1/n) sum |g_i - c_i|^2, with c_i from the previous message (initially 0).
-    direction2, direction_error2 : (S, T)
-        |mean c|^2, the squared norm of the update direction, and |mean c - m|^2.
-    gradient_change2 : (S, T)
-        (1/n) sum |grad f_i(x_{t+1}) - grad f_i(x_t)|^2; 0 at the last t.
-    gradient_offset2, reference_error2 : (S, T)
-        (1/n) sum |grad f_i(x_t) - grad f_i(x*)|^2 and, with h_i = g_i - p_i the reference
-        vector, (1/n) sum |h_i - grad f_i(x*)|^2. If x* is unknown it is taken as 0.
+    mean_error2, error2           |mean q|^2 and (1/n) sum |q_i|^2
+    mean_input2, input2           |mean p|^2 and (1/n) sum |p_i|^2
+    bias (S,)                     (1/n) sum_i (|sum_t q_i|^2 + |sum_t sign(p_i) q_i|^2) / (2 T):
+                                  small only if q has zero mean for every input
+    innovation2                   (1/n) sum |g_i - c_i|^2, with the previous c_i (initially 0)
+    direction2, direction_error2  |mean c|^2 and |mean c - m|^2
+    gradient_change2              (1/n) sum |grad f_i(x_{t+1}) - grad f_i(x_t)|^2; 0 at the last t
+    gradient_offset2              (1/n) sum |grad f_i(x_t) - grad f_i(x*)|^2; an unknown x* is 0
+    reference_error2              (1/n) sum |h_i - grad f_i(x*)|^2, where h_i = g_i - p_i
     """
 
     mean_error2: Floats
@@ -71,12 +60,7 @@ class Messages:
 def messages(
     decompressed: Floats, g: Floats, exact: Floats, inputs: Floats, at_optimum: Floats
 ) -> Messages:
-    """Return the compression statistics of recorded runs.
-
-    The decompressed gradients `decompressed`, stochastic gradients `g`, exact gradients `exact` and
-    compressor inputs `inputs` are (S, T, n, d). `at_optimum` (n, d) holds the exact gradients at
-    x*.
-    """
+    """Return the statistics of arrays (S, T, n, d); `at_optimum` (n, d) is grad f_i(x*)."""
     error, mean = decompressed - g, decompressed.mean(axis=2)
     before = np.concatenate((np.zeros_like(decompressed[:, :1]), decompressed[:, :-1]), axis=1)
     aligned = (np.sign(inputs) * error).sum(axis=1)
@@ -102,27 +86,14 @@ TOLERANCE = 1e-12  # for identities in float64; float32 runs need about 1e-5
 class Trajectory:
     """S runs of T steps of n workers.
 
-    Parameters
-    ----------
-    y : (S, T, n, d)
-        The points at which the gradients were evaluated.
-    g : (S, T, n, d)
-        The stochastic gradients.
-    v : (S, T + 1, d)
-        The virtual sequence.
-    e : (S, T + 1, n, d) or None
-        The error-feedback residuals; None without error feedback.
-    decompressed : (S, T, n, d) or None
-        The gradients as reconstructed by the receivers. None without compression, or if
-        there is error feedback.
-    delays : int (S, T) or None
-        The delay of each gradient, so that y_t = v_{t - delays_t}; None if the run is
-        synchronous.
-    misplaced : int (S,) or None
-        The maximum number of steps t at which one update is in y_t or v_t but not both.
-    inputs : (S, T, n, d) or None
-        The compressor inputs divided by the step size; 0 at steps without a message.
-        None if the inputs are the gradients.
+    y, g (S, T, n, d)          where the stochastic gradients were evaluated, and these gradients
+    v (S, T + 1, d)            the virtual sequence
+    e (S, T + 1, n, d)         the residuals, with error feedback
+    decompressed (S, T, n, d)  the gradients as received, with compression but no error feedback
+    delays (S, T)              y_t = v_{t - delays_t}, if the run is asynchronous
+    misplaced (S,)             the most steps t at which one update is in y_t or v_t but not both
+    inputs (S, T, n, d)        the compressor inputs over the step size, and 0 at steps without a
+                               message; None if they are the gradients
     """
 
     y: Floats
@@ -137,31 +108,17 @@ class Trajectory:
 
 @dataclass(frozen=True)
 class Measured:
-    """Measured quantities of S runs.
+    """Measured quantities, (S, T) unless stated; None where the run did not record enough.
 
-    Parameters
-    ----------
-    noise2, gradient2, mean_gradient2, gradient_error2, perturbation : (S, T)
-        |mean g - m|^2, |grad f(v)|^2, |m|^2, |grad f(v) - m|^2, (1/n) sum |y_i - v|^2.
-    second_moment : (S, T)
-        (1/n) sum |g_i|^2.
-    gradient_l1, alignment : (S, T)
-        |grad f(v)|_1, and <grad f(v_t), v_t - v_{t+1}> divided by the step size.
-    summed_noise2 : (S,)
-        (1/n) sum_i |sum_t (g_i - grad f_i(y_i))|^2 / T: small only for uncorrelated noise.
-    loss, loss_at_x : (S, T + 1), (S, T)
-        f(v) - f*, and f - f* at the mean of the y_i.
-    distance : (S, T + 1) or None
-        |v - x*|^2; None if x* is unknown.
-    residual2, input2 : (S, T + 1), (S, T), or None
-        Mean squared norms of the residuals and compressor inputs; None if no residuals were
-        recorded.
-    messages : Messages or None
-        Compression statistics; None if no messages were recorded.
-    delays, misplaced : int (S, T) and (S,), or None
-        As recorded.
-    tolerance : float
-        Relative tolerance for rounding error.
+    noise2, second_moment      |mean g - m|^2 and (1/n) sum |g_i|^2
+    gradient2, gradient_l1     |grad f(v)|^2 and |grad f(v)|_1
+    mean_gradient2             |m|^2; gradient_error2 is |grad f(v) - m|^2
+    perturbation               (1/n) sum |y_i - v|^2
+    alignment                  <grad f(v_t), v_t - v_{t+1}> divided by the step size
+    summed_noise2 (S,)         (1/n) sum_i |sum_t (g_i - grad f_i(y_i))|^2 / T: small only for
+                               uncorrelated noise
+    loss, distance (S, T + 1)  f(v) - f* and |v - x*|^2; loss_at_x is f - f* at the mean of the y_i
+    residual2, input2          the mean squared residual, (S, T + 1), and compressor input
     """
 
     noise2: Floats
@@ -185,13 +142,7 @@ class Measured:
 
     @property
     def distance2(self) -> Floats:
-        """|v - x*|^2, (S, T + 1).
-
-        Raises
-        ------
-        ValueError
-            If x* is unknown.
-        """
+        """|v - x*|^2, (S, T + 1)."""
         if self.distance is None:
             raise ValueError(
                 "this theorem needs the minimiser x*, which is unknown for this problem"
@@ -200,13 +151,7 @@ class Measured:
 
     @property
     def compression(self) -> Messages:
-        """The compression statistics.
-
-        Raises
-        ------
-        ValueError
-            If no messages were recorded.
-        """
+        """The compression statistics."""
         if self.messages is None:
             raise ValueError(
                 "this theorem needs the decompressed messages, which were not recorded"
@@ -217,17 +162,7 @@ class Measured:
 def measure(
     run: Trajectory, steps: Floats, oracle: Oracle, tolerance: float = TOLERANCE
 ) -> Measured:
-    """Compute the quantities that the stages need, treating rounding error as zero.
-
-    Parameters
-    ----------
-    run : Trajectory
-        The recorded runs.
-    steps : (T,)
-        Claimed step sizes.
-    oracle, tolerance : Oracle, float
-        Exact values and gradients of the problem, and the relative rounding tolerance.
-    """
+    """Compute what the stages need, for the step sizes `steps`; rounding errors count as 0."""
     before, exact = run.v[:, :-1], oracle.gradients(run.y)
     gradient, m = oracle.gradient(before), exact.mean(axis=2)
     drift = square((run.g - exact).sum(axis=1)).mean(axis=-1) / run.g.shape[1]

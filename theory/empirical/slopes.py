@@ -11,8 +11,7 @@ the bound must be close to its asymptotic exponent. Otherwise the check fails. F
 theorems the tuned step size is the largest allowed one for every T.
 
 The error is the quantity that the theorem bounds, and the tuned step size is the one that it
-recommends for given T and n. A `Trial` configures one NumPy simulation of the algorithm: `oracle()`
-is its test problem, `steps()` its step sizes and `values()` its constants by name.
+recommends for given T and n.
 """
 
 from __future__ import annotations
@@ -45,20 +44,9 @@ MAX_REMAINING = 0.01  # largest remaining fraction of the initial error
 class Slope:
     """A measured exponent and the theorem's prediction.
 
-    Parameters
-    ----------
-    axis : str
-        "T" or "n".
-    points : tuple of int
-        The grid.
-    rate : float
-        The theorem's exponent for large T.
-    expected : float
-        The exponent of its bound on these points.
-    measured : Estimate
-        Fit and interval.
-    noise_dominated : bool
-        Whether the step size is uncapped and the initial error has decayed at every point.
+    `axis` is "T" or "n". `rate` is the exponent for large T, and `expected` that of the bound on
+    the grid `points`. Noise dominates if, at every point, the step size is uncapped and the initial
+    error has decayed.
     """
 
     axis: str
@@ -80,7 +68,6 @@ class Slope:
         return f"{self.axis}: {measured.value:.3f} {limits}, bound {self.expected:.3f}{where}"
 
 
-# By theorem: the base trial, the values of T and the values of n.
 RATES: Rates = {
     name: row
     for family in families().values()
@@ -124,7 +111,6 @@ def _slope(
 def _with_tuned_step(trial: Trial) -> Trial:
     """Return the trial with the tuned step size; decreasing schedules are unchanged."""
     tuned = THEOREMS[trial.theorem].tuned
-    # A trial with an offset has the step sizes 1 / (mu (t + offset)).
     if tuned is None or trial.offset is not None:
         return trial
     values = {name: np.float64(value) for name, value in trial.values().items()}
@@ -147,5 +133,4 @@ def _error(trial: Trial) -> Floats:
     if has_exact_moments(trial):
         return moments(trial).bounded_quantity(THEOREMS[trial.theorem].measure)[-1:]
     run = simulate(trial)
-    # ENTRIES says how each theorem is checked; `left` computes the left side of error <= bound.
     return ENTRIES[trial.theorem].quantity(measure(run, trial.steps(), trial.oracle()))

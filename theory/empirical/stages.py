@@ -6,7 +6,7 @@ point of gradient g_i, m = (1/n) sum grad f_i(y_i), and eta the step size.
 
 conditions    the theorem's conditions hold; otherwise all other stages are skipped
 identity      |v_{t+1} - v_t + eta (1/n) sum g_i| <= tolerance * largest |v|, every step and seed
-              (`Entry.moves` may substitute decompressed gradients or signs for g_i)
+              (`Entry.directions` may substitute decompressed gradients or signs for g_i)
 noise         avg |(1/n) sum g_i - m|^2 <= sigma2 / n
 unbiased      (1/n) sum_i |sum_t (g_i - grad f_i(y_i))|^2 / T <= sigma2: uncorrelated noise
               (gd-convex requires zero noise; bsp-sc-sampling uses its variance bound at x)
@@ -29,8 +29,7 @@ A stage fails if the lower confidence limit of its ratio (Student's t over seeds
 exceeds 1 by more than the rounding tolerance. Averages run over t = 0 .. T-1. The checks use only
 arrays, an oracle and the claimed constants, so they apply to any implementation.
 
-The virtual sequence is the mean model less any updates still held in momentum or in the residuals
-e. An update is misplaced in a worker's view if exactly one of y and v includes it.
+An update is misplaced in a worker's view if exactly one of y and v includes it.
 """
 
 from __future__ import annotations
@@ -58,24 +57,10 @@ def evaluate(
 ) -> tuple[Stage, ...]:
     """Check every stage of the theorem called `theorem` on recorded runs.
 
-    Parameters
-    ----------
-    run : Trajectory
-        The recorded runs.
-    oracle : Oracle
-        Exact values and gradients of the problem.
-    values : mapping
-        The claimed values by symbol name: n, T, H, gam (or a), L, sigma2, ...
-    tolerance : float
-        Relative tolerance for rounding error.
-
-    Raises
-    ------
-    ValueError
-        If shapes disagree with each other or with the claimed n and T.
+    `values` are the claimed constants by symbol name, and `tolerance` is relative, for rounding.
+    Raises ValueError if shapes disagree with each other or with the claimed n and T.
     """
     _check_shapes(run, values)
-    # The theorem's own stages, its step sizes, and the quantity that it bounds (`left`).
     entry = ENTRIES[theorem]
     claim = entry.bound_values(values)
     violated = float(len(THEOREMS[theorem].violated_conditions(**claim)))

@@ -82,16 +82,7 @@ def slope(x: Any, samples: Any, resamples: int = 1000, coverage: float = 0.95) -
     The estimate is the mean of the jackknife pseudo-values, with a Student's t interval. Bootstrap
     percentiles would be too narrow for few seeds. A single seed is taken as exact.
 
-    Parameters
-    ----------
-    x : (m,)
-        Abscissae, positive.
-    samples : (S, m)
-        Independent rows (seeds), positive means.
-    resamples : int
-        Ignored; accepted for compatibility.
-    coverage : float
-        Two-sided coverage of the interval.
+    `x` is (m,) and `samples` (S, m), with positive means. `resamples` is ignored.
     """
     log_x, rows = np.log(np.asarray(x, dtype=np.float64)), np.asarray(samples, dtype=np.float64)
     value = float(_fit(log_x, np.log(rows.mean(axis=0))))

@@ -1,12 +1,9 @@
 """The trials and per-step inequalities of all theorems, collected from the catalogue.
 
-A family is one module of `theory.catalogue`. A trial is an algorithm and a test problem on which a
-theorem is tested, and a stage is one inequality of its proof.
-
 A trial is plain data, so it can run as a NumPy recursion (`theory.dynamics.simulate`) or under MPI.
-Its fields are the claimed configuration. A negative control keeps the claim but executes `real()`,
-which violates one assumption; the stage `control.fails` must detect this. If that stage is
-"conditions", the theorem itself must reject the parameters.
+Its fields are the claimed configuration. A negative control keeps the claim but executes
+`executed()`, which violates one assumption; the stage `failing_stage` must detect this. If that
+stage is "conditions", the theorem itself must reject the parameters.
 """
 
 from __future__ import annotations

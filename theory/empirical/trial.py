@@ -39,14 +39,7 @@ __all__ = ["Control", "Trial"]
 class Control:
     """A negative control: one deliberately violated assumption.
 
-    Parameters
-    ----------
-    description : str
-        Description of the fault.
-    failing_stage : str
-        The stage that must fail.
-    overrides : mapping
-        Trial fields to override in the executed run; empty if the claim itself is invalid.
+    `overrides` replaces fields of the trial that is executed; it is empty if the claim is invalid.
     """
 
     description: str
@@ -56,69 +49,35 @@ class Control:
 
 @dataclass(frozen=True)
 class Trial:
-    """One run and the theorem that is claimed for it.
+    """One run, on a problem of `theory.testbed`, and the theorem that is claimed for it.
 
-    Parameters
-    ----------
-    theorem : str
-        Name in the catalogue.
-    problem, options : str, mapping
-        Test problem and its keywords.
-    n, T, H : int
-        Workers, steps, steps between two exchanges; H divides T.
-    gam : float
-        Step size.
-    offset : float or None
-        If given, the step size is 1 / (mu (t + offset)) instead of gam.
-    sqrt_schedule : float or None
-        If given, the step size is falling / sqrt(t + 1) instead of gam.
-    mom : float
-        Momentum coefficient. Momentum buffers are local and are not averaged.
-    warmup : int
-        Number of synchronous steps before local steps begin; H divides T - after.
-    delay : int
-        Constant gradient delay, in steps.
-    topology : str
-        Name of a mixing matrix or of a periodic sequence of them; complete averages exactly.
-    rule, clip : str, float
-        sgd: step along the mean decompressed gradient; signs: along its signs; clipped: clip it to
-        norm `clip` first.
-    gossip : str
-        atc: adapt then combine; cta: combine then adapt; pairs: a random worker steps (worker 0 if
-        pace is first), then a random pair averages; d2: D2; tracking: gradient tracking; share:
-        push-sum; choco: CHOCO-SGD; dcd: DCD-PSGD.
-    compressor, k : str, int
-        identity, topk and randk (k entries), sign (scaled), qsgd (k levels), loud (broken topk),
-        signs (no scale).
-    feedback : int
-        Multiple of the residual added to the next message: 1 for error feedback, 0 for none.
-    reference_step : float
-        If nonzero, workers compress the difference from a reference vector, which is updated with
-        this step size: 1 in EF21, 1 / (1 + omega) in DIANA. No residual is needed.
-    masks : str
-        own: independent random-k masks; shared: one mask for all workers.
-    empirical_delta : bool
-        Whether to claim the run's empirical delta instead of the worst-case delta.
-    noise : str
-        own: independent; shared: identical across workers; frozen: identical across steps; skewed:
-        zero mean but biased in sign.
-    start : str
-        common: all workers start at x0; apart: distinct points and no gradients (pure gossip).
-    staleness, speeds : float or None, str
-        If staleness is None, the run is synchronous. Otherwise a server applies T gradients one at
-        a time with step size gam, under this staleness bound (infinite for ASP). pace names a speed
-        model in `theory.dynamics.events.PACES`. With `sqrt_schedule`, workers read stale views, and
-        pace oldest selects the stalest allowed (`theory.dynamics.views`).
-    seeds : int
-        Independent repetitions, seeds 0 .. seeds - 1.
-    control : Control or None
-        The injected fault, if this is a negative control.
-    second_moment : float or None
-        The G2 claimed for the run, if the problem's gradients are unbounded.
-    lead : int or None
-        If given, SSP with this staleness bound and an objective per worker; T counts rounds.
-    elastic : float
-        If nonzero, EASGD with this moving rate of the centre.
+    n, T, H, gam, mom  as in `theory.symbols`; momentum buffers are local and are not averaged
+    offset             if given, the step size is 1 / (mu (t + offset))
+    sqrt_schedule      if given, the step size is sqrt_schedule / sqrt(t + 1)
+    warmup, delay      synchronous steps before local steps begin, and a constant gradient delay;
+                       H divides T - warmup
+    topology           a graph of `theory.mixing`; complete averages exactly
+    rule               sgd: step along the mean decompressed gradient; signs: along its signs;
+                       clipped: clip it to norm `clip` first
+    gossip             atc: adapt then combine; cta: combine then adapt; d2; tracking; choco; dcd;
+                       share: push-sum; pairs: a random worker steps, then a random pair averages
+    compressor, k      see `theory.dynamics.compressed.compress`
+    feedback           the multiple of the residual that is added to the next message
+    reference_step     if nonzero, workers compress the difference from a reference vector with this
+                       step size, 1 in EF21 and 1 / (1 + omega) in DIANA, and keep no residual
+    masks              of random-k; own: independent; shared: one for all workers
+    empirical_delta    claim the delta measured in the run, not the worst case
+    noise              own: independent; shared: identical across workers; frozen: identical across
+                       steps; skewed: zero mean but biased in sign
+    start              common: all workers start at x0; apart: distinct points and no gradients
+    staleness          if given, a server applies T gradients one at a time, under this bound
+                       (infinite for ASP); with `sqrt_schedule`, workers read stale views
+    speeds             a key of `theory.dynamics.events.SPEED_MODELS`; oldest: the stalest allowed
+                       views; first: in pairwise gossip, only worker 0 steps
+    control            the injected fault, if this is a negative control
+    second_moment      the G2 claimed for the run, if the problem's gradients are unbounded
+    lead               if given, SSP with this bound and an objective per worker; T counts rounds
+    elastic            if nonzero, EASGD with this moving rate of the centre
     """
 
     theorem: str
@@ -191,7 +150,7 @@ class Trial:
             values |= bias.fixed_point_distances(
                 oracle, bias.fixed_point(oracle, self.gam, self.H, w)
             )
-        values |= error_constants(self.compressor, self.k, oracle.d)  # its delta or omega
+        values |= error_constants(self.compressor, self.k, oracle.d)
         if self.reference_step and "delta" in values:
             # All f_i have the same Hessian; G0 bounds the error of the first messages.
             first = oracle.gradients(np.broadcast_to(oracle.x0, (self.n, oracle.d)))
@@ -240,8 +199,8 @@ class Trial:
         return claimed | {"taumax": longest, "tau": longest}
 
 
-# Options of test problems. BENT is for noiseless quadratics with a Hessian per worker.
-SPECTRUM_KAPPA_10 = tuple(np.geomspace(0.1, 1, 10))  # curvatures over one decade: kappa = 10
+# Options of test problems.
+SPECTRUM_KAPPA_10 = tuple(np.geomspace(0.1, 1, 10))
 NOISELESS_SPECTRUM: dict[str, Any] = {
     "spectrum": tuple(np.geomspace(0.5, 1, 6)),
     "sigma2": 0.0,

@@ -2,16 +2,16 @@
 
 `HeterogeneousCurvature` gives the moments of local SGD on
 
-    f_i(x) = (1 + bend c_i)/2 |x|^2 + <s_i, x>,  s_i = sqrt(zeta2) c_i u as in `testbed.shifts`
+    f_i(x) = (1 + spread c_i)/2 |x|^2 + <s_i, x>,  s_i = sqrt(zeta2) c_i u as in `testbed.shifts`
 
-The c_i sum to 0, so f = |x|^2 / 2. Let q_i = 1 - gam (1 + bend c_i). At k steps after a
+The c_i sum to 0, so f = |x|^2 / 2. Let q_i = 1 - gam (1 + spread c_i). At k steps after a
 synchronization, the mean model has expectation m_k along u and total variance V_k:
 
     m_k = mean_i (q_i^k m_0 - gam sqrt(zeta2) c_i S_k),  S_k = sum_{l<k} q_i^l
     V_k = (mean_i q_i^k)^2 V_0 + (gam^2 sigma2 / n^2) sum_i sum_{l<k} q_i^(2l)
 
 With a common Hessian, local steps do not affect the mean model (`theory.exact.moments`). Here they
-bias it by about gam (H - 1) bend sqrt(zeta2) / 2.
+bias it by about gam (H - 1) spread sqrt(zeta2) / 2.
 
 `fixed_point` gives the fixed point of noiseless GD on f_i(x) = (x - c_i)'A_i(x - c_i)/2 + const. H
 local steps multiply x - c_i by M_i = (I - gam A_i)^H, so the fixed point after mixing by W solves
@@ -20,7 +20,7 @@ local steps multiply x - c_i by M_i = (I - gam A_i)^H, so the fixed point after 
 
 For W = J this is local GD with one common model: sum_i (I - M_i) x = sum_i (I - M_i) c_i.
 
-Notation  u: the unit vector along (1, .., 1); Heta: the test problem with Hessians A_i
+u is the unit vector along (1, .., 1), and J is exact averaging.
 """
 
 from __future__ import annotations
@@ -38,14 +38,9 @@ __all__ = []
 
 @dataclass(frozen=True)
 class HeterogeneousCurvature:
-    """Quadratics with heterogeneous curvatures 1 + bend c_i, where |c_i| <= sqrt(2).
+    """Quadratics of n >= 2 workers with curvatures 1 + spread c_i, where |c_i| <= sqrt(2).
 
-    Parameters
-    ----------
-    n : int
-        Workers, at least 2.
-    curvature_spread, zeta2, sigma2 : float
-        Curvature spread (below 1 / sqrt(2)), gradient heterogeneity at x*, and noise variance.
+    `curvature_spread` must be below 1 / sqrt(2), and `zeta2` is the heterogeneity at x*.
     """
 
     n: int
@@ -64,21 +59,9 @@ class HeterogeneousCurvature:
         return float(1 + self.curvature_spread * self.c.max())
 
     def moments(self, H: int, T: int, gam: float, start: float = 0.0) -> tuple[Floats, Floats]:
-        """Return mean along u and variance of the mean model at t = 0 .. T.
+        """Return the mean along u and the variance of the mean model at t = 0 .. T; H divides T.
 
-        Parameters
-        ----------
-        H, T : int
-            Steps per round and total steps; H divides T.
-        gam : float
-            The step size.
-        start : float
-            Initial position of all models along u; the minimum is at 0.
-
-        Returns
-        -------
-        mean, variance : float64 (T + 1,)
-            E|xbar_t|^2 is mean^2 + variance.
+        All models begin at `start` u, and the minimum is at 0. E|xbar_t|^2 is mean^2 + variance.
         """
         steps, c = np.arange(H + 1), self.c
         powers = (1 - gam * (1 + self.curvature_spread * c)) ** steps[:, None]

@@ -1,8 +1,7 @@
 """Exact second moments of linear recursions: bounds and rates without sampling noise.
 
-A `Trial` configures an algorithm on a test problem (`oracle`), and `real()` is what it executes,
-with any injected fault. The problems iso, spec and het are quadratics with curvatures a_j,
-per-worker linear terms s and additive noise xi.
+The problems iso, spec and het are quadratics with curvatures a_j, per-worker linear terms s and
+additive noise xi.
 
 On iso, spec and het the recursions of BSP, local SGD and gossip are linear, and W is symmetric.
 They decouple across coordinates j and eigenvectors u_k of W. With x_jk = u_k' x_j (x_j holds
@@ -59,7 +58,6 @@ class Squares(NamedTuple):
 def is_heavy_ball(trial: Trial) -> bool:
     """Whether the trial is synchronous, uncompressed SGD with heavy-ball momentum."""
     exact_average = trial.H == 1 and (trial.topology, trial.compressor) == ("complete", "identity")
-    # "own": each worker draws independent noise; late: a constant gradient delay.
     undelayed = trial.noise == "own" and trial.staleness is None and not trial.delay
     return bool(trial.mom and exact_average and undelayed)
 
@@ -85,12 +83,8 @@ def momentum_second_moments(trial: Trial, oracle: Quadratic) -> Squares:
 class Moments:
     """Expectations at t = 0 .. T, (T + 1,) each, with xbar the mean model.
 
-    Parameters
-    ----------
-    gradsq : E |grad f(xbar)|^2; also E |m|^2, since all f_i have one Hessian.
-    gap : E f(xbar) - f*.
-    dist : E |xbar - x*|^2.
-    perturbation : (1/n) sum E |x_i - xbar|^2.
+    They are E|grad f(xbar)|^2 (also E|m|^2, since all f_i have one Hessian), E f(xbar) - f*,
+    E|xbar - x*|^2 and (1/n) sum E|x_i - xbar|^2.
     """
 
     gradsq: Floats
@@ -99,13 +93,7 @@ class Moments:
     perturbation: Floats
 
     def bounded_quantity(self, measure: Measure) -> Floats:
-        """Return the left side of a bound at T = 1, 2, .., (T,).
-
-        Raises
-        ------
-        KeyError
-            If the measure has no exact moments here.
-        """
+        """Return the left side of a bound at T = 1, 2, .., (T,)."""
         counts = np.arange(1, self.dist.size)
         left: dict[str, Floats] = {
             "LAST_GAP": self.gap[1:],
@@ -136,13 +124,7 @@ def has_exact_moments(trial: Trial) -> bool:
 
 
 def moments(trial: Trial) -> Moments:
-    """Return the exact moments of `trial.real()`.
-
-    Raises
-    ------
-    ValueError
-        If the recursion is not linear or W is not symmetric.
-    """
+    """Return the exact moments of a trial whose recursion is linear, with a symmetric W."""
     trial = trial.executed()
     oracle = trial.oracle()
     if not has_exact_moments(trial):

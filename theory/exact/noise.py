@@ -35,25 +35,7 @@ __all__ = ["Sampled", "second_moments"]
 def random_mask_distances(
     n: int, q: float, gam: float, sigma2: float, T: int, start: float = 0.0
 ) -> Floats:
-    """Return E|x_t|^2 at t = 0 .. T.
-
-    Parameters
-    ----------
-    n : int
-        Workers.
-    q : float
-        Fraction of the entries that are sent, in (0, 1].
-    gam, sigma2 : float
-        Step size, and a worker's gradient variance summed over coordinates.
-    T : int
-        Steps.
-    start : float
-        |x_0|^2; 0 is the minimum.
-
-    Returns
-    -------
-    float64 (T + 1,)
-    """
+    """Return E|x_t|^2 at t = 0 .. T, from |x_0|^2 = `start`; q in (0, 1] is the fraction sent."""
     distance2 = np.full(T + 1, start)
     A, B, C, D = start, 0.0, 0.0, 0.0
     for t in range(T):

@@ -12,9 +12,6 @@ sign-sgd           a gradient just below the noise of +1 or -1; ratio 1 - O(1/sq
 delay-stability    iso, a step size just below the stability threshold; 1 in the limit
 d2-stability       smallest eigenvalue -1/3, a small step size; 1 in the limit
 gossip-consensus   start at the top singular vector of W - J; 1 at every T
-
-A `Trial` configures one simulated run; `offset` is the a of the step size 1 / (mu (t + a)),
-memory=0 turns error feedback off, and "own" masks are independent between workers.
 """
 
 from __future__ import annotations
@@ -58,13 +55,7 @@ class WorstCase:
 
 
 def exact_ratios(trial: Trial) -> Floats:
-    """Return measured / bound at every T = H, 2 H, .., trial.T, by exact moments.
-
-    Raises
-    ------
-    ValueError
-        If the recursion is not linear, or a condition of the theorem is violated.
-    """
+    """Return the exact measured / bound at T = H, 2 H, .., for a linear and admissible trial."""
     theorem, values = THEOREMS[trial.theorem], trial.values()
     errors = moments(trial).bounded_quantity(theorem.measure)
     horizons = np.arange(trial.H, trial.T + 1, trial.H)

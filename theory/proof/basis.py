@@ -1,9 +1,8 @@
 """What a theorem rests on: which parts are assumed, which sampled and which proved.
 
-An axiom is a named inequality, a sum of labelled terms >= 0, that proofs use without deriving it.
-It is ASSUMED if it is a hypothesis of the theorem, SAMPLED if it is tested on random instances from
-a sampler, and PROVED if an identity, a SymPy check in `theory.proof.identities`, backs it. Side
-conditions say what a proof's vectors must be in the algorithm, and are tested on simulated runs.
+An axiom is ASSUMED if it is a hypothesis of the theorem, SAMPLED if it is tested on random
+instances, and PROVED if a SymPy check in `theory.proof.identities` backs it. Side conditions are
+tested on simulated runs.
 """
 
 from __future__ import annotations
@@ -63,7 +62,7 @@ def basis(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> Basis:
             theorem.derive(proof)
     axioms = [name for proof in proofs for name in proof._facts.axioms]
     identities = [name for proof in proofs for name in proof._facts.identities]
-    if theorem.tuned is not None:  # see `log_step` and `short_rounds`
+    if theorem.tuned is not None:  # see `tune_log_step` and `short_rounds`
         axioms += ["exponential"] * theorem.tuned.value.has(sp.log, sp.exp)
         identities += ["growth"] * theorem.tuned.value.has(sp.exp)
     identities += [identity for name in axioms for identity in _IDENTITIES_OF_AXIOM.get(name, ())]

@@ -1,14 +1,5 @@
 """Shared lemmas for bounded gradients, fixed points and delayed gradients.
 
-A `Claim` is an inequality that is linear in atoms: norms, inner products and named scalars. A stack
-is one vector per worker; u~ is its deviation from the mean, u' its next value, and `sq(u)` is
-E|u|^2. F is E f - f*, NOISE the gradient noise and LOSS the mean compression error.
-
-`proof.axiom` instantiates a named inequality of `theory.axioms`; "shorter" says that a stack's mean
-or deviation is no longer than the stack. `substitute(a, b, x)` eliminates x from a with b, `absorb`
-drops a term of the right sign, `root` takes square roots, and `isolate` solves for an atom.
-`unroll` solves after <= r before + c, and `transfer` reuses a bound at another step.
-
 Bounded gradients
 -----------------
 These proofs apply the descent lemma at a virtual iterate v. Minkowski's inequality bounds the
@@ -193,7 +184,6 @@ def _step_bound(
     return substitute_projection(proof, claim, Vector.of(base), whole_stack(base.name), per_step)
 
 
-# `along` is the update of one step, and `pace` bounds the norm of the vector in it.
 def round_update(proof: Proof, update: Vector, per_step: Claim) -> tuple[Vector, sp.Expr]:
     """Return the update d_H = s - x_H of one round and a bound on its norm."""
     d, after, d_H = whole_stack("d"), whole_stack("d'"), whole_stack("d_H")
@@ -231,7 +221,6 @@ def _consensus_bound(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Exp
     return unroll(proof, claim, norm(first), norm(mixed), ZERO, forever=True)
 
 
-# `lipschitz_gradient` is the bound |g| <= sqrt(G2) from `gradient_bound`.
 def delay_drift(proof: Proof, step: sp.Expr, g_bound: Claim) -> Claim:
     """Bound |v_t - v_{t - tau}|, where each step changes v by -step times the mean gradient."""
     g, delay = whole_stack("g"), Scalar("max tau")
@@ -309,7 +298,6 @@ def _simplified(vector: Vector) -> Vector:
 
 HALF, UNIT = sp.Rational(1, 2), sp.Integer(1)
 
-# The assumptions of the bounded-gradient theorems, and their condition that H divides T.
 BOUNDED_GRADIENTS = frozenset({Assumption.SMOOTH, Assumption.SECOND_MOMENT}) | INDEPENDENT_NOISE
 H_DIVIDES_T = sp.Eq(sp.Mod(T, H), 0)
 
@@ -430,7 +418,7 @@ def known_norm(proof: Proof, vector: Vector, length: sp.Expr) -> Claim:
     return proof.known(norm(vector), length)
 
 
-MeanDelayBound = Callable[[], Claim]  # returns a bound on the mean delay
+MeanDelayBound = Callable[[], Claim]
 DELAY = Scalar("tau_t")
 
 

@@ -6,14 +6,6 @@ Mutation testing confirms that the check detects mistakes. A proof mutant double
 one coefficient of an axiom instance or one-step inequality, or skips an inference rule. A statement
 mutant doubles, drops or negates one term of the bound, or relaxes a step size condition by a factor
 of 2. In each case the engine must reject the proof or derive a bound other than the stated one.
-
-An axiom is a named inequality that a proof uses without deriving it, and a gap is a step that
-nothing justifies. The parts of a `Theorem` that are checked:
-
-cases, where  parts of the parameter range with a derivation each; abbreviations in the bound
-perturbation  a bound on how far the points where gradients are taken are from the mean model
-limits        special cases in which it reduces to another theorem
-tuned         the recommended step size gam, the bound there, and its exponents in T and n
 """
 
 from __future__ import annotations
@@ -55,13 +47,7 @@ class Mutant:
 def run(
     theorem: Theorem, case: Case, mutation: Mutation | None = None, domain: Domain | None = None
 ) -> tuple[Proof, sp.Expr]:
-    """Derive `theorem` in `case`; return the proof and the computed bound.
-
-    Raises
-    ------
-    Refused
-        If an inference rule does not apply.
-    """
+    """Derive `theorem` in `case`; return the proof and the bound, or raise `Refused`."""
     proof = Proof(domain or Domain((*theorem.conditions, *case.conditions)), mutation)
     try:
         return proof, sp.sympify(theorem.derive(proof))
@@ -162,26 +148,10 @@ def _summand_mutants(expression: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
 class SymbolicReport:
     """The result of the symbolic check of one theorem.
 
-    Parameters
-    ----------
-    name : str
-        The theorem.
-    derived : bool
-        The engine computes the stated bound (and perturbation) in every case.
-    steps : tuple of Step
-        The derivation: claim, because, status.
-    limits : tuple of (Limit, bool)
-        Every limiting case, and whether it was proved.
-    tuned, rate : bool or None
-        The tuned value and its exponents were verified; None if the theorem has none.
-    mutants, detected : int
-        Numbers of mutants tried and detected.
-    excluded : tuple of (str, str)
-        Equivalent mutants, which cannot change the result, with the reason.
-    problems : tuple of str
-        Why `ok` is False.
-    basis : Basis
-        What is assumed, sampled and proved. `verify` runs its samplers and identities.
+    `derived` says that every case gives the stated bound and perturbation. `limits`, `tuned` and
+    `rate` say which limiting cases, the tuned value and its exponents were verified; None if the
+    theorem has none. Of `mutants` tried, `detected` were rejected; `excluded` lists the equivalent
+    ones with the reason. `verify` runs the samplers and identities of `basis`.
     """
 
     name: str

@@ -7,13 +7,6 @@ proof run with a `Mutation` must fail or yield a different bound (`theory.proof.
 
 A rule also accepts a claim that the kernel has not derived, so that it can be tried alone. The
 claim is then listed in `Proof.gaps`, and the derivation proves no theorem.
-
-atom    an expected inner product (`Inner`), a `Norm` or a named `Scalar`; `ONE` is the constant 1
-claim   form >= 0 or form = 0, where a `Form` is a linear combination of atoms
-axiom   a named claim of `theory.axioms`, used without derivation
-domain  the parameter values that meet the theorem's conditions; it proves signs
-line    a numbered step of the proof; its `Scope` says at which iterations it holds
-letter  a symbol that abbreviates an expression
 """
 
 from __future__ import annotations
@@ -68,22 +61,9 @@ class Mutation:
 class Proof:
     """A derivation in progress.
 
-    Parameters
-    ----------
-    domain : Domain
-        The parameter values for which the theorem is stated.
-    mutation : Mutation, optional
-        The change under which the derivation is run.
-
-    Attributes
-    ----------
-    sites : dict of str to tuple of str
-        Where the derivation can be mutated, and how.
-    perturbation : Expr or None
-        The bound on the mean squared distance between the points at which gradients are taken and
-        the virtual (mean) model, if the derivation has found one.
-    substitutions : dict
-        Further substitutions for `expand`. The kernel ignores them: see `abbreviate`.
+    `sites` says where the derivation can be mutated, and how. `perturbation` is its bound, if any,
+    on the mean squared distance between the gradients' points and the virtual model.
+    `substitutions` only affect `expand`; the kernel ignores them (see `abbreviate`).
     """
 
     def __init__(self, domain: Domain, mutation: Mutation | None = None) -> None:

@@ -4,9 +4,8 @@ This is the private state of a `Proof`. Only the kernel writes to it: `derivatio
 `lyapunov` and `roots`. Claims are looked up by value, so one that was built or edited elsewhere
 is not found. Using it leaves a gap, and `theory.proof.check` rejects a proof with gaps.
 
-A `Claim` states form >= 0 (or = 0). A `Form` is a linear combination of atoms: inner products and
-norms of named vectors (`Base`), named scalars, and the constant `ONE`. A side condition says what
-those names must be in the algorithm, such as "z' is z after one step".
+A side condition says what the proof's names must be in the algorithm, such as "z' is z after one
+step".
 """
 
 from __future__ import annotations
@@ -99,7 +98,7 @@ class Facts:
         self.obligations: list[Obligation] = []
         self.definitions: dict[Base | Scalar, Vector | Form | Root] = {}
         self.bounds: dict[Atom, list[tuple[sp.Expr, Line]]] = {}
-        self.bound_symbols: dict[sp.Symbol, sp.Expr] = {}  # the symbols for derived bounds
+        self.bound_symbols: dict[sp.Symbol, sp.Expr] = {}
         self.abbreviations: dict[sp.Symbol, sp.Expr] = {}
         self.axioms: list[str] = []
         self.identities: list[str] = []

@@ -1,16 +1,11 @@
 """Proofs of the identities used by the inference rules and by the geometry and sign axioms.
 
 Each entry of `IDENTITIES` returns True if SymPy confirms it, typically by induction or by
-completing a square. Symbols are local to this module, and q' denotes the next value of q.
+completing a square. Symbols are local to this module.
 
 In `wrong_sign` and `vote`, h is the magnitude of a gradient coordinate, d the standard deviation of
 the noise, and p any positive number. In the pq identities, p is the part of a bound that comes from
 drift and q the part from noise.
-
-An axiom is a named inequality that proofs use without deriving it. A stack is one formal vector per
-worker, and `inner` expands an inner product into a `Form`, a linear combination of terms.
-
-Notation  THRESHOLD: the largest stable step size at that delay
 """
 
 from __future__ import annotations
@@ -194,7 +189,7 @@ def gate_delays() -> bool:
 
 @_identity
 def delay_threshold() -> bool:
-    """At gam = THRESHOLD, z = exp(2 i v) with v = pi/(2 (2 tau + 1)) is a characteristic root.
+    """At the stability limit, z = exp(2 i v) with v = pi/(2 (2 tau + 1)) is a characteristic root.
 
     z - 1 = 2 i sin(v) exp(i v), so z^tau (z - 1) = 2 i sin(v) exp(i (2 tau + 1) v) must be -gam L.
     """

@@ -3,18 +3,9 @@
 A lemma is a function of the running proof, so a mutation of one of its axioms reaches every theorem
 that uses it.
 
-A `Claim` is an inequality that is linear in atoms: norms, inner products and named scalars. A stack
-is one vector per worker, the sum of its mean and its deviation. The steps of a proof:
-
-axiom(name, ...)      instantiate a named inequality of `theory.axioms`
-substitute(a, b, x)   eliminate the atom x from claim a with claim b
-absorb, relax         drop a term of the right sign; enlarge a coefficient
-root, isolate         take square roots; solve for an atom
-telescope, pq_unroll  average over T steps; solve a recursion with drift and noise
-
-Notation  x: the models; z = x - x*, or the deviations of the models; g: the gradients;
-          h = grad f(v); xi: the noise; F = E f - f*; v, xbar: the virtual and the mean model;
-          e: error-feedback residual (memory)
+Notation  x: the models; v, xbar: the virtual and the mean model; z = x - x*, or the deviations of
+          the models; g: the gradients; h = grad f(v); xi: the noise; F = E f - f*;
+          e: the residual of error feedback
 """
 
 from __future__ import annotations
@@ -51,9 +42,7 @@ F_LOCAL, F_BEFORE_SYNC = (
 )  # before communication: any step, a round's last
 NOISE = Vector.stack("xi")
 COMPRESSION_ERRORS = Vector.stack("q")  # compression errors, drawn after the gradient noise
-COMPRESSION_ERROR = COMPRESSION_ERRORS.part(
-    "mean"
-)  # the mean compression error, not a training loss
+COMPRESSION_ERROR = COMPRESSION_ERRORS.part("mean")
 _VARIANCE = Scalar("noise")
 
 

@@ -1,10 +1,5 @@
 """Inference rules for certificates, Lyapunov functions and linear stability.
 
-A `Claim` states form >= 0, where a `Form` is a linear combination of atoms: norms, inner products,
-named scalars and the constant `ONE`. A prime marks the next value. `proof.mutated` and
-`proof.one_step` return their input, except in mutation tests, where they change one labelled term.
-`proof._facts` records the steps.
-
 `certificate` proves an inequality as a non-negative combination of known ones. A semidefinite
 program finds such multipliers for a fixed number of steps; here they are symbolic, so one identity
 covers every T and step size. Squares enter as inequalities |u|^2 >= 0. The identity must be exact.
@@ -33,8 +28,6 @@ circle, the chord z - 1 = 2 i sin(phi/2) exp(i phi/2) must equal -gam a z^(-tau)
 The smallest such step size has k = 0 and phi = pi/(2 tau + 1). Every root on the circle moves
 outwards as gam grows, since Re(z'/z) is a positive multiple of (2 tau + 1)(1 - cos phi). So every
 larger step size is unstable, and the limit is exact.
-
-Notation  L: largest curvature
 """
 
 from __future__ import annotations
@@ -70,13 +63,7 @@ Parts = Mapping[str, tuple[sp.Expr, Claim]]
 
 
 def certificate(proof: Proof, goal: Form, parts: Parts) -> Claim:
-    """Prove ``goal >= 0`` as the sum of multiplier times inequality over `parts`.
-
-    Raises
-    ------
-    Refused
-        If a multiplier may be negative, or the sum is not the goal.
-    """
+    """Prove ``goal >= 0`` as the sum of non-negative multiplier times inequality over `parts`."""
     label = proof.visit("certificate")
     stated = {name: Form.of(ONE, multiplier) for name, (multiplier, _) in parts.items()}
     forms = proof.mutated(label, stated, ("doubled", "dropped", "negated"))
@@ -209,13 +196,7 @@ Weights = Mapping[Atom, sp.Expr]
 
 
 def potential(proof: Proof, name: Scalar, weights: Weights) -> Claim:
-    """Return ``sum_j c_j q_j - V = 0``, the definition of the Lyapunov function V = `name`.
-
-    Raises
-    ------
-    Refused
-        If a weight may be negative: V would not bound its parts.
-    """
+    """Define the Lyapunov function V = `name` as sum_j c_j q_j; c_j >= 0, so V bounds its parts."""
     label = proof.visit(f"potential {name}")
     terms = {str(atom): Form.of(atom, c) for atom, c in weights.items()}
     forms = proof.mutated(label, terms, ("doubled", "dropped", "negated"))
@@ -234,14 +215,8 @@ def lyapunov_step(
 ) -> Claim:
     """Combine one-step inequalities for the terms of V into one for V itself.
 
-    Parameters
-    ----------
-    before, after : Claim
-        The definitions of V and V'.
-    first : Atom
-        The term that is eliminated by substituting the definition of V.
-    *steps : tuple of (Claim, Atom)
-        For each term of V', an inequality that bounds it and the term itself.
+    `before` and `after` define V and V'. Each of `steps` bounds one term of V' and names it. The
+    definition of V eliminates the term `first`.
     """
     claim = after
     for bound, part in steps:
@@ -253,13 +228,7 @@ KINDS = ("doubled", "dropped", "negated")
 
 
 def stability_limit(proof: Proof) -> sp.Expr:
-    """Return the smallest step size at which a root for curvature L reaches the unit circle.
-
-    Raises
-    ------
-    Refused
-        If the roots are not all inside the circle for small step sizes.
-    """
+    """Return the smallest step size at which a root for curvature L reaches the unit circle."""
     label = proof.visit("modes")
     terms = {"next": sp.Integer(1), "now": sp.Integer(-1), "late": gam * L}
     c_next, c_now, c_delayed = (

@@ -1,8 +1,7 @@
 """The names that occur in a derivation, with their definitions.
 
-They form the legend of a printed proof. A name is a vector (`Base`), a `Scalar` or a SymPy symbol.
-Its meaning comes from the theorem's `Setting` or from a step of the proof; the obligations, the
-side conditions of all steps, tell which step that is.
+They form the legend of a printed proof. A meaning comes from the theorem's `Setting` or from a step
+of the proof.
 """
 
 from __future__ import annotations

@@ -5,19 +5,9 @@ algorithm: the descent lemma needs a gradient and the step between its two point
 needs consecutive values of one quantity. Each is a function of a `Witness` and the arguments of
 the axiom or rule. An axiom without an entry in `CONDITIONS` cannot be used.
 
-An axiom is a named inequality of `theory.axioms`, and the recursion is the algorithm simulated in
-NumPy. `_condition` takes the names that it serves, separated by spaces, and the condition in words.
-The witness `w` gives names their values: `w(x)` is x at every step, and `w.equal(x, y, mask)`
-compares up to rounding. `r = w.run` is the run (`theory.proof.runs`):
-
-x, y, v, star   the models, the points where gradients are taken, the virtual model, and x*
-exact, sampled  the exact and the stochastic gradients
-t, k, last      the step, its index in its round of H steps, and that round's last step
-window_sum      the sum over the steps between reading a model and applying its gradient
-misplaced       the updates that are in only one of a worker's stale view and the reference model
-root, phi       S = sqrt(I - W), and the Perron vector of the push-sum matrix P
-trial           the configuration: `after` warm-up steps (Tp), a delay of `late` steps, stale views
-                if `falling` is set, and "own" (independent) or shared masks
+`_condition` takes the names that it serves, separated by spaces, and the condition as text. `w(x)`
+is the value of x at every step of the `theory.proof.runs.Run` r = w.run, and `w.equal(x, y, mask)`
+compares up to rounding.
 """
 
 from __future__ import annotations

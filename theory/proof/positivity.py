@@ -6,9 +6,7 @@ holds. An expression then becomes a quotient of polynomials in free non-negative
 non-negative if no coefficient is negative. The test is sound but incomplete: True is a proof, and
 False means that none was found.
 
-`canonical` replaces each root or symbolic power by a variable, a generator, and `GENERATORS` maps
-it back to (base, exponent). `LOCALS` holds the symbols of `theory.symbols` by name, such as the
-step size gam. In SymPy, `lts` and `gts` are the lesser and the greater side of an inequality.
+In SymPy, `lts` and `gts` are the lesser and the greater side of an inequality.
 """
 
 from __future__ import annotations
@@ -48,10 +46,7 @@ def _ranges(variables: set[sp.Symbol]) -> list[sp.Rel]:
 class Domain:
     """The set of points that satisfy all `conditions` and the ranges of their symbols.
 
-    Parameters
-    ----------
-    conditions : iterable of Relational
-        Conditions that cannot be solved are kept as facts: their slack is known to be positive.
+    Conditions that cannot be solved are kept as facts: their slack is known to be positive.
     """
 
     def __init__(self, conditions: Iterable[sp.Rel] = ()) -> None:

@@ -2,8 +2,6 @@
 
 D2 iterates X_{t+1} = W (2 X_t - X_{t-1} - gam (G_t - G_{t-1})) on models X with gradients G. For an
 eigenvalue l of the mixing matrix W, the polynomial is z^2 - l (2 - gam L) z + l (1 - gam L).
-
-Notation  L: curvature
 """
 
 from __future__ import annotations
@@ -38,16 +36,10 @@ def stability_margins(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
     Both must be nonnegative. The conditions of `jury_criterion` are linear in l. They are positive
     at the smallest eigenvalue, where z = -1 becomes a root as gam -> 0, and nonnegative at l = 1,
     so they are positive in between.
-
-    Raises
-    ------
-    Refused
-        If the mean does not follow gradient descent, or a root may be outside the unit circle.
     """
     label, step = proof.visit("modes"), gam * L
     terms = {"next": z**2, "now": -2 * eigenvalue * z, "pull": eigenvalue * step * z}
     terms |= {"before": eigenvalue, "push": -eigenvalue * step}
-    # The terms are unchanged, except in mutation tests. Form.of(ONE, e) wraps the constant e.
     parts = proof.mutated(label, {x: Form.of(ONE, e) for x, e in terms.items()}, KINDS)
     polynomial = Form.total(parts)[ONE]
     if not is_zero(polynomial.subs(eigenvalue, 1) - (z - 1) * (z - 1 + step)):

@@ -8,13 +8,7 @@ The closed forms are proved by induction in `theory.proof.identities`. The coeff
 one-step inequality are registered as mutation sites. That `after` is the next value of
 `before`, which starts from `start`, is a side condition (`theory.proof.obligations`).
 
-A `Claim` states form >= 0. The form is a linear combination of atoms (norms, inner products, named
-scalars), so `form[x]` is the coefficient of x and `form[ONE]` the constant. A mutation site is a
-term that mutation tests change to see the proof fail. `proof._facts` records each result as a
-numbered `Line`, whose `Scope` says at which steps it holds.
-
-Notation  pace: growth of a bound per step;
-          window: the steps between reading a model and applying its gradient
+A window is the steps between reading a model and applying its gradient.
 """
 
 from __future__ import annotations
@@ -293,11 +287,6 @@ def abel_sum(
 
     sum_t w_t (D_t - D_{t+1}) = w_0 D_0 + sum_t (w_t - w_{t-1}) D_t - w_{T-1} D_T is at most
     w_{T-1} times the largest D_t, which is at most `maximum`. `step` names the average of gam_t.
-
-    Raises
-    ------
-    Refused
-        If weights may decrease, or another coefficient depends on t.
     """
     facts, label = proof._facts, proof.visit("add up")
     uses = facts.line(claim, Scope.ALWAYS), facts.bounding(before, maximum, Scope.ALWAYS)
@@ -410,7 +399,7 @@ def _require_linear_in_k(proof: Proof, bound: sp.Expr, start: sp.Expr, slope: sp
 def round_average_linear(
     proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, slope: sp.Expr
 ) -> tuple[Claim, sp.Expr]:
-    """Average `bound` over k < H; it is proved to be start + k pace."""
+    """Average `bound` over k < H; it is proved to be start + k slope."""
     _require_linear_in_k(proof, bound, start, slope)
     mean = start + slope * (H - 1) / 2
     proof._facts.identities.append("sums_in_a_round")
@@ -420,7 +409,7 @@ def round_average_linear(
 def round_average_square(
     proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, slope: sp.Expr
 ) -> tuple[Claim, sp.Expr]:
-    """Average the square of `bound` over k < H; `bound` is proved to be start + k pace."""
+    """Average the square of `bound` over k < H; `bound` is proved to be start + k slope."""
     _require_linear_in_k(proof, bound, start, slope)
     mean = start**2 + start * slope * (H - 1) + slope**2 * (H - 1) * (2 * H - 1) / 6
     proof._facts.identities.append("sums_in_a_round")
@@ -447,7 +436,7 @@ def average_after_warmup(
 def round_maximum(
     proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, slope: sp.Expr
 ) -> sp.Expr:
-    """Return the maximum over k < H of `bound`, which is proved to be start + k pace."""
+    """Return the maximum over k < H of `bound`, which is proved to be start + k slope."""
     _require_linear_in_k(proof, bound, start, slope)
     if not proof.domain.nonnegative(slope):
         proof.refuse(f"{slope} may be negative")

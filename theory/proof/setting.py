@@ -4,12 +4,10 @@ A setting is part of a theorem's statement. `theory.proof.witness` runs its recu
 the side conditions of the proof with these values. `python -m theory show` prints the texts. A
 name that the proof defines itself needs no entry.
 
-`NAMES` is the default notation, and the other tables extend or override it. In them, `r` is a
-simulated `Run`, `later` shifts by one step, and `r.start` and `r.end` take the value at the first
-and last step of the round. A read is the step at which a delayed gradient's model was fetched.
+`NAMES` is the default notation, and the other tables extend or override it. A read is the step at
+which a delayed gradient's model was fetched.
 
-Notation  x_i: worker i's model; y_i: where it takes its gradient;
-          v: the mean model less pending updates; m: period of a time-varying graph
+Worker i has the model x_i and takes its gradient at y_i; v is the mean model less pending updates.
 """
 
 from __future__ import annotations
@@ -44,17 +42,10 @@ def gap_at(text: str, point: Value) -> Meaning:
 class Setting:
     """A recursion of `theory.dynamics` and the notation of a proof about it.
 
-    Parameters
-    ----------
-    names : mapping of str to Meaning
-        The vectors and scalars.
-    fields : mapping
-        The fields of `Trial` that select the recursion; none for synchronous SGD.
-    parameters : tuple of str
-        The symbols besides n and gam that the recursion depends on: sigma2 (gradient noise), H, Tp,
-        mom, tau, a, omega (DIANA's shifts), gc, m, s (SSP), Pw (a server) and Fd (stale views).
-    points : tuple of callable
-        Auxiliary points at which the proof takes gradients.
+    `fields` of `Trial` select the recursion; synchronous SGD needs none. `parameters` are the
+    symbols besides n and gam that it depends on: sigma2 (gradient noise), H, Tp, mom, tau, a, omega
+    (DIANA's shifts), gc, m, s (SSP), Pw (a server) and Fd (stale views). `points` are auxiliary
+    points at which the proof takes gradients.
     """
 
     names: Mapping[str, Meaning]
@@ -160,6 +151,6 @@ DELAY_DRIFT_NAMES = {
 }
 
 TOP_K: dict[str, Any] = {"compressor": "topk", "k": 2}
-QSGD: dict[str, Any] = {"compressor": "qsgd", "k": 2, "feedback": 0}  # no error feedback
+QSGD: dict[str, Any] = {"compressor": "qsgd", "k": 2, "feedback": 0}
 SGD = Setting(NAMES, parameters=("sigma2",))
 GOSSIP = SGD.extended(topology="ring")

@@ -3,14 +3,7 @@
 It does if it has no gaps, its side conditions hold on runs of the theorem's recursion, and the
 bound that it returns is one that the kernel derived for the theorem's measure.
 
-gap             a step that was used without being derived (but `r.gap(x)` is f(x) - f*)
-side condition  what a step's formal vectors must be in the algorithm; an `Obligation`
-recursion       the algorithm simulated in NumPy, as the theorem's `Setting` selects it
-kernel          `Proof` and its inference rules, which bound atoms: norms, inner products, scalars
-measure         the quantity that the theorem bounds
-witness         the values of the proof's names on a run r, which has models x, gradient points y,
-                virtual model v, residuals e and minimizer `star`
-perturbation    the average of |y - v|^2
+A gap is a step that was used without being derived.
 """
 
 from __future__ import annotations

@@ -38,7 +38,7 @@ ERROR_REDUCTION = error_reduction(sigma2)
 
 # Maps a theorem to its tuned step size and the bound at that step size.
 Tuner = Callable[[Theorem], tuple[sp.Expr, sp.Expr]]
-# Relaxes a bound to one of the two forms. The `Domain` proves signs under the theorem's conditions.
+# Relaxes a bound to one of the two forms.
 Relaxation = Callable[[sp.Expr, Domain], sp.Expr]
 
 
@@ -191,13 +191,7 @@ def _exponent(term: sp.Expr, variable: sp.Symbol) -> sp.Expr:
 
 
 def rates(tuned: Tuned) -> tuple[sp.Expr, sp.Expr]:
-    """Return the exponents of T and n in the tuned value for large T.
-
-    Raises
-    ------
-    Refused
-        If terms of the same order in T have different exponents of n.
-    """
+    """Return the exponents of T and n in the tuned value for large T."""
     terms = [(_exponent(term, T), term) for term in sp.Add.make_args(tuned.value)]
     leading = max(exponent for exponent, _ in terms)
     with_n = {_exponent(term, n) for exponent, term in terms if exponent == leading}

@@ -1,7 +1,7 @@
 """What a theorem promises for given constants: step size, iterations and the dominating term.
 
-Constants have the names of `theory.symbols`; `CAUSES` groups them by meaning. A `Bound` is the
-theorem's bound at those constants, and its floor is its limit as T grows.
+Constants have the names of `theory.symbols`; `CAUSES` groups them by meaning. The floor of a bound
+is its limit as T grows.
 """
 
 from __future__ import annotations
@@ -120,7 +120,7 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
     if found.measure in STABILITY:
         answer.notes.append("this theorem states which step sizes are stable; it gives no rate")
         return answer
-    # One gradient per step: on an asynchronous server, or from one random worker (BY_LOT).
+    # One gradient per step: on an asynchronous server, or from one random worker.
     on_server = bound.symbols & {"Pw", "tauC", "tau"} and "n" not in bound.symbols
     if on_server or Assumption.UNIFORM_WORKER in found.assumes:
         answer.notes.append("T counts the gradients of all workers together")

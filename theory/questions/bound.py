@@ -1,8 +1,6 @@
 """A theorem's bound and conditions at a user's constants, some of which may be missing.
 
-Constants have the names of `theory.symbols`. `theorem.written` expands abbreviations,
-`CompiledExpression` and `PreciseExpression` compile an expression whose symbol names are `letters`,
-and `with_tolerance` lets an inequality tolerate rounding.
+Constants have the names of `theory.symbols`.
 
 Notation  H: steps per round
 """

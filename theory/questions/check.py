@@ -3,14 +3,8 @@
 The evidence is taken in order of strength: divergence, the bound, the trend, then floor and
 exponent. The last two are asymptotic statements, so they cannot fail a run that meets the bound.
 
-floor, exponent     the level that a curve approaches, and its log-log slope. `Bound` predicts them
-                    and `Fit` measures them; `bound.floor` is None if it is positive but unknown.
-tail, raw, overall  the slopes in the last factor of 4, 10 and 100 in steps, floor included
-Conversion          lower * logged column <= target <= upper * logged column, where the target is
-                    the quantity that the theorem bounds
-absolute            the curve is 0 at the optimum; False for a loss whose minimum f_star is unknown
-resolution          the size of the curve's rounding errors
-vacuous             the bound is above the curve's initial value
+The floor is the level that a curve approaches, and the exponent its log-log slope. `Bound` predicts
+them, and `Fit` measures them.
 """
 
 from __future__ import annotations
@@ -85,10 +79,7 @@ class Evidence:
 def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence]:
     """Return the verdict on a log, and the measurements behind it.
 
-    Raises
-    ------
-    InputError
-        If a constant is invalid, or no logged column is related to the theorem's quantity.
+    Raises `InputError` if a constant is invalid, or no column is related to the theorem's quantity.
     """
     found, values = find_theorem(theorem), validated(constants)
     logged = {column: runs for column, runs in log.columns.items() if column != "lr"}

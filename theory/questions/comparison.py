@@ -3,10 +3,6 @@
 The bound is on an expectation, so a correct run exceeds a tight bound half of the time. It counts
 as violated only if a lower confidence limit of measured / bound is above 1 in some window of steps.
 The limit comes from the seeds or, with a further allowance, from five batches of the window.
-
-A `Curve` has S runs at m steps, with rounding errors of size `resolution`. The `Conversion` puts
-the bounded quantity between `lower` and `upper` times the logged one; `averaged` means that the
-theorem bounds its mean over steps. gam is a constant step size.
 """
 
 from __future__ import annotations
@@ -34,17 +30,11 @@ IMPLAUSIBLE = 30.0  # a squared Gaussian exceeds this multiple of its mean with 
 class Comparison:
     """A curve against the bound.
 
-    Parameters
-    ----------
-    status : {"violated", "exceeded", "met", "unresolved"}
-        "exceeded" is above the bound, but not significantly. "unresolved" means that the bound lies
-        between the limits of the conversion.
-    step : int
-        Where the violation is largest, or else the last step; counted from 1.
-    bound, low, high : float
-        The bound there and the limits of the measured quantity; None without a conversion factor.
-    vacuous : bool
-        Whether a run that never left its start would meet the bound too.
+    status     violated; exceeded (not significantly); met; unresolved (the bound lies between the
+               limits of the conversion)
+    step       where the violation is largest, or else the last step; counted from 1
+    low, high  the limits of the measured quantity there; None without a conversion factor
+    vacuous    whether a run that never left its start would meet the bound too
     """
 
     status: str

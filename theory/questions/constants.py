@@ -1,7 +1,6 @@
 """Parse and validate the constants given as NAME=VALUE.
 
-The names are those of `theory.symbols`, which gives each a description (`MEANING`), a SymPy symbol
-(`LOCALS`) and the inequalities that it must satisfy (`RANGE`).
+The names, meanings and ranges are those of `theory.symbols`.
 """
 
 from __future__ import annotations
@@ -100,7 +99,6 @@ def validated(values: Mapping[str, float]) -> dict[str, float]:
             result[name] = int(value)
     for name in values:
         for fact in RANGE.get(name, ()):
-            # The inequality with a tolerance for rounding; `letters` are the names in it.
             test = CompiledExpression(name, with_tolerance(fact))
             if set(test.symbol_names) <= set(values) and not test(values):
                 given = ", ".join(f"{x}={values[x]:g}" for x in test.symbol_names)

@@ -4,9 +4,6 @@ Values are averaged in bins of equal width in log t before any logarithm is take
 causes no bias and late steps do not outweigh early ones. The floor is c in the weighted
 least-squares fit of c + A (1 + t/t0)^p, which includes geometric decay as p -> -inf. The exponent
 is the log-log slope of the excess over the floor, in the last decade in which that is measurable.
-
-A `Curve` has S runs at m steps. It is `absolute` if it is 0 at the optimum, unlike a loss with an
-unknown minimum f*, and `resolution` is the size of its rounding errors.
 """
 
 from __future__ import annotations
@@ -60,22 +57,13 @@ class Exponent(Estimate):
 class Fit:
     """What was measured on a curve; None where it is absent or cannot be measured.
 
-    Parameters
-    ----------
-    floor : Estimate
-        The level that the curve approaches; it includes f* if that is unknown.
-    plateau : bool
-        Whether the curve is measurably flat over the last three quarters of the run.
-    converged : bool
-        Whether it ends at zero, within noise and rounding.
-    exponent, average : Exponent
-        Of the excess over the floor: of the logged values, and of their running mean.
-    tail, raw, overall : Exponent
-        Without subtracting the floor: in the last factor of 4, 10 and 100 in steps.
-    steady, power_law : bool
-        Whether the slope is the same throughout the last two decades, and the whole run.
-    shift : float
-        What was added to the steps.
+    floor               the level that the curve approaches; it includes f* if that is unknown
+    plateau             whether it is measurably flat over the last three quarters of the run
+    converged           whether it ends at zero, within noise and rounding
+    exponent, average   of the excess over the floor: of the logged values and of their running mean
+    tail, raw, overall  without subtracting the floor: in the last factor of 4, 10 and 100 in steps
+    steady, power_law   whether the slope is constant over the last two decades, and the whole run
+    shift               what was added to the steps
     """
 
     floor: Estimate | None

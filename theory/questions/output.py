@@ -1,10 +1,4 @@
-"""The results of `ask` and `check` as labelled lines and as JSON.
-
-A floor is the level that a curve or bound approaches, and an exponent is a log-log slope.
-`fit.exponent` is that of the excess over the floor; `raw` and `tail` include the floor, in the last
-factor of 10 and 4 in steps. The conversion relates the logged `column` to the `target` that the
-theorem bounds. A curve is `absolute` if it is 0 at the optimum. gam is the step size.
-"""
+"""The results of `ask` and `check` as labelled lines and as JSON."""
 
 from __future__ import annotations
 

@@ -1,9 +1,4 @@
-"""The figure of `check`: the curve, its running mean, floor, fitted and predicted slope, bound.
-
-The floor is the level that the curve approaches. The conversion puts the quantity that the theorem
-bounds between `lower` and `upper` times the logged one. A curve is `absolute` if it is 0 at the
-optimum.
-"""
+"""The figure of `check`: the curve, its running mean, floor, fitted and predicted slope, bound."""
 
 from __future__ import annotations
 

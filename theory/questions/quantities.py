@@ -94,20 +94,10 @@ def conversion(theorem: Theorem, logged: Collection[str], given: Collection[str]
 
 @dataclass(frozen=True)
 class Curve:
-    """One column of all runs on common steps.
+    """One column of all runs (S, m), at common steps t (m,) that count from 1.
 
-    Parameters
-    ----------
-    column : str
-        Its name.
-    t : (m,)
-        Steps, counted from 1.
-    runs : (S, m)
-        Values; f_star is subtracted from a loss.
-    absolute : bool
-        Whether the values are 0 at the optimum; False for a loss without f_star.
-    resolution : float
-        Smaller values and differences may be rounding errors.
+    f_star is subtracted from a loss. The values are `absolute` if they are 0 at the optimum, unlike
+    a loss without f_star. Values and differences below `resolution` may be rounding errors.
     """
 
     column: str

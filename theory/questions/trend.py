@@ -1,8 +1,4 @@
-"""The coarse shape of a curve: whether it falls, rises, stays level or freezes.
-
-`curve.resolution` is the size of its rounding errors, and `curve.absolute` says that it is 0 at the
-optimum.
-"""
+"""The coarse shape of a curve: whether it falls, rises, stays level or freezes."""
 
 from __future__ import annotations
 
@@ -26,20 +22,12 @@ SIGMAS = 4.0  # standard errors that make a difference significant
 class Trend:
     """A comparison of the end of a curve with its earlier parts.
 
-    Parameters
-    ----------
-    start, end, best : float
-        The first value, the mean of the last tenth, and the lowest mean of any tenth.
-    noise : float
-        The standard deviation of one value near the end.
-    fall, rise : float
-        The largest significant decrease and increase from an earlier level to the end; else 0.
-    unclear : bool
-        Whether noise could hide a substantial change.
-    above_start : bool
-        Whether the curve ends significantly above its start.
-    growing : bool
-        Whether it increases throughout its second half.
+    start, end, best  the first value, the mean of the last tenth, and the lowest mean of any tenth
+    noise             the standard deviation of one value near the end
+    fall, rise        the largest significant decrease and increase from an earlier level to the end
+    unclear           whether noise could hide a substantial change
+    above_start       whether the curve ends significantly above its start
+    growing           whether it increases throughout its second half
     """
 
     start: float

@@ -1,9 +1,6 @@
 """Random instances that test that the axioms hold and that strengthened versions fail.
 
-An axiom is a named inequality of `theory.axioms`: its labelled terms sum to >= 0, or to 0.
-`SAMPLERS` maps its name to a function that draws Instance(the axiom's arguments, values of the
-vectors, of the scalars, of the symbols). A vector's value, a stack, is an array (equally likely
-outcomes, WORKERS, ENTRIES), and `points` draws one with a single outcome.
+`SAMPLERS` maps the name of an axiom to a function that draws an `Instance` of it.
 """
 
 from __future__ import annotations
@@ -137,7 +134,6 @@ def _exponential(rng: np.random.Generator) -> Instance:
 # Negative curvature, for axioms that are tight only on nonconvex functions.
 CONCAVE = -SMOOTHNESS / 4
 
-# A numeric argument is the lowest curvature of the random test functions; CURVATURE is mu.
 SAMPLERS: dict[str, Draw] = FormerKeys(RENAMED_AXIOMS)
 SAMPLERS |= {
     "descent": two_points(CONCAVE),

@@ -1,9 +1,5 @@
 """Random instances of the axioms on compression, heterogeneity, finite sums, signs and clipping.
 
-The tables map the name of an axiom, an inequality of `theory.axioms`, to a function that draws
-Instance(its arguments, values of the vectors, of the scalars, of the symbols). A vector's value is
-an array (equally likely outcomes, WORKERS, ENTRIES). In axiom names, "loss" is compression error.
-
 The compressor is random-1 of three entries, scaled by 3, so omega = 2. All combinations of masks
 are enumerated, so expectations are exact. For finite sums, each outcome is one loss f_j.
 
@@ -25,7 +21,7 @@ from theory.samplers.instances import ENTRIES, SMOOTHNESS, WORKERS, Draw, Floats
 __all__ = ["COMPRESSOR_SAMPLERS", "FINITE_SUM_SAMPLERS", "SIGN_SAMPLERS"]
 
 x, y = Vector.stack("x"), Vector.stack("y")
-ERROR_VARIANCE = Scalar("lost")  # the variance of compression
+ERROR_VARIANCE = Scalar("lost")
 
 
 def _inputs(rng: np.random.Generator) -> Floats:
@@ -134,7 +130,6 @@ FINITE_SUM_SAMPLERS: dict[str, Draw] = {
 
 g, s = Vector.stack("g"), Vector.stack("s")
 F_X, F_Y = Scalar("f(x)"), Scalar("f(y)")
-# The gradient's 1-norm, and the part of it in entries whose sign is sent wrongly.
 L1_NORM, WRONG_SIGNS = Scalar("length"), Scalar("wrong")
 
 

@@ -1,19 +1,11 @@
 """Random instances of the axioms on delays, stability of delayed recursions, and stale views.
 
-The tables map the name of an axiom, an inequality of `theory.axioms`, to a function that draws
-Instance(its arguments, values of the vectors, of the scalars, of the symbols). A vector's value, a
-stack, is an array (equally likely outcomes, workers, ENTRIES).
-
 Stacks have one worker, because the server applies one gradient per step. For axioms about averages
 over t, the outcomes are the steps.
 
-A window is the steps between a worker's read and its push, and WITHIN is the sum of squared norms
-over it. A pace is a model of the workers' speeds, and a clock counts one worker's updates. A view
-is the model that a worker sees; an update is misplaced if the view lacks an earlier or includes a
-later one. The delayed recursion is x_{t+1} = x_t - gam a x_{t-delay}, and `root_moduli` returns the
-moduli of its characteristic roots.
-
-Notation  a: curvature
+A window is the steps between a worker's read and its push. A view is the model that a worker sees;
+an update is misplaced if the view lacks an earlier or includes a later one. The delayed recursion
+is x_{t+1} = x_t - gam a x_{t-delay}, for curvature a.
 """
 
 from __future__ import annotations
@@ -75,7 +67,7 @@ def _window_sums(rng: np.random.Generator) -> Instance:
 
 def _mean_delay(rng: np.random.Generator) -> Instance:
     found = Delays.of(_delays(rng))
-    delay, concurrency = Scalar("delay"), Scalar("under way")
+    delay, concurrency = Scalar("delay"), Scalar("concurrency")
     return Instance((delay, concurrency), {}, {delay: found.mean, concurrency: found.concurrency})
 
 

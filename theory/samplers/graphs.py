@@ -1,14 +1,7 @@
 """Random instances of the axioms on norms, mixing matrices and pairwise gossip.
 
-The tables map the name of an axiom, an inequality of `theory.axioms`, to a function that draws
-Instance(its arguments, values of the vectors, of the scalars, of the symbols). A vector's value, a
-stack, is an array (equally likely outcomes, WORKERS, ENTRIES). An argument refers to the
-`whole_stack` stack, its mean over workers, or its deviation from that mean.
-
-The matrices are W, the push-sum matrix P, and S = (I - W)^(1/2). For pairwise gossip, the outcomes
-enumerate all active workers or all edges.
-
-Notation  phi: Perron vector of P; mode: an eigenvector
+The matrices are W, the push-sum matrix P with Perron vector phi, and S = (I - W)^(1/2). A mode is
+an eigenvector. For pairwise gossip, the outcomes enumerate all active workers or all edges.
 """
 
 from __future__ import annotations

@@ -1,10 +1,5 @@
 """Numerical instances of axioms, and the random functions that generate them.
 
-An axiom is a named inequality of `theory.axioms`. Its terms are forms: linear combinations of inner
-products and norms of named vectors (`Base`), named scalars and the constant `ONE`. An instance
-gives these names values, and a `Draw` returns a random one. `low` is the lowest curvature of the
-test function.
-
 A stack is an array (outcomes, workers, entries). All outcomes are enumerated, so their mean is an
 exact expectation. The functions are quadratics, log-cosh and x^2/(1 + x^2). They include the
 extreme curvatures, so every constant in an axiom is attained.

@@ -45,23 +45,10 @@ OPTIONS: dict[str, set[str]] = {
 
 
 def problem(name: str, n: int, **options: Any) -> Base:
-    """Return a problem of n workers.
+    """Return a problem of n workers; ValueError if the name or an option is not in `OPTIONS`.
 
-    Parameters
-    ----------
-    name : str
-        A problem listed in the module docstring.
-    n : int
-        Number of workers.
-    **options
-        d=10, L=1.0 (iso, nc, huber), spectrum (all others), c=0.1 (huber) or 1.0 (pseudo_huber),
-        spread=1.0 (heta), samples=200 and batch=1 (least_squares; no other batch); sigma2=1.0,
-        zeta2=0.0 (het: 1.0), radius=1.0 (all but least_squares).
-
-    Raises
-    ------
-    ValueError
-        If the name or an option is unknown, or batch is not 1.
+    The defaults are d=10, L=1, c=0.1 (huber) or 1 (pseudo_huber), spread=1, samples=200, batch=1
+    (the only one), sigma2=1, zeta2=0 (het: 1) and radius=1.
     """
     if name not in OPTIONS:
         raise ValueError(f"unknown problem {name!r}; choose from {', '.join(OPTIONS)}")

@@ -1,8 +1,8 @@
 """Quadratics with a different Hessian per worker, on which local steps and gossip are biased.
 
 f_i(x) = (x - b_i)'A_i(x - b_i)/2 + <s_i, x>, A_i = Q_i diag(a) Q_i'. Rotations Q_i and centres b_i
-are generated from a fixed seed per worker; the s_i sum to 0, as in `synthetic`. The name Heta
-stands for heterogeneous A.
+are generated from a fixed seed per worker; the s_i sum to 0, as in `synthetic`. The problem's name,
+"heta", stands for heterogeneous A.
 """
 
 from __future__ import annotations

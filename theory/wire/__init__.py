@@ -7,11 +7,10 @@ integer for integer arguments. Pass a size to `theory.cost` as b = bytes, w = 1.
 vector. They count nonzeros, so an `inner` compressor must not produce zeros. If sender and receiver
 sample the indices from a shared seed, zeros are sent too, so the input must contain none.
 
-`inner` and `words` are size functions (`PayloadSize`) of another compressor. A joint compressor,
-such as gtopk, normally runs its own collective; `theory.cost` counts that.
+`inner` is the `PayloadSize` of another compressor. A joint compressor, such as gtopk, normally runs
+its own collective; `theory.cost` counts that.
 
-Notation  heard (b,): the decompressed vector; k: its nonzeros;
-          other arguments are the compressor's options
+Notation  k: nonzero entries of the decompressed vector (b,); other arguments are options
 """
 
 from __future__ import annotations
