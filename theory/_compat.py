@@ -87,7 +87,7 @@ MOVED: Table = {
             "quantized": "quantized_descent",
         },
     ),
-    "theory.descents.diana": ("theory.catalogue.diana", {"_followed": "_reference_sides"}),
+    "theory.descents.diana": ("theory.catalogue.diana", {"_followed": "_shift_bound"}),
     "theory.descents.ef21": ("theory.catalogue.ef21", {}),
     "theory.descents.error_feedback": (
         "theory.catalogue.error_feedback",
@@ -257,7 +257,10 @@ MOVED: Table = {
     "theory.trials.signs": ("theory.catalogue.signs", {}),
     "theory.trials.ssp_regret": ("theory.catalogue.ssp_regret", {}),
     "theory.trials.stability": ("theory.catalogue.stability", {}),
-    "theory.trials.tracking": ("theory.catalogue.tracking", {"APART": "DISCONNECTED"}),
+    "theory.trials.tracking": (
+        "theory.catalogue.tracking",
+        {"APART": "theory.empirical.faults:DISCONNECTED"},
+    ),
     "theory.trials.trial": ("theory.empirical.trial", {}),
     "theory.trials.unbiased": ("theory.catalogue.unbiased", {}),
     "theory.tuning": ("theory.proof.tuning", {}),

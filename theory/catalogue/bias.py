@@ -22,13 +22,12 @@ from theory.empirical.inequalities import (
     Entry,
     StageCheck,
     Values,
-    constant_steps,
     final_distance2,
     no_noise,
     smoothness,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, with_controls
+from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.proof import bounds
 from theory.proof.bounds import norm, whole_stack
 from theory.proof.derivation import Proof
@@ -275,8 +274,8 @@ _STAGES: dict[str, StageCheck] = {
 }
 
 ENTRIES = {
-    "local-gd-bias": Entry(_STAGES, final_distance2, constant_steps),
-    "gossip-gd-bias": Entry(_STAGES, final_distance2, constant_steps),
+    "local-gd-bias": Entry(_STAGES, final_distance2),
+    "gossip-gd-bias": Entry(_STAGES, final_distance2),
 }
 
 
@@ -298,7 +297,7 @@ def trials() -> list[Trial]:
     ring = replace(local, theorem="gossip-gd-bias", H=1, topology="ring")
     return [
         *with_controls(local, NO_AVERAGING, RARE_AVERAGING, DOUBLE_PERIOD, faults.NOISY_GRADIENTS),
-        *with_controls(local, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *controls_of(local, faults.STEP_TOO_LARGE, gam=1.5),
         replace(local, options={**NOISELESS_SPECTRUM, "zeta2": 1.0}, H=16),
         *with_controls(ring, LOPSIDED, DISCONNECTED, faults.NOISY_GRADIENTS),
         *with_controls(replace(ring, topology="torus", n=8), RING),

@@ -23,14 +23,12 @@ from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_ISO, T_GRID, Rat
 from theory.empirical.inequalities import (
     Values,
     average_gap,
-    average_gradient2,
     final_distance2,
     standard_entry,
-    summed_descent,
     time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, with_controls
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector, inner
@@ -231,7 +229,7 @@ def _convex(measured: Measured, values: Values) -> tuple[Floats, float]:
 
 
 ENTRIES = {
-    "bsp-nonconvex": standard_entry("bsp-nonconvex", summed_descent, average_gradient2),
+    "bsp-nonconvex": standard_entry("bsp-nonconvex"),
     "bsp-sc-const": standard_entry("bsp-sc-const", _constant_descent, final_distance2),
     "bsp-sc-decreasing": standard_entry(
         "bsp-sc-decreasing", _decreasing_descent, final_distance2, step_sizes=_decreasing_steps
@@ -257,17 +255,17 @@ def trials() -> list[Trial]:
     convex = Trial("bsp-convex", "spec", n=8, T=200, gam=0.5)
     return [
         *with_controls(iso, faults.SHARED_NOISE),
-        *with_controls(replace(iso, options={"d": 100}), faults.FROZEN_NOISE)[1:],
-        *with_controls(iso, faults.STEP_TOO_LARGE, gam=2.5)[1:],
+        *controls_of(replace(iso, options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_of(iso, faults.STEP_TOO_LARGE, gam=2.5),
         nc,
         *with_controls(exact, faults.SCALED_GRADIENTS),
         *with_controls(const, faults.SHARED_NOISE),
-        *with_controls(const, faults.STEP_TOO_LARGE, gam=2.5)[1:],
+        *controls_of(const, faults.STEP_TOO_LARGE, gam=2.5),
         spec,
         *with_controls(decaying, faults.SHARED_NOISE, faults.CONSTANT_STEP),
         decaying_spec,
         *with_controls(convex, faults.SHARED_NOISE),
-        *with_controls(convex, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *controls_of(convex, faults.STEP_TOO_LARGE, gam=1.5),
         replace(convex, problem="iso", options={}, gam=0.9),
     ]
 

@@ -27,9 +27,9 @@ from theory.catalogue.second_moment import bounded_gradient_entry
 from theory.dynamics.graph_constants import best_consensus_step, compressed_gossip_constants
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_LOCAL_TOPK, T_GRID, Rates
-from theory.empirical.inequalities import Entry, Values, constant_steps
+from theory.empirical.inequalities import Entry, Values
 from theory.empirical.measured import Measured
-from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, with_controls
+from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, controls_of, with_controls
 from theory.proof import bounds
 from theory.proof.bounds import Mechanisms, norm, whole_stack
 from theory.proof.derivation import Proof
@@ -248,16 +248,13 @@ def _at_last_recorded_step(values: Values) -> Values:
     return _bound_values(values, values["T"] - 1)
 
 
-_LOCAL = bounded_gradient_entry("choco-sgd")
-
 ENTRIES = {
     "choco": Entry(
         {"contraction": contraction, "perturbation": _lyapunov_factor},
         _relative_distance,
-        constant_steps,
-        _at_last_recorded_step,
+        bound_values=_at_last_recorded_step,
     ),
-    "choco-sgd": replace(_LOCAL, stages={**_LOCAL.stages, "contraction": contraction}),
+    "choco-sgd": bounded_gradient_entry("choco-sgd").with_stages(contraction=contraction),
 }
 
 
@@ -294,7 +291,7 @@ def trials() -> list[Trial]:
     top1 = replace(top9, topology=tuned_topology("ring", 1), k=1)
     return [
         *with_controls(top9, NO_ESTIMATES, TOP_1, RING),
-        *with_controls(top9, LARGE_CONSENSUS_STEP, topology="ring,gamma=0.4")[1:],
+        *controls_of(top9, LARGE_CONSENSUS_STEP, topology="ring,gamma=0.4"),
         replace(top9, topology=tuned_topology("hypercube", 8), k=8),
         *with_controls(top1, FULL_MIXING),
         *_sgd_trials(replace(top9, theorem="choco-sgd", start="common", n=4, T=128, gam=0.01)),
@@ -308,7 +305,7 @@ def _sgd_trials(base: Trial) -> list[Trial]:
     cube = replace(local, n=8, topology=tuned_topology("hypercube", 8), k=8)
     return [
         *with_controls(local, faults.SHARED_NOISE, faults.LONGER_ROUNDS),
-        *with_controls(local, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *controls_of(local, faults.STEP_TOO_LARGE, gam=1.5),
         *with_controls(replace(local, options={"sigma2": 5.0}, H=1), TOP_1),
         *with_controls(replace(far, topology=tuned_topology("complete", 5), k=5), NO_ESTIMATES),
         replace(cube, H=1),

@@ -13,19 +13,19 @@ from dataclasses import replace
 
 import sympy as sp
 
+from theory.catalogue import local_sgd
 from theory.catalogue.local_sgd import D_NEXT, consensus_step, mean_gap, z_dev
-from theory.catalogue.local_sgd import ENTRIES as LOCAL
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_ISO, T_GRID, Rates
 from theory.empirical.inequalities import perturbation_bound
-from theory.empirical.trial import Trial, with_controls
+from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.lemmas import sq
 from theory.proof.rules import add_over_round, round_average_linear, unroll
 from theory.proof.setting import GOSSIP
 from theory.proof.tuning import tune_power_step
-from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
+from theory.statement import INDEPENDENT_NOISE, Assumption, Measure
 from theory.symbols import R2, H, L, T, gam, k, lam, n, sigma2
 from theory.theorem import Limit, Theorem, Tuned
 
@@ -56,12 +56,9 @@ def convex_iid(proof: Proof) -> sp.Expr:
 CONSENSUS_ERROR = gam**2 * sigma2 / 2 * (1 - 1 / n) * ((1 + lam**2) / (1 - lam**2) * H - 1)
 DRIFT = L * sigma2 / 4 * (1 - 1 / n) * ((1 + lam**2) / (1 - lam**2) * H - 1)
 
-WANG_JOSHI = Source(
-    "Wang, Joshi",
-    2018,
-    "Cooperative SGD: a unified framework for the design and analysis of "
-    "communication-efficient SGD algorithms",
-    "arXiv:1808.07576; here for convex functions, with half of the last term",
+WANG_JOSHI = replace(
+    local_sgd.WANG_JOSHI,
+    reference="arXiv:1808.07576; here for convex functions, with half of the last term",
 )
 
 THEOREMS = (
@@ -105,12 +102,10 @@ THEOREMS = (
 
 # --- Per-step inequalities ---
 
-_LOCAL = LOCAL["local-sgd-convex-iid"]
+_LOCAL = local_sgd.ENTRIES["local-sgd-convex-iid"]
 
 ENTRIES = {
-    "cooperative-sgd": replace(
-        _LOCAL, stages={**_LOCAL.stages, "perturbation": perturbation_bound("cooperative-sgd")}
-    )
+    "cooperative-sgd": _LOCAL.with_stages(perturbation=perturbation_bound("cooperative-sgd"))
 }
 
 
@@ -126,8 +121,8 @@ def trials() -> list[Trial]:
     return [
         *with_controls(ring, faults.NO_AVERAGING, faults.SHARED_NOISE),
         *with_controls(flat, faults.RING_FOR_HYPERCUBE),
-        *with_controls(replace(cube, problem="iso", options={"d": 100}), faults.FROZEN_NOISE)[1:],
-        *with_controls(ring, faults.STEP_TOO_LARGE, gam=15.0)[1:],
+        *controls_of(replace(cube, problem="iso", options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_of(ring, faults.STEP_TOO_LARGE, gam=15.0),
         replace(cube, problem="iso", options={"radius": 0.3}, gam=0.05, H=1),
     ]
 

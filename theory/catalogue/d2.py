@@ -27,7 +27,6 @@ from theory.empirical import faults
 from theory.empirical.inequalities import (
     Entry,
     Values,
-    constant_steps,
     growth_factor,
     no_noise,
     smoothness,
@@ -40,6 +39,7 @@ from theory.empirical.trial import (
     SPECTRUM_KAPPA_10,
     Control,
     Trial,
+    controls_of,
     with_controls,
 )
 from theory.proof import bounds, lemmas
@@ -174,11 +174,9 @@ TANG = Source(
     "arXiv:1803.07068; for positive semidefinite W, such as (I + W)/2; follows NIDS (Li, Shi, Yan "
     "2019, arXiv:1704.07807), the same method without noise",
 )
-TANG_STABILITY = Source(
-    "Tang, Lian, Yan, Zhang, Liu",
-    2018,
-    "D2: decentralized training over decentralized data",
-    "arXiv:1803.07068, which assumes this condition on W; here shown to be necessary and "
+TANG_STABILITY = replace(
+    TANG,
+    reference="arXiv:1803.07068, which assumes this condition on W; here shown to be necessary and "
     "sufficient",
 )
 ONE_MODEL = {lam: ZERO, neg: ZERO, zs: ZERO}
@@ -263,16 +261,14 @@ ENTRIES = {
     "d2": Entry(
         {"unbiased": uncorrelated_noise, "smoothness": smoothness, "perturbation": _consensus},
         _last,
-        constant_steps,
-        _at_last_recorded_step,
+        bound_values=_at_last_recorded_step,
     ),
-    "d2-stability": Entry({"noise": no_noise, "smoothness": smoothness}, _growth, constant_steps),
+    "d2-stability": Entry({"noise": no_noise, "smoothness": smoothness}, _growth),
 }
 
 
 # --- Trials ---
 
-DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
 NO_CORRECTION = Control("plain gossip without the correction", "bound", {"gossip": "atc"})
 FULL_MIXING = Control("W instead of (I + W)/2", "bound", {"topology": "hypercube"})
 UNSTABLE_EIGENVALUE = Control("an eigenvalue of W is below -1/3", "conditions")
@@ -294,10 +290,10 @@ def trials() -> list[Trial]:
     square = replace(cube, n=4, topology="hypercube")  # its smallest eigenvalue is -1/3
     return [
         *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC),
-        *with_controls(high_dimensional, faults.FROZEN_NOISE)[1:],
-        *with_controls(ring, NEGATIVE_EIGENVALUE, topology="ring")[1:],
-        *with_controls(heterogeneous, DISCONNECTED, NO_CORRECTION),
+        *controls_of(high_dimensional, faults.FROZEN_NOISE),
+        *controls_of(ring, NEGATIVE_EIGENVALUE, topology="ring"),
+        *with_controls(heterogeneous, faults.DISCONNECTED, NO_CORRECTION),
         *with_controls(cube, FULL_MIXING, noisy),
-        *with_controls(cube, UNSTABLE_EIGENVALUE, topology="hypercube")[1:],
+        *controls_of(cube, UNSTABLE_EIGENVALUE, topology="hypercube"),
         *with_controls(square, faults.STEP_TOO_LARGE, gam=2.1),
     ]

@@ -13,7 +13,7 @@ import sympy as sp
 from theory.catalogue.fedpaq import compressed_entry
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_LOCAL_QSGD, SHORT_T_GRID, Rates
-from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, with_controls
+from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import Mechanisms, norm, whole_stack
 from theory.proof.derivation import Proof
@@ -191,8 +191,8 @@ def trials() -> list[Trial]:
     randk = replace(ring, options={}, n=4, topology="complete", compressor="randk", k=8)
     return [
         *with_controls(ring, faults.SHARED_NOISE, ONE_LEVEL),
-        *with_controls(ring, faults.STEP_TOO_LARGE, gam=1.5)[1:],
-        *with_controls(ring, TOO_FEW_LEVELS, k=1)[1:],
+        *controls_of(ring, faults.STEP_TOO_LARGE, gam=1.5),
+        *controls_of(ring, TOO_FEW_LEVELS, k=1),
         *with_controls(replace(ring, H=4), faults.LONGER_ROUNDS),
         *with_controls(randk, FEWER_ENTRIES),
         replace(ring, problem="pseudo_huber", options={"zeta2": 4.0}, topology="hypercube", H=8),

@@ -30,26 +30,15 @@ from math import inf
 import numpy as np
 import sympy as sp
 
+from theory.catalogue import error_feedback, unbiased
 from theory.catalogue.second_moment import bounded_gradient_entry, max_delay
-from theory.catalogue.unbiased import (
-    independent_compression,
-    quantized_descent,
-    unbiased_compression,
-)
+from theory.catalogue.unbiased import quantized_descent, with_compression
 from theory.dynamics.events import Delays
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_ISO, SHORT_T_GRID, T_GRID, Rates
-from theory.empirical.inequalities import (
-    Entry,
-    Values,
-    average_gradient2,
-    mean_decompressed,
-    standard_entry,
-    summed_descent,
-    time_average,
-)
+from theory.empirical.inequalities import Entry, Values, standard_entry, time_average
 from theory.empirical.measured import Measured
-from theory.empirical.trial import Control, Trial, with_controls
+from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import norm, whole_stack
 from theory.proof.derivation import Proof, Refused
@@ -222,11 +211,9 @@ LIAN = Source(
     "Asynchronous parallel stochastic gradient for nonconvex optimization",
     "arXiv:1506.08272; here with the concurrency tauC, after Koloskova, Stich, Jaggi 2022",
 )
-ALISTARH = Source(
-    "Alistarh, Grubic, Li, Tomioka, Vojnovic",
-    2017,
-    "QSGD: communication-efficient SGD via gradient quantization and encoding",
-    "arXiv:1610.02132; source of the compressor; here with delays, as in asgd-nonconvex",
+ALISTARH = replace(
+    unbiased.ALISTARH,
+    reference="arXiv:1610.02132; source of the compressor; here with delays, as in asgd-nonconvex",
 )
 HO = Source(
     "Ho, Cipar, Cui, Lee, Kim, Gibbons, Gibson, Ganger, Xing",
@@ -355,12 +342,9 @@ def with_feedback(proof: Proof) -> sp.Expr:
     )
 
 
-STICH = Source(
-    "Stich, Karimireddy",
-    2020,
-    "The error-feedback framework: better rates for SGD with delayed gradients and compressed "
-    "communication",
-    "arXiv:1909.05350; here for bounded gradients, with one residual per worker",
+STICH = replace(
+    error_feedback.STICH,
+    reference="arXiv:1909.05350; here for bounded gradients, with one residual per worker",
 )
 
 RADIUS = Pw * bounds.RESIDUAL_FACTOR + tau  # bound on |y - v|, in units of gam sqrt(G2)
@@ -438,20 +422,17 @@ def _ratio(measured: float, claimed: float) -> float:
 
 
 def _delayed_entry(theorem: str) -> Entry:
-    usual = standard_entry(theorem, summed_descent, average_gradient2, perturbation=_delay_error)
+    usual = standard_entry(theorem, perturbation=_delay_error)
     return replace(usual, stages={"delays": _delays, **usual.stages})
 
 
 _PLAIN = _delayed_entry("asgd-nonconvex")
-_COMPRESSION = {"perturbation": _compressed_delay_error, "descent": quantized_descent}
-_COMPRESSION |= {"compression": independent_compression, "faithful": unbiased_compression}
+_COMPRESSED = _PLAIN.with_stages(perturbation=_compressed_delay_error, descent=quantized_descent)
 
 DELAY_ENTRIES = {
     "asgd-nonconvex": _PLAIN,
     "ssp-nonconvex": _delayed_entry("ssp-nonconvex"),
-    "asgd-quant": replace(
-        _PLAIN, stages={**_PLAIN.stages, **_COMPRESSION}, directions=mean_decompressed
-    ),
+    "asgd-quant": with_compression(_COMPRESSED),
 }
 
 
@@ -460,7 +441,6 @@ ENTRIES = DELAY_ENTRIES | FEEDBACK_ENTRIES
 
 # --- Trials ---
 
-UNBOUNDED_STALENESS = Control("the staleness bound is not enforced", "delays", {"staleness": inf})
 MORE_WORKERS = Control("6 workers instead of 2", "delays", {"n": 6})
 ASYNCHRONOUS = Control("6 asynchronous workers instead of 1", "perturbation", {"n": 6})
 
@@ -477,16 +457,16 @@ def trials() -> list[Trial]:
     )
     return [
         asp,
-        *with_controls(replace(asp, n=2), MORE_WORKERS)[1:],
-        *with_controls(replace(asp, options={"d": 100}), faults.FROZEN_NOISE)[1:],
-        *with_controls(asp, faults.STEP_TOO_LARGE, gam=0.02)[1:],
+        *controls_of(replace(asp, n=2), MORE_WORKERS),
+        *controls_of(replace(asp, options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_of(asp, faults.STEP_TOO_LARGE, gam=0.02),
         slow,
         ssp,
-        *with_controls(replace(ssp, T=200, staleness=0, speeds="slow"), UNBOUNDED_STALENESS)[1:],
-        *with_controls(ssp, faults.STEP_TOO_LARGE, gam=0.15)[1:],
+        *controls_of(replace(ssp, T=200, staleness=0, speeds="slow"), faults.UNBOUNDED_STALENESS),
+        *controls_of(ssp, faults.STEP_TOO_LARGE, gam=0.15),
         very_stale,
         *with_controls(noiseless, faults.SCALED_GRADIENTS),
-        *with_controls(single_worker, ASYNCHRONOUS)[1:],
+        *controls_of(single_worker, ASYNCHRONOUS),
         *_compressed_trials(),
         *_feedback_trials(),
     ]
@@ -499,10 +479,10 @@ def _compressed_trials() -> list[Trial]:
     asp_qsgd = replace(randk, problem="nc", staleness=inf, gam=0.015, compressor="qsgd", k=1)
     return [
         *with_controls(randk, faults.FEWER_ENTRIES),
-        *with_controls(replace(randk, k=2, gam=0.06), faults.BIASED_COMPRESSOR)[1:],
-        *with_controls(replace(randk, n=2, T=240), MORE_WORKERS)[1:],
-        *with_controls(replace(randk, staleness=0, T=200, speeds="slow"), UNBOUNDED_STALENESS)[1:],
-        *with_controls(randk, faults.STEP_TOO_LARGE, gam=0.12)[1:],
+        *controls_of(replace(randk, k=2, gam=0.06), faults.BIASED_COMPRESSOR),
+        *controls_of(replace(randk, n=2, T=240), MORE_WORKERS),
+        *controls_of(replace(randk, staleness=0, T=200, speeds="slow"), faults.UNBOUNDED_STALENESS),
+        *controls_of(randk, faults.STEP_TOO_LARGE, gam=0.12),
         asp_qsgd,
     ]
 
@@ -512,8 +492,8 @@ def _feedback_trials() -> list[Trial]:
     top = Trial("asgd-feedback", "nc", n=4, T=200, gam=0.02, staleness=1, compressor="topk", k=5)
     return [
         *with_controls(top, faults.RESIDUAL_DROPPED, faults.RESIDUAL_ADDED_TWICE),
-        *with_controls(replace(top, staleness=0, speeds="slow"), UNBOUNDED_STALENESS)[1:],
-        *with_controls(top, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *controls_of(replace(top, staleness=0, speeds="slow"), faults.UNBOUNDED_STALENESS),
+        *controls_of(top, faults.STEP_TOO_LARGE, gam=1.5),
         replace(top, n=2, options={"d": 2, "sigma2": 0.1}, k=1),
     ]
 

@@ -20,18 +20,12 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.catalogue.unbiased import independent_compression, unbiased_compression
+from theory.catalogue.unbiased import with_compression
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_RANDK, SHORT_T_GRID, Rates
-from theory.empirical.inequalities import (
-    Values,
-    final_distance2,
-    mean_decompressed,
-    standard_entry,
-    time_average,
-)
+from theory.empirical.inequalities import Values, final_distance2, standard_entry, time_average
 from theory.empirical.measured import Measured
-from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, with_controls
+from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import whole_stack
 from theory.proof.derivation import Proof
@@ -219,7 +213,7 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     return left, values["sigma2"] / values["n"] + time_average(measured.compression.mean_error2)
 
 
-def _reference_sides(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _shift_bound(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The shifts approach the gradients at x*, up to noise and the gradient change from x* to x."""
     messages, fraction = measured.compression, 1 / (1 + values["omega"])
     forcing = time_average(messages.gradient_offset2) + values["sigma2"]
@@ -228,13 +222,8 @@ def _reference_sides(measured: Measured, values: Values) -> tuple[Floats, Floats
     ] + fraction * forcing
 
 
-_DEFAULT = standard_entry("diana", _descent, final_distance2, perturbation=_reference_sides)
-_COMPRESSION = {"compression": independent_compression, "faithful": unbiased_compression}
-
 ENTRIES = {
-    "diana": replace(
-        _DEFAULT, stages={**_DEFAULT.stages, **_COMPRESSION}, directions=mean_decompressed
-    )
+    "diana": with_compression(standard_entry("diana", _descent, final_distance2, _shift_bound))
 }
 
 
@@ -259,8 +248,8 @@ def trials() -> list[Trial]:
     return [
         *with_controls(randk, faults.SHARED_NOISE, FULL_SHIFT_STEP),
         *with_controls(replace(randk, options=NOISELESS), NO_SHIFTS),
-        *with_controls(rand2, faults.BIASED_COMPRESSOR)[1:],
-        *with_controls(randk, faults.STEP_TOO_LARGE, gam=0.4)[1:],
+        *controls_of(rand2, faults.BIASED_COMPRESSOR),
+        *controls_of(randk, faults.STEP_TOO_LARGE, gam=0.4),
         qsgd,
         replace(
             randk, problem="heta", options=NOISELESS_SPECTRUM, gam=0.05, k=3, reference_step=0.5

@@ -23,15 +23,9 @@ import sympy as sp
 
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, Rates
-from theory.empirical.inequalities import (
-    Values,
-    average_gradient2,
-    mean_decompressed,
-    standard_entry,
-    time_average,
-)
+from theory.empirical.inequalities import Values, mean_decompressed, standard_entry, time_average
 from theory.empirical.measured import Measured
-from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, with_controls
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, controls_of, with_controls
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector, inner
 from theory.proof.lemmas import F_NEXT, F, sq
@@ -160,17 +154,15 @@ def _squared_step(measured: Measured, values: Values) -> Floats:
 
 def _smoothness(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The gradients are Ltil-Lipschitz on average over workers."""
-    return time_average(measured.compression.gradient_change2), values["Ltil"] ** 2 * _squared_step(
-        measured, values
-    )
+    change = time_average(measured.compression.gradient_change2)
+    return change, values["Ltil"] ** 2 * _squared_step(measured, values)
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The descent lemma along -mean c, summed over t."""
     messages, gam = measured.compression, values["gam"]
-    left = time_average(measured.gradient2) + (1 - gam * values["L"]) * time_average(
-        messages.direction2
-    )
+    direction2 = time_average(messages.direction2)
+    left = time_average(measured.gradient2) + (1 - gam * values["L"]) * direction2
     decrease = measured.loss[:, 0] - measured.loss[:, -1]
     return left, 2 * decrease / (gam * values["T"]) + time_average(messages.direction_error2)
 
@@ -182,15 +174,10 @@ def _estimate_error(measured: Measured, values: Values) -> tuple[Floats, Floats]
     return theta * time_average(measured.compression.error2), values["G0"] / values["T"] + grown
 
 
-_DEFAULT = standard_entry("ef21", _descent, average_gradient2, perturbation=_estimate_error)
+_ENTRY = standard_entry("ef21", _descent, perturbation=_estimate_error)
+_ENTRY = _ENTRY.with_stages(smoothness=_smoothness, contraction=_contraction)
 
-ENTRIES = {
-    "ef21": replace(
-        _DEFAULT,
-        stages={**_DEFAULT.stages, "smoothness": _smoothness, "contraction": _contraction},
-        directions=mean_decompressed,
-    )
-}
+ENTRIES = {"ef21": replace(_ENTRY, directions=mean_decompressed)}
 
 
 # --- Trials ---
@@ -210,8 +197,8 @@ def trials() -> list[Trial]:
     het = replace(top, problem="het", options={"sigma2": 0.0, "zeta2": 0.5}, k=2, gam=0.1)
     return [
         *with_controls(top, NO_ESTIMATES),
-        *with_controls(replace(top, T=20), OVERSCALED)[1:],
-        *with_controls(top, faults.STEP_TOO_LARGE, gam=10.0)[1:],
+        *controls_of(replace(top, T=20), OVERSCALED),
+        *controls_of(top, faults.STEP_TOO_LARGE, gam=10.0),
         sign,
         het,
     ]

@@ -37,7 +37,7 @@ from theory.empirical.inequalities import (
     time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, with_controls
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector, inner
@@ -340,9 +340,9 @@ def _gap_at_x(measured: Measured) -> Floats:
     return time_average(measured.loss_at_x)
 
 
-def _feedback(theorem: str, descent: StageCheck, left: Callable[[Measured], Floats]) -> Entry:
-    usual = standard_entry(theorem, descent, left, perturbation=_residual_sides)
-    return replace(usual, stages={**usual.stages, "contraction": contraction})
+def _feedback(theorem: str, descent: StageCheck, quantity: Callable[[Measured], Floats]) -> Entry:
+    entry = standard_entry(theorem, descent, quantity, perturbation=_residual_sides)
+    return entry.with_stages(contraction=contraction)
 
 
 ENTRIES = {
@@ -362,7 +362,7 @@ def trials() -> list[Trial]:
     sign = replace(top, problem="iso", compressor="sign", k=0, gam=0.02)
     high_dimensional = replace(top, options={"d": 100}, k=50)
     broken = (
-        *with_controls(high_dimensional, faults.FROZEN_NOISE)[1:],
+        *controls_of(high_dimensional, faults.FROZEN_NOISE),
         *with_controls(sign, faults.RESIDUAL_DROPPED),
     )
     measured_delta = replace(top, empirical_delta=True)
@@ -389,10 +389,10 @@ def _convex_trials() -> list[Trial]:
     )
     return [
         *with_controls(base, faults.RESIDUAL_DROPPED, faults.TOP_1, faults.SHARED_NOISE),
-        *with_controls(base, faults.STEP_TOO_LARGE, gam=0.25)[1:],
+        *controls_of(base, faults.STEP_TOO_LARGE, gam=0.25),
         replace(base, problem="het", gam=0.05, options={"zeta2": 0.5}),
         *with_controls(heterogeneous, faults.RESIDUAL_DROPPED, faults.TOP_1, faults.SHARED_NOISE),
-        *with_controls(heterogeneous, faults.STEP_TOO_LARGE, gam=0.3)[1:],
+        *controls_of(heterogeneous, faults.STEP_TOO_LARGE, gam=0.3),
         replace(heterogeneous, problem="iso", options={}, compressor="sign", k=0, gam=0.02),
     ]
 

@@ -14,15 +14,11 @@ from dataclasses import replace
 import sympy as sp
 
 from theory.catalogue.second_moment import bounded_gradient_entry
-from theory.catalogue.unbiased import (
-    independent_compression,
-    quantized_descent,
-    unbiased_compression,
-)
+from theory.catalogue.unbiased import quantized_descent, with_compression
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_LOCAL_QSGD, SHORT_T_GRID, Rates
-from theory.empirical.inequalities import Entry, mean_decompressed
-from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, with_controls
+from theory.empirical.inequalities import Entry
+from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import Mechanisms
 from theory.proof.derivation import Proof
@@ -109,17 +105,10 @@ THEOREMS = (
 
 # --- Per-step inequalities ---
 
-_COMPRESSION = {
-    "descent": quantized_descent,
-    "compression": independent_compression,
-    "faithful": unbiased_compression,
-}
-
 
 def compressed_entry(theorem: str) -> Entry:
     """Return the inequalities for bounded gradients and unbiased compression of each exchange."""
-    local = bounded_gradient_entry(theorem)
-    return replace(local, stages={**local.stages, **_COMPRESSION}, directions=mean_decompressed)
+    return with_compression(bounded_gradient_entry(theorem).with_stages(descent=quantized_descent))
 
 
 ENTRIES = {"fedpaq-nonconvex": compressed_entry("fedpaq-nonconvex")}
@@ -137,9 +126,9 @@ def trials() -> list[Trial]:
     randk = replace(qsgd, options={}, H=2, compressor="randk", k=5)
     return [
         *with_controls(qsgd, faults.SHARED_NOISE, faults.LONGER_ROUNDS),
-        *with_controls(qsgd, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *controls_of(qsgd, faults.STEP_TOO_LARGE, gam=1.5),
         *with_controls(randk, faults.FEWER_ENTRIES, faults.SHARED_MASK),
-        *with_controls(replace(randk, k=2), faults.BIASED_COMPRESSOR)[1:],
+        *controls_of(replace(randk, k=2), faults.BIASED_COMPRESSOR),
         replace(qsgd, problem="pseudo_huber", options={"zeta2": 4.0}, k=4, H=8),
     ]
 

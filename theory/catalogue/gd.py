@@ -28,7 +28,7 @@ from theory.empirical.inequalities import (
     time_average,
 )
 from theory.empirical.measured import Measured, Trajectory
-from theory.empirical.trial import Control, Trial, with_controls
+from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector, inner
 from theory.proof.lemmas import F_NEXT, F, sq
@@ -193,10 +193,8 @@ _CLIPPED = standard_entry(
 )
 
 ENTRIES = {
-    "gd-convex": replace(_DEFAULT, stages={**_DEFAULT.stages, "noise": no_noise}),
-    "clipped-gd": replace(
-        _CLIPPED, stages={**_CLIPPED.stages, "noise": no_noise}, directions=_clipped_gradients
-    ),
+    "gd-convex": _DEFAULT.with_stages(noise=no_noise),
+    "clipped-gd": replace(_CLIPPED.with_stages(noise=no_noise), directions=_clipped_gradients),
 }
 
 
@@ -225,6 +223,6 @@ def trials() -> list[Trial]:
         *with_controls(iso, faults.SCALED_GRADIENTS),
         *with_controls(het, faults.STEP_TOO_LARGE, gam=1.5),
         *with_controls(clipping, unclipped, faults.SCALED_GRADIENTS, biased),
-        *with_controls(clipping, faults.STEP_TOO_LARGE, gam=2.5)[1:],
+        *controls_of(clipping, faults.STEP_TOO_LARGE, gam=2.5),
         replace(clipping, problem="nc", gam=1.0),
     ]

@@ -17,15 +17,12 @@ from theory.empirical.grids import N_GRID, RATE_ISO, T_GRID, Rates
 from theory.empirical.inequalities import (
     Entry,
     Values,
-    average_gradient2,
-    constant_steps,
     from_unit_distance,
     relative_consensus_distance,
     standard_entry,
-    summed_descent,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import Control, Trial, with_controls
+from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
 from theory.proof.forms import Norm, Vector
@@ -200,10 +197,10 @@ def _mixing(measured: Measured, values: Values) -> tuple[Floats, float]:
 
 ENTRIES = {
     "gossip-consensus": Entry(
-        {"perturbation": _mixing}, relative_consensus_distance, constant_steps, from_unit_distance
+        {"perturbation": _mixing}, relative_consensus_distance, bound_values=from_unit_distance
     ),
-    "dpsgd-nonconvex-atc": standard_entry("dpsgd-nonconvex-atc", summed_descent, average_gradient2),
-    "dpsgd-nonconvex-cta": standard_entry("dpsgd-nonconvex-cta", summed_descent, average_gradient2),
+    "dpsgd-nonconvex-atc": standard_entry("dpsgd-nonconvex-atc"),
+    "dpsgd-nonconvex-cta": standard_entry("dpsgd-nonconvex-cta"),
 }
 
 
@@ -222,9 +219,9 @@ def trials() -> list[Trial]:
     cta = replace(ring, theorem="dpsgd-nonconvex-cta", gossip="cta")
     return [
         *with_controls(pure, faults.NOT_COLUMN_STOCHASTIC),
-        *with_controls(cube, faults.RING_FOR_HYPERCUBE)[1:],
+        *controls_of(cube, faults.RING_FOR_HYPERCUBE),
         *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC, faults.SHARED_NOISE),
-        *with_controls(sgd_cube, faults.RING_FOR_HYPERCUBE, wrong_order)[1:],
+        *controls_of(sgd_cube, faults.RING_FOR_HYPERCUBE, wrong_order),
         nc,
         replace(ring, options={"zeta2": 0.1, "sigma2": 0.0}, seeds=2),
         *with_controls(cta, faults.NOT_COLUMN_STOCHASTIC, faults.SHARED_NOISE),

@@ -25,14 +25,12 @@ from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_ISO, T_GRID, Rat
 from theory.empirical.inequalities import (
     Values,
     average_gap,
-    average_gradient2,
     final_distance2,
     standard_entry,
-    summed_descent,
     time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, with_controls
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof, Refused
 from theory.proof.forms import Claim, Scalar, Vector, inner
@@ -364,10 +362,8 @@ def _consensus_sides(measured: Measured, values: Values) -> tuple[Floats, float]
 
 
 ENTRIES = {
-    "local-sgd-nonconvex": standard_entry("local-sgd-nonconvex", summed_descent, average_gradient2),
-    "local-sgd-nonconvex-iid": standard_entry(
-        "local-sgd-nonconvex-iid", summed_descent, average_gradient2
-    ),
+    "local-sgd-nonconvex": standard_entry("local-sgd-nonconvex"),
+    "local-sgd-nonconvex-iid": standard_entry("local-sgd-nonconvex-iid"),
     "local-sgd-convex-iid": standard_entry("local-sgd-convex-iid", _convex, average_gap),
     "local-sgd-sc-iid": standard_entry(
         "local-sgd-sc-iid", _strongly_convex, final_distance2, perturbation=_consensus_sides
@@ -389,11 +385,11 @@ def trials() -> list[Trial]:
         *with_controls(sc, faults.NO_AVERAGING, faults.SHARED_NOISE),
         flat,
         *with_controls(convex, faults.NO_AVERAGING, faults.SHARED_NOISE),
-        *with_controls(replace(convex, problem="iso", options={"d": 100}), faults.FROZEN_NOISE)[1:],
-        *with_controls(convex, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *controls_of(replace(convex, problem="iso", options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_of(convex, faults.STEP_TOO_LARGE, gam=1.5),
         replace(convex, problem="iso", options={"radius": 0.3}, H=8),
         *with_controls(iid, faults.NO_AVERAGING, faults.SHARED_NOISE),
-        *with_controls(replace(iid, options={"d": 100}), faults.FROZEN_NOISE)[1:],
+        *controls_of(replace(iid, options={"d": 100}), faults.FROZEN_NOISE),
         *with_controls(het, faults.NO_AVERAGING, faults.SHARED_NOISE),
         replace(het, options={"zeta2": 0.1}, H=10, gam=0.02),
     ]

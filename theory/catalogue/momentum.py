@@ -24,6 +24,7 @@ import sympy as sp
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_ISO, T_GRID, Rates
 from theory.empirical.inequalities import (
+    Entry,
     Values,
     average_gradient2_at_x,
     standard_entry,
@@ -31,7 +32,7 @@ from theory.empirical.inequalities import (
     time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import Control, Trial, with_controls
+from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector, cancel_factors, inner
@@ -173,16 +174,18 @@ def _momentum_offset(measured: Measured, values: Values) -> tuple[Floats, Floats
     return time_average(measured.perturbation), 2 * (_eta(values) * mom) ** 2 * (drift + noise)
 
 
-_PLAIN = standard_entry(
-    "momentum-nonconvex", _descent, average_gradient2_at_x, perturbation=_momentum_offset
-)
+def with_momentum(entry: Entry) -> Entry:
+    """Return the entry for a virtual iterate whose step size is eta, not gam."""
+    return replace(entry.with_stages(descent=_descent), step_sizes=_steps)
 
-ENTRIES = {"momentum-nonconvex": replace(_PLAIN, step_sizes=_steps)}
+
+_PLAIN = standard_entry("momentum-nonconvex", _descent, average_gradient2_at_x, _momentum_offset)
+
+ENTRIES = {"momentum-nonconvex": with_momentum(_PLAIN)}
 
 
 # --- Trials ---
 
-UNEXPECTED_MOMENTUM = Control("momentum 0.9 instead of none", "identity", {"mom": 0.9})
 MORE_MOMENTUM = Control("momentum 0.9 instead of 0.5", "identity", {"mom": 0.9})
 
 
@@ -193,11 +196,11 @@ def trials() -> list[Trial]:
     heavy = replace(plain, mom=0.9, gam=0.005)
     nc = replace(heavy, problem="nc", options={"zeta2": 1.0}, n=4)
     return [
-        *with_controls(replace(plain, T=400, options={"radius": 0.0}), UNEXPECTED_MOMENTUM),
+        *with_controls(replace(plain, T=400, options={"radius": 0.0}), faults.UNEXPECTED_MOMENTUM),
         *with_controls(half, MORE_MOMENTUM, faults.SHARED_NOISE),
-        *with_controls(half, faults.STEP_TOO_LARGE, gam=0.4)[1:],
+        *controls_of(half, faults.STEP_TOO_LARGE, gam=0.4),
         heavy,
-        *with_controls(replace(heavy, options={"d": 100}), faults.FROZEN_NOISE)[1:],
+        *controls_of(replace(heavy, options={"d": 100}), faults.FROZEN_NOISE),
         *with_controls(nc, faults.NO_AVERAGING),
         replace(heavy, mom=0.99, gam=0.00005, T=400),
     ]

@@ -38,7 +38,7 @@ from theory.empirical.inequalities import (
     time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import Control, Trial, with_controls
+from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.bounds import norm, whole_stack
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector, inner
@@ -212,7 +212,6 @@ ENTRIES = {"adpsgd-sync": Entry(_STAGES, average_gradient2, _steps)}
 
 # --- Trials ---
 
-DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
 SAME_WORKER = Control("the same worker is always active", "unbiased", {"speeds": "first"})
 MORE_NOISE = Control("the noise is scaled by 3", "steepness", {"options": {"sigma2": 9.0}})
 SYNCHRONOUS = Control("all workers step at once", "identity", {"gossip": "atc"})
@@ -226,8 +225,8 @@ def trials() -> list[Trial]:
     complete = replace(ring, topology="complete", options=heterogeneous)
     return [
         *with_controls(ring, MORE_NOISE),
-        *with_controls(complete, SAME_WORKER, DISCONNECTED, SYNCHRONOUS),
-        *with_controls(replace(complete, options={"d": 100}), faults.FROZEN_NOISE)[1:],
+        *with_controls(complete, SAME_WORKER, faults.DISCONNECTED, SYNCHRONOUS),
+        *controls_of(replace(complete, options={"d": 100}), faults.FROZEN_NOISE),
         replace(complete, problem="pseudo_huber", options=flat, n=4),
         replace(ring, topology="hypercube", options=heterogeneous),
     ]

@@ -17,10 +17,10 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory.empirical import faults
 from theory.empirical.inequalities import (
     Entry,
     Values,
-    constant_steps,
     from_unit_distance,
     relative_consensus_distance,
 )
@@ -119,8 +119,7 @@ ENTRIES = {
     "push-sum": Entry(
         {"perturbation": _consensus_ratio},
         relative_consensus_distance,
-        constant_steps,
-        from_unit_distance,
+        bound_values=from_unit_distance,
     )
 }
 
@@ -129,7 +128,6 @@ ENTRIES = {
 
 NO_DEBIASING = Control("models are not divided by their weights", "perturbation", {"gossip": "atc"})
 ROW_STOCHASTIC = Control("P is row- but not column-stochastic", "identity", {"topology": "rows"})
-DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
 
 
 def trials() -> list[Trial]:
@@ -137,7 +135,7 @@ def trials() -> list[Trial]:
     directed = Trial("push-sum", "iso", n=8, T=80, options={"d": 100}, topology="one_way", seeds=4)
     directed = replace(directed, start="apart", gossip="share")
     return [
-        *with_controls(directed, NO_DEBIASING, ROW_STOCHASTIC, DISCONNECTED),
+        *with_controls(directed, NO_DEBIASING, ROW_STOCHASTIC, faults.DISCONNECTED),
         replace(directed, topology="leaves"),
         replace(directed, topology="ring"),
     ]

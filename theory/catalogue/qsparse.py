@@ -17,7 +17,7 @@ from theory.catalogue.error_feedback import contraction
 from theory.catalogue.second_moment import bounded_gradient_entry
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_LOCAL_TOPK, T_GRID, Rates
-from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, with_controls
+from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, controls_of, with_controls
 from theory.proof import bounds
 from theory.proof.bounds import Mechanisms
 from theory.proof.derivation import Proof
@@ -77,11 +77,10 @@ THEOREMS = (
 
 # --- Per-step inequalities ---
 
-_LOCAL = bounded_gradient_entry("qsparse-local-sgd")
 
-ENTRIES = {
-    "qsparse-local-sgd": replace(_LOCAL, stages={**_LOCAL.stages, "contraction": contraction})
-}
+_ENTRY = bounded_gradient_entry("qsparse-local-sgd").with_stages(contraction=contraction)
+
+ENTRIES = {"qsparse-local-sgd": _ENTRY}
 
 
 # --- Trials ---
@@ -101,7 +100,7 @@ def trials() -> list[Trial]:
             faults.SHARED_NOISE,
             faults.LONGER_ROUNDS,
         ),
-        *with_controls(top, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *controls_of(top, faults.STEP_TOO_LARGE, gam=1.5),
         *with_controls(noisy, faults.TOP_1),
         replace(noisy, empirical_delta=True),
         replace(top, problem="pseudo_huber", options={"zeta2": 4.0}, compressor="sign", k=0, H=8),

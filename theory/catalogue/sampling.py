@@ -19,7 +19,7 @@ from theory.empirical import faults
 from theory.empirical.grids import N_GRID, T_GRID, Rates
 from theory.empirical.inequalities import Values, final_distance2, standard_entry, time_average
 from theory.empirical.measured import Measured
-from theory.empirical.trial import Trial, with_controls
+from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.bounds import whole_stack
 from theory.proof.derivation import Proof
@@ -40,11 +40,13 @@ __all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
 
 SETTING = SGD.extended(
     names={
-        "moved": Meaning(
+        "change": Meaning(
             "grad f_j(x) - grad f_j(x*) for the sampled j",
             lambda run: run.sampled - run.stochastic(run.star),
         ),
-        "still": Meaning("grad f_j(x*) for the sampled j", lambda run: run.stochastic(run.star)),
+        "at_minimum": Meaning(
+            "grad f_j(x*) for the sampled j", lambda run: run.stochastic(run.star)
+        ),
     },
     problem="least_squares",
 )
@@ -64,15 +66,14 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     averaged = proof.axiom("independent", NOISE, total)
     claim = proof.substitute(claim, averaged, sq(NOISE.part("mean")))
 
-    # grad f_j(x) = moved + still, still = grad f_j(x*)
-    moved, still = whole_stack("moved"), whole_stack("still")
+    change, at_minimum = whole_stack("change"), whole_stack("at_minimum")
     claim = proof.substitute(
-        claim, proof.axiom("sampling_variance", moved + still, g, total), total
+        claim, proof.axiom("sampling_variance", change + at_minimum, g, total), total
     )
-    (cross,) = inner(moved, still).terms
-    claim = proof.substitute(claim, proof.axiom("young", moved, still, sp.Integer(1)), cross)
-    claim = proof.substitute(claim, proof.axiom("expected_smoothness", F, moved), sq(moved))
-    claim = proof.substitute(claim, proof.axiom("noise_at_minimum", still), sq(still))
+    (cross,) = inner(change, at_minimum).terms
+    claim = proof.substitute(claim, proof.axiom("young", change, at_minimum, sp.Integer(1)), cross)
+    claim = proof.substitute(claim, proof.axiom("expected_smoothness", F, change), sq(change))
+    claim = proof.substitute(claim, proof.axiom("noise_at_minimum", at_minimum), sq(at_minimum))
 
     # f* <= f(y), y = x - g / L, gives |g|^2 <= 2 L (f(x) - f*).
     lowest = Scalar("f(y) - f*")
@@ -156,9 +157,8 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, float]:
 
 
 _DEFAULT = standard_entry("bsp-sc-sampling", _descent, final_distance2)
-_VARIANCE_CHECKS = {"noise": _noise, "unbiased": _unbiased}
 
-ENTRIES = {"bsp-sc-sampling": replace(_DEFAULT, stages={**_DEFAULT.stages, **_VARIANCE_CHECKS})}
+ENTRIES = {"bsp-sc-sampling": _DEFAULT.with_stages(noise=_noise, unbiased=_unbiased)}
 
 
 # --- Trials ---
@@ -171,7 +171,7 @@ def trials() -> list[Trial]:
     more_curved = {**options, "spectrum": (0.3, 0.5, 0.7, 1.0)}
     return [
         *with_controls(base, faults.SHARED_NOISE),
-        *with_controls(base, faults.STEP_TOO_LARGE, gam=10.0)[1:],
+        *controls_of(base, faults.STEP_TOO_LARGE, gam=10.0),
         replace(base, options=more_curved, n=4, T=200, gam=0.02),
     ]
 

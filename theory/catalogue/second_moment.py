@@ -21,24 +21,18 @@ Notation:
 from __future__ import annotations
 
 from dataclasses import replace
-from math import inf
 
 import numpy as np
 import sympy as sp
 
+from theory.catalogue import local_sgd
 from theory.catalogue.error_feedback import contraction
+from theory.catalogue.momentum import with_momentum
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_NONCONVEX, T_GRID, Rates
-from theory.empirical.inequalities import (
-    Entry,
-    Values,
-    average_gradient2,
-    standard_entry,
-    summed_descent,
-    time_average,
-)
+from theory.empirical.inequalities import Entry, Values, bounded_second_moment, standard_entry
 from theory.empirical.measured import Measured
-from theory.empirical.trial import Control, Trial, with_controls
+from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import Mechanisms, norm, whole_stack
 from theory.proof.derivation import Proof
@@ -188,12 +182,10 @@ YU_JIN_YANG = Source(
     "non-convex optimization",
     "arXiv:1905.03817; here the momentum buffers are not averaged",
 )
-KOLOSKOVA = Source(
-    "Koloskova, Loizou, Boreiri, Jaggi, Stich",
-    2020,
-    "A unified theory of decentralized SGD with changing topology and local updates",
-    "arXiv:2003.10422; here for bounded gradients, by Minkowski's inequality, with momentum, "
-    "delays and error feedback (Basu, Data, Karakus, Diggavi 2019, arXiv:1906.02367)",
+KOLOSKOVA = replace(
+    local_sgd.KOLOSKOVA,
+    reference="arXiv:2003.10422; here for bounded gradients, by Minkowski's inequality, with "
+    "momentum, delays and error feedback (Basu, Data, Karakus, Diggavi 2019, arXiv:1906.02367)",
 )
 
 PLAIN_AVERAGING = {lam: ZERO, delta: UNIT, tau: ZERO}  # exact averaging, no compression, no delay
@@ -357,33 +349,10 @@ THEOREMS = (*COMPOSED_THEOREMS, *ONE_PEER_THEOREMS)
 # --- Per-step inequalities ---
 
 
-def _eta(values: Values) -> float:
-    return values["gam"] / (1 - values["mom"])
-
-
-def _steps(values: Values) -> Floats:
-    return np.full(int(values["T"]), _eta(values))
-
-
-def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    return summed_descent(measured, {**values, "gam": _eta(values)})
-
-
-def _second_moment(measured: Measured, values: Values) -> tuple[Floats, float]:
-    """The second moment of the stochastic gradients is at most G2."""
-    return time_average(measured.second_moment), values["G2"]
-
-
 def bounded_gradient_entry(theorem: str) -> Entry:
     """Return the per-step inequalities for bounded gradients and step size gam."""
-    plain = standard_entry(theorem, summed_descent, average_gradient2)
-    return replace(plain, stages={"steepness": _second_moment, **plain.stages})
-
-
-def _momentum_entry(theorem: str) -> Entry:
-    """Return the per-step inequalities with momentum, where v has step size eta."""
-    plain = bounded_gradient_entry(theorem)
-    return replace(plain, stages={**plain.stages, "descent": _descent}, step_sizes=_steps)
+    plain = standard_entry(theorem)
+    return replace(plain, stages={"steepness": bounded_second_moment, **plain.stages})
 
 
 def max_delay(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -393,14 +362,14 @@ def max_delay(measured: Measured, values: Values) -> tuple[Floats, float]:
     return np.full(len(measured.delays), float(measured.delays.max())), values["tau"]
 
 
-_ALL = _momentum_entry("composition-G")
+_ALL = with_momentum(bounded_gradient_entry("composition-G"))
 _COMPRESSION = {"contraction": contraction}
 
 ENTRIES = {
     "pr-sgd": bounded_gradient_entry("pr-sgd"),
     "post-local-sgd": bounded_gradient_entry("post-local-sgd"),
     "one-peer-exp": bounded_gradient_entry("one-peer-exp"),
-    "local-momentum-G": _momentum_entry("local-momentum-G"),
+    "local-momentum-G": with_momentum(bounded_gradient_entry("local-momentum-G")),
     "composition-G": replace(_ALL, stages={"delays": max_delay, **_ALL.stages, **_COMPRESSION}),
 }
 
@@ -412,10 +381,8 @@ LOW_CURVATURE = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
 
 MORE_NOISE = Control("the noise is scaled by 3", "steepness", {"options": {"d": 2, "sigma2": 9.0}})
 NO_SYNCHRONOUS_PHASE = Control("the synchronous phase is skipped", "perturbation", {"warmup": 0})
-UNEXPECTED_MOMENTUM = Control("momentum 0.9 instead of none", "identity", {"mom": 0.9})
 RING = Control("the graph is replaced by a ring", "perturbation", {"topology": "ring"})
 SIX_WORKERS = Control("n = 6 is not a power of two", "conditions")
-UNBOUNDED_STALENESS = Control("the staleness bound is not enforced", "delays", {"staleness": inf})
 LONGER_DELAY = Control("a delay of 60 steps instead of 2", "perturbation", {"delay": 60})
 
 
@@ -428,13 +395,13 @@ def trials() -> list[Trial]:
     peer = replace(local, theorem="one-peer-exp", H=1, topology="one_peer_exponential")
     return [
         *with_controls(local, faults.LONGER_ROUNDS, faults.SHARED_NOISE),
-        *with_controls(homogeneous, MORE_NOISE)[1:],
-        *with_controls(local, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *controls_of(homogeneous, MORE_NOISE),
+        *controls_of(local, faults.STEP_TOO_LARGE, gam=1.5),
         *with_controls(flat, faults.NO_AVERAGING),
         *with_controls(post, NO_SYNCHRONOUS_PHASE, faults.SHARED_NOISE),
         replace(post, problem="nc", options=HETEROGENEOUS, H=20, warmup=40),
         *with_controls(peer, RING, faults.SHARED_NOISE),
-        *with_controls(peer, SIX_WORKERS, n=6)[1:],
+        *controls_of(peer, SIX_WORKERS, n=6),
         replace(peer, problem="pseudo_huber", options=LOW_CURVATURE, n=4),
         *_momentum(),
         *_composed(),
@@ -447,8 +414,8 @@ def _momentum() -> list[Trial]:
     no_momentum = replace(half, options={"d": 2}, mom=0.0)
     return [
         *with_controls(half, faults.NO_AVERAGING, faults.SHARED_NOISE),
-        *with_controls(no_momentum, UNEXPECTED_MOMENTUM)[1:],
-        *with_controls(half, faults.STEP_TOO_LARGE, gam=0.6)[1:],
+        *controls_of(no_momentum, faults.UNEXPECTED_MOMENTUM),
+        *controls_of(half, faults.STEP_TOO_LARGE, gam=0.6),
         replace(half, problem="pseudo_huber", options=LOW_CURVATURE, H=10, mom=0.9, gam=0.002),
     ]
 
@@ -457,17 +424,17 @@ def _composed() -> list[Trial]:
     """Return the trials that combine two or three mechanisms; the tests combine all five."""
     gossip = Trial("composition-G", "nc", 8, 200, 0.01, HETEROGENEOUS, H=4, topology="ring")
     cube = replace(gossip, topology="hypercube")
-    with_momentum = replace(gossip, mom=0.5, gam=0.005)
+    heavy_ball = replace(gossip, mom=0.5, gam=0.005)
     sparse = replace(gossip, topology="complete", n=4, compressor="topk", k=1)
     server = Trial("composition-G", "nc", n=4, T=200, gam=0.02, staleness=1)
     pipelined = replace(gossip, topology="complete", n=4, H=1, delay=2)
     return [
         *with_controls(gossip, faults.NO_AVERAGING, faults.SHARED_NOISE),
         *with_controls(cube, faults.RING_FOR_HYPERCUBE),
-        with_momentum,
+        heavy_ball,
         *with_controls(sparse, faults.RESIDUAL_DROPPED),
         *with_controls(server, faults.STEP_TOO_LARGE, gam=1.5),
-        *with_controls(replace(server, staleness=0, speeds="slow"), UNBOUNDED_STALENESS)[1:],
+        *controls_of(replace(server, staleness=0, speeds="slow"), faults.UNBOUNDED_STALENESS),
         *with_controls(pipelined, LONGER_DELAY),
     ]
 

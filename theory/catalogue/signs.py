@@ -30,7 +30,7 @@ from theory.empirical.inequalities import (
     time_average,
 )
 from theory.empirical.measured import Measured, Trajectory
-from theory.empirical.trial import Control, Trial, with_controls
+from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector, inner
 from theory.proof.lemmas import F_NEXT, F
@@ -177,9 +177,8 @@ def _entry(theorem: str, floor: float, of: Callable[[Trajectory, Values], Floats
         cost = time_average(measured.gradient_l1 - measured.alignment)
         return cost, floor * values["s1"] / sqrt(values["n"])
 
-    usual = standard_entry(theorem, _descent, _l1_norm)
-    stages = {**usual.stages, "signs": wrong_signs}
-    return replace(usual, stages=stages, directions=partial(_sign_directions, of))
+    entry = standard_entry(theorem, _descent, _l1_norm).with_stages(signs=wrong_signs)
+    return replace(entry, directions=partial(_sign_directions, of))
 
 
 ENTRIES = {
@@ -199,7 +198,7 @@ def trials() -> list[Trial]:
     skewed = Control("the noise is skewed", "signs", {"noise": "skewed"})
     return [
         *with_controls(mean, faults.SHARED_NOISE),
-        *with_controls(replace(mean, options={"d": 100}), faults.FROZEN_NOISE)[1:],
+        *controls_of(replace(mean, options={"d": 100}), faults.FROZEN_NOISE),
         skewed_mean,
         replace(mean, problem="nc"),
         *with_controls(vote, faults.SHARED_NOISE, skewed),

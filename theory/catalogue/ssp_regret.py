@@ -39,11 +39,12 @@ from theory.empirical.inequalities import (
     Entry,
     StageCheck,
     Values,
+    bounded_second_moment,
     time_average,
     uncorrelated_noise,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import Control, Trial, with_controls
+from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Claim, Form, Scalar, Vector, inner
 from theory.proof.lemmas import NOISE, F, sq
@@ -204,10 +205,6 @@ def _max_distance(measured: Measured, values: Values) -> tuple[Floats, float]:
     return np.full(len(measured.distance2), farthest), values["Fd"] ** 2
 
 
-def _second_moment(measured: Measured, values: Values) -> tuple[Floats, float]:
-    return time_average(measured.second_moment), values["G2"]
-
-
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     steps, e = _steps(values), measured.distance2
     progress = (e[:, :-1] - e[:, 1:]) / (2 * steps) + steps / 2 * measured.second_moment
@@ -227,7 +224,7 @@ def _regret(measured: Measured) -> Floats:
 _STAGES: dict[str, StageCheck] = {
     "views": _misplaced,
     "reach": _max_distance,
-    "steepness": _second_moment,
+    "steepness": bounded_second_moment,
     "unbiased": uncorrelated_noise,
     "descent": _descent,
     "perturbation": _view_error,
@@ -270,6 +267,6 @@ def trials() -> list[Trial]:
         *with_controls(replace(fresh, speeds="oldest"), STALE),
         smooth,
         *with_controls(as_published, DISTANT_START),
-        *with_controls(replace(as_published, staleness=0, speeds="slow"), UNBOUNDED_STALENESS)[1:],
+        *controls_of(replace(as_published, staleness=0, speeds="slow"), UNBOUNDED_STALENESS),
         replace(as_published, speeds="oldest"),
     ]

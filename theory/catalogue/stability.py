@@ -28,14 +28,13 @@ from theory.empirical.inequalities import (
     Entry,
     StageCheck,
     Values,
-    constant_steps,
     growth_factor,
     no_noise,
     smoothness,
     time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import Control, Trial, with_controls
+from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar
@@ -143,7 +142,7 @@ _STAGES: dict[str, StageCheck] = {
     "perturbation": _delay_error,
 }
 
-ENTRIES = {"delay-stability": Entry(_STAGES, _growth, constant_steps)}
+ENTRIES = {"delay-stability": Entry(_STAGES, _growth)}
 
 
 # --- Trials ---
@@ -169,7 +168,7 @@ def trials() -> list[Trial]:
     noisy = Control("gradients are noisy", "noise", {"options": {"sigma2": 1e-6}})
     return [
         *with_controls(delay1, LONGER_DELAY, faults.SCALED_GRADIENTS, noisy),
-        *with_controls(delay1, faults.STEP_TOO_LARGE, gam=1.02 * _max_step(1))[1:],
+        *controls_of(delay1, faults.STEP_TOO_LARGE, gam=1.02 * _max_step(1)),
         replace(_at(3, 0.98, "het"), options={"sigma2": 0.0, "zeta2": 1.0}),
         *with_controls(delay10, faults.STEP_TOO_LARGE, gam=1.02 * _max_step(10)),
     ]

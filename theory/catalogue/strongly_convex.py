@@ -41,7 +41,7 @@ from theory.empirical.inequalities import (
     time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import Trial, with_controls
+from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import Mechanisms, norm, whole_stack
 from theory.proof.derivation import Proof
@@ -336,11 +336,7 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
 
 
 def _from_nonconvex(nonconvex: Entry, **stages: StageCheck) -> Entry:
-    return replace(
-        nonconvex,
-        stages={**nonconvex.stages, "descent": _descent, **stages},
-        quantity=final_distance2,
-    )
+    return replace(nonconvex.with_stages(descent=_descent, **stages), quantity=final_distance2)
 
 
 ENTRIES = {
@@ -371,13 +367,13 @@ def trials() -> list[Trial]:
     randk = replace(base, theorem="qsgd-sc", compressor="randk", k=5, feedback=0)
     return [
         *with_controls(periodic, faults.LONGER_ROUNDS),
-        *with_controls(periodic, faults.STEP_TOO_LARGE, gam=1.5)[1:],
+        *controls_of(periodic, faults.STEP_TOO_LARGE, gam=1.5),
         *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC),
         *with_controls(replace(bounded, H=4, compressor="topk", k=5), faults.RESIDUAL_DROPPED),
         replace(bounded, H=4, topology="ring"),
         replace(bounded, delay=1),
         *with_controls(peers, second_moment.RING),
-        *with_controls(replace(server, T=200, speeds="slow"), second_moment.UNBOUNDED_STALENESS),
+        *with_controls(replace(server, T=200, speeds="slow"), faults.UNBOUNDED_STALENESS),
         *with_controls(randk, faults.FEWER_ENTRIES),
         *with_controls(
             replace(randk, theorem="qsgd-sc-shared", masks="shared"), faults.FEWER_ENTRIES

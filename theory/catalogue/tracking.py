@@ -20,14 +20,13 @@ from theory.empirical import faults
 from theory.empirical.inequalities import (
     Entry,
     Values,
-    constant_steps,
     final_distance2,
     no_noise,
     smoothness,
     time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, with_controls
+from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.evaluation import CompiledExpression
 from theory.proof import bounds
 from theory.proof.bounds import norm, whole_stack
@@ -212,16 +211,13 @@ def _consensus(measured: Measured, values: Values) -> tuple[Floats, float]:
 
 ENTRIES = {
     NAME: Entry(
-        {"noise": no_noise, "smoothness": smoothness, "perturbation": _consensus},
-        final_distance2,
-        constant_steps,
+        {"noise": no_noise, "smoothness": smoothness, "perturbation": _consensus}, final_distance2
     )
 }
 
 
 # --- Trials ---
 
-DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
 NO_TRACKING = Control("local gradients instead of tracked ones", "bound", {"gossip": "atc"})
 
 
@@ -233,8 +229,12 @@ def trials() -> list[Trial]:
     ring = replace(ring, gossip="tracking")
     return [
         *with_controls(
-            ring, faults.NOT_COLUMN_STOCHASTIC, DISCONNECTED, NO_TRACKING, faults.NOISY_GRADIENTS
+            ring,
+            faults.NOT_COLUMN_STOCHASTIC,
+            faults.DISCONNECTED,
+            NO_TRACKING,
+            faults.NOISY_GRADIENTS,
         ),
-        *with_controls(ring, faults.STEP_TOO_LARGE, gam=0.06)[1:],
+        *controls_of(ring, faults.STEP_TOO_LARGE, gam=0.06),
         replace(ring, problem="het", options={"sigma2": 0.0, "spectrum": (0.5, 1.0)}),
     ]

@@ -24,14 +24,13 @@ from theory.empirical.inequalities import (
     Entry,
     StageCheck,
     Values,
-    average_gradient2,
     mean_decompressed,
     standard_entry,
     summed_descent,
     time_average,
 )
 from theory.empirical.measured import Measured
-from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, with_controls
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector
@@ -235,15 +234,17 @@ def quantized_descent(measured: Measured, values: Values) -> tuple[Floats, Float
     )
 
 
-def _unbiased(theorem: str, compression: StageCheck) -> Entry:
-    usual = standard_entry(theorem, quantized_descent, average_gradient2)
-    stages = {**usual.stages, "compression": compression, "faithful": unbiased_compression}
-    return replace(usual, stages=stages, directions=mean_decompressed)
+def with_compression(entry: Entry, variance: StageCheck = independent_compression) -> Entry:
+    """Return the entry with the stages of an unbiased compressor; v follows the messages."""
+    entry = entry.with_stages(compression=variance, faithful=unbiased_compression)
+    return replace(entry, directions=mean_decompressed)
 
 
 ENTRIES = {
-    "qsgd-nonconvex": _unbiased("qsgd-nonconvex", independent_compression),
-    "qsgd-nonconvex-shared": _unbiased("qsgd-nonconvex-shared", _shared_mask),
+    "qsgd-nonconvex": with_compression(standard_entry("qsgd-nonconvex", quantized_descent)),
+    "qsgd-nonconvex-shared": with_compression(
+        standard_entry("qsgd-nonconvex-shared", quantized_descent), _shared_mask
+    ),
 }
 
 
@@ -263,15 +264,15 @@ def trials() -> list[Trial]:
     shared_mask = replace(randk, theorem="qsgd-nonconvex-shared", masks="shared")
     return [
         *with_controls(randk, faults.FEWER_ENTRIES, faults.SHARED_NOISE),
-        *with_controls(replace(randk, k=2), faults.BIASED_COMPRESSOR)[1:],
-        *with_controls(randk, faults.STEP_TOO_LARGE, gam=1.7)[1:],
+        *controls_of(replace(randk, k=2), faults.BIASED_COMPRESSOR),
+        *controls_of(randk, faults.STEP_TOO_LARGE, gam=1.7),
         *with_controls(exact, faults.SHARED_MASK),
         replace(randk, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, gam=0.5),
         qsgd,
         replace(qsgd, k=4),
         *with_controls(shared_mask, faults.FEWER_ENTRIES),
-        *with_controls(replace(shared_mask, options={"zeta2": 4.0}), NO_SHARED_MASK)[1:],
-        *with_controls(shared_mask, faults.STEP_TOO_LARGE, gam=1.2)[1:],
+        *controls_of(replace(shared_mask, options={"zeta2": 4.0}), NO_SHARED_MASK),
+        *controls_of(shared_mask, faults.STEP_TOO_LARGE, gam=1.2),
         replace(shared_mask, problem="nc", gam=0.1),
     ]
 

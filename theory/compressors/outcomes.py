@@ -22,8 +22,15 @@ from theory.testbed import Floats
 
 __all__ = ["QUANTIZED", "SPARSIFIED", "adversaries"]
 
+Moments = tuple[Floats, Floats]
 
-def _stochastic_round(x: Floats, low: Floats, high: Floats) -> tuple[Floats, Floats]:
+
+def _deterministic(x: Floats, decoded: Floats) -> Moments:
+    """Return the moments of a deterministic compressor from its output."""
+    return decoded, ((decoded - x) ** 2).sum(axis=-1)
+
+
+def _stochastic_round(x: Floats, low: Floats, high: Floats) -> Moments:
     """Unbiased stochastic rounding of |x| to `low` or `high`."""
     size, gap = np.abs(x), high - low
     up = np.divide(size - low, gap, out=np.zeros_like(x), where=gap > 0)
@@ -32,29 +39,29 @@ def _stochastic_round(x: Floats, low: Floats, high: Floats) -> tuple[Floats, Flo
     return mean, error2
 
 
-def _ternary(x: Floats, parameter: int) -> tuple[Floats, Floats]:
+def _ternary(x: Floats, parameter: int) -> Moments:
     """Stochastic rounding to zero or the largest magnitude."""
     return _stochastic_round(
         x, np.zeros_like(x), np.abs(x).max(axis=-1, keepdims=True) + np.zeros_like(x)
     )
 
 
-def _natural(x: Floats, parameter: int) -> tuple[Floats, Floats]:
+def _natural(x: Floats, parameter: int) -> Moments:
     """Stochastic rounding to an adjacent power of two."""
     low = np.where(x == 0, 0.0, np.ldexp(0.5, np.frexp(x)[1]))
     return _stochastic_round(x, low, 2 * low)
 
 
-def _two_means(x: Floats, parameter: int) -> tuple[Floats, Floats]:
+def _two_means(x: Floats, parameter: int) -> Moments:
     """Replace each entry with the mean of the entries of the same sign."""
     decoded = np.zeros_like(x)
     for side in (x < 0, x >= 0):
         count = np.maximum(side.sum(axis=-1, keepdims=True), 1)
         decoded += side * (side * x).sum(axis=-1, keepdims=True) / count
-    return decoded, ((decoded - x) ** 2).sum(axis=-1)
+    return _deterministic(x, decoded)
 
 
-def _sketchml(x: Floats, s: int) -> tuple[Floats, Floats]:
+def _sketchml(x: Floats, s: int) -> Moments:
     """Replace magnitudes with group means, split at s quantiles; ties go to the upper group."""
     size, decoded, b = np.abs(x), np.zeros_like(x), x.shape[-1]
     quantiles = np.sort(size, axis=-1)[:, np.arange(1, s + 1) * b // (s + 1)]
@@ -64,17 +71,17 @@ def _sketchml(x: Floats, s: int) -> tuple[Floats, Floats]:
         count = np.maximum(members.sum(axis=-1, keepdims=True), 1)
         decoded += members * (members * size).sum(axis=-1, keepdims=True) / count
     decoded *= np.where(x < 0, -1, 1)
-    return decoded, ((decoded - x) ** 2).sum(axis=-1)
+    return _deterministic(x, decoded)
 
 
-def _bf16(x: Floats, parameter: int) -> tuple[Floats, Floats]:
+def _bf16(x: Floats, parameter: int) -> Moments:
     """Round each entry to eight significant bits."""
     fraction, exponent = np.frexp(x)
     decoded: Floats = np.ldexp(np.rint(fraction * 2**8), exponent - 8)
-    return decoded, ((decoded - x) ** 2).sum(axis=-1)
+    return _deterministic(x, decoded)
 
 
-def _dithered(x: Floats, s: int) -> tuple[Floats, Floats]:
+def _dithered(x: Floats, s: int) -> Moments:
     """Stochastic rounding of |x_j| / |x| to the levels 0, 2^(1-s), .., 1/2, 1."""
     norm = np.sqrt((x**2).sum(axis=-1, keepdims=True))
     ratio, threshold = np.minimum(np.abs(x) / norm, 1), 2.0 ** (1 - s)
@@ -83,7 +90,7 @@ def _dithered(x: Floats, s: int) -> tuple[Floats, Floats]:
     return _stochastic_round(x, norm * low, norm * high)
 
 
-def _int8(x: Floats, block: int) -> tuple[Floats, Floats]:
+def _int8(x: Floats, block: int) -> Moments:
     """Round to 256 uniform levels between the minimum and maximum of each block."""
     decoded = x.copy()
     for start in range(0, x.shape[-1], block):
@@ -92,10 +99,10 @@ def _int8(x: Floats, block: int) -> tuple[Floats, Floats]:
         step = (part.max(axis=-1, keepdims=True) - low) / 255
         count = np.divide(part - low, step, out=np.zeros_like(part), where=step > 0)
         decoded[:, start : start + block] = low + step * np.rint(count)
-    return decoded, ((decoded - x) ** 2).sum(axis=-1)
+    return _deterministic(x, decoded)
 
 
-QUANTIZED: dict[str, Callable[[Floats, int], tuple[Floats, Floats]]] = {
+QUANTIZED: dict[str, Callable[[Floats, int], Moments]] = {
     "terngrad": _ternary,
     "natural": _natural,
     "onebit": _two_means,
@@ -105,11 +112,6 @@ QUANTIZED: dict[str, Callable[[Floats, int], tuple[Floats, Floats]]] = {
     "int8": _int8,
 }
 """Exact moments for `quantizers.QUANTIZERS`; the parameter is the level count or block size."""
-
-
-def _deterministic(x: Floats, decoded: Floats) -> tuple[Floats, Floats]:
-    """Return the moments of a deterministic compressor from its output."""
-    return decoded, ((decoded - x) ** 2).sum(axis=-1)
 
 
 def _keep_largest(x: Floats, count: Floats) -> Floats:
@@ -126,12 +128,12 @@ def _count_above(x: Floats, threshold: Floats | float) -> Floats:
     return np.maximum(count, 1)
 
 
-def _above(x: Floats, threshold: int) -> tuple[Floats, Floats]:
+def _above(x: Floats, threshold: int) -> Moments:
     """Keep the magnitudes that reach the threshold `threshold`."""
     return _deterministic(x, _keep_largest(x, _count_above(x, threshold)))
 
 
-def _sampled_threshold(x: Floats, k: int) -> tuple[Floats, Floats]:
+def _sampled_threshold(x: Floats, k: int) -> Moments:
     """Use one uniformly sampled magnitude as the threshold, and keep at most k entries."""
     if k == x.shape[-1]:
         return _deterministic(x, x)
@@ -145,7 +147,7 @@ def _sampled_threshold(x: Floats, k: int) -> tuple[Floats, Floats]:
     return mean, error2
 
 
-def _gaussiank(x: Floats, k: int) -> tuple[Floats, Floats]:
+def _gaussiank(x: Floats, k: int) -> Moments:
     """Choose the threshold from a normal distribution fitted to the entries."""
     if k == x.shape[-1]:
         return _deterministic(x, x)
@@ -158,7 +160,7 @@ def _gaussiank(x: Floats, k: int) -> tuple[Floats, Floats]:
     return _deterministic(x, _keep_largest(x, _count_above(x, threshold)))
 
 
-def _bernoulli(x: Floats, k: int) -> tuple[Floats, Floats]:
+def _bernoulli(x: Floats, k: int) -> Moments:
     """Enumerate all Bernoulli masks; the empty mask is replaced by one uniformly random entry."""
     b = x.shape[-1]
     masks = (np.arange(2**b)[:, None] >> np.arange(b) & 1).astype(float)
@@ -171,7 +173,7 @@ def _bernoulli(x: Floats, k: int) -> tuple[Floats, Floats]:
     return mean, weight @ ((decoded - x) ** 2).sum(axis=-1)
 
 
-def _optimal(x: Floats, k: int) -> tuple[Floats, Floats]:
+def _optimal(x: Floats, k: int) -> Moments:
     """Always keep the n largest, for the least n that leaves other probabilities at most 1."""
     error2 = np.zeros(len(x))
     for row, size in enumerate(np.sort(np.abs(x), axis=-1)[:, ::-1]):
@@ -183,7 +185,7 @@ def _optimal(x: Floats, k: int) -> tuple[Floats, Floats]:
     return x, error2
 
 
-def _adacomp(x: Floats, size: int) -> tuple[Floats, Floats]:
+def _adacomp(x: Floats, size: int) -> Moments:
     """Keep the magnitudes that are at least half the maximum of their bin."""
     decoded = x.copy()
     for start in range(0, x.shape[-1], size):
@@ -192,13 +194,13 @@ def _adacomp(x: Floats, size: int) -> tuple[Floats, Floats]:
     return _deterministic(x, decoded)
 
 
-def _threelc(x: Floats, quarters: int) -> tuple[Floats, Floats]:
+def _threelc(x: Floats, quarters: int) -> Moments:
     """Round to -1, 0 or 1 times a scale of `quarters` / 4 of the largest magnitude."""
     scale = quarters / 4 * np.abs(x).max(axis=-1, keepdims=True)
     return _deterministic(x, scale * np.rint(x / scale))
 
 
-def _one_sign(x: Floats, k: int) -> tuple[Floats, Floats]:
+def _one_sign(x: Floats, k: int) -> Moments:
     """Replace the top k entries of one sign by their mean, using the sign with less error."""
     outcomes = []
     for side in (np.maximum(x, 0), np.minimum(x, 0)):
@@ -209,14 +211,14 @@ def _one_sign(x: Floats, k: int) -> tuple[Floats, Floats]:
     return np.where(other[:, None] < error2[:, None], down, up), np.minimum(error2, other)
 
 
-def _random_rounded(x: Floats, k: int) -> tuple[Floats, Floats]:
+def _random_rounded(x: Floats, k: int) -> Moments:
     """Natural compression after random-k, which keeps entries with probability k/b, times b/k."""
     mean, error2 = QUANTIZED["natural"](x, 0)
     norm2 = (x**2).sum(axis=-1)
     return mean, x.shape[-1] / k * (error2 + norm2) - norm2
 
 
-def _largest_rounded(x: Floats, k: int) -> tuple[Floats, Floats]:
+def _largest_rounded(x: Floats, k: int) -> Moments:
     """Natural compression after top-k, scaled by 8/9 to make it contractive."""
     kept, factor = _keep_largest(x, np.array([[k]])), 8 / 9
     mean, error2 = QUANTIZED["natural"](kept, 0)
@@ -224,7 +226,7 @@ def _largest_rounded(x: Floats, k: int) -> tuple[Floats, Floats]:
     return factor * mean, factor**2 * (error2 + kept_norm2) - 2 * factor * kept_norm2 + norm2
 
 
-SPARSIFIED: dict[str, Callable[[Floats, int], tuple[Floats, Floats]]] = {
+SPARSIFIED: dict[str, Callable[[Floats, int], Moments]] = {
     "threshold": _above,
     "sampled": _sampled_threshold,
     "gaussiank": _gaussiank,
@@ -240,22 +242,15 @@ SPARSIFIED: dict[str, Callable[[Floats, int], tuple[Floats, Floats]]] = {
 """Exact moments for `sparsifiers.SPARSIFIERS`; the parameter is k unless noted otherwise."""
 
 
-Moments = tuple[Floats, Floats]
 ROUNDING = 1e-12
 
 
-def _moments_of_output(x: Floats, c: Floats) -> Moments:
-    """Return the moments of a deterministic compressor from its output."""
-    error2: Floats = ((c - x) ** 2).sum(axis=-1)
-    return c, error2
-
-
 def _identity(x: Floats, parameter: int) -> Moments:
-    return _moments_of_output(x, x.copy())
+    return _deterministic(x, x.copy())
 
 
 def _topk(x: Floats, k: int) -> Moments:
-    return _moments_of_output(x, compress("topk", k, x))
+    return _deterministic(x, compress("topk", k, x))
 
 
 def _sparse_ternary(x: Floats, k: int) -> Moments:
@@ -264,11 +259,11 @@ def _sparse_ternary(x: Floats, k: int) -> Moments:
     values, decoded = np.take_along_axis(x, largest, axis=-1), np.zeros_like(x)
     mean = np.abs(values).mean(axis=-1, keepdims=True)
     np.put_along_axis(decoded, largest, np.where(values < 0, -mean, mean), axis=-1)
-    return _moments_of_output(x, decoded)
+    return _deterministic(x, decoded)
 
 
 def _sign(x: Floats, parameter: int) -> Moments:
-    return _moments_of_output(x, compress("sign", 0, x))
+    return _deterministic(x, compress("sign", 0, x))
 
 
 def _masked(x: Floats, k: int, scale: float) -> Moments:
@@ -304,7 +299,7 @@ def _fp16(x: Floats, parameter: int) -> Moments:
     """Cast to float16 after scaling the largest magnitude into [2^14, 2^15) by a power of two."""
     exponent = np.frexp(np.abs(x).max(axis=-1, keepdims=True))[1]
     halves = np.ldexp(x, 15 - exponent).astype(np.float16).astype(np.float64)
-    return _moments_of_output(x, np.ldexp(halves, exponent - 15))
+    return _deterministic(x, np.ldexp(halves, exponent - 15))
 
 
 def _rescaled_randk(x: Floats, k: int) -> Moments:

@@ -4,6 +4,8 @@ Each describes a fault, names the stage of `theory.empirical.stages` that must d
 the fields of a `Trial` that inject it.
 """
 
+from math import inf
+
 from theory.empirical.trial import NOISELESS_SPECTRUM, Control
 
 SHARED_NOISE = Control("all workers draw the same noise", "noise", {"noise": "shared"})
@@ -32,3 +34,6 @@ NOISY_GRADIENTS = Control(
     "gradients are noisy", "noise", {"options": {**NOISELESS_SPECTRUM, "sigma2": 1e-6}}
 )
 STEP_TOO_LARGE = Control("the step size exceeds the theorem's limit", "conditions")
+DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
+UNBOUNDED_STALENESS = Control("the staleness bound is not enforced", "delays", {"staleness": inf})
+UNEXPECTED_MOMENTUM = Control("momentum 0.9 instead of none", "identity", {"mom": 0.9})

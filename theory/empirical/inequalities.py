@@ -15,7 +15,7 @@ that all steps contribute equally and the right side is the variance sigma2 / n.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeAlias
 
 import numpy as np
@@ -46,22 +46,27 @@ def mean_decompressed(run: Trajectory, values: Values) -> Floats:
     return mean
 
 
-@dataclass(frozen=True)
-class Entry:
-    """How a theorem is checked: its stages, its left side, and its step sizes."""
-
-    stages: Mapping[str, StageCheck]
-    quantity: Callable[[Measured], Floats]
-    step_sizes: Callable[[Values], Floats]
-    bound_values: Callable[[Values], Values] = dict  # the values at which the theorem is evaluated
-    directions: Callable[[Trajectory, Values], Floats] = (
-        mean_gradients  # -(v_{t+1} - v_t) / step, (S, T, d)
-    )
-
-
 def constant_steps(values: Values) -> Floats:
     """Return the step sizes (T,), all gam."""
     return np.full(int(values["T"]), values["gam"])
+
+
+@dataclass(frozen=True)
+class Entry:
+    """How a theorem is checked: its stages, and the quantity that it bounds.
+
+    The theorem is evaluated at `bound_values`. `directions` gives (v_t - v_{t+1}) / step size.
+    """
+
+    stages: Mapping[str, StageCheck]
+    quantity: Callable[[Measured], Floats]
+    step_sizes: Callable[[Values], Floats] = constant_steps
+    bound_values: Callable[[Values], Values] = dict
+    directions: Callable[[Trajectory, Values], Floats] = mean_gradients
+
+    def with_stages(self, **stages: StageCheck) -> Entry:
+        """Return this entry with `stages` added or replaced."""
+        return replace(self, stages={**self.stages, **stages})
 
 
 def time_average(per_step: Floats) -> Floats:
@@ -83,6 +88,11 @@ def noise_variance(measured: Measured, values: Values) -> tuple[Floats, float]:
 def no_noise(measured: Measured, values: Values) -> tuple[Floats, float]:
     """There is no noise."""
     return time_average(measured.noise2), 0.0
+
+
+def bounded_second_moment(measured: Measured, values: Values) -> tuple[Floats, float]:
+    """The second moment of the stochastic gradients is at most G2."""
+    return time_average(measured.second_moment), values["G2"]
 
 
 def smoothness(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -111,24 +121,6 @@ def perturbation_bound(theorem: str) -> StageCheck:
         )
 
     return sides
-
-
-def standard_entry(
-    theorem: str,
-    descent: StageCheck,
-    quantity: Callable[[Measured], Floats],
-    perturbation: StageCheck | None = None,
-    step_sizes: Callable[[Values], Floats] = constant_steps,
-) -> Entry:
-    """Return an entry with the standard stages and the given descent and perturbation stages."""
-    stages = {
-        "noise": noise_variance,
-        "unbiased": uncorrelated_noise,
-        "descent": descent,
-        "smoothness": smoothness,
-        "perturbation": perturbation or perturbation_bound(theorem),
-    }
-    return Entry(stages, quantity, step_sizes)
 
 
 def average_gradient2(measured: Measured) -> Floats:
@@ -171,3 +163,21 @@ def relative_consensus_distance(measured: Measured) -> Floats:
 def from_unit_distance(values: Values) -> Values:
     """Return values that evaluate the bound at the last recorded step, with C0 = 1."""
     return {**values, "T": values["T"] - 1, "C0": 1.0}
+
+
+def standard_entry(
+    theorem: str,
+    descent: StageCheck = summed_descent,
+    quantity: Callable[[Measured], Floats] = average_gradient2,
+    perturbation: StageCheck | None = None,
+    step_sizes: Callable[[Values], Floats] = constant_steps,
+) -> Entry:
+    """Return the standard stages; the defaults are those of a nonconvex theorem."""
+    stages = {
+        "noise": noise_variance,
+        "unbiased": uncorrelated_noise,
+        "descent": descent,
+        "smoothness": smoothness,
+        "perturbation": perturbation or perturbation_bound(theorem),
+    }
+    return Entry(stages, quantity, step_sizes)

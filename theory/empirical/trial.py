@@ -208,6 +208,11 @@ NOISELESS_SPECTRUM: dict[str, Any] = {
 HIGH_HETEROGENEITY = {"zeta2": 25.0, "sigma2": 0.5}  # heterogeneity dominates the noise
 
 
+def controls_of(trial: Trial, *controls: Control, **changes: Any) -> list[Trial]:
+    """Return one copy of the trial per negative control, with `changes` to its claim."""
+    return [replace(trial, control=control, **changes) for control in controls]
+
+
 def with_controls(trial: Trial, *controls: Control, **changes: Any) -> list[Trial]:
-    """Return the trial, followed by one copy per negative control."""
-    return [trial, *(replace(trial, control=control, **changes) for control in controls)]
+    """Return the trial, followed by its `controls_of`."""
+    return [trial, *controls_of(trial, *controls, **changes)]
