@@ -17,6 +17,7 @@ from typing import Any, TypeAlias
 
 import numpy as np
 
+from theory.compression import largest, qsgd, random_k
 from theory.compressors.outcomes import MOMENTS
 
 __all__ = ["DEFINITIONS", "INNER_RATIO", "Setting"]
@@ -43,8 +44,7 @@ def _count(ratio: float, b: int) -> int:
 
 
 def _largest(v: Array, ratio: float) -> Array:
-    """Return the mask of the largest magnitudes along the last axis; ties go to the first."""
-    return np.argsort(np.argsort(-abs(v), kind="stable")) < _count(ratio, v.shape[-1])
+    return largest(v, _count(ratio, v.shape[-1]))
 
 
 def _top(v: Array, ratio: float) -> Array:
@@ -100,8 +100,8 @@ def _dithering(v: Array, options: Options, random: Random) -> Array:
 
 def _qsgd(v: Array, options: Options, random: Random) -> Array:
     bucket = np.arange(v.size) // (options["bucket"] or v.size)
-    unit = np.sqrt(np.bincount(bucket, v * v))[bucket] / options["levels"]
-    return unit * np.floor(v / unit + random.random(v.size))
+    norms = np.sqrt(np.bincount(bucket, v * v))[bucket]
+    return qsgd(v, options["levels"], random.random(v.size), norms)
 
 
 def _terngrad(v: Array, setting: Setting) -> Array:
@@ -113,19 +113,19 @@ def _terngrad(v: Array, setting: Setting) -> Array:
 # --- Sparsifiers ---
 
 
-def _subset(v: Array, k: int, random: Random) -> Array:
-    return v * np.isin(np.arange(v.size), random.choice(v.size, k, replace=False, shuffle=False))
+def _mask(b: int, k: int, random: Random) -> Array:
+    return np.isin(np.arange(b), random.choice(b, k, replace=False, shuffle=False))
 
 
 def _randk(v: Array, options: Options, random: Random) -> Array:
     k = _count(options["ratio"], v.size)
-    return _subset(v, k, random) * v.size / k
+    return random_k(v, k, _mask(v.size, k, random))
 
 
 def _bernoulli(v: Array, options: Options, random: Random) -> Array:
     b, p = v.size, options["ratio"]
     expected_count = b * p + (1 - p) ** b  # an empty message gets one entry
-    return _subset(v, max(1, random.binomial(b, p)), random) * b / expected_count
+    return v * _mask(b, max(1, random.binomial(b, p)), random) * b / expected_count
 
 
 def _probabilities(size: Array, total: int) -> Array:

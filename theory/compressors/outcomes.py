@@ -15,9 +15,9 @@ from statistics import NormalDist
 
 import numpy as np
 
+from theory.compression import fp16, largest, scaled_sign
 from theory.compressors import CONSTANTS, Constant
 from theory.compressors.low_rank import atomo_moments, factor_moments
-from theory.dynamics.compressed import compress
 from theory.testbed import Floats
 
 __all__ = ["QUANTIZED", "SPARSIFIED", "adversaries"]
@@ -204,7 +204,7 @@ def _one_sign(x: Floats, k: int) -> Moments:
     """Replace the top k entries of one sign by their mean, using the sign with less error."""
     outcomes = []
     for side in (np.maximum(x, 0), np.minimum(x, 0)):
-        large = _keep_largest(side, np.array([[k]])) != 0
+        large = side * largest(side, k) != 0
         mean = (large * side).sum(axis=-1, keepdims=True) / np.maximum(large.sum(-1)[:, None], 1)
         outcomes.append(_deterministic(x, large * mean))
     (up, error2), (down, other) = outcomes
@@ -220,7 +220,7 @@ def _random_rounded(x: Floats, k: int) -> Moments:
 
 def _largest_rounded(x: Floats, k: int) -> Moments:
     """Natural compression after top-k, scaled by 8/9 to make it contractive."""
-    kept, factor = _keep_largest(x, np.array([[k]])), 8 / 9
+    kept, factor = x * largest(x, k), 8 / 9
     mean, error2 = QUANTIZED["natural"](kept, 0)
     norm2, kept_norm2 = (x**2).sum(axis=-1), (kept**2).sum(axis=-1)
     return factor * mean, factor**2 * (error2 + kept_norm2) - 2 * factor * kept_norm2 + norm2
@@ -232,7 +232,7 @@ SPARSIFIED: dict[str, Callable[[Floats, int], Moments]] = {
     "gaussiank": _gaussiank,
     "bernoulli": _bernoulli,
     "optimal": _optimal,
-    "variance": lambda x, _: _deterministic(x, _keep_largest(x, np.array([[1]]))),
+    "variance": lambda x, _: _deterministic(x, x * largest(x, 1)),
     "adacomp": _adacomp,
     "threelc": _threelc,
     "binary": _one_sign,
@@ -245,25 +245,11 @@ SPARSIFIED: dict[str, Callable[[Floats, int], Moments]] = {
 ROUNDING = 1e-12
 
 
-def _identity(x: Floats, parameter: int) -> Moments:
-    return _deterministic(x, x.copy())
-
-
-def _topk(x: Floats, k: int) -> Moments:
-    return _deterministic(x, compress("topk", k, x))
-
-
 def _sparse_ternary(x: Floats, k: int) -> Moments:
     """Keep the signs of the top k entries and their mean magnitude; zero counts as positive."""
-    largest = np.argsort(-np.abs(x), axis=-1, kind="stable")[..., :k]
-    values, decoded = np.take_along_axis(x, largest, axis=-1), np.zeros_like(x)
-    mean = np.abs(values).mean(axis=-1, keepdims=True)
-    np.put_along_axis(decoded, largest, np.where(values < 0, -mean, mean), axis=-1)
-    return _deterministic(x, decoded)
-
-
-def _sign(x: Floats, parameter: int) -> Moments:
-    return _deterministic(x, compress("sign", 0, x))
+    mask = largest(x, k)
+    mean = np.abs(x * mask).sum(axis=-1, keepdims=True) / k
+    return _deterministic(x, mask * np.where(x < 0, -mean, mean))
 
 
 def _masked(x: Floats, k: int, scale: float) -> Moments:
@@ -295,13 +281,6 @@ def _qsgd(x: Floats, s: int) -> Moments:
     return mean, error2.sum(axis=-1)
 
 
-def _fp16(x: Floats, parameter: int) -> Moments:
-    """Cast to float16 after scaling the largest magnitude into [2^14, 2^15) by a power of two."""
-    exponent = np.frexp(np.abs(x).max(axis=-1, keepdims=True))[1]
-    halves = np.ldexp(x, 15 - exponent).astype(np.float16).astype(np.float64)
-    return _deterministic(x, np.ldexp(halves, exponent - 15))
-
-
 def _rescaled_randk(x: Floats, k: int) -> Moments:
     """Random-k scaled by 1/(1 + omega); the error follows from its second moment."""
     mean, error2 = _randk(x, k)
@@ -311,14 +290,14 @@ def _rescaled_randk(x: Floats, k: int) -> Moments:
 
 
 MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
-    "identity": _identity,
-    "topk": _topk,
-    "sign": _sign,
+    "identity": lambda x, _: _deterministic(x, x.copy()),
+    "topk": lambda x, k: _deterministic(x, x * largest(x, k)),
+    "sign": lambda x, _: _deterministic(x, scaled_sign(x + 0.0)),
     "randk": _randk,
     "randk, not scaled": _randk_plain,
     "qsgd, s = 1": _qsgd,
     "qsgd, s > 1": _qsgd,
-    "fp16": _fp16,
+    "fp16": lambda x, _: _deterministic(x, fp16(x)),
     **QUANTIZED,
     **SPARSIFIED,
     "topk*sign": _sparse_ternary,

@@ -24,6 +24,7 @@ from math import isqrt, prod, sqrt
 
 import numpy as np
 
+from theory.compression import fp16, largest, qsgd, random_k, scaled_sign
 from theory.curves.algorithm import Array, Channel
 from theory.curves.draws import Draws, Link
 
@@ -33,17 +34,6 @@ COMPRESSORS = ("identity", "fp16", "qsgd", "topk", "randk", "sign", "signs")
 COLLECTIVE = ("scalecom", "powersgd")  # computed by all workers together, in an all-reduce
 MEMORIES = ("", "ef", "efg", "lp", "mc", "diff", "diana")
 ROUNDING = 1e-12  # two inputs closer than this, relative to max(1, |v|_inf), differ by rounding
-
-
-def largest(v: Array, k: int) -> Array:
-    """Return the mask of the k largest magnitudes; ties go to the lowest index."""
-    size = np.abs(v)
-    threshold = np.sort(size)[..., -k, None]
-    mask = size >= threshold
-    if np.count_nonzero(mask) > k * threshold.size:
-        above, equal = size > threshold, size == threshold
-        mask = above | equal & (equal.cumsum(axis=-1) <= k - above.sum(axis=-1, keepdims=True))
-    return mask
 
 
 class Senders:
@@ -131,18 +121,16 @@ class Senders:
             case "randk":
                 private = senders if options["mask"] == "private" else None
                 mask = self.draws.mask(self.link, private, turns, self.size, self.k)
-                return v * mask * (self.size / self.k)
+                return random_k(v, self.k, mask)
             case "qsgd":
-                unit = np.sqrt(np.vecdot(v, v))[..., None] / options["levels"]
                 dither = self.draws.uniform(self.link, senders, turns, self.size)
-                return unit * np.floor(v / np.where(unit > 0, unit, 1) + dither)
+                return qsgd(v, options["levels"], dither)
             case "sign":
-                return np.copysign(np.abs(v).mean(axis=-1, keepdims=True), v)
+                return scaled_sign(v)
             case "signs":
                 return np.where(v == 0, 1 - 2 * (turns[:, None, None] % 2), np.sign(v))
             case "fp16":
-                power = 15 - np.frexp(np.abs(v).max(axis=-1, keepdims=True))[1]
-                return np.ldexp(np.ldexp(v, power).astype(np.float16).astype(float), -power)
+                return fp16(v)
         return v
 
     def _low_rank(self, v: Array, turn: int) -> Array:

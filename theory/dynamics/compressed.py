@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 from numpy.typing import NDArray
 
+from theory.compression import largest, qsgd, random_k, scaled_sign
 from theory.dynamics.affine import unrolled
 from theory.empirical.measured import Trajectory
 from theory.testbed import Base, Floats, Quadratic
@@ -80,30 +81,14 @@ def compress(name: str, k: int, p: Floats, u: Floats | None = None) -> Floats:
     if name == "signs":
         return np.where(p < 0, -1.0, 1.0)
     if name == "sign":
-        scaled: Floats = np.abs(p).mean(axis=-1, keepdims=True) * np.where(p < 0, -1.0, 1.0)
-        return scaled
+        return scaled_sign(p + 0.0)  # -0.0 counts as positive
     if name == "qsgd" and u is not None:
-        norm = np.linalg.norm(p, axis=-1, keepdims=True)
-        ratio = np.divide(k * np.abs(p), norm, out=np.zeros_like(p), where=norm > 0)
-        level = np.floor(ratio) + (u < ratio - np.floor(ratio))
-        levels: Floats = norm * np.sign(p) * level / k
-        return levels
+        return qsgd(p, k, np.where(p < 0, u, 1 - u))  # a small u rounds away from zero
     if name == "randk" and u is not None:
-        masked: Floats = p.shape[-1] / k * _largest(u, k, p)
-        return masked
+        return random_k(p, k, largest(u, k))
     if name not in _TOP_K:
         raise ValueError(f"unknown compressor {name!r}")
-    return _TOP_K[name] * _largest(np.abs(p), k, p)
-
-
-def _largest(by: Floats, k: int, p: Floats) -> Floats:
-    """Return p with zeros except where `by` is among the k largest of its row."""
-    by = by if by.shape == p.shape else np.broadcast_to(by, p.shape)
-    kept = by.argpartition(-k, axis=-1)[..., -k:].reshape(-1, k)
-    kept = kept + np.arange(0, p.size, p.shape[-1])[:, None]  # indices into the flattened array
-    decoded = np.zeros(p.shape, p.dtype)
-    decoded.put(kept, p.take(kept))
-    return decoded
+    return _TOP_K[name] * np.where(largest(p, k), p, 0.0)
 
 
 def compressor_draws(trial: Trial, d: int) -> Floats:

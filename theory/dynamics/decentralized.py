@@ -65,7 +65,7 @@ __all__ = ["run_compressed_gossip", "run_push_sum", "run_tracking"]
 def run_compressed_gossip(trial: Trial, oracle: Base, x: Floats, xi: NDArray[Any]) -> Trajectory:
     """Run CHOCO-SGD or DCD-PSGD from models x (S, n, d), without gradients if they start apart.
 
-    xi (S, T, n, ...) holds the gradients' random draws; trial.gossip is in `COMPRESSED_ORDERS`.
+    xi (S, T, n, ...) holds the gradients' random draws; trial.gossip is in `COMPRESSED_GOSSIP`.
     """
     graph, gc = graph_and_consensus_step(trial.topology)
     mixing = gc * (matrix(graph, trial.n) - np.eye(trial.n))

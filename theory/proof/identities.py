@@ -97,7 +97,7 @@ def pq_lemma() -> bool:
 
 @_identity
 def pq_closed_form() -> bool:
-    """The closed forms of p_k and q_k^2 used by `pq_unroll` satisfy their recursions."""
+    """The closed forms of p_k and q_k^2 satisfy their recursions."""
     drift, noise = a * geometric(r, k), b**2 * geometric(r**2, k)
     start = is_zero(drift.subs(k, 0)) and is_zero(noise.subs(k, 0))
     follows = is_zero(drift.subs(k, k + 1) - r * drift - a)
