@@ -10,8 +10,6 @@ import mpmath
 import numpy as np
 import sympy as sp
 
-__all__ = []
-
 
 def with_tolerance(condition: sp.Rel) -> sp.Rel:
     """Allow rounding on weak inequalities: gam = 1/L must pass gam L <= 1."""

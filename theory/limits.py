@@ -14,8 +14,6 @@ from theory.proof.positivity import Domain
 from theory.statement import Kind
 from theory.theorem import Limit, Theorem
 
-__all__ = []
-
 
 def limit_problem(theorem: Theorem, limit: Limit) -> str:
     """Return why `limit` is not proved; empty if it is."""

@@ -16,8 +16,6 @@ from __future__ import annotations
 import math
 from math import cbrt, ceil, inf, sqrt
 
-__all__ = []
-
 MAX_STEPS = 2.0**80  # upper limit of the search, in steps
 
 MEAN_K2 = "(H - 1)*(2*H - 1)/6"  # the mean of k^2 over the k < H steps of a round

@@ -27,7 +27,7 @@ def cauchy_schwarz(total: Vector, squares: Scalar, max_delay: sp.Expr) -> Terms:
 @axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True)
 def exchange_window_sums(squares: Scalar, each: Vector, concurrency: sp.Expr) -> Terms:
     """If every step is in at most m windows, avg_t sum_{s in W_t} |u_s|^2 <= m avg_t |u_t|^2."""
-    return {"each": concurrency * inner(each, each), "within": Form.of(squares, -1)}
+    return {"each": concurrency * inner(each, each), "squares": Form.of(squares, -1)}
 
 
 @axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True)
@@ -80,7 +80,7 @@ def ssp_max_delay(delay: Scalar) -> Terms:
     2 s + 1 clocks c - s, .., c + s in between. The identity `gate_delays` checks this on all
     schedules of small instances.
     """
-    return {"gate": Form.of(ONE, (2 * s + 1) * (Pw - 1)), "delay": Form.of(delay, -1)}
+    return {"staleness": Form.of(ONE, (2 * s + 1) * (Pw - 1)), "delay": Form.of(delay, -1)}
 
 
 @axiom(Status.SAMPLED, "a worker reads again only after its push", Assumption.BOUNDED_STALENESS)

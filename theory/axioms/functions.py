@@ -97,7 +97,7 @@ def cocoercive_pairs(gradients: Vector, points: Vector) -> Terms:
 @axiom(Status.SAMPLED, NESTEROV, Assumption.EACH_CONVEX)
 def smooth_gap_on_average(gap: Scalar, gradient_change: Vector) -> Terms:
     """For convex L-smooth f_i, (1/n) sum_i |grad f_i(x) - grad f_i(x*)|^2 <= 2 L (f(x) - f*)."""
-    return {"gap": Form.of(gap, 2 * L), "moved": -1 * inner(gradient_change, gradient_change)}
+    return {"gap": Form.of(gap, 2 * L), "gradients": -1 * inner(gradient_change, gradient_change)}
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX, Assumption.SMOOTH)

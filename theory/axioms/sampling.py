@@ -28,7 +28,10 @@ def sampling_variance(gradients: Vector, mean: Vector, variance: Scalar) -> Term
 @axiom(Status.SAMPLED, GOWER, Assumption.SMOOTH_LOSSES)
 def expected_smoothness(gap: Scalar, gradient_change: Vector) -> Terms:
     """(1/m) sum_j |grad f_j(x) - grad f_j(x*)|^2 <= 2 Lmax (f(x) - f*)."""
-    return {"gap": Form.of(gap, 2 * Lmax), "moved": -1 * inner(gradient_change, gradient_change)}
+    return {
+        "gap": Form.of(gap, 2 * Lmax),
+        "gradients": -1 * inner(gradient_change, gradient_change),
+    }
 
 
 @axiom(Status.ASSUMED, "definition of ss", Assumption.NOISE_AT_MINIMUM)

@@ -25,8 +25,8 @@ def descent_by_entry(f_x: Scalar, f_y: Scalar, gradient: Vector, signs: Vector) 
 def sign_decomposition(l1_norm: Scalar, gradient: Vector, signs: Vector, wrong: Scalar) -> Terms:
     """|g|_1 = <g, s> + 2 w, where w is the sum of the |g_j| whose signs s_j are wrong."""
     return {
-        "length": Form.of(l1_norm),
-        "along": -1 * inner(gradient, signs),
+        "1-norm": Form.of(l1_norm),
+        "product": -1 * inner(gradient, signs),
         "wrong": Form.of(wrong, -2),
     }
 
@@ -59,4 +59,4 @@ def vote(wrong: Scalar) -> Terms:
 @axiom(Status.SAMPLED, "a clipped gradient k is c g with 0 <= c <= 1")
 def clipping(gradient: Vector, clipped: Vector) -> Terms:
     """The clipped gradient k satisfies |k|^2 <= <g, k>."""
-    return {"along": inner(gradient, clipped), "cut": -1 * inner(clipped, clipped)}
+    return {"product": inner(gradient, clipped), "clipped": -1 * inner(clipped, clipped)}

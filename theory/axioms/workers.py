@@ -32,14 +32,14 @@ def bounded_variance(variance: Scalar) -> Terms:
 @axiom(Status.ASSUMED, "assumption on zeta2", Assumption.HETEROGENEITY)
 def heterogeneity(deviation: Vector) -> Terms:
     """Heterogeneity is bounded: (1/n) sum_i |grad f_i(x) - grad f(x)|^2 <= zeta2."""
-    return {"zeta2": Form.of(ONE, zeta2), "spread": -1 * inner(deviation, deviation)}
+    return {"zeta2": Form.of(ONE, zeta2), "deviation": -1 * inner(deviation, deviation)}
 
 
 @axiom(Status.ASSUMED, "identical objectives", Assumption.IDENTICAL_OBJECTIVES, equality=True)
 def identical_objectives(deviation: Vector) -> Terms:
     """All workers have the same objective: grad f_i(x) - grad f(x) = 0."""
     (base,) = deviation.terms
-    return {"spread": Form.of(Norm(base))}
+    return {"deviation": Form.of(Norm(base))}
 
 
 @axiom(Status.SAMPLED, "W doubly stochastic with ||W - J||_2 = lam", Assumption.MIXING)

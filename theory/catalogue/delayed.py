@@ -337,9 +337,8 @@ def feedback_perturbation(proof: Proof) -> Claim:
 
 def with_feedback(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v, with the perturbation of `feedback_perturbation`."""
-    return lemmas.perturbed_descent(proof, feedback_perturbation(proof), sq(whole_stack("r"))).subs(
-        n, ONE
-    )
+    r = whole_stack("r")
+    return lemmas.perturbed_descent(proof, feedback_perturbation(proof), sq(r)).subs(n, ONE)
 
 
 STICH = replace(

@@ -21,8 +21,6 @@ from theory.proof.positivity import Domain
 from theory.symbols import b
 from theory.testbed import Floats
 
-__all__ = []
-
 k = sp.Symbol("k", positive=True)
 rows = sp.floor(sp.sqrt(b))
 columns = sp.floor(b / rows)

@@ -9,8 +9,6 @@ from __future__ import annotations
 from theory.empirical.measured import Trajectory, square
 from theory.testbed import Floats
 
-__all__ = []
-
 
 def error_constants(name: str, k: int, d: int) -> dict[str, float]:
     """Return a compressor's guaranteed delta, omega or both, for vectors of d entries."""

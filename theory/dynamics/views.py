@@ -84,16 +84,16 @@ def run(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
     views, n, steps = views_of(trial), trial.n, trial.steps()
     order, seen = (np.stack(part) for part in zip(*views, strict=True))
     seeds, workers = np.arange(trial.seeds), np.arange(n)
-    moved = np.zeros((trial.seeds, n, trial.T // n + 1, oracle.d))  # cumulative updates
+    cumulative = np.zeros((trial.seeds, n, trial.T // n + 1, oracle.d))
     y = np.empty((trial.seeds, trial.T, 1, oracle.d))
     g = np.empty_like(y)
     for now in order.T:
-        view = moved[seeds[:, None], workers, seen[seeds, now]].sum(axis=1)
+        view = cumulative[seeds[:, None], workers, seen[seeds, now]].sum(axis=1)
         y[seeds, now, 0] = oracle.x0 - view
         g[seeds, now] = oracle.stochastic(y[seeds, now], drawn[seeds, now])
         clock, worker = np.divmod(now, n)
         step = steps[now, None] * g[seeds, now, 0]
-        moved[seeds, worker, clock + 1] = moved[seeds, worker, clock] + step
+        cumulative[seeds, worker, clock + 1] = cumulative[seeds, worker, clock] + step
     v = np.empty((trial.seeds, trial.T + 1, oracle.d))
     v[:, 0] = oracle.x0
     v[:, 1:] = oracle.x0 - np.cumsum(steps[:, None] * g[:, :, 0], axis=1)

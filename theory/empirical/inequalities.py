@@ -25,7 +25,6 @@ from theory.empirical.measured import Measured, Trajectory
 from theory.testbed import Floats
 
 __all__ = ["Entry", "Values"]
-__all__ += []
 __all__ += ["smoothness"]
 
 Values: TypeAlias = Mapping[str, float]

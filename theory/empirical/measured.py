@@ -165,7 +165,7 @@ def measure(
     """Compute what the stages need, for the step sizes `steps`; rounding errors count as 0."""
     before, exact = run.v[:, :-1], oracle.gradients(run.y)
     gradient, m = oracle.gradient(before), exact.mean(axis=2)
-    drift = square((run.g - exact).sum(axis=1)).mean(axis=-1) / run.g.shape[1]
+    summed = square((run.g - exact).sum(axis=1)).mean(axis=-1) / run.g.shape[1]
     distance2 = square(run.y - before[:, :, None]).mean(axis=-1)
     residual2, input2 = _residual_norms(run, steps)
     return Measured(
@@ -173,7 +173,7 @@ def measure(
         gradient2=square(gradient),
         mean_gradient2=square(m),
         gradient_error2=_zero_if_rounding(square(gradient - m), square(gradient), tolerance),
-        summed_noise2=_zero_if_rounding(drift, square(run.g), tolerance),
+        summed_noise2=_zero_if_rounding(summed, square(run.g), tolerance),
         perturbation=_zero_if_rounding(distance2, square(run.v), tolerance),
         second_moment=square(run.g).mean(axis=-1),
         gradient_l1=np.abs(gradient).sum(axis=-1),

@@ -33,8 +33,6 @@ import numpy as np
 from theory.testbed import Floats, shifts
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
 
-__all__ = []
-
 
 @dataclass(frozen=True)
 class HeterogeneousCurvature:

@@ -16,8 +16,8 @@ and e_i the residual,
 Every step changes v by -eta times the mean gradient; communication leaves it unchanged. If y_i is
 the model of tau steps earlier, y_i - v has four parts, bounded in units of eta sqrt(G2) by
 
-    x_i - mean x     psi (1 + 2 phi) H + k     k steps into a round, psi = lam / (1 - lam)
-    mean e           phi H                     phi = sqrt(1 - delta) / (1 - sqrt(1 - delta))
+    x_i - mean x     psi (1 + 2 phi) H + k     k steps into a round, psi = GOSSIP_FACTOR
+    mean e           phi H                     phi = RESIDUAL_FACTOR
     eta mom mean m   mom / (1 - mom)
     change of v      tau
 
@@ -143,9 +143,8 @@ def substitute_projection(
 class Mechanisms:
     """The mechanisms that an algorithm adds to local SGD.
 
-    `feedback` is error feedback and `delay` is gradient delay. `consensus_distance` bounds the
-    consensus distance at the start of a round, for communication other than averaging or plain
-    gossip.
+    `consensus_distance` bounds that distance at the start of a round, for communication other than
+    averaging or plain gossip.
     """
 
     momentum: bool = False
@@ -176,7 +175,7 @@ def _momentum_bound(proof: Proof, g: Vector, g_bound: Claim) -> tuple[Vector, Cl
 def _step_bound(
     proof: Proof, moved: Vector, start: Vector, update: Vector, per_step: Claim
 ) -> Claim:
-    """Return |moved| <= |start| + |along|, with the last term bounded using `per_step`."""
+    """Return |moved| <= |start| + |update|, with the last term bounded using `per_step`."""
     claim = proof.axiom("minkowski", moved, start + update)
     (base,) = update.terms
     if base.part == "whole":
@@ -251,11 +250,9 @@ def perturbation_radius(
     z, after = Vector.deviation("z"), Vector.deviation("z'")
     update = Vector({base._replace(part="deviation"): -gain for base in u.terms})
     one_step = _step_bound(proof, after, z, update, per_step)
-    start = (
-        _consensus_bound(proof, one_step, e_bound)
-        if mechanisms.gossip
-        else mechanisms.consensus_distance
-    )
+    start = mechanisms.consensus_distance
+    if mechanisms.gossip:
+        start = _consensus_bound(proof, one_step, e_bound)
     deviation = unroll(proof, one_step, norm(z), norm(after), start, steps=k)
 
     e, m, w, r = Vector.mean("e"), Vector.mean("m"), Vector.mean("w"), whole_stack("r")
@@ -318,7 +315,7 @@ def tuned_step(
     relax: Relaxation = as_stated,
     noise: sp.Expr = sigma2,
 ) -> Tuned:
-    """Return the tuned step size, scaled by `scale`, for the mean squared radius `radius2`."""
+    """Return the tuned step size, times `scale`, for a given `mean_square_radius`."""
     drift = L**2 * G2 * radius2
     return Tuned(
         step=sp.Min(
@@ -396,8 +393,8 @@ def lipschitz_gradient(proof: Proof, u: Vector, z: Vector, of: Vector | None = N
     claim = proof.root(proof.axiom("smooth", u, z))
     if of is None:
         return claim
-    shorter = proof.root(proof.axiom("projection", u, of))
-    return proof.substitute(shorter, claim, norm(u))
+    projection = proof.root(proof.axiom("projection", u, of))
+    return proof.substitute(projection, claim, norm(u))
 
 
 def expect_form(proof: Proof, claim: Claim, form: Mapping[Atom, sp.Expr]) -> Claim:
@@ -465,16 +462,9 @@ def descent_with_delays(
     *,
     compressed: bool = False,
 ) -> sp.Expr:
-    """Bound the average of |h|^2; the term -(1 - gam L)|g|^2 absorbs the effect of delays.
-
-    `max_delay` bounds the delay, `concurrency` the concurrency and `mean` the mean delay.
-    """
-    h, g, xi, squares_sum = (
-        Vector.mean("h"),
-        Vector.mean("g"),
-        NOISE.part("mean"),
-        Scalar("sum|g|^2"),
-    )
+    """Bound the average of |h|^2; the term -(1 - gam L)|g|^2 absorbs the effect of delays."""
+    h, g, xi = Vector.mean("h"), Vector.mean("g"), NOISE.part("mean")
+    squares_sum = Scalar("sum|g|^2")
     message = g + xi + (COMPRESSION_ERROR if compressed else Vector({}))
     claim = proof.axiom("descent", F, lemmas.F_NEXT, h, -gam * message)
     claim = lemmas.drop_noise(proof, lemmas.drop_compression_error(proof, claim))

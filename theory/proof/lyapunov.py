@@ -4,10 +4,10 @@
 program finds such multipliers for a fixed number of steps; here they are symbolic, so one identity
 covers every T and step size. Squares enter as inequalities |u|^2 >= 0. The identity must be exact.
 
-`coupled_contraction` and `coupled_fixed_point` solve two coupled recursions of norms, a' <= m11
-a + m12 b and b' <= m21 a + m22 b. With s = m12/m21, the pair (a, sqrt(s) b) evolves by a symmetric
-matrix whose norm is its larger eigenvalue r. So V' <= r V for V^2 = a^2 + s b^2: with r - m11 = x^2
-and r - m22 = y^2, we have m12 m21 = x^2 y^2 and
+`coupled_contraction` and `coupled_fixed_point` solve two coupled recursions of norms,
+a' <= m11 a + m12 b and b' <= m21 a + m22 b. With s = m12/m21, the pair (a, sqrt(s) b) evolves by a
+symmetric matrix whose norm is its larger eigenvalue r. So V' <= r V for V^2 = a^2 + s b^2: with
+r - m11 = x^2 and r - m22 = y^2, we have m12 m21 = x^2 y^2 and
 
     r^2 (a^2 + s b^2) - (m11 a + x y sqrt(s) b)^2 - (x y a + m22 sqrt(s) b)^2
         = (m11 + m22) (x a - y sqrt(s) b)^2  >=  0                     (identity `coupled_lengths`).
@@ -17,10 +17,11 @@ If a constant is added to both norms before each step, both stay below the fixed
 `potential` defines a Lyapunov function V = sum_j c_j q_j of coupled quantities q_j. If the
 remaining terms can be absorbed, V satisfies a one-step inequality of its own.
 
-`stability_limit` finds the stability limit of x_{t+1} = x_t - gam a x_{t-tau}, whose characteristic
-equation is z - 1 + gam a z^(-tau) = 0. At gam = 0 one root is 1 and the others are 0. For small gam
-that root is 1 - gam a + .., so all are inside the unit circle. For a root z = exp(i phi) on the
-circle, the chord z - 1 = 2 i sin(phi/2) exp(i phi/2) must equal -gam a z^(-tau):
+`stability_limit` finds the largest stable gam of x_{t+1} = x_t - gam a x_{t-tau}, whose
+characteristic equation is z - 1 + gam a z^(-tau) = 0. At gam = 0 one root is 1 and the others are
+0. For small gam that root is 1 - gam a + .., so all are inside the unit circle. For a root
+z = exp(i phi) on the circle, the chord z - 1 = 2 i sin(phi/2) exp(i phi/2) must equal -gam a
+z^(-tau):
 
     modulus   2 sin(phi/2) = gam a
     argument  (tau + 1/2) phi + pi/2 = pi + 2 pi k
@@ -129,7 +130,7 @@ def coupled_contraction(
 
     Also derive ``a' <= V'``.
     """
-    m = pair.matrix(proof, proof.visit("entwined"))
+    m = pair.matrix(proof, proof.visit("coupled contraction"))
     half, half_gap = (m[0, 0] + m[1, 1]) / 2, (m[0, 0] - m[1, 1]) / 2
     facts, weight = proof._facts, cancel_factors(m[0, 1] / m[1, 0])
     proof._abbreviate(r, half + sp.sqrt(half_gap**2 + m[0, 1] * m[1, 0]), r < 1)
@@ -148,7 +149,7 @@ def coupled_fixed_point(
     proof: Proof, pair: CoupledNorms, added: sp.Expr
 ) -> tuple[sp.Expr, sp.Expr]:
     """Bound both norms for all t, if they start at 0 and grow by `added` before each step."""
-    m = pair.matrix(proof, proof.visit("settled"))
+    m = pair.matrix(proof, proof.visit("coupled fixed point"))
     if not proof.domain.nonnegative(added):
         proof.refuse(f"{added} may be negative")
     facts, label = proof._facts, "fixed point of the coupled recursion"
@@ -169,7 +170,7 @@ def add_in_quadrature(
     This follows from |z|^2 <= w1 |u|^2 + w2 |v|^2, |u| <= a1 |x| + c1 and |v| <= a2 |x| + c2 by the
     triangle inequality in the plane (identity `lengths_in_a_plane`).
     """
-    label, slope, rest, used = proof.visit("hypotenuse"), sp.Integer(0), sp.Integer(0), set()
+    label, slope, rest, used = proof.visit("quadrature"), sp.Integer(0), sp.Integer(0), set()
     uses = _lines(proof, squares, *components)
     squares = proof.one_step(label, squares)
     for claim in components:
@@ -230,7 +231,7 @@ KINDS = ("doubled", "dropped", "negated")
 def stability_limit(proof: Proof) -> sp.Expr:
     """Return the smallest step size at which a root for curvature L reaches the unit circle."""
     label = proof.visit("modes")
-    terms = {"next": sp.Integer(1), "now": sp.Integer(-1), "late": gam * L}
+    terms = {"next": sp.Integer(1), "now": sp.Integer(-1), "delayed": gam * L}
     c_next, c_now, c_delayed = (
         form[ONE]
         for form in proof.mutated(label, {x: Form.of(ONE, c) for x, c in terms.items()}, KINDS)
@@ -253,7 +254,12 @@ def stability_limit(proof: Proof) -> sp.Expr:
 def _angle(proof: Proof) -> sp.Expr:
     """Return the smallest phi > 0 at which z - 1 and -z^(-tau) have the same argument."""
     label = proof.visit("angle")
-    terms = {"chord": sp.Rational(1, 2), "late": tau, "square": sp.pi / 2, "against": -sp.pi}
+    terms = {
+        "chord": sp.Rational(1, 2),
+        "delayed": tau,
+        "right angle": sp.pi / 2,
+        "minus pi": -sp.pi,
+    }
     chord, delay, right_angle, minus_pi = (
         form[ONE]
         for form in proof.mutated(label, {x: Form.of(ONE, c) for x, c in terms.items()}, KINDS)

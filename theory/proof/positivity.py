@@ -90,7 +90,7 @@ class Domain:
 
     def _solve(self, slack: sp.Expr, strict: bool) -> bool:
         """Eliminate one symbol so that `slack` >= 0 holds by construction."""
-        fractions = Fractions(self._written(slack))
+        fractions = Fractions(self._substituted(slack))
         if not all(map(_nonnegative, fractions.variables)):
             return False
         top, bottom = fractions.cancelled()
@@ -125,7 +125,7 @@ class Domain:
             return True
         return False
 
-    def _written(self, expression: sp.Expr) -> sp.Expr:
+    def _substituted(self, expression: sp.Expr) -> sp.Expr:
         """Rewrite `expression` in the free variables; powers and roots become bounded variables."""
         expression = self._reduced(canonical(expression))
         for g in sorted(expression.free_symbols & GENERATORS.keys(), key=str):
@@ -173,16 +173,16 @@ class Domain:
         return int(any(not any(monomial[i] for i in weak) for monomial in top))
 
     def _known(self, expression: sp.Expr, strict: bool) -> bool:
-        written = self._written(expression)
-        for g in written.free_symbols & GENERATORS.keys():  # the base may be negative
+        free = self._substituted(expression)
+        for g in free.free_symbols & GENERATORS.keys():  # the base may be negative
             if not self._known(GENERATORS[g][0], False):
                 return False
-        if strict and written.free_symbols & self._closed:
+        if strict and free.free_symbols & self._closed:
             return False
-        if self._orthant(written) >= int(strict):
+        if self._orthant(free) >= int(strict):
             return True
         for fact, fact_strict in self._facts:
-            if fact_strict >= strict and self._orthant(written / self._written(fact)) >= strict:
+            if fact_strict >= strict and self._orthant(free / self._substituted(fact)) >= strict:
                 return True
         return False
 

@@ -13,8 +13,6 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Form
 from theory.symbols import L, gam, neg
 
-__all__ = []
-
 KINDS = ("doubled", "dropped", "negated")
 z, eigenvalue, b, c0, w = sp.symbols("z l b c0 w")
 
@@ -38,8 +36,8 @@ def stability_margins(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
     so they are positive in between.
     """
     label, step = proof.visit("modes"), gam * L
-    terms = {"next": z**2, "now": -2 * eigenvalue * z, "pull": eigenvalue * step * z}
-    terms |= {"before": eigenvalue, "push": -eigenvalue * step}
+    terms = {"next": z**2, "now": -2 * eigenvalue * z, "gradient": eigenvalue * step * z}
+    terms |= {"before": eigenvalue, "previous gradient": -eigenvalue * step}
     parts = proof.mutated(label, {x: Form.of(ONE, e) for x, e in terms.items()}, KINDS)
     polynomial = Form.total(parts)[ONE]
     if not is_zero(polynomial.subs(eigenvalue, 1) - (z - 1) * (z - 1 + step)):

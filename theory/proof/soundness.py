@@ -128,11 +128,11 @@ def _concluded(w: Witness, value: Array, bound: sp.Expr, scopes: tuple[Scope, ..
         except Refused:
             continue
         for derived, line in reversed(known):
-            written = w.facts.expanded(derived).subs(single)
+            expanded = w.facts.expanded(derived).subs(single)
             if (
                 line.scope in scopes
-                and not varies(written)
-                and (written == bound or same(written, bound))
+                and not varies(expanded)
+                and (expanded == bound or same(expanded, bound))
             ):
                 return True
     return False

@@ -185,10 +185,10 @@ def _add_closed_form(answer: Answer, bound: Bound) -> None:
 
     Its terms show the regime. Those of the bound do not, since tuning balances them.
     """
-    tuned, written, epsilon = bound.theorem.tuned, bound.theorem.expand, answer.epsilon
-    if tuned is None or names(written(tuned.value), *tuned.assuming) - {"T", *bound.values}:
+    tuned, expand, epsilon = bound.theorem.tuned, bound.theorem.expand, answer.epsilon
+    if tuned is None or names(expand(tuned.value), *tuned.assuming) - {"T", *bound.values}:
         return
-    rate = written(tuned.value)
+    rate = expand(tuned.value)
 
     def value(steps: int) -> float:
         point = bound.values | {"T": steps}
@@ -200,7 +200,7 @@ def _add_closed_form(answer: Answer, bound: Bound) -> None:
         steps = bound.first(lambda steps: value(steps) <= epsilon)
     if steps is not None and math.isfinite(value(steps)):
         point = bound.values | {"T": steps}
-        answer.formula_step, answer.formula_iterations = evaluate(written(tuned.step), point), steps
+        answer.formula_step, answer.formula_iterations = evaluate(expand(tuned.step), point), steps
         answer.terms = _terms(rate, point)
 
 

@@ -15,8 +15,6 @@ import numpy as np
 from theory.testbed.base import Floats
 from theory.testbed.synthetic import Synthetic
 
-__all__ = []
-
 
 def hessians_and_centres(n: int, spectrum: Floats, spread: float) -> tuple[Floats, Floats]:
     """Return Hessians A (n, d, d) and centres b (n, d) with |b_i| about `spread`."""
