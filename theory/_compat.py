@@ -326,6 +326,7 @@ RENAMED: Renames = {
         "qualities": "error_constants",
         "shown": "empirical_delta",
     },
+    "theory.dynamics.compressor_constants:empirical_delta": {"steps": "step_sizes"},
     "theory.dynamics.decentralized": {
         "inside": "theory.proof.roots:jury_criterion",
         "largest": "d2_spectral_radius",
@@ -333,6 +334,7 @@ RENAMED: Renames = {
     },
     "theory.dynamics.delayed": {"THRESHOLD": "STABILITY_LIMIT", "plans": "arrival_schedules"},
     "theory.dynamics.delayed:SecondMoments": {"missed": "delay_error2"},
+    "theory.dynamics.delayed:second_moments": {"steps": "step_sizes"},
     "theory.dynamics.events": {
         "PACES": "SPEED_MODELS",
         "ahead": "worst_case_durations",
@@ -419,6 +421,7 @@ RENAMED: Renames = {
         "astray": "reference_error2",
     },
     "theory.empirical.measured:Trajectory": {"said": "decompressed", "wanted": "inputs"},
+    "theory.empirical.measured:measure": {"steps": "step_sizes"},
     "theory.empirical.measured:messages": {
         "said": "decompressed",
         "own": "exact",
@@ -463,6 +466,7 @@ RENAMED: Renames = {
         "pace": "speeds",
         "order": "gossip",
         "real": "executed",
+        "steps": "step_sizes",
         "as_promised": "as_expected",
     },
     "theory.evaluation": {
@@ -485,6 +489,7 @@ RENAMED: Renames = {
     "theory.exact.moments:Moments": {"spread": "perturbation", "left": "bounded_quantity"},
     "theory.exact.moments:Squares": {"ahead": "momentum_offset2"},
     "theory.exact.noise": {"distances": "random_mask_distances"},
+    "theory.exact.noise:second_moments": {"steps": "step_sizes"},
     "theory.least_step:least_step": {"ahead": "forward", "behind": "backward", "sent": "transfer"},
     "theory.limits": {"objection": "limit_problem", "web": "format_limits"},
     "theory.mixing": {
@@ -648,7 +653,11 @@ RENAMED: Renames = {
         "MEETINGS": "RANDOM_MIXING",
         "ONE_MASK": "SHARED_MASK",
     },
-    "theory.testbed": {"Heta": "theory.testbed.heterogeneous:HeterogeneousQuadratic"},
+    "theory.testbed": {
+        "Base": "Problem",
+        "Heta": "theory.testbed.heterogeneous:HeterogeneousQuadratic",
+    },
+    "theory.testbed.base": {"Base": "Problem"},
     "theory.testbed.heterogeneous": {
         "Heta": "HeterogeneousQuadratic",
         "bends": "hessians_and_centres",

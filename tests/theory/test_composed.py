@@ -124,7 +124,7 @@ def test_composed_recursion_reduces_to_the_plain_one() -> None:
 def test_post_local_sgd_drifts_only_after_the_synchronous_phase() -> None:
     trial = replace(LOCAL, theorem="post-local-sgd", warmup=20)
     assert composed.exchanges(trial)[:22] == [*range(20), 23, 27]
-    spread = measure(simulate(trial), trial.steps(), trial.oracle()).perturbation
+    spread = measure(simulate(trial), trial.step_sizes(), trial.oracle()).perturbation
     assert spread[:, :21].max() < 1e-30
     assert spread[:, 21:24].min() > 1e-4
     with pytest.raises(ValueError, match="does not divide"):

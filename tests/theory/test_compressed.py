@@ -127,7 +127,7 @@ def test_decompressed_messages_must_be_recorded() -> None:
     with pytest.raises(ValueError, match="not recorded"):
         evaluate(RANDK.theorem, unrecorded, RANDK.oracle(), RANDK.values())
     with pytest.raises(ValueError, match="not recorded"):
-        _ = measure(unrecorded, RANDK.steps(), RANDK.oracle()).compression
+        _ = measure(unrecorded, RANDK.step_sizes(), RANDK.oracle()).compression
     assert run.decompressed is not None
     short = replace(run, decompressed=run.decompressed[:, :-1])
     with pytest.raises(ValueError, match="disagree"):

@@ -116,7 +116,7 @@ def test_runs_converge_only_below_the_stability_threshold(delay: int) -> None:
 def test_exact_moments_match_simulation(trial: Trial) -> None:
     """Uses the "even" pace, whose schedule does not depend on the seed."""
     trial = replace(trial, T=60, seeds=400, speeds="even", options={"radius": 2.0})
-    exact, many = moments(trial), measure(simulate(trial), trial.steps(), trial.oracle())
+    exact, many = moments(trial), measure(simulate(trial), trial.step_sizes(), trial.oracle())
     np.testing.assert_allclose(many.distance2.mean(axis=0)[1:], exact.dist[1:], rtol=0.2)
     np.testing.assert_allclose(many.perturbation.mean(axis=0)[5:], exact.perturbation[5:], rtol=0.3)
     assert many.perturbation.mean() == pytest.approx(exact.perturbation.mean(), rel=0.03)

@@ -21,6 +21,7 @@ from theory.dynamics.compressed import compressor_draws
 from theory.dynamics.delayed import arrival_schedules
 from theory.dynamics.graph_constants import push_sum_matrix
 from theory.dynamics.simulate import distinct_starts, draw, simulate
+from theory.dynamics.views import server_views
 from theory.empirical.trial import Trial
 from theory.mixing import cycle
 
@@ -30,7 +31,7 @@ TRIAL = Trial("", "heta", N, T, GAM, OPTIONS, seeds=1)
 SGD = Optimizer(rate=GAM)
 MOMENTUM = Optimizer("momentum", GAM, options={"beta": 0.5, "nesterov": False})
 SIGNS = Optimizer("signs", GAM)
-DECREASING = Optimizer(schedule=replace(TRIAL, offset=30.0).steps())
+DECREASING = Optimizer(schedule=replace(TRIAL, offset=30.0).step_sizes())
 
 TOPK = {"compressor": "topk", "k": K}
 QSGD = {"compressor": "qsgd", "k": 4, "feedback": 0}
@@ -93,6 +94,11 @@ CASES = {
     "dcd": (RING | QSGD | {"gossip": "dcd"}, gossip("dcd", up=QUANTIZER)),
     "d2": ({"topology": "ring,gamma=0.5", "gossip": "d2"}, gossip("d2", options={"gamma": 0.5})),
     "tracking": (RING | {"gossip": "tracking"}, gossip("tracking", inner=None, outer=SGD)),
+    "easgd": (
+        {"elastic": 0.6, "H": 2},
+        {"architecture": "easgd", "options": {"beta": 0.6}, "inner": SGD, "period": 2},
+    ),
+    "ssp by rounds": ({"problem": "het", "lead": 1, "speeds": "slow"}, server(1, outer=SGD)),
     "asp": ({"staleness": inf}, server(inf)),
     "ssp": ({"staleness": 1, "speeds": "slow"}, server(1)),
     "asp qsgd": (QSGD | {"staleness": inf}, server(inf, up=QUANTIZER)),
@@ -143,6 +149,9 @@ class Replay(Draws):
 
     def order(self) -> Order | None:
         """Return the trial's arrivals, followed by those that give all workers T rounds."""
+        if self.trial.lead is not None:
+            reads = server_views(N, T, self.trial.lead, self.trial.speeds, 0).order
+            return Order(T, [(reads % N).tolist()], None)
         if self.pushes is None:
             return None
         pushes = self.pushes.tolist()
@@ -159,7 +168,8 @@ def difference(trial: Trial, algorithm: Algorithm) -> float:
     """Return the largest difference between the points at which the two take gradients."""
     replay = Replay(trial)
     iterate(algorithm, replay, replay, [0, algorithm.rounds_for(T)], replay.order())
-    return float(np.abs(replay.points - replay.run.y[0]).max())
+    served = slice(None, None, 1 if trial.lead is None else 2)  # see `servers.visible_updates`
+    return float(np.abs(replay.points - replay.run.y[0])[..., served].max())
 
 
 @pytest.mark.parametrize("name", CASES)

@@ -49,7 +49,7 @@ def test_consensus_lemma_is_tighter_than_the_triangle_inequality(topology: str) 
 def test_consensus_lemma_is_not_vacuous(topology: str) -> None:
     """With the second moment that is measured."""
     trial = replace(HETEROGENEOUS, topology=topology, T=800)
-    found = measure(simulate(trial), trial.steps() / trial.n, trial.oracle())
+    found = measure(simulate(trial), trial.step_sizes() / trial.n, trial.oracle())
     measured = {"G2": found.second_moment.mean() / trial.n}
     allowed = THEOREMS[NAME].perturbation_at(**trial.values() | measured)
     assert 0.04 < found.perturbation.mean() / allowed < 1

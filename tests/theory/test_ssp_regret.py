@@ -121,7 +121,7 @@ def test_regret_decreases_at_the_rate_of_the_bound() -> None:
     found, sharp = [], {"d": 1, "L": 1000.0, "c": 0.001, "radius": 0.3}
     for steps in (200, 800, 3200):
         trial = replace(SSP, T=steps, speeds="oldest", seeds=24, options=sharp)
-        run = measure(simulate(trial), trial.steps(), trial.oracle())
+        run = measure(simulate(trial), trial.step_sizes(), trial.oracle())
         found.append(float(run.loss_at_x.mean()))
     slopes = np.diff(np.log(found)) / np.log(4)
     assert np.all(np.abs(slopes + 0.5) < 0.15), slopes

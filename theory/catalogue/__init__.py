@@ -8,6 +8,9 @@ ENTRIES   per-step inequalities, checked numerically on runs; each function retu
 trials()  the runs to check, and negative controls that violate an assumption and must fail
 RATES     the runs that measure convergence rates, for theorems with a recommended step size
 
+Constants are defined in `theory.symbols`, and the test problems in `theory.testbed`. Unless a
+module says otherwise, v is the mean model, X holds the workers' models, and J X is their mean.
+
 Suggested reading order:
 
 Basics          `bsp`, `local_sgd`, `gossip`

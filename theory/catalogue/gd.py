@@ -100,8 +100,8 @@ def clipped(proof: Proof) -> sp.Expr:
     h, k = Vector.mean("h"), Vector.mean("k")
     claim = proof.axiom("descent", F, F_NEXT, h, -gam * k)
     claim = proof.substitute(claim, proof.axiom("clipping", h, k), sq(k))
-    (along,) = inner(h, k).terms
-    return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), along)
+    (cross,) = inner(h, k).terms
+    return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), cross)
 
 
 KOLOSKOVA = Source(

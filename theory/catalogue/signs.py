@@ -72,9 +72,9 @@ h, s = Vector.mean("h"), Vector.mean("s")
 def _signs(proof: Proof, cost: str) -> sp.Expr:
     """Telescope f, which decreases by gam |h|_1 minus the cost of wrong signs."""
     claim = proof.axiom("descent_by_entry", F, F_NEXT, h, s)
-    (along,) = inner(h, s).terms
+    (cross,) = inner(h, s).terms
     split = proof.axiom("sign_decomposition", L1_NORM, h, s, WRONG_SIGNS)
-    claim = proof.substitute(claim, split, along)
+    claim = proof.substitute(claim, split, cross)
     claim = proof.substitute(claim, proof.axiom(cost, WRONG_SIGNS), WRONG_SIGNS)
     return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), L1_NORM)
 

@@ -70,10 +70,10 @@ SETTING = SGD.extended(
             "x_t - x*, where x_t contains all updates before t", lambda run: run.v - run.star
         ),
         "w": Meaning("y_t - x_t, the updates that the view misplaces", lambda run: run.y - run.v),
-        "step": Meaning("the step size gam_t", lambda run: run.scalar(run.trial.steps())),
+        "step": Meaning("the step size gam_t", lambda run: run.scalar(run.trial.step_sizes())),
         "sum gam_u": Meaning(
             "the sum of the step sizes of the updates in w",
-            lambda run: run.scalar(abs(run.misplaced) @ run.trial.steps()),
+            lambda run: run.scalar(abs(run.misplaced) @ run.trial.step_sizes()),
         ),
         "affected views": Meaning(
             "the largest number of views that misplace one update",

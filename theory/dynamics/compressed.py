@@ -32,7 +32,7 @@ from numpy.typing import NDArray
 from theory.compression import largest, qsgd, random_k, scaled_sign
 from theory.dynamics.affine import unrolled
 from theory.empirical.measured import Trajectory
-from theory.testbed import Base, Floats, Quadratic
+from theory.testbed import Floats, Problem, Quadratic
 
 if TYPE_CHECKING:
     from theory.empirical.trial import Trial
@@ -99,9 +99,9 @@ def compressor_draws(trial: Trial, d: int) -> Floats:
     return np.broadcast_to(np.stack(rows), (trial.seeds, trial.T, trial.n, d))
 
 
-def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
+def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     """Return the trajectories of all seeds, given the gradient noise xi (S, T, n, d)."""
-    steps, u = trial.steps(), compressor_draws(trial, oracle.d)
+    step_sizes, u = trial.step_sizes(), compressor_draws(trial, oracle.d)
     y, g, decoded, inputs = (np.empty(xi.shape) for _ in range(4))
     v = np.empty((trial.seeds, trial.T + 1, oracle.d))
     v[:, 0] = oracle.x0
@@ -114,14 +114,14 @@ def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
         decoded[:, t] = reference + correction
         reference = reference + trial.reference_step * correction
         direction = update_direction(trial.rule, trial.clip, decoded[:, t].mean(axis=1), t)
-        v[:, t + 1] = v[:, t] - steps[t] * direction
+        v[:, t + 1] = v[:, t] - step_sizes[t] * direction
     return Trajectory(y, g, v, decompressed=decoded, inputs=inputs)
 
 
 def second_moments(trial: Trial, oracle: Quadratic) -> Floats:
     """Return E x_t^2 by coordinate, (T + 1, d), for random-k without error feedback."""
     n, d, a = trial.n, oracle.d, oracle.a
-    omega, gam = d / trial.k - 1, trial.steps()[:, None]
+    omega, gam = d / trial.k - 1, trial.step_sizes()[:, None]
     noise, shared = oracle.sigma2 / d, trial.masks == "shared"
     heterogeneity = 0.0 if shared else (oracle.s**2).mean(axis=0) / n
     factors = (1 - gam * a) ** 2 + omega * (gam * a) ** 2 / (1 if shared else n)

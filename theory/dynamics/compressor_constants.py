@@ -23,7 +23,7 @@ def error_constants(name: str, k: int, d: int) -> dict[str, float]:
     return {"omega" if constant.unbiased else "delta": constant.at(b=d, k=k, s=k)}
 
 
-def empirical_delta(run: Trajectory, steps: Floats) -> float:
+def empirical_delta(run: Trajectory, step_sizes: Floats) -> float:
     """Return the empirical delta of a run with error feedback.
 
     This is the minimum over steps, with squared norms averaged over seeds and workers. The proofs
@@ -31,6 +31,6 @@ def empirical_delta(run: Trajectory, steps: Floats) -> float:
     """
     assert run.e is not None
     assert run.inputs is not None
-    input2 = square(steps[:, None, None] * run.inputs).mean(axis=(0, 2))
+    input2 = square(step_sizes[:, None, None] * run.inputs).mean(axis=(0, 2))
     relative_error = square(run.e[:, 1:]).mean(axis=(0, 2))[input2 > 0] / input2[input2 > 0]
     return 1 - float(relative_error.max())

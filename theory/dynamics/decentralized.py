@@ -54,7 +54,7 @@ from theory.dynamics.compressed import compress, compressor_draws
 from theory.dynamics.graph_constants import graph_and_consensus_step, push_sum_matrix
 from theory.empirical.measured import Trajectory
 from theory.mixing import matrix
-from theory.testbed import Base, Floats
+from theory.testbed import Floats, Problem
 
 if TYPE_CHECKING:
     from theory.empirical.trial import Trial
@@ -62,15 +62,15 @@ if TYPE_CHECKING:
 __all__ = ["run_compressed_gossip", "run_push_sum", "run_tracking"]
 
 
-def run_compressed_gossip(trial: Trial, oracle: Base, x: Floats, xi: NDArray[Any]) -> Trajectory:
+def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[Any]) -> Trajectory:
     """Run CHOCO-SGD or DCD-PSGD from models x (S, n, d), without gradients if they start apart.
 
     xi (S, T, n, ...) holds the gradients' random draws; trial.gossip is in `COMPRESSED_GOSSIP`.
     """
     graph, gc = graph_and_consensus_step(trial.topology)
     mixing = gc * (matrix(graph, trial.n) - np.eye(trial.n))
-    steps, u, no_gradients = (
-        trial.steps(),
+    step_sizes, u, no_gradients = (
+        trial.step_sizes(),
         compressor_draws(trial, oracle.d),
         trial.start == "apart",
     )
@@ -83,20 +83,22 @@ def run_compressed_gossip(trial: Trial, oracle: Base, x: Floats, xi: NDArray[Any
         if not no_gradients:
             g[:, t] = oracle.stochastic(x, xi[:, t])
         m = trial.mom * m + g[:, t]
-        x = x - steps[t] * m
+        x = x - step_sizes[t] * m
         if (t + 1) % trial.H == 0:
             difference = x - h if trial.gossip == "choco" else mixing @ before + x - before
             decoded = compress(trial.compressor, trial.k, difference, u[:, t])
-            inputs[:, t], e = difference / steps[t], difference - decoded
+            inputs[:, t], e = difference / step_sizes[t], difference - decoded
             if trial.gossip == "choco":
                 x, h = x + mixing @ (h + decoded), h + decoded if trial.reference_step else h
             else:
                 x = before + decoded
             before = x
         errors[:, t] = e
-        v[:, t + 1] = (x - steps[t] * trial.mom / (1 - trial.mom) * m).mean(axis=1)
+        v[:, t + 1] = (x - step_sizes[t] * trial.mom / (1 - trial.mom) * m).mean(axis=1)
     if trial.gossip == "dcd":
-        return Trajectory(y, g, v, decompressed=g + errors / steps[:, None, None], inputs=inputs)
+        return Trajectory(
+            y, g, v, decompressed=g + errors / step_sizes[:, None, None], inputs=inputs
+        )
     e = np.concatenate((np.zeros_like(errors[:, :1]), errors), axis=1)
     return Trajectory(y, g, v, e, inputs=inputs)
 
@@ -106,7 +108,7 @@ def d2_spectral_radius(eigenvalue: float, step: float) -> float:
     return float(np.abs(np.roots([1, -eigenvalue * (2 - step), eigenvalue * (1 - step)])).max())
 
 
-def run_tracking(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
+def run_tracking(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajectory:
     """Return the trajectories of all seeds, given the gradients' random draws (S, T, n, ...).
 
     trial.gossip is "d2" or "tracking".

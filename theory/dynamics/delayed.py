@@ -23,7 +23,7 @@ from theory.dynamics.events import SPEED_MODELS, Ints, Schedule, schedule
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
 from theory.symbols import L, tau
-from theory.testbed import Base, Floats, Quadratic
+from theory.testbed import Floats, Problem, Quadratic
 
 __all__ = ["SecondMoments", "run", "second_moments"]
 
@@ -44,14 +44,14 @@ def arrival_schedules(trial: Trial) -> list[Schedule]:
     return [schedule(trial.n, trial.T, trial.staleness, speeds) for speeds in durations]
 
 
-def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
+def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     """Return the trajectories of all seeds, given the gradient noise xi (S, T, 1, d).
 
     With error feedback, v = x - sum_i e_i, and only this sum of the residuals is recorded.
     """
     schedules = arrival_schedules(trial)
     read, worker = (np.stack([getattr(one, x) for one in schedules]) for x in ("read", "worker"))
-    steps, seeds = trial.steps(), np.arange(trial.seeds)
+    step_sizes, seeds = trial.step_sizes(), np.arange(trial.seeds)
     u = compressor_draws(replace(trial, n=1), oracle.d)
     y, g, decoded = np.empty(xi.shape), np.empty(xi.shape), np.empty(xi.shape)
     x = np.empty((trial.seeds, trial.T + 1, oracle.d))
@@ -62,12 +62,12 @@ def run(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
         g[:, t] = decoded[:, t] = oracle.gradients(y[:, t]) + xi[:, t]
         if trial.compressor != "identity":
             residual = e[seeds, worker[:, t]]
-            p = g[:, t, 0] + trial.feedback * residual / steps[t]
+            p = g[:, t, 0] + trial.feedback * residual / step_sizes[t]
             decoded[:, t, 0] = compress(trial.compressor, trial.k, p, u[:, t, 0])
             if trial.feedback:
-                e[seeds, worker[:, t]] = steps[t] * (p - decoded[:, t, 0])
+                e[seeds, worker[:, t]] = step_sizes[t] * (p - decoded[:, t, 0])
                 residual_sum[:, t + 1] = e.sum(axis=1)
-        x[:, t + 1] = x[:, t] - steps[t] * decoded[:, t, 0]
+        x[:, t + 1] = x[:, t] - step_sizes[t] * decoded[:, t, 0]
     delays = np.stack([one.delays for one in schedules])
     if trial.compressor != "identity" and trial.feedback:
         return Trajectory(y, g, x - residual_sum, residual_sum[:, :, None], delays=delays)
@@ -81,7 +81,7 @@ class SecondMoments(NamedTuple):
     delay_error2: Floats
 
 
-def second_moments(read: Ints, steps: Floats, oracle: Quadratic) -> SecondMoments:
+def second_moments(read: Ints, step_sizes: Floats, oracle: Quadratic) -> SecondMoments:
     """Return the exact moments of one schedule, read (T,) and steps (T,), on a quadratic."""
     squares = np.empty((read.size + 1, oracle.d))
     delay_error2 = np.empty((read.size, oracle.d))
@@ -89,13 +89,15 @@ def second_moments(read: Ints, steps: Floats, oracle: Quadratic) -> SecondMoment
         where = oracle.a == a
         for x0 in np.unique(oracle.x0[where]):
             one = where & (oracle.x0 == x0)
-            found = _coordinate_moments(read, steps, float(a), float(x0), oracle.sigma2 / oracle.d)
+            found = _coordinate_moments(
+                read, step_sizes, float(a), float(x0), oracle.sigma2 / oracle.d
+            )
             squares[:, one], delay_error2[:, one] = (part[:, None] for part in found)
     return SecondMoments(squares, delay_error2)
 
 
 def _coordinate_moments(
-    read: Ints, steps: Floats, a: float, x0: float, variance: float
+    read: Ints, step_sizes: Floats, a: float, x0: float, variance: float
 ) -> tuple[Floats, Floats]:
     """Return E x_t^2 (T + 1,) and E (x_t - y_t)^2 (T,) of one coordinate."""
     last = {int(r): t for t, r in enumerate(read)}  # last use of each row of K
@@ -103,7 +105,7 @@ def _coordinate_moments(
     m[0] = x0
     squares, delay_error2 = np.empty(m.size), np.empty(read.size)
     squares[0] = x0**2
-    for t, (r, gam) in enumerate(zip(read.tolist(), steps, strict=True)):
+    for t, (r, gam) in enumerate(zip(read.tolist(), step_sizes, strict=True)):
         now, then = k[t], k[r]
         delay_error2[t] = (m[t] - m[r]) ** 2 + variance * float(np.sum((now - then)[:t] ** 2))
         m[t + 1] = m[t] - gam * a * m[r]

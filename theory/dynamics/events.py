@@ -122,7 +122,7 @@ SPEED_MODELS: dict[str, Callable[[int, int], Durations]] = {
 def activation_probabilities(n: int, speeds: str) -> NDArray[np.float64]:
     """Return each worker's probability of being the active one in a step, (n,).
 
-    With pace "first", worker 0 is always active.
+    With the speeds "first", worker 0 is always active.
     """
     always = np.arange(n) == 0
     return np.where(always, 1.0, 0.0) if speeds == "first" else np.full(n, 1 / n)

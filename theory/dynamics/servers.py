@@ -14,7 +14,7 @@ from theory.dynamics.events import Ints
 from theory.dynamics.views import server_views, stalest_views
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
-from theory.testbed import Base
+from theory.testbed import Problem
 
 
 def visible_updates(trial: Trial, seed: int, d: int) -> tuple[Ints, Ints]:
@@ -29,7 +29,7 @@ def visible_updates(trial: Trial, seed: int, d: int) -> tuple[Ints, Ints]:
     return order, np.where(np.arange(d) % 2, second[..., None], first[..., None])
 
 
-def run_ssp(trial: Trial, oracle: Base, draws: NDArray[Any]) -> Trajectory:
+def run_ssp(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
     """Run y_i = x_0 - (gam / n) (the visible gradients); v has all those of earlier rounds."""
     n, d, seeds = trial.n, oracle.d, np.arange(trial.seeds)
     reads = [visible_updates(trial, seed, d) for seed in range(trial.seeds)]
@@ -45,7 +45,7 @@ def run_ssp(trial: Trial, oracle: Base, draws: NDArray[Any]) -> Trajectory:
     return Trajectory(y, g, oracle.x0 - trial.gam * sums.mean(axis=2))
 
 
-def run_easgd(trial: Trial, oracle: Base, draws: NDArray[Any]) -> Trajectory:
+def run_easgd(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
     """Run synchronous EASGD; v is the mean of the n models and the centre."""
     y, g = np.empty((2, trial.seeds, trial.T, trial.n, oracle.d))
     v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))

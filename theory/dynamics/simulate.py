@@ -47,7 +47,7 @@ from theory.dynamics.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
 from theory.mixing import TIME_VARYING, average_pairs, cycle, edges
-from theory.testbed import Base, Floats, Synthetic
+from theory.testbed import Floats, Problem, Synthetic
 
 __all__ = ["compress", "draw", "exchanges", "run_composed", "run_pairwise", "simulate"]
 
@@ -68,9 +68,9 @@ def exchanges(trial: Trial) -> list[int]:
     return [*range(trial.warmup), *periodic]
 
 
-def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
+def run_composed(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     """Run the general recursion for all seeds, given the random draws xi (S, T, n, ...)."""
-    steps, u = trial.steps(), compressor_draws(trial, oracle.d)
+    step_sizes, u = trial.step_sizes(), compressor_draws(trial, oracle.d)
     period = cycle(trial.topology, trial.n)
     round_of = {step: index for index, step in enumerate(exchanges(trial))}
     shape = (trial.seeds, trial.T, trial.n, oracle.d)
@@ -85,19 +85,19 @@ def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
         y[:, t] = past[max(t - trial.delay, 0)]
         g[:, t] = oracle.stochastic(y[:, t], xi[:, t])
         m = trial.mom * m + g[:, t]
-        x = x - steps[t] * m
+        x = x - step_sizes[t] * m
         decoded[:, t] = g[:, t]
         if t in round_of:
             if trial.compressor != "identity":
                 p = synchronized - x + trial.feedback * e
                 received = compress(trial.compressor, trial.k, p, u[:, t])
                 x, e = synchronized - received, p - received if trial.feedback else e
-                inputs[:, t] = p / steps[t]
-                decoded[:, t] += (received - p) / steps[t]
+                inputs[:, t] = p / step_sizes[t]
+                decoded[:, t] += (received - p) / step_sizes[t]
             synchronized = x = period[round_of[t] % len(period)] @ x
         residuals[:, t + 1] = e
         past[t + 1] = x
-        virtual[t] = x - e - steps[t] * trial.mom / (1 - trial.mom) * m if trial.mom else x - e
+        virtual[t] = x - e - step_sizes[t] * trial.mom / (1 - trial.mom) * m if trial.mom else x - e
     v[:, 1:] = virtual.mean(axis=2).swapaxes(0, 1)
     if trial.compressor == "identity":
         return Trajectory(y, g, v)
@@ -106,7 +106,7 @@ def run_composed(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     return Trajectory(y, g, v, decompressed=decoded, inputs=inputs)
 
 
-def run_pairwise(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
+def run_pairwise(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajectory:
     """Run pairwise gossip SGD for all seeds, given the gradients' random draws (S, T, n, ...)."""
     pairs, n, seeds = edges(trial.topology, trial.n), trial.n, np.arange(trial.seeds)
     streams = [np.random.default_rng([seed, 3]) for seed in range(trial.seeds)]
@@ -178,7 +178,7 @@ def distinct_starts(seed: int, n: int, d: int) -> Floats:
     return np.random.default_rng([seed, 1]).standard_normal((n, d))
 
 
-def draw(trial: Trial, oracle: Base) -> NDArray[Any]:
+def draw(trial: Trial, oracle: Problem) -> NDArray[Any]:
     """Return the gradients' random draws, (S, T, n, ...): noise or sample indices."""
     steps = 1 if trial.noise == "frozen" else trial.T
     workers = 1 if trial.noise == "shared" else trial.n
@@ -189,8 +189,8 @@ def draw(trial: Trial, oracle: Base) -> NDArray[Any]:
     return np.broadcast_to(drawn, (trial.seeds, trial.T, trial.n, *drawn.shape[3:]))
 
 
-def _mixed(trial: Trial, oracle: Base | None, x: Floats, drawn: NDArray[Any]) -> Trajectory:
-    w, steps = graph_constants.push_sum_matrix(trial.topology, trial.n), trial.steps()
+def _mixed(trial: Trial, oracle: Problem | None, x: Floats, drawn: NDArray[Any]) -> Trajectory:
+    w, step_sizes = graph_constants.push_sum_matrix(trial.topology, trial.n), trial.step_sizes()
     seeds, n, d = x.shape
     y, g = np.empty((seeds, trial.T, n, d)), np.zeros((seeds, trial.T, n, d))
     v = np.empty((seeds, trial.T + 1, d))
@@ -200,16 +200,16 @@ def _mixed(trial: Trial, oracle: Base | None, x: Floats, drawn: NDArray[Any]) ->
             g[:, t] = oracle.stochastic(x, drawn[:, t])
         mixes = (t + 1) % trial.H == 0
         if mixes and trial.gossip == "cta":
-            x = w @ x - steps[t] * g[:, t]
+            x = w @ x - step_sizes[t] * g[:, t]
         else:
-            x = x - steps[t] * g[:, t]
+            x = x - step_sizes[t] * g[:, t]
             x = w @ x if mixes else x
     v[:, :-1], v[:, -1] = y.mean(axis=2), x.mean(axis=1)
     return Trajectory(y, g, v)
 
 
-def _feedback(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
-    steps = trial.steps()
+def _feedback(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
+    step_sizes = trial.step_sizes()
     y, g, inputs = np.empty(xi.shape), np.empty(xi.shape), np.empty(xi.shape)
     x = np.broadcast_to(oracle.x0, (trial.seeds, oracle.d)).copy()
     e = np.zeros((trial.seeds, trial.T + 1, trial.n, oracle.d))
@@ -218,8 +218,8 @@ def _feedback(trial: Trial, oracle: Base, xi: Floats) -> Trajectory:
     for t in range(trial.T):
         y[:, t] = x[:, None]
         g[:, t] = oracle.stochastic(y[:, t], xi[:, t])
-        p = steps[t] * g[:, t] + trial.feedback * e[:, t]
-        inputs[:, t] = p / steps[t]
+        p = step_sizes[t] * g[:, t] + trial.feedback * e[:, t]
+        inputs[:, t] = p / step_sizes[t]
         sent = compress(trial.compressor, trial.k, p)
         e[:, t + 1] = p - sent
         x = x - sent.mean(axis=1)

@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 
 from theory.dynamics.events import SPEED_MODELS, Ints, schedule
 from theory.empirical.measured import Trajectory
-from theory.testbed import Base
+from theory.testbed import Problem
 
 if TYPE_CHECKING:
     from theory.empirical.trial import Trial
@@ -79,9 +79,9 @@ def misplaced(seen: Ints) -> int:
     return int(np.cumsum(ends, axis=1).max())
 
 
-def run(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
+def run(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajectory:
     """Return the trajectories in update-index order, given the random draws (S, T, 1, ...)."""
-    views, n, steps = views_of(trial), trial.n, trial.steps()
+    views, n, step_sizes = views_of(trial), trial.n, trial.step_sizes()
     order, seen = (np.stack(part) for part in zip(*views, strict=True))
     seeds, workers = np.arange(trial.seeds), np.arange(n)
     cumulative = np.zeros((trial.seeds, n, trial.T // n + 1, oracle.d))
@@ -92,9 +92,9 @@ def run(trial: Trial, oracle: Base, drawn: NDArray[Any]) -> Trajectory:
         y[seeds, now, 0] = oracle.x0 - view
         g[seeds, now] = oracle.stochastic(y[seeds, now], drawn[seeds, now])
         clock, worker = np.divmod(now, n)
-        step = steps[now, None] * g[seeds, now, 0]
+        step = step_sizes[now, None] * g[seeds, now, 0]
         cumulative[seeds, worker, clock + 1] = cumulative[seeds, worker, clock] + step
     v = np.empty((trial.seeds, trial.T + 1, oracle.d))
     v[:, 0] = oracle.x0
-    v[:, 1:] = oracle.x0 - np.cumsum(steps[:, None] * g[:, :, 0], axis=1)
+    v[:, 1:] = oracle.x0 - np.cumsum(step_sizes[:, None] * g[:, :, 0], axis=1)
     return Trajectory(y, g, v, misplaced=np.array([misplaced(one) for one in seen]))

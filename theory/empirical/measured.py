@@ -160,14 +160,14 @@ class Measured:
 
 
 def measure(
-    run: Trajectory, steps: Floats, oracle: Oracle, tolerance: float = TOLERANCE
+    run: Trajectory, step_sizes: Floats, oracle: Oracle, tolerance: float = TOLERANCE
 ) -> Measured:
-    """Compute what the stages need, for the step sizes `steps`; rounding errors count as 0."""
+    """Compute what the stages need, for the step sizes `step_sizes`; rounding errors count as 0."""
     before, exact = run.v[:, :-1], oracle.gradients(run.y)
     gradient, m = oracle.gradient(before), exact.mean(axis=2)
     summed = square((run.g - exact).sum(axis=1)).mean(axis=-1) / run.g.shape[1]
     distance2 = square(run.y - before[:, :, None]).mean(axis=-1)
-    residual2, input2 = _residual_norms(run, steps)
+    residual2, input2 = _residual_norms(run, step_sizes)
     return Measured(
         noise2=_zero_if_rounding(square(run.g.mean(axis=2) - m), square(run.g), tolerance),
         gradient2=square(gradient),
@@ -177,7 +177,7 @@ def measure(
         perturbation=_zero_if_rounding(distance2, square(run.v), tolerance),
         second_moment=square(run.g).mean(axis=-1),
         gradient_l1=np.abs(gradient).sum(axis=-1),
-        alignment=_alignment(gradient, run.v, steps),
+        alignment=_alignment(gradient, run.v, step_sizes),
         loss=oracle.value(run.v) - oracle.f_star,
         loss_at_x=oracle.value(run.y.mean(axis=2)) - oracle.f_star,
         distance=None if oracle.optimum is None else square(run.v - oracle.optimum),
@@ -190,18 +190,20 @@ def measure(
     )
 
 
-def _residual_norms(run: Trajectory, steps: Floats) -> tuple[Floats | None, Floats | None]:
+def _residual_norms(run: Trajectory, step_sizes: Floats) -> tuple[Floats | None, Floats | None]:
     """Return the mean squared norms of residuals and compressor inputs, if both were recorded."""
     if run.e is None or run.inputs is None:
         return None, None
-    inputs: Floats = steps[:, None, None] * run.inputs
+    inputs: Floats = step_sizes[:, None, None] * run.inputs
     return square(run.e).mean(axis=-1), square(inputs).mean(axis=-1)
 
 
-def _alignment(slope: Floats, v: Floats, steps: Floats) -> Floats:
+def _alignment(slope: Floats, v: Floats, step_sizes: Floats) -> Floats:
     """Return <slope_t, v_t - v_{t+1}> / gam_t, (S, T); 0 where gam_t = 0."""
     progress = -(slope * np.diff(v, axis=1)).sum(axis=-1)
-    alignment: Floats = np.divide(progress, steps, out=np.zeros_like(progress), where=steps > 0)
+    alignment: Floats = np.divide(
+        progress, step_sizes, out=np.zeros_like(progress), where=step_sizes > 0
+    )
     return alignment
 
 

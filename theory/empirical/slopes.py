@@ -121,7 +121,10 @@ def _with_tuned_step(trial: Trial) -> Trial:
 
 def _noise_dominates(trial: Trial) -> bool:
     """Whether a T-dependent step size is below its cap and the initial error has decayed."""
-    gam, gam_at_2T = trial.steps(), _with_tuned_step(replace(trial, T=2 * trial.T)).steps()
+    gam, gam_at_2T = (
+        trial.step_sizes(),
+        _with_tuned_step(replace(trial, T=2 * trial.T)).step_sizes(),
+    )
     tuned = THEOREMS[trial.theorem].tuned
     constant = tuned is not None and not tuned.step.has(T, t)
     remaining = np.prod(np.abs(1 - gam * trial.oracle().L))
@@ -133,4 +136,4 @@ def _error(trial: Trial) -> Floats:
     if has_exact_moments(trial):
         return moments(trial).bounded_quantity(THEOREMS[trial.theorem].measure)[-1:]
     run = simulate(trial)
-    return ENTRIES[trial.theorem].quantity(measure(run, trial.steps(), trial.oracle()))
+    return ENTRIES[trial.theorem].quantity(measure(run, trial.step_sizes(), trial.oracle()))

@@ -67,9 +67,9 @@ def evaluate(
     conditions = Stage("conditions", violated, violated, violated, limit=0.0)
     if not conditions.ok:
         return (conditions,)
-    steps = entry.step_sizes(values)
-    measured = measure(run, steps, oracle, tolerance)
-    update_error = np.diff(run.v, axis=1) + steps[:, None] * entry.directions(run, values)
+    step_sizes = entry.step_sizes(values)
+    measured = measure(run, step_sizes, oracle, tolerance)
+    update_error = np.diff(run.v, axis=1) + step_sizes[:, None] * entry.directions(run, values)
     ratios = {name: ratio(*sides(measured, values)) for name, sides in entry.stages.items()}
     ratios["bound"] = ratio(entry.quantity(measured), THEOREMS[theorem].at(**claim))
     limit = 1 + math.sqrt(tolerance)  # allow for rounding when the bound is tight
@@ -89,7 +89,7 @@ def _check_shapes(run: Trajectory, values: Mapping[str, float]) -> None:
     if run.e is not None and run.e.shape != (seeds, steps + 1, n, d):
         raise ValueError(f"y {run.y.shape} and e {run.e.shape} disagree")
     if run.decompressed is not None and run.decompressed.shape != run.g.shape:
-        raise ValueError(f"g {run.g.shape} and said {run.decompressed.shape} disagree")
+        raise ValueError(f"g {run.g.shape} and decompressed {run.decompressed.shape} disagree")
     if run.delays is not None and run.delays.shape != (seeds, steps):
         raise ValueError(f"y {run.y.shape} and delays {run.delays.shape} disagree")
     if (n, steps) != (values["n"], values["T"]):

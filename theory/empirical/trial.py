@@ -26,7 +26,7 @@ from theory.dynamics.graph_constants import (
 from theory.exact import bias
 from theory.mixing import matrix, nu
 from theory.mixing import mixing_constants as graph_qualities
-from theory.testbed import Base, Floats, problem
+from theory.testbed import Floats, Problem, problem
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
 
 if TYPE_CHECKING:
@@ -117,7 +117,7 @@ class Trial:
         overrides = self.control.overrides if self.control else {}
         return replace(self, control=None, **overrides)
 
-    def oracle(self) -> Base:
+    def oracle(self) -> Problem:
         """Return the test problem; parameter-server trials use a single objective f."""
         return problem(self.problem, self.n if self.staleness is None else 1, **self.options)
 
@@ -127,14 +127,14 @@ class Trial:
             return all(stage.ok for stage in stages)
         return any(stage.name == self.control.failing_stage and not stage.ok for stage in stages)
 
-    def steps(self) -> Floats:
+    def step_sizes(self) -> Floats:
         """Return the step sizes (T,)."""
         if self.sqrt_schedule is not None:
             return np.asarray(self.sqrt_schedule / np.sqrt(np.arange(self.T) + 1))
         if self.offset is None:
             return np.full(self.T, self.gam)
-        steps: Floats = 1 / (self.oracle().values["mu"] * (np.arange(self.T) + self.offset))
-        return steps
+        step_sizes: Floats = 1 / (self.oracle().values["mu"] * (np.arange(self.T) + self.offset))
+        return step_sizes
 
     def values(self) -> dict[str, float]:
         """Return the claimed values by symbol name."""
@@ -167,7 +167,7 @@ class Trial:
     def claimed(self, run: Trajectory) -> dict[str, float]:
         """Return `values`, with the empirical delta of `run` if `empirical_delta` is set."""
         return self.values() | (
-            {"delta": empirical_delta(run, self.steps())} if self.empirical_delta else {}
+            {"delta": empirical_delta(run, self.step_sizes())} if self.empirical_delta else {}
         )
 
     def _graph(self) -> dict[str, float]:

@@ -130,7 +130,7 @@ def moments(trial: Trial) -> Moments:
     if not has_exact_moments(trial):
         raise ValueError(f"no exact moments are available for {trial}")
     if isinstance(oracle, LeastSquares):
-        sampled = second_moments(oracle, trial.steps(), trial.n)
+        sampled = second_moments(oracle, trial.step_sizes(), trial.n)
         return Moments(*sampled, perturbation=np.zeros_like(sampled.dist))
     assert isinstance(oracle, Quadratic)
     if trial.staleness is not None:
@@ -145,7 +145,7 @@ def moments(trial: Trial) -> Moments:
 
 def _mixing_moments(trial: Trial, oracle: Quadratic) -> Moments:
     """Moments of local steps with periodic mixing by W."""
-    n, a, steps = trial.n, oracle.a[:, None], trial.steps()[:, None, None]
+    n, a, step_sizes = trial.n, oracle.a[:, None], trial.step_sizes()[:, None, None]
     factors, basis = _modes(matrix(trial.topology, n))
     noise = np.full(n, oracle.sigma2 / oracle.d)
     if trial.noise == "shared":
@@ -153,17 +153,17 @@ def _mixing_moments(trial: Trial, oracle: Quadratic) -> Moments:
     start, s = np.outer(oracle.x0, basis.sum(axis=0)), oracle.s.T @ basis
     mixed = np.where(np.arange(1, trial.T + 1)[:, None, None] % trial.H == 0, factors, 1.0)
     before, after = (mixed, 1.0) if trial.gossip == "cta" else (1.0, mixed)
-    shrink = after * (before - steps * a)
-    mean = unrolled(start, shrink, -after * steps * s)
-    squares = mean**2 + unrolled(np.zeros_like(start), shrink**2, (after * steps) ** 2 * noise)
+    shrink = after * (before - step_sizes * a)
+    mean = unrolled(start, shrink, -after * step_sizes * s)
+    squares = mean**2 + unrolled(np.zeros_like(start), shrink**2, (after * step_sizes) ** 2 * noise)
     average, perturbation = squares[:, :, 0] / n, squares[:, :, 1:].sum(axis=(1, 2)) / n
     return _from_squares(average, perturbation, oracle)
 
 
 def _server_moments(trial: Trial, oracle: Quadratic) -> Moments:
-    """Moments of a server's model under the first seed's schedule; spread is E|x_t - y_t|^2."""
+    """Moments of a server's model under the first seed's schedule, with E|x_t - y_t|^2."""
     plan = delayed.arrival_schedules(replace(trial, seeds=1))[0]
-    squares, delay_error2 = delayed.second_moments(plan.read, trial.steps(), oracle)
+    squares, delay_error2 = delayed.second_moments(plan.read, trial.step_sizes(), oracle)
     return _from_squares(squares, delay_error2.sum(axis=1), oracle)
 
 

@@ -60,13 +60,13 @@ class Sampled(NamedTuple):
     dist: Floats
 
 
-def second_moments(oracle: LeastSquares, steps: Floats, workers: int) -> Sampled:
+def second_moments(oracle: LeastSquares, step_sizes: Floats, workers: int) -> Sampled:
     """Return the exact moments for step sizes (T,) with `workers` sampled rows per step."""
     a, r, A = oracle.a, oracle.residuals, oracle.hessian
     m = oracle.x0 - oracle.optimum
     M = np.outer(m, m)
-    found = np.empty((3, len(steps) + 1))
-    for t, gam in enumerate((*steps, 0.0)):
+    found = np.empty((3, len(step_sizes) + 1))
+    for t, gam in enumerate((*step_sizes, 0.0)):
         AM = A @ M
         found[:, t] = np.trace(AM @ A), np.trace(AM) / 2, np.trace(M)
         weights = ((a @ M) * a).sum(axis=1) - 2 * r * (a @ m) + r**2

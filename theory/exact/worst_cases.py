@@ -94,7 +94,7 @@ def _huber() -> WorstCase:
 def _clipped() -> WorstCase:
     trial = Trial("clipped-gd", "iso", n=1, T=400, gam=0.5, options={"sigma2": 0.0}, seeds=1)
     trial = replace(trial, rule="clipped", clip=1.0)
-    run = measure(simulate(trial), trial.steps(), trial.oracle())
+    run = measure(simulate(trial), trial.step_sizes(), trial.oracle())
     ratio = run.alignment.mean() / THEOREMS[trial.theorem].at(**trial.values())
     return WorstCase(trial.theorem, "iso, gam = 0.5, clipping inactive", float(ratio))
 

@@ -560,7 +560,7 @@ _quantity(
 
 @_condition("view_error", "{0} is the gradient, {1} the misplaced updates and {2} their step sizes")
 def _view_error(w: Witness, gradient: Vector, misplaced: Vector, steps: Scalar) -> bool:
-    r, gam = w.run, w.run.trial.steps()
+    r, gam = w.run, w.run.trial.step_sizes()
     return (
         w.equal(steps, r.scalar(_misplaced(w) @ gam))
         and w.equal(gradient, r.sampled)

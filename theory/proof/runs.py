@@ -31,7 +31,7 @@ from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
 from theory.mixing import TIME_VARYING, cycle
 from theory.proof.facts import Refused
-from theory.testbed import Base
+from theory.testbed import Problem
 
 __all__ = ["Array", "Run", "deviation", "dot", "earlier", "later", "mean", "square"]
 
@@ -75,7 +75,7 @@ class Run:
     """The first seed of a trial, with the gradients' random `draws` and the symbols' `values`."""
 
     trial: Trial
-    oracle: Base
+    oracle: Problem
     record: Trajectory
     draws: Array
     values: Mapping[str, float]

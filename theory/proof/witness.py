@@ -27,8 +27,7 @@ from theory.proof.forms import ONE, Atom, Base, Form, Inner, Norm, Scalar, Vecto
 from theory.proof.runs import Array, Run, deviation, dot, later, mean, square
 from theory.proof.setting import Setting
 from theory.symbols import LOCALS, MEANING
-from theory.testbed import Base as Problem
-from theory.testbed import Floats, Synthetic
+from theory.testbed import Floats, Problem, Synthetic
 
 __all__ = ["TOLERANCE", "Witness", "runs"]
 
@@ -88,9 +87,9 @@ class _GenericTrial(Trial):
         a, b = rng.uniform(0.3, 1, (2, 1 if values["equal"] else n, d))
         return _Generic(n, d, 1.0, values["sigma2"], 0.0, values["R2"] + 1, a, deviation(b))
 
-    def steps(self) -> Floats:
+    def step_sizes(self) -> Floats:
         if self.offset is None:
-            return super().steps()
+            return super().step_sizes()
         return np.asarray(1 / (self.options["mu"] * (np.arange(self.T) + self.offset)))
 
 

@@ -21,7 +21,7 @@ from theory.samplers.instances import ENTRIES, SMOOTHNESS, WORKERS, Draw, Floats
 __all__ = ["COMPRESSOR_SAMPLERS", "FINITE_SUM_SAMPLERS", "SIGN_SAMPLERS"]
 
 x, y = Vector.stack("x"), Vector.stack("y")
-ERROR_VARIANCE = Scalar("lost")
+ERROR_VARIANCE = Scalar("variance")
 
 
 def _inputs(rng: np.random.Generator) -> Floats:

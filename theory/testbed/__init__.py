@@ -23,12 +23,13 @@ from typing import Any
 
 import numpy as np
 
-from theory.testbed.base import Base, Floats, Oracle
+from theory.testbed.base import Floats, Oracle
+from theory.testbed.base import Problem as Problem
 from theory.testbed.heterogeneous import HeterogeneousQuadratic, hessians_and_centres
 from theory.testbed.least_squares import LeastSquares, synthetic_rows
 from theory.testbed.synthetic import Huber, NonConvex, PseudoHuber, Quadratic, Synthetic, shifts
 
-__all__ = ["Base", "Floats", "Huber", "LeastSquares", "NonConvex", "OPTIONS"]
+__all__ = ["Floats", "Huber", "LeastSquares", "NonConvex", "OPTIONS"]
 __all__ += ["Oracle", "PseudoHuber", "Quadratic", "Synthetic", "problem", "shifts"]
 
 _NOISE = {"sigma2", "zeta2", "radius"}
@@ -44,7 +45,7 @@ OPTIONS: dict[str, set[str]] = {
 }
 
 
-def problem(name: str, n: int, **options: Any) -> Base:
+def problem(name: str, n: int, **options: Any) -> Problem:
     """Return a problem of n workers; ValueError if the name or an option is not in `OPTIONS`.
 
     The defaults are d=10, L=1, c=0.1 (huber) or 1 (pseudo_huber), spread=1, samples=200, batch=1

@@ -8,7 +8,7 @@ from typing import Any, Protocol, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-__all__ = ["Base", "Floats", "Oracle"]
+__all__ = ["Floats", "Oracle"]
 
 Floats: TypeAlias = NDArray[np.float64]
 
@@ -35,7 +35,7 @@ class Oracle(Protocol):
 
 
 @dataclass(frozen=True)
-class Base:
+class Problem:
     """A problem with n workers, dimension d and smoothness L. Subclasses define f and the noise."""
 
     n: int

@@ -14,7 +14,7 @@ from functools import cached_property
 import numpy as np
 from numpy.typing import NDArray
 
-from theory.testbed.base import Base, Floats
+from theory.testbed.base import Floats, Problem
 
 __all__ = ["LeastSquares"]
 
@@ -28,7 +28,7 @@ def synthetic_rows(samples: int, spectrum: Floats) -> tuple[Floats, Floats]:
 
 
 @dataclass(frozen=True)
-class LeastSquares(Base):
+class LeastSquares(Problem):
     """Half the mean squared error of a x - y, for a (m, d) and y (m,), starting at 0."""
 
     a: Floats

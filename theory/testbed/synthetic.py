@@ -14,7 +14,7 @@ from functools import cached_property
 
 import numpy as np
 
-from theory.testbed.base import Base, Floats
+from theory.testbed.base import Floats, Problem
 
 __all__ = ["Huber", "NonConvex", "PseudoHuber", "Quadratic", "Synthetic", "shifts"]
 
@@ -29,7 +29,7 @@ def shifts(n: int, d: int, zeta2: float) -> Floats:
 
 
 @dataclass(frozen=True)
-class Synthetic(Base):
+class Synthetic(Problem):
     """An objective with additive noise and per-worker linear terms s (n, d)."""
 
     sigma2: float
