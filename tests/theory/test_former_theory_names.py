@@ -1,0 +1,56 @@
+"""Programs and stored reports that use the theory's former names."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from theory.axioms import AXIOMS
+from theory.catalogue import THEOREMS
+from theory.empirical.trial import Control, Trial
+from theory.proof.check import check
+from theory.proof.derivation import Proof
+from theory.report import as_json, verify
+from theory.statement import Assumption
+
+STORED_TRIAL_KEYS = {"falling", "after", "late", "order", "memory", "refers", "shown", "pace"}
+
+
+def test_holds_still_returns_the_violated_conditions() -> None:
+    values = {"L": 1, "Delta": 1, "sigma2": 1, "n": 8, "T": 100}
+    assert THEOREMS["bsp-nonconvex"].holds(gam=0.1, **values) == []
+    assert THEOREMS["bsp-nonconvex"].holds(gam=3, **values) == ["L*gam < 2"]
+
+
+def test_a_trial_and_its_control_take_former_fields() -> None:
+    control = Control(what="a longer delay", fails="bound", run={"late": 20})
+    trial = Trial("delay-stability", "iso", 2, 4, 0.1, late=1, control=control)
+    assert (trial.delay, trial.real().delay, replace(trial, late=3).late) == (1, 20, 3)
+    assert trial.steps().tolist() == [0.1] * 4
+    assert Assumption.FAITHFUL is Assumption.UNBIASED_COMPRESSION
+
+
+@pytest.mark.parametrize(("name", "proved"), [("own_losses", True), ("own_loss", False)])
+def test_a_proof_may_name_an_axiom_as_before(name: str, proved: bool, monkeypatch) -> None:
+    axiom = Proof.axiom
+
+    def by_former_name(proof: Proof, current: str, *arguments: object):
+        return axiom(proof, name if current == "independent_compression" else current, *arguments)
+
+    monkeypatch.setattr(Proof, "axiom", by_former_name)
+    assert (name in AXIOMS) == proved
+    assert check(THEOREMS["qsgd-nonconvex"], mutants=False).ok == proved
+
+
+def test_a_report_keeps_its_stored_keys() -> None:
+    report = as_json(verify("delay-stability", quick=True))
+    trial = report["controls"][0]["trial"]
+    assert "unfounded" in report
+    assert "noticed" in report["symbolic"]
+    assert STORED_TRIAL_KEYS <= trial.keys()
+    assert trial["control"] == {
+        "what": "a delay of 20 steps instead of 1",
+        "fails": "bound",
+        "run": {"late": 20},
+    }
