@@ -20,19 +20,19 @@ CASES = [(0.8, 4 / 3, 0.1), (0.8, 4 / 3, 0.9), (0.0, 1.0, 0.5), (0.3, 0.7, 0.999
 
 def factor(lam, bW, delta, gc):
     """Return the larger eigenvalue of the symmetrized recursion of the error norms."""
-    lost = np.sqrt(1 - delta)
-    rest = gc * bW * np.sqrt(lost)
-    matrix = [[1 - gc * (1 - lam), rest], [rest, lost * (1 + gc * bW)]]
+    error = np.sqrt(1 - delta)
+    rest = gc * bW * np.sqrt(error)
+    matrix = [[1 - gc * (1 - lam), rest], [rest, error * (1 + gc * bW)]]
     return float(np.linalg.eigvalsh(matrix)[-1])
 
 
 @pytest.mark.parametrize(("lam", "bW", "delta"), CASES)
 def test_contracts_if_and_only_if_the_condition_holds(lam, bW, delta):
     """r is the spectral radius of the coupled recursion for every consensus step size."""
-    lost = np.sqrt(1 - delta)
-    limit = (1 - lam) * (1 - lost) / (lost * bW * (1 - lam + bW))
+    error = np.sqrt(1 - delta)
+    limit = (1 - lam) * (1 - error) / (error * bW * (1 - lam + bW))
     for gc in min(limit, 0.9) * np.array([0.01, 0.5, 0.99, 1.01, 1.1]):
-        m = [[1 - gc * (1 - lam), gc * bW * lost], [gc * bW, (1 + gc * bW) * lost]]
+        m = [[1 - gc * (1 - lam), gc * bW * error], [gc * bW, (1 + gc * bW) * error]]
         r = factor(lam, bW, delta, gc)
         assert r == pytest.approx(np.abs(np.linalg.eigvals(m)).max(), rel=1e-12)
         assert (r < 1) == (gc < limit)

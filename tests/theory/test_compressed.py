@@ -48,11 +48,11 @@ def test_compressor_is_unbiased_with_the_stated_variance(name: str, k: int) -> N
     decoded = compress(name, k, np.broadcast_to(p, (40_000, 10)), rng.random((40_000, 10)))
     error = decoded.mean(axis=0) - p
     assert np.all(np.abs(error) <= 5 * decoded.std(axis=0) / 200 + 1e-12)
-    lost = float(((decoded - p) ** 2).sum(axis=1).mean() / (p @ p))
+    variance = float(((decoded - p) ** 2).sum(axis=1).mean() / (p @ p))
     stated = error_constants(name, k, 10)["omega"]
-    assert lost <= stated * 1.03 + 1e-12
+    assert variance <= stated * 1.03 + 1e-12
     if name == "randk" or k == 1:  # attained: by every vector, or by equal magnitudes
-        assert lost == pytest.approx(stated, rel=0.03, abs=1e-12)
+        assert variance == pytest.approx(stated, rel=0.03, abs=1e-12)
 
 
 def test_qsgd_outputs_levels_and_randk_keeps_k_entries() -> None:

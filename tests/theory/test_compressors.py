@@ -126,6 +126,6 @@ def test_fp16_needs_a_common_scale(size: float) -> None:
     x = np.full((1, 4), size)
     with np.errstate(over="ignore"):
         plain = x.astype(np.float16).astype(np.float64)
-    lost = ((plain - x) ** 2).sum() / (x**2).sum()
-    assert not lost < 1
+    error = ((plain - x) ** 2).sum() / (x**2).sum()
+    assert not error < 1
     assert relative_errors("fp16", x, 0)[0] <= error_bound("fp16", 4, 1)

@@ -50,11 +50,11 @@ def test_ssp_delay_bound_is_tight_over_all_schedules(n: int, staleness: int) -> 
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("pace", SPEED_MODELS)
+@pytest.mark.parametrize("speeds", SPEED_MODELS)
 @pytest.mark.parametrize(("n", "staleness"), [(2, 0), (2, 3), (4, 0), (4, 1), (4, 3), (8, 3)])
-def test_random_schedules_respect_the_delay_bound(n: int, staleness: int, pace: str) -> None:
+def test_random_schedules_respect_the_delay_bound(n: int, staleness: int, speeds: str) -> None:
     for seed in range(5):
-        found = Delays.of(schedule(n, 1000, staleness, SPEED_MODELS[pace](n, seed)).delays)
+        found = Delays.of(schedule(n, 1000, staleness, SPEED_MODELS[speeds](n, seed)).delays)
         assert found.longest <= (2 * staleness + 1) * (n - 1)
         assert found.concurrency <= n - 1
         assert found.mean <= found.concurrency

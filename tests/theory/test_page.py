@@ -78,11 +78,11 @@ def test_page_defines_every_name_in_the_proof(name: str) -> None:
     show(Console(file=out, width=10_000), THEOREMS[name])
     page = out.getvalue()
     defined = re.findall(r"^(?:let|symbol) {4,}(.*)$", page, re.MULTILINE)
-    known = {word for line in defined for word in re.findall(r"[A-Za-z]\w*", line[:20])}
+    known = {token for line in defined for token in re.findall(r"[A-Za-z]\w*", line[:20])}
     known |= set(re.findall(r"writing (b\d+)", page)) | {"sqrt", "Sum", "i"}
     claims = re.findall(r"^step .*\n +(.*? <?= .*?)(?:,  .*)?$", page, re.MULTILINE)
     assert claims
     used = set(re.findall(r"[A-Za-z]\w*", " ".join(claims)))
     assert used - {"phi", "pi"} <= known  # the angle phi is introduced by its step
     assert not any(line.endswith(" arbitrary") for line in defined)
-    assert all(f"\n{word} " in page for word in ("hence", "assumed", "sampled", "proved"))
+    assert all(f"\n{token} " in page for token in ("hence", "assumed", "sampled", "proved"))

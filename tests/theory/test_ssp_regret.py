@@ -39,7 +39,9 @@ def test_bound_on_misplaced_updates_is_tight(n: int, s: int) -> None:
 
 
 def all_views(n: int, clocks: int, s: int) -> list[Views]:
-    found = [server_views(n, clocks, s, pace, seed) for pace in SPEED_MODELS for seed in range(3)]
+    found = [
+        server_views(n, clocks, s, speeds, seed) for speeds in SPEED_MODELS for seed in range(3)
+    ]
     return [*found, stalest_views(n, clocks, s)]
 
 
@@ -70,9 +72,9 @@ def test_unbounded_staleness_exceeds_the_misplacement_bound() -> None:
         assert misplaced(views.seen) == brute(views) > 10 * allowed(1, 4)
 
 
-@pytest.mark.parametrize("pace", [*SPEED_MODELS, "oldest"])
-def test_updates_are_computed_before_they_are_visible(pace: str) -> None:
-    for views in views_of(replace(SSP, speeds=pace)):
+@pytest.mark.parametrize("speeds", [*SPEED_MODELS, "oldest"])
+def test_updates_are_computed_before_they_are_visible(speeds: str) -> None:
+    for views in views_of(replace(SSP, speeds=speeds)):
         when = np.empty(SSP.T, dtype=int)
         when[views.order] = np.arange(SSP.T)
         assert sorted(views.order) == list(range(SSP.T))
@@ -109,8 +111,8 @@ def test_exponents_of_the_bound() -> None:
     """T times the bound is the regret: it grows like sqrt((s + 1) Pw T)."""
     values = SSP.values() | {"T": 1000, "s": 1e6, "Pw": 1e6}
     bound = THEOREMS[NAME].at
-    for letter, exponent in (("T", -0.5), ("s", 0.5), ("Pw", 0.5)):
-        longer = values | {letter: 4 * values[letter]}
+    for name, exponent in (("T", -0.5), ("s", 0.5), ("Pw", 0.5)):
+        longer = values | {name: 4 * values[name]}
         assert np.log(bound(**longer) / bound(**values)) / np.log(4) == pytest.approx(
             exponent, abs=1e-4
         )

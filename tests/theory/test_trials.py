@@ -24,16 +24,16 @@ CASES = [pytest.param(t, marks=full_if(not t.control and t is not LAST[t.theorem
 
 @pytest.mark.parametrize("trial", CASES, ids=label)
 def test_trial(trial: Trial) -> None:
-    tried = run_trial(trial)
-    assert tried.ok, tried.stages
+    result = run_trial(trial)
+    assert result.ok, result.stages
 
 
 @pytest.mark.sampled(most=30)
 @pytest.mark.parametrize("trial", [t for t in TRIALS if t.control is None], ids=label)
 def test_bounds_hold_for_one_worker(trial: Trial) -> None:
     alone = replace(trial, n=1, topology="complete")
-    tried = run_trial(alone)
-    assert tried.ok, tried.stages
+    result = run_trial(alone)
+    assert result.ok, result.stages
 
 
 def test_every_theorem_has_a_trial_and_a_negative_control() -> None:

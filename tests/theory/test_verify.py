@@ -52,10 +52,10 @@ def test_list_and_show(capsys: pytest.CaptureFixture[str]) -> None:
     listed = capsys.readouterr().out
     assert all(name in listed for name in (*THEOREMS, *CONSTANTS))
     assert main(["show", "dpsgd-nonconvex-atc"]) == 0
-    shown = capsys.readouterr().out
-    for word in ("source", "assumes", "condition", "where", "tuned gam", "step 1 ", "limit"):
-        assert f"\n{word}" in shown, word
-    assert "FAILS" not in shown
+    output = capsys.readouterr().out
+    for text in ("source", "assumes", "condition", "where", "tuned gam", "step 1 ", "limit"):
+        assert f"\n{text}" in output, text
+    assert "FAILS" not in output
 
 
 @pytest.mark.parametrize("arguments", [["verify", "banana"], ["show", "banana"], []])

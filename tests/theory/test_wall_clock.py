@@ -33,7 +33,7 @@ def test_rate_formula_equals_the_tuned_bound(name):
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", TUNED_BOUNDS)
 @pytest.mark.parametrize("epsilon", [10.0, 1e-3, 1e-6])
-def test_clocks_returns_the_fewest_steps_that_reach_epsilon(name, epsilon):
+def test_the_fewest_steps_that_reach_epsilon_are_found(name, epsilon):
     theorem = THEOREMS[name]
     value = theorem.expand(theorem.tuned.value)
     values = {str(x): 0.5 if str(x) in ("lam", "delta", "mom") else 4.0 for x in value.free_symbols}
