@@ -75,16 +75,28 @@ class Theorem:
 
     Parameters
     ----------
+    name : str
+        Key in the catalogue.
+    source : Source
+        Where the statement comes from.
+    measure : Measure
+        The bounded quantity.
+    statement : str
+        Description of the algorithm.
     assumes : frozenset of Assumption
         The hypotheses; the derivation uses these and no others.
     conditions : tuple of Relational
         Conditions in addition to the ranges in `theory.symbols.RANGE`.
+    bound : Expr
+        The stated bound.
     derive : callable
         Derives the bound and, if there is one, the perturbation bound.
     where : Mapping
         Definitions of the abbreviations in `bound`.
     perturbation : Expr, optional
         Bound on P = (1/T) sum_t (1/n) sum_i E||y_i^t - v_t||^2.
+    tuned : Tuned, optional
+        The recommended step size.
     limits : tuple of Limit
         Reductions to other theorems in special cases.
     cases : tuple of Case

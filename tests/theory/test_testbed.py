@@ -31,11 +31,11 @@ def test_constants(name: str, options: dict[str, Any], n: int) -> None:
     rises = np.linalg.norm(f.gradient(x) - f.gradient(y), axis=1) / np.linalg.norm(x - y, axis=1)
     assert rises.max() <= constants["L"] * (1 + 1e-12)
     near = np.full((2, f.d), 1e-3) * np.eye(f.d)[[0, -1]]
-    gradient_bound = np.linalg.norm(f.gradient(near), axis=1) / 1e-3
-    assert gradient_bound.max() == pytest.approx(constants["L"], rel=1e-5)
+    curvatures = np.linalg.norm(f.gradient(near), axis=1) / 1e-3
+    assert curvatures.max() == pytest.approx(constants["L"], rel=1e-5)
     if "mu" in constants:
         assert rises.min() >= constants["mu"]
-        assert gradient_bound.min() == pytest.approx(constants["mu"], rel=1e-5)
+        assert curvatures.min() == pytest.approx(constants["mu"], rel=1e-5)
     each = f.gradients(np.broadcast_to(x[:, None], (200, n, f.d)))
     np.testing.assert_allclose(each.mean(axis=1), f.gradient(x), atol=1e-12)
     spread = ((each - f.gradient(x)[:, None]) ** 2).sum(axis=-1).mean(axis=-1)

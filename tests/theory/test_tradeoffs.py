@@ -19,10 +19,10 @@ KNOWN = {"L": 1.0, "n": 8, "sigma2": 4.0, "gam": 0.04, "eps": 0.1, "gs": 1.0}
 def test_closed_form_optimum_matches_grid_search(name, es):
     numbers = {**KNOWN, "es": es}
     times = sp.lambdify([symbol(name), *map(symbol, numbers)], seconds(name))
-    result = GRID.get(name, np.linspace(0, es, 1000))
-    taken = times(result, *numbers.values())
-    found = result[np.argmin(np.where(taken > 0, taken, np.inf))]  # below 0: eps is never reached
-    assert best_value(name, **numbers) == pytest.approx(found, abs=float(result[1] - result[0]))
+    grid = GRID.get(name, np.linspace(0, es, 1000))
+    taken = times(grid, *numbers.values())
+    found = grid[np.argmin(np.where(taken > 0, taken, np.inf))]  # below 0: eps is never reached
+    assert best_value(name, **numbers) == pytest.approx(found, abs=float(grid[1] - grid[0]))
 
 
 def test_slow_network_favours_less_communication():
