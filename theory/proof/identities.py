@@ -52,12 +52,12 @@ def vote() -> bool:
     inequality gives e >= h/sqrt(12) for h^2 <= 4/3 and e >= 1/2 - 2/(9 h^2) otherwise. In both
     cases h^2 q/e^2 <= 3.
     """
-    odds, e, h2 = sp.symbols("odds e h2", positive=True)  # odds: sqrt(n/q) e
-    margin = (1 - odds) ** 2 / (2 * odds * (1 + odds**2))
+    z, e, h2 = sp.symbols("z e h2", positive=True)  # z = sqrt(n/q) e
+    margin = (1 - z) ** 2 / (2 * z * (1 + z**2))
     cost = h2 * (sp.Rational(1, 4) - e**2) / e**2
     near = cost.subs(e, sp.sqrt(h2 / 12))
     far = cost.subs(e, sp.Rational(1, 2) - 2 / (9 * h2)).subs(h2, sp.Rational(4, 3) + p)
-    exact = is_zero(1 / (2 * odds) - 1 / (1 + odds**2) - margin) and is_zero(3 - h2 - near)
+    exact = is_zero(1 / (2 * z) - 1 / (1 + z**2) - margin) and is_zero(3 - h2 - near)
     return exact and EVERYWHERE.nonnegative(3 - far)
 
 

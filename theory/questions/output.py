@@ -54,7 +54,7 @@ def _compared(compared: Comparison) -> str:
         measured = f"{low:.4g} (ratio {low / compared.bound:.3g})"
     else:
         limits = (("at least", low), ("at most", high))
-        measured = " and ".join(f"{word} {x:.4g}" for word, x in limits if x is not None)
+        measured = " and ".join(f"{side} {x:.4g}" for side, x in limits if x is not None)
     if compared.status == "met" and high and high > compared.bound:
         status += " within noise and rounding"
     if compared.vacuous and compared.status != "violated":
