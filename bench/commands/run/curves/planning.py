@@ -125,5 +125,5 @@ def baseline(table: Table, grid: tuple[float, ...] | None) -> Baseline:
 
 
 def default_target(table: Table, grid: tuple[float, ...] | None) -> Target | None:
-    """Return what BSP reaches in a quarter of the steps, kept above its noise floor; None if it diverges."""
+    """Return the target of `baseline`; None if BSP diverges."""
     return baseline(table, grid).target
