@@ -198,3 +198,12 @@ def test_the_baseline_is_the_row_of_bsp():
 def test_the_target_lies_above_the_noise_floor():
     bsp = baseline(table_of("logistic", steps=128), None)
     assert (bsp.target.value, bsp.target.meaning) == (2 * bsp.gap, "twice the final gap of bsp")
+
+
+@pytest.mark.parametrize(("scale", "step"), [(1.0, 0.3), (1.5, 0.075)])
+def test_the_step_size_is_halved_while_the_closure_is_far_off(monkeypatch, scale, step):
+    def predict(self, step, right=Sampler.predict):
+        return scale * right(self, step)[0], ""
+
+    monkeypatch.setattr(Sampler, "predict", predict)
+    assert table_step_size(table_of(), []) == step

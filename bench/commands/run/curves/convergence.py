@@ -10,7 +10,7 @@ from dataclasses import astuple
 import numpy as np
 
 from bench.commands.run.curves.checks import Check, Status, passed_if
-from bench.commands.run.curves.study import Study
+from bench.commands.run.curves.study import Study, allowance
 from mpiddl.arrays import Array
 from theory.curves.algorithm import Algorithm
 from theory.curves.draws import Link
@@ -43,7 +43,7 @@ QUANTITIES = {
 
 def band(study: Study) -> Array:
     """Return the allowed distance (points,) between the prediction and the mean of the runs."""
-    return study.band(study.gaps)
+    return allowance(study.gaps, study.tolerance)
 
 
 @np.errstate(all="ignore")

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import numpy as np
 
 from bench.commands.run.curves.adapters import order_of
-from bench.commands.run.curves.study import BOUND_STEPS, Plan, Sampler
+from bench.commands.run.curves.study import BOUND_STEPS, PILOT_RUNS, Plan, Sampler, allowance
 from bench.commands.run.curves.tables import Table
 from bench.commands.run.curves.translate import algorithm_of, missing_reference
 from bench.harness.runner import simulate_job
@@ -23,12 +23,13 @@ from bench.harness.variants import GRIDS, NAMED, Entry, step_size_grid
 from theory.curves.guarantees import Guarantee, NoTheorem, guarantee
 from theory.curves.objective import LinearModel
 from theory.curves.orders import Order, RuleViolation
-from theory.curves.prediction import common_step
+from theory.curves.prediction import common_step, sampled_loss
 
 __all__ = ["default_grid", "default_target", "plan_row"]
 
 # As a fraction of the initial distance to x*. A tiny step size always gives a bound just below 1.
 MAX_USEFUL_BOUND = 0.99
+MAX_HALVINGS, FAR = 2, 0.15  # of the step size, while the closure's relative error is above FAR
 BSP = Entry(NAMED["bsp"])
 
 
@@ -58,10 +59,23 @@ def table_step_size(table: Table, entries: Iterable[Entry]) -> float:
             algorithm_of(table.job(one, 1.0).run) for one in entries if not one.has_optimizer
         )
         step = common_step(model, table.problem().optimum, algorithms)
+        for _ in range(MAX_HALVINGS):
+            if not _beyond_closure(Sampler(table, _plan(table, BSP, grid)), model, step):
+                break
+            step /= 2
         return float(Context(2, ROUND_DOWN).create_decimal(step))
     if table.name in GRIDS:
         return grid[0]  # larger steps make the training of a network chaotic
     return Sampler(table, _plan(table, BSP, grid)).tune(grid)[0]
+
+
+def _beyond_closure(sampler: Sampler, model: LinearModel, step: float) -> bool:
+    """Return whether the prediction is far from its own process; the recursion has no part."""
+    prediction, algorithm = sampler.predict(step)[0], sampler.plan.algorithm.with_step(step)
+    if prediction is None:
+        return False
+    gaps = sampled_loss(algorithm, model, sampler.points, None, PILOT_RUNS) - sampler.plan.f_star
+    return bool((np.abs(prediction - gaps.mean(axis=0)) > allowance(gaps, FAR)).any())
 
 
 def _plan(table: Table, entry: Entry, grid: tuple[float, ...] | None) -> Plan:

@@ -80,6 +80,12 @@ class Plan:
     simulation: Execution | None = None
 
 
+def allowance(gaps: Array, tolerance: float) -> Array:
+    """Return the allowed distance (points,) between a prediction and the mean of `gaps`."""
+    error = gaps.std(axis=0, ddof=1) / sqrt(len(gaps))
+    return tolerance * gaps.mean(axis=0) + STANDARD_ERRORS * error + 1e-12
+
+
 @dataclass
 class Study:
     """The samples of a row.
@@ -109,21 +115,16 @@ class Study:
     isolated_bound: Measurement | None = None
     isolated_distance: Measurement | None = None
 
-    def band(self, gaps: Array) -> Array:
-        """Return the allowed distance (points,) between the prediction and the mean of `gaps`."""
-        error = gaps.std(axis=0, ddof=1) / sqrt(len(gaps))
-        return self.tolerance * gaps.mean(axis=0) + STANDARD_ERRORS * error + 1e-12
-
     def outside(self, gaps: Array) -> Array:
         """Return at which points the mean of `gaps` is too far from the prediction."""
-        return ~(np.abs(self.prediction - gaps.mean(axis=0)) <= self.band(gaps))
+        return ~(np.abs(self.prediction - gaps.mean(axis=0)) <= allowance(gaps, self.tolerance))
 
     @property
     def doubt(self) -> Array:
         """The points at which the runs miss the prediction, or vary too much to confirm it."""
         assert self.prediction is not None
         widest = (self.tolerance + STANDARD_ERRORS * PRECISION) * self.prediction + 2e-12
-        return self.outside(self.gaps) | ~(self.band(self.gaps) <= widest)
+        return self.outside(self.gaps) | ~(allowance(self.gaps, self.tolerance) <= widest)
 
 
 class Sampler:
