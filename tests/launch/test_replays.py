@@ -164,12 +164,12 @@ SPEED = """
 import sys
 from dataclasses import replace
 from bench.commands.speed import auto, collectives, exchanges, rounds, simulator
-auto.MEMORY, rounds.ROUNDS, rounds.REPETITIONS = 8 << 10, 3, 1
+auto.MAX_MEMORY, rounds.ROUNDS, rounds.REPETITIONS = 8 << 10, 3, 1
 from mpiddl.bench import main
 
 collectives.CASES = [replace(case, calls=1, repetitions=2) for case in collectives.CASES]
 exchanges.REPETITIONS = simulator.REPETITIONS = 2
-simulator.RANKS, simulator.LEAST = 8, float(sys.argv[1])
+simulator.RANKS, simulator.MIN_RATE = 8, float(sys.argv[1])
 sys.exit(main(["speed", "--json", sys.argv[2]]))
 """
 
