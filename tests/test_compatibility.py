@@ -50,9 +50,8 @@ RENAMED = mpiddl._compat.RENAMED | theory._compat.RENAMED | bench._compat.RENAME
 
 def python(*arguments: object) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, *map(str, arguments)]
-    return subprocess.run(
-        command, cwd=ROOT, env=environment(), capture_output=True, text=True, timeout=300
-    )
+    env = environment() | {"COLUMNS": "80"}  # the width at which flags were read from the help
+    return subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, timeout=300)
 
 
 def accepts(function, recorded: str) -> bool:
