@@ -50,7 +50,7 @@ endif
 HOSTS ?= 4
 BANDWIDTH ?= 1gbit
 
-# The baseline of peers. On Linux it includes several GB of CUDA; docs/pytorch.md has the CPU build.
+# The baseline of peers. On Linux it includes several GB of CUDA; docs/training.md has the CPU build.
 TORCH ?= torch==2.13.0
 
 PYTEST := python -m pytest -q -n auto --dist loadgroup --no-loadscope-reorder

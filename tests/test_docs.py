@@ -162,9 +162,15 @@ def test_examples_print_what_the_page_says(page: Path):
     assert not doctest.testfile(str(page), module_relative=False, optionflags=flags).failed
 
 
-def test_the_readme_links_every_page_of_the_manual():
+def test_the_readme_and_the_index_link_every_page_of_the_manual():
     linked = {ROOT / target for target in links(read("README.md"))}
     assert set(ROOT.glob("docs/**/*.md")) <= linked
+    indexed = {"index.md", *links(read("docs/index.md"))}
+    assert {page.name for page in ROOT.glob("docs/*.md")} <= indexed
+
+
+def test_the_readme_counts_the_theorems():
+    assert re.findall(r"(\d+) theorems", read("README.md")) == [str(len(THEOREMS))]
 
 
 @every_page

@@ -58,7 +58,7 @@ def main() -> None:
     x = np.zeros(16)
     train(comm, gradient, x, steps=60, lr=0.1, period=1)
     if comm.rank == 0:
-        print(f"distance to the solution: 4 -> {np.linalg.norm(x - 1):.1e}")
+        print(f"distance to the solution: initial 4.0, final {np.linalg.norm(x - 1):.1e}")
 
 
 if __name__ == "__main__":

@@ -57,7 +57,7 @@ def main() -> None:
     q = comm.bcast(rng.normal(size=(16, 2)))
     train(comm, gradient, x, steps=60, lr=0.1, q=q)
     if comm.rank == 0:
-        print(f"distance to the solution: 4 -> {np.linalg.norm(x - solution):.1e}")
+        print(f"distance to the solution: initial 4.0, final {np.linalg.norm(x - solution):.1e}")
 
 
 if __name__ == "__main__":

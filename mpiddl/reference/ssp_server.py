@@ -70,7 +70,7 @@ def main() -> None:
     else:
         worker(comm, gradient, x, steps=60)
     if comm.rank == 0:
-        print(f"distance to the solution: 4 -> {np.linalg.norm(x - 1):.1e}")
+        print(f"distance to the solution: initial 4.0, final {np.linalg.norm(x - 1):.1e}")
 
 
 if __name__ == "__main__":

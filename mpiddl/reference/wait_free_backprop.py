@@ -68,7 +68,7 @@ def main() -> None:
     if comm.rank == 0:
         inputs, targets = batch(60)  # not used in training
         loss = -np.log(forward(params, inputs)[1][targets == 1]).mean()
-        print(f"test loss: {np.log(3):.2f} -> {loss:.2f}")
+        print(f"test loss: initial {np.log(3):.2f}, final {loss:.2f}")
 
 
 if __name__ == "__main__":

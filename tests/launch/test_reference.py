@@ -45,7 +45,7 @@ def test_a_demo_converges_or_asks_for_more_ranks_in_one_line(results, name, rank
         assert re.fullmatch(f"{name} needs at least {minimum} ranks .*mpirun -np 4", code)
         assert not output
     else:
-        before, after = re.fullmatch(r".*: (\S+) -> (\S+)\n", output).groups()
+        before, after = re.fullmatch(r".*: initial (\S+), final (\S+)\n", output).groups()
         assert code == 0
         assert float(after) < float(before) / 5
 
