@@ -169,7 +169,9 @@ def test_the_readme_and_the_index_link_every_page_of_the_manual():
     assert {page.name for page in ROOT.glob("docs/*.md")} <= indexed
 
 
-def test_the_readme_counts_the_theorems():
+def test_the_readme_counts_the_theorems_and_each_has_a_measured_row():
+    measured = read("docs/performance.md").partition("\n## Theorems\n")[2]
+    assert sorted(re.findall(r"^\| `(.*?)`", measured, re.MULTILINE)) == sorted(THEOREMS)
     assert re.findall(r"(\d+) theorems", read("README.md")) == [str(len(THEOREMS))]
 
 
