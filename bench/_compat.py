@@ -2,8 +2,6 @@
 
 from mpiddl._compat import Renames, Table, install
 
-__all__ = ["MOVED"]
-
 MOVED: Table = {
     "bench.advise": ("bench.commands.advise", {}),
     "bench.advise.clocks": ("bench.perfmodel.step_counts", {}),

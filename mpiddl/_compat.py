@@ -702,11 +702,28 @@ def _locate(home: str, names: Names, name: str) -> tuple[ModuleType, str]:
 
 
 def _exports(namespace: dict[str, Any], names: Names) -> list[str]:
-    """Return what ``import *`` takes from a module with this `namespace` and former `names`."""
-    public = [name for name in (*namespace, *names) if not name.startswith("_")]
-    if "__all__" not in namespace:
-        return public
-    return [*namespace["__all__"], *(name for name in names if name in public)]
+    """Return what ``import *`` takes from a module with this `namespace` and former `names`.
+
+    Without an `__all__` these are its own definitions, so that its imports shadow nothing.
+    """
+    if "__all__" in namespace:
+        return [*namespace["__all__"], *(name for name in names if not name.startswith("_"))]
+    import ast
+
+    source = ast.parse(namespace["__loader__"].get_source(namespace["__spec__"].name))
+    imports = [node for node in source.body if isinstance(node, ast.Import | ast.ImportFrom)]
+    imported = {one.asname or one.name.partition(".")[0] for node in imports for one in node.names}
+    own = [name for name in namespace if name not in imported]
+    return [name for name in (*own, *names) if not name.startswith("_")]
+
+
+def _missing(module: ModuleType, name: str) -> Any:
+    """Supply a package's submodule, or a file's `__all__`; the `__getattr__` of every module."""
+    if "__path__" in vars(module):
+        return submodule(module.__name__, name)
+    if name == "__all__":
+        return _exports(vars(module), {})
+    raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
 
 
 class _Proxy(ModuleType):
@@ -810,8 +827,7 @@ def submodule(package: str, name: str) -> ModuleType:
 
 def _execute(execute: Callable[[ModuleType], None], module: ModuleType) -> None:
     execute(module)
-    if hasattr(module, "__path__"):
-        vars(module).setdefault("__getattr__", partial(submodule, module.__name__))
+    vars(module).setdefault("__getattr__", partial(_missing, module))
     _apply_rows(module)
     for cls in [cls for cls in _undecorated if cls.__module__ == module.__name__]:
         _undecorated.remove(cls)

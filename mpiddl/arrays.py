@@ -21,23 +21,6 @@ import numpy as np
 from mpiddl.devices import device_of
 from mpiddl.kernels import fused
 
-__all__ = [
-    "ENTRIES",
-    "Array",
-    "Purpose",
-    "block_slices",
-    "block_slices_of",
-    "blocks",
-    "finite",
-    "indices_at_least",
-    "l2_norm",
-    "l2_norms",
-    "max_abs",
-    "namespace",
-    "on_host",
-    "stream",
-]
-
 Array: TypeAlias = Any  # np.ndarray or cupy.ndarray: 1-D and C-contiguous unless stated otherwise
 
 

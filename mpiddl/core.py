@@ -30,8 +30,6 @@ from mpiddl.layout import Layout, Plan
 from mpiddl.replica import BucketState, BucketStates, Credit, Exchange, Replica
 from mpiddl.variant import Variant
 
-__all__ = ["Core", "replica_for"]
-
 
 def replica_for(variant: Variant, x0: Array, comm: Communicator) -> Replica:
     """Return the vectors that `variant` needs, with the initial model `x0` (d,); collective."""

@@ -22,17 +22,6 @@ import numpy as np
 
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
-__all__ = [
-    "Device",
-    "common_device",
-    "cuda",
-    "device_of",
-    "gpu_count",
-    "local_rank",
-    "register",
-    "select",
-]
-
 LOCAL_RANK = (  # a scheduler's variable comes last: an mpirun inside its job inherits it
     "OMPI_COMM_WORLD_LOCAL_RANK",
     "MV2_COMM_WORLD_LOCAL_RANK",

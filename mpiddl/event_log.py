@@ -18,18 +18,6 @@ from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import total
 from mpiddl.comm.engine import Task
 
-__all__ = [
-    "FIELDS",
-    "SNAPSHOT_LOG",
-    "UNBOUNDED",
-    "EventLog",
-    "EventRecord",
-    "NoRecorder",
-    "RecorderProtocol",
-    "ReplayOrder",
-    "replay_order_of",
-]
-
 SNAPSHOT_LOG = -1  # special bucket index: logs which snapshots of a worker are used in the curve
 UNBOUNDED = 1 << 60  # the number of rounds of a worker that does not know it in advance
 

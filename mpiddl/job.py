@@ -24,8 +24,6 @@ from mpiddl.runtime.agreement import comparable
 from mpiddl.runtime.record import Curve, due_clocks
 from mpiddl.variant import Variant
 
-__all__ = ["Progress", "Result", "Run"]
-
 MADE = ", which requires identical files and packages on every host"  # error message suffix
 
 

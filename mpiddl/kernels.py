@@ -25,8 +25,6 @@ import numpy as np
 
 from mpiddl.devices import device_of
 
-__all__ = ["C_TYPES", "FUSED", "Source", "fused", "specialized"]
-
 F = TypeVar("F", bound=Callable[..., Any])
 
 FUSED: list[str] = []

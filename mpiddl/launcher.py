@@ -14,23 +14,6 @@ from typing import Any
 
 from mpiddl.errors import ConfigurationError, MpiddlError
 
-__all__ = [
-    "ArgumentParser",
-    "error_message",
-    "exit_code",
-    "in_job",
-    "lacking",
-    "launched",
-    "library_name",
-    "library_version",
-    "mismatch",
-    "rank",
-    "refuse",
-    "remedy",
-    "srun_warning",
-    "under_srun",
-]
-
 # In order of precedence: the ranks of an mpirun inside a Slurm step inherit Slurm's variables.
 RANK = ("OMPI_COMM_WORLD_RANK", "PMI_RANK", "PMIX_RANK", "PALS_RANKID", "SLURM_PROCID")
 SIZE = ("OMPI_COMM_WORLD_SIZE", "PMI_SIZE")

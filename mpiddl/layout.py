@@ -17,8 +17,6 @@ from math import prod
 from mpiddl.errors import ConfigurationError
 from mpiddl.limits import MAX_LAYERS, require_at_most
 
-__all__ = ["Bucket", "Layout", "Plan", "within"]
-
 
 @dataclass(frozen=True)
 class Layout:

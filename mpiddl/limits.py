@@ -4,16 +4,6 @@ from __future__ import annotations
 
 from mpiddl.errors import ConfigurationError
 
-__all__ = [
-    "MAX_BUCKETS",
-    "MAX_GRAPH_RANKS",
-    "MAX_LAYERS",
-    "MAX_ROUNDS",
-    "MAX_SIMULATED_RANKS",
-    "MAX_WORKERS",
-    "require_at_most",
-]
-
 MAX_WORKERS = 1 << 20
 MAX_SIMULATED_RANKS = 4096  # one process holds the state of all of them
 MAX_GRAPH_RANKS = 4096  # mixing matrices are dense

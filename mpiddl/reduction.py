@@ -26,8 +26,6 @@ from mpiddl.comm.summation import divide, sum_in_one_pass
 from mpiddl.devices import device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
-__all__ = ["SharedGradient", "allreduce"]
-
 NATIVE = 16 << 10  # bytes up to which `auto` calls MPI_Allreduce
 ARGUMENTS = "the shape, dtype, op and collective of allreduce"
 FLOATS = {np.dtype(np.float32): "float32", np.dtype(np.float64): "float64"}

@@ -19,16 +19,6 @@ from typing import Any, Generic, TypeVar
 
 from mpiddl.errors import ConfigurationError
 
-__all__ = [
-    "Described",
-    "Registry",
-    "folded",
-    "format_spec",
-    "is_number",
-    "split_unquoted",
-    "unknown",
-]
-
 T = TypeVar("T")
 
 SYNONYMS = {  # of folded names; each applies where one of its meanings exists

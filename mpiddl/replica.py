@@ -40,8 +40,6 @@ from mpiddl.errors import ProtocolError
 from mpiddl.layout import Bucket, Plan
 from mpiddl.optim import Optimizers
 
-__all__ = ["BucketState", "BucketStates", "Credit", "Exchange", "Replica"]
-
 
 class Exchange(Protocol):
     """The communication of one bucket on one rank, as implemented by an architecture.

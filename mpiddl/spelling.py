@@ -23,8 +23,6 @@ from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import normalized_size
 from mpiddl.synchronization import synchronizations
 
-__all__ = ["DEFAULT_PARTS", "normalized_parts", "part_position", "split"]
-
 DEFAULT_PARTS = ("bsp", "allreduce", "identity", "whole")
 CHANNEL, SCHEDULE, OPTIMIZER = 2, 3, 4
 REGISTRIES = (synchronizations, architectures, compressors, schedules, optimizers)

@@ -16,8 +16,6 @@ from mpiddl.layout import Layout
 from mpiddl.runtime.session import Session
 from mpiddl.variant import Variant
 
-__all__ = ["Trainer"]
-
 SINGLE = "params"  # the name of the parameters if they are one array
 
 

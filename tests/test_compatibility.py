@@ -89,6 +89,20 @@ def test_every_released_name_exists_and_accepts_its_parameters(release):
     assert broken(release["names"]) == []
 
 
+def test_importing_everything_gives_the_released_names_and_none_of_the_modules_imports():
+    names = json.loads((RELEASE.with_name("0.2.0") / "api.json").read_text("utf-8"))["names"]
+    for module, released in names.items():
+        if "torch" in module or "gpt2" in module or "peers" in module:
+            continue
+        taken = {}
+        exec(f"from {module} import *", taken)
+        assert {name for name in released if "." not in name} <= taken.keys(), module
+    for module in ("theory.catalogue.bsp", "bench.curves.study", "mpiddl.compression.topk"):
+        taken = {}
+        exec(f"from {module} import *", taken)
+        assert not {"n", "np", "sp", "annotations"} & taken.keys(), module
+
+
 def test_a_missing_module_a_missing_name_and_changed_parameters_are_reported():
     assert broken({"mpiddl.nowhere": {"Word": None}})
     assert broken({"mpiddl.compression.word": {"Nothing": None}})

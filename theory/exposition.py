@@ -23,8 +23,6 @@ from theory.proof.soundness import setting_of, side_conditions
 from theory.symbols import MEANING, RANGE, symbol
 from theory.theorem import Theorem, Tuned
 
-__all__ = ["abbreviated", "legend", "show"]
-
 Lines = Iterator[tuple[str, object]]
 
 # Names for pretty-printing: sigma2 is sigma squared, not sigma with subscript 2.

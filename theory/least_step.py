@@ -25,8 +25,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import accumulate
 
-__all__ = ["least_step"]
-
 
 def least_step(
     forward: Sequence[float],

@@ -48,18 +48,6 @@ from numpy.typing import NDArray
 from theory.symbols import n as _n
 from theory.testbed import Floats
 
-__all__ = [
-    "cycle",
-    "distance_from_identity",
-    "edges",
-    "lam",
-    "matrix",
-    "measured_lam",
-    "measured_nu",
-    "nu",
-    "one_peer",
-]
-
 
 class Extremes(NamedTuple):
     """The extreme nonzero Laplacian eigenvalues l_1 and l_top, and the maximum degree; n >= 2."""

@@ -8,8 +8,6 @@ from typing import NamedTuple
 
 import numpy as np
 
-__all__ = ["Shard", "shards_of"]
-
 
 class Shard(NamedTuple):
     """Consecutive entries of a bucket, and the flat shapes of the pieces of layers among them."""

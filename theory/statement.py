@@ -13,8 +13,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum
 
-__all__ = ["INDEPENDENT_NOISE", "Assumption", "Kind", "Measure", "Source", "Status", "Step"]
-
 
 class Status(Enum):
     """How a proof step is justified."""

@@ -19,8 +19,6 @@ from functools import partial
 
 import sympy as sp
 
-__all__ = ["LOCALS", "MEANING", "RANGE", "symbol"]
-
 MEANING: dict[str, str] = {}
 LOCALS: dict[str, sp.Symbol] = {}
 

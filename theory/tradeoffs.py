@@ -50,8 +50,6 @@ from theory.symbols import H, T, delta, eps, es, gs, n, s, sigma2, symbol, tauav
 from theory.theorem import Theorem
 from theory.wire import PAYLOAD
 
-__all__ = ["seconds"]
-
 
 class Tradeoff(NamedTuple):
     """A parameter's trade-off: theorem family and name, substitutions, and time per step."""

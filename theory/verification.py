@@ -25,8 +25,6 @@ from theory.compressors.outcomes import all_constant_problems
 from theory.proof.basis import foundation_problems
 from theory.report import Report, as_json, basis_table, table, verify
 
-__all__ = ["run"]
-
 Result = Report | list[str]  # of a theorem, or the failures of a check that belongs to none
 
 

@@ -14,8 +14,6 @@ from bench.html.tables import scrolling
 from bench.output.numbers import seconds, size
 from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS, CellRecord
 
-__all__ = ["panels", "section"]
-
 ABOUT = (
     "Every synchronization mode on every architecture. Each cell shows the algorithm that reaches "
     "the target first, with its simulated time and the bytes sent by all ranks until then. Stars "

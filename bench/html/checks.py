@@ -15,8 +15,6 @@ from bench.html.results import Bench
 from bench.html.tables import badge
 from bench.output.schema import CHECK_LABELS, CheckRecord, RowRecord, Series
 
-__all__ = ["sections", "unfinished_page"]
-
 LINE_STYLES = {"measured": ("blue", ""), "reference": ("orange", "5 2"), "theory": ("ink", "3 3")}
 # status -> (symbol, CSS class)
 MARKS = {"passed": ("✓", "right"), "failed": ("✗", "wrong"), "undecided": ("?", "star")}

@@ -10,8 +10,6 @@ from bench.output.schema import Network
 from mpiddl.arrays import Array
 from theory.cost import ALLREDUCE
 
-__all__ = ["costs"]
-
 LENGTHS = tuple(2**power for power in range(0, 25, 3))  # entries
 WIDTH = 8  # bytes per entry
 COLOURS = ("blue", "green", "orange", "purple", "red")

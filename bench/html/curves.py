@@ -24,8 +24,6 @@ from mpiddl.architecture.pairwise import Pairwise
 from mpiddl.arrays import Array
 from theory.empirical.statistics import mean
 
-__all__ = ["curves", "gap_name"]
-
 MODE_COLOURS = {"bsp": "blue", "local": "green", "ssp": "orange", "asp": "purple"}
 PALETTE = ("blue", "orange", "green", "purple", "red", "teal")  # further variants are grey
 FAMILIES = ("Synchronous and local steps", "Stale gradients", "Compression", "Gossip")

@@ -14,8 +14,6 @@ from bench.html.tables import badge
 from bench.output.numbers import interval, plain, symbols
 from bench.output.schema import LawRecord, Line, Replay, Series, VerdictRecord
 
-__all__ = ["claims", "staleness"]
-
 MEASURED_COLOURS = ("blue", "green", "purple", "orange")
 MANY = 8  # with more lines than this, only measurements are numbered
 # (column of the event log, label, colour)

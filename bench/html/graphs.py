@@ -17,8 +17,6 @@ from bench.output.numbers import plain
 from mpiddl.architecture.topology import Matrix, contraction, cycle, edges, find
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["graphs"]
-
 Point: TypeAlias = tuple[float, float]
 RANKS = 16  # ranks drawn: a 4 x 4 torus, a 4-dimensional hypercube
 RADIUS, DOT = 44.0, 3.4

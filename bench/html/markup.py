@@ -6,8 +6,6 @@ from collections.abc import Iterable
 from html import escape
 from typing import TypeAlias
 
-__all__ = ["Markup", "Piece", "element", "join"]
-
 
 class Markup(str):
     """A piece of HTML that needs no escaping."""

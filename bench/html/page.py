@@ -13,8 +13,6 @@ from bench.html.results import Bench
 from bench.output.numbers import count, plain, scientific, seconds
 from bench.output.schema import Machine
 
-__all__ = ["page"]
-
 NO_MATPLOTLIB = (
     "Plots are missing: matplotlib is not installed. Install it with "
     'pip install "mpiddl[report]" and rebuild the report with '

@@ -22,24 +22,6 @@ from bench.html.markup import Markup, element, join
 from bench.output.numbers import FORMATS
 from mpiddl.arrays import Array
 
-__all__ = [
-    "COLOURS",
-    "DASHES",
-    "Axes",
-    "Stroke",
-    "apart",
-    "bars",
-    "can_draw",
-    "embed",
-    "legend",
-    "number",
-    "paint",
-    "panel",
-    "set_ticks",
-    "sheet",
-    "swatch",
-]
-
 COLOURS = ("ink", "muted", "rule", "paper", "blue", "green", "orange", "purple", "red", "teal")
 _serial = count(1)
 

@@ -25,8 +25,6 @@ from bench.output.schema import (
 )
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["Bench", "read"]
-
 T = TypeVar("T")
 FILES = ("machine.json", "table.json", "curves.json", "verdicts.json")
 

@@ -9,8 +9,6 @@ from bench.html.markup import Markup, Piece, element
 from bench.output.numbers import DASH, interval, percent, plain, scientific, seconds, size, symbols
 from bench.output.schema import RowRecord, VerdictRecord
 
-__all__ = ["badge", "scrolling", "variants", "verdicts"]
-
 COLUMNS = (
     ("variant", "synchronization / architecture / compressor / schedule (unless whole)"),
     ("verdict", "theory: follows the predicted curve; recursion: equals its NumPy recursion only"),

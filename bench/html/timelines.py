@@ -12,8 +12,6 @@ from bench.harness.timelines.bars import Bar, Timeline
 from bench.html.markup import Markup, element, join
 from bench.output.numbers import percent, seconds
 
-__all__ = ["section"]
-
 AXIS_WIDTH, ROW_HEIGHT, WORKER_GAP = 1000.0, 14, 6  # in SVG units, pixels, pixels
 LABEL_STYLE = f"line-height:{ROW_HEIGHT}px;row-gap:{WORKER_GAP}px"
 BACKENDS = {"simulator": "Simulated", "mpi": "Measured under MPI"}  # by `Timeline.world`

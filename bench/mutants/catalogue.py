@@ -5,8 +5,6 @@ from __future__ import annotations
 from bench.mutants.commands import default_row, full_row, trials, variant
 from bench.mutants.mutant import Mutant
 
-__all__ = ["MUTANTS"]
-
 MUTANTS = (
     Mutant(
         "architecture/allreduce",

@@ -51,8 +51,6 @@ from mpiddl.optim import Optimizers, Pair
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["AllReduce", "Pipelined", "quorum_size", "require_eager"]
-
 
 class _Round(NamedTuple):
     clock: int

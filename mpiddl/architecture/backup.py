@@ -36,8 +36,6 @@ from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import ReplayOrder
 
-__all__ = ["HEAD", "BackupClient", "BackupServer", "can_be_followed", "require_rounds"]
-
 HEAD = 8  # bytes of a reply header, two int32: the latest round, and whether the push was accepted
 
 

@@ -8,15 +8,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizers
 from mpiddl.synchronization import Synchronization
 
-__all__ = [
-    "require_downlink",
-    "require_exact",
-    "require_gradients",
-    "require_identity_outer",
-    "require_models",
-    "require_stale",
-]
-
 # largest squared compression error, relative to |v|^2, that counts as lossless
 LOSSLESS_TOLERANCE = 2.0 ** (-20)
 

@@ -36,8 +36,6 @@ from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["D2"]
-
 LEAST = -1 / 3 + 0.02  # smallest eigenvalue of W allowed; -1/3 is only marginally stable
 
 

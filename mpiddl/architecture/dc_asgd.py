@@ -33,8 +33,6 @@ from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.registry import is_number
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["DelayCompensated"]
-
 
 @architectures.register("dc_asgd")
 @dataclass(frozen=True)

@@ -34,8 +34,6 @@ from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["DCD"]
-
 
 @architectures.register("dcd")
 @dataclass(frozen=True)

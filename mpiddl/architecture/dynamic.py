@@ -38,8 +38,6 @@ from mpiddl.registry import is_number
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["Dynamic"]
-
 DRIFT_TAG = 1  # tag of the scalar all-reduce; updates use tag 0
 
 

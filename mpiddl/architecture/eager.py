@@ -49,8 +49,6 @@ from mpiddl.event_log import ReplayOrder
 from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.replica import BucketState, Exchange
 
-__all__ = ["EagerExchange", "GlobalModel", "RoundStarter", "require_rounds", "slowest"]
-
 
 def slowest(counts: Sequence[int], clocks: Sequence[int]) -> float:
     """Return the smallest count among unfinished workers, or inf if all have finished."""

@@ -34,8 +34,6 @@ from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.registry import is_number
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["ElasticAsyncServer", "ElasticAveraging", "ElasticClient", "ElasticSyncServer"]
-
 
 class _ElasticTerm:
     """Computes the elastic term with coefficient `alpha` for vectors like `like`."""

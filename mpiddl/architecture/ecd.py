@@ -29,8 +29,6 @@ from mpiddl.architecture.gossip_exchange import GossipExchange
 from mpiddl.arrays import Array, namespace
 from mpiddl.replica import Exchange
 
-__all__ = ["ECD"]
-
 
 @architectures.register("ecd")
 @dataclass(frozen=True)

@@ -14,8 +14,6 @@ from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.scatter import scatters
 from mpiddl.comm.engine import Engine
 
-__all__ = ["TrafficMonitor", "TrafficWarning", "monitor_of"]
-
 
 class TrafficWarning(UserWarning):
     """A compressed variant sends more bytes than the same variant without compression."""

@@ -39,8 +39,6 @@ from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["Gossip"]
-
 
 @architectures.register("gossip")
 @dataclass(frozen=True)

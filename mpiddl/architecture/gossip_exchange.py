@@ -13,8 +13,6 @@ from mpiddl.comm.engine import Handle, Task, Wait
 from mpiddl.compression import ChannelState
 from mpiddl.replica import Exchange
 
-__all__ = ["GossipExchange", "Mixer", "Round"]
-
 
 @dataclass(frozen=True)
 class Round:

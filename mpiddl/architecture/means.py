@@ -24,8 +24,6 @@ from mpiddl.comm.engine import Engine, Task
 from mpiddl.compression import Channel, ChannelState
 from mpiddl.compression.base import AllToAll, Broadcast, Gather, Merge
 
-__all__ = ["CollectiveRunner", "Mean", "Means"]
-
 
 class CollectiveRunner:
     """Runs the collectives that compressors request (compression/base.py); arrays are averaged."""

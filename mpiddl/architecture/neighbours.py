@@ -11,8 +11,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["Neighbours"]
-
 
 @dataclass(frozen=True)
 class Neighbours(ServerlessArchitecture):

@@ -58,8 +58,6 @@ from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["Pairwise", "PairwiseExchange", "ReplayGate", "partners", "require_replayable"]
-
 
 def partners(links: Any, seed: int, clocks: Sequence[int]) -> list[Any]:
     """Return each worker's partner in each round, int (clocks,), or (0,) without neighbours."""

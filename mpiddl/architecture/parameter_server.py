@@ -36,8 +36,6 @@ from mpiddl.registry import Described
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["ParameterServer", "ServerArchitecture"]
-
 
 @dataclass(frozen=True, kw_only=True)
 class ServerArchitecture(Described):

@@ -45,8 +45,6 @@ from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["PushSum", "Weighted", "check_push_sum_weights"]
-
 ROUNDING = 1e-12
 
 

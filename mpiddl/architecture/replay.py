@@ -9,8 +9,6 @@ from math import inf
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import ReplayOrder
 
-__all__ = ["REMEDY", "can_be_followed", "require_choices", "require_orders"]
-
 REMEDY = "record it from a run with the same variant, workers and number of rounds"
 
 

@@ -31,8 +31,6 @@ from mpiddl.comm.engine import Task
 from mpiddl.compression import Channel, ChannelState, Compressor, Shapes, memories, open_state
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["ScatteredMean", "ShardedChannel", "reduction", "require_scatter", "scatters"]
-
 REDUCTIONS = ("gather", "scatter", "auto")
 OWNER_STREAM = 1  # the owners' message stream; messages to owner j use stream 2 j, as with servers
 

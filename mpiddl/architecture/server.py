@@ -45,19 +45,6 @@ from mpiddl.errors import ProtocolError
 from mpiddl.layout import within
 from mpiddl.optim.weight_decay import apply_fraction
 
-__all__ = [
-    "PULL",
-    "PUSH",
-    "AsyncServer",
-    "SequentialServer",
-    "Server",
-    "Shard",
-    "SyncServer",
-    "open_downlink",
-    "open_uplink",
-    "shards",
-]
-
 
 @dataclass(frozen=True)
 class Shard:

@@ -34,8 +34,6 @@ from mpiddl.optim import Optimizers, Pair
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["Shared"]
-
 
 @architectures.register("shared")
 @dataclass(frozen=True)

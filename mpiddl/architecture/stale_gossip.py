@@ -36,8 +36,6 @@ from mpiddl.compression import ChannelState
 from mpiddl.errors import ConfigurationError, ProtocolError
 from mpiddl.event_log import ReplayOrder
 
-__all__ = ["ReceivedModels", "StaleGossipExchange", "require_versions"]
-
 
 class ReceivedModels:
     """The models received from one neighbour, by round; round -1 is the initial model.

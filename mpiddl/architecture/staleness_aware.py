@@ -26,8 +26,6 @@ from mpiddl.optim import Optimizers
 from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["StalenessAware"]
-
 
 @architectures.register("staleness_aware")
 @dataclass(frozen=True, kw_only=True)

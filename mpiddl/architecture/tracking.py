@@ -37,8 +37,6 @@ from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-__all__ = ["Tracking"]
-
 
 @architectures.register("tracking")
 @dataclass(frozen=True)

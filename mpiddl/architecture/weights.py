@@ -25,21 +25,6 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 
-__all__ = [
-    "ROUNDING",
-    "Matrix",
-    "adjacency",
-    "check_mixing",
-    "column_stochastic",
-    "components",
-    "contraction",
-    "digest",
-    "edges",
-    "equal_weights",
-    "fastest",
-    "metropolis",
-]
-
 Matrix: TypeAlias = np.ndarray[Any, np.dtype[np.float64]]
 
 

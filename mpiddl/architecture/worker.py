@@ -13,8 +13,6 @@ from mpiddl.comm.engine import Wait
 from mpiddl.compression import Channel, ChannelState
 from mpiddl.replica import Exchange
 
-__all__ = ["ServerExchange", "ShardClient"]
-
 
 class ShardClient:
     """A worker's connection to the server of one shard.

@@ -18,8 +18,6 @@ from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
 
-__all__ = ["Owner", "load", "on_all", "save", "settings_of"]
-
 
 class Owner(Protocol):
     """The part of a checkpoint that belongs to the caller of the training core."""

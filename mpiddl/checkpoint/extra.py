@@ -10,8 +10,6 @@ import numpy as np
 
 from mpiddl.errors import CheckpointError, ConfigurationError
 
-__all__ = ["collect", "named", "restore"]
-
 
 def _stateful(value: object) -> bool:
     return hasattr(value, "state_dict") and hasattr(value, "load_state_dict")

@@ -26,8 +26,6 @@ import numpy as np
 from mpiddl.arrays import Array, on_host
 from mpiddl.errors import CheckpointError, ConfigurationError
 
-__all__ = ["MODEL", "Folder", "folder_name", "has_checkpoint", "load_model"]
-
 VERSION = 1
 MANIFEST, MODEL, PREFIX = "mpiddl-checkpoint.json", "model.npz", "mpiddl-state-"
 RESTORE = "restore it from a copy; mpiddl.load_model(folder) reads the model alone"

@@ -8,8 +8,6 @@ import threading
 import time
 from typing import Any
 
-__all__ = ["Signals"]
-
 DEFERRED = (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1, signal.SIGUSR2)
 REPEATED_AFTER = 1.0  # seconds; a terminal and a launcher may both deliver one Ctrl-C
 

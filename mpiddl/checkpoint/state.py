@@ -33,8 +33,6 @@ from mpiddl.comm.engine import Engine
 from mpiddl.devices import device_of
 from mpiddl.errors import BufferMismatch, CheckpointError
 
-__all__ = ["Decoder", "Encoder"]
-
 KEEP = ["keep", None]  # the node of a value that is not saved
 CONFIGURATION = (Request, Engine, ModuleType, type, partial, slice, range, np.dtype, np.ufunc)
 SEQUENCES: dict[str, Any] = {

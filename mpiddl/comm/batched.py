@@ -19,8 +19,6 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.comm.fabric import Fabric, Network, Operation
 from mpiddl.errors import ProtocolError
 
-__all__ = ["MAKERS", "BatchedCollectives", "Joined"]
-
 Times: TypeAlias = np.ndarray[Any, np.dtype[np.float64]]
 Sizes: TypeAlias = np.ndarray[Any, np.dtype[np.int64]]
 

@@ -8,8 +8,6 @@ from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.errors import BufferMismatch, ProtocolError
 
-__all__ = ["require_flat", "require_peer", "require_target"]
-
 
 def require_flat(buf: Array) -> None:
     """Require a one-dimensional C-contiguous buffer.

@@ -9,8 +9,6 @@ from mpi4py import MPI
 
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["VARIABLE", "cuda_aware"]
-
 VARIABLE = "MPIDDL_CUDA_AWARE"
 
 

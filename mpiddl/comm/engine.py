@@ -22,8 +22,6 @@ from mpiddl.comm import Request
 from mpiddl.comm.watchdog import Watchdog
 from mpiddl.errors import ProtocolError
 
-__all__ = ["Engine", "Handle", "Task", "Wait"]
-
 POLLS_PER_CHECK = 16  # idle polls between two checks of the watchdog
 
 T = TypeVar("T")

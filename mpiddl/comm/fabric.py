@@ -29,18 +29,6 @@ from mpiddl.arrays import Array
 from mpiddl.comm import Request, Traffic
 from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
 
-__all__ = [
-    "DEFAULT",
-    "FREE",
-    "Envelope",
-    "Fabric",
-    "Network",
-    "Operation",
-    "Port",
-    "Span",
-    "reserve",
-]
-
 Port: TypeAlias = list[tuple[float, float]]  # sorted busy intervals (start, end)
 
 

@@ -20,8 +20,6 @@ import numpy as np
 from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["LINE", "mapped", "require_host"]
-
 FOLDER = "/dev/shm"
 LINE = 64  # cache line size in bytes; rows are aligned to it
 

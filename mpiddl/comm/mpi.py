@@ -44,8 +44,6 @@ from mpiddl.comm.windows import Windows
 from mpiddl.devices import common_device, device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
 
-__all__ = ["MPICommunicator", "attached", "opened"]
-
 DONE = Request("nothing", done=True)
 
 TYPES = {

@@ -27,8 +27,6 @@ from mpiddl.comm.summation import RowSum
 from mpiddl.comm.transfers import yield_cpu
 from mpiddl.errors import ProtocolError
 
-__all__ = ["PROPOSAL", "Node"]
-
 SLOT = 1 << 20  # bytes per rank
 SLOTS = 16 << 20  # bytes of all ranks' slots, at most
 SHORT = 128 << 10  # bytes of all ranks' vectors, up to which every rank sums them all

@@ -20,8 +20,6 @@ from mpiddl.comm.memory import mapped
 from mpiddl.comm.transfers import yield_cpu
 from mpiddl.errors import ConfigurationError, ProtocolError
 
-__all__ = ["OutOfBand", "crowding", "format_ranks", "wait_with_backoff"]
-
 SHORT = 512  # bytes of text that ranks compare in one call
 EAGER = 2000  # polls without sleeping, where latency matters
 NAP = 0.002  # maximum polling interval in seconds, early in a wait

@@ -22,8 +22,6 @@ from mpiddl.arrays import Array
 from mpiddl.comm.memory import LINE
 from mpiddl.comm.summation import BLOCK, RowSum, divide
 
-__all__ = ["Slots", "Steps"]
-
 MEDIUM = 64 << 10  # bytes of a vector, up to which every rank has its own slot
 CACHED = 512  # most sets of views
 

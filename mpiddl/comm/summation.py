@@ -12,8 +12,6 @@ import numpy as np
 
 from mpiddl.arrays import Array
 
-__all__ = ["BLOCK", "RowSum", "divide", "sum_in_one_pass"]
-
 BLOCK = 256 << 10  # bytes per row summed at a time, so that partial sums stay in the cache
 PRODUCT = 1 << 18  # entries per BLAS call; larger calls may start threads
 

@@ -15,8 +15,6 @@ from typing import Any
 import numpy as np
 from mpi4py import MPI
 
-__all__ = ["BOUND", "STREAMS", "TAGS", "Multiplexer", "address", "direct_tag"]
-
 BOUND = 32_767
 HEADER, PAYLOAD = BOUND - 1, BOUND
 TAGS = 1 << 12  # tags per bucket

@@ -32,20 +32,6 @@ from mpiddl.comm import Request, Traffic
 from mpiddl.devices import Device
 from mpiddl.errors import ConfigurationError, ProtocolError
 
-__all__ = [
-    "Envelope",
-    "Incoming",
-    "Outgoing",
-    "Staging",
-    "Transfers",
-    "chunks",
-    "require_chunk",
-    "require_staging",
-    "to_receive",
-    "to_send",
-    "yield_cpu",
-]
-
 LARGEST = (1 << 31) - 8  # largest message size in bytes that every MPI supports
 
 

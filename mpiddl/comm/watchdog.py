@@ -11,8 +11,6 @@ from numbers import Real
 from mpiddl.comm import Request
 from mpiddl.errors import ConfigurationError, Timeout
 
-__all__ = ["BACKGROUND", "WARN_AFTER", "Watchdog"]
-
 BACKGROUND = "background"  # the name of tasks that always wait, and are left out of reports
 WARN_AFTER = 60.0  # default seconds before the first report
 LISTED = 6  # tasks per report

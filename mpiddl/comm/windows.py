@@ -21,8 +21,6 @@ from mpiddl.arrays import Array
 from mpiddl.comm.memory import LINE, mapped
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["Windows"]
-
 # Large NumPy arrays start 16 bytes into a page. On AMD Zen 3, memcpy is 17 times slower if the
 # target's offset in its page is just above the source's, so tables start in the middle of a page.
 PAGE, OFFSET = 4096, 2048

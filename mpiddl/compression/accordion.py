@@ -33,8 +33,6 @@ from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_p
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["Accordion"]
-
 HIGH_COMPRESSION, LOW_COMPRESSION = 0, 1  # indices into `delegates`
 
 

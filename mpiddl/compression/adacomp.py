@@ -23,8 +23,6 @@ from mpiddl.compression.coding import padded_rows
 from mpiddl.compression.sparse import VariableSparsifier
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["AdaComp"]
-
 
 @compressors.register("adacomp")
 @dataclass(frozen=True)

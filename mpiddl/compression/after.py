@@ -21,8 +21,6 @@ from mpiddl.compression.identity import Identity
 from mpiddl.compression.wrappers import StagedWrapper
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["After"]
-
 
 @compressors.register("after")
 @dataclass(frozen=True)

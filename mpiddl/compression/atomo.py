@@ -25,8 +25,6 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Key, Unbiased, compressors
 from mpiddl.compression.low_rank import LowRankCompressor, LowRankFactors
 
-__all__ = ["Atomo"]
-
 
 @compressors.register("atomo")
 @dataclass(frozen=True)

@@ -19,19 +19,6 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.registry import Described
 
-__all__ = [
-    "AllToAll",
-    "BaseCompressor",
-    "Broadcast",
-    "CollectiveRequest",
-    "Contractive",
-    "Gather",
-    "Key",
-    "Merge",
-    "Shapes",
-    "Unbiased",
-]
-
 Shapes: TypeAlias = tuple[tuple[int, ...], ...]
 """Shapes of the layers that a vector is made of, in order."""
 

@@ -23,8 +23,6 @@ from mpiddl.compression.randk import RandK
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["Bernoulli"]
-
 
 @compressors.register("bernoulli")
 @dataclass(frozen=True)

@@ -24,8 +24,6 @@ from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
 from mpiddl.compression.coding import exponent, scaled
 from mpiddl.compression.wire import Wire
 
-__all__ = ["BFloat16"]
-
 FLOAT32_EXPONENT_BITS = 8  # exponent bits of a float32
 BFLOAT16_MAX = (2 - 2.0**-7) * 2.0**127
 

@@ -32,8 +32,6 @@ from mpiddl.compression.sparse import (
 )
 from mpiddl.compression.wire import Wire
 
-__all__ = ["Binary"]
-
 
 @compressors.register("binary")
 @dataclass(frozen=True)

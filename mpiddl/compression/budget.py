@@ -28,8 +28,6 @@ from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_p
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["Budget"]
-
 MAX_CANDIDATES = 16  # number of candidates, up to 2^15 times the initial parameter
 
 

@@ -26,8 +26,6 @@ from mpiddl.compression.sparse import WithValueCompressor
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import split_unquoted
 
-__all__ = ["parse_channel", "split_channel"]
-
 MEMORY_MODULES = (
     diana,
     difference,

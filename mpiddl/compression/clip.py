@@ -27,8 +27,6 @@ from mpiddl.compression.wrappers import CompressorWrapper
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["Clip"]
-
 
 @compressors.register("clip")
 @dataclass(frozen=True)

@@ -32,28 +32,6 @@ from mpiddl.arrays import ENTRIES, Array, block_slices, max_abs, namespace
 from mpiddl.compression.draws import CounterGenerator
 from mpiddl.kernels import fused
 
-__all__ = [
-    "DIGITS",
-    "DITHERS",
-    "exponent",
-    "look_up",
-    "nbytes",
-    "pack",
-    "padded_rows",
-    "read_indices",
-    "read_signs",
-    "read_trits",
-    "round_stochastically",
-    "round_to_powers",
-    "scaled",
-    "uint_dtype",
-    "unpack",
-    "unpacked_buffer",
-    "write_indices",
-    "write_signs",
-    "write_trits",
-]
-
 
 def uint_dtype(bits: int) -> str:
     """Return the unsigned dtype that holds `bits` bits, at most 16."""

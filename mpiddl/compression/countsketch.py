@@ -31,8 +31,6 @@ from mpiddl.compression.joint import GlobalSparsifier, GlobalSparsifierState
 from mpiddl.compression.sparse import largest, nan_unless_finite
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["Sketched"]
-
 
 @compressors.register("countsketch")
 @dataclass(frozen=True)

@@ -23,8 +23,6 @@ from mpiddl.compression import ChannelState, Key, memories
 from mpiddl.compression.difference import Difference, DifferenceState
 from mpiddl.compression.direct import open_compressor
 
-__all__ = ["Diana"]
-
 
 @memories.register("diana")
 @dataclass(frozen=True)

@@ -26,8 +26,6 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Key, Memory, memories
 from mpiddl.compression.direct import average_and_update, open_compressor
 
-__all__ = ["Difference"]
-
 
 @memories.register("diff")
 @dataclass(frozen=True)

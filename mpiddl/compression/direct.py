@@ -22,8 +22,6 @@ from mpiddl.compression import (
 )
 from mpiddl.errors import BufferMismatch
 
-__all__ = ["Direct", "DirectState", "average_and_update", "open_compressor"]
-
 
 @dataclass(frozen=True)
 class Direct(Memory):

@@ -31,8 +31,6 @@ from mpiddl.compression.coding import look_up, pack, round_to_powers, unpack
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.levels import LevelQuantizer
 
-__all__ = ["Dithering"]
-
 
 @compressors.register("dithering")
 @dataclass(frozen=True)

@@ -17,8 +17,6 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.kernels import fused
 
-__all__ = ["CounterGenerator", "device_draws", "generator_for"]
-
 INCREMENT = 0x9E3779B97F4A7C15
 SHUFFLE_ROUNDS = 24
 _EMULATE_DEVICE = [False]  # a stack, shared with progress threads

@@ -33,8 +33,6 @@ from mpiddl.compression.wire import Wire
 from mpiddl.compression.wrappers import CompressorWrapper
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["Each"]
-
 
 @compressors.register("each")
 @dataclass(frozen=True)

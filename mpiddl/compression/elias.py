@@ -25,8 +25,6 @@ from mpiddl.compression import Key, compressors
 from mpiddl.compression.coding import pack, unpack
 from mpiddl.compression.qsgd import QSGD
 
-__all__ = ["Elias"]
-
 MAX_SUFFIX_BITS = 16  # maximum number of bits after the leading 1
 
 

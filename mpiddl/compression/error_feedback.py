@@ -26,8 +26,6 @@ from mpiddl.compression.direct import average_and_update, open_compressor
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["ErrorFeedback", "GradientErrorFeedback"]
-
 
 @memories.register("ef")
 @dataclass(frozen=True)

@@ -25,8 +25,6 @@ from mpiddl.compression import Contractive, Key, compressors
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.low_rank import LowRankCompressor, LowRankFactors
 
-__all__ = ["Factors", "directions"]
-
 
 def directions(like: Array, key: Key) -> Array:
     """Return standard normal numbers shaped like `like`, identical on every rank."""

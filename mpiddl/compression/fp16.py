@@ -23,8 +23,6 @@ from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
 from mpiddl.compression.coding import exponent, scaled
 from mpiddl.compression.wire import Wire
 
-__all__ = ["Half"]
-
 
 @compressors.register("fp16")
 @dataclass(frozen=True)

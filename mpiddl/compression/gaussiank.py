@@ -27,8 +27,6 @@ from mpiddl.arrays import Array, max_abs, namespace
 from mpiddl.compression import Key, compressors
 from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, above
 
-__all__ = ["GaussianK"]
-
 MAX_ADJUSTMENTS = 3
 
 

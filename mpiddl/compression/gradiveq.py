@@ -29,8 +29,6 @@ from mpiddl.compression.factors import Factors
 from mpiddl.compression.low_rank import LowRankFactors
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["GradiVeQ"]
-
 
 @compressors.register("gradiveq")
 @dataclass(frozen=True)

@@ -34,8 +34,6 @@ from mpiddl.compression.joint import (
 )
 from mpiddl.compression.sparse import largest
 
-__all__ = ["GTopK"]
-
 
 @compressors.register("gtopk")
 @dataclass(frozen=True)

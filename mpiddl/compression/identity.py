@@ -15,8 +15,6 @@ from mpiddl.compression import BaseCompressor, ChannelState, Key, Unbiased, comp
 from mpiddl.compression.direct import DirectState
 from mpiddl.compression.wire import Wire
 
-__all__ = ["Identity"]
-
 
 @compressors.register("identity")
 @dataclass(frozen=True)

@@ -26,8 +26,6 @@ from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused
 
-__all__ = ["Int8"]
-
 STEPS = 255
 MAX_BLOCK = 2**16
 

@@ -15,8 +15,6 @@ from mpiddl.compression.sparse import Sparsifier
 from mpiddl.compression.topk import TopK
 from mpiddl.compression.wire import Wire
 
-__all__ = ["GlobalSparsifier", "GlobalSparsifierState", "pack_sparse", "unpack_sparse"]
-
 
 @dataclass(frozen=True)
 class GlobalSparsifier(Sparsifier):

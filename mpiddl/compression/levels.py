@@ -9,8 +9,6 @@ from mpiddl.compression import BaseCompressor
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["LevelQuantizer"]
-
 
 @dataclass(frozen=True)
 class LevelQuantizer(BaseCompressor):

@@ -23,8 +23,6 @@ from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["LowPass"]
-
 
 @memories.register("lp")
 @dataclass(frozen=True)

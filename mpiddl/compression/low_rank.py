@@ -26,8 +26,6 @@ from mpiddl.compression import BaseCompressor, Shapes
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["Layer", "LowRankCompressor", "LowRankFactors"]
-
 
 class Layer(NamedTuple):
     """The slice and matrix shape of a layer; `columns` is 0 if it is sent uncompressed."""

@@ -32,8 +32,6 @@ from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["MomentumCorrection"]
-
 
 @memories.register("mc")
 @dataclass(frozen=True)

@@ -28,8 +28,6 @@ from mpiddl.compression.draws import generator_for
 from mpiddl.compression.wire import Wire
 from mpiddl.kernels import fused
 
-__all__ = ["Natural"]
-
 
 @compressors.register("natural")
 @dataclass(frozen=True)

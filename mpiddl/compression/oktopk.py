@@ -36,8 +36,6 @@ from mpiddl.compression.joint import (
 )
 from mpiddl.compression.sparse import largest
 
-__all__ = ["OkTopK"]
-
 PERIOD = 32  # messages between updates of the regions and theta
 
 

@@ -27,8 +27,6 @@ from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
 from mpiddl.compression.coding import read_signs, write_signs
 from mpiddl.compression.wire import Wire
 
-__all__ = ["OneBit"]
-
 
 @compressors.register("onebit")
 @dataclass(frozen=True)

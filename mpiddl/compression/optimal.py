@@ -26,8 +26,6 @@ from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import COUNT, Sparsifier, append_count, read_count
 from mpiddl.compression.wire import Wire
 
-__all__ = ["Optimal"]
-
 
 @compressors.register("optimal")
 @dataclass(frozen=True)

@@ -30,8 +30,6 @@ from mpiddl.compression.factors import Factors, directions
 from mpiddl.compression.low_rank import LowRankFactors
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["PowerSGD"]
-
 
 @compressors.register("powersgd")
 @dataclass(frozen=True)

@@ -34,8 +34,6 @@ from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused
 
-__all__ = ["QSGD"]
-
 
 @compressors.register("qsgd")
 @dataclass(frozen=True)

@@ -25,8 +25,6 @@ from mpiddl.compression.sparse import Sparsifier, WithValueCompressor, nan_unles
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["RandK"]
-
 
 @compressors.register("randk")
 @dataclass(frozen=True)

@@ -26,8 +26,6 @@ from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, above, lar
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["Sampled"]
-
 
 @compressors.register("sampled")
 @dataclass(frozen=True)

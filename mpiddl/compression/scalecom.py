@@ -29,8 +29,6 @@ from mpiddl.compression.base import Broadcast
 from mpiddl.compression.joint import GlobalSparsifier, GlobalSparsifierState
 from mpiddl.compression.sparse import largest, nan_unless_finite
 
-__all__ = ["ScaleCom"]
-
 
 @compressors.register("scalecom")
 @dataclass(frozen=True)

@@ -20,8 +20,6 @@ from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
 from mpiddl.compression.coding import read_signs, write_signs
 from mpiddl.compression.wire import Wire
 
-__all__ = ["ScaledSign"]
-
 
 @compressors.register("sign")
 @dataclass(frozen=True)

@@ -22,8 +22,6 @@ from mpiddl.compression.coding import read_signs
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["Signs"]
-
 
 @compressors.register("signs")
 @dataclass(frozen=True)

@@ -27,8 +27,6 @@ from mpiddl.compression.coding import pack, uint_dtype, unpack
 from mpiddl.compression.levels import LevelQuantizer
 from mpiddl.compression.wire import Wire
 
-__all__ = ["SketchML"]
-
 SAMPLE = 2**16  # maximum number of entries used to estimate the quantiles
 
 

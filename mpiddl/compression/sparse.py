@@ -22,19 +22,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused
 from mpiddl.registry import is_number
 
-__all__ = [
-    "COUNT",
-    "IndexedSparsifier",
-    "Sparsifier",
-    "VariableSparsifier",
-    "WithValueCompressor",
-    "above",
-    "append_count",
-    "largest",
-    "nan_unless_finite",
-    "read_count",
-]
-
 SHORT = 256  # up to this many entries, sorting is faster than the calls that avoid it
 SAMPLE = 2**14  # approximate sample size for estimating the top-k threshold
 

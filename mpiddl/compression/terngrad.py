@@ -35,8 +35,6 @@ from mpiddl.compression.draws import generator_for
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["SharedScaleState", "TernGrad"]
-
 
 class SharedScaleState(DirectState):
     """Channel state for scaler sharing; the compressor `quantizer` must accept a given scale."""

@@ -27,8 +27,6 @@ from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["ThreeLC"]
-
 ZEROS = 121  # the byte of five zeros
 LONGEST = 14  # longest run that one byte encodes
 RUNS = 255 - LONGEST  # a run of length n is coded as RUNS + n

@@ -26,8 +26,6 @@ from mpiddl.compression.sparse import VariableSparsifier, above
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["Threshold"]
-
 
 @compressors.register("threshold")
 @dataclass(frozen=True)

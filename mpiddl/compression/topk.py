@@ -25,8 +25,6 @@ from mpiddl.compression import Contractive, Key, compressors
 from mpiddl.compression.sparse import IndexedSparsifier, Sparsifier, largest
 from mpiddl.compression.wire import Wire
 
-__all__ = ["TopK"]
-
 
 @compressors.register("topk")
 @dataclass(frozen=True)

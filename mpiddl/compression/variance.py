@@ -35,8 +35,6 @@ from mpiddl.compression.sparse import VariableSparsifier, largest
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["Variance"]
-
 SQUARES_DECAY = 0.999  # decay of the sum of squares of an unsent entry
 
 

@@ -26,8 +26,6 @@ from mpiddl.compression.wrappers import StagedWrapper, require_number, scale_par
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = ["Warmup"]
-
 
 @compressors.register("warmup")
 @dataclass(frozen=True)

@@ -14,8 +14,6 @@ import numpy as np
 
 from mpiddl.arrays import Array
 
-__all__ = ["Wire"]
-
 
 class Wire:
     """A record of named fields.

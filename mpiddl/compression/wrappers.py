@@ -31,15 +31,6 @@ from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-__all__ = [
-    "AdaptiveWrapper",
-    "CompressorWrapper",
-    "StagedState",
-    "StagedWrapper",
-    "require_number",
-    "scale_parameter",
-]
-
 
 @dataclass(frozen=True)
 class CompressorWrapper(BaseCompressor):

@@ -14,8 +14,6 @@ import numpy as np
 
 from mpiddl.inputs.errors import file_error, listed
 
-__all__ = ["array_header", "check_entries", "is_numpy", "read_array"]
-
 NPY, ZIP = b"\x93NUMPY", b"PK\x03\x04"
 CORRUPT = (ValueError, EOFError, KeyError, RuntimeError, TokenError, zipfile.BadZipFile, zlib.error)
 

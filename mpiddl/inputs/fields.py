@@ -12,8 +12,6 @@ from typing import Any
 
 from mpiddl.inputs.errors import file_error, listed, quoted
 
-__all__ = ["TIME_UNITS", "field_key", "match_fields", "parse_json"]
-
 TIME_UNITS = {  # in seconds
     **dict.fromkeys(("seconds", "s", "sec", "secs"), 1.0),
     **dict.fromkeys(("ms", "msec", "milliseconds"), 1e-3),

@@ -11,8 +11,6 @@ from mpiddl.errors import BufferMismatch, ConfigurationError
 from mpiddl.inputs.errors import listed, quoted
 from mpiddl.inputs.loading import notify
 
-__all__ = ["MAX_DENSE_ENTRIES", "dense_arrays"]
-
 MAX_DENSE_ENTRIES = 50_000_000
 
 

@@ -25,8 +25,6 @@ from mpiddl.inputs.fields import field_key, match_fields, parse_json
 from mpiddl.inputs.loading import notify
 from mpiddl.inputs.tables import Array, Table
 
-__all__ = ["GraphFile", "read_graph"]
-
 MAX_ENTRIES = 4096**2
 MAX_EDGES = 1_000_000
 MAX_DOCUMENT = 20_000_000  # bytes of XML, GML or JSON, whose parsers need many times as much memory

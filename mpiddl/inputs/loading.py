@@ -13,8 +13,6 @@ from typing import Any, TypeAlias, TypeVar, cast
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import escaped
 
-__all__ = ["MAX_BYTES", "Reader", "load", "notify", "shared"]
-
 T = TypeVar("T")
 Reader: TypeAlias = Callable[[Path, bytes], T]  # parses the contents of a file
 

@@ -33,24 +33,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import file_error, listed, quoted
 from mpiddl.inputs.fields import field_key
 
-__all__ = [
-    "COMMENT",
-    "OPENERS",
-    "SAMPLE",
-    "Array",
-    "Table",
-    "decode",
-    "is_missing",
-    "is_numeric",
-    "normalized",
-    "parse_named_table",
-    "parse_table",
-    "read_bytes",
-    "read_text",
-    "split_lines",
-    "without_comments",
-]
-
 Array: TypeAlias = Any
 
 SAMPLE = 100  # lines from which the format is detected

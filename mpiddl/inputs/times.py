@@ -17,8 +17,6 @@ from mpiddl.inputs.fields import TIME_UNITS, field_key, match_fields, parse_json
 from mpiddl.inputs.loading import notify
 from mpiddl.inputs.tables import Array, Table
 
-__all__ = ["LayerTimes", "read_times", "seconds_by_layer"]
-
 MAX_ROWS = 100_000
 REMEDY = "Give the seconds in forward order, and write a line for every layer"
 UNITS: dict[str, float | None] = {"": None, **TIME_UNITS}

@@ -30,8 +30,6 @@ from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.options import TINY, BaseOptimizerConfig
 from mpiddl.optim.weight_decay import WeightDecay
 
-__all__ = ["Adam", "AdamW", "Adaptive", "Moments"]
-
 
 @dataclass(frozen=True)
 class Adaptive(BaseOptimizerConfig):

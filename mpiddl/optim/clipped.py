@@ -25,8 +25,6 @@ from mpiddl.optim import optimizers
 from mpiddl.optim.options import TINY
 from mpiddl.optim.weight_decay import WeightDecay
 
-__all__ = ["Clipped"]
-
 
 @optimizers.register("clipped")
 @dataclass(frozen=True)

@@ -27,8 +27,6 @@ from mpiddl.optim.adam import Adaptive, Moments
 from mpiddl.optim.lars import Trust
 from mpiddl.optim.weight_decay import WeightDecay
 
-__all__ = ["LAMB"]
-
 
 @optimizers.register("lamb")
 @dataclass(frozen=True)

@@ -26,8 +26,6 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.optim import optimizers
 from mpiddl.optim.weight_decay import WeightDecay
 
-__all__ = ["LARS", "Trust"]
-
 
 class Trust:
     """Layer-wise norms and trust ratios of LARS and LAMB, for vectors like `like` (b,).

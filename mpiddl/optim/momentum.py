@@ -28,8 +28,6 @@ from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.weight_decay import WeightDecay
 
-__all__ = ["Momentum"]
-
 
 @optimizers.register("momentum")
 @dataclass(frozen=True)

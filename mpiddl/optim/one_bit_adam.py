@@ -34,8 +34,6 @@ from mpiddl.optim.adam import Adaptive, Moments
 from mpiddl.optim.single_worker import SingleWorker
 from mpiddl.optim.weight_decay import WeightDecay
 
-__all__ = ["OneBitAdam"]
-
 
 @optimizers.register("one_bit_adam")
 @dataclass(frozen=True)

@@ -10,8 +10,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.optim.rates import Rate, as_rate, rate_at
 from mpiddl.registry import Described, is_number
 
-__all__ = ["TINY", "BaseOptimizerConfig"]
-
 TINY = 1e-30  # representable in float32
 
 

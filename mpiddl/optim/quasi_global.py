@@ -25,8 +25,6 @@ from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.single_worker import SingleWorker
 from mpiddl.optim.weight_decay import WeightDecay
 
-__all__ = ["QuasiGlobal"]
-
 
 @optimizers.register("quasi_global")
 @dataclass(frozen=True)

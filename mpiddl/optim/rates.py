@@ -29,20 +29,6 @@ from typing import Any, Protocol
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described, Registry, is_number
 
-__all__ = [
-    "Cosine",
-    "Decay",
-    "Factor",
-    "Rate",
-    "Sqrt",
-    "Step",
-    "Warmup",
-    "as_rate",
-    "decreasing",
-    "factors",
-    "rate_at",
-]
-
 
 class Factor(Protocol):
     """A time-dependent multiplier of the step size."""

@@ -18,8 +18,6 @@ from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.weight_decay import WeightDecay
 
-__all__ = ["SGD"]
-
 
 @optimizers.register("sgd")
 @dataclass(frozen=True)

@@ -24,8 +24,6 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.weight_decay import WeightDecay
 
-__all__ = ["Signs"]
-
 
 @optimizers.register("signs")
 @dataclass(frozen=True)

@@ -5,8 +5,6 @@ from __future__ import annotations
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import Optimizer
 
-__all__ = ["SingleWorker"]
-
 
 class SingleWorker:
     """An inner and an outer optimizer combined into one, for vectors like `like` (b,)."""

@@ -13,8 +13,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizer
 from mpiddl.optim.options import BaseOptimizerConfig
 
-__all__ = ["WeightDecay", "apply_fraction"]
-
 
 @dataclass(frozen=True)
 class WeightDecay(BaseOptimizerConfig):

@@ -30,8 +30,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.limits import MAX_WORKERS, require_at_most
 
-__all__ = ["QUIET", "Base", "require_integer", "require_number"]
-
 QUIET = np.errstate(over="ignore", invalid="ignore")  # the training loop reports divergence
 
 

@@ -13,9 +13,6 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
-__all__ = ["Dataset", "load", "real", "signed_rows", "signs", "standardised", "text"]
-
-
 # Avoid importlib.resources and pathlib: import time adds up with 32 ranks on one machine.
 FOLDER = os.path.join(os.path.dirname(__file__), "data")
 

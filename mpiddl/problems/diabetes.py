@@ -16,8 +16,6 @@ from mpiddl.problems import problems
 from mpiddl.problems.datasets import load, standardised
 from mpiddl.problems.least_squares import LeastSquares
 
-__all__ = ["diabetes"]
-
 
 @problems.register("diabetes")
 def diabetes(workers: int, seed: int, **options: Any) -> LeastSquares:

@@ -53,8 +53,6 @@ from mpiddl.problems.parts.residual import Residual
 from mpiddl.problems.parts.tanh import Tanh
 from mpiddl.problems.tabular import SoftmaxRegression
 
-__all__ = ["Softmax", "convolutions", "digits_cnn", "digits_mlp", "digits_resnet", "digits_rows"]
-
 CLASSES, TRAINING_ROWS = 10, 1437
 
 

@@ -35,8 +35,6 @@ from mpiddl.problems.digits import convolutions
 from mpiddl.problems.network import Network
 from mpiddl.problems.parts.dense import perceptron
 
-__all__ = ["CLASSES", "FOLDER", "SIDE", "VARIABLE", "fashion_cnn", "fashion_mlp", "fashion_rows"]
-
 CLASSES, SIDE = 10, 28
 FOLDER, VARIABLE = "/usr/share/datasets/fashion-mnist", "MPIDDL_FASHION_MNIST"
 MEAN, DEVIATION = 0.2860, 0.3530  # of the training pixels, scaled to [0, 1]

@@ -34,8 +34,6 @@ from mpiddl.problems.base import QUIET
 from mpiddl.problems.penalty import Penalty
 from mpiddl.problems.sampling import Batch, Sampled
 
-__all__ = ["FiniteSum"]
-
 
 class FiniteSum(Sampled):
     """The mean loss over rows plus a penalty. Subclasses define the loss.

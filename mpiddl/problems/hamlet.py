@@ -46,16 +46,6 @@ from mpiddl.problems.parts.masked import Asked
 from mpiddl.problems.parts.tied import Tied
 from mpiddl.problems.parts.transformer import transformer
 
-__all__ = [
-    "CHARACTERS",
-    "continued",
-    "covered",
-    "covered_places",
-    "hamlet_decoder",
-    "hamlet_encoder",
-    "hamlet_lstm",
-]
-
 CHARACTERS = 65  # alphabet size, and the index of the mask token
 MASKED_FRACTION, P_MASK_TOKEN, P_RANDOM_TOKEN = 0.15, 0.8, 0.1
 

@@ -36,8 +36,6 @@ from mpiddl.problems.base import QUIET, require_integer, require_number
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
 from mpiddl.problems.synthetic import Synthetic
 
-__all__ = ["Quadratics", "bez", "heta"]
-
 
 class NoiseBatch(NamedTuple):
     """The batch of one stochastic gradient: noise plus shift (d,), and the worker."""

@@ -42,8 +42,6 @@ from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
 from mpiddl.problems.synthetic import Synthetic
 
-__all__ = ["Huber", "PseudoHuber"]
-
 
 @problems.register("huber")
 class Huber(Synthetic):

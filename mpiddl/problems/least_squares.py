@@ -35,8 +35,6 @@ from mpiddl.problems.finite_sum import FiniteSum
 from mpiddl.problems.penalty import Ridge
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
 
-__all__ = ["LeastSquares", "least_squares"]
-
 
 class LeastSquares(FiniteSum):
     """Half the mean square of residuals.

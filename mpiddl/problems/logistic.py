@@ -51,20 +51,6 @@ from mpiddl.problems.finite_sum import FiniteSum
 from mpiddl.problems.minimum import newton
 from mpiddl.problems.penalty import Penalty, Ridge, Valleys
 
-__all__ = [
-    "Logistic",
-    "LogisticRegression",
-    "breast_cancer",
-    "curvature_bound",
-    "error_probabilities",
-    "logistic_nonconvex",
-    "loss_hessian",
-    "slope",
-    "value",
-    "variance",
-    "variance_bound",
-]
-
 
 def error_probabilities(slopes: Array) -> Array:
     """Return the error probabilities 1/(1 + exp(z)) of the margins z = `slopes`, stably."""

@@ -14,8 +14,6 @@ import numpy as np
 
 from mpiddl.arrays import Array
 
-__all__ = ["newton"]
-
 
 def newton(
     gradient: Callable[[Array], Array], hessian: Callable[[Array], Array], x: Array

@@ -41,8 +41,6 @@ from mpiddl.problems.parts.entropy import cross_entropy, cross_entropy_slope
 from mpiddl.problems.penalty import Ridge
 from mpiddl.problems.sampling import Batch
 
-__all__ = ["Network"]
-
 PIECE = 2048  # rows per evaluation chunk; limits the memory for activations
 
 

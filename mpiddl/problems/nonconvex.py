@@ -19,8 +19,6 @@ from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.synthetic import Synthetic
 
-__all__ = ["NonConvex", "valley", "valley_slope"]
-
 
 def valley(L: float, x: Array) -> float:
     """Return f at `x`, float64 (d,)."""

@@ -11,8 +11,6 @@ from dataclasses import dataclass
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems.nonconvex import valley, valley_slope
 
-__all__ = ["Penalty", "Ridge", "Valleys"]
-
 
 @dataclass(frozen=True)
 class Ridge:

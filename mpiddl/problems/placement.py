@@ -9,8 +9,6 @@ from mpiddl.arrays import Array, on_host
 from mpiddl.devices import Device, select
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["OnDevice", "to_device"]
-
 METRICS = ("loss", "full_gradient", "noise2", "heterogeneity2", "accuracy", "test_accuracy")
 
 

@@ -21,8 +21,6 @@ from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.synthetic import Synthetic
 
-__all__ = ["SPECTRUM", "Quadratic", "het", "iso", "spec", "spectrum_of"]
-
 SPECTRUM = tuple(float(a) for a in np.geomspace(0.01, 1.0, 10))
 
 

@@ -26,8 +26,6 @@ from mpiddl.layout import Layout
 from mpiddl.problems.base import Base, require_integer
 from mpiddl.problems.sharding import disjoint, replicated
 
-__all__ = ["Batch", "Sampled"]
-
 
 class Batch(NamedTuple):
     """The rows of one stochastic gradient.

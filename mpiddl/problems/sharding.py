@@ -18,8 +18,6 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.problems.base import require_integer
 
-__all__ = ["Shards", "disjoint", "replicated"]
-
 
 @dataclass(frozen=True)
 class Shards:

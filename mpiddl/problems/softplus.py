@@ -27,8 +27,6 @@ from mpiddl.problems.logistic import error_probabilities
 from mpiddl.problems.minimum import newton
 from mpiddl.problems.synthetic import Synthetic
 
-__all__ = ["Softplus"]
-
 
 @problems.register("softplus")
 class Softplus(Synthetic):

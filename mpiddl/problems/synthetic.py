@@ -24,8 +24,6 @@ from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Constants, Event
 from mpiddl.problems.base import QUIET, Base, require_integer, require_number
 
-__all__ = ["Synthetic"]
-
 
 def _pieces(d: int, layers: int) -> Layout:
     """Return d entries as `layers` pieces whose sizes differ by one at most."""

@@ -31,8 +31,6 @@ from mpiddl.problems.parts.dense import perceptron
 from mpiddl.problems.parts.entropy import cross_entropy_slope, softmax
 from mpiddl.problems.penalty import Ridge
 
-__all__ = ["RidgeRegression", "SoftmaxRegression"]
-
 
 class RidgeRegression(LeastSquares):
     """Least squares with an L2 penalty, whose minimiser is unique even with collinear columns.

@@ -8,8 +8,6 @@ import torch
 from torch import nn
 from torch.nn import functional
 
-__all__ = ["correct"]
-
 THRESHOLDS = (  # of binary classifiers; only the loss tells logits from probabilities
     (nn.BCEWithLogitsLoss, functional.binary_cross_entropy_with_logits, 0.0),
     (nn.SoftMarginLoss, functional.soft_margin_loss, 0.0),

@@ -27,8 +27,6 @@ from mpiddl.spelling import normalized_parts
 from mpiddl.synchronization.post_local import PostLocal
 from mpiddl.variant import DEFAULTS, Variant, parse_channel
 
-__all__ = ["Algorithm", "Deliver"]
-
 BUCKETS = "fused:25MB"  # the default schedule, with DDP's bucket size
 
 

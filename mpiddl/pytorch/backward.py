@@ -33,8 +33,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.cloning import TENSOR_HOOKS, clone, joined
 from mpiddl.pytorch.graph import is_reentrant, nodes_of, reads_detached
 
-__all__ = ["Copy", "differentiate", "trainable", "trainable_parameters"]
-
 # A write through `.data` leaves no trace but the values. Checksums detect it: in every step for
 # models up to SMALL bytes, and otherwise in the first steps and every PERIOD steps.
 SMALL, PERIOD = 2**18, 64

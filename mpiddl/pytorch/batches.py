@@ -22,8 +22,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.seeding import seeded
 from mpiddl.runtime.agreement import digest
 
-__all__ = ["Epochs", "check_loader", "contents", "fetch", "leaves", "pair", "uniform_rows"]
-
 PREFETCH = 256  # batches of indices that are drawn under one seed
 PASSES = 10  # an evaluation takes at most this many times the data set: samplers may be endless
 PROBED_SAMPLES, PROBED_BYTES = 4096, 2**25  # compared between ranks, if samples are computed

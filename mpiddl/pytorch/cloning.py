@@ -21,8 +21,6 @@ from torch import nn
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.batches import leaves
 
-__all__ = ["TENSOR_HOOKS", "clone", "joined"]
-
 TENSOR_HOOKS = {
     "_backward_hooks": "register_hook",
     "_post_accumulate_grad_hooks": "register_post_accumulate_grad_hook",

@@ -13,8 +13,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.pytorch.tensors import as_array, as_tensor
 
-__all__ = ["FlatParameters", "broadcast_tensors", "can_alias"]
-
 Tensor: TypeAlias = Any
 COALESCE = 1 << 22  # bytes of small tensors that are broadcast together
 

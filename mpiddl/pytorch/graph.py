@@ -11,8 +11,6 @@ import torch
 
 from mpiddl.arrays import Array
 
-__all__ = ["is_reentrant", "nodes_of", "reads_detached"]
-
 
 def nodes_of(loss: Any, inputs: Iterable[Any]) -> list[Any]:
     """Return the nodes of the graph between the tensors `inputs` and `loss`."""

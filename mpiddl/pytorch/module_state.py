@@ -20,8 +20,6 @@ import numpy as np
 import torch
 from torch import nn
 
-__all__ = ["State", "changes", "restore"]
-
 State = dict[str, Any]
 
 INTERNAL = frozenset(vars(nn.Module())) - {"training"}

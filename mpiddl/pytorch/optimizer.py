@@ -22,8 +22,6 @@ from mpiddl.pytorch.tensors import on_stream
 from mpiddl.replica import Replica
 from mpiddl.runtime.session import Session
 
-__all__ = ["DistributedOptimizer"]
-
 
 class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc]
     """Make a PyTorch optimizer distributed. Construction is collective.

@@ -10,8 +10,6 @@ import torch
 from mpiddl.errors import ConfigurationError
 from mpiddl.runtime.session import Session
 
-__all__ = ["MANAGED", "named_parameters", "refuse_loading", "require_available"]
-
 MANAGED: set[int] = set()  # ids of the parameters of all open optimizers
 SEVERAL = (
     "for several optimizers, wrap each with torch.nn.ParameterList(its parameters) as the model"

@@ -41,8 +41,6 @@ from mpiddl.pytorch.module_state import State, changes, restore
 from mpiddl.pytorch.seeding import seeded
 from mpiddl.runtime.agreement import DATA, digest
 
-__all__ = ["TorchProblem"]
-
 MODES = "_mpiddl_training"  # on a result of `holding`: the submodules that were in training mode
 
 

@@ -24,8 +24,6 @@ from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.flat import FlatParameters, can_alias
 
-__all__ = ["Reducer", "after_backward"]
-
 USED = 3  # tag on the uncounted communicator
 DENSE, SPARSE = 1, 1 << 32  # what a rank adds to a parameter's entry of `used`
 

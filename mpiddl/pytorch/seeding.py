@@ -11,8 +11,6 @@ import torch
 
 from mpiddl.arrays import Purpose, stream
 
-__all__ = ["seeded"]
-
 
 @contextmanager
 def seeded(seed: int, *key: int) -> Iterator[None]:

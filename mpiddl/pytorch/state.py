@@ -7,8 +7,6 @@ from typing import Any
 
 import torch
 
-__all__ = ["readable", "to_arrays", "to_tensors"]
-
 TENSOR, GENERATOR = "torch.Tensor", "torch.Generator"  # keys that mark a converted value
 
 

@@ -11,8 +11,6 @@ from mpiddl.arrays import Array
 from mpiddl.devices import cuda, device_of
 from mpiddl.errors import BufferMismatch
 
-__all__ = ["as_array", "as_tensor", "on_stream"]
-
 
 def as_array(tensor: torch.Tensor) -> Array:
     """Return a NumPy view of a CPU tensor, or a CuPy view of a CUDA tensor.

@@ -9,26 +9,6 @@ from __future__ import annotations
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 
-__all__ = [
-    "choco_sgd",
-    "choco_sgdm",
-    "dcd_psgd",
-    "deepsqueeze",
-    "diana",
-    "ecd_psgd",
-    "ef21",
-    "ef_signsgd",
-    "fedpaq",
-    "mem_sgd",
-    "natural_compression",
-    "natural_dithering",
-    "one_bit_sgd",
-    "qsgd",
-    "qsparse_local_sgd",
-    "sparse_ternary",
-    "terngrad",
-]
-
 
 @recipes.register("qsgd")
 def qsgd(rate: float | str = 0.1, levels: int = 4) -> Variant:

@@ -8,18 +8,6 @@ from __future__ import annotations
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 
-__all__ = [
-    "ad_psgd",
-    "cooperative_sgd",
-    "d2",
-    "d_psgd",
-    "gradient_tracking",
-    "one_peer_exponential_sgd",
-    "qg_dsgdm",
-    "sgp",
-    "stale_gossip",
-]
-
 
 @recipes.register("d_psgd")
 def d_psgd(rate: float | str = 0.1, graph: str = "ring") -> Variant:

@@ -8,8 +8,6 @@ from __future__ import annotations
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 
-__all__ = ["dynamic_averaging", "eager_sgd", "pipe_sgd"]
-
 
 @recipes.register("pipe_sgd")
 def pipe_sgd(rate: float | str = 0.1, staleness: int = 1) -> Variant:

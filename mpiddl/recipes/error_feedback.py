@@ -10,8 +10,6 @@ from __future__ import annotations
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 
-__all__ = ["accordion", "dgc", "dore", "double_squeeze", "ecq_sgd", "ef21_p"]
-
 
 @recipes.register("dgc")
 def dgc(

@@ -9,8 +9,6 @@ from __future__ import annotations
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 
-__all__ = ["gtopk", "ok_topk", "scalecom"]
-
 
 @recipes.register("gtopk")
 def gtopk(rate: float | str = 0.1, ratio: float = 0.1) -> Variant:

@@ -9,8 +9,6 @@ from __future__ import annotations
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 
-__all__ = ["atomo", "gradiveq", "power_sgd", "sufficient_factors"]
-
 
 @recipes.register("atomo")
 def atomo(rate: float | str = 0.1, rank: int = 4) -> Variant:

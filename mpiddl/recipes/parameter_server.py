@@ -8,17 +8,6 @@ from __future__ import annotations
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 
-__all__ = [
-    "backup_workers",
-    "dc_asgd",
-    "downpour_sgd",
-    "easgd",
-    "easgd_async",
-    "ssp",
-    "staleness_aware",
-]
-
-
 # Synchronous servers
 
 

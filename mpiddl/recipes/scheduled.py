@@ -14,17 +14,6 @@ from mpiddl.recipes import recipes
 from mpiddl.recipes.uncompressed import s_sgd, wfbp
 from mpiddl.variant import Variant
 
-__all__ = [
-    "bsp_ps",
-    "bytescheduler_a2a",
-    "bytescheduler_ps",
-    "lags_sgd",
-    "mg_wfbp",
-    "omgs_sgd",
-    "p3",
-    "wfbp_ps",
-]
-
 recipes.register("bsp_a2a")(s_sgd)
 recipes.register("wfbp_a2a")(wfbp)
 

@@ -9,8 +9,6 @@ from __future__ import annotations
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 
-__all__ = ["majority_vote", "one_bit_adam", "signsgd", "signum", "zero_one_adam"]
-
 
 @recipes.register("signsgd")
 def signsgd(rate: float | str = 0.01) -> Variant:

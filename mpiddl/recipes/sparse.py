@@ -9,17 +9,6 @@ from __future__ import annotations
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 
-__all__ = [
-    "adacomp",
-    "gaussiank_sgd",
-    "gspar",
-    "sketched_sgd",
-    "sketchml",
-    "sparse_binary",
-    "three_lc",
-    "variance_based",
-]
-
 
 @recipes.register("gaussiank_sgd")
 def gaussiank_sgd(rate: float | str = 0.1, ratio: float = 0.1) -> Variant:

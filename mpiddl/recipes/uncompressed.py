@@ -9,25 +9,6 @@ from __future__ import annotations
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 
-__all__ = [
-    "adam",
-    "bmuf",
-    "ddp",
-    "diloco",
-    "fedadam",
-    "fedavg",
-    "growing_local_sgd",
-    "lamb",
-    "large_minibatch",
-    "lars",
-    "local_sgd",
-    "post_local_sgd",
-    "s_sgd",
-    "slowmo",
-    "wfbp",
-]
-
-
 # Gradient averaging at every step
 
 

@@ -34,7 +34,6 @@ from mpiddl.problems.placement import OnDevice
 if TYPE_CHECKING:
     from mpiddl.comm.out_of_band import OutOfBand
 
-__all__ = ["DATA", "check_problem", "comparable", "digest", "digests"]
 
 START, DATA, SHARDS = "the initial model", "the training data", "the sharding"
 REMEDIES = {

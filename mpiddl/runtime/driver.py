@@ -17,8 +17,6 @@ import numpy as np
 
 from mpiddl.comm.engine import Engine, Task
 
-__all__ = ["Driver"]
-
 T = TypeVar("T")
 BUSY = 1e-4  # seconds between polls while messages arrive
 

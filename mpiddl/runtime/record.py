@@ -31,18 +31,6 @@ from mpiddl.event_log import FIELDS, SNAPSHOT_LOG, EventLog, ReplayOrder
 from mpiddl.problems import Problem
 from mpiddl.runtime.snapshots import Snapshots, release_free_memory
 
-__all__ = [
-    "COLUMNS",
-    "NOTHING",
-    "Curve",
-    "Mark",
-    "Recorder",
-    "due_clocks",
-    "last",
-    "latest",
-    "measure",
-]
-
 AT_ONCE = 1 << 19  # entries of the snapshots that are averaged in one collective
 
 COLUMNS = (

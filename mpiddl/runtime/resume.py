@@ -22,8 +22,6 @@ from mpiddl.runtime.coordinator import Coordinator, require_interval
 from mpiddl.runtime.record import Recorder
 from mpiddl.runtime.snapshots import Snapshots
 
-__all__ = ["Checkpoints"]
-
 
 class Checkpoints:
     """The checkpoints of `job` on one rank, saved to `folder` every `every` rounds."""

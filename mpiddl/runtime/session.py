@@ -34,8 +34,6 @@ from mpiddl.runtime.driver import Driver
 from mpiddl.runtime.shared_files import shared_files
 from mpiddl.variant import Variant
 
-__all__ = ["Session"]
-
 Folder = str | PathLike[str]
 SERVING, LISTENING = 0.001, 0.02  # seconds between background polls: for peers; for signals only
 BROADCAST = 2  # tag on the uncounted communicator

@@ -9,8 +9,6 @@ from typing import Any
 from mpiddl.architecture.topology import is_path
 from mpiddl.inputs.loading import Reader, shared
 
-__all__ = ["shared_files"]
-
 
 def shared_files(comm: Any, *variants: Any) -> AbstractContextManager[None]:
     """Return a context in which `variants` use rank 0's files on every rank of `comm`.

@@ -15,8 +15,6 @@ import numpy as np
 from mpiddl.arrays import Array, on_host
 from mpiddl.errors import CheckpointError, ConfigurationError
 
-__all__ = ["Snapshots", "release_free_memory"]
-
 IN_MEMORY = 4 << 20  # bytes per rank
 
 

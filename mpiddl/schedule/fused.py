@@ -26,8 +26,6 @@ from mpiddl.registry import Described
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import in_bytes
 
-__all__ = ["Fused"]
-
 
 @schedules.register("fused")
 @dataclass(frozen=True)

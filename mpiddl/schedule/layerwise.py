@@ -17,8 +17,6 @@ from mpiddl.layout import Layout, Plan
 from mpiddl.registry import Described
 from mpiddl.schedule import schedules
 
-__all__ = ["Layerwise"]
-
 
 @schedules.register("layerwise")
 @dataclass(frozen=True)

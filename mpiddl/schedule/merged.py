@@ -35,8 +35,6 @@ from mpiddl.layout import Layout, Plan
 from mpiddl.schedule import schedules
 from mpiddl.schedule.timed import Timed
 
-__all__ = ["Merged", "merge"]
-
 ROUNDING = 1e-9  # relative tolerance for times summed in a different order
 
 

@@ -23,8 +23,6 @@ from mpiddl.registry import Described
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import in_bytes
 
-__all__ = ["Partitioned"]
-
 EXAMPLE = "partitioned:4MB,credit=16MB"
 
 

@@ -33,8 +33,6 @@ from mpiddl.schedule.merged import Merged
 from mpiddl.schedule.partitioned import Partitioned
 from mpiddl.schedule.timed import Timed
 
-__all__ = ["Planned"]
-
 CREDIT_CHUNKS = 4  # chunks in flight
 HALVINGS = 7  # candidate chunk sizes range from the largest layer down to 1/128 of it
 

@@ -6,8 +6,6 @@ import re
 
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["in_bytes", "normalized_size"]
-
 UNITS = {"B": 1, "KB": 1024, "MB": 1024**2, "GB": 1024**3}
 SIZE = re.compile(r"([0-9]{1,30}|[0-9]{0,30}\.[0-9]+)\s*(?:([KMG])I?B?|B|BYTES?)")
 

@@ -17,8 +17,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.registry import Described, is_number
 
-__all__ = ["Timed"]
-
 
 @dataclass(frozen=True)
 class Timed(Described):

@@ -8,8 +8,6 @@ from mpiddl.layout import Layout, Plan
 from mpiddl.registry import Described
 from mpiddl.schedule import schedules
 
-__all__ = ["Whole"]
-
 
 @schedules.register("whole")
 @dataclass(frozen=True)

@@ -18,8 +18,6 @@ from typing import ClassVar
 
 from mpiddl.synchronization import FixedPeriod, require_steps, synchronizations
 
-__all__ = ["ASP"]
-
 
 @synchronizations.register("asp")
 @dataclass(frozen=True)

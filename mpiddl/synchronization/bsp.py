@@ -13,8 +13,6 @@ from typing import ClassVar
 
 from mpiddl.synchronization import FixedPeriod, synchronizations
 
-__all__ = ["BSP"]
-
 
 @synchronizations.register("bsp")
 @dataclass(frozen=True)

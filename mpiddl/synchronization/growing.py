@@ -22,8 +22,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described
 from mpiddl.synchronization import require_steps, synchronizations
 
-__all__ = ["Growing"]
-
 
 @synchronizations.register("growing")
 @dataclass(frozen=True)

@@ -17,8 +17,6 @@ from typing import ClassVar
 
 from mpiddl.synchronization import FixedPeriod, require_steps, synchronizations
 
-__all__ = ["Local"]
-
 
 @synchronizations.register("local")
 @dataclass(frozen=True)

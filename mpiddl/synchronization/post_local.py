@@ -18,8 +18,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described
 from mpiddl.synchronization import require_steps, synchronizations
 
-__all__ = ["PostLocal"]
-
 
 @synchronizations.register("post_local")
 @dataclass(frozen=True)

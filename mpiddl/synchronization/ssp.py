@@ -20,8 +20,6 @@ from dataclasses import dataclass, field
 from mpiddl.errors import ConfigurationError
 from mpiddl.synchronization import FixedPeriod, require_steps, synchronizations
 
-__all__ = ["SSP"]
-
 
 @synchronizations.register("ssp")
 @dataclass(frozen=True)

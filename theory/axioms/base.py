@@ -13,8 +13,6 @@ from theory._compat import RENAMED_AXIOMS, FormerKeys
 from theory.proof.forms import Claim, Form
 from theory.statement import Assumption, Status
 
-__all__ = ["AXIOMS", "Axiom", "Terms", "axiom"]
-
 Terms = Mapping[str, Form]  # the labelled terms of a sum that an axiom asserts to be >= 0 or = 0
 
 

@@ -46,9 +46,6 @@ from theory.symbols import R2, H, L, T, gam, k, lam, mu, rho, sigma2, zs
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
-__all__ = ["ENTRIES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 

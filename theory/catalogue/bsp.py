@@ -41,9 +41,6 @@ from theory.symbols import R2, Delta, L, T, a, gam, mu, n, rho, sigma2, t
 from theory.testbed import Floats
 from theory.theorem import Case, Limit, Theorem, Tuned
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Theorems and proofs ---
 
 HALF = sp.Rational(1, 2)

@@ -43,9 +43,6 @@ from theory.symbols import B0, C0, G2, R0, H, L, T, bW, delta, gam, gc, lam, mom
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 EXCHANGE = GOSSIP.extended(

@@ -29,9 +29,6 @@ from theory.statement import INDEPENDENT_NOISE, Assumption, Measure
 from theory.symbols import R2, H, L, T, gam, k, lam, n, sigma2
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Theorems and proofs ---
 
 HALF = sp.Rational(1, 2)

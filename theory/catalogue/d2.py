@@ -57,9 +57,6 @@ from theory.symbols import R2, L, T, gam, lam, mu, n, neg, r, sigma2, tau, zs
 from theory.testbed import Floats
 from theory.theorem import Case, Limit, Theorem
 
-__all__ = ["ENTRIES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 

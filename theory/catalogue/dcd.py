@@ -26,9 +26,6 @@ from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import G2, R0, H, L, bW, delta, gam, lam, mom, omega, sigma2, tau
 from theory.theorem import Limit, Theorem
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 SETTING = GOSSIP.extended(

@@ -82,18 +82,6 @@ from theory.symbols import (
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = [
-    "DELAY_ENTRIES",
-    "DELAY_THEOREMS",
-    "ENTRIES",
-    "FEEDBACK_ENTRIES",
-    "FEEDBACK_THEOREMS",
-    "RATES",
-    "THEOREMS",
-    "trials",
-]
-
-
 # --- Notation of the proofs ---
 
 

@@ -41,9 +41,6 @@ from theory.symbols import R2, L, T, gam, mu, n, omega, sigma2, zs
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 

@@ -39,9 +39,6 @@ from theory.symbols import G0, Delta, L, Ltil, T, delta, gam, sigma2, theta
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 SETTING = Setting(NAMES).extended(

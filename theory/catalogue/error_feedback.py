@@ -51,17 +51,6 @@ from theory.symbols import R2, Delta, L, T, delta, gam, mu, n, sigma2, zeta2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = [
-    "CONVEX_THEOREMS",
-    "ENTRIES",
-    "NONCONVEX_THEOREMS",
-    "RATES",
-    "THEOREMS",
-    "contraction",
-    "trials",
-]
-
-
 # --- Notation of the proofs ---
 
 FEEDBACK = SGD.extended(

@@ -29,9 +29,6 @@ from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import G2, H, L, gam, n, omega, sigma2, zeta2
 from theory.theorem import Limit, Theorem
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "compressed_entry", "trials"]
-
-
 # --- Theorems and proofs ---
 
 

@@ -41,9 +41,6 @@ from theory.symbols import R2, Delta, L, T, gam, t
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
-__all__ = ["ENTRIES", "THEOREMS", "extremal", "trials"]
-
-
 # --- Notation of the proofs ---
 
 NOISELESS = Setting(NAMES).extended(

@@ -34,9 +34,6 @@ from theory.symbols import C0, Delta, H, L, T, gam, lam, n, r, sigma2, zeta2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Theorems and proofs ---
 
 

@@ -44,19 +44,6 @@ from theory.symbols import R2, Delta, H, L, T, gam, k, mu, n, sigma2, zeta2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = [
-    "CONVEX_THEOREMS",
-    "D_NEXT",
-    "ENTRIES",
-    "NONCONVEX_THEOREMS",
-    "RATES",
-    "THEOREMS",
-    "mean_gap",
-    "trials",
-    "z_dev",
-]
-
-
 # --- Theorems and proofs ---
 
 HALF = sp.Rational(1, 2)

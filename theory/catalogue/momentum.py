@@ -45,9 +45,6 @@ from theory.symbols import Delta, L, T, eta, gam, mom, n, sigma2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 SETTING = SGD.extended(

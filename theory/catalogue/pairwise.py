@@ -51,9 +51,6 @@ from theory.symbols import G2, Delta, L, T, gam, n, nu, sigma2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 SETTING = GOSSIP.extended(

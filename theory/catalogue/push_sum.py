@@ -37,9 +37,6 @@ from theory.symbols import C0, T, lam, skew
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
-__all__ = ["ENTRIES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 SETTING = Setting(

@@ -26,9 +26,6 @@ from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import G2, H, L, delta, gam, lam, mom, tau
 from theory.theorem import Limit, Theorem
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Theorems and proofs ---
 
 ZERO, UNIT = sp.Integer(0), sp.Integer(1)

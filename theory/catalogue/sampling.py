@@ -33,9 +33,6 @@ from theory.symbols import R2, L, Lmax, T, gam, mu, n, sigma2, ss
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 SETTING = SGD.extended(

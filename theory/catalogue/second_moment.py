@@ -73,19 +73,6 @@ from theory.symbols import (
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
-__all__ = [
-    "COMPOSED",
-    "ONE_PEER",
-    "one_peer_radius",
-    "COMPOSED_THEOREMS",
-    "ENTRIES",
-    "ONE_PEER_THEOREMS",
-    "RATES",
-    "THEOREMS",
-    "trials",
-]
-
-
 # --- Notation of the proofs ---
 
 

@@ -42,9 +42,6 @@ from theory.symbols import L1, Delta, T, gam, n, s1
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
-__all__ = ["ENTRIES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 SETTING = SGD.extended(

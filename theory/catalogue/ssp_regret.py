@@ -55,9 +55,6 @@ from theory.symbols import G2, R2, Fd, L, Pw, T, gam, n, s, sigma2, t
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
-__all__ = ["ENTRIES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 SETTING = SGD.extended(

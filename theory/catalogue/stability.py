@@ -46,9 +46,6 @@ from theory.symbols import L, gam, tau
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
-__all__ = ["ENTRIES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 

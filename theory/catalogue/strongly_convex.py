@@ -72,9 +72,6 @@ from theory.symbols import (
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = ["ENTRIES", "RATES", "THEOREMS", "trials"]
-
-
 # --- Theorems and proofs ---
 
 ZERO, UNIT = sp.Integer(0), sp.Integer(1)

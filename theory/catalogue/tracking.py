@@ -41,9 +41,6 @@ from theory.symbols import R2, L, T, gam, lam, mu, rho, zs
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
-__all__ = ["ENTRIES", "THEOREMS", "trials"]
-
-
 # --- Notation of the proofs ---
 
 

@@ -44,18 +44,6 @@ from theory.symbols import Delta, L, T, gam, n, omega, sigma2, zeta2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
-__all__ = [
-    "independent_errors",
-    "shared_errors",
-    "SHARED_MASK",
-    "ENTRIES",
-    "RATES",
-    "THEOREMS",
-    "quantized_descent",
-    "trials",
-]
-
-
 # --- Notation of the proofs ---
 
 INDEPENDENT_MASKS = SGD.extended(**QSGD)

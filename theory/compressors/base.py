@@ -13,8 +13,6 @@ from dataclasses import dataclass
 
 import sympy as sp
 
-__all__ = ["Constant"]
-
 
 @dataclass(frozen=True)
 class Constant:

@@ -20,8 +20,6 @@ import numpy as np
 from theory.compression import largest, qsgd, random_k
 from theory.compressors.outcomes import MOMENTS
 
-__all__ = ["DEFINITIONS", "INNER_RATIO", "Setting"]
-
 Array: TypeAlias = Any
 INNER_RATIO = 0.05  # wrappers are defined around top-k of this ratio; `each` around random-k
 

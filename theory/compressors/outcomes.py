@@ -20,8 +20,6 @@ from theory.compressors import CONSTANTS, Constant
 from theory.compressors.low_rank import atomo_moments, factor_moments
 from theory.testbed import Floats
 
-__all__ = ["QUANTIZED", "SPARSIFIED", "adversaries"]
-
 Moments = tuple[Floats, Floats]
 
 

@@ -12,8 +12,6 @@ from theory.proof.algebra import is_zero
 from theory.proof.positivity import Domain
 from theory.symbols import b, s
 
-__all__ = ["QUANTIZERS"]
-
 r = sp.Symbol("r", nonnegative=True)
 # Dithering: x is sqrt(b) times the lowest level. omega is x - 1 unless x < SWITCH and s > 1.
 x = sp.sqrt(b) * 2 ** (1 - s)

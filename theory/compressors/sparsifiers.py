@@ -18,9 +18,6 @@ from theory.proof.positivity import Domain
 from theory.symbols import b, n, s
 from theory.testbed import Floats
 
-__all__ = ["SPARSIFIERS"]
-
-
 k, c = sp.symbols("k c", positive=True)
 m, p, q, t, rest, more = sp.symbols("m p q t rest more", nonnegative=True)
 # Proves signs for all values of the symbols, with no further condition.

@@ -12,8 +12,6 @@ from __future__ import annotations
 
 from math import sqrt
 
-__all__ = ["contraction", "residual", "variance"]
-
 
 def variance(omega: float, n: int) -> float:
     """Return the bound on E|R - v|^2 / V^2 for an unbiased C with independent errors; E R = v.

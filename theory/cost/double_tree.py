@@ -22,8 +22,6 @@ from typing import Any, NamedTuple
 
 import sympy as sp
 
-__all__ = ["double_tree_time", "pieces"]
-
 Edge = tuple[int, int]  # tree, child rank
 
 

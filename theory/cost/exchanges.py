@@ -27,31 +27,6 @@ from theory.cost.forms import Cost, Evaluated, al, b, be, ceil_log2, ga, n, smal
 from theory.wire import Shapes, entries_kept, factor_entries, index_bytes, topk
 from theory.wire import terngrad as digits
 
-__all__ = [
-    "ALLGATHER",
-    "ALLTOALL",
-    "BARRIER",
-    "BROADCAST",
-    "JOINT",
-    "MERGE",
-    "RENEWED",
-    "SHARED",
-    "alltoall",
-    "backup_workers",
-    "dynamic",
-    "eager",
-    "gathered",
-    "gossip",
-    "gossip_by",
-    "in_steps",
-    "oktopk",
-    "pairwise",
-    "parameter_server",
-    "scattered",
-    "served",
-    "summed",
-]
-
 HEADER = 4  # bytes of a record's length prefix in Bruck's all-gather
 COUNTER_BYTES = 8  # bytes per rank in a round announcement: its number of included updates
 REPLY_HEADER = 8  # bytes of a server's reply header: the round, and whether it used the push

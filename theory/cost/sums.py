@@ -28,8 +28,6 @@ import sympy as sp
 from theory.cost.double_tree import double_tree_time, pieces
 from theory.cost.forms import Cost, al, b, be, ceil_log2, floor_log2, ga, n, square_side, w
 
-__all__ = ["ALLREDUCE", "allreduce"]
-
 PIECE = 2**18  # maximum chunk size of the double tree, in bytes
 _i = sp.Symbol("i", integer=True, positive=True)
 m = b * w

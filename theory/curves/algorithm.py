@@ -21,8 +21,6 @@ import numpy as np
 
 from theory.shards import shards_of
 
-__all__ = ["Algorithm", "Array", "Block", "Channel", "Optimizer", "Shapes"]
-
 Array: TypeAlias = Any  # a NumPy array; docstrings give the shapes
 Shapes: TypeAlias = tuple[tuple[int, ...], ...]
 

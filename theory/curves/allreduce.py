@@ -22,8 +22,6 @@ from theory.curves.draws import Link
 from theory.curves.workers import ALL, Rule, Workers
 from theory.shards import shards_of
 
-__all__ = ["dynamic", "eager", "pipelined"]
-
 
 def averaging(workers: Workers, block: Block) -> Callable[[Array], Array]:
     """Return the map from updates (n, S, size) to mean_i C(u_i), or C(mean_i C(u_i)) by shards."""

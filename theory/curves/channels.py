@@ -28,8 +28,6 @@ from theory.compression import fp16, largest, qsgd, random_k, scaled_sign
 from theory.curves.algorithm import Array, Channel
 from theory.curves.draws import Draws, Link
 
-__all__ = ["COLLECTIVE", "COMPRESSORS", "MEMORIES", "Senders"]
-
 COMPRESSORS = ("identity", "fp16", "qsgd", "topk", "randk", "sign", "signs")
 COLLECTIVE = ("scalecom", "powersgd")  # computed by all workers together, in an all-reduce
 MEMORIES = ("", "ef", "efg", "lp", "mc", "diff", "diana")

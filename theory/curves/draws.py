@@ -13,8 +13,6 @@ import numpy as np
 
 from theory.curves.algorithm import Array, Shapes
 
-__all__ = ["Draws", "Link"]
-
 
 class Link(NamedTuple):
     """Identifies a stream of messages: its bucket, its number there, and its layer shapes."""

@@ -24,8 +24,6 @@ import numpy as np
 from theory.curves.algorithm import Array, Block
 from theory.curves.workers import ALL, Rule, Workers
 
-__all__ = ["d2", "dcd", "ecd", "gossip", "pairwise", "push_sum", "stale", "times", "tracking"]
-
 
 def times(w: Array, x: Array) -> Array:
     """Return W X for an array X whose first axis is the worker."""

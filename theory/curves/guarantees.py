@@ -22,8 +22,6 @@ from theory.mixing import distance_from_identity, measured_lam
 from theory.statement import Assumption, Measure
 from theory.theorem import Theorem
 
-__all__ = ["Guarantee", "NoTheorem", "guarantee"]
-
 # Theorems whose sequence v is not the workers' mean model.
 VIRTUAL = (
     "composition-G",

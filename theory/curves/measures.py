@@ -21,8 +21,6 @@ from theory.curves.objective import LinearModel
 from theory.curves.orders import Order
 from theory.curves.recursion import groups, iterate
 
-__all__ = ["Experiment", "Measurement", "constants_at", "measure"]
-
 
 @dataclass(frozen=True)
 class Experiment:

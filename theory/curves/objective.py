@@ -20,8 +20,6 @@ import numpy as np
 from theory.curves.algorithm import Array
 from theory.curves.draws import Draws
 
-__all__ = ["LinearModel", "Objective"]
-
 CURVATURE = {"logistic": 0.25, "least_squares": 1.0, "softmax": 0.5}  # bounds on phi''
 
 

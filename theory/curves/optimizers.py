@@ -8,8 +8,6 @@ import numpy as np
 
 from theory.curves.algorithm import Array, Optimizer
 
-__all__ = ["OPTIMIZERS", "OptimizerState"]
-
 OPTIMIZERS = ("sgd", "momentum", "adam", "signs")
 
 

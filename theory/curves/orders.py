@@ -25,8 +25,6 @@ import numpy as np
 
 from theory.curves.algorithm import Algorithm, Array, Block
 
-__all__ = ["Order", "RuleViolation", "read_order", "require"]
-
 SNAPSHOTS = -1  # the bucket number of log rows that tell which snapshots a curve shows
 
 

@@ -21,8 +21,6 @@ from theory.curves.orders import Order
 from theory.curves.particles import Particles, Sampling
 from theory.curves.propagation import Propagation
 
-__all__ = ["expected_loss", "obstacle", "step_limit"]
-
 MAX_OPERATIONS = 3e9  # floating-point operations per step
 PARTICLE_ENTRIES = 1 << 18  # in the workers' models of samples that are computed together
 TOO_LARGE = "the covariance is too large to compute"

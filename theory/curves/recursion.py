@@ -20,8 +20,6 @@ from theory.curves.objective import Objective
 from theory.curves.orders import Order, RuleViolation
 from theory.curves.workers import Observer, Rule, Workers
 
-__all__ = ["ARCHITECTURES", "Iterates", "groups", "iterate"]
-
 SYNCHRONOUS: dict[str, Callable[[Workers, Block], Rule]] = {
     "allreduce": allreduce.pipelined,
     "shared": allreduce.pipelined,

@@ -20,8 +20,6 @@ from theory.curves.channels import Senders
 from theory.curves.draws import Link
 from theory.curves.workers import ALL, Rule, Workers
 
-__all__ = ["asynchronous", "backup", "synchronous"]
-
 
 def _links(workers: Workers, block: Block) -> tuple[Senders, Senders]:
     """Return the channels to the server and, one for each worker, back."""

@@ -18,8 +18,6 @@ from theory.curves.draws import Draws, Link
 from theory.curves.objective import Objective
 from theory.curves.optimizers import OptimizerState
 
-__all__ = ["ALL", "Observer", "Rule", "Workers"]
-
 ALL = slice(None)
 Rule: TypeAlias = Generator[None, None, None]
 """An update rule for one block. It yields while it needs something that is not yet computed."""

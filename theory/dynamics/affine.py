@@ -6,8 +6,6 @@ import numpy as np
 
 from theory.testbed import Floats
 
-__all__ = ["unrolled"]
-
 
 def unrolled(first: Floats, factors: Floats, added: Floats) -> Floats:
     """Return x_0 = `first` and x_{t+1} = factors_t x_t + added_t, elementwise, (T + 1, ...).

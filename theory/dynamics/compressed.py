@@ -37,7 +37,6 @@ from theory.testbed import Floats, Problem, Quadratic
 if TYPE_CHECKING:
     from theory.empirical.trial import Trial
 
-__all__ = ["compress", "run", "second_moments", "skewed"]
 
 _SKEW_THRESHOLD = 0.25  # skewed noise is positive where standard normal noise exceeds this
 _P_POSITIVE = erfc(_SKEW_THRESHOLD / sqrt(2)) / 2

@@ -59,8 +59,6 @@ from theory.testbed import Floats, Problem
 if TYPE_CHECKING:
     from theory.empirical.trial import Trial
 
-__all__ = ["run_compressed_gossip", "run_push_sum", "run_tracking"]
-
 
 def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[Any]) -> Trajectory:
     """Run CHOCO-SGD or DCD-PSGD from models x (S, n, d), without gradients if they start apart.

@@ -25,9 +25,6 @@ from theory.empirical.trial import Trial
 from theory.symbols import L, tau
 from theory.testbed import Floats, Problem, Quadratic
 
-__all__ = ["SecondMoments", "run", "second_moments"]
-
-
 STABILITY_LIMIT = 2 * sp.sin(sp.pi / (2 * (2 * tau + 1))) / L
 """The largest stable step size on quadratics with a constant delay tau.
 

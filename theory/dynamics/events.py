@@ -19,9 +19,6 @@ from typing import TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-__all__ = ["Delays", "Durations", "Ints", "Schedule"]
-__all__ += ["largest_delay", "schedule"]
-
 Ints: TypeAlias = NDArray[np.int64]
 Durations: TypeAlias = Callable[[int, int], float]  # (worker, clock) -> compute time in seconds
 

@@ -13,8 +13,6 @@ import numpy as np
 from theory.mixing import distance_from_identity, lam, matrix, smallest_eigenvalue
 from theory.testbed import Floats
 
-__all__ = ["compressed_gossip_constants", "contraction", "perron", "push_sum_constants", "skew"]
-
 COMPRESSED_GOSSIP = ("choco", "dcd")
 
 

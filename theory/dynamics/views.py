@@ -22,8 +22,6 @@ from theory.testbed import Problem
 if TYPE_CHECKING:
     from theory.empirical.trial import Trial
 
-__all__ = ["Views", "misplaced", "run"]
-
 
 class Views(NamedTuple):
     """A valid execution order (T,), and the updates per worker in each view (T, n)."""

@@ -10,8 +10,6 @@ from dataclasses import replace
 
 from theory.empirical.trial import Trial
 
-__all__ = ["RATE_FEEDBACK", "RATE_ISO", "Rates"]
-
 Rates = dict[str, tuple[Trial, tuple[int, ...], tuple[int, ...]]]
 """By theorem: the trial at its default T and n, the grid of T, the grid of n."""
 

@@ -24,9 +24,6 @@ from theory import catalogue
 from theory.empirical.measured import Measured, Trajectory
 from theory.testbed import Floats
 
-__all__ = ["Entry", "Values"]
-__all__ += ["smoothness"]
-
 Values: TypeAlias = Mapping[str, float]
 StageCheck: TypeAlias = Callable[[Measured, Values], tuple[Floats, Floats | float]]
 

@@ -17,17 +17,6 @@ from numpy.typing import NDArray
 
 from theory.testbed import Floats, Oracle
 
-__all__ = [
-    "TOLERANCE",
-    "Measured",
-    "Messages",
-    "Stage",
-    "Trajectory",
-    "measure",
-    "messages",
-    "square",
-]
-
 
 @dataclass(frozen=True)
 class Messages:

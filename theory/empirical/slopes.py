@@ -33,8 +33,6 @@ from theory.exact.moments import has_exact_moments, moments
 from theory.symbols import T, t
 from theory.testbed import Floats
 
-__all__ = ["TOLERANCE", "Slope", "slopes"]
-
 TOLERANCE = 0.1  # allowed difference between the measured slope and the bound's
 ASYMPTOTIC = 0.2  # allowed difference between the bound's slope on the grid and as T -> inf
 MAX_REMAINING = 0.01  # largest remaining fraction of the initial error

@@ -16,8 +16,6 @@ import numpy as np
 
 from theory.testbed import Floats
 
-__all__ = ["COVERAGE", "Estimate", "exact_slope", "mean", "ratio", "slope"]
-
 COVERAGE = 0.9973  # two-sided coverage of three standard deviations of a normal distribution
 
 

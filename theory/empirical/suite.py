@@ -12,8 +12,6 @@ from theory.catalogue import families
 from theory.empirical.inequalities import Entry
 from theory.empirical.trial import Trial
 
-__all__ = ["ENTRIES", "TRIALS"]
-
 # The order in which families are run and reported; those not listed follow alphabetically.
 _ORDER = (
     "bsp",

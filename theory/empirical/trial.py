@@ -32,8 +32,6 @@ from theory.testbed.heterogeneous import HeterogeneousQuadratic
 if TYPE_CHECKING:
     from theory.empirical.measured import Stage, Trajectory
 
-__all__ = ["Control", "Trial"]
-
 
 @dataclass(frozen=True)
 class Control:

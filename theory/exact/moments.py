@@ -45,8 +45,6 @@ from theory.mixing import TIME_VARYING, cycle, matrix
 from theory.statement import Measure
 from theory.testbed import Floats, LeastSquares, Quadratic
 
-__all__ = ["Moments", "Squares", "moments", "momentum_second_moments"]
-
 
 class Squares(NamedTuple):
     """E x_t^2 by coordinate, and E |x_t - v_t|^2: (T + 1, d) and (T + 1,)."""

@@ -29,8 +29,6 @@ import numpy as np
 
 from theory.testbed import Floats, LeastSquares
 
-__all__ = ["Sampled", "second_moments"]
-
 
 def random_mask_distances(
     n: int, q: float, gam: float, sigma2: float, T: int, start: float = 0.0

@@ -34,8 +34,6 @@ from theory.mixing import lam, matrix
 from theory.proof.lyapunov import root_moduli
 from theory.testbed import Floats
 
-__all__ = ["ROUNDING", "TIGHTENED", "WORST_CASES", "WorstCase", "exact_ratios", "worst_case"]
-
 TIGHTENED = 0.9  # a bound multiplied by this must be violated
 ROUNDING = 1e-9
 

@@ -19,17 +19,6 @@ import sympy as sp
 
 from theory.proof.fractions import Fractions, variables
 
-__all__ = [
-    "factored",
-    "over_generators",
-    "GENERATORS",
-    "at_point",
-    "at_reference",
-    "canonical",
-    "is_zero",
-]
-__all__ += ["reduced", "same"]
-
 _MP = mpmath.mp.clone()
 _MP.dps = 80
 

@@ -24,8 +24,6 @@ from theory.samplers import SAMPLERS, sample
 from theory.statement import Status
 from theory.theorem import Theorem
 
-__all__ = ["DRAWS", "Basis", "axiom_problems", "basis", "foundation_problems"]
-
 DRAWS = 60  # random instances of each axiom
 Items = tuple[tuple[str, str], ...]
 

@@ -96,9 +96,6 @@ from theory.symbols import (
 )
 from theory.theorem import Tuned
 
-__all__ = ["DELAY", "ETA", "Mechanisms", "norm"]
-
-
 ETA = gam / (1 - mom)
 RESIDUAL_FACTOR = sp.sqrt(1 - delta) / (1 - sp.sqrt(1 - delta))
 GOSSIP_FACTOR = lam / (1 - lam)

@@ -25,16 +25,6 @@ from theory.proof.tuning import counterexample, rates
 from theory.statement import Step
 from theory.theorem import Case, Limit, Theorem
 
-__all__ = [
-    "Mutant",
-    "SymbolicReport",
-    "all_mutants",
-    "check",
-    "derived",
-    "run",
-    "statement_mutants",
-]
-
 
 @dataclass(frozen=True)
 class Mutant:

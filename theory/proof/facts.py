@@ -23,8 +23,6 @@ from theory.proof.positivity import Domain
 from theory.statement import Status
 from theory.symbols import symbol
 
-__all__ = ["Facts", "Line", "Obligation", "Refused", "Root", "Scope", "at_most", "varies"]
-
 _INDICES = {symbol("t"), symbol("k")}
 
 

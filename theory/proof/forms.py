@@ -24,22 +24,6 @@ from sympy.printing.str import StrPrinter
 from theory.proof.algebra import at_reference, factored
 from theory.proof.fractions import Fractions, variables
 
-__all__ = [
-    "marking_stacks",
-    "ONE",
-    "Atom",
-    "Base",
-    "Bound",
-    "Claim",
-    "Form",
-    "Inner",
-    "Norm",
-    "Scalar",
-    "Vector",
-]
-__all__ += ["inner"]
-
-
 _STACK_MARK = ContextVar("stack mark", default="")
 
 

@@ -15,8 +15,6 @@ from math import prod
 import sympy as sp
 from sympy.polys.rings import PolyElement, PolyRing
 
-__all__ = ["Fractions", "variables"]
-
 # A numerator, and the denominator's factors with their multiplicities.
 _Quotient = tuple[PolyElement, Counter[PolyElement]]
 

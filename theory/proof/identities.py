@@ -23,9 +23,6 @@ from theory.proof.positivity import Domain
 from theory.proof.rules import geometric
 from theory.symbols import H, L, gam, k, lam, symbol
 
-__all__ = ["IDENTITIES", "vote", "wrong_sign"]
-
-
 d, h, p = sp.symbols("d h p", positive=True)
 # Proves signs for all values of the symbols, with no further condition.
 EVERYWHERE = Domain()

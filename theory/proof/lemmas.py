@@ -19,22 +19,6 @@ from theory.proof.forms import Claim, Inner, Norm, Scalar, Vector, inner
 from theory.proof.rules import ConsensusBound, once_a_round, telescope, unroll_drift_and_noise
 from theory.symbols import L, delta, gam, symbol
 
-__all__ = [
-    "F_LOCAL",
-    "F",
-    "F_NEXT",
-    "NOISE",
-    "consensus",
-    "descent",
-    "deviation_noise",
-    "drop_noise",
-    "gradient_step",
-    "mean_noise",
-    "nonexpansive",
-    "sq",
-]
-
-
 F, F_NEXT, F_AFTER_SYNC = Scalar("F"), Scalar("F'"), Scalar("F''")
 F_LOCAL, F_BEFORE_SYNC = (
     Scalar("F+"),

@@ -57,9 +57,6 @@ from theory.proof.positivity import Domain
 from theory.symbols import L, gam, r, tau
 from theory.testbed import Floats
 
-__all__ = ["certificate", "potential"]
-
-
 Parts = Mapping[str, tuple[sp.Expr, Claim]]
 
 

@@ -14,8 +14,6 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Base, Claim, Form, Inner, Norm, Scalar, Vector
 from theory.proof.setting import Setting
 
-__all__ = ["constants", "definitions"]
-
 
 def _names(thing: object) -> Iterator[Base | Scalar | sp.Symbol]:
     parts: tuple[object, ...] = ()

@@ -27,8 +27,6 @@ from theory.proof.runs import Array, deviation, dot, earlier, later, mean, squar
 from theory.proof.witness import TOLERANCE, Witness
 from theory.symbols import H, T, Tp, k, symbol, t
 
-__all__ = ["CONDITIONS", "Condition"]
-
 Test = Callable[..., bool]
 
 

@@ -19,8 +19,6 @@ from theory.proof.algebra import GENERATORS, canonical, over_generators
 from theory.proof.fractions import Fractions
 from theory.symbols import LOCALS, RANGE
 
-__all__ = ["Domain"]
-
 # Symbols that may be zero: an expression that vanishes with one of them is not strictly positive.
 _MAY_VANISH = set(
     "t k Delta R2 Fd sigma2 s1 L1 ss zeta2 G2 lam nu mom tau Tp C0 G0 omega s taumax tauC tauavg "

@@ -24,16 +24,6 @@ from theory.proof.facts import Line, Scope, varies
 from theory.proof.forms import ONE, Atom, Claim, Form, Inner, Norm, Scalar, cancel_factors
 from theory.symbols import H, T, k, symbol, t
 
-__all__ = [
-    "at_last_step",
-    "transfer",
-    "geometric",
-    "once_a_round",
-    "telescope",
-    "unroll",
-    "unroll_weighted",
-]
-
 
 def geometric(r: sp.Expr, steps: sp.Expr) -> sp.Expr:
     """Return 1 + r + ... + r**(steps - 1)."""

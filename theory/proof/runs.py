@@ -33,8 +33,6 @@ from theory.mixing import TIME_VARYING, cycle
 from theory.proof.facts import Refused
 from theory.testbed import Problem
 
-__all__ = ["Array", "Run", "deviation", "dot", "earlier", "later", "mean", "square"]
-
 Array = NDArray[Any]
 
 

@@ -19,9 +19,6 @@ from typing import Any, NamedTuple
 from theory.proof.runs import Array, Run, deviation, later, mean, square
 from theory.statement import Assumption
 
-__all__ = ["GOSSIP", "NAMES", "SGD"]
-__all__ += ["TOP_K", "Meaning", "Setting", "gap_at", "partial_sums"]
-
 Value = Callable[[Run], Array]
 
 

@@ -25,8 +25,6 @@ from theory.statement import Assumption, Measure
 from theory.symbols import n
 from theory.theorem import Theorem
 
-__all__ = ["setting_of", "side_conditions"]
-
 _AVERAGE = (Scope.AVERAGE, Scope.ROUND_AVERAGE, Scope.ALWAYS)
 _LAST = (Scope.LAST, Scope.ALWAYS)
 

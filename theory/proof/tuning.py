@@ -25,9 +25,6 @@ from theory.proof.positivity import Domain
 from theory.symbols import MEANING, R2, T, gam, mu, n, sigma2
 from theory.theorem import Theorem, Tuned
 
-__all__ = ["counterexample", "as_stated", "enlarge"]
-__all__ += ["rates"]
-
 
 def error_reduction(noise: sp.Expr) -> sp.Expr:
     """Return the factor K by which |x - x*|^2 must shrink to reach noise / (n mu^2 T)."""

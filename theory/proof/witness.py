@@ -29,8 +29,6 @@ from theory.proof.setting import Setting
 from theory.symbols import LOCALS, MEANING
 from theory.testbed import Floats, Problem, Synthetic
 
-__all__ = ["TOLERANCE", "Witness", "runs"]
-
 TOLERANCE = 1e-11  # absolute; the quantities of a run are of order 1
 _SCALE = 1e5  # a coefficient beyond this or its inverse could hide an error below the tolerance
 _OPERATIONS: dict[type, Callable[..., Any]] = {

@@ -16,8 +16,6 @@ from theory.questions.bound import INITIAL, MAX_STEPS, STABILITY, Bound, evaluat
 from theory.questions.constants import InputError, described, find_theorem, validated
 from theory.statement import Assumption
 
-__all__ = ["Answer", "Term", "ask"]
-
 CAUSES = {
     "gradient noise": {"sigma2", "ss", "s1"},
     "gradient size": {"G2"},

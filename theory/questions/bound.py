@@ -19,8 +19,6 @@ from theory.statement import Measure
 from theory.symbols import MEANING, T, gam, symbol
 from theory.theorem import Theorem
 
-__all__ = ["INITIAL", "MAX_STEPS", "STABILITY", "Bound", "evaluate", "names"]
-
 INITIAL = frozenset({"Delta", "R2", "C0", "B0", "G0"})  # describe the initial point
 STABILITY = (Measure.GROWTH, Measure.GROWTH_X)  # these theorems have conditions but no rate
 MAX_STEPS = 10**24

@@ -25,8 +25,6 @@ from theory.questions.quantities import Conversion, Curve, conversion, curve, fa
 from theory.questions.trend import ABRUPT, frozen_from, trend
 from theory.theorem import Theorem
 
-__all__ = ["Evidence", "Finding", "Verdict", "check"]
-
 MIN_POINTS, MIN_STEPS, MIN_SPAN = 10, 50, 8  # span: last step / first step
 OVERFLOW = 1e100
 EXPLOSION = 1e3  # growth over the start that counts as divergence

@@ -13,8 +13,6 @@ from typing import Any
 
 from theory.questions.constants import InputError, number, parse_constants
 
-__all__ = ["COMMANDS", "add_commands", "run"]
-
 
 def add_commands(commands: Any) -> None:
     """Add the parsers to the result of `ArgumentParser.add_subparsers`."""

@@ -18,8 +18,6 @@ from theory.questions.bound import Bound
 from theory.questions.quantities import Conversion, Curve, factor, running_mean
 from theory.testbed import Floats
 
-__all__ = ["Comparison", "bound_along", "compare"]
-
 # The constants of gradient noise and of compression, from `theory.symbols`.
 RANDOM = ("sigma2", "ss", "s1", "G2", "omega", "delta")  # if all are absent or 0, runs are exact
 ALLOWANCE = 1.5  # for a deviation of one run that lasts through a whole window

@@ -15,8 +15,6 @@ from theory.evaluation import CompiledExpression, with_tolerance
 from theory.symbols import LOCALS, MEANING, RANGE
 from theory.theorem import Theorem
 
-__all__ = ["InputError", "described", "find_theorem", "number", "parse_constants", "validated"]
-
 MEANINGS = {**MEANING, "f_star": "the minimum of the loss"}
 ALIASES = {
     "lr": "gam",

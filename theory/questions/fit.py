@@ -22,8 +22,6 @@ from theory.empirical.statistics import Estimate, mean, slope
 from theory.questions.quantities import Curve, running_mean
 from theory.testbed import Floats
 
-__all__ = ["Bins", "Exponent", "Fit", "binned", "fit"]
-
 COVERAGE = 0.95
 BINS_PER_DECADE = 8
 MODEL_ERROR = 0.02  # relative deviation from the fitted form that is expected without noise

@@ -11,8 +11,6 @@ from theory.questions.ask import Answer
 from theory.questions.check import Evidence, Finding, Verdict
 from theory.questions.comparison import Comparison
 
-__all__ = ["answer_lines", "check_json", "check_lines"]
-
 Lines = Iterator[tuple[str, str]]
 STATUS = {
     "met": "met",

@@ -12,8 +12,6 @@ from theory.questions.comparison import bound_along
 from theory.questions.fit import binned
 from theory.questions.quantities import Curve, factor, running_mean
 
-__all__ = ["figure"]
-
 MAX_POINTS = 4000
 
 

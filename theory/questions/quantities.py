@@ -25,8 +25,6 @@ from theory.symbols import L, d, mu
 from theory.testbed import Floats
 from theory.theorem import Theorem
 
-__all__ = ["Conversion", "Curve", "conversion", "curve", "factor", "running_mean"]
-
 ONE = sp.Integer(1)
 TARGETS = {  # by Measure.quantity: the column, and whether the theorem averages it over time
     "GRADSQ": ("grad_norm2", True),

@@ -12,8 +12,6 @@ from scipy.stats import linregress
 from theory.questions.quantities import Curve
 from theory.testbed import Floats
 
-__all__ = ["ABRUPT", "Trend", "frozen_from", "trend"]
-
 ABRUPT = 4  # changes before a constant stretch that show whether the curve slowed down
 SIGMAS = 4.0  # standard errors that make a difference significant
 

@@ -18,8 +18,6 @@ from theory.dynamics.compressed import update_direction
 from theory.proof.forms import Scalar, Vector
 from theory.samplers.instances import ENTRIES, SMOOTHNESS, WORKERS, Draw, Floats, Instance, points
 
-__all__ = ["COMPRESSOR_SAMPLERS", "FINITE_SUM_SAMPLERS", "SIGN_SAMPLERS"]
-
 x, y = Vector.stack("x"), Vector.stack("y")
 ERROR_VARIANCE = Scalar("variance")
 

@@ -28,8 +28,6 @@ from theory.proof.forms import Scalar, Vector
 from theory.proof.lyapunov import root_moduli
 from theory.samplers.instances import ENTRIES, Draw, Floats, Instance, from_minimum
 
-__all__ = ["DELAY_SAMPLERS", "STABILITY_SAMPLERS", "VIEW_SAMPLERS", "growth"]
-
 x = Vector.mean("x")
 SUM_OF_SQUARES, COUNT = Scalar("within"), Scalar("count")
 STEPS = 40

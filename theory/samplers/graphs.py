@@ -15,8 +15,6 @@ from theory.proof.bounds import whole_stack
 from theory.proof.forms import Base, Scalar, Vector
 from theory.samplers.instances import ENTRIES, WORKERS, Draw, Floats, Instance, points
 
-__all__ = ["NEIGHBOUR_SAMPLERS", "PAIRWISE_SAMPLERS"]
-
 MEAN, DEVIATION, AFTER = Vector.mean("x"), Vector.deviation("x"), Vector.deviation("y")
 
 

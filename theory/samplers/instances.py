@@ -18,19 +18,6 @@ import sympy as sp
 from theory.proof.forms import ONE, Base, Form, Inner, Norm, Scalar, Vector
 from theory.symbols import symbol
 
-__all__ = [
-    "ENTRIES",
-    "SMOOTHNESS",
-    "WORKERS",
-    "Draw",
-    "Floats",
-    "Instance",
-    "differences",
-    "from_minimum",
-    "interpolated",
-    "points",
-]
-
 Floats = npt.NDArray[np.float64]
 WORKERS, ENTRIES = 4, 3
 SMOOTHNESS, STRONG_CONVEXITY = 2.0, 0.5

@@ -21,8 +21,6 @@ from theory.questions.constants import InputError
 from theory.summary.latex import escape, latex
 from theory.summary.table import Result, Row
 
-__all__ = ["FORMATS", "Measured", "read_exponents"]
-
 TITLE = "Convergence rates by architecture, synchronization and compression"
 LEGEND = (
     "The layout follows the taxonomy of the survey arXiv:2003.06307. The entries are derived from "

@@ -13,8 +13,6 @@ from sympy.printing.latex import LatexPrinter
 from theory.statement import Assumption, Measure
 from theory.symbols import symbol
 
-__all__ = ["assumption", "escape", "latex", "measure"]
-
 SYMBOLS = {
     "gam": r"\gamma",
     "gc": r"\gamma_c",

@@ -23,8 +23,6 @@ import sympy as sp
 from theory.evaluation import PreciseExpression
 from theory.symbols import symbol
 
-__all__ = ["SHOWN", "exponent", "order", "rescaled", "transient"]
-
 n, T = symbol("n"), symbol("T")
 GAP, RATIO, VARIANCE, MEMORY = sp.symbols("GAP RATIO VARIANCE MEMORY", positive=True)
 NOISE = sigma, zeta, G = sp.symbols("sigma zeta G", positive=True)  # of any size

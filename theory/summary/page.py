@@ -16,8 +16,6 @@ from theory.summary.table import rows
 from theory.symbols import MEANING, RANGE, symbol
 from theory.theorem import Theorem
 
-__all__ = ["page"]
-
 INTRODUCTION = """\
 # Theorems
 

@@ -19,8 +19,6 @@ from theory.summary.orders import SHOWN, order, rescaled, transient
 from theory.symbols import symbol
 from theory.theorem import Theorem
 
-__all__ = ["Result", "Row", "Setting", "rows"]
-
 n, T, H, s, b, w, gam = (symbol(x) for x in ("n", "T", "H", "s", "b", "w", "gam"))
 lam, delta, omega, tau = (symbol(x) for x in ("lam", "delta", "omega", "tau"))
 sigma2, G2 = symbol("sigma2"), symbol("G2")

@@ -16,8 +16,6 @@ from numpy.typing import NDArray
 
 from theory.testbed.base import Floats, Problem
 
-__all__ = ["LeastSquares"]
-
 
 def synthetic_rows(samples: int, spectrum: Floats) -> tuple[Floats, Floats]:
     """Return synthetic rows a (m, d) and targets y (m,)."""

@@ -16,8 +16,6 @@ import numpy as np
 
 from theory.testbed.base import Floats, Problem
 
-__all__ = ["Huber", "NonConvex", "PseudoHuber", "Quadratic", "Synthetic", "shifts"]
-
 
 def shifts(n: int, d: int, zeta2: float) -> Floats:
     """Return the linear terms s_i (n, d) whose heterogeneity is exactly zeta2 (0 for n = 1)."""

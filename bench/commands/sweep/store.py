@@ -14,20 +14,21 @@ from pathlib import Path
 
 import numpy as np
 
-import mpiddl
 from bench.harness.jobs import Execution, Job, Outcome
 from bench.output.files import write
 from bench.output.schema import StoredRun, build
 from mpiddl.errors import ConfigurationError
 from mpiddl.runtime.record import COLUMNS, Curve
 
+CURVES_SINCE = "0.1.0"  # the last version that changed simulated curves; older runs are not reused
+
 
 class Store:
-    """The runs in `folder`. Runs made with other `plugins` or another version are not reused."""
+    """The runs in `folder`. Runs made with other `plugins` are not reused."""
 
     def __init__(self, folder: Path, plugins: Sequence[Path] = ()) -> None:
         self.folder = folder
-        self._code = [mpiddl.__version__, *(sha256(p.read_bytes()).hexdigest() for p in plugins)]
+        self._code = [CURVES_SINCE, *(sha256(p.read_bytes()).hexdigest() for p in plugins)]
 
     def _settings(self, job: Job) -> dict[str, str]:
         run, problem = job.run, job.run.problem

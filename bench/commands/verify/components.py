@@ -31,8 +31,6 @@ from mpiddl.optim.sgd import SGD
 from mpiddl.optim.signs import Signs as SignSGD
 from theory.dynamics.compressed import OVERSCALE, skewed
 
-__all__ = ["SkewedNoise", "channel", "rule"]
-
 
 def rule(spec: Spec, rate: float | Rate) -> OptimizerConfig:
     """Return the trial's optimizer with step size `rate`; `spec.mom` is the momentum."""

@@ -35,8 +35,6 @@ from mpiddl.problems import READY, Event, Problem
 from mpiddl.synchronization import Synchronization
 from theory.dynamics.events import activation_probabilities
 
-__all__ = ["architecture", "weights"]
-
 
 class ActiveWorkers(Wrapped):
     """A problem whose gradient is multiplied by n on worker `active[step]` and by 0 elsewhere."""

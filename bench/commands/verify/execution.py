@@ -25,7 +25,6 @@ from mpiddl.train import program
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-__all__ = ["LoggedProgress", "Plan", "TrialRunner"]
 
 # Runs in flight on a communicator, without and with emulated compute time.
 CONCURRENT, CONCURRENT_TIMED = 32, 12

@@ -30,8 +30,6 @@ from mpiddl.synchronization.asp import ASP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["build"]
-
 
 @dataclass(frozen=True)
 class Isolated(Forced, Pairwise):  # type: ignore[misc]

@@ -22,8 +22,6 @@ from bench.output.tables import plain_table
 from theory.catalogue import THEOREMS
 from theory.report import TrialResult, json_types
 
-__all__ = ["report"]
-
 NAME = "theory-report.json"
 LEGEND = """
 mutants: proofs and formulas with one coefficient or inference changed; all must be caught

@@ -36,8 +36,6 @@ from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-__all__ = ["Arrays", "arrays", "build"]
-
 
 def build(spec: Spec, seed: int) -> Run:
     """Return the run for a trial and seed. The result is identical on all ranks."""

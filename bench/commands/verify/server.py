@@ -36,8 +36,6 @@ from mpiddl.variant import Variant
 from theory.dynamics.events import SPEED_MODELS
 from theory.dynamics.views import misplaced
 
-__all__ = ["UNIT", "build"]
-
 UNIT = 5e-4  # seconds per unit of gradient computation time
 
 

@@ -20,8 +20,6 @@ from mpiddl.arrays import Array
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Event, Problem
 
-__all__ = ["separable", "stacked", "unstacked"]
-
 
 def separable(spec: Spec) -> bool:
     """Whether no norm or selection couples the coordinates, and all seeds have the same order."""

@@ -25,7 +25,6 @@ from mpiddl.inputs.loading import load, notify
 if TYPE_CHECKING:
     from mpiddl.inputs.graphs import GraphFile
 
-__all__ = ["FromFile"]
 
 SCALING_STEPS = 10_000
 SCALING_WORK = 10**9  # matrix entries over all steps

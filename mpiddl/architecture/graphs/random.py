@@ -37,8 +37,6 @@ from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described, is_number
 
-__all__ = ["DirectedRandom", "ErdosRenyi", "RandomRegular"]
-
 
 @topologies.register("directed_random")
 @dataclass(frozen=True)

@@ -20,18 +20,6 @@ from mpiddl.architecture.topology import Matrix, equal_weights, metropolis, topo
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described
 
-__all__ = [
-    "Complete",
-    "Exponential",
-    "Hypercube",
-    "OnePeerExponential",
-    "Path",
-    "Ring",
-    "Star",
-    "Torus",
-    "TwoLevel",
-]
-
 
 @topologies.register("ring")
 @dataclass(frozen=True)

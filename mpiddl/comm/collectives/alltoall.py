@@ -18,8 +18,6 @@ from mpiddl.comm import Communicator
 from mpiddl.comm.collectives.blocks import require_rows
 from mpiddl.comm.engine import Task
 
-__all__ = ["alltoall"]
-
 
 def alltoall(
     comm: Communicator, mine: Array, sizes: Sequence[int], out: Array, tag: int = 0

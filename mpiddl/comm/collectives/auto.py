@@ -31,8 +31,6 @@ from mpiddl.comm.collectives.subgroup import among
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.node import Node
 
-__all__ = ["PersistentMean", "allreduce", "between_nodes", "count_shards"]
-
 PIECE, MESSAGE = 2 << 20, 128 << 10  # least bytes of a pipelined piece, and of its part per rank
 LONG = 32 << 10  # bytes per rank from which the ring beats folding to a power of two
 

@@ -13,8 +13,6 @@ import numpy as np
 from mpiddl.comm import Communicator
 from mpiddl.comm.engine import Task
 
-__all__ = ["barrier"]
-
 
 def barrier(comm: Communicator, tag: int = 0) -> Task[None]:
     """Wait until every rank has entered the barrier."""

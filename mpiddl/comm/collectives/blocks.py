@@ -15,9 +15,6 @@ from mpiddl.comm import Communicator
 from mpiddl.comm.engine import Task
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
-__all__ = ["block", "blocks", "fold_in", "fold_out", "levels", "rank_of"]
-__all__ += ["require_groups", "require_rows", "send_and_add", "square_side"]
-
 SEGMENT, SEGMENTS = 1 << 20, 16  # of a long message: least bytes per segment, and most segments
 
 

@@ -14,8 +14,6 @@ from mpiddl.comm import Communicator
 from mpiddl.comm.buffers import require_target
 from mpiddl.comm.engine import Task
 
-__all__ = ["broadcast"]
-
 
 def broadcast(comm: Communicator, x: Array, root: int = 0, tag: int = 0) -> Task[Array]:
     """Broadcast x (used,) from `root` into buffers at least that long; return the used part."""

@@ -23,8 +23,6 @@ from mpiddl.comm.collectives.blocks import require_rows
 from mpiddl.comm.engine import Task
 from mpiddl.errors import BufferMismatch
 
-__all__ = ["allgather"]
-
 HEADER = 4  # bytes of the little-endian length prefix
 
 

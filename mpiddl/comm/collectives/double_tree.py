@@ -28,8 +28,6 @@ from mpiddl.comm.collectives.blocks import block
 from mpiddl.comm.collectives.trees import Edge, edges
 from mpiddl.comm.engine import Task
 
-__all__ = ["PIECE", "allreduce"]
-
 PIECE = 1 << 18  # maximum chunk size in bytes; its transfer time is a few latencies
 
 

@@ -27,8 +27,6 @@ from mpiddl.comm.collectives import allreduces
 from mpiddl.comm.collectives.blocks import fold_in, fold_out, levels, rank_of, send_and_add
 from mpiddl.comm.engine import Task
 
-__all__ = ["allreduce", "transfers"]
-
 
 @allreduces.register("halving_doubling")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:

@@ -18,8 +18,6 @@ from mpiddl.comm import Communicator
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Task
 
-__all__ = ["merge"]
-
 
 def merge(
     comm: Communicator,

@@ -15,8 +15,6 @@ from mpiddl.comm.buffers import require_target
 from mpiddl.comm.collectives import allreduces
 from mpiddl.comm.engine import Task
 
-__all__ = ["allreduce"]
-
 
 @allreduces.register("naive")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:

@@ -16,8 +16,6 @@ from mpiddl.comm.collectives import allreduces
 from mpiddl.comm.engine import Task
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["allreduce", "require_tags"]
-
 
 class Native(Communicator, Protocol):
     """A communicator with a native all-reduce."""

@@ -20,8 +20,6 @@ from mpiddl.comm.collectives import allreduces
 from mpiddl.comm.collectives.blocks import fold_in, fold_out, levels, rank_of
 from mpiddl.comm.engine import Task
 
-__all__ = ["allreduce"]
-
 
 @allreduces.register("recursive_doubling")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:

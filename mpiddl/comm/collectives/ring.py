@@ -26,8 +26,6 @@ from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.collectives.blocks import blocks, require_rows
 from mpiddl.comm.engine import Task
 
-__all__ = ["allgather", "allreduce", "reduce_scatter", "allgather_blocks"]
-
 
 @allreduces.register("ring")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:

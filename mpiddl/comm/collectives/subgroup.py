@@ -8,8 +8,6 @@ from typing import cast
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator, Request
 
-__all__ = ["among"]
-
 
 class _Subgroup:
     """The communicator methods that collectives use, with translated ranks."""

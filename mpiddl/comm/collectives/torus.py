@@ -23,8 +23,6 @@ from mpiddl.comm.collectives.blocks import require_groups, square_side
 from mpiddl.comm.collectives.subgroup import among
 from mpiddl.comm.engine import Task
 
-__all__ = ["allreduce"]
-
 
 @allreduces.register("torus")
 def allreduce(comm: Communicator, x: Array, tag: int = 0, group: int = 0) -> Task[None]:

@@ -19,8 +19,6 @@ from mpiddl.comm.collectives import allreduces
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Task
 
-__all__ = ["allreduce"]
-
 
 @allreduces.register("tree")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:

@@ -19,8 +19,6 @@ from typing import NamedTuple
 
 from mpiddl.comm.collectives.blocks import levels
 
-__all__ = ["Edge", "edges"]
-
 
 class Edge(NamedTuple):
     """An edge between `child` and `parent` in `tree` 0 or 1.

@@ -25,8 +25,6 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.problems.parts import Layer, Steps
 from mpiddl.problems.parts.entropy import softmax
 
-__all__ = ["Attention"]
-
 
 class Attention(Layer):
     """Self-attention from concatenated Q, K and V, (b, T, 3 p), to (b, T, p).

@@ -18,8 +18,6 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.problems.parts import Steps
 from mpiddl.problems.parts.dense import Dense
 
-__all__ = ["Convolution"]
-
 
 def _patches(a: Array, k: int) -> Array:
     """Return the k x k pixels around every pixel of `a`, (b, height, width, k k channels).

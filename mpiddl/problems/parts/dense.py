@@ -18,8 +18,6 @@ from mpiddl.problems import NEED, READY
 from mpiddl.problems.parts import Chain, Layer, Steps
 from mpiddl.problems.parts.tanh import Tanh
 
-__all__ = ["Dense", "perceptron"]
-
 
 class Dense(Layer):
     """A fully connected layer with a bias.

@@ -11,8 +11,6 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 
-__all__ = ["cross_entropy", "cross_entropy_slope", "softmax"]
-
 
 def softmax(z: Array) -> Array:
     """Return the softmax of `z` (.., C) over its last axis."""

@@ -16,8 +16,6 @@ from math import pi, sqrt
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems.parts import Layer, Steps
 
-__all__ = ["Gelu"]
-
 C, K = sqrt(2 / pi), 0.044715
 
 

@@ -30,8 +30,6 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.problems import NEED, READY
 from mpiddl.problems.parts import Layer, Steps
 
-__all__ = ["LSTM"]
-
 
 class _Kept(NamedTuple):
     """Saved activations: i, f, o, m (T, b, 4 p), tanh c (T, b, p); c, h (T + 1, b, p)."""

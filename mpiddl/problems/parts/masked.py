@@ -13,8 +13,6 @@ import numpy as np
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems.parts import Layer, Steps
 
-__all__ = ["Asked"]
-
 
 class Asked(Layer):
     """Apply F = `inner` to `length` characters and select its outputs at distinct positions."""

@@ -26,8 +26,6 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.problems import NEED, READY
 from mpiddl.problems.parts import Layer, Steps
 
-__all__ = ["Norm"]
-
 EPSILON = 1e-5
 
 

@@ -11,8 +11,6 @@ from collections.abc import Sequence
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems.parts import Layer, Steps
 
-__all__ = ["Pool", "Shaped"]
-
 Shape = tuple[int, ...]
 
 

@@ -19,8 +19,6 @@ from mpiddl.arrays import Array
 from mpiddl.problems import NEED, READY
 from mpiddl.problems.parts import Layer, Steps
 
-__all__ = ["Places"]
-
 
 class Places(Layer):
     """Add the positional embeddings P to inputs (b, length, width)."""

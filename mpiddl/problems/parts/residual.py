@@ -14,8 +14,6 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.problems.parts import Layer, Steps
 
-__all__ = ["Residual"]
-
 
 class Residual(Layer):
     """Add the input to the output of `inner`; both must have the same shape."""

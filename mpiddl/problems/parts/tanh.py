@@ -10,8 +10,6 @@ from collections.abc import Sequence
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems.parts import Layer, Steps
 
-__all__ = ["Tanh"]
-
 
 class Tanh(Layer):
     """tanh of every entry; no parameters."""

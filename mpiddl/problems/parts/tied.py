@@ -21,8 +21,6 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.problems import NEED, READY
 from mpiddl.problems.parts import Layer, Steps, shifted
 
-__all__ = ["Tied"]
-
 
 class Tied(Layer):
     """Embed the characters, apply F = `between`, and project to logits.

@@ -22,8 +22,6 @@ from mpiddl.problems.parts.norm import Norm
 from mpiddl.problems.parts.positional import Places
 from mpiddl.problems.parts.residual import Residual
 
-__all__ = ["transformer"]
-
 
 def transformer(length: int, width: int, heads: int, blocks: int, causal: bool) -> Chain:
     """Return a Transformer on (b, length, width); `causal` masks later positions.

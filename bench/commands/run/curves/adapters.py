@@ -28,15 +28,6 @@ from theory.curves.draws import Draws, Link
 from theory.curves.objective import LinearModel, Objective
 from theory.curves.orders import Order, read_order
 
-__all__ = [
-    "ExternalCompressor",
-    "GradientFunction",
-    "RunDraws",
-    "linear_loss",
-    "objective_of",
-    "order_of",
-]
-
 LINEAR_MODELS: dict[str, Any] = {
     "logistic": LogisticRegression,
     "least_squares": LeastSquares,

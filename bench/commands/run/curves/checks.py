@@ -10,8 +10,6 @@ from typing import Any
 from bench.harness.judge import Decision
 from bench.output.schema import CHECK_LABELS
 
-__all__ = ["Check", "Status", "passed_if", "reasons", "summary", "verdict"]
-
 
 class Status(Enum):
     """How a check ended. UNDECIDED means that it applies, but could not be completed."""

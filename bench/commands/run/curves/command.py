@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from bench.commands.run.curves.results import Results
     from mpiddl.comm.mpi import MPICommunicator
 
-__all__ = ["select_rows", "train_rows"]
 
 GRADIENT_SECONDS = 1e-3
 ROWS_PER_CORE = 3  # in a wave: enough to balance the load, few enough for early results

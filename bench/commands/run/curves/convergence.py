@@ -18,16 +18,6 @@ from theory.curves.guarantees import Guarantee
 from theory.curves.measures import Measurement
 from theory.empirical.statistics import exact_slope, mean, slope
 
-__all__ = [
-    "band",
-    "check_bound",
-    "check_compressor",
-    "check_distance",
-    "check_prediction",
-    "check_rate",
-    "horizons",
-]
-
 SIGNIFICANCE = 1e-5  # of the rank test between reference runs and particles, at each point
 UNTRUSTED = "no trustworthy prediction: the noise is too heavy-tailed or too far from Gaussian"
 RATE_TOLERANCE = 0.1  # for lower-order terms at finite horizons, as in verify-theory

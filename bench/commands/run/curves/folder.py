@@ -19,8 +19,6 @@ from bench.output.files import write, write_text
 from bench.output.schema import LawRecord
 from bench.perfmodel.cluster import Preset
 
-__all__ = ["Folder"]
-
 
 class Folder:
     """Writes rows as they finish, so that an interrupted or killed run loses none of them.

@@ -25,8 +25,6 @@ from theory.curves.objective import LinearModel
 from theory.curves.orders import Order, RuleViolation
 from theory.curves.prediction import common_step, sampled_loss
 
-__all__ = ["default_grid", "default_target", "plan_row"]
-
 # As a fraction of the initial distance to x*. A tiny step size always gives a bound just below 1.
 MAX_USEFUL_BOUND = 0.99
 MAX_HALVINGS, FAR = 2, 0.15  # of the step size, while the closure's relative error is above FAR

@@ -14,8 +14,6 @@ from bench.commands.run.curves.convergence import QUANTITIES, band, horizons
 from bench.commands.run.curves.rows import CheckedRow
 from bench.output.series import Series, line
 
-__all__ = ["plots"]
-
 
 def plots(row: CheckedRow) -> Iterator[Series]:
     """Yield the loss curve and, where it was measured, the stall test."""

@@ -25,8 +25,6 @@ from theory.curves.objective import Objective
 from theory.curves.orders import Order, RuleViolation, require
 from theory.curves.recursion import iterate
 
-__all__ = ["FLOOR", "TOLERANCE", "check_run"]
-
 TOLERANCE = 1e-8  # relative, for the loss and the consensus distance
 FLOOR = 1e-12  # absolute, times max(1, |x|)
 DIVERGED = 10.0  # a run whose loss rises by this many times the initial loss has diverged

@@ -34,8 +34,6 @@ from mpiddl.errors import MpiddlError
 from mpiddl.event_log import replay_order_of
 from theory.curves.guarantees import Guarantee
 
-__all__ = ["Results"]
-
 
 def _outcome(job: Job, simulation: Execution, real: Execution, replayed: bool) -> Outcome:
     """Compare an MPI run with the simulator; an asynchronous one only if it is `replayed`."""

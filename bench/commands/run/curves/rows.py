@@ -28,8 +28,6 @@ from mpiddl.runtime.record import Curve
 from theory.curves.guarantees import Guarantee
 from theory.empirical.statistics import Estimate, mean
 
-__all__ = ["CheckedRow"]
-
 
 @dataclass(frozen=True, eq=False)
 class CheckedRow:

@@ -28,8 +28,6 @@ from theory.curves.orders import Order, RuleViolation
 from theory.curves.prediction import TOO_LARGE, expected_loss, obstacle, sampled_loss
 from theory.curves.recursion import groups, iterate
 
-__all__ = ["BOUND_STEPS", "Plan", "Sampler", "Study", "study"]
-
 BOUND_STEPS = 512
 RATE_STEPS = 128  # the shortest horizon of the stall test; doubled where the transient is longer
 RATE_STEP_SIZE = 0.3  # there, as a fraction of the tuned one, which is close to instability

@@ -18,8 +18,6 @@ from mpiddl.synchronization import clocks_of
 from mpiddl.train import Run
 from theory.curves.objective import Objective
 
-__all__ = ["BATCH", "Table", "default_entries", "default_steps", "problem_options"]
-
 # In the linear table, payloads that cannot be summed go to servers. With about as many parameters
 # as ranks, an all-gather sends more than no compression, and so do shards of one entry.
 LINEAR = (

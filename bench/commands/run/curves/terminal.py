@@ -19,8 +19,6 @@ from bench.output.numbers import compact, compact_size, exponential
 from bench.output.schema import LawRecord
 from bench.perfmodel.cluster import Preset
 
-__all__ = ["Printer"]
-
 WIDTH, NAME_WIDTH = 100, 18
 STYLES = {"HOLDS": "green", "FAILS": "bold red", "UNDECIDED": "yellow"}
 # The two lines of each column's title, and its width.

@@ -18,8 +18,6 @@ from mpiddl.compression.direct import open_compressor
 from mpiddl.event_log import replay_order_of
 from mpiddl.train import Run
 
-__all__ = ["compressor_inputs"]
-
 # (bucket, link, sender) -> the vectors compressed, in order. A link numbers the message streams of
 # a bucket, such as those to different servers.
 Inputs: TypeAlias = dict[tuple[int, int, int], list[Array]]

@@ -11,8 +11,6 @@ from bench.harness.predict import cost_per_round
 from mpiddl.architecture.allreduce import AllReduce
 from theory.curves.algorithm import Algorithm
 
-__all__ = ["check_bytes"]
-
 
 def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
     """Check that the bytes sent equal the bytes received and, where there is one, the formula."""

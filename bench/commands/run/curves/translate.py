@@ -19,8 +19,6 @@ from theory.curves.channels import COLLECTIVE, COMPRESSORS, MEMORIES
 from theory.curves.optimizers import OPTIMIZERS
 from theory.curves.recursion import ARCHITECTURES
 
-__all__ = ["algorithm_of", "missing_reference"]
-
 SYNCHRONIZATIONS = ("bsp", "local", "post_local", "growing", "ssp", "asp")
 GRAPHS = ("complete", "ring", "path", "star", "torus", "hypercube", "exponential")
 
