@@ -198,8 +198,8 @@ def _add_run(parser: Parser) -> None:
         "default: cpu")  # fmt: skip
     defaults = f"128, for neural networks 32, with --full {STEPS[0]}"
     _add_length(parser, "--steps", f"gradients per worker; default: {defaults}")
-    _add_grid(parser, "train at the best of these step sizes; default: at the largest one for "
-        "which the curve can be predicted, with --full a grid per problem")  # fmt: skip
+    _add_grid(parser, "train each row at the best of these step sizes; default: one step size "
+        "per table, with --full a grid per problem")  # fmt: skip
     _add_seed(parser)
     _add_int(
         parser, "--seeds", "repetitions of each claim; default: 8, with --quick 4", 1, MAX_SEEDS

@@ -7,7 +7,8 @@ api.json        public names with their parameters (`*x` is keyword-only, `x=` h
 objects.pickle  variants and a straggler model, by the strings they were parsed from
 results.tar.xz  the output folder of a small benchmark on 4 ranks
 
-`released/0.2.0/api.json` likewise holds the names and flags of that release.
+`released/0.2.0/api.json` likewise holds the names and flags of that release, and
+`sweep.tar.xz` a folder that its `sweep` wrote.
 """
 
 from __future__ import annotations

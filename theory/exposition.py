@@ -93,10 +93,9 @@ def show(console: Console, theorem: Theorem) -> None:
     report, setting = check(theorem, mutants=False), setting_of(theorem)
     proofs = [run(theorem, case)[0] for case in theorem.cases if report.derived]
     section("", _statement(theorem))
-    pretty = sp.pretty(
-        theorem.bound.subs(_PRETTY_SYMBOLS, simultaneous=True), num_columns=console.width
-    )
-    console.out(pretty, highlight=False)
+    pretty = sp.pretty(theorem.bound.subs(_PRETTY_SYMBOLS, simultaneous=True), wrap_line=False)
+    if max(map(len, pretty.splitlines())) <= console.width:  # the statement has the plain form
+        console.out(pretty, highlight=False)
     section(
         "", [("where", f"{variable} = {meaning}") for variable, meaning in theorem.where.items()]
     )

@@ -16,16 +16,13 @@ COLUMNS = (
     ("step", "step size; ! if the tuned one is at the edge of the grid"),
     ("gap", "f - f* of the averaged or server model: mean and 95 % interval over seeds"),
     ("relative to bsp", "the gap divided by that of bsp: measured, and predicted below"),
+    ("time to target", "simulated time until the gap is below the target; also at the tuned step"),
     ("bytes to target", "sent by all ranks until the target is reached"),
     ("accuracy", "accuracy on held-out samples"),
     ("bytes", "total sent by all ranks, and the number of communication rounds"),
     ("bytes per round", "sent by all ranks per round, and whether this matches the formula"),
     ("simulated time", "duration of the run on the simulated network"),
     ("time waiting", "fraction of simulated time that workers wait for communication"),
-    (
-        "time to target",
-        "simulated time until the gap is below the target; below, at the tuned step",
-    ),
     ("staleness", "rounds of the slowest worker missing in a pull: mean, max"),
     ("MPI vs simulator", "whether the MPI and simulated curves are bitwise identical"),
 )

@@ -15,6 +15,8 @@ from typing import Any
 import pytest
 
 from bench.html import write_report
+from bench.html.tables import variants
+from bench.output.schema import RowRecord
 from mpiddl.errors import ConfigurationError
 from tests.bench import html_sample
 
@@ -334,3 +336,15 @@ def test_the_command_prints_the_path_of_the_page(folder):
     assert run.returncode == 0, run.stderr
     assert "report.html" in run.stdout
     assert not check((folder / "report.html").read_text("utf-8")).faults()
+
+
+def test_every_cell_of_the_table_stands_under_its_heading():
+    values = {"gap_over_bsp": 1.5, "accuracy": 0.25, "total_bytes": 7e6, "virtual_seconds": 9.0}
+    values |= {"seconds_to_target": 0.002, "bytes_to_target": 3e3, "exposed": {"simulator": 0.5}}
+    row = RowRecord("p", "bsp", "bsp", "bsp", "allreduce", "identity", 4, 8, 0.5, **values)
+    page = variants([row], "p", "f - f*")
+    titles, cells = re.findall(r'scope="col"[^>]*>([^<]*)', page), re.findall("<td>([^<]*)", page)
+    shown = dict(zip(titles[1:], (cell.split()[0] for cell in cells), strict=True))
+    expected = {"workers": "4", "relative to bsp": "1.5", "time to target": "2", "bytes": "7"}
+    expected |= {"bytes to target": "3", "accuracy": "25.0", "simulated time": "9"}
+    assert (expected | {"time waiting": "50"}).items() <= shown.items()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import json
 import shutil
+import tarfile
 
 import numpy as np
 import pytest
@@ -16,7 +17,7 @@ from bench.commands.sweep.results import cost_to_target
 from bench.harness.root import single_process
 from bench.output.schema import SweepCurve, SweepRecord, build
 from mpiddl.errors import ConfigurationError
-from tests.launcher import launch
+from tests.launcher import ROOT, launch
 
 SMALL = "--workers 4 --sharding sorted --epochs 0.5 --batch 16 --seeds 2 --grid 0.01,1".split()
 CASES = "--problem digits_mlp --variant bsp --variant asp".split()
@@ -132,3 +133,12 @@ def test_several_ranks_give_the_same_rows_and_write_plots(original, tmp_path):
     assert job.code == 0, job.all
     assert read(tmp_path).rows == read(original).rows
     assert len([*tmp_path.glob("*.png")]) == 4 * plots.can_draw()
+
+
+def test_runs_of_release_0_2_0_are_reused(original, tmp_path):
+    with tarfile.open(ROOT / "tests/released/0.2.0/sweep.tar.xz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    record, simulations = sweep(tmp_path / "sweep")
+    assert simulations == 0
+    assert [row.bytes for row in record.rows] == [row.bytes for row in read(original).rows]
+    assert sweep(tmp_path / "sweep", "--seeds", "3")[1] == 2

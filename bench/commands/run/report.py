@@ -163,7 +163,7 @@ class Report:
         ):
             write(out / name, content)
         write(out / "timelines.json", [asdict(one) for one in timelines])
-        for name in ("plots.json", "cells.json"):
+        for name in ("plots.json", "cells.json", "laws.json"):
             (out / name).unlink(missing_ok=True)
         if self.cells is not None:
             save_cells(out, self.cells.contents())

@@ -19,7 +19,7 @@ from theory.curves.measures import Measurement
 from theory.empirical.statistics import exact_slope, mean, slope
 
 SIGNIFICANCE = 1e-5  # of the rank test between reference runs and particles, at each point
-UNTRUSTED = "no trustworthy prediction: the noise is too heavy-tailed or too far from Gaussian"
+UNTRUSTED = "no trustworthy prediction: gradients or messages are too far from Gaussian"
 RATE_TOLERANCE = 0.1  # for lower-order terms at finite horizons, as in verify-theory
 # Plot labels. "Virtual" quantities are taken at v <- v - (step size) (mean gradient).
 QUANTITIES = {

@@ -89,9 +89,11 @@ class Copies(Wrapped):
 
 def execute(comm: MPICommunicator, table: Table, run: LawRun) -> Array:
     """Train on the first `run.workers` ranks; return each copy's value on rank 0; collective."""
+    if run.workers == comm.size:
+        return _train(comm, table, run)
     with comm.split(int(comm.rank >= run.workers)) as group:
         values = _train(group, table, run) if comm.rank < run.workers else None
-    comm.gather(None)  # idle ranks wait here without occupying a core
+    comm.rendezvous()  # idle ranks wait here without occupying a core
     return values
 
 

@@ -24,7 +24,6 @@ from theory.empirical.statistics import COVERAGE, Estimate, mean, slope
 EXPONENT_TOLERANCE, VALUE_TOLERANCE = 0.15, 0.2  # each beside the sampling error
 MIN_RANKS = {SPEEDUP: 4, PERIOD: 2, SPECTRAL_GAP: 6, DELAY: 1, DENSITY: 2}
 MAX_RING = 16  # workers; a ring takes time n^2 to settle
-MAX_TOP_K = 4  # workers, each of which decodes every message
 FLOOR_STEP = 0.25  # of the table's step size: small enough for the quadratic model of f
 CURVATURE = 0.01  # gam L T, so small that the leading order in gam is exact to 1 %
 
@@ -87,7 +86,7 @@ def _runs(law: Law, table: Table, optimum: Array) -> Iterator[LawRun]:
     else:
         for kept in sorted({ceil(d / 2**k) for k in range(2, 6)} - {d}, reverse=True):
             variant = f"bsp / allreduce / ef+topk:{(kept - 0.5) / d!r} / layerwise"
-            yield run(variant, min(ranks, MAX_TOP_K), 192, 8, 96, delta=kept / d)
+            yield run(variant, 2, 192, 8, 96, delta=kept / d)
 
 
 @np.errstate(all="ignore")

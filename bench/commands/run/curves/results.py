@@ -131,6 +131,7 @@ class Results:
             with self._writing():
                 self.folder.finish(claims, timelines, **machine)
         printer.text("")
+        printer.winners(self.rows)
         printer.summary("row", row_verdicts)
         printer.evidence(self.rows)
         law_verdicts = [law.verdict for law in self.laws]

@@ -22,16 +22,27 @@ from bench.perfmodel.cluster import Preset
 WIDTH, NAME_WIDTH = 100, 18
 STYLES = {"HOLDS": "green", "FAILS": "bold red", "UNDECIDED": "yellow"}
 # The two lines of each column's title, and its width.
-STEP, SENT = ("step", "size", 4), ("bytes", "sent", 6)
+SETTINGS, SENT = (("", "n", 2), ("step", "size", 4)), ("bytes", "sent", 5)
 TO_TARGET = ("ms to", "target", 6), ("bytes to", "target", 8)
 LINEAR_COLUMNS = ("final", "gap", 6), ("gap/bsp", "measured", 8), ("gap/bsp", "predicted", 9)
 OTHER_COLUMNS = ("final", "loss", 6), ("loss/", "bsp", 5), ("test", "accuracy", 8)
 LAW_COLUMNS = (
-    ("", "against", 20),
+    ("", "what is measured", 22),
     ("exponent", "predicted", 9),
     ("exponent", "measured", 11),
     ("measured /", "formula", 14),
 )
+LEGEND = {
+    "n": "workers; dedicated servers count as ranks, so their rows have fewer",
+    "gap": "f - f*, measured as the mean of many runs of the recursion",
+    "curve error": "largest error of the predicted gaps; limit 5 % (top-k 15 %) + sampling error",
+    "ms": "",
+    "recursion": "the MPI run equals an independent NumPy recursion of the algorithm",
+    "theory": "the recursion also follows the predicted curve",
+    "bound": "the recursion also meets a bound that needs communication",
+    "P": "mean squared distance of the workers' models from the path of their mean gradient",
+    "H, lam, ...": "period H, spectral gap 1 - lam, delay tau, top-k's density delta",
+}
 
 
 class Printer:
@@ -41,6 +52,7 @@ class Printer:
         self.console = console
         self._widths: list[int] = []
         self._notes: list[str] = []
+        self._has_laws = False
 
     def text(self, *lines: str) -> None:
         """Print plain text."""
@@ -50,16 +62,18 @@ class Printer:
         """Start a table."""
         problem = table.problem()
         f_star = problem.constants.f_star
-        facts = [f"d = {problem.layout.size}", f"{table.steps} gradients per worker"]
+        facts = [f"d = {problem.layout.size}", f"{table.steps} steps"]
         facts += [f"sharding {table.sharding}" if table.sharding else "no sharding option"]
         facts += [] if f_star is None else [f"f* = {f_star:.12g}"]
         self.text("", f"{table.name}: {', '.join(facts)}")
         if target is not None:
-            self.text(f"target: {target.value:.3g} ({target.meaning})")
+            quantity = "loss" if f_star is None else "gap"
+            self.text(f"target: {quantity} {target.value:.3g} ({target.meaning})")
         if table.linear:
-            self._titles("variant", STEP, *LINEAR_COLUMNS, ("curve", "error", 5), SENT, *TO_TARGET)
+            columns = *LINEAR_COLUMNS, ("curve", "error", 5), SENT
         else:
-            self._titles("variant", STEP, *OTHER_COLUMNS, SENT, ("bytes/", "fp32", 6), *TO_TARGET)
+            columns = *OTHER_COLUMNS, SENT, ("bytes/", "fp32", 6)
+        self._titles("variant", *SETTINGS, *columns, *TO_TARGET)
 
     def _titles(self, name: str, *columns: tuple[str, str, int]) -> None:
         upper, lower, widths = zip(*columns, strict=True)
@@ -82,7 +96,7 @@ class Printer:
         """Print a row and, unless it holds, the reason."""
         record, reached, prediction = row.record, row.reached, row.checks["prediction"]
         gap = exponential(row.gap.value, 1) if isfinite(row.gap.value) else "diverged"
-        cells = [compact(row.study.step), gap, _ratio(record["gap_over_bsp"])]
+        cells = [str(record["n"]), compact(row.study.step), gap, _ratio(record["gap_over_bsp"])]
         sent = compact_size(row.outcome.sent)
         if not row.table.linear:
             accuracy, ratio = record["accuracy"], record["bytes_over_float32"]
@@ -108,8 +122,9 @@ class Printer:
         self.text("", f"{table.name}: laws, measured on MPI runs that start at the optimum")
         for reason in dict.fromkeys(left_out.values()):
             names = ", ".join(name for name, why in left_out.items() if why == reason)
-            self.text(f"left out: {names}: {reason}")
+            self.text(f"left out: {names} ({reason})")
         if any_left:
+            self._has_laws = True
             self._titles("law", *LAW_COLUMNS)
 
     def law(self, law: LawRecord) -> None:
@@ -117,12 +132,14 @@ class Printer:
         (series,) = law.series
         value, high, ratios = law.measured or 0.0, law.high or 0.0, [r or 0.0 for r in law.ratios]
         cells = [
-            f"{series.y_label.removesuffix(' / gam^2')}, {series.x_label}",
+            f"{series.y_label.removesuffix(' / gam^2')} vs {series.x_label}",
             f"{law.relation.strip('=') and '<= '}{law.predicted:.2f}",
             f"{value:.2f}±{max(0.01, high - value):.2f}" if isfinite(value) else "-",
             f"{_ratio(min(ratios))} to {_ratio(max(ratios))}",
         ]
-        self._line(law.law, cells, law.verdict)
+        self._line(
+            law.law, cells, law.verdict + ": bound" * (law.relation == "<=" and not law.reason)
+        )
         if law.reason:
             self.text(f"  {law.reason}")
 
@@ -134,22 +151,24 @@ class Printer:
 
     def legend(self, rows: Sequence[CheckedRow], network: Preset) -> None:
         """Explain the columns and footnotes."""
-        lines = [
-            "gap          f - f*, the mean of many runs of the variant's NumPy recursion",
-            "curve error  of the predicted gaps, at most; limit 5 % (top-k 15 %) + sampling error",
-            "P            mean squared distance of the workers' models from the path of their mean",
-            "             gradient; 1 - lam is a ring's spectral gap, and delta top-k's density",
-        ] * any(row.table.linear for row in rows)
-        bounded = any(row.record["evidence"] == "bound" for row in rows)
-        self.text(
-            "",
-            *lines,
-            f"ms           simulated, on {network.name} with gradient times {rows[0].table.pace}",
-            "recursion    the MPI run equals the recursion, and its bytes their formula, if any",
-            "theory       the recursion also follows the predicted curve",
-            *["bound        the recursion also meets a bound that needs communication"] * bounded,
-            *(f"{self._note(note)} {note}" for note in self._notes),
-        )
+        shown = {"n", "ms", "recursion", *(row.record["evidence"] for row in rows)}
+        shown |= {"gap", "curve error"} if any(row.table.linear for row in rows) else set()
+        shown |= {"P", "H, lam, ..."} if self._has_laws else set()
+        times = f"simulated on {network.name}, with gradient times {rows[0].table.pace}"
+        legend = LEGEND | {"ms": times}
+        lines = (f"{name:13}{text}" for name, text in legend.items() if name in shown)
+        self.text("", *lines, *(f"{self._note(note)} {note}" for note in self._notes))
+
+    def winners(self, rows: Sequence[CheckedRow]) -> None:
+        """Name the rows of each table that reach the target in the least time and bytes."""
+        for table in dict.fromkeys(row.table for row in rows):
+            costs = {r.name: r.reached for r in rows if r.table is table and r.verdict != "FAILS"}
+            costs = {name: cost for name, cost in costs.items() if isfinite(cost.seconds)}
+            if len(costs) > 1 and table.ranks > 1:
+                fastest = min(costs, key=lambda name: costs[name].seconds)
+                leanest = min(costs, key=lambda name: costs[name].bytes)
+                first = f"{fastest} reaches the target first, {leanest} with the fewest bytes"
+                self.text(f"{table.name}: {first}")
 
     def evidence(self, rows: Sequence[CheckedRow]) -> None:
         """Count the rows that hold, by their evidence."""
