@@ -11,7 +11,7 @@ MOVED: Table = {
     "bench.advise.steps": ("bench.perfmodel.step_counts", {}),
     "bench.advise.waiting": ("bench.perfmodel.waiting", {}),
     "bench.advise.words": ("bench.perfmodel.methods", {}),
-    "bench.arguments": ("bench.parsers", {}),
+    "bench.arguments": ("bench.parsers", {"MAX_SEEDS": "MAX_SEEDS", "MAX_STEPS": "MAX_STEPS"}),
     "bench.bent": ("bench.harness.wrappers", {}),
     "bench.cells": ("bench.commands.cells", {}),
     "bench.claims.few_words": ("bench.claims.compressed_gossip", {}),
@@ -66,7 +66,7 @@ MOVED: Table = {
     "bench.peers": ("bench.commands.peers", {}),
     "bench.pool": ("bench.harness.runner", {}),
     "bench.predict": ("bench.harness.predict", {}),
-    "bench.replay": ("bench.commands.replay", {}),
+    "bench.replay": ("bench.commands.replay", {"write_trace": "write_trace"}),
     "bench.replays": ("bench.harness.recordings", {}),
     "bench.report": ("bench.commands.run.report", {}),
     "bench.report_command": ("bench.commands.report", {}),
@@ -99,7 +99,7 @@ MOVED: Table = {
     "bench.targets": ("bench.harness.targets", {}),
     "bench.timelines": ("bench.harness.timelines", {}),
     "bench.timelines.noted": ("bench.harness.timelines.bars", {}),
-    "bench.trace": ("bench.commands.replay", {}),
+    "bench.trace": ("bench.commands.replay", {"write_trace": "write_trace"}),
     "bench.traces": ("bench.harness.wrappers", {}),
     "bench.variants": ("bench.harness.variants", {}),
     "bench.verdict": ("bench.harness.judge", {}),
@@ -120,6 +120,7 @@ MOVED: Table = {
 }
 
 RENAMED: Renames = {
+    "bench.inputs.datasets": {"Dataset": "bench.inputs.dataset:Dataset"},
     "bench.html.curves": {"WHEN": "MODE_COLOURS"},
     "bench.claims": {"at_most": "check_ratio"},
     "bench.claims.advisor_is_right:AdvisorIsRight": {"said": "recommended"},
