@@ -25,7 +25,7 @@ Classes
     `super()`. Fields of dataclasses and named tuples keep their keywords in the constructor and in
     `replace`; a dataclass's row covers its subclasses. Old pickles load. `asdict` and `_asdict`
     return the current names, and patching a class (not an instance) needs the current name.
-    Pass objects that may implement a protocol without inheriting from it through `adopt`.
+    Pass objects that may implement a protocol without inheriting it to `accept_former_names`.
 Keywords
     The function is wrapped, and `inspect.signature` reports the released parameter names. This
     costs one call. On a hot path, rename the method too, since then only its former spelling is
@@ -183,7 +183,7 @@ _COMPRESSOR = {
 }
 _CHANNEL = {"remembers": "has_residual", "refers": "has_reference"}
 _STATE = {
-    "direct": "memoryless",
+    "direct": "compressor_state",
     "at_once": "single_phase",
     "said": "decompressed",
     "rounds": "average",
@@ -191,17 +191,26 @@ _STATE = {
 
 RENAMED: Renames = {
     "mpiddl.architecture": {"Peers": "ServerlessArchitecture", "Station": "ExchangeContext"},
+    "mpiddl.architecture.means:CollectiveRunner": {"divides": "allreduce_averages"},
     "mpiddl.architecture:Architecture": _ARCHITECTURE,
     "mpiddl.architecture:Architecture.check": {"seats": "optimizers"},
     "mpiddl.architecture:Architecture.check_replay": {"script": "replay_order"},
     "mpiddl.architecture:Architecture.open": {"station": "context"},
-    "mpiddl.architecture:ExchangeContext": {"lane": "bucket", "line": "open_channel"},
+    "mpiddl.architecture:ExchangeContext": {
+        "lane": "bucket",
+        "line": "open_channel",
+        "limits": "round_limits",
+    },
     "mpiddl.architecture:ServerlessArchitecture": _ARCHITECTURE,
     "mpiddl.architecture:ServerlessArchitecture.check": {"seats": "optimizers"},
     "mpiddl.architecture:ServerlessArchitecture.check_replay": {"script": "replay_order"},
     "mpiddl.architecture:ServerlessArchitecture.open": {"station": "context"},
-    "mpiddl.architecture.allreduce": {"need": "quorum_size", "MOST": "MAX_STALENESS"},
-    "mpiddl.architecture.allreduce:Pipelined": {
+    "mpiddl.architecture.allreduce": {
+        "need": "quorum_size",
+        "MOST": "MAX_STALENESS",
+        "Pipelined": "AllReduceExchange",
+    },
+    "mpiddl.architecture.allreduce:AllReduceExchange": {
         "lane": "bucket",
         "under_way": "in_flight",
         "settled": "drained",
@@ -235,6 +244,7 @@ RENAMED: Renames = {
         "nothing": "zeros",
         "agreed": "global_model",
         "calls": "starter",
+        "limits": "round_limits",
     },
     "mpiddl.architecture.eager:GlobalModel": {"early": "queued", "go_to": "advance_to"},
     "mpiddl.architecture.eager:GlobalModel.__init__": {"lane": "bucket"},
@@ -280,6 +290,8 @@ RENAMED: Renames = {
         "say": "encode",
         "own": "stable_copy",
         "room": "buffers",
+        "begun": "means_started",
+        "count": "report_gathered",
     },
     "mpiddl.architecture.means:Means.__init__": {"station": "context"},
     "mpiddl.architecture.neighbours:Neighbours": {"require_all": "require_synchronous"},
@@ -372,6 +384,7 @@ RENAMED: Renames = {
         "heard": "received",
         "line": "state",
         "spoken": "last_model",
+        "limits": "round_limits",
     },
     "mpiddl.architecture.stale_gossip:require_versions": {
         "lanes": "buckets",
@@ -403,6 +416,8 @@ RENAMED: Renames = {
         "parts_of": "block_slices_of",
         "reaching": "indices_at_least",
     },
+    "mpiddl.arrays:Purpose": {"HELD": "NESTED_COMPRESSION"},
+    "mpiddl.comm.transfers:Transfers.__init__": {"crowding": "ranks_per_core"},
     "mpiddl.comm:Communicator": {"lane": "for_bucket"},
     "mpiddl.comm:Traffic": {"to": "sent_to", "heard": "received_from"},
     "mpiddl.comm.batched": {"Gathering": "BatchedCollectives"},
@@ -412,8 +427,12 @@ RENAMED: Renames = {
     "mpiddl.comm.fabric": {"Line": "Envelope", "book": "reserve"},
     "mpiddl.comm.fabric:Fabric": {"happen": "process_next", "unanswered": "unmatched"},
     "mpiddl.comm.fabric:Fabric.post": {"line": "envelope"},
-    "mpiddl.comm.mpi:MPICommunicator": {"lane": "for_bucket"},
-    "mpiddl.comm.out_of_band": {"Aside": "OutOfBand", "patient": "wait_with_backoff"},
+    "mpiddl.comm.mpi:MPICommunicator": {"lane": "for_bucket", "crowding": "ranks_per_core"},
+    "mpiddl.comm.out_of_band": {
+        "Aside": "OutOfBand",
+        "patient": "wait_with_backoff",
+        "crowding": "ranks_per_core",
+    },
     "mpiddl.comm.simulated:SimulatedCommunicator": {
         "together": "join_batched",
         "lane": "for_bucket",
@@ -423,7 +442,7 @@ RENAMED: Renames = {
         "gathering": "collectives",
     },
     "mpiddl.comm.simulated:World.__init__": {"together": "batched"},
-    "mpiddl.comm.transfers": {"Line": "Envelope"},
+    "mpiddl.comm.transfers": {"Line": "Envelope", "LOOK": "POLL_INTERVAL"},
     "mpiddl.comm.transfers:Incoming": {"line": "envelope"},
     "mpiddl.comm.transfers:Incoming.__init__": {"line": "envelope"},
     "mpiddl.compression": {
@@ -450,7 +469,7 @@ RENAMED: Renames = {
         "shared": "shared_rng",
     },
     "mpiddl.compression.base:Key.at": {"turn": "sequence"},
-    "mpiddl.compression.clip:_State": {"direct": "memoryless", "rounds": "average"},
+    "mpiddl.compression.clip:_State": {"direct": "compressor_state", "rounds": "average"},
     "mpiddl.compression.coding": {
         "kind": "uint_dtype",
         "powers": "round_to_powers",
@@ -556,7 +575,8 @@ RENAMED: Renames = {
     | {"speaker": "sender", "turns": "message_counts", "lines": "states"},
     "mpiddl.compression.wrappers:require_number": {"word": "compressor"},
     "mpiddl.compression.wrappers:scale_parameter": {"word": "compressor"},
-    "mpiddl.core:Core": {"lanes": "buckets"},
+    "mpiddl.core:Core": {"lanes": "buckets", "begun": "rounds_started", "limits": "round_limits"},
+    "mpiddl.core:Core.end_round": {"lost": "diverged"},
     "mpiddl.core:Core.open": {"lane": "bucket"},
     "mpiddl.event_log": {
         "SHOWN": "SNAPSHOT_LOG",
@@ -609,6 +629,7 @@ RENAMED: Renames = {
         "absorb": "take_gradient",
     },
     "mpiddl.replica:BucketState.__init__": {"seats": "optimizers"},
+    "mpiddl.replica:BucketState.push": {"lost": "diverged"},
     "mpiddl.replica:BucketStates.__init__": {"lanes": "buckets"},
     "mpiddl.replica:Credit": {
         "pieces": "count",
@@ -639,7 +660,11 @@ RENAMED: Renames = {
     "mpiddl.runtime.record:Recorder.__init__": {"served": "has_servers", "script": "replay_order"},
     "mpiddl.runtime.record:Recorder.evaluate": {"apart": "asynchronous"},
     "mpiddl.synchronization": {"Steady": "FixedPeriod"},
-    "mpiddl.train:first_divergence": {"heard": "from_peer"},
+    "mpiddl.synchronization.growing:Growing": {"at_least": "required_round"},
+    "mpiddl.synchronization.post_local:PostLocal": {"at_least": "required_round"},
+    "mpiddl.synchronization:FixedPeriod": {"at_least": "required_round"},
+    "mpiddl.synchronization:Synchronization": {"at_least": "required_round"},
+    "mpiddl.train:first_divergence": {"heard": "from_peer", "lost": "diverged_at"},
     "mpiddl.variant": {"natural_seats": "default_optimizers"},
     "mpiddl.variant:Variant": {"seats": "optimizers", "left_to_chance": "timing_dependent"},
     "mpiddl.variant:check_warmup": {"rule": "optimizer"},
@@ -664,7 +689,7 @@ def install(table: Table, renamed: Renames | None = None) -> None:
         _apply_rows(sys.modules[module])
 
 
-def adopt(instance: T, protocol: type) -> T:
+def accept_former_names(instance: T, protocol: type) -> T:
     """Give a duck-typed `instance` the current names of the members of `protocol`."""
     cls = type(instance)
     if cls.__module__.startswith("mpiddl."):

@@ -31,12 +31,12 @@ class Purpose(IntEnum):
     SHARDS = 1
     SAMPLES = 2
     NOISE = 3
-    COMPRESSION = 4  # compressors nested in a wrapper use HELD
+    COMPRESSION = 4
     PROBLEM = 5
     PACE = 6
     PARTNERS = 7
     GRAPH = 8
-    HELD = 9
+    NESTED_COMPRESSION = 9
 
 
 def namespace(x: Array) -> Any:

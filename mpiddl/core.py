@@ -8,7 +8,8 @@ Each takes a step like this:
     core.end_step()
 
 `ready` applies or accumulates a bucket's gradient and, in the last step of a round, starts sending
-the update. Methods that wait are generators, so the same code runs under MPI and in the simulator.
+the update: the mean gradient or, if the optimizer runs locally (local steps, gossip, and `ef` even
+under BSP), anchor - x. Methods that wait are generators, so they run under MPI and in simulation.
 
 `clock` is the index of the current communication round, as in SSP. A round of all-reduce continues
 in replica.py, architecture/allreduce.py and means.py, compression/ and comm/collectives/.
@@ -18,7 +19,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from mpiddl._compat import adopt
+from mpiddl._compat import accept_former_names
 from mpiddl.architecture import ExchangeContext
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
@@ -60,10 +61,10 @@ class Core:
     ) -> None:
         self.variant, self.sync, self.layout, self.replica = variant, variant.sync, layout, replica
         self.comm, self.engine, self.recorder, self.seed = comm, engine, recorder, seed
-        self.workers, self.limits = len(recorder.clocks), list(recorder.clocks)
+        self.workers, self.round_limits = len(recorder.clocks), list(recorder.clocks)
         self.is_worker = comm.rank < self.workers
         self.clock = self.local_step = 0  # the current round, and the steps completed in it
-        self.begun = 0  # rounds in which a bucket has been pushed
+        self.rounds_started = 0  # a round starts with its first push
         self.finite = True  # whether all updates so far were finite
         accumulate = replica.g is not replica.delta
         self.buckets = BucketStates(
@@ -77,7 +78,7 @@ class Core:
         self._credit = None
         if plan.credit is not None:
             self._credit = Credit(engine, plan.credit, len(plan.buckets))
-        adopt(comm, Communicator)
+        accept_former_names(comm, Communicator)
         self._comms = [comm.for_bucket(bucket.index) for bucket in plan.buckets]
         for bucket in self.buckets:
             self.open(bucket)
@@ -88,9 +89,9 @@ class Core:
         key = Key(self.seed, self.comm.rank, index, senders=self.workers, shapes=shapes)
         comm, channel = self._comms[index], self.variant.channel
         context = ExchangeContext(
-            comm, self.engine, bucket, channel, key, self.sync, self.recorder, self.limits
+            comm, self.engine, bucket, channel, key, self.sync, self.recorder, self.round_limits
         )
-        bucket.exchange = adopt(self.variant.architecture.open(context), Exchange)
+        bucket.exchange = accept_former_names(self.variant.architecture.open(context), Exchange)
         if self._credit:
             bucket.exchange = self._credit.wrap(bucket)
 
@@ -107,11 +108,11 @@ class Core:
     def pull(self, layer: int | None = None, at_least: int | None = None) -> Task[None]:
         """Apply the last round to `layer` of x, or to all of x, unless already done.
 
-        `at_least` overrides the oldest round of the peers that the staleness bound waits for.
+        Waits for all peers' updates of rounds <= `at_least`, by default as the staleness requires.
         """
         last = self.clock - 1
         if at_least is None:
-            at_least = self.sync.at_least(last)
+            at_least = self.sync.required_round(last)
         for bucket in self.buckets.all if layer is None else self.buckets.touching(layer):
             yield from bucket.pull(last, at_least)
 
@@ -122,7 +123,7 @@ class Core:
             bucket.take_gradient(self.step, self.local_step, steps)
             self._order[bucket.index] = bucket
             if self.local_step == steps - 1:
-                self.begun = self.clock + 1
+                self.rounds_started = self.clock + 1
                 self.finite &= bucket.push(self.clock)
 
     def end_step(self) -> bool:
@@ -132,11 +133,11 @@ class Core:
             self.clock, self.local_step = self.clock + 1, 0
         return not self.local_step
 
-    def end_round(self, lost: bool = False) -> None:
-        """Send the update of the steps taken so far in this round, or NaN if `lost`."""
+    def end_round(self, diverged: bool = False) -> None:
+        """Send the update of the steps taken so far in this round, or NaN if `diverged`."""
         for bucket in self._order.values() or reversed(self.buckets.all):
-            self.finite &= bucket.push(self.clock, lost)
-        self.begun = self.clock = self.clock + 1
+            self.finite &= bucket.push(self.clock, diverged)
+        self.rounds_started = self.clock = self.clock + 1
         self.local_step = 0
 
     def skip_if_closed(self) -> bool:
@@ -146,7 +147,7 @@ class Core:
                 return False
         for bucket in self.buckets:
             bucket.skip(self.clock)
-        self.begun = self.clock = self.clock + 1
+        self.rounds_started = self.clock = self.clock + 1
         return True
 
     def take_step(self) -> Task[None]:
@@ -202,4 +203,4 @@ class Core:
     def resume(self, state: dict[str, Any]) -> None:
         """Continue from the position in a restored `state`."""
         self.clock, self.local_step = state["position"]
-        self.begun = self.clock
+        self.rounds_started = self.clock

@@ -76,7 +76,7 @@ class Exchange(Protocol):
         yield from ()
 
     def limits_changed(self) -> None:
-        """Stop waiting for the workers that have reached their `ExchangeContext.limits`."""
+        """Stop waiting for the workers that have reached their `ExchangeContext.round_limits`."""
         return
 
     def drain(self) -> Generator[Wait, None, None]:
@@ -171,11 +171,11 @@ class BucketState:
             self.g /= steps
             self.delta += self.g
 
-    def push(self, clock: int, lost: bool = False) -> bool:
-        """Send this round's update (NaN if `lost`, i.e. diverged); return whether it is finite."""
+    def push(self, clock: int, diverged: bool = False, /) -> bool:
+        """Send this round's update (NaN if `diverged`); return whether it is finite."""
         if self.inner is not None:
             namespace(self.x).subtract(self.anchor, self.x, out=self.delta)
-        is_finite = not lost and (not self.checks_finite or finite(self.delta))
+        is_finite = not diverged and (not self.checks_finite or finite(self.delta))
         if not is_finite:
             self.delta[...] = float("nan")  # so that any compressor propagates the divergence
         self.pushed = clock

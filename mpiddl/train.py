@@ -47,16 +47,16 @@ __all__ = ["Result", "Run", "first_divergence", "refuse_divergence", "run", "sim
 
 
 def first_divergence(
-    comm: Communicator, lost: int | None, from_peer: bool
+    comm: Communicator, diverged_at: int | None, from_peer: bool
 ) -> Task[tuple[int, int] | None]:
     """Return the (rank, round) that first sent a non-finite update, or None; collective.
 
-    `lost` is that round on this rank, and `from_peer` is true if the value came from another rank.
+    `diverged_at` is that round on this rank; `from_peer` is true if a peer sent the value.
     An asynchronous receiver can be in an earlier round than the sender, so receivers are reported
     only if no rank originated the value.
     """
     clocks = np.zeros((2, comm.size))  # row 0: originators; row 1: receivers
-    clocks[int(from_peer), comm.rank] = 0 if lost is None else lost + 1
+    clocks[int(from_peer), comm.rank] = 0 if diverged_at is None else diverged_at + 1
     yield from total(comm, clocks.reshape(-1))
     for found in clocks:
         if found.any():
@@ -179,7 +179,7 @@ def work(
         if clock == clocks:
             break
         if not core.finite:
-            core.end_round(lost=True)
+            core.end_round(diverged=True)
         elif not core.skip_if_closed():
             while core.clock == clock:
                 yield from _step(job, core)
@@ -207,7 +207,7 @@ def _step(job: Run, core: Core) -> Task[None]:
         if backward and backward[layer]:
             yield comm.spend(backward[layer], f"backward {layer}")
         core.ready(layer)
-        pull_follows = core.begun > core.clock and len(core.buckets.all) == 1
+        pull_follows = core.rounds_started > core.clock and len(core.buckets.all) == 1
         if not pull_follows or core.sync.staleness or len(core.engine.alive) > 1:
             yield None  # progress pending communication
     core.end_step()

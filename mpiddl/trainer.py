@@ -75,17 +75,17 @@ class Trainer(Session):
             {name: v[layout.span(k)].reshape(layout.shapes[k]) for k, name in enumerate(named)}
             for v in (replica.x, replica.g)
         )
-        elsewhere = self.variant.architecture.has_servers or self.variant.timing_dependent
-        if elsewhere and replica.x is replica.anchor and isinstance(x0, np.ndarray):
+        pull_overwrites = self.variant.architecture.has_servers or self.variant.timing_dependent
+        if pull_overwrites and replica.x is replica.anchor and isinstance(x0, np.ndarray):
             for array in self._params.values():
-                array.flags.writeable = False  # the next pull would undo a change
-        self._shown = dict(self._params)
+                array.flags.writeable = False
+        self._user_params = dict(self._params)
         self._start(self.variant, layout, plan, replica, seed)
 
     @property
     def params(self) -> Any:
         """The current parameters, structured as given. `step`, `load` and `close` update them."""
-        return self._params[SINGLE] if self._single else self._shown
+        return self._params[SINGLE] if self._single else self._user_params
 
     def step(self, gradient: Array | Mapping[str, Array]) -> None:
         """Take one step with this worker's `gradient`, which has the structure of `params`.
@@ -126,7 +126,7 @@ class Trainer(Session):
                     f"the gradient of {name!r} on rank {self.rank} has shape {array.shape} and "
                     f"dtype {array.dtype}: pass real numbers of shape {target.shape}"
                 )
-            if self._shown.get(name) is not self._params[name]:
+            if self._user_params.get(name) is not self._params[name]:
                 raise ConfigurationError(
                     f"params[{name!r}] was replaced by another array, which would not be trained: "
                     f"assign in place, as in params[{name!r}][...] = value"

@@ -17,10 +17,10 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl._compat import adopt
+from mpiddl._compat import accept_former_names
 from mpiddl.architecture import Architecture, architectures
 from mpiddl.comm.collectives.native import require_tags
-from mpiddl.compression import Channel, adopt_compressor
+from mpiddl.compression import Channel, accept_former_compressor_names
 from mpiddl.compression.after import After
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.identity import Identity
@@ -85,8 +85,9 @@ class Variant:
     optimizers: Optimizers
 
     def __post_init__(self) -> None:
-        _adopt(self.architecture, self.channel)
-        adopt(getattr(self.optimizers, "outer", None), BaseOptimizerConfig)
+        _accept_former_names(self.architecture, self.channel)
+        accept_former_names(self.sync, Synchronization)
+        accept_former_names(getattr(self.optimizers, "outer", None), BaseOptimizerConfig)
 
     @classmethod
     def parse(cls, text: str) -> Variant:
@@ -234,10 +235,12 @@ class Variant:
         return self.schedule.plan(problem.layout, np.dtype(problem.dtype).itemsize)
 
 
-def _adopt(architecture: Architecture, channel: Channel) -> None:
+def _accept_former_names(architecture: Architecture, channel: Channel) -> None:
     """Let components be duck-typed with former method names."""
-    adopt(architecture, Architecture)
-    adopt_compressor(getattr(adopt(channel, Channel), "compressor", None))
+    accept_former_names(architecture, Architecture)
+    accept_former_compressor_names(
+        getattr(accept_former_names(channel, Channel), "compressor", None)
+    )
 
 
 def _accumulates_updates(channel: Channel) -> bool:
@@ -252,7 +255,7 @@ def default_optimizers(
 
     A `Pair` is used as both.
     """
-    _adopt(architecture, channel)
+    _accept_former_names(architecture, channel)
     if isinstance(optimizer, Pair):
         return Optimizers(optimizer, optimizer)
     gradients = (

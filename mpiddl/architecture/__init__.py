@@ -40,7 +40,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol
 
-from mpiddl._compat import adopt
+from mpiddl._compat import accept_former_names
 from mpiddl.architecture.replay import require_choices
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
@@ -71,7 +71,7 @@ class ExchangeContext:
         The communication period and the staleness bound.
     recorder : RecorderProtocol
         Records server shards and events.
-    limits : sequence of int
+    round_limits : sequence of int
         The rounds of each worker that others may wait for; by default `recorder.clocks`. An entry
         is lowered in place while that worker has stopped; see `mpiddl.runtime.coordinator`.
     """
@@ -83,12 +83,12 @@ class ExchangeContext:
     key: Key
     sync: Synchronization
     recorder: RecorderProtocol
-    limits: Sequence[int] = ()
+    round_limits: Sequence[int] = ()
 
     def __post_init__(self) -> None:
-        adopt(self.recorder, RecorderProtocol)
-        if not self.limits:
-            object.__setattr__(self, "limits", getattr(self.recorder, "clocks", ()))
+        accept_former_names(self.recorder, RecorderProtocol)
+        if not self.round_limits:
+            object.__setattr__(self, "round_limits", getattr(self.recorder, "clocks", ()))
 
     def open_channel(self, like: Array, start: Array | None = None, shard: int = 0) -> ChannelState:
         """Return channel state for vectors like `like` (b,), with initial reference `start`."""

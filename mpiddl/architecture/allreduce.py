@@ -4,7 +4,7 @@ Source  Patarasuk & Yuan, "Bandwidth optimal all-reduce algorithms for clusters 
         J. Parallel Distrib. Comput., 2009 (as the architecture of S-SGD)
 Paper   D_i = update of worker i in round t;   mean = (1/n) sum_j D_j;   x <- outer(x, mean)
 Notation
-        D_i: `bucket.delta`, compressed
+        D_i: `bucket.delta`, compressed: a gradient, or anchor - x with an inner optimizer
         x: `bucket.anchor`, then copied to `bucket.x`
 Cost    one all-reduce for summable payloads; otherwise one all-gather, decoded on every rank, or
         a reduce-scatter and an all-gather of shards (scatter.py)
@@ -12,14 +12,14 @@ Differs from the paper: gathered payloads are summed in rank order, so replicas 
 identical.
 
 With staleness s, either a quorum starts each all-reduce (eager.py), or one starts in every round
-and is applied s rounds later (`Pipelined`):
+and is applied s rounds later (`AllReduceExchange`):
 
 Source  Li, Yu, Li, Avestimehr, Kim & Schwing, "Pipe-SGD: a decentralized pipelined SGD framework
         for distributed deep net training", NeurIPS 2018;  s = 0 is S-SGD
 Paper   x_{t+1} = x_t - gam mean_j g_j(x_{t-s});   pipeline width K = s + 1
 Notation
         t: `clock`
-        g_j: `bucket.delta`, compressed
+        g_j: D_j above; with an inner optimizer, as under `ef`, D_j = gam g_j
 Cost    one collective per round; s + 1 are in flight, each with its own buffers
 Quality Every gradient is delayed by exactly s rounds, so the run is deterministic and replicas are
         bitwise identical. On one worker this is SGD with a constant delay of s steps.
@@ -58,8 +58,8 @@ class _Round(NamedTuple):
     request: Request
 
 
-class Pipelined(Exchange):
-    """Synchronous or pipelined all-reduce of one bucket on one rank.
+class AllReduceExchange(Exchange):
+    """Synchronous (s = 0) or pipelined averaging of one bucket on one rank.
 
     `means` computes up to s + 1 means concurrently. Collectives start in the same order of rounds
     and buckets on all ranks, as MPI's native ones require.
@@ -75,16 +75,16 @@ class Pipelined(Exchange):
         self.drained: deque[tuple[int, Array, Array]] = deque()
 
     def push(self, clock: int, finite: bool) -> None:
-        """Start the all-reduce of this round."""
+        """Start the mean of this round: an all-reduce, or an all-gather if not summable."""
         pending, request = self.means.start(self.bucket.delta, finite, self.engine, clock)
         self.in_flight.append(_Round(clock, pending, request))
 
     def wait_for_push(self) -> Generator[Wait, None, None]:
-        """Wait for the last all-reduce."""
+        """Wait for the collective of the last mean."""
         yield self.in_flight[-1].request
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
-        """Wait for and apply exactly the all-reduces of rounds <= `at_least`."""
+        """Wait for and apply exactly the means of rounds <= `at_least`."""
         while self.drained and self.drained[0][0] <= at_least:
             clock, direction, reference = self.drained.popleft()
             self._reference()[...] = reference
@@ -102,7 +102,7 @@ class Pipelined(Exchange):
             yield from self.pull(self.bucket.pushed)
 
     def drain(self) -> Generator[Wait, None, None]:
-        """Complete the all-reduces in flight and keep their means until they are due."""
+        """Complete the means in flight and keep them until they are due."""
         if not self.in_flight:
             return
         current = self._reference().copy()
@@ -241,7 +241,7 @@ class AllReduce(ServerlessArchitecture):
         sync: Synchronization,
     ) -> None:
         """Check that the rounds and pulls of the replay order are feasible."""
-        require_rounds(replay_order, len(spans), clocks, sync.at_least)
+        require_rounds(replay_order, len(spans), clocks, sync.required_round)
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
@@ -253,5 +253,5 @@ class AllReduce(ServerlessArchitecture):
         if self.quorum == "all":
             if self.collective == "auto":
                 means.persist(context.channel)
-            return Pipelined(context, means)
+            return AllReduceExchange(context, means)
         return EagerExchange(context, means, quorum_size(self.quorum, context.comm.size))

@@ -113,7 +113,7 @@ class BackupServer(SequentialServer):
 
     def limits_changed(self) -> None:
         """Close the round if enough of the active workers have joined it."""
-        active = sum(self.round < end for end in self.context.limits)
+        active = sum(self.round < end for end in self.context.round_limits)
         if len(self.joined) >= max(1, active - self.backups):
             self._close()
 

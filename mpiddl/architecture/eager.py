@@ -201,7 +201,13 @@ class EagerExchange(Exchange):
     `quorum` is the number of ranks that must have a pending update.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("clocks", "limits", "event_log", "pending", "zeros")
+    transient: ClassVar[tuple[str, ...]] = (
+        "clocks",
+        "round_limits",
+        "event_log",
+        "pending",
+        "zeros",
+    )
 
     def __init__(self, context: ExchangeContext, means: Means, quorum: int) -> None:
         bucket, comm, engine, recorder = (
@@ -229,9 +235,11 @@ class EagerExchange(Exchange):
         self.pending, self.pending_finite = bucket.x.copy(), True
         self.zeros = namespace(bucket.x).zeros_like(bucket.x)  # sent when no update is pending
         self.pushed = self.sent = self.read = 0  # updates pushed and contributed; rounds in x
-        self.limits = context.limits
-        self.global_model = GlobalModel(bucket, self.limits, self.due[0] if self.due else None)
-        self.starter = RoundStarter(comm, engine, self.limits, quorum, replay_order)
+        self.round_limits = context.round_limits
+        self.global_model = GlobalModel(
+            bucket, self.round_limits, self.due[0] if self.due else None
+        )
+        self.starter = RoundStarter(comm, engine, self.round_limits, quorum, replay_order)
         self.rounds = engine.start(self._participate(), "rounds of the all-reduce")
 
     def push(self, clock: int, finite: bool) -> None:
@@ -277,12 +285,12 @@ class EagerExchange(Exchange):
 
     def limits_changed(self) -> None:
         """Exclude stopped workers from the staleness bound and the quorum."""
-        self.global_model.slowest = slowest(self.global_model.counts, self.limits)
+        self.global_model.slowest = slowest(self.global_model.counts, self.round_limits)
         self.starter.start_if_ready()
 
     def drain(self) -> Generator[Wait, None, None]:
         """Participate in rounds until the global model includes every update."""
-        yield lambda: list(self.global_model.counts) == list(self.limits)
+        yield lambda: list(self.global_model.counts) == list(self.round_limits)
 
     def close(self) -> Generator[Wait, None, None]:
         """Participate in the remaining rounds, then set x to the final global model."""

@@ -86,7 +86,9 @@ class Gossip(Neighbours):
         sync: Synchronization,
     ) -> None:
         """Check that every model version in the replay order is available when it is mixed."""
-        require_versions(replay_order, len(spans), self.matrices(size)[0], clocks, sync.at_least)
+        require_versions(
+            replay_order, len(spans), self.matrices(size)[0], clocks, sync.required_round
+        )
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""

@@ -66,7 +66,7 @@ class Mixer:
         """
         at = clock % len(self.rounds)
         state, neighbours = (
-            self.states[at] if finite else self.states[at].memoryless,
+            self.states[at] if finite else self.states[at].compressor_state,
             self.rounds[at],
         )
         payload = state.send(model)

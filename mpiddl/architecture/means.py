@@ -30,7 +30,7 @@ class CollectiveRunner:
 
     def __init__(self, comm: Communicator, allreduce: Allreduce, allgather: Allgather) -> None:
         self.comm, self.allreduce, self.allgather = comm, allreduce, allgather
-        self.divides = "auto" in getattr(allreduce, "args", ())  # `collective` binds the name
+        self.allreduce_averages = "auto" in getattr(allreduce, "args", ())  # bound by `collective`
 
     def __call__(self, request: Any, tag: int) -> Task[Any]:
         """Run `request` and return its result; collective."""
@@ -47,7 +47,7 @@ class CollectiveRunner:
             else:
                 used = yield from alltoall(comm, request.payload, request.sizes, rows, tag)
             return [rows[source, :size] for source, size in enumerate(used)]
-        if self.divides:  # in the same pass as the sum
+        if self.allreduce_averages:  # it divides by n in the same pass as the sum
             yield from cast(Any, allreduces["auto"])(comm, request, tag, mean=True)
         else:
             yield from self.allreduce(comm, request, tag)
@@ -85,7 +85,7 @@ class Means:
             self.state = context.open_channel(self.like)
         self.monitor = monitor_of(context) if warn and reduce == "gather" else None
         self.persistent: PersistentMean | None = None
-        self.begun = 0
+        self.means_started = 0
         self.parts: dict[int, Array] = {}  # by tag, allocated on first use
         self.rows: dict[int, tuple[Array, Array]] = {}
 
@@ -103,12 +103,12 @@ class Means:
         if self.persistent:
             return self.persistent, self.persistent.start(v)
         pending = self.encode(v, finite)
-        return pending, engine.start(pending.communicate(), f"all-reduce of round {clock}")
+        return pending, engine.start(pending.communicate(), f"mean of round {clock}")
 
     def encode(self, v: Array, finite: bool) -> Mean:
         """Encode `v` (b,) and return its pending mean; bypass channel state unless `finite`."""
-        number, tag = self.begun, self.begun % self.depth
-        self.begun += 1
+        number, tag = self.means_started, self.means_started % self.depth
+        self.means_started += 1
         if self.sharded is not None:
             return ScatteredMean(
                 self.sharded,
@@ -120,10 +120,10 @@ class Means:
                 tag=tag,
                 overlaps=self.depth > 1,
             )
-        state = self.state if finite else self.state.memoryless
+        state = self.state if finite else self.state.compressor_state
         return (_Reduced if state.linear else _Gathered)(self, state, v, tag)
 
-    def count(self, gathered: int) -> None:
+    def report_gathered(self, gathered: int) -> None:
         """Report the total size of the payloads that one mean has all-gathered."""
         if self.monitor is not None:
             self.monitor.count(gathered, self.like.nbytes)
@@ -165,22 +165,22 @@ class _Reduced(Mean):
 
     def __init__(self, means: Means, state: ChannelState, v: Array, tag: int) -> None:
         self.means, self.tag, self.steps = means, tag, state.average(v)
-        self.request = means.stable_copy(tag, next(self.steps))
-        self.nbytes, self.gathered = self.request.nbytes, 0
+        self.data = means.stable_copy(tag, next(self.steps))
+        self.nbytes, self.gathered = self.data.nbytes, 0
 
     def communicate(self) -> Task[None]:
-        gathers = isinstance(self.request, Gather)
-        self.request = yield from self.means.run_collective(self.request, self.tag)
+        gathers = isinstance(self.data, Gather)
+        self.data = yield from self.means.run_collective(self.data, self.tag)
         if gathers:
-            self.gathered += sum(payload.size for payload in self.request)
+            self.gathered += sum(payload.size for payload in self.data)
 
     def decode(self) -> Task[Array]:
         while True:  # one iteration per collective of the compressor; one for identity
             try:
-                self.request = self.steps.send(self.request)
+                self.data = self.steps.send(self.data)
             except StopIteration as stop:
                 if self.gathered:
-                    self.means.count(self.gathered)
+                    self.means.report_gathered(self.gathered)
                 return stop.value
             yield from self.communicate()
 
@@ -208,5 +208,5 @@ class _Gathered(Mean):
             payload = self.rows[source, : self.used[source]]
             mean += self.decoded if source == comm.rank else self.state.receive(source, payload)
         mean /= comm.size
-        self.means.count(sum(self.used))
+        self.means.report_gathered(sum(self.used))
         return mean

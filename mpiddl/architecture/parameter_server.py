@@ -91,7 +91,7 @@ class ServerArchitecture(Described):
         sync: Synchronization,
     ) -> None:
         """Check that the servers can process pushes in the order of the replay order."""
-        require_orders(replay_order, self.places(spans, size), clocks, sync.at_least)
+        require_orders(replay_order, self.places(spans, size), clocks, sync.required_round)
 
     def places(self, spans: Sequence[slice], size: int) -> dict[tuple[int, int], int]:
         """Return the rank of each server with a nonempty shard, by (bucket, server)."""

@@ -134,9 +134,9 @@ class WeightedState:
         self.capacity = inner.capacity + self.width
         self.payload = xp.empty(self.capacity, xp.uint8)
         self.sent_vector, self.received_vector = xp.empty_like(like), xp.empty_like(like)
-        self.memoryless: ChannelState = self
-        if inner.memoryless is not inner:
-            self.memoryless = WeightedState(inner.memoryless, like)
+        self.compressor_state: ChannelState = self
+        if inner.compressor_state is not inner:
+            self.compressor_state = WeightedState(inner.compressor_state, like)
 
     def send(self, v: Array) -> Array:
         """Encode `v` (b + 1,); return the payload, uint8 (used,)."""

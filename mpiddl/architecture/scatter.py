@@ -165,7 +165,7 @@ class ScatteredMean:
         self.payloads: dict[int, Array] = {}
         self.nbytes = 0
         for owner, (start, stop) in channel.bounds.items():
-            state = channel.up[owner] if is_finite else channel.up[owner].memoryless
+            state = channel.up[owner] if is_finite else channel.up[owner].compressor_state
             payload = state.send(v[start:stop])
             self.nbytes += payload.nbytes
             if owner == comm.rank:
@@ -203,7 +203,7 @@ class ScatteredMean:
                 mean += up.receive(source, rows[source, : receives[source].nbytes])
         mean /= n
         if not finite(mean):
-            mean[...], down = nan, down.memoryless
+            mean[...], down = nan, down.compressor_state
         payload = down.send(mean)
         rows[me, : payload.size] = payload
         self.own[...] = down.decompressed()

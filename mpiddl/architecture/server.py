@@ -162,7 +162,7 @@ class Server:
         if finite(self.x):
             return state, state.send(self.x)
         self.mean[...] = nan
-        return state.memoryless, state.memoryless.send(self.mean)
+        return state.compressor_state, state.compressor_state.send(self.mean)
 
     def send_reply(
         self, worker: int, row: list[int], missing: int, state: ChannelState, payload: Array
@@ -270,7 +270,7 @@ class AsyncServer(SequentialServer):
         self._release_workers()
 
     def _find_slowest(self) -> None:
-        counts = zip(self.push_counts, self.context.limits, strict=True)
+        counts = zip(self.push_counts, self.context.round_limits, strict=True)
         self.slowest = min((received for received, end in counts if received < end), default=inf)
 
     def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
@@ -280,10 +280,10 @@ class AsyncServer(SequentialServer):
         apply_fraction(self.outer, self.x, self.mean, self.pushes // n, 1 / n)
 
     def _release_workers(self) -> None:
-        at_least = self.context.sync.at_least
+        required_round = self.context.sync.required_round
         for worker, row in list(self.waiting.items()):
             received = self.push_counts[worker]
-            if at_least(received - 1) < self.slowest:
+            if required_round(received - 1) < self.slowest:
                 del self.waiting[worker]
                 self.reply(worker, row, int(max(0, received - self.slowest)))
                 self.read[worker] = self.pushes
@@ -311,7 +311,7 @@ class SyncServer(Server):
         self.tasks[0].wake()
 
     def _active(self) -> list[int]:
-        return [worker for worker, end in enumerate(self.context.limits) if self.round < end]
+        return [worker for worker, end in enumerate(self.context.round_limits) if self.round < end]
 
     def _expect(self, worker: int) -> Request:
         if worker != self.comm.rank:

@@ -101,13 +101,17 @@ class StaleGossipExchange(GossipExchange):
     computed at the local model. A replay order fixes the rounds that each pull mixes.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("recorder", "limits", "sends", "last_model")
+    transient: ClassVar[tuple[str, ...]] = ("recorder", "round_limits", "sends", "last_model")
 
     def __init__(
         self, context: ExchangeContext, w: Matrix, gamma: float, adapt_later: bool
     ) -> None:
         super().__init__(context, [w], gamma, adapt_later)
-        self.comm, self.recorder, self.limits = context.comm, context.recorder, context.limits
+        self.comm, self.recorder, self.round_limits = (
+            context.comm,
+            context.recorder,
+            context.round_limits,
+        )
         self.place = context.bucket.index, context.comm.rank
         self.staleness = context.sync.staleness
         self.neighbours = self.mixer.rounds[0]
@@ -127,7 +131,10 @@ class StaleGossipExchange(GossipExchange):
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the model, or the NaN update after divergence."""
-        self.clock, self.state = clock, self.mixer.state if finite else self.mixer.state.memoryless
+        self.clock, self.state = (
+            clock,
+            self.mixer.state if finite else self.mixer.state.compressor_state,
+        )
         self.last_model = self.vector_to_mix(finite)
         payload = self._send_buffer(self.state.send(self.last_model))
         self.sends[-1][1][:] = [self.comm.isend(payload, dest) for dest in self.neighbours.dests]
@@ -163,24 +170,25 @@ class StaleGossipExchange(GossipExchange):
             if source == me:
                 sent = self.state.decompressed()
             else:
-                sent = self._take(source, self.limits[source] - 1)
+                sent = self._take(source, self.round_limits[source] - 1)
             mixer.accumulate(self.neighbours.weights[source], sent)
         self.apply_mixed(mixer.combine(self.state, self.last_model))
 
     def _reached(self, clock: int) -> list[Request]:
         """Return requests for each neighbour's model of round `clock`, or its last one."""
         return [
-            one.reached(min(clock, self.limits[one.source] - 1)) for one in self.received.values()
+            one.reached(min(clock, self.round_limits[one.source] - 1))
+            for one in self.received.values()
         ]
 
     def limits_changed(self) -> None:
         """Use the last model of a stopped neighbour."""
         for source, received in self.received.items():
-            received.expect_at_most(self.limits[source] - 1)
+            received.expect_at_most(self.round_limits[source] - 1)
 
     def drain(self) -> Generator[Wait, None, None]:
         """Receive all models that the neighbours have sent."""
-        yield self._reached(max(self.limits))
+        yield self._reached(max(self.round_limits))
 
     def _take(self, source: int, last: int) -> Array:
         """Return and log the model (b,) of `source` to mix now."""

@@ -57,7 +57,7 @@ class ShardClient:
 
     def send(self, v: Array, finite: bool) -> None:
         """Send `v` (b,); a non-finite vector bypasses the channel's state."""
-        self.last_state = self.up if finite else self.up.memoryless
+        self.last_state = self.up if finite else self.up.compressor_state
         payload = self.last_state.send(v)
         if self.local_server is not None:
             self.reply = self.local_server.push_local(self.last_state)

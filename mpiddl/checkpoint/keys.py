@@ -14,7 +14,7 @@ from typing import NamedTuple
 ALWAYS_TRANSIENT = frozenset({"scratch", "xp", "comm"})
 
 KEYS = {
-    "architecture.allreduce:Pipelined": (
+    "architecture.allreduce:AllReduceExchange": (
         "engine lane=bucket means settled=drained under_way=in_flight"
     ),
     "architecture.backup:BackupServer": "joined news=local_header reached round spare=backups",
@@ -40,9 +40,9 @@ KEYS = {
         "adapt_later clock engine handle? lane=bucket mixer"
     ),
     "architecture.gossip_exchange:Mixer": "gamma line=state lines=states multiply rounds",
-    "architecture.means:CollectiveRunner": "allgather allreduce divides?",
+    "architecture.means:CollectiveRunner": "allgather allreduce divides=allreduce_averages?",
     "architecture.means:Means": (
-        "allgather allreduce answer=run_collective begun depth line=state sharded"
+        "allgather allreduce answer=run_collective begun=means_started depth line=state sharded"
     ),
     "architecture.pairwise:ReplayGate": "order past waiting",
     "architecture.pairwise:PairwiseExchange": (
@@ -50,7 +50,8 @@ KEYS = {
         "met_when_read=replies_at_read model models place served=answered_until"
     ),
     "architecture.push_sum:WeightedState": (
-        "capacity direct=memoryless heard=received_vector inner meant=sent_vector payload width"
+        "capacity direct=compressor_state heard=received_vector inner meant=sent_vector payload "
+        "width"
     ),
     "architecture.push_sum:_Exchange": (
         "clock engine handle? lane=bucket message mixer shared weight"
@@ -75,18 +76,18 @@ KEYS = {
     "architecture.worker:ServerExchange": "early=pulls_early ends=clients servers",
     "architecture.worker:ShardClient": "answer=reply down rank up",
     "compression.accordion:_State": "accordion before count index length",
-    "compression.clip:_State": "clip direct=memoryless inner",
+    "compression.clip:_State": "clip direct=compressor_state inner",
     "compression.countsketch:_State": "columns rows shifts signs",
     "compression.diana:DianaState": "share=step_size",
     "compression.difference:DifferenceState": (
-        "at_once=single_phase by_sums=was_summed capacity direct=memoryless mean "
+        "at_once=single_phase by_sums=was_summed capacity direct=compressor_state mean "
         "mine=own_reference speaker=sender spoken=estimate start theirs=references"
     ),
     "compression.direct:DirectState": (
-        "capacity compressor direct=memoryless factor key linear turns=message_counts used"
+        "capacity compressor direct=compressor_state factor key linear turns=message_counts used"
     ),
     "compression.error_feedback:ErrorFeedbackState": (
-        "at_once=single_phase capacity decay direct=memoryless memory=residual"
+        "at_once=single_phase capacity decay direct=compressor_state memory=residual"
     ),
     "compression.gradiveq:_State": "all=was_dense every mine=local ours=averaged",
     "compression.gtopk:_State": "rest?",
@@ -105,7 +106,7 @@ KEYS = {
     "compression.terngrad:SharedScaleState": "word=quantizer",
     "compression.variance:_State": "left sparsifier squares",
     "compression.wrappers:StagedState": (
-        "begin begins capacity direct=memoryless last lines=states speaker=sender sums "
+        "begin begins capacity direct=compressor_state last lines=states speaker=sender sums "
         "turns=message_counts"
     ),
     "optim.adam:Moments": "count m rule=config v",

@@ -3,7 +3,7 @@
 Idea    Non-blocking operations are tracked in transfers.py, which the engine polls. Two duplicates
         isolate them from the user's messages: one for counted traffic, and one for measurements and
         consistency checks (out_of_band.py). Each bucket has its own tags (tags.py).
-Threads None are used, so any thread level works, including that of a user-initialized MPI.
+Threads Any thread level works; runtime/driver.py polls from a thread only with THREAD_MULTIPLE.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from mpiddl.comm.cuda import VARIABLE, cuda_aware
 from mpiddl.comm.guard import _abort, check_launcher, duplicate, guard
 from mpiddl.comm.memory import require_host
 from mpiddl.comm.node import Node
-from mpiddl.comm.out_of_band import OutOfBand, crowding, format_ranks
+from mpiddl.comm.out_of_band import OutOfBand, format_ranks, ranks_per_core
 from mpiddl.comm.slots import Steps
 from mpiddl.comm.tags import STREAMS, TAGS, Multiplexer, address, direct_tag
 from mpiddl.comm.transfers import (
@@ -100,8 +100,8 @@ class MPICommunicator(OutOfBand):
         self.windows = Windows(_machine(self._out_of_band))
         self.local_ranks = frozenset(self.windows.machine.allgather(self.rank))  # on this node
         self._nodes: dict[bool, Node] = {}  # filled on first use, for all buckets
-        self.crowding = crowding(self.windows.machine)
-        self._transfers = Transfers(MPI.Request.Testsome, self.crowding)
+        self.ranks_per_core = ranks_per_core(self.windows.machine)
+        self._transfers = Transfers(MPI.Request.Testsome, self.ranks_per_core)
         self._start = time.perf_counter()
 
     def _agree_on(self, chunk_bytes: int, staging: Staging) -> Staging:

@@ -155,7 +155,7 @@ class OutOfBand:
             raise ProtocolError("sent and received differ: " + "; ".join(everywhere))
 
 
-def crowding(machine: Any) -> float:
+def ranks_per_core(machine: Any) -> float:
     """Return the ranks per core, given the communicator of one `machine`; collective."""
     cores = set().union(*machine.allgather(_cores()))
     return float(machine.size / len(cores))

@@ -153,7 +153,7 @@ class Incoming(Request):
         return None
 
 
-LOOK = 100e-6  # polling interval in seconds while tasks can run
+POLL_INTERVAL = 100e-6  # in seconds, while tasks can run
 BURST = 20  # consecutive polls, each after yielding the CPU
 SPIN = 50  # empty bursts before the first sleep, with one core per rank
 NODE_SPIN = 20  # the same while a shared-memory operation is pending, whose polls are cheap
@@ -165,16 +165,18 @@ yield_cpu = getattr(os, "sched_yield", lambda: None)  # macOS has none
 class Transfers:
     """The pending sends, receives and timers of one rank.
 
-    `testsome` is MPI's Testsome(requests, statuses). `crowding` is the number of ranks per core.
+    `testsome` is MPI's Testsome(requests, statuses).
     """
 
-    def __init__(self, testsome: Callable[[list[Any], list[Any]], Any], crowding: float) -> None:
+    def __init__(
+        self, testsome: Callable[[list[Any], list[Any]], Any], ranks_per_core: float
+    ) -> None:
         self._testsome = testsome
         # On shared cores, bursts take longer and delay other ranks. Tuned by measurement: 6 bursts
         # for two ranks per core, 1 for four, none for five or more.
-        self._spin = round(SPIN / max(crowding, 1.0) ** 3)
+        self._spin = round(SPIN / max(ranks_per_core, 1.0) ** 3)
         # With many ranks per core, waiting ranks that wake too often starve the one they wait for.
-        self._backoff = min(max(crowding / 4, 1.0) ** 1.5, 16.0)
+        self._backoff = min(max(ranks_per_core / 4, 1.0) ** 1.5, 16.0)
         self._requests: list[Any] = []
         self._operations: list[Outgoing | Incoming] = []
         self._statuses: list[Any] = []
@@ -183,7 +185,7 @@ class Transfers:
         self.nodes: list[Any] = []  # polled for shared-memory operations; see node.py
         self.multiplexers: set[Any] = set()  # those in use; see tags.py
         self._timed = 0
-        self._look_at = 0.0
+        self._next_poll = 0.0
         self._idle_calls = 0  # calls of `idle` in this wait
 
     def watch(self, request: Any, operation: Outgoing | Incoming) -> None:
@@ -241,7 +243,7 @@ class Transfers:
         """Poll if the polling interval has elapsed; return whether any operation completed."""
         self._idle_calls = 0
         now = time.perf_counter()
-        return self._finish(now) if now >= self._look_at else self._expire(now)
+        return self._finish(now) if now >= self._next_poll else self._expire(now)
 
     def idle(self) -> None:
         """Poll for completed operations, and wait briefly if there are none."""
@@ -268,7 +270,7 @@ class Transfers:
         time.sleep(pause)
 
     def _finish(self, now: float) -> bool:
-        self._look_at = now + LOOK
+        self._next_poll = now + POLL_INTERVAL
         expired = bool(self._timers) and self._expire(now)
         return self._poll() or expired
 

@@ -79,7 +79,7 @@ from collections.abc import Generator
 from dataclasses import dataclass, fields
 from typing import Any, ClassVar, Protocol
 
-from mpiddl._compat import adopt
+from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array
 from mpiddl.compression.base import BaseCompressor, Contractive, Key, Shapes, Unbiased
 from mpiddl.compression.wire import Wire
@@ -164,9 +164,7 @@ class ChannelState(Protocol):
     """The buffers and state of a channel, for one bucket on one rank."""
 
     capacity: int  # maximum payload size in bytes
-    memoryless: (
-        ChannelState  # the underlying state, for messages that bypass residuals and references
-    )
+    compressor_state: ChannelState  # the same channel without residuals and references
 
     @property
     def linear(self) -> bool:
@@ -215,16 +213,16 @@ class Channel(Protocol):
         """
 
 
-def adopt_compressor(compressor: Any) -> None:
+def accept_former_compressor_names(compressor: Any) -> None:
     """Let `compressor` and the ones nested in it be duck-typed with former method names."""
     while compressor is not None:
-        compressor = getattr(adopt(compressor, Compressor), "inner", None)
+        compressor = getattr(accept_former_names(compressor, Compressor), "inner", None)
 
 
 def open_state(channel: Channel, like: Array, key: Key, start: Array | None = None) -> ChannelState:
     """Call `channel.open`, whose result may be duck-typed with former method names."""
-    state = adopt(channel.open(like, key, start), ChannelState)
-    adopt(getattr(state, "memoryless", state), ChannelState)
+    state = accept_former_names(channel.open(like, key, start), ChannelState)
+    accept_former_names(getattr(state, "compressor_state", state), ChannelState)
     return state
 
 

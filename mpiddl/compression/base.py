@@ -60,7 +60,7 @@ class Key(NamedTuple):
     def _stream(self, *sender: int) -> np.random.Generator:
         index = self.bucket, self.shard, self.sequence, *sender
         if self.depth:
-            return stream(self.seed, Purpose.HELD, self.depth, *index)
+            return stream(self.seed, Purpose.NESTED_COMPRESSION, self.depth, *index)
         return stream(self.seed, Purpose.COMPRESSION, *index)
 
 

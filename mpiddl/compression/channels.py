@@ -12,7 +12,7 @@ from sys import maxsize
 
 from mpiddl.compression import (
     Channel,
-    adopt_compressor,
+    accept_former_compressor_names,
     compressors,
     diana,
     difference,
@@ -50,7 +50,7 @@ def parse_channel(text: str) -> Channel:
             + ", ".join(f"{memory}+COMPRESSOR" for memory in memories)
         )
     compressor = compressors.parse(name)
-    adopt_compressor(compressor)
+    accept_former_compressor_names(compressor)
     needs_bound, nested = bool(plus), compressor
     while nested is not None:
         if needs_bound:

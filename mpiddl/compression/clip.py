@@ -99,7 +99,7 @@ class Clip(CompressorWrapper):
 
 class _State:
     def __init__(self, compressor: Clip, inner: ChannelState) -> None:
-        self.clip, self.inner, self.memoryless = compressor, inner, self
+        self.clip, self.inner, self.compressor_state = compressor, inner, self
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.inner, name)  # delegate everything except sending

@@ -7,7 +7,7 @@ Source  Koloskova, Stich & Jaggi, "Decentralized stochastic optimization and gos
 Paper   q = C(v - h);   send q;   both ends:  h <- h + q
 Notation
         h: `own_reference` at the sender, `references[source]` at the receivers
-        q: `memoryless.decompressed()`
+        q: `compressor_state.decompressed()`
 Quality for constant v the error vanishes: each message multiplies |v - h|^2 by at most 1 - delta
 Differs from the paper: references start at a value known to all ranks: 0 (EF21 may start at
 C(v_0)), or x_0 when models are sent. Non-finite vectors bypass them. An unbiased C is
@@ -47,7 +47,7 @@ class DifferenceState:
 
     def __init__(self, inner: ChannelState, like: Array, start: Array | None, sender: int) -> None:
         xp = namespace(like)
-        self.memoryless, self.sender = inner, sender
+        self.compressor_state, self.sender = inner, sender
         self.capacity, self.single_phase = inner.capacity, inner.single_phase
         self.start = xp.zeros_like(like) if start is None else start.copy()
         self.own_reference = self.estimate = self.start.copy()
@@ -59,7 +59,7 @@ class DifferenceState:
     @property
     def linear(self) -> bool:
         """Whether the next message is averaged with `average`."""
-        return self.memoryless.linear
+        return self.compressor_state.linear
 
     def send(self, v: Array) -> Array:
         """Encode v - h (b,) and update h; return the payload, uint8 (used,)."""
@@ -68,7 +68,7 @@ class DifferenceState:
             self.own_reference[...] = self.mean
             self.references.clear()
         namespace(v).subtract(v, self.own_reference, out=self.difference)
-        payload = self.memoryless.send(self.difference)
+        payload = self.compressor_state.send(self.difference)
         self._update_own_reference()
         return payload
 
@@ -82,7 +82,7 @@ class DifferenceState:
             return self.estimate
         if source not in self.references:
             self.references[source] = self.start.copy()
-        return self._take(self.references[source], self.memoryless.receive(source, payload))
+        return self._take(self.references[source], self.compressor_state.receive(source, payload))
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average C(v - h) over the ranks and update the mean reference."""
@@ -91,12 +91,12 @@ class DifferenceState:
             self.mean = self.start.copy()
         namespace(v).subtract(v, self.own_reference, out=self.difference)
         mean = yield from average_and_update(
-            self.memoryless, self.difference, self._update_own_reference
+            self.compressor_state, self.difference, self._update_own_reference
         )
         return self._take(self.mean, mean)
 
     def _update_own_reference(self) -> None:
-        self.estimate = self._take(self.own_reference, self.memoryless.decompressed())
+        self.estimate = self._take(self.own_reference, self.compressor_state.decompressed())
 
     def _take(self, h: Array, change: Array) -> Array:
         """Add `change` (b,) to the reference `h` (b,); return the new estimate."""

@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass
 from typing import ClassVar, cast
 
-from mpiddl._compat import adopt
+from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import (
     ChannelState,
@@ -18,7 +18,7 @@ from mpiddl.compression import (
     Key,
     Memory,
     StatefulCompressor,
-    adopt_compressor,
+    accept_former_compressor_names,
 )
 from mpiddl.errors import BufferMismatch
 
@@ -43,10 +43,16 @@ def open_compressor(
     """
     if (dtype := str(getattr(like, "dtype", type(like).__name__))) not in ("float32", "float64"):
         raise BufferMismatch(f"compressors require float32 or float64 arrays, got {dtype}")
-    adopt_compressor(compressor)
-    fitted = adopt(compressor.for_shapes(key.shapes), Compressor) if key.shapes else compressor
+    accept_former_compressor_names(compressor)
+    fitted = (
+        accept_former_names(compressor.for_shapes(key.shapes), Compressor)
+        if key.shapes
+        else compressor
+    )
     if hasattr(fitted, "open"):  # much faster than isinstance on a protocol
-        return adopt(cast(StatefulCompressor, fitted).open(like, key, contractive), ChannelState)
+        return accept_former_names(
+            cast(StatefulCompressor, fitted).open(like, key, contractive), ChannelState
+        )
     return DirectState(fitted, like, key, fitted.quality(like.size).factor if contractive else 1.0)
 
 
@@ -80,7 +86,7 @@ class DirectState:
         xp = namespace(like)
         self.compressor, self.key, self.factor = compressor, key, factor
         self.linear = compressor.linear
-        self.memoryless: ChannelState = self
+        self.compressor_state: ChannelState = self
         self.capacity = compressor.wire(like.size, like.dtype).nbytes
         self.payload = xp.empty(self.capacity, xp.uint8)
         self.used = 0

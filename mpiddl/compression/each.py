@@ -26,7 +26,7 @@ from mpiddl.compression import (
     Key,
     Shapes,
     Unbiased,
-    adopt_compressor,
+    accept_former_compressor_names,
     compressors,
 )
 from mpiddl.compression.wire import Wire
@@ -47,7 +47,7 @@ class Each(CompressorWrapper):
     fixed_size: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
-        adopt_compressor(self.inner)
+        accept_former_compressor_names(self.inner)
         if not self.inner.fixed_size:
             raise ConfigurationError(
                 f"each requires a compressor with a fixed payload size, but that of {self.inner} "

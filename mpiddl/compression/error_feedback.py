@@ -11,7 +11,7 @@ Notation
 Quality for a = 1, the sum of all decoded messages + e = the sum of all v, up to rounding
 Differs from the paper: v is the update of one communication round, so the virtual iterate
 x_t - mean e_t stays exact when the step size changes. Non-finite vectors bypass the residual
-(`memoryless`). An unbiased C is scaled by 1 / (1 + omega) to make it contractive.
+(`compressor_state`). An unbiased C is scaled by 1 / (1 + omega) to make it contractive.
 """
 
 from __future__ import annotations
@@ -67,35 +67,37 @@ class ErrorFeedbackState:
     """Channel state with the residual e (b,), stored in `residual`."""
 
     def __init__(self, inner: ChannelState, like: Array, decay: float = 1.0) -> None:
-        self.memoryless, self.decay = inner, decay
+        self.compressor_state, self.decay = inner, decay
         self.capacity, self.single_phase = inner.capacity, inner.single_phase
         self.residual = namespace(like).zeros_like(like)
 
     @property
     def linear(self) -> bool:
         """Whether the next message is averaged with `average`."""
-        return self.memoryless.linear
+        return self.compressor_state.linear
 
     def send(self, v: Array) -> Array:
         """Encode v + e (b,) and update the residual; return the payload, uint8 (used,)."""
         self._add(v)
-        payload = self.memoryless.send(self.residual)
+        payload = self.compressor_state.send(self.residual)
         self._update_residual()
         return payload
 
     def decompressed(self) -> Array:
         """Return C(v + e) of the last message, (b,)."""
-        return self.memoryless.decompressed()
+        return self.compressor_state.decompressed()
 
     def receive(self, source: int, payload: Array) -> Array:
         """Decode a payload from `source`, (b,); receivers keep no residual."""
-        return self.memoryless.receive(source, payload)
+        return self.compressor_state.receive(source, payload)
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average C(v + e) over the ranks and update the residual."""
         self._add(v)
         return (
-            yield from average_and_update(self.memoryless, self.residual, self._update_residual)
+            yield from average_and_update(
+                self.compressor_state, self.residual, self._update_residual
+            )
         )
 
     def _add(self, v: Array) -> None:
@@ -105,4 +107,4 @@ class ErrorFeedbackState:
 
     def _update_residual(self) -> None:
         """Subtract what was sent, which leaves the new residual."""
-        self.residual -= self.memoryless.decompressed()
+        self.residual -= self.compressor_state.decompressed()

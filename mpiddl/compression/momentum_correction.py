@@ -16,7 +16,7 @@ Differs from the paper: g is the update of one communication round and includes 
 `clip` bounds the update norm, per bucket; use the optimizer `clipped` to clip whole gradients.
 Momentum factor masking (u <- 0) is optional, because a dense compressor would clear all momentum.
 C(v) is subtracted from v, so v also keeps the quantization error. Weight decay is part of the
-gradient, and therefore of u. Non-finite vectors bypass u and v (`memoryless`).
+gradient, and therefore of u. Non-finite vectors bypass u and v (`compressor_state`).
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ class MomentumCorrectionState(ErrorFeedbackState):
 
     def _update_residual(self) -> None:
         """Subtract what was sent from the residual, and mask the momentum if configured."""
-        decoded = self.memoryless.decompressed()
+        decoded = self.compressor_state.decompressed()
         self.residual -= decoded
         if self.config.mask:
             self.velocity *= decoded == 0

@@ -135,7 +135,7 @@ class StagedState:
         self, begins: Sequence[int], begin: Callable[[int], ChannelState], capacity: int, key: Key
     ) -> None:
         self.begins, self.begin, self.capacity, self.sender = begins, begin, capacity, key.sender
-        self.memoryless: ChannelState = self
+        self.compressor_state: ChannelState = self
         self.message_counts: defaultdict[int, int] = defaultdict(lambda: key.sequence)
         self.sums = 0  # all-reduced messages, which count for every sender
         self.states: dict[int, ChannelState] = {}  # states of the open stages

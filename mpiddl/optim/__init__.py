@@ -19,10 +19,10 @@ LAMB also call it `decay` and include it in the trust ratio, as their papers do.
 
 The *inner* optimizer updates a worker's local model at every step. The *outer* optimizer applies
 the aggregated update to the synchronized model once per communication round. S-SGD has only an
-outer optimizer, which applies the mean gradient. Local SGD and gossip have an inner optimizer and
-an outer SGD(1), which applies the average unchanged. The input of the outer optimizer is a mean
-over the workers and the steps of a round, so their numbers do not scale it. `quasi_global` and
-`one_bit_adam` act as both, with shared state.
+outer optimizer, which applies the mean gradient. Local SGD, gossip and error feedback (`ef`, even
+under BSP) send model updates: the given optimizer is the inner one, and an outer SGD(1) applies the
+average unchanged. The outer optimizer gets a mean over the workers and steps of a round, so their
+numbers do not scale it. `quasi_global` and `one_bit_adam` act as both, with shared state.
 
 Invalid options raise ConfigurationError.
 

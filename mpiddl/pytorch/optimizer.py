@@ -223,7 +223,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         core = self._core
         self._flat.move_into(self._views)
         core.replica.anchor[...] = core.replica.x
-        core.begun = core.clock = self.steps
+        core.rounds_started = core.clock = self.steps
         for bucket in core.buckets:
             bucket.skip(self.steps - 1)
 

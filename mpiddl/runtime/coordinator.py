@@ -1,7 +1,7 @@
 """Stop, save and load without knowing the workers' numbers of steps in advance.
 
 Idea    A worker that closes, saves or loads announces to all ranks how many rounds it has sent.
-        Exchanges that can proceed without it lower its entry of `Core.limits` and stop waiting for
+        Exchanges that can proceed without it lower its `Core.round_limits` and stop waiting for
         it. Once every worker has stopped, each rank receives what is still in flight. The ranks'
         states then form a consistent cut: every update is in exactly one of them. Dedicated servers
         and closed workers take part in the others' checkpoints.
@@ -202,12 +202,12 @@ class Coordinator:
 
     def _set_limits(self, limits: dict[int, int]) -> None:
         for worker, rounds in limits.items():
-            self.core.limits[worker] = rounds
+            self.core.round_limits[worker] = rounds
         for bucket in self.core.buckets:
             bucket.exchange.limits_changed()
 
     def _watch(self, source: int, stop: Stop) -> Task[None]:
-        yield lambda: self.stops.get(source) is not stop or self.core.begun > stop.rounds
+        yield lambda: self.stops.get(source) is not stop or self.core.rounds_started > stop.rounds
         if self.stops.get(source) is stop:
             self._fail(self._unequal(source, self.comm.rank))
 

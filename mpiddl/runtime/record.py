@@ -240,7 +240,7 @@ class Recorder:
         `start` maps a round to the number of steps before it. `asynchronous` sets whether workers
         can be in different rounds at the same time.
         """
-        shown = (yield from self._shown(comm)) if asynchronous else self.due_clocks
+        shown = (yield from self._snapshot_rounds(comm)) if asynchronous else self.due_clocks
         marks = [latest(clock, self._marks, NOTHING) for clock in shown]
         before = latest(0, self._marks, NOTHING)  # earlier runs may have used this communicator
         sent = np.array([np.subtract(mark[1:], before[1:]) for mark in marks], np.float64)
@@ -307,7 +307,7 @@ class Recorder:
         decoder = Decoder(lambda index: self.snapshots.get(indices[index]), np.empty(0))
         return problem.restored(decoder.decode(tree))
 
-    def _shown(self, comm: Communicator) -> Task[tuple[int, ...]]:
+    def _snapshot_rounds(self, comm: Communicator) -> Task[tuple[int, ...]]:
         """Return the round of this worker's latest snapshot at each point of the curve.
 
         The point for round c is when, judging by the snapshots, the workers' total number of rounds

@@ -44,7 +44,7 @@ class Synchronization(Protocol):
     def start(self, clock: int) -> int:
         """Return the first step of round `clock`, which is the number of steps before it."""
 
-    def at_least(self, clock: int) -> int:
+    def required_round(self, clock: int) -> int:
         """Return the round up to which the pull of round `clock` must include all updates."""
 
 

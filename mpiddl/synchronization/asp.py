@@ -34,6 +34,6 @@ class ASP(FixedPeriod):
     def __post_init__(self) -> None:
         require_steps("asp:period=4", self.period)
 
-    def at_least(self, clock: int) -> int:
+    def required_round(self, clock: int) -> int:
         """Return -1: no updates are required."""
         return -1

@@ -22,6 +22,6 @@ class BSP(FixedPeriod):
     period: ClassVar[int] = 1
     staleness: ClassVar[float] = 0
 
-    def at_least(self, clock: int) -> int:
+    def required_round(self, clock: int) -> int:
         """Return `clock`: all updates of this round are required."""
         return clock

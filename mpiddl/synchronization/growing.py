@@ -59,6 +59,6 @@ class Growing(Described):
         doublings = min(clock // self.every, self.period.bit_length() - 1)
         return self.every * ((1 << doublings) - 1) + (clock - doublings * self.every << doublings)
 
-    def at_least(self, clock: int) -> int:
+    def required_round(self, clock: int) -> int:
         """Return `clock`: all updates of this round are required."""
         return clock

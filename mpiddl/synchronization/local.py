@@ -33,6 +33,6 @@ class Local(FixedPeriod):
     def __post_init__(self) -> None:
         require_steps("local:4", self.period)
 
-    def at_least(self, clock: int) -> int:
+    def required_round(self, clock: int) -> int:
         """Return `clock`: all updates of this round are required."""
         return clock

@@ -49,6 +49,6 @@ class PostLocal(Described):
         """Return the first step of round `clock`."""
         return min(clock, self.after) + max(clock - self.after, 0) * self.period
 
-    def at_least(self, clock: int) -> int:
+    def required_round(self, clock: int) -> int:
         """Return `clock`: all updates of this round are required."""
         return clock

@@ -41,6 +41,6 @@ class SSP(FixedPeriod):
                 "ssp:4, or asp for no limit"
             )
 
-    def at_least(self, clock: int) -> int:
+    def required_round(self, clock: int) -> int:
         """Return `clock` - `staleness`."""
         return clock - self.staleness

@@ -376,4 +376,4 @@ def test_library_thread_level_and_oversubscription_are_reported(comm):
     assert comm.thread_level in ("SINGLE", "FUNNELED", "SERIALIZED", "MULTIPLE")
     assert "MPI" in comm.library
     assert "\n" not in comm.library
-    assert comm.crowding * (os.cpu_count() or 1) >= comm.size
+    assert comm.ranks_per_core * (os.cpu_count() or 1) >= comm.size

@@ -108,6 +108,13 @@ def test_a_duck_typed_architecture_and_its_exchange_train(former: bool):
     assert trained(replace(BASE, architecture=architecture)) == trained(BASE)
 
 
+@SPELLINGS
+def test_a_duck_typed_synchronization_trains(former: bool):
+    names = _compat.RENAMED["mpiddl.synchronization:Synchronization"]
+    sync = duck(BASE.sync, names, former, "period staleness steps start")
+    assert trained(replace(BASE, sync=sync)) == trained(BASE)
+
+
 def test_a_plugin_keeps_its_options_and_its_former_class_variables():
     @dataclass(frozen=True)
     class Custom(ErrorFeedback):
@@ -119,7 +126,7 @@ def test_a_plugin_keeps_its_options_and_its_former_class_variables():
 
 
 def test_without_adoption_a_former_spelling_is_not_found(monkeypatch):
-    monkeypatch.setattr("mpiddl.variant.adopt", lambda instance, protocol: instance)
+    monkeypatch.setattr("mpiddl.variant.accept_former_names", lambda instance, protocol: instance)
     channel = SimpleNamespace(compressor=TopK(0.2), remembers=False, open=Direct(TopK(0.2)).open)
     with pytest.raises(AttributeError, match="has_residual"):
         trained(replace(BASE, channel=channel))

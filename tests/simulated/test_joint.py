@@ -42,7 +42,7 @@ def compress_jointly(text, inputs, lost=None, seed=0):
         for turn, vectors in enumerate(inputs):
             line = lines[comm.rank]
             if comm.rank == lost and turn == turns - 1:
-                line = line.memoryless
+                line = line.compressor_state
             rounds = line.average(vectors[comm.rank])
             asked = next(rounds)
             while True:

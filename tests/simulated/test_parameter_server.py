@@ -263,7 +263,7 @@ def test_fast_workers_finish_early_under_asp():
 def test_staleness_violation_is_detected(monkeypatch):
     run = job("ssp:1 / ps / identity / whole", compute=lambda worker, step: float(worker))
     simulate(run, NETWORK)
-    monkeypatch.setattr(SSP, "at_least", lambda self, clock: -1)
+    monkeypatch.setattr(SSP, "required_round", lambda self, clock: -1)
     with pytest.raises(ProtocolError, match=r"staleness \d+ of worker \d+ violates ssp:1"):
         simulate(run, NETWORK)
 

@@ -205,7 +205,7 @@ def elastic_arrivals(run, event_log, n, beta):
         behind = [h for h, end in zip(received, run.all_clocks, strict=True) if h < end]
         centre = c[-1]
         for j in list(waiting):
-            if run.variant.sync.at_least(received[j] - 1) < min(behind, default=np.inf):
+            if run.variant.sync.required_round(received[j] - 1) < min(behind, default=np.inf):
                 waiting.remove(j)
                 e = beta / n * (x[j] - centre)
                 x[j], centre = x[j] - e, centre + e

@@ -213,8 +213,8 @@ def test_nonfinite_values_can_bypass_the_residual():
     state = ErrorFeedback(TopK(0.5)).open(np.zeros(4), KEY)
     state.send(np.array([1.0, 2.0, 3.0, 4.0]))
     before = state.residual.copy()
-    state.memoryless.send(np.full(4, np.nan))
-    assert np.isnan(state.memoryless.decompressed()).any()
+    state.compressor_state.send(np.full(4, np.nan))
+    assert np.isnan(state.compressor_state.decompressed()).any()
     assert np.array_equal(state.residual, before)
 
 
@@ -222,6 +222,6 @@ def test_nonfinite_values_can_bypass_the_references():
     state = Difference(TopK(0.5)).open(np.zeros(4), KEY)
     state.send(np.array([1.0, 2.0, 3.0, 4.0]))
     before = state.decompressed().copy()
-    state.memoryless.send(np.full(4, np.nan))
-    assert np.isnan(state.memoryless.decompressed()).any()
+    state.compressor_state.send(np.full(4, np.nan))
+    assert np.isnan(state.compressor_state.decompressed()).any()
     assert np.array_equal(state.decompressed(), before)

@@ -85,9 +85,9 @@ def test_nonfinite_values_are_received_but_not_stored(compressor):
         before, corrupted = stored_vectors(text, state), v.copy()
         corrupted[7] = bad
         with np.errstate(invalid="ignore"):
-            payload = state.memoryless.send(corrupted).copy()
-            assert not np.isfinite(state.memoryless.decompressed()).all()
-            assert not np.isfinite(receiver.memoryless.receive(0, payload)).all()
+            payload = state.compressor_state.send(corrupted).copy()
+            assert not np.isfinite(state.compressor_state.decompressed()).all()
+            assert not np.isfinite(receiver.compressor_state.receive(0, payload)).all()
         assert all(map(np.array_equal, stored_vectors(text, state), before))
         state.send(v)
         assert np.isfinite(state.decompressed()).all()

@@ -14,7 +14,7 @@ from unittest import mock
 
 import pytest
 
-from mpiddl._compat import adopt
+from mpiddl._compat import accept_former_names
 from tests.launcher import ROOT, environment
 
 FILES = {
@@ -210,5 +210,5 @@ def test_duck_typed_objects_are_adopted(core):
 
     assert not hasattr(Duck(), "encode")
     for duck in (Duck(), SimpleNamespace(share=2, say=lambda word: -word)):
-        assert adopt(duck, core.Codec) is duck
+        assert accept_former_names(duck, core.Codec) is duck
         assert (duck.encode(1), duck.ratio) == (-1, 2)

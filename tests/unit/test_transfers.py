@@ -10,7 +10,7 @@ import pytest
 
 from mpiddl.comm import Traffic
 from mpiddl.comm.transfers import (
-    LOOK,
+    POLL_INTERVAL,
     Envelope,
     Incoming,
     Outgoing,
@@ -61,7 +61,7 @@ def mpi():
 
 @pytest.fixture
 def transfers(mpi):
-    return Transfers(mpi.testsome, crowding=16)
+    return Transfers(mpi.testsome, ranks_per_core=16)
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ def clock(monkeypatch):
 
 def poll(transfers):
     """Force a poll, as a waiting rank does."""
-    transfers._look_at = 0.0
+    transfers._next_poll = 0.0
     return transfers.progress()
 
 
@@ -83,12 +83,12 @@ def test_polling_is_rate_limited_while_busy(mpi, transfers):
     start = time.perf_counter()
     for _ in range(1000):
         transfers.progress()
-    assert 1 <= mpi.polls <= (time.perf_counter() - start) / LOOK + 2
+    assert 1 <= mpi.polls <= (time.perf_counter() - start) / POLL_INTERVAL + 2
 
 
-@pytest.mark.parametrize("crowding", [1, 2, 16])
-def test_idle_polls_immediately_and_sleeps_during_long_waits(mpi, clock, crowding):
-    transfers = Transfers(mpi.testsome, crowding)
+@pytest.mark.parametrize("ranks_per_core", [1, 2, 16])
+def test_idle_polls_immediately_and_sleeps_during_long_waits(mpi, clock, ranks_per_core):
+    transfers = Transfers(mpi.testsome, ranks_per_core)
     transfers.watch(Posted(), Outgoing("send", None))
     for _ in range(20):
         transfers.idle()
@@ -99,7 +99,7 @@ def test_idle_polls_immediately_and_sleeps_during_long_waits(mpi, clock, crowdin
 
 
 def test_wait_after_work_starts_without_sleeping(mpi, monkeypatch):
-    transfers = Transfers(mpi.testsome, crowding=1)
+    transfers = Transfers(mpi.testsome, ranks_per_core=1)
     transfers.watch(Posted(), Outgoing("send", None))
     for _ in range(5000):  # other tasks make progress, so the rank is never idle
         poll(transfers)
@@ -110,9 +110,9 @@ def test_wait_after_work_starts_without_sleeping(mpi, monkeypatch):
     assert not slept
 
 
-@pytest.mark.parametrize("crowding", [0.5, 1, 2, 4])
-def test_short_wait_completes_without_sleeping(mpi, monkeypatch, crowding):
-    transfers = Transfers(mpi.testsome, crowding)
+@pytest.mark.parametrize("ranks_per_core", [0.5, 1, 2, 4])
+def test_short_wait_completes_without_sleeping(mpi, monkeypatch, ranks_per_core):
+    transfers = Transfers(mpi.testsome, ranks_per_core)
     posted, send = Posted(), Outgoing("send", None)
     transfers.watch(posted, send)
     polls = iter(range(10))
@@ -128,7 +128,7 @@ def test_short_wait_completes_without_sleeping(mpi, monkeypatch, crowding):
 
 
 def test_heavily_oversubscribed_rank_sleeps_immediately(mpi, monkeypatch):
-    transfers, slept = Transfers(mpi.testsome, crowding=16), []
+    transfers, slept = Transfers(mpi.testsome, ranks_per_core=16), []
     transfers.watch(Posted(), Outgoing("send", None))
     monkeypatch.setattr("mpiddl.comm.transfers.yield_cpu", lambda: pytest.fail("spun"))
     monkeypatch.setattr(time, "sleep", slept.append)

@@ -80,7 +80,7 @@ class TrialRunner(JobRunner):
         """Simulate on just enough ranks to keep the cores busy, since each fills its own caches."""
         self._begin(title, len(jobs))
         comm, results = self.comm, []
-        stride = max(1, int(min(comm.allgather(comm.crowding))) - 1)
+        stride = max(1, int(min(comm.allgather(comm.ranks_per_core))) - 1)
         ranks = range(0, comm.size, stride)
         my_jobs = (
             assign_to_ranks(jobs, len(ranks))[ranks.index(comm.rank)] if comm.rank in ranks else []

@@ -1,28 +1,28 @@
 """Collective algorithms built on point-to-point messages, one per module.
 
-Notation n ranks | b entries | w bytes per entry | m = b w | al, be, ga seconds per message, per
-        byte sent and per byte added | k = floor(log2 n) | r = n - 2^k | g ranks per group (a node
-        or a row) | N = n / g groups
+Notation n ranks | b entries | w bytes per entry | m = b w | alpha, beta, gamma seconds per
+        message, per byte sent and per byte added | k = floor(log2 n) | r = n - 2^k | g ranks per
+        group (a node or a row) | N = n / g groups
 
-| all-reduce           | time                               | good for                            |
-|----------------------|------------------------------------|-------------------------------------|
-| `auto`               | simulated as `halving_doubling`    | any size; uses shared memory        |
-| `naive`              | 2 (n-1)(al + be m) + (n-1) ga m    | teaching; sums in rank order        |
-| `tree`               | log n (2 al + (2 be + ga) m)       | few messages in total               |
-| `recursive_doubling` | log n (al + be m + ga m)           | short vectors                       |
-| `ring`               | 2 (n-1) al + 2 be m + ga m         | long vectors, few ranks             |
-| `halving_doubling`   | 2 log n al + 2 be m + ga m         | long vectors, many ranks; near      |
-|                      |                                    | ranks first: suits nodes of 2^j     |
-| `torus:G`            | 2 (g + N - 2) al + 2 be m + ga m   | long vectors, rows of G             |
-| `hierarchical:G`     | 2 (g-1 + log N) al + 2 be m + ga m | any G; slow links between nodes     |
-| `double_tree`        | 4 (P + log n)(al + be s) + ..      | 2 P pieces of s bytes: very long    |
-|                      |                                    | vectors, very many ranks            |
-| `native`             | MPI's own; not simulated           | reference                           |
+| all-reduce           | time                                          | good for                  |
+|----------------------|-----------------------------------------------|---------------------------|
+| `auto`               | simulated as `halving_doubling`               | any size; shared memory   |
+| `naive`              | 2 (n-1)(alpha + beta m) + (n-1) gamma m       | teaching; rank order      |
+| `tree`               | log n (2 alpha + (2 beta + gamma) m)          | few messages in total     |
+| `recursive_doubling` | log n (alpha + beta m + gamma m)              | short vectors             |
+| `ring`               | 2 (n-1) alpha + 2 beta m + gamma m            | long vectors, few ranks   |
+| `halving_doubling`   | 2 log n alpha + 2 beta m + gamma m            | long vectors, many ranks; |
+|                      |                                               | suits nodes of 2^j ranks  |
+| `torus:G`            | 2 (g + N - 2) alpha + 2 beta m + gamma m      | long vectors, rows of G   |
+| `hierarchical:G`     | 2 (g-1 + log N) alpha + 2 beta m + gamma m    | any G; slow node links    |
+| `double_tree`        | 4 (P + log n)(alpha + beta s) + ..            | very long vectors, very   |
+|                      | for 2 P pieces of s bytes                     | many ranks                |
+| `native`             | MPI's own; not simulated                      | reference                 |
 
-| all-gather           | time                               | good for                            |
-|----------------------|------------------------------------|-------------------------------------|
-| `bruck`              | log n al + (n-1) be (m + 4)        | short payloads, many ranks          |
-| `ring`               | (n-1) al + (n-1) be m              | long payloads: copies nothing       |
+| all-gather           | time                                          | good for                  |
+|----------------------|-----------------------------------------------|---------------------------|
+| `bruck`              | log n alpha + (n-1) beta (m + 4)              | short payloads, large n   |
+| `ring`               | (n-1) alpha + (n-1) beta m                    | long payloads; no copies  |
 
 The tables show leading terms; each module gives the exact cost. Compressors that select entries
 jointly also use `broadcast`, `merge` and `alltoall`.

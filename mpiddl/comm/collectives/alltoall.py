@@ -3,7 +3,7 @@
 Idea    In step j = 1, 2, .., rank i sends to rank i + j and receives from rank i - j (mod n), so
         each rank has one send and one receive at a time.
 Cost    n (n-1) messages, including empty ones. With m bytes each: n (n-1) m bytes in total and time
-        (n-1)(al + be m), an upper bound if m is the largest of unequal payloads.
+        (n-1)(alpha + beta m), an upper bound if m is the largest of unequal payloads.
 Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication operations in
         MPICH", 2005, for long messages.
 """

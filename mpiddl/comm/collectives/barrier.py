@@ -2,7 +2,7 @@
 
 Idea    In step j = 0, 1, .., rank i signals rank i + 2^j and waits for rank i - 2^j (mod n). It
         then knows that the 2^(j+1) ranks up to and including itself have entered.
-Cost    n ceil(log2 n) empty messages; time ceil(log2 n) al.
+Cost    n ceil(log2 n) empty messages; time ceil(log2 n) alpha.
 Source  Hensgen, Finkel & Manber, "Two algorithms for barrier synchronization", 1988.
 """
 

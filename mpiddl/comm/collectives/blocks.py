@@ -2,7 +2,7 @@
 
 Fold    With n = 2^k + r ranks, the first 2 r form pairs. The odd rank sends its vector to the even
         one, which leaves 2^k active members, and receives the result at the end.
-Cost    If r > 0: 2 r messages of m bytes; time 2 (al + be m) + ga m.
+Cost    If r > 0: 2 r messages of m bytes; time 2 (alpha + beta m) + gamma m.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Idea    Ranks are numbered relative to the root. A rank at distance 2^j from its parent forwards the
         message to the ranks at distances 2^(j-1), .., 2, 1. The root also starts with the farthest.
-Cost    n - 1 messages, (n-1) m bytes in total; time ceil(log2 n)(al + be m).
+Cost    n - 1 messages, (n-1) m bytes in total; time ceil(log2 n)(alpha + beta m).
 Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication operations in
         MPICH", 2005.
 """

@@ -6,7 +6,7 @@ Idea    Before step j, rank i has the payloads of ranks i, .., i + 2^j - 1 (mod 
         arrival order, which keeps each send contiguous, and are copied to their rows at the end.
 Cost    n ceil(log2 n) messages. Each record is sent n-1 times, as in the ring, so payloads of M
         bytes in total cost (n-1)(M + 4 n) bytes. With m bytes per rank the time is
-            ceil(log2 n) al + (n-1) be (m + 4),
+            ceil(log2 n) alpha + (n-1) beta (m + 4),
         an upper bound if m is the largest payload. This excludes the final local copy of n (m + 4)
         bytes, which makes the ring faster for long payloads on few ranks.
 Source  Bruck, Ho, Kipnis, Upfal & Weathersby, "Efficient algorithms for all-to-all communications

@@ -5,8 +5,8 @@ Idea    In step i = 1..k, two members at distance 2^(i-1) split their common win
         the sum of its window, and the same steps in reverse gather all windows.
         With n = 2^k + r ranks the first 2 r fold to r members (see blocks.py).
 Cost    2 k 2^k + 2 r messages, 2 (n-1) m bytes in total. Time
-            sum over i = 1..k of (2 al + 2 be c_i w + ga c_i w),   c_i = ceil(b / 2^i),
-        and if r > 0: + 2 (al + be m) + ga m. Member 0 always keeps the larger half, so it
+            sum over i = 1..k of (2 alpha + 2 beta c_i w + gamma c_i w),   c_i = ceil(b / 2^i),
+        and if r > 0: + 2 (alpha + beta m) + gamma m. Member 0 always keeps the larger half, so it
         determines the time.
 Order   Nearest ranks first: half of all bytes go to the adjacent rank, usually on the same node,
         and only small windows cross the slower links between nodes.

@@ -9,9 +9,9 @@ Groups  `hierarchical:G` sets g = G, which must divide n. The default is the lar
         ranks per machine to match the hardware.
 Cost    2 n (g-1) messages within nodes, and between them g times those of halving_doubling on
         N = n / g ranks; 2 (n-1) m bytes in total. With c = ceil(b/g), the time is
-            2 (g-1)(al + be c w) + (g-1) ga c w + (that of halving_doubling for N ranks, c entries):
+            2 (g-1)(alpha + beta c w) + (g-1) gamma c w + halving_doubling(N ranks, c entries):
         the longest slice is the critical path. On real machines the g slices share the node's
-        network link, so be between nodes is multiplied by g.
+        network link, so beta between nodes is multiplied by g.
 Sums    In ring order within a node and a binary tree across nodes; depends on the entry's position.
 Source  Jia et al., "Highly scalable deep learning training system with mixed-precision: training
         ImageNet in four minutes", 2018 (arXiv:1807.11205), for the levels.

@@ -3,7 +3,7 @@
 Idea    In step j = 0, 1, .., each rank i that is an odd multiple of 2^j sends its payload to rank
         i - 2^j, which merges it with its own. Rank 0 broadcasts the result.
 Cost    2 (n-1) messages. With m bytes per payload: 2 (n-1) m bytes in total and time
-        2 ceil(log2 n)(al + be m), excluding the merge operations.
+        2 ceil(log2 n)(alpha + beta m), excluding the merge operations.
 Source  Shi et al., "A distributed synchronous SGD algorithm with global top-k sparsification for
         low bandwidth networks", ICDCS 2019.  arXiv:1901.04359
 Differs from the paper: any number of ranks.

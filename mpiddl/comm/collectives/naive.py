@@ -2,7 +2,7 @@
 
 Idea    Rank 0 receives and adds the vectors sequentially, then sends the sum to each rank in turn.
 Cost    2 (n-1) messages, 2 (n-1) m bytes in total.
-        Time 2 (n-1)(al + be m) + (n-1) ga m: all traffic passes through rank 0.
+        Time 2 (n-1)(alpha + beta m) + (n-1) gamma m: all traffic passes through rank 0.
 Sums    In rank order, independent of the entry's position.
 Source  The plain definition; the baseline that the others are measured against.
 """

@@ -3,7 +3,7 @@
 Idea    After step i each member has the sum over its group of 2^(i+1). With n = 2^k + r ranks, the
         first 2 r are folded into r members and receive the result at the end (see blocks.py).
 Cost    k 2^k + 2 r messages of m bytes each.
-        Time k (al + be m + ga m), and if r > 0: + 2 (al + be m) + ga m.
+        Time k (alpha + beta m + gamma m), and if r > 0: + 2 (alpha + beta m) + gamma m.
         Lowest latency, but the vector is sent k times: best for short vectors.
 Sums    In a binary tree over the ranks, nearest first, independent of the entry's position. Both
         partners add the same two numbers, so the results are bitwise identical.

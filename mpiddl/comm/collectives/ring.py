@@ -4,10 +4,10 @@ Idea    Split the vector into n blocks. In n-1 steps each block circles the ring
         adds its part (`reduce_scatter`), leaving rank i with the sum of block i+1. Another n-1
         steps all-gather the summed blocks (`allgather_blocks`).
 Cost    All-reduce: 2 n (n-1) messages, 2 (n-1) m bytes in total; time
-            2 (n-1)(al + be c w) + (n-1) ga c w,   c = ceil(b/n):
+            2 (n-1)(alpha + beta c w) + (n-1) gamma c w,   c = ceil(b/n):
         the critical path is the longest block, with 2 (n-1) hops and n-1 additions. The algorithm
         is bandwidth-optimal, but its latency is linear in n.
-        All-gather of m bytes per rank: n (n-1) messages, n (n-1) m bytes, time (n-1)(al + be m);
+        All-gather of m bytes each: n (n-1) messages, n (n-1) m bytes, time (n-1)(alpha + beta m);
         unequal payloads cost n-1 times their total size, and at most the time of the largest.
 Waits   A step waits only for its receive, and sends are completed at the end, so a straggler blocks
         one neighbour instead of two.

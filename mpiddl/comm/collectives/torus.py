@@ -5,9 +5,9 @@ Idea    The ranks form a grid with rows of g consecutive ranks and columns of N 
         default g is the largest divisor of n up to sqrt(n), regardless of rank placement. A prime n
         gives one column, which is the ring all-reduce.
 Cost    2 n (g-1) + 2 n (N-1) messages, 2 (n-1) m bytes in total; time
-            2 (g-1)(al + be c w) + (g-1) ga c w + 2 (N-1)(al + be e w) + (N-1) ga e w
+            (g-1)(2 alpha + (2 beta + gamma) c w) + (N-1)(2 alpha + (2 beta + gamma) e w)
         with c = ceil(b/g), e = ceil(c/N): the critical path follows the longest sub-block of the
-        longest block. It sends as many bytes as the ring, with lower latency: 2 (g + N - 2) al.
+        longest block. It sends as many bytes as the ring, with lower latency: 2 (g + N - 2) alpha.
 Sums    In ring order along rows, then columns; depends on the entry's position.
 Source  Mikami et al., "Massively distributed SGD: ImageNet/ResNet-50 training in a flash", 2018
         (arXiv:1811.05233).

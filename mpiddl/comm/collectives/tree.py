@@ -3,8 +3,8 @@
 Idea    In step j = 0, 1, .., each rank i that is an odd multiple of 2^j sends its partial sum to
         rank i - 2^j. The broadcast follows the same tree in reverse.
 Cost    2 (n-1) messages, 2 (n-1) m bytes in total.
-        Time 2 ceil(log2 n)(al + be m) + ceil(log2 n) ga m: rank 0 takes part in every step, and its
-        receives and additions do not overlap.
+        Time 2 ceil(log2 n)(alpha + beta m) + ceil(log2 n) gamma m: rank 0 takes part in every
+        step, and its receives and additions do not overlap.
 Sums    In a binary tree over the ranks, nearest first, independent of the entry's position.
 Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication operations in
         MPICH", 2005, for the trees.

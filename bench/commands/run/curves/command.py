@@ -126,7 +126,7 @@ def train_rows(
 ) -> None:
     """Study, train and judge all rows; `results` is None on ranks other than 0; collective."""
     comm, progress = runner.comm, runner.progress
-    cores = from_root(comm, lambda: round(comm.size / comm.crowding))
+    cores = from_root(comm, lambda: round(comm.size / comm.ranks_per_core))
     first_wave_size, wave_size = min(comm.size, cores), min(comm.size, ROWS_PER_CORE * cores)
     waves = [
         rows[:first_wave_size],
