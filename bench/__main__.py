@@ -57,7 +57,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     elif mode is Mode.SERIAL and "mpi4py.MPI" not in sys.modules:  # else the caller runs under MPI
         if launcher.rank() == 0:
             _execute_without_mpi(argv)
-    elif missing := launcher.lacking():
+    elif missing := launcher.import_error():
         _, processes = launcher.launched() or ("", 1)
         if mode is Mode.MPI or processes > 1:
             return launcher.refuse(missing)

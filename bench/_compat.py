@@ -120,7 +120,9 @@ MOVED: Table = {
 }
 
 RENAMED: Renames = {
+    "bench.html.checks:sections": {"draws": "with_plots"},
     "bench.inputs.datasets": {"Dataset": "bench.inputs.dataset:Dataset"},
+    "bench.html.cells:section": {"draws": "with_plots"},
     "bench.html.curves": {"WHEN": "MODE_COLOURS"},
     "bench.claims": {"at_most": "check_ratio"},
     "bench.claims.advisor_is_right:AdvisorIsRight": {"said": "recommended"},
@@ -306,7 +308,7 @@ RENAMED: Renames = {
     "bench.commands.verify.server:build": {"learnt": "problem"},
     "bench.commands.verify.spec:Spec": {"falling": "sqrt_schedule", "after": "warmup",
         "late": "delay", "refers": "reference_step", "memory": "feedback", "pace": "speeds",
-        "order": "gossip"},
+        "order": "gossip", "offset": "step_offset"},
     "bench.harness.arithmetic": {"close": "columns_close", "mixed": "describe_mismatch"},
     "bench.harness.critical": {"Map": "Grid", "judged": "judge_points", "lines": "plot_critical"},
     "bench.harness.critical:Grid": {"places": "points", "judged": "judge"},
@@ -375,6 +377,9 @@ RENAMED: Renames = {
     "bench.harness.wrappers:Trace": {"said": "decompressed", "spoken": "inputs"},
     "bench.harness.wrappers:UnequalCurvature": {"bends": "curvatures"},
     "bench.harness.wrappers:UnequalCurvature.__init__": {"bend": "spread"},
+    "bench.html.pictures": {"paint": "placeholder", "number": "number_lines",
+        "apart": "spread_out", "bars": "histogram"},
+    "bench.html.pictures:number_lines": {"place": "ax"},
     "bench.options": {"above": "parse_positive", "network": "parse_network",
         "number": "parse_nonnegative", "reader": "arg_type", "steps": "parse_step_sizes",
         "whole": "parse_int"},

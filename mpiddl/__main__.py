@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from importlib import import_module
 
 import mpiddl
-from mpiddl.bench import HOME
+from mpiddl.bench import INSTALL_ROOT
 from mpiddl.launcher import ArgumentParser
 
 COMMANDS = {"bench": "mpiddl.bench", "theory": "theory.__main__"}
@@ -34,10 +34,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     argv = sys.argv[1:] if argv is None else argv
     command = parser.parse_args(argv[:1] or ["--help"]).command
     # Import our packages before the working directory, which may hold a bench.py or a theory/.
-    sys.path.insert(0, str(HOME))
+    sys.path.insert(0, str(INSTALL_ROOT))
     for package in COMMANDS:
         import_module(package)
-    sys.path.remove(str(HOME))
+    sys.path.remove(str(INSTALL_ROOT))
     sys.argv = [f"mpiddl {command}", *argv[1:]]  # usage messages name the command
     code: int = import_module(COMMANDS[command]).main(argv[1:])
     return code

@@ -17,25 +17,25 @@ from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 
-from mpiddl.launcher import lacking, refuse
+from mpiddl.launcher import import_error, refuse
 
-__all__ = ["keep_memory", "lacking", "main", "readable", "refuse", "stranger"]
+__all__ = ["keep_memory", "main", "refuse"]
 
-HOME = Path(__file__).resolve().parents[1]
+INSTALL_ROOT = Path(__file__).resolve().parents[1]
 QUEUE = "MPIR_CVAR_CH4_SHM_POSIX_IQUEUE_NUM_CELLS"  # MPICH: cells of 64 KB that a rank maps
 ONE_COPY = "MPIR_CVAR_CH4_CMA_ENABLE"  # MPICH: off by default, since it needs permission
 THREADS = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
-KEPT = {-1: 64 << 20, -3: 32 << 20}  # M_TRIM_THRESHOLD, M_MMAP_THRESHOLD of mallopt(3), bytes
+MALLOPT_BYTES = {-1: 64 << 20, -3: 32 << 20}  # M_TRIM_THRESHOLD, M_MMAP_THRESHOLD
 
 
 def keep_memory() -> None:
     """Make malloc retain freed memory: page faults can cost as much as a step's arithmetic."""
     with suppress(AttributeError, OSError):  # glibc only
-        for parameter, size in KEPT.items():
+        for parameter, size in MALLOPT_BYTES.items():
             ctypes.CDLL(None).mallopt(parameter, size)
 
 
-def readable() -> bool:
+def can_read_peer_memory() -> bool:
     """Return whether Linux lets processes of this user read each other's memory."""
     nowhere = (ctypes.c_size_t * 2)(1, 1)  # one byte at an unmapped address
     one, none = ctypes.c_ulong(1), ctypes.c_ulong(0)
@@ -46,12 +46,12 @@ def readable() -> bool:
     return False
 
 
-def stranger(name: str) -> str | None:
+def package_error(name: str) -> str | None:
     """Return an error message if package `name` is missing or shadowed, otherwise None."""
     spec = find_spec(name)
     if spec is None:
-        return f"package {name} is missing next to {HOME / 'mpiddl'}: reinstall mpiddl"
-    if spec.origin and Path(spec.origin).resolve() == HOME / name / "__init__.py":
+        return f"package {name} is missing next to {INSTALL_ROOT / 'mpiddl'}: reinstall mpiddl"
+    if spec.origin and Path(spec.origin).resolve() == INSTALL_ROOT / name / "__init__.py":
         return None
     place = spec.origin or ", ".join(spec.submodule_search_locations or ())
     return (
@@ -69,10 +69,10 @@ def main(argv: Sequence[str] | None = None) -> int:
         for name in THREADS:
             os.environ.setdefault(name, "1")
     os.environ.setdefault(QUEUE, "8")  # the default of 64 costs each of 32 ranks 10 MB
-    os.environ.setdefault(ONE_COPY, str(int(readable())))
+    os.environ.setdefault(ONE_COPY, str(int(can_read_peer_memory())))
     keep_memory()
     gc.set_threshold(20_000)  # imports and simulations allocate many objects but few cycles
-    problem = stranger("bench") or stranger("theory") or lacking(("numpy",))
+    problem = package_error("bench") or package_error("theory") or import_error(("numpy",))
     if problem is not None:
         return refuse(problem)
     from bench.__main__ import main as bench

@@ -115,7 +115,7 @@ def srun_warning() -> str:
     return f"if {name} does not start under this srun, {remedy(name)}" if doubtful else ""
 
 
-def lacking(modules: tuple[str, ...] = ("numpy", "mpi4py.MPI")) -> str | None:
+def import_error(modules: tuple[str, ...] = ("numpy", "mpi4py.MPI")) -> str | None:
     """Return an error message if one of `modules` cannot be imported, otherwise None."""
     try:
         for name in modules:

@@ -238,9 +238,8 @@ class Variant:
 def _accept_former_names(architecture: Architecture, channel: Channel) -> None:
     """Let components be duck-typed with former method names."""
     accept_former_names(architecture, Architecture)
-    accept_former_compressor_names(
-        getattr(accept_former_names(channel, Channel), "compressor", None)
-    )
+    accept_former_names(channel, Channel)
+    accept_former_compressor_names(getattr(channel, "compressor", None))
 
 
 def _accumulates_updates(channel: Channel) -> bool:

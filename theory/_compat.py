@@ -468,6 +468,9 @@ RENAMED: Renames = {
         "real": "executed",
         "steps": "step_sizes",
         "as_promised": "as_expected",
+        "offset": "step_offset",
+        "lead": "ssp_staleness",
+        "elastic": "moving_rate",
     },
     "theory.evaluation": {
         "Evaluated": "CompiledExpression",
@@ -625,6 +628,7 @@ RENAMED: Renames = {
         "CURVATURE": "STRONG_CONVEXITY",
         "between": "two_points",
         "within": "deviations",
+        "Draw": "Sampler",
     },
     "theory.samplers.instances:Instance": {"letters": "symbols"},
     "theory.samplers.instances:deviations": {"low": "min_curvature"},

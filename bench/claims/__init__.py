@@ -7,7 +7,7 @@ The "Broken if" header of each module names the defects that make its claim fail
 
 The headers use the symbols of `theory.symbols`: n workers, T steps, H local steps, staleness s,
 step size gam, gradient variance sigma2, heterogeneity zeta2. Most claims train on `iso`, which is
-f = |x|^2 / 2, and read a column of the curve (`mpiddl.record`): "distance2" is |x - x*|^2, and
+f = |x|^2 / 2, and read a column of the curve (`mpiddl.Result`): "distance2" is |x - x*|^2, and
 "consensus2" the workers' mean squared distance from their average xbar.
 
 | file                  | theorem                        | measured                               |

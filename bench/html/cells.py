@@ -21,15 +21,15 @@ ABOUT = (
 )
 
 
-def section(cells: Sequence[CellRecord], draws: bool) -> Iterator[tuple[str, str, Markup]]:
-    """Yield the section's id, title and content, if there are cells; with plots if `draws`."""
+def section(cells: Sequence[CellRecord], with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
+    """Yield the section's id, title and content, if there are cells."""
     if cells:
         parts = [
             element("p", ABOUT, class_="about"),
             element("p", cells[0].setting, class_="about"),
             _table(cells),
         ]
-        if draws:
+        if with_plots:
             figures = (
                 element(
                     "figure",

@@ -22,9 +22,9 @@ MARKS = {"passed": ("✓", "right"), "failed": ("✗", "wrong"), "undecided": ("
 ALWAYS_SHOWN = ("reference", "prediction", "rate", "bound", "distance", "bytes")
 
 
-def sections(bench: Bench, draws: bool) -> Iterator[tuple[str, str, Markup]]:
-    """Yield the id, title and content of one section per problem; with plots if `draws`."""
-    plots = {(one.problem, one.name): one.series for one in bench.plots if draws}
+def sections(bench: Bench, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
+    """Yield the id, title and content of one section per problem."""
+    plots = {(one.problem, one.name): one.series for one in bench.plots if with_plots}
     for number, problem in enumerate(bench.problems, 1):
         rows = [row for row in bench.rows if row.problem == problem and row.verdict]
         rows.sort(key=lambda row: (row.verdict != "FAILS", row.verdict == "HOLDS"))

@@ -9,7 +9,7 @@ from functools import partial
 import numpy as np
 
 from bench.html.markup import Markup, Piece, element
-from bench.html.pictures import DASHES, Axes, Stroke, bars, legend, panel
+from bench.html.pictures import DASHES, Axes, Stroke, histogram, legend, panel
 from bench.html.tables import badge
 from bench.output.numbers import interval, plain, symbols
 from bench.output.schema import LawRecord, Line, Replay, Series, VerdictRecord
@@ -114,7 +114,7 @@ def _histograms(replay: Replay) -> Markup:
         )
         caption.append(summary)
         alt = f"{replay.variant} on {replay.problem}, {summary}"
-        pictures.append(bars(values, Axes(label, "frequency, %", whole=True), alt, colour))
+        pictures.append(histogram(values, Axes(label, "frequency, %", whole=True), alt, colour))
     return element(
         "figure", element("h4", replay.variant), element("div", *pictures, class_="pair"),
         element("figcaption", "; ".join(caption) or "no reads were recorded"),

@@ -26,7 +26,7 @@ COLOURS = ("ink", "muted", "rule", "paper", "blue", "green", "orange", "purple",
 _serial = count(1)
 
 
-def paint(colour: str) -> str:
+def placeholder(colour: str) -> str:
     """Return a placeholder for one of `COLOURS`, which `embed` replaces with its CSS variable."""
     return f"#0c0c{COLOURS.index(colour):02x}"
 
@@ -88,33 +88,33 @@ def legend(strokes: Sequence[Stroke], *more: str) -> Markup:
     return element("ul", *entries, *(element("li", text) for text in more), class_="legend")
 
 
-APART = 9.5  # minimum distance between the centres of two line numbers, in points
+MIN_SPACING = 9.5  # minimum distance between the centres of two line numbers, in points
 
 
-def number(place: Any, strokes: Sequence[Stroke]) -> None:
-    """Draw each line's number near its end on the axes `place`, avoiding overlaps."""
-    (left, bottom), (right, top) = place.transAxes.transform([(0, 0), (1, 1)])
-    unit = place.figure.dpi / 72
+def number_lines(ax: Any, strokes: Sequence[Stroke]) -> None:
+    """Draw each line's number near its end, avoiding overlaps."""
+    (left, bottom), (right, top) = ax.transAxes.transform([(0, 0), (1, 1)])
+    unit = ax.figure.dpi / 72
     ends: list[tuple[float, float, Stroke]] = []
     for stroke in strokes:
-        at = place.transData.transform(np.c_[stroke.x, stroke.y])
+        at = ax.transData.transform(np.c_[stroke.x, stroke.y])
         shown = at[np.isfinite(at).all(axis=1)]
         if len(shown):
             x, y = np.clip(shown[-1], (left, bottom), (right, top))
             ends.append((x + 7 * unit, y, stroke))
     columns: list[list[tuple[float, float, Stroke]]] = []
     for end in sorted(ends, key=lambda end: end[0]):
-        if not columns or end[0] - columns[-1][-1][0] >= APART * unit:
+        if not columns or end[0] - columns[-1][-1][0] >= MIN_SPACING * unit:
             columns.append([])
         columns[-1].append(end)
     for column in columns:
         column.sort(key=lambda end: end[1])
-        heights = apart(np.array([y for _, y, _ in column]), APART * unit, bottom, top)
+        heights = spread_out(np.array([y for _, y, _ in column]), MIN_SPACING * unit, bottom, top)
         for (x, _, stroke), y in zip(column, heights, strict=True):
-            _draw_number(place, place.transAxes.inverted().transform((x, y)), stroke)
+            _draw_number(ax, ax.transAxes.inverted().transform((x, y)), stroke)
 
 
-def apart(wanted: Array, least: float, low: float, high: float) -> Array:
+def spread_out(wanted: Array, least: float, low: float, high: float) -> Array:
     """Return the positions (m,) in [low, high] that are closest to the ascending `wanted`.
 
     They are at least `least` apart, or evenly spaced if the range is too small. This is an isotonic
@@ -134,11 +134,10 @@ def apart(wanted: Array, least: float, low: float, high: float) -> Array:
 def _draw_number(ax: Any, spot: Array, stroke: Stroke) -> None:
     text = str(stroke.number)
     plain: dict[str, Any] = {"transform": ax.transAxes, "clip_on": False, "zorder": 5}
-    ax.plot(
-        *spot, "o", color=paint(stroke.colour), markersize=9, mew=0.5, mec=paint("paper"), **plain
-    )
+    colour, paper = placeholder(stroke.colour), placeholder("paper")
+    ax.plot(*spot, "o", color=colour, markersize=9, mew=0.5, mec=paper, **plain)
     ax.text(
-        *spot, text, color=paint("paper"), fontsize=7.5 - len(text), fontweight="bold",
+        *spot, text, color=paper, fontsize=7.5 - len(text), fontweight="bold",
         ha="center", va="center_baseline", **plain,
     )  # fmt: skip
 
@@ -205,12 +204,12 @@ def _open(axes: Axes, width: float = PLOT_WIDTH, height: float = PLOT_HEIGHT) ->
     figure.patch.set_visible(False)
     for side, spine in ax.spines.items():
         spine.set_visible(side in ("left", "bottom"))
-        spine.set_edgecolor(paint("muted"))
+        spine.set_edgecolor(placeholder("muted"))
         spine.set_linewidth(0.6)
-    ax.tick_params(color=paint("muted"), labelcolor=paint("muted"), width=0.6, length=2.5)
-    ax.grid(color=paint("rule"), linewidth=0.5)
-    ax.set_xlabel(axes.x_label, color=paint("ink"), labelpad=2)
-    figure.text(0.01, 0.985, axes.y_label, color=paint("ink"), va="top")  # avoids clipping
+    ax.tick_params(colors=placeholder("muted"), width=0.6, length=2.5)
+    ax.grid(color=placeholder("rule"), linewidth=0.5)
+    ax.set_xlabel(axes.x_label, color=placeholder("ink"), labelpad=2)
+    figure.text(0.01, 0.985, axes.y_label, color=placeholder("ink"), va="top")  # avoids clipping
     if axes.log_x:
         ax.set_xscale("log", nonpositive="mask")
     if axes.log_y:
@@ -259,7 +258,7 @@ def panel(strokes: Sequence[Stroke], axes: Axes, alt: str) -> Markup:
         _finish(ax, axes)
         if axes.log_x and len(counts := _counts(strokes)):
             ax.set_xticks(counts)
-        number(ax, [stroke for stroke in strokes if stroke.number is not None])
+        number_lines(ax, [stroke for stroke in strokes if stroke.number is not None])
         return embed(figure, alt)
 
 
@@ -280,7 +279,7 @@ def _floor(strokes: Sequence[Stroke], axes: Axes) -> float:
 
 
 def _draw(ax: Any, stroke: Stroke, order: int, floor: float) -> None:
-    colour, zorder = paint(stroke.colour), 2 + order / 100
+    colour, zorder = placeholder(stroke.colour), 2 + order / 100
     if stroke.low is not None and stroke.high is not None:
         low = np.maximum(stroke.low, floor)
         shown = np.greater(stroke.x, 0 if ax.get_xscale() == "log" else -np.inf)
@@ -301,7 +300,7 @@ def _draw(ax: Any, stroke: Stroke, order: int, floor: float) -> None:
     )
 
 
-def bars(values: Any, axes: Axes, alt: str, colour: str) -> Markup:
+def histogram(values: Any, axes: Axes, alt: str, colour: str) -> Markup:
     """Return a histogram of integers (m,) in percent, with a line at their mean."""
     from matplotlib import rc_context
 
@@ -312,8 +311,8 @@ def bars(values: Any, axes: Axes, alt: str, colour: str) -> Markup:
         figure, ax = _open(axes, 2.7, 1.75)
         ax.set_position((0.12, 0.235, 0.84, 0.61))
         middles = edges[:-1] + width / 2
-        ax.bar(middles, 100 * counts / len(values), width * 0.86, color=paint(colour))
-        ax.axvline(values.mean(), color=paint("ink"), linewidth=1, dashes=(2, 2))
+        ax.bar(middles, 100 * counts / len(values), width * 0.86, color=placeholder(colour))
+        ax.axvline(values.mean(), color=placeholder("ink"), linewidth=1, dashes=(2, 2))
         ax.set_xlim(-0.6, max(float(values.max()), 4.0) + 0.6)
         ax.set_axisbelow(True)
         ax.grid(visible=False, axis="x")

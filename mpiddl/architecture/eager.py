@@ -201,13 +201,7 @@ class EagerExchange(Exchange):
     `quorum` is the number of ranks that must have a pending update.
     """
 
-    transient: ClassVar[tuple[str, ...]] = (
-        "clocks",
-        "round_limits",
-        "event_log",
-        "pending",
-        "zeros",
-    )
+    transient = ("clocks", "round_limits", "event_log", "pending", "zeros")
 
     def __init__(self, context: ExchangeContext, means: Means, quorum: int) -> None:
         bucket, comm, engine, recorder = (
@@ -235,11 +229,9 @@ class EagerExchange(Exchange):
         self.pending, self.pending_finite = bucket.x.copy(), True
         self.zeros = namespace(bucket.x).zeros_like(bucket.x)  # sent when no update is pending
         self.pushed = self.sent = self.read = 0  # updates pushed and contributed; rounds in x
-        self.round_limits = context.round_limits
-        self.global_model = GlobalModel(
-            bucket, self.round_limits, self.due[0] if self.due else None
-        )
-        self.starter = RoundStarter(comm, engine, self.round_limits, quorum, replay_order)
+        self.round_limits = limits = context.round_limits
+        self.global_model = GlobalModel(bucket, limits, self.due[0] if self.due else None)
+        self.starter = RoundStarter(comm, engine, limits, quorum, replay_order)
         self.rounds = engine.start(self._participate(), "rounds of the all-reduce")
 
     def push(self, clock: int, finite: bool) -> None:

@@ -86,9 +86,8 @@ class Gossip(Neighbours):
         sync: Synchronization,
     ) -> None:
         """Check that every model version in the replay order is available when it is mixed."""
-        require_versions(
-            replay_order, len(spans), self.matrices(size)[0], clocks, sync.required_round
-        )
+        w = self.matrices(size)[0]
+        require_versions(replay_order, len(spans), w, clocks, sync.required_round)
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""

@@ -107,11 +107,8 @@ class StaleGossipExchange(GossipExchange):
         self, context: ExchangeContext, w: Matrix, gamma: float, adapt_later: bool
     ) -> None:
         super().__init__(context, [w], gamma, adapt_later)
-        self.comm, self.recorder, self.round_limits = (
-            context.comm,
-            context.recorder,
-            context.round_limits,
-        )
+        self.comm, self.recorder = context.comm, context.recorder
+        self.round_limits = context.round_limits
         self.place = context.bucket.index, context.comm.rank
         self.staleness = context.sync.staleness
         self.neighbours = self.mixer.rounds[0]
@@ -131,10 +128,8 @@ class StaleGossipExchange(GossipExchange):
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the model, or the NaN update after divergence."""
-        self.clock, self.state = (
-            clock,
-            self.mixer.state if finite else self.mixer.state.compressor_state,
-        )
+        self.clock = clock
+        self.state = self.mixer.state if finite else self.mixer.state.compressor_state
         self.last_model = self.vector_to_mix(finite)
         payload = self._send_buffer(self.state.send(self.last_model))
         self.sends[-1][1][:] = [self.comm.isend(payload, dest) for dest in self.neighbours.dests]

@@ -163,10 +163,7 @@ yield_cpu = getattr(os, "sched_yield", lambda: None)  # macOS has none
 
 
 class Transfers:
-    """The pending sends, receives and timers of one rank.
-
-    `testsome` is MPI's Testsome(requests, statuses).
-    """
+    """The pending sends, receives and timers of one rank; `testsome` is MPI's Testsome."""
 
     def __init__(
         self, testsome: Callable[[list[Any], list[Any]], Any], ranks_per_core: float

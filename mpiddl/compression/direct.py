@@ -44,15 +44,11 @@ def open_compressor(
     if (dtype := str(getattr(like, "dtype", type(like).__name__))) not in ("float32", "float64"):
         raise BufferMismatch(f"compressors require float32 or float64 arrays, got {dtype}")
     accept_former_compressor_names(compressor)
-    fitted = (
-        accept_former_names(compressor.for_shapes(key.shapes), Compressor)
-        if key.shapes
-        else compressor
-    )
+    fitted = compressor.for_shapes(key.shapes) if key.shapes else compressor
+    accept_former_names(fitted, Compressor)
     if hasattr(fitted, "open"):  # much faster than isinstance on a protocol
-        return accept_former_names(
-            cast(StatefulCompressor, fitted).open(like, key, contractive), ChannelState
-        )
+        state = cast(StatefulCompressor, fitted).open(like, key, contractive)
+        return accept_former_names(state, ChannelState)
     return DirectState(fitted, like, key, fitted.quality(like.size).factor if contractive else 1.0)
 
 

@@ -94,11 +94,8 @@ class ErrorFeedbackState:
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average C(v + e) over the ranks and update the residual."""
         self._add(v)
-        return (
-            yield from average_and_update(
-                self.compressor_state, self.residual, self._update_residual
-            )
-        )
+        state = self.compressor_state
+        return (yield from average_and_update(state, self.residual, self._update_residual))
 
     def _add(self, v: Array) -> None:
         if self.decay != 1:

@@ -22,7 +22,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused
 from mpiddl.registry import is_number
 
-SHORT = 256  # up to this many entries, sorting is faster than the calls that avoid it
+MAX_SORTED = 256  # entries up to which sorting is faster than the calls that avoid it
 SAMPLE = 2**14  # approximate sample size for estimating the top-k threshold
 
 
@@ -79,7 +79,7 @@ def largest(v: Array, k: int) -> Array:
         chosen = xp.argsort(_sort_key(xp, bits), kind="stable")[:k]
         chosen.sort()
         return chosen
-    if v.size <= SHORT:
+    if v.size <= MAX_SORTED:
         chosen = np.fmax(-np.abs(v), -np.inf).argsort(kind="stable")[:k]  # NaN counts as infinite
         chosen.sort()
         return chosen
@@ -213,7 +213,7 @@ class VariableSparsifier(IndexedSparsifier):
 
 
 def append_count(payload: Array, used: int, number: int) -> int:
-    """Append the count `read_count` after `used` bytes of `payload`; return the new size."""
+    """Append the count `number` after `used` bytes of `payload`; return the new size."""
     end = used + COUNT  # written as bytes because the offset may be unaligned
     payload[used:end] = namespace(payload).full(1, number, "uint32").view("uint8")
     return end

@@ -4,9 +4,6 @@
 
     f(x) = sum_j h(x_j)      h(t) = L t^2/2 for |t| <= c,  L c |t| - L c^2/2 beyond
 
-Notation
-        L: `_scale`
-        c: `_width`
 Known exactly
         L, mu = 0 (convex); |f_j'| <= L c; the unique minimum is f(0) = 0
 Why     gradient descent with step gam from |x0| = R attains f(x_T) - f* = L R^2/(4 T gam L + 2) if
@@ -21,7 +18,6 @@ Source  Drori & Teboulle, "Performance of first-order methods for smooth convex 
 
 Notation
         a: `_spectrum` (d,)
-        c: `_width`
 Known exactly
         L = max a, mu = 0 (convex, asymptotically linear); the unique minimum is f(0) = 0
         G2 = sum_j (a_j c)^2 + sigma2 + zeta2 bounds (1/n) sum E|g_i|^2 everywhere, and is tight
@@ -71,22 +67,22 @@ class Huber(Synthetic):
         c: float = 0.1,
         **options: Any,
     ) -> None:
-        self._scale, self._width = (
+        self._L, self._c = (
             require_number("L", L, above=True),
             require_number("c", c, above=True),
         )
         d = require_integer("d", d, 1)
-        super().__init__("huber", workers, seed, d=d, curvature=(self._scale, 0.0), **options)
+        super().__init__("huber", workers, seed, d=d, curvature=(self._L, 0.0), **options)
         self.optimum = np.zeros(d)
 
     def _value(self, x: Array) -> float:
         size = np.abs(x)
-        inside = np.minimum(size, self._width)
-        return self._scale * float(inside @ (size - 0.5 * inside))
+        inside = np.minimum(size, self._c)
+        return self._L * float(inside @ (size - 0.5 * inside))
 
     def _slope(self, x: Array, out: Array, span: slice) -> None:
-        namespace(x).clip(x, -self._width, self._width, out=out)
-        out *= self._scale
+        namespace(x).clip(x, -self._c, self._c, out=out)
+        out *= self._L
 
 
 @problems.register("pseudo_huber")
@@ -103,21 +99,21 @@ class PseudoHuber(Synthetic):
         self, workers: int, seed: int, *, spectrum: Any = SPECTRUM, c: float = 1.0, **options: Any
     ) -> None:
         a = spectrum_of(spectrum, above=True)
-        self._width = require_number("c", c, above=True)
+        self._c = require_number("c", c, above=True)
         curvature = (max(a), 0.0)
         super().__init__("pseudo_huber", workers, seed, d=len(a), curvature=curvature, **options)
         self._spectrum = np.array(a, dtype=self.dtype)
         self.optimum = np.zeros(len(a))
-        self.G2 = sum((value * self._width) ** 2 for value in a) + self._sigma2 + self._zeta2
+        self.G2 = sum((value * self._c) ** 2 for value in a) + self._sigma2 + self._zeta2
 
     def _value(self, x: Array) -> float:
-        t = np.minimum(np.abs(x) / self._width, 1e300)  # an inf would give inf/inf
+        t = np.minimum(np.abs(x) / self._c, 1e300)  # an inf would give inf/inf
         rise = t * (t / (1.0 + np.hypot(1.0, t)))
-        return self._width**2 * float(self._spectrum @ rise)
+        return self._c**2 * float(self._spectrum @ rise)
 
     def _slope(self, x: Array, out: Array, span: slice) -> None:
         xp = namespace(x)
-        xp.divide(x, self._width, out=out)
+        xp.divide(x, self._c, out=out)
         xp.hypot(out, 1.0, out=out)
         xp.divide(x, out, out=out)
         out *= self._on_device(self._spectrum, x)[span]

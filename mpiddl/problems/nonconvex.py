@@ -3,7 +3,6 @@
     f(x) = sum_j (L/2) x_j^2/(1 + x_j^2)       f_j' = L x_j/(1 + x_j^2)^2
     f_j'' = L (1 - 3 x_j^2)/(1 + x_j^2)^3      in [-L/4, L]: L at 0, -L/4 at 1
 
-Notation L: `_scale`
 Known exactly
         smooth with L, not convex (mu unknown), unique minimum f(0) = 0, |f_j'| <= 0.3248 L.
 """
@@ -50,13 +49,13 @@ class NonConvex(Synthetic):
     def __init__(
         self, workers: int, seed: int, *, d: int = 10, L: float = 1.0, **options: Any
     ) -> None:
-        self._scale = require_number("L", L, above=True)
+        self._L = require_number("L", L, above=True)
         d = require_integer("d", d, 1)
-        super().__init__("nc", workers, seed, d=d, curvature=(self._scale, None), **options)
+        super().__init__("nc", workers, seed, d=d, curvature=(self._L, None), **options)
         self.optimum = np.zeros(d)
 
     def _value(self, x: Array) -> float:
-        return valley(self._scale, x)
+        return valley(self._L, x)
 
     def _slope(self, x: Array, out: Array, span: slice) -> None:
-        valley_slope(self._scale, x, out)
+        valley_slope(self._L, x, out)

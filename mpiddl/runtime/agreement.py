@@ -47,7 +47,7 @@ ATTRIBUTES = {  # of the built-in problem classes
     "the model": ("_model", "_labels"),
     "the penalty": ("_penalty",),
     "the heterogeneity zeta2": ("_zeta2",),
-    "the objective": ("_spectrum", "_scale", "_width", "_steepness", "_mu", "_tilt", "_sigma2"),
+    "the objective": ("_spectrum", "_L", "_c", "_steepness", "_mu", "_tilt", "_sigma2"),
 }
 BLOCK = 2**16  # entries that are hashed or projected at a time
 ROUNDING = {4: 1e-6, 8: 1e-12}  # relative tolerance, by bytes per float

@@ -126,7 +126,7 @@ def test_labels_of_many_lines_stay_inside_the_plot():
     ],
 )
 def test_labels_are_separated_with_minimal_displacement(wanted, found):
-    assert pictures.apart(np.array(wanted), 2.0, 0.0, 10.0) == pytest.approx(np.array(found))
+    assert pictures.spread_out(np.array(wanted), 2.0, 0.0, 10.0) == pytest.approx(np.array(found))
 
 
 def test_long_tick_labels_widen_the_margin():

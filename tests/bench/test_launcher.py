@@ -83,7 +83,7 @@ def test_blas_defaults_to_one_thread_before_numpy_is_imported(tmp_path: Path):
     show = (
         "import os, sys, mpiddl.bench as launcher\n"
         "assert 'numpy' not in sys.modules\n"
-        "launcher.stranger = lambda name: 'stop here'\n"
+        "launcher.package_error = lambda name: 'stop here'\n"
         "os.environ.pop('OMP_NUM_THREADS', None)\n"
         "os.environ['MKL_NUM_THREADS'] = '3'\n"
         "assert launcher.main([]) == 2\n"
@@ -97,8 +97,8 @@ def test_blas_defaults_to_one_thread_before_numpy_is_imported(tmp_path: Path):
 def test_mpich_single_copy_is_enabled_if_process_memory_is_readable(tmp_path: Path):
     show = (
         "import os, mpiddl.bench as launcher\n"
-        "launcher.stranger = lambda name: 'stop here'\n"
-        "print(launcher.readable(), launcher.main([]), os.environ[launcher.ONE_COPY])\n"
+        "launcher.package_error = lambda name: 'stop here'\n"
+        "print(launcher.can_read_peer_memory(), launcher.main([]), os.environ[launcher.ONE_COPY])\n"
     )
     default = start(tmp_path, "-c", show)
     assert default.stdout in ("True 2 1\n", "False 2 0\n"), default.stderr
@@ -110,7 +110,7 @@ def test_mpich_single_copy_is_enabled_if_process_memory_is_readable(tmp_path: Pa
     not hasattr(os, "geteuid") or os.geteuid() != 0, reason="only root can become another"
 )
 def test_process_memory_is_unreadable_after_changing_user():
-    show = "import os, mpiddl.bench as launcher; os.setuid(65534); print(launcher.readable())"
+    show = "import os, mpiddl.bench as m; os.setuid(65534); print(m.can_read_peer_memory())"
     run = start(ROOT, "-c", show)
     assert run.stdout == "False\n", run.stderr
 

@@ -6,8 +6,8 @@ from functools import cache
 import numpy as np
 import pytest
 
-from bench.curves.adapters import order_of
-from bench.curves.planning import plan_row
+from bench.commands.run.curves.adapters import order_of
+from bench.commands.run.curves.planning import plan_row
 from bench.harness.runner import simulated
 from bench.harness.variants import entry
 from tests.bench.test_curves_theory import table_of

@@ -112,7 +112,7 @@ def test_every_theorem_has_trials_and_every_trial_can_be_built():
 
 
 def test_trials_run_the_components_of_the_library():
-    """Only negative controls replace one; a `Forced` graph supplies just the matrix."""
+    """Only negative controls replace one; a `UncheckedGraph` graph supplies just the matrix."""
     for index, (spec, _) in SPECS.items():
         variant = build(spec, 0).variant
         channel, architecture = variant.channel, variant.architecture

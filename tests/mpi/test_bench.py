@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from bench.commands.links.hosts import find_placement
-from bench.commands.verify.decentralized import ForcedGossip
+from bench.commands.verify.decentralized import UncheckedGossip
 from bench.harness.jobs import Job, validate_jobs
 from bench.harness.network import resolve_network
 from bench.harness.root import from_root, require_writable
@@ -167,7 +167,7 @@ def test_a_matrix_that_is_not_doubly_stochastic_moves_the_mean(comm):
     means, ring = {}, Variant.parse("bsp / gossip:ring / identity / whole / sgd:1")
     for topology, architecture in (
         ("ring", Gossip("ring")),
-        ("lopsided", ForcedGossip("ring", forced="lopsided")),
+        ("lopsided", UncheckedGossip("ring", matrix_name="lopsided")),
     ):
         variant = replace(ring, architecture=architecture)
         job = Job(

@@ -31,7 +31,7 @@ TRIAL = Trial("", "heta", N, T, GAM, OPTIONS, seeds=1)
 SGD = Optimizer(rate=GAM)
 MOMENTUM = Optimizer("momentum", GAM, options={"beta": 0.5, "nesterov": False})
 SIGNS = Optimizer("signs", GAM)
-DECREASING = Optimizer(schedule=replace(TRIAL, offset=30.0).step_sizes())
+DECREASING = Optimizer(schedule=replace(TRIAL, step_offset=30.0).step_sizes())
 
 TOPK = {"compressor": "topk", "k": K}
 QSGD = {"compressor": "qsgd", "k": 4, "feedback": 0}
@@ -62,7 +62,7 @@ RING = {"topology": "ring"}
 CASES = {
     "bsp": ({}, {"outer": SGD}),
     "bsp by server": ({}, {"outer": SGD, "architecture": "ps"}),
-    "decreasing step": ({"offset": 30.0}, {"outer": DECREASING}),
+    "decreasing step": ({"step_offset": 30.0}, {"outer": DECREASING}),
     "momentum": ({"mom": 0.5}, {"outer": MOMENTUM}),
     "constant delay": ({"delay": 2}, {"outer": SGD, "staleness": 2}),
     "local": ({"H": 4}, {"inner": SGD, "period": 4}),
@@ -95,10 +95,13 @@ CASES = {
     "d2": ({"topology": "ring,gamma=0.5", "gossip": "d2"}, gossip("d2", options={"gamma": 0.5})),
     "tracking": (RING | {"gossip": "tracking"}, gossip("tracking", inner=None, outer=SGD)),
     "easgd": (
-        {"elastic": 0.6, "H": 2},
+        {"moving_rate": 0.6, "H": 2},
         {"architecture": "easgd", "options": {"beta": 0.6}, "inner": SGD, "period": 2},
     ),
-    "ssp by rounds": ({"problem": "het", "lead": 1, "speeds": "slow"}, server(1, outer=SGD)),
+    "ssp by rounds": (
+        {"problem": "het", "ssp_staleness": 1, "speeds": "slow"},
+        server(1, outer=SGD),
+    ),
     "asp": ({"staleness": inf}, server(inf)),
     "ssp": ({"staleness": 1, "speeds": "slow"}, server(1)),
     "asp qsgd": (QSGD | {"staleness": inf}, server(inf, up=QUANTIZER)),
@@ -149,8 +152,8 @@ class Replay(Draws):
 
     def order(self) -> Order | None:
         """Return the trial's arrivals, followed by those that give all workers T rounds."""
-        if self.trial.lead is not None:
-            reads = server_views(N, T, self.trial.lead, self.trial.speeds, 0).order
+        if self.trial.ssp_staleness is not None:
+            reads = server_views(N, T, self.trial.ssp_staleness, self.trial.speeds, 0).order
             return Order(T, [(reads % N).tolist()], None)
         if self.pushes is None:
             return None
@@ -168,7 +171,9 @@ def difference(trial: Trial, algorithm: Algorithm) -> float:
     """Return the largest difference between the points at which the two take gradients."""
     replay = Replay(trial)
     iterate(algorithm, replay, replay, [0, algorithm.rounds_for(T)], replay.order())
-    served = slice(None, None, 1 if trial.lead is None else 2)  # see `servers.visible_updates`
+    served = slice(
+        None, None, 1 if trial.ssp_staleness is None else 2
+    )  # see `servers.visible_updates`
     return float(np.abs(replay.points - replay.run.y[0])[..., served].max())
 
 

@@ -276,13 +276,13 @@ def test_trials_run_the_recursion_of_their_proof():
             "mom",
             "warmup",
             "delay",
-            "offset",
+            "step_offset",
             "sqrt_schedule",
             "topology",
             "compressor",
             "reference_step",
-            "lead",
-            "elastic",
+            "ssp_staleness",
+            "moving_rate",
         ):
             default = getattr(type(trial), field)  # a mechanism that is off is a special case
             assert getattr(proved, field) != default or getattr(trial, field) == default, trial

@@ -53,7 +53,7 @@ def test_negative_controls_cover_the_stages() -> None:
         "faithful",
         "perturbation",
         "delays",
-        "steepness",
+        "second_moment",
         "reach",
         "views",
         "bound",

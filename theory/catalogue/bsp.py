@@ -245,9 +245,9 @@ def trials() -> list[Trial]:
     exact = replace(nc, options={"sigma2": 0.0}, seeds=2)  # gradients exact up to rounding
     const = Trial("bsp-sc-const", "iso", n=8, T=200, gam=0.3)
     spec = replace(const, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, gam=0.5)
-    decaying = Trial("bsp-sc-decreasing", "iso", n=8, T=200, offset=1.0)
+    decaying = Trial("bsp-sc-decreasing", "iso", n=8, T=200, step_offset=1.0)
     decaying_spec = replace(
-        decaying, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, offset=5.5
+        decaying, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, step_offset=5.5
     )
     convex = Trial("bsp-convex", "spec", n=8, T=200, gam=0.5)
     return [
@@ -272,6 +272,6 @@ def trials() -> list[Trial]:
 RATES: Rates = {
     "bsp-nonconvex": (RATE_ISO, T_GRID, N_GRID),
     "bsp-sc-const": (RATE_FAR_START, T_GRID, N_GRID),
-    "bsp-sc-decreasing": (replace(RATE_ISO, offset=1.0), T_GRID, N_GRID),
+    "bsp-sc-decreasing": (replace(RATE_ISO, step_offset=1.0), T_GRID, N_GRID),
     "bsp-convex": (RATE_ISO, T_GRID, N_GRID),
 }

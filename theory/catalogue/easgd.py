@@ -111,7 +111,7 @@ THEOREMS = (
         conditions=(gam * L * n <= n + 1, gc * (n + 2) <= 2 * n, H_DIVIDES_T),
         bound=leading_terms(STEP) + gam**2 * L**2 * G2 * mean_square_radius(START_RADIUS),
         derive=nonconvex,
-        setting=SGD.extended("H", "gc", names=NAMES, elastic=True),
+        setting=SGD.extended("H", "gc", names=NAMES, moving_rate=True),
         perturbation=gam**2 * G2 * mean_square_radius(START_RADIUS),
         tuned=tuned_step((gam / STEP) ** 2 * mean_square_radius(START_RADIUS), gam / STEP),
         limits=(Limit("bsp-nonconvex", {H: sp.S.One}, Kind.IMPLIED_BY, target={gam: STEP}),),
@@ -140,12 +140,14 @@ ENTRIES = {
 
 # --- Trials and rates ---
 
-WEAK_COUPLING = Control("the moving rate is 0.05 instead of 0.6", "perturbation", {"elastic": 0.05})
+WEAK_COUPLING = Control(
+    "the moving rate is 0.05 instead of 0.6", "perturbation", {"moving_rate": 0.05}
+)
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    base = Trial("easgd", "nc", n=4, T=200, gam=0.01, options=HETEROGENEOUS, H=2, elastic=0.6)
+    base = Trial("easgd", "nc", n=4, T=200, gam=0.01, options=HETEROGENEOUS, H=2, moving_rate=0.6)
     return [
         *with_controls(base, NO_AVERAGING, SHARED_NOISE, WEAK_COUPLING),
         *with_controls(base, STEP_TOO_LARGE, gam=1.5)[1:],
@@ -154,6 +156,6 @@ def trials() -> list[Trial]:
 
 
 # Noise dominates the perturbation only for few workers and long runs.
-_RATE = replace(RATE_NONCONVEX, n=3, T=16000, H=1, elastic=0.9)
+_RATE = replace(RATE_NONCONVEX, n=3, T=16000, H=1, moving_rate=0.9)
 _RATE = replace(_RATE, options={**_RATE.options, "sigma2": 20.0})
 RATES: Rates = {"easgd": (_RATE, (4000, 8000, 16000), (2, 3, 4))}

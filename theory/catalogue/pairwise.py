@@ -5,9 +5,9 @@ is an unbiased estimate of the mean gradient.
 
 The per-step inequalities write g for u, so E|mean g|^2 is the mean squared norm of all gradients:
 
-steepness  avg |mean g|^2 <= G2
-unbiased   uniform sampling: (1/n) sum_i |sum_t (g_i - grad f_i(x_i))|^2 / T <= n G2
-descent    A + B <= 2 n (f(v_0) - f(v_T)) / (gam T) + gam L G2 / n + Q
+second_moment  avg |mean g|^2 <= G2
+unbiased       uniform sampling: (1/n) sum_i |sum_t (g_i - grad f_i(x_i))|^2 / T <= n G2
+descent        A + B <= 2 n (f(v_0) - f(v_T)) / (gam T) + gam L G2 / n + Q
 
 Notation:
     g:       the stochastic gradients of all workers
@@ -197,7 +197,7 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
 
 
 _STAGES: dict[str, StageCheck] = {
-    "steepness": _second_moment,
+    "second_moment": _second_moment,
     "unbiased": _uniform_sampling,
     "descent": _descent,
     "smoothness": smoothness,
@@ -210,7 +210,7 @@ ENTRIES = {"adpsgd-sync": Entry(_STAGES, average_gradient2, _steps)}
 # --- Trials ---
 
 SAME_WORKER = Control("the same worker is always active", "unbiased", {"speeds": "first"})
-MORE_NOISE = Control("the noise is scaled by 3", "steepness", {"options": {"sigma2": 9.0}})
+MORE_NOISE = Control("the noise is scaled by 3", "second_moment", {"options": {"sigma2": 9.0}})
 SYNCHRONOUS = Control("all workers step at once", "identity", {"gossip": "atc"})
 
 

@@ -7,10 +7,10 @@ mechanisms. `one-peer-exp` covers the one-peer exponential graph, which averages
 
 Per-step inequalities:
 
-steepness    the second moment: avg (1/n) sum |g_i|^2 <= G2
-descent      the perturbed descent lemma with the step size of v, eta = gam / (1 - mom)
-delays       the maximum delay, if recorded, is at most tau
-contraction  the residual, if recorded, satisfies |p - C(p)|^2 <= (1 - delta) |p|^2
+second_moment  avg (1/n) sum |g_i|^2 <= G2
+descent        the perturbed descent lemma with the step size of v, eta = gam / (1 - mom)
+delays         the maximum delay, if recorded, is at most tau
+contraction    the residual, if recorded, satisfies |p - C(p)|^2 <= (1 - delta) |p|^2
 
 Heterogeneity dominates in the trials (zeta2 = 25), so |g|^2 is close to G2 everywhere.
 
@@ -339,7 +339,7 @@ THEOREMS = (*COMPOSED_THEOREMS, *ONE_PEER_THEOREMS)
 def bounded_gradient_entry(theorem: str) -> Entry:
     """Return the per-step inequalities for bounded gradients and step size gam."""
     plain = standard_entry(theorem)
-    return replace(plain, stages={"steepness": bounded_second_moment, **plain.stages})
+    return replace(plain, stages={"second_moment": bounded_second_moment, **plain.stages})
 
 
 def max_delay(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -366,7 +366,9 @@ ENTRIES = {
 HETEROGENEOUS = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
 LOW_CURVATURE = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
 
-MORE_NOISE = Control("the noise is scaled by 3", "steepness", {"options": {"d": 2, "sigma2": 9.0}})
+MORE_NOISE = Control(
+    "the noise is scaled by 3", "second_moment", {"options": {"d": 2, "sigma2": 9.0}}
+)
 NO_SYNCHRONOUS_PHASE = Control("the synchronous phase is skipped", "perturbation", {"warmup": 0})
 RING = Control("the graph is replaced by a ring", "perturbation", {"topology": "ring"})
 SIX_WORKERS = Control("n = 6 is not a power of two", "conditions")

@@ -221,7 +221,7 @@ def _regret(measured: Measured) -> Floats:
 _STAGES: dict[str, StageCheck] = {
     "views": _misplaced,
     "reach": _max_distance,
-    "steepness": bounded_second_moment,
+    "second_moment": bounded_second_moment,
     "unbiased": uncorrelated_noise,
     "descent": _descent,
     "perturbation": _view_error,
@@ -241,7 +241,7 @@ DISTANT_START = Control(
     "the initial model is too far from x*", "reach", {"options": {**STEEP, "radius": 9.0}}
 )
 MORE_NOISE = Control(
-    "the noise is scaled by 3", "steepness", {"options": {**HIGH_DIMENSIONAL, "sigma2": 9.0}}
+    "the noise is scaled by 3", "second_moment", {"options": {**HIGH_DIMENSIONAL, "sigma2": 9.0}}
 )
 CONSTANT_STEP = Control(
     "a constant step size instead of a decreasing one",

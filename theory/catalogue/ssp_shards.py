@@ -218,23 +218,25 @@ ENTRIES = {
 
 # --- Trials and rates ---
 
-UNBOUNDED_LEAD = Control("the staleness bound is not enforced", "perturbation", {"lead": 900})
+UNBOUNDED_LEAD = Control(
+    "the staleness bound is not enforced", "perturbation", {"ssp_staleness": 900}
+)
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     options = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
-    base = Trial("ssp-shards", "nc", n=4, T=64, gam=0.02, options=options, lead=1, seeds=8)
+    base = Trial("ssp-shards", "nc", n=4, T=64, gam=0.02, options=options, ssp_staleness=1, seeds=8)
     flat = replace(base, theorem="ssp-shards-convex", problem="pseudo_huber", options=convex.FLAT)
     return [
-        *with_controls(replace(base, lead=3), SHARED_NOISE),
+        *with_controls(replace(base, ssp_staleness=3), SHARED_NOISE),
         *with_controls(base, STEP_TOO_LARGE, gam=0.3)[1:],
         *with_controls(replace(base, n=2, speeds="slow"), UNBOUNDED_LEAD),
-        *with_controls(replace(flat, lead=3), SHARED_NOISE),
+        *with_controls(replace(flat, ssp_staleness=3), SHARED_NOISE),
         *with_controls(replace(flat, n=2, speeds="slow"), UNBOUNDED_LEAD),
     ]
 
 
-_RATE = replace(RATE_NONCONVEX, n=2, T=8000, H=1, lead=1, speeds="even")
+_RATE = replace(RATE_NONCONVEX, n=2, T=8000, H=1, ssp_staleness=1, speeds="even")
 RATES: Rates = {"ssp-shards": (_RATE, (4000, 8000, 16000), N_GRID[:3])}
 RATES["ssp-shards-convex"] = convex.convex_rates(RATES, "ssp-shards")

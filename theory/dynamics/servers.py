@@ -23,9 +23,9 @@ def visible_updates(trial: Trial, seed: int, d: int) -> tuple[Ints, Ints]:
     Even entries come from a server that applies updates on arrival. Odd entries stand for a second
     server, and are as stale as the lead allows.
     """
-    assert trial.lead is not None
-    order, first = server_views(trial.n, trial.T, trial.lead, trial.speeds, seed)
-    second = stalest_views(trial.n, trial.T, trial.lead).seen
+    assert trial.ssp_staleness is not None
+    order, first = server_views(trial.n, trial.T, trial.ssp_staleness, trial.speeds, seed)
+    second = stalest_views(trial.n, trial.T, trial.ssp_staleness).seen
     return order, np.where(np.arange(d) % 2, second[..., None], first[..., None])
 
 
@@ -54,7 +54,7 @@ def run_easgd(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
         y[:, t], g[:, t] = x, oracle.stochastic(x, draws[:, t])
         x = x - trial.gam * g[:, t]
         if (t + 1) % trial.H == 0:
-            elastic = trial.elastic / trial.n * (x - centre)
+            elastic = trial.moving_rate / trial.n * (x - centre)
             x, centre = x - elastic, centre + elastic.sum(axis=1, keepdims=True)
         v[:, t + 1] = np.hstack((x, centre)).mean(axis=1)
     return Trajectory(y, g, v)

@@ -159,9 +159,9 @@ def simulate(trial: Trial) -> Trajectory:
     if executed.staleness is not None:
         return delayed.run(executed, oracle, draw(replace(executed, n=1), oracle))
     xi = draw(executed, oracle)
-    if executed.lead is not None:
+    if executed.ssp_staleness is not None:
         return servers.run_ssp(executed, oracle, xi)
-    if executed.elastic:
+    if executed.moving_rate:
         return servers.run_easgd(executed, oracle, xi)
     if executed.gossip in CORRECTED_GOSSIP:
         return run_tracking(executed, oracle, xi)

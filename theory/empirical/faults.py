@@ -25,7 +25,7 @@ FEWER_ENTRIES = Control("2 entries are sent instead of 5", "compression", {"k": 
 SHARED_MASK = Control("masks are shared instead of independent", "compression", {"masks": "shared"})
 LONGER_ROUNDS = Control("64 local steps instead of 4", "perturbation", {"H": 64})
 CONSTANT_STEP = Control(
-    "the step size is constant instead of decreasing", "identity", {"offset": None, "gam": 0.1}
+    "the step size is constant instead of decreasing", "identity", {"step_offset": None, "gam": 0.1}
 )
 SCALED_GRADIENTS = Control(
     "noiseless gradients are 3% too large", "noise", {"options": {"sigma2": 0.0, "L": 1.03}}

@@ -109,7 +109,7 @@ def _slope(
 def _with_tuned_step(trial: Trial) -> Trial:
     """Return the trial with the tuned step size; decreasing schedules are unchanged."""
     tuned = THEOREMS[trial.theorem].tuned
-    if tuned is None or trial.offset is not None:
+    if tuned is None or trial.step_offset is not None:
         return trial
     values = {name: np.float64(value) for name, value in trial.values().items()}
     with np.errstate(divide="ignore"):  # a term that is zero does not limit the step

@@ -17,7 +17,7 @@ reads         |y_t - x_{t - tau_t}| <= tolerance * largest |v|, if delays tau_t 
               x = v plus the mean residual
 delays        maximum delay, mean delay and gradients in flight are at most the claimed values
 smoothness    avg |grad f(v) - m|^2 <= L^2 P,  P = avg (1/n) sum |y_i - v|^2
-steepness     avg (1/n) sum |g_i|^2 <= G2, if the theorem assumes it
+second_moment avg (1/n) sum |g_i|^2 <= G2, if the theorem assumes it
 contraction   avg |e_{t+1}|^2 <= (1 - delta) avg |gam g_t + e_t|^2, if residuals were recorded
 compression   avg |mean compression error|^2 <= its bound in omega, if messages were recorded
 faithful      compression errors accumulate like zero-mean noise (`theory.catalogue.unbiased`)

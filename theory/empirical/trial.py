@@ -24,8 +24,7 @@ from theory.dynamics.graph_constants import (
     push_sum_constants,
 )
 from theory.exact import bias
-from theory.mixing import matrix, nu
-from theory.mixing import mixing_constants as graph_qualities
+from theory.mixing import matrix, mixing_constants, nu
 from theory.testbed import Floats, Problem, problem
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
 
@@ -50,7 +49,7 @@ class Trial:
     """One run, on a problem of `theory.testbed`, and the theorem that is claimed for it.
 
     n, T, H, gam, mom  as in `theory.symbols`; momentum buffers are local and are not averaged
-    offset             if given, the step size is 1 / (mu (t + offset))
+    step_offset        if given, the step size is 1 / (mu (t + step_offset))
     sqrt_schedule      if given, the step size is sqrt_schedule / sqrt(t + 1)
     warmup, delay      synchronous steps before local steps begin, and a constant gradient delay;
                        H divides T - warmup
@@ -72,10 +71,9 @@ class Trial:
                        (infinite for ASP); with `sqrt_schedule`, workers read stale views
     speeds             a key of `theory.dynamics.events.SPEED_MODELS`; oldest: the stalest allowed
                        views; first: in pairwise gossip, only worker 0 steps
-    control            the injected fault, if this is a negative control
     second_moment      the G2 claimed for the run, if the problem's gradients are unbounded
-    lead               if given, SSP with this bound and an objective per worker; T counts rounds
-    elastic            if nonzero, EASGD with this moving rate of the centre
+    ssp_staleness      if given, SSP with an objective per worker; T counts rounds
+    moving_rate        if nonzero, EASGD
     """
 
     theorem: str
@@ -85,7 +83,7 @@ class Trial:
     gam: float = 0.0
     options: Mapping[str, Any] = field(default_factory=dict)
     H: int = 1
-    offset: float | None = None
+    step_offset: float | None = None
     sqrt_schedule: float | None = None
     mom: float = 0.0
     warmup: int = 0
@@ -107,8 +105,8 @@ class Trial:
     seeds: int = 12
     control: Control | None = None
     second_moment: float | None = None
-    lead: int | None = None
-    elastic: float = 0.0
+    ssp_staleness: int | None = None
+    moving_rate: float = 0.0
 
     def executed(self) -> Trial:
         """Return the configuration to execute, with the negative control's overrides applied."""
@@ -129,16 +127,16 @@ class Trial:
         """Return the step sizes (T,)."""
         if self.sqrt_schedule is not None:
             return np.asarray(self.sqrt_schedule / np.sqrt(np.arange(self.T) + 1))
-        if self.offset is None:
+        if self.step_offset is None:
             return np.full(self.T, self.gam)
-        step_sizes: Floats = 1 / (self.oracle().values["mu"] * (np.arange(self.T) + self.offset))
-        return step_sizes
+        mu = self.oracle().values["mu"]
+        return np.asarray(1 / (mu * (np.arange(self.T) + self.step_offset)))
 
     def values(self) -> dict[str, float]:
         """Return the claimed values by symbol name."""
         oracle = self.oracle()
         values = oracle.values | {"T": self.T, "H": self.H, "d": oracle.d}
-        values |= {"gam": self.gam} if self.offset is None else {"a": self.offset}
+        values |= {"gam": self.gam} if self.step_offset is None else {"a": self.step_offset}
         values |= {"mom": self.mom, "Tp": self.warmup, "tau": self.delay, "clip": self.clip}
         values |= self._graph()
         if self.second_moment is not None:
@@ -155,8 +153,8 @@ class Trial:
             error_ratio = 1 - values["delta"]
             values |= {"Ltil": oracle.L, "G0": error_ratio * float((first**2).sum() / self.n)}
         values |= self._delays()
-        values |= {} if self.lead is None else {"s": self.lead}
-        values |= {"gc": self.elastic} if self.elastic else {}
+        values |= {} if self.ssp_staleness is None else {"s": self.ssp_staleness}
+        values |= {"gc": self.moving_rate} if self.moving_rate else {}
         if self.sqrt_schedule is not None:  # the distance bound Fd that implies this step size
             worst = 2 * values["G2"] * (values["s"] + 1) * values["Pw"]
             values["Fd"] = self.sqrt_schedule * float(np.sqrt(worst))
@@ -174,7 +172,7 @@ class Trial:
             return compressed_gossip_constants(self.topology, self.n)
         if self.gossip == "share":
             return push_sum_constants(self.topology, self.n)
-        found = graph_qualities(self.topology, self.n)
+        found = mixing_constants(self.topology, self.n)
         if self.gossip == "pairs":
             found |= {"nu": nu(self.topology, self.n)}
         if self.gossip in CORRECTED_GOSSIP:

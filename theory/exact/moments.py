@@ -103,11 +103,11 @@ class Moments:
 
 
 def has_exact_moments(trial: Trial) -> bool:
-    """Whether exact moments are available for `trial.real()`."""
+    """Whether exact moments are available for `trial.executed()`."""
     trial = trial.executed()
     if trial.start == "apart" or trial.gossip in (*CORRECTED_GOSSIP, *COMPRESSED_GOSSIP):
         return False
-    if trial.lead is not None or trial.elastic:
+    if trial.ssp_staleness is not None or trial.moving_rate:
         return False
     w = cycle(trial.topology, trial.n)[0]
     plain = trial.topology not in TIME_VARYING and not (trial.warmup or trial.delay)

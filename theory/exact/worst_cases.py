@@ -62,9 +62,9 @@ def exact_ratios(trial: Trial) -> Floats:
     return ratios
 
 
-def _bsp(theorem: str, gam: float = 0.0, offset: float | None = None) -> WorstCase:
-    trial = Trial(theorem, "iso", n=8, T=400, gam=gam, offset=offset)
-    step = f"gam = {gam}" if offset is None else f"a = {offset}"
+def _bsp(theorem: str, gam: float = 0.0, step_offset: float | None = None) -> WorstCase:
+    trial = Trial(theorem, "iso", n=8, T=400, gam=gam, step_offset=step_offset)
+    step = f"gam = {gam}" if step_offset is None else f"a = {step_offset}"
     return WorstCase(theorem, f"iso, n = 8, {step}", float(exact_ratios(trial).max()))
 
 
@@ -136,7 +136,7 @@ def _d2() -> WorstCase:
 WORST_CASES: dict[str, Callable[[], WorstCase]] = {
     "bsp-nonconvex": lambda: _bsp("bsp-nonconvex", gam=0.5),
     "bsp-sc-const": lambda: _bsp("bsp-sc-const", gam=0.3),
-    "bsp-sc-decreasing": lambda: _bsp("bsp-sc-decreasing", offset=1.0),
+    "bsp-sc-decreasing": lambda: _bsp("bsp-sc-decreasing", step_offset=1.0),
     "bsp-convex": lambda: _bsp("bsp-convex", gam=1.0),
     "gd-convex": _huber,
     "clipped-gd": _clipped,

@@ -592,7 +592,7 @@ def _three_point(w: Witness, gap: Scalar, gradient: Vector, offset: Vector, erro
 def _largest_lead(w: Witness, rounds: Scalar) -> bool:
     r = w.run
     counts = (r.delays, r.delays.max())
-    return r.trial.lead is not None and any(w.equal(rounds, r.scalar(x)) for x in counts)
+    return r.trial.ssp_staleness is not None and any(w.equal(rounds, r.scalar(x)) for x in counts)
 
 
 @_condition("masked_mean", "{1} is the part of the mean of {0} in only one of y and v")

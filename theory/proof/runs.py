@@ -256,7 +256,8 @@ class Run:
     @cached_property
     def delays(self) -> Array:
         """The delay of each step's gradient, (steps,)."""
-        return self._recorded("delays", np.minimum(self.t, self.trial.lead or self.trial.delay))
+        longest = self.trial.ssp_staleness or self.trial.delay
+        return self._recorded("delays", np.minimum(self.t, longest))
 
     @cached_property
     def concurrency(self) -> int:
@@ -285,9 +286,9 @@ class Run:
     @cached_property
     def nearby_rounds(self) -> Array:
         """The rounds t - s .. t + s, in which an SSP read can differ from v; (2 s + 1, steps)."""
-        if self.trial.lead is None:
+        if (s := self.trial.ssp_staleness) is None:
             raise Refused("the recursion has no rounds with a bounded lead")
-        return np.asarray(self.t + np.arange(-self.trial.lead, self.trial.lead + 1)[:, None])
+        return np.asarray(self.t + np.arange(-s, s + 1)[:, None])
 
     @cached_property
     def nearby_gradients(self) -> Array:

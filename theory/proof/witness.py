@@ -86,9 +86,9 @@ class _GenericTrial(Trial):
         return _Generic(n, d, 1.0, values["sigma2"], 0.0, values["R2"] + 1, a, deviation(b))
 
     def step_sizes(self) -> Floats:
-        if self.offset is None:
+        if self.step_offset is None:
             return super().step_sizes()
-        return np.asarray(1 / (self.options["mu"] * (np.arange(self.T) + self.offset)))
+        return np.asarray(1 / (self.options["mu"] * (np.arange(self.T) + self.step_offset)))
 
 
 def fingerprint(facts: Facts) -> str:
@@ -136,8 +136,8 @@ def _run(
         "Tp": "warmup",
         "tau": "delay",
         "mom": "mom",
-        "a": "offset",
-        "s": "lead",
+        "a": "step_offset",
+        "s": "ssp_staleness",
     }
     fields = {
         field_of_symbol[name]: values[name] for name in free if name in field_of_symbol
@@ -152,8 +152,8 @@ def _run(
     steps = values["T"] + (3 + chosen["tau"] // period) * period
     if "omega" in free:  # DIANA: the step size of its reference vectors
         fields["reference_step"] = 1 / (1 + values["omega"])
-    if "elastic" in fields:
-        fields["elastic"] = values["gc"]
+    if "moving_rate" in fields:
+        fields["moving_rate"] = values["gc"]
     elif "gc" in free:  # compressed gossip: the consensus step size
         fields["topology"] += f",gamma={values['gc']}"
     if "Pw" in free:  # a server that applies one gradient per step
@@ -305,9 +305,9 @@ class Witness:
         steps = r.t[self.steps - r.trial.H : self.steps]
         for t in steps:
             at = int(r.last[t]) if event == "compression" else int(t)
-            at -= r.trial.lead or 0  # under SSP, a read of s rounds earlier may come later in time
+            at -= r.trial.ssp_staleness or 0  # a read of s rounds earlier may come later in time
             # The steps from the event until each record depends on it.
-            unknown = {"y": int(not r.trial.lead), "v": 1, "e": 1, "decompressed": 0}
+            unknown = {"y": int(not r.trial.ssp_staleness), "v": 1, "e": 1, "decompressed": 0}
             unknown |= dict.fromkeys(("g", "inputs"), int(event == "compression"))
             hidden = {x: _nan_from(getattr(r.record, x), at + wait) for x, wait in unknown.items()}
             past = replace(r, record=replace(r.record, **hidden))

@@ -22,9 +22,9 @@ from theory.samplers.instances import (
     SMOOTHNESS,
     STRONG_CONVEXITY,
     WORKERS,
-    Draw,
     Floats,
     Instance,
+    Sampler,
     deviations,
     differences,
     from_minimum,
@@ -134,7 +134,7 @@ def _exponential(rng: np.random.Generator) -> Instance:
 # Negative curvature, for axioms that are tight only on nonconvex functions.
 CONCAVE = -SMOOTHNESS / 4
 
-SAMPLERS: dict[str, Draw] = FormerKeys(RENAMED_AXIOMS)
+SAMPLERS: dict[str, Sampler] = FormerKeys(RENAMED_AXIOMS)
 SAMPLERS |= {
     "descent": two_points(CONCAVE),
     "convex_lower": two_points(0.0),

@@ -16,7 +16,15 @@ import numpy as np
 
 from theory.dynamics.compressed import update_direction
 from theory.proof.forms import Scalar, Vector
-from theory.samplers.instances import ENTRIES, SMOOTHNESS, WORKERS, Draw, Floats, Instance, points
+from theory.samplers.instances import (
+    ENTRIES,
+    SMOOTHNESS,
+    WORKERS,
+    Floats,
+    Instance,
+    Sampler,
+    points,
+)
 
 x, y = Vector.stack("x"), Vector.stack("y")
 ERROR_VARIANCE = Scalar("variance")
@@ -85,7 +93,7 @@ def _gap(rng: np.random.Generator) -> Instance:
     return Instance(arguments, {"y": curvatures * offset}, {Scalar("gap"): gap}, {"L": SMOOTHNESS})
 
 
-COMPRESSOR_SAMPLERS: dict[str, Draw] = {
+COMPRESSOR_SAMPLERS: dict[str, Sampler] = {
     "compression_orthogonal": _known_and_error,
     "compression_variance": _relative_variance,
     "independent_compression": _independent_masks,
@@ -120,7 +128,7 @@ def _losses(rng: np.random.Generator) -> Instance:
     return Instance((GAP, x_mean), {"x": curvatures * here}, {GAP: gap}, {"Lmax": SMOOTHNESS})
 
 
-FINITE_SUM_SAMPLERS: dict[str, Draw] = {
+FINITE_SUM_SAMPLERS: dict[str, Sampler] = {
     "sampling_variance": _sample_gradients,
     "expected_smoothness": _losses,
 }
@@ -184,7 +192,7 @@ def _clipping(rng: np.random.Generator) -> Instance:
     return Instance((g, s), {"g": gradient, "s": clipped})
 
 
-SIGN_SAMPLERS: dict[str, Draw] = {
+SIGN_SAMPLERS: dict[str, Sampler] = {
     "descent_by_entry": _quadratic,
     "sign_decomposition": _signs,
     "sign_of_mean": _sign_of_mean,

@@ -26,7 +26,7 @@ from theory.dynamics.events import (
 )
 from theory.proof.forms import Scalar, Vector
 from theory.proof.lyapunov import root_moduli
-from theory.samplers.instances import ENTRIES, Draw, Floats, Instance, from_minimum
+from theory.samplers.instances import ENTRIES, Floats, Instance, Sampler, from_minimum
 
 x = Vector.mean("x")
 SUM_OF_SQUARES, COUNT = Scalar("within"), Scalar("count")
@@ -98,7 +98,7 @@ def _ssp_concurrency(rng: np.random.Generator) -> Instance:
     return Instance((COUNT,), {}, {COUNT: found.concurrency}, symbols)
 
 
-DELAY_SAMPLERS: dict[str, Draw] = {
+DELAY_SAMPLERS: dict[str, Sampler] = {
     "cauchy_schwarz": _window,
     "exchange_window_sums": _window_sums,
     "delay_by_concurrency": _mean_delay,
@@ -149,7 +149,7 @@ def _stable_step(rng: np.random.Generator) -> Instance:
     return Instance((AFTER,), {}, {AFTER: found})
 
 
-STABILITY_SAMPLERS: dict[str, Draw] = {
+STABILITY_SAMPLERS: dict[str, Sampler] = {
     "constant_root_count": _between_crossings,
     "stable_roots": _stable_step,
 }
@@ -215,7 +215,7 @@ def _sqrt_steps(rng: np.random.Generator) -> Instance:
     return Instance((STEP, 1), {}, {STEP: mean}, {"T": steps})
 
 
-VIEW_SAMPLERS: dict[str, Draw] = {
+VIEW_SAMPLERS: dict[str, Sampler] = {
     "convex_gap": from_minimum(0.0),
     "view_error": _view_error,
     "misplaced_views": _views,

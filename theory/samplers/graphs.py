@@ -13,7 +13,7 @@ from theory.dynamics.graph_constants import contraction, perron
 from theory.mixing import cycle, edges, measured_nu
 from theory.proof.bounds import whole_stack
 from theory.proof.forms import Base, Scalar, Vector
-from theory.samplers.instances import ENTRIES, WORKERS, Draw, Floats, Instance, points
+from theory.samplers.instances import ENTRIES, WORKERS, Floats, Instance, Sampler, points
 
 MEAN, DEVIATION, AFTER = Vector.mean("x"), Vector.deviation("x"), Vector.deviation("y")
 
@@ -51,7 +51,7 @@ def _one_period(rng: np.random.Generator) -> Instance:
     return Instance((AFTER,), {"y": after})
 
 
-NORM_SAMPLERS: dict[str, Draw] = {
+NORM_SAMPLERS: dict[str, Sampler] = {
     "projection": _parts,
     "nonexpansive_deviation": _one_round,
     "finite_time_consensus": _one_period,
@@ -163,7 +163,7 @@ def _weights(rng: np.random.Generator) -> Instance:
     return Instance((whole_stack("u"), whole_stack("s")), stacks, {}, {"skew": skew})
 
 
-NEIGHBOUR_SAMPLERS: dict[str, Draw] = {
+NEIGHBOUR_SAMPLERS: dict[str, Sampler] = {
     "nonexpansive_mixing": _doubly_stochastic,
     "gossip_update": _gossip_update,
     "symmetric": _symmetric,
@@ -194,7 +194,7 @@ def _random_worker(rng: np.random.Generator) -> Instance:
     return Instance((build("x"), build("u"), build("g")), every)
 
 
-def _part(build: object) -> Draw:
+def _part(build: object) -> Sampler:
     def draw(rng: np.random.Generator) -> Instance:
         gradients = points(rng)
         stacks = {"u": _single_worker_updates(gradients), "g": gradients}
@@ -218,7 +218,7 @@ def _pairwise_average(rng: np.random.Generator) -> Instance:
     return Instance(arguments, {"x": before, "y": after}, {}, {"nu": nu})
 
 
-PAIRWISE_SAMPLERS: dict[str, Draw] = {
+PAIRWISE_SAMPLERS: dict[str, Sampler] = {
     "active_unbiased": _random_worker,
     "active_mean": _part(Vector.mean),
     "active_deviation": _part(Vector.deviation),

@@ -60,13 +60,13 @@ class Instance:
         return np.broadcast_to(mean, stack.shape) if base.part == "mean" else stack - mean
 
 
-Draw = Callable[[np.random.Generator], Instance]
+Sampler = Callable[[np.random.Generator], Instance]
 
 
 def _separable(
     rng: np.random.Generator, min_curvature: float
 ) -> Callable[[Floats], tuple[float, Floats]]:
-    """Return a random function with curvature in [low, L]: its mean value and its gradients."""
+    """Return a random function (mean value, gradients) with curvature in [min_curvature, L]."""
     top = SMOOTHNESS
     kind = rng.integers(4)
     spectrum = rng.choice([min_curvature, top, 0.5 * (min_curvature + top)], size=ENTRIES)
@@ -98,7 +98,7 @@ def points(rng: np.random.Generator) -> Floats:
     return rng.normal(size=(1, WORKERS, ENTRIES)) * float(rng.choice([0.01, 1.0, 3.0]))
 
 
-def two_points(min_curvature: float) -> Draw:
+def two_points(min_curvature: float) -> Sampler:
     """Instances (f(x), f(y), grad f(x), y - x)."""
 
     def draw(rng: np.random.Generator) -> Instance:
@@ -114,7 +114,7 @@ def two_points(min_curvature: float) -> Draw:
     return draw
 
 
-def interpolated(min_curvature: float) -> Draw:
+def interpolated(min_curvature: float) -> Sampler:
     """Instances (f(x), f(y), grad f(x), grad f(y), y - x)."""
 
     def draw(rng: np.random.Generator) -> Instance:
@@ -130,7 +130,7 @@ def interpolated(min_curvature: float) -> Draw:
     return draw
 
 
-def from_minimum(min_curvature: float) -> Draw:
+def from_minimum(min_curvature: float) -> Sampler:
     """Instances (f(x) - f*, grad f(x), x - x*); all our functions have their minimum at 0."""
 
     def draw(rng: np.random.Generator) -> Instance:
@@ -141,7 +141,7 @@ def from_minimum(min_curvature: float) -> Draw:
     return draw
 
 
-def differences(min_curvature: float) -> Draw:
+def differences(min_curvature: float) -> Sampler:
     """Instances (grad f(x) - grad f(y), x - y)."""
 
     def draw(rng: np.random.Generator) -> Instance:
@@ -152,7 +152,7 @@ def differences(min_curvature: float) -> Draw:
     return draw
 
 
-def deviations(min_curvature: float) -> Draw:
+def deviations(min_curvature: float) -> Sampler:
     """Instances (grad f(x_i) - their mean, x_i - mean) for one f and several points."""
 
     def draw(rng: np.random.Generator) -> Instance:

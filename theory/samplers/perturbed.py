@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from theory.proof.forms import Scalar, Vector
-from theory.samplers.instances import ENTRIES, SMOOTHNESS, WORKERS, Draw, Instance, points
+from theory.samplers.instances import ENTRIES, SMOOTHNESS, WORKERS, Instance, Sampler, points
 
 
 def _three_points(rng: np.random.Generator) -> Instance:
@@ -27,4 +27,4 @@ def _masked(rng: np.random.Generator) -> Instance:
     return Instance((Vector.stack("u"), Vector.stack("m")), stacks)
 
 
-PERTURBED_SAMPLERS: dict[str, Draw] = {"three_point": _three_points, "masked_mean": _masked}
+PERTURBED_SAMPLERS: dict[str, Sampler] = {"three_point": _three_points, "masked_mean": _masked}

@@ -110,7 +110,7 @@ def _on_server(theorem: Theorem) -> bool:
 def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
     """Yield the architectures and synchronizations that a theorem covers."""
     assumes, symbols = theorem.assumes, _symbols(theorem)
-    if theorem.setting and "elastic" in theorem.setting.fields:
+    if theorem.setting and "moving_rate" in theorem.setting.fields:
         return  # EASGD has no row in this taxonomy
     if Assumption.LEAD in assumes:
         yield from ((SERVER, SSP, {}), (SERVER, ASP, {}), (ALLREDUCE, ASP, {}))

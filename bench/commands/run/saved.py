@@ -16,7 +16,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
-from typing import Any
+from typing import Any, cast
 
 from bench.commands.run.rows import TunedRow
 from bench.harness import recordings
@@ -97,6 +97,7 @@ def curve_record(row: TunedRow, outcome: Outcome, curve: Curve, world: str) -> d
     """Return one entry of curves.json; `world` is "simulator" or "mpi"."""
     run, cost = outcome.job.run, cost_per_round(outcome.job.run)
     columns: dict[str, Any] = curve.as_dict()
+    *_, step_size, _seed = cast(tuple[Any, ...], outcome.job.key)
     record = CurveRecord(
         variant=str(run.variant),
         name=row.entry.name,
@@ -105,7 +106,7 @@ def curve_record(row: TunedRow, outcome: Outcome, curve: Curve, world: str) -> d
         servers=run.variant.architecture.servers,
         seed=run.problem.seed,
         world=world,
-        step_size=None if row.step_size is None else outcome.job.key[3],  # type: ignore[index]
+        step_size=None if row.step_size is None else step_size,
         chosen=str(run.variant) == str(row.first.job.run.variant),
         diverged=outcome.diverged,
         **columns,

@@ -52,7 +52,7 @@ def _panel(results: Results, model: str, network: str, axes: Axes) -> tuple[Mark
         known = [key for key in keys if key in results.measured]
         measured = [_percent(results, key, results.measured[key].rate) for key in known]
         predicted = [_percent(results, key, results.fit.rate(key)) for key in keys]
-        strokes.append(Stroke("", [key[3] for key in known], measured, colour, dash=DASHES[2]))
+        strokes.append(Stroke("", [gpus for *_, gpus in known], measured, colour, dash=DASHES[2]))
         strokes.append(Stroke(method, GPUS, predicted, colour, number=number))
     alt = f"{model} on {network}: percent of linear speedup of seven methods against GPUs"
     return panel(strokes, axes, alt), strokes

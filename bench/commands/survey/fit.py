@@ -46,7 +46,7 @@ def robust_least_squares(residuals: Callable[[Array], Array], x: Array) -> tuple
 
 
 MODELS = {"ResNet-50": "resnet50", "BERT-Base": "bert_base", "BERT-Large": "bert_large"}
-NETWORKS = ("10GbE-TCP", "100GbE-TCP", "100GbIB-RDMA")
+NETWORKS = TCP_10G, TCP_100G, INFINIBAND = ("10GbE-TCP", "100GbE-TCP", "100GbIB-RDMA")
 GPUS = 4  # per host
 
 
@@ -93,7 +93,7 @@ class Fit:
     def cluster_costs(self, network: str) -> ClusterCosts:
         """Return the communication costs on one of `NETWORKS`."""
         values, tcp = self.values, network.endswith("TCP")
-        speed = "10g" if network == NETWORKS[0] else "100g"
+        speed = "10g" if network == TCP_10G else "100g"
         return ClusterCosts(
             gpus=GPUS,
             start=values["start"],
@@ -110,14 +110,15 @@ class Fit:
 
     def seconds(self, model: str, network: str, method: str, gpus: int) -> float:
         """Return the predicted step time; the arguments use the table's names."""
-        ran_on_10gbe = network == NETWORKS[1] and (model, method) in self.mislabelled
-        cluster = self.cluster_costs(NETWORKS[0] if ran_on_10gbe else network)
+        ran_on_10gbe = network == TCP_100G and (model, method) in self.mislabelled
+        cluster = self.cluster_costs(TCP_10G if ran_on_10gbe else network)
         negotiation = Negotiation(self.values["agreement"], self.values["per_layer"])
         return seconds(_workload(model), method, cluster, gpus, negotiation)
 
     def rate(self, key: Key) -> float:
-        """Return the predicted samples per second for `key` = (model, network, method, GPUs)."""
-        return _workload(key[0]).batch * key[3] / self.seconds(*key)
+        """Return the predicted samples per second."""
+        model, _, _, gpus = key
+        return _workload(model).batch * gpus / self.seconds(*key)
 
 
 @cache
@@ -131,7 +132,7 @@ def _by_name(values: Array) -> dict[str, float]:
 
 def fit(rows: Mapping[Key, Throughput]) -> Fit:
     """Fit the parameters to `rows`; the result is deterministic."""
-    mislabelled = find_mislabelled(rows, *NETWORKS[:2])
+    mislabelled = find_mislabelled(rows, TCP_10G, TCP_100G)
     keys, measured, weights = _measured(rows.values())
 
     def residuals(log_values: Array) -> Array:
@@ -152,7 +153,7 @@ def _measured(rows: Iterable[Throughput]) -> tuple[list[Key], Array, Array]:
     groups: dict[Key, list[Throughput]] = {}
     for row in rows:
         if row.gpus > 1:
-            network = row.network if row.gpus > GPUS else NETWORKS[0]
+            network = row.network if row.gpus > GPUS else TCP_10G
             groups.setdefault((row.model, network, row.method, row.gpus), []).append(row)
     logs = [np.mean([np.log(row.seconds) for row in group]) for group in groups.values()]
     relative_std = [np.mean([row.spread for row in group]) for group in groups.values()]

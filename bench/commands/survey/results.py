@@ -23,9 +23,9 @@ from pathlib import Path
 
 import numpy as np
 
-from bench.commands.survey.fit import MODELS, NETWORKS, Fit, fit
+from bench.commands.survey.fit import INFINIBAND, MODELS, NETWORKS, TCP_100G, Fit, fit
 from bench.commands.survey.methods import METHODS, ClusterCosts, simulate
-from bench.commands.survey.table import TWO_HOSTS, Key, Throughput, calibration_table, read
+from bench.commands.survey.table import BASELINE_GPUS, Key, Throughput, calibration_table, read
 from bench.perfmodel.models import bias, memory_bound, weights, workload
 from bench.perfmodel.step import predict_step
 from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
@@ -57,8 +57,8 @@ def score(measured: Mapping[Key, Throughput], predicted: Mapping[Key, float]) ->
     """Score the `predicted` throughputs against all `measured` rows."""
     errors = np.array([abs(predicted[key] / row.rate - 1) for key, row in measured.items()])
     settings: dict[tuple[str, str, int], list[Key]] = {}
-    for key in measured:
-        settings.setdefault((key[0], key[1], key[3]), []).append(key)
+    for key, row in measured.items():
+        settings.setdefault((row.model, row.network, row.gpus), []).append(key)
     correct, correlations = 0, []
     for keys in settings.values():
         rates = np.array([measured[key].rate for key in keys])
@@ -85,7 +85,8 @@ def _spearman(x: Array, y: Array) -> float:
 
 def linear(rows: Mapping[Key, Throughput], key: Key) -> float:
     """Return the baseline prediction: throughput scaled linearly from 8 GPUs."""
-    return rows[*key[:3], TWO_HOSTS].rate * key[3] / TWO_HOSTS
+    model, network, method, gpus = key
+    return rows[model, network, method, BASELINE_GPUS].rate * gpus / BASELINE_GPUS
 
 
 def held_out(
@@ -93,7 +94,7 @@ def held_out(
 ) -> dict[Key, Throughput]:
     """Return the `rows` not in `fitted` or, if there are none, all multi-GPU rows."""
     new = {key: row for key, row in rows.items() if key not in fitted}
-    return new or {key: row for key, row in rows.items() if key[3] > 1}
+    return new or {key: row for key, row in rows.items() if row.gpus > 1}
 
 
 GPUS = (4, 8, 16, 32)
@@ -151,14 +152,16 @@ class Results:
         """Predict each model from a fit to the other two."""
         predictions: dict[Key, float] = {}
         for model in MODELS:
-            others = fit({key: row for key, row in self.fitted.items() if key[0] != model})
+            others = fit({key: row for key, row in self.fitted.items() if row.model != model})
             others = replace(others, mislabelled=self.fit.mislabelled)  # a property of the data
-            predictions |= {key: others.rate(key) for key in self.fitted if key[0] == model}
+            left_out = [key for key, row in self.fitted.items() if row.model == model]
+            predictions |= {key: others.rate(key) for key in left_out}
         return predictions
 
     def anchored(self, key: Key) -> float:
         """Return the measured 8-GPU throughput times the predicted speedup over 8 GPUs."""
-        known = (*key[:3], TWO_HOSTS)
+        model, network, method, _ = key
+        known = (model, network, method, BASELINE_GPUS)
         return self.fitted[known].rate * self.fit.rate(key) / self.fit.rate(known)
 
     def lines(self) -> Iterator[str]:
@@ -189,7 +192,7 @@ def intensity(fit: Fit, model: str) -> float:
     Below 1, no schedule can hide the all-reduce.
     """
     model_workload = workload(MODELS[model])
-    ring = fit.cluster_costs(NETWORKS[2]).ring(MAX_GPUS)
+    ring = fit.cluster_costs(INFINIBAND).ring(MAX_GPUS)
     allreduce_seconds = ring.busy_start + ring.busy_byte * model_workload.bytes
     return float(model_workload.ready[0]) / allreduce_seconds
 
@@ -199,7 +202,7 @@ def findings(fit: Fit) -> Iterator[Finding]:
     keys = product(MODELS, NETWORKS, METHODS)
     efficiency = {key: fit.seconds(*key, 1) / fit.seconds(*key, MAX_GPUS) for key in keys}
     best = {
-        model: max(efficiency[model, NETWORKS[2], method] for method in METHODS) for model in MODELS
+        model: max(efficiency[model, INFINIBAND, method] for method in METHODS) for model in MODELS
     }
     intensities = {model: intensity(fit, model) for model in MODELS}
     yield Finding(
@@ -253,7 +256,7 @@ class Figure:
 
 def figures(fit: Fit) -> Iterator[Figure]:
     """Yield the published Horovod and BytePS results with their predictions."""
-    rdma, tcp = fit.cluster_costs(NETWORKS[2]), fit.cluster_costs(NETWORKS[1])
+    rdma, tcp = fit.cluster_costs(INFINIBAND), fit.cluster_costs(TCP_100G)
     yield from _horovod(replace(rdma, wire=GBIT / 25))
     slow_tcp = replace(_with_nvlink(tcp), wire=GBIT / 20)
     yield from _byteps_against_horovod(slow_tcp, "20 Gbit/s TCP", (144.0, 200.0))

@@ -61,7 +61,7 @@ def _rates(results: Results) -> Table:
                 cells = []
                 for method in METHODS:
                     key = (model, network, method, gpus)
-                    linear_rate = results.fitted[*key[:3], 1].rate * gpus
+                    linear_rate = results.fitted[model, network, method, 1].rate * gpus
                     row = results.measured.get(key)
                     measured = "" if row is None else f"/{_percent(row.rate / linear_rate)}"
                     cells.append(_percent(results.fit.rate(key) / linear_rate) + measured)
@@ -71,7 +71,7 @@ def _rates(results: Results) -> Table:
 
 
 def _scores(results: Results) -> Table:
-    gpus = " and ".join(map(str, sorted({key[3] for key in results.scored})))
+    gpus = " and ".join(map(str, sorted({row.gpus for row in results.scored.values()})))
     table = plain_table(
         f"errors in percent, {len(results.scored)} results of {gpus} GPUs",
         *("median", "mean", "p90", "max", "best", "order"),

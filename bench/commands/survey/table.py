@@ -30,7 +30,7 @@ FIELDS = {
     "std": ("sd", "stdev", "stddev", "standarddeviation"),
 }
 MAX_ROWS, MAX_BYTES = 100_000, 50_000_000
-TWO_HOSTS = 8  # GPUs
+BASELINE_GPUS = 8  # two hosts
 SAME_NETWORK = (
     0.03  # relative difference below which two rows count as measured on the same network
 )
@@ -139,7 +139,7 @@ def find_mislabelled(rows: Mapping[Key, Throughput], slow: str, fast: str) -> se
         if (
             network == fast
             and method.endswith("-PS")
-            and gpus == TWO_HOSTS
+            and gpus == BASELINE_GPUS
             and on_slow
             and single_gpu
         ):

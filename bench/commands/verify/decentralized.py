@@ -1,6 +1,6 @@
 """Decentralized trials: their mpiddl architectures and recorded trajectories.
 
-A forced graph is one that mpiddl rejects or does not provide: a W that is not column-stochastic,
+An unchecked graph is one that mpiddl rejects or lacks: a W that is not column-stochastic,
 isolated workers, a spectrum on which D2 is unstable, or one of the theory's push-sum matrices.
 
 `ActiveWorkers` and `RandomEdgeGossip` express the update in the AD-PSGD theorem as synchronous
@@ -96,7 +96,7 @@ def random_edge_gossip(spec: Spec, seed: int) -> RandomEdgeGossip:
     return RandomEdgeGossip(graph, rounds=spec.T, seed=seed, isolated=isolated)
 
 
-def _lopsided(n: int) -> Matrix:
+def _row_stochastic_ring(n: int) -> Matrix:
     """Return a ring with worker 0's self-weight doubled, which is not column-stochastic."""
     (w,) = matrices_of("ring", "graph", n)
     w[0, 0] += 1.0
@@ -104,7 +104,7 @@ def _lopsided(n: int) -> Matrix:
     return w
 
 
-def _one_way(n: int) -> Matrix:
+def _directed_ring(n: int) -> Matrix:
     """Return push-sum weights for a directed ring in which worker 0 also sends to all."""
     adjacency = np.roll(np.eye(n, dtype=bool), 1, axis=0)
     adjacency[1:, 0] = True
@@ -118,25 +118,25 @@ def _star(n: int) -> Matrix:
     return column_stochastic(adjacency)
 
 
-FORCED: dict[str, Callable[[int], Matrix]] = {
-    "lopsided": _lopsided,
+UNCHECKED_MATRICES: dict[str, Callable[[int], Matrix]] = {  # by `Spec.topology`
+    "lopsided": _row_stochastic_ring,
     "alone": np.eye,
     "hypercube": lambda n: matrices_of("hypercube", "graph", n)[0],
-    "one_way": _one_way,
-    "rows": lambda n: _one_way(n).T.copy(),
+    "one_way": _directed_ring,
+    "rows": lambda n: _directed_ring(n).T.copy(),  # not column-stochastic
     "leaves": _star,
 }
 
 
 @dataclass(frozen=True)
-class Forced:
-    """Mixin that replaces `graph` with an unvalidated matrix from `FORCED`."""
+class UncheckedGraph:
+    """Mixin that replaces `graph` with an unvalidated matrix from `UNCHECKED_MATRICES`."""
 
-    forced: str = field(default="", kw_only=True)
+    matrix_name: str = field(default="", kw_only=True)
 
     def matrices(self, n: int) -> tuple[Matrix, ...]:
         """Return a tuple of one matrix W (n, n)."""
-        return (FORCED[self.forced](n),)
+        return (UNCHECKED_MATRICES[self.matrix_name](n),)
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
@@ -145,49 +145,50 @@ class Forced:
 
 
 @dataclass(frozen=True)
-class ForcedGossip(Forced, Gossip):
-    """Gossip on a forced graph."""
+class UncheckedGossip(UncheckedGraph, Gossip):
+    """Gossip on an unchecked graph."""
 
 
 @dataclass(frozen=True)
-class ForcedD2(Forced, D2):
-    """D2 on a forced graph."""
+class UncheckedD2(UncheckedGraph, D2):
+    """D2 on an unchecked graph."""
 
 
 @dataclass(frozen=True)
-class ForcedTracking(Forced, Tracking):
-    """Gradient tracking on a forced graph."""
+class UncheckedTracking(UncheckedGraph, Tracking):
+    """Gradient tracking on an unchecked graph."""
 
 
 @dataclass(frozen=True)
-class ForcedPushSum(Forced, PushSum):
-    """Push-sum on a forced graph."""
+class UncheckedPushSum(UncheckedGraph, PushSum):
+    """Push-sum on an unchecked graph."""
 
 
 def architecture(spec: Spec, seed: int = 0) -> Architecture:
     """Return the architecture of a synchronous trial. `seed` determines random pairs."""
-    if spec.elastic:
-        return ElasticAveraging(servers=1, beta=spec.elastic)
+    if spec.moving_rate:
+        return ElasticAveraging(servers=1, beta=spec.moving_rate)
     if spec.gossip == "pairs":
         return random_edge_gossip(spec, seed)
     if spec.topology == "complete" and spec.gossip == "atc":
         return AllReduce()
     graph, _, gamma_text = spec.topology.partition(",gamma=")
     gamma = float(gamma_text or 1)
-    forced = graph in FORCED and (graph != "hypercube" or (spec.gossip, gamma) == ("d2", 1.0))
-    options = {"forced": graph} if forced else {}
-    graph = "ring" if forced else graph
+    unstable = (spec.gossip, gamma) == ("d2", 1.0)  # on the hypercube
+    unchecked = graph in UNCHECKED_MATRICES and (graph != "hypercube" or unstable)
+    options = {"matrix_name": graph} if unchecked else {}
+    graph = "ring" if unchecked else graph
     if spec.gossip == "dcd":
         return DCD(graph, gamma)
     if spec.gossip == "choco":
         return Gossip(graph, gamma)
     if spec.gossip == "d2":
-        return (ForcedD2 if forced else D2)(graph, gamma, **options)
+        return (UncheckedD2 if unchecked else D2)(graph, gamma, **options)
     if spec.gossip == "tracking":
-        return (ForcedTracking if forced else Tracking)(graph, gamma, **options)
+        return (UncheckedTracking if unchecked else Tracking)(graph, gamma, **options)
     if spec.gossip == "share":
-        return (ForcedPushSum if forced else PushSum)(graph, gamma, **options)
-    return (ForcedGossip if forced else Gossip)(graph, gamma, order=spec.gossip, **options)
+        return (UncheckedPushSum if unchecked else PushSum)(graph, gamma, **options)
+    return (UncheckedGossip if unchecked else Gossip)(graph, gamma, order=spec.gossip, **options)
 
 
 def weights(spec: Spec, rounds: int) -> Array:

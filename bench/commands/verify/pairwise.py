@@ -14,7 +14,7 @@ from typing import Any
 
 import numpy as np
 
-from bench.commands.verify.decentralized import Forced, active_workers
+from bench.commands.verify.decentralized import UncheckedGraph, active_workers
 from bench.commands.verify.spec import Spec
 from bench.harness.jobs import Outcome
 from mpiddl.architecture.pairwise import Pairwise, partners
@@ -32,7 +32,7 @@ from mpiddl.variant import Variant
 
 
 @dataclass(frozen=True)
-class Isolated(Forced, Pairwise):  # type: ignore[misc]
+class Isolated(UncheckedGraph, Pairwise):  # type: ignore[misc]
     """Negative control: no worker has a neighbour."""
 
     def links(self, n: int) -> Any:
@@ -41,7 +41,9 @@ class Isolated(Forced, Pairwise):  # type: ignore[misc]
 
 
 def _architecture(spec: Spec) -> Pairwise:
-    return Isolated("ring", forced="alone") if spec.topology == "alone" else Pairwise(spec.topology)
+    if spec.topology == "alone":
+        return Isolated("ring", matrix_name="alone")
+    return Pairwise(spec.topology)
 
 
 def _exchanges(spec: Spec, problem: Problem) -> list[tuple[int, int]]:

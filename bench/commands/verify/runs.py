@@ -54,9 +54,9 @@ def build(spec: Spec, seed: int) -> Run:
         spec = replace(spec, gam=1.0)
     if spec.staleness is not None:
         return server.build(spec, objective, spec.staleness, seed)
-    if spec.lead is not None:  # T counts the gradients of one worker
+    if spec.ssp_staleness is not None:  # T counts the gradients of one worker
         per_gradient = replace(spec, T=spec.n * spec.T, gam=spec.gam / spec.n)
-        return server.build(per_gradient, objective, spec.lead, seed)
+        return server.build(per_gradient, objective, spec.ssp_staleness, seed)
     if spec.gossip == "pairs":
         return pairwise.build(spec, objective)
     rate = 1.0 if pure_averaging else _rate(spec, objective)
@@ -84,9 +84,9 @@ def _synchronization(spec: Spec) -> Synchronization:
 
 
 def _rate(spec: Spec, objective: Problem) -> float | Rate:
-    if spec.offset is None:
+    if spec.step_offset is None:
         return spec.gam
-    return decreasing(objective.constants.mu or 0.0, spec.offset)
+    return decreasing(objective.constants.mu or 0.0, spec.step_offset)
 
 
 @dataclass(frozen=True)
@@ -118,7 +118,7 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
         if components.sends_updates(spec):
             return Arrays(y, g, x - e[:, :, 0], e, delays=delays)
         return Arrays(y, g, x, decompressed=decoded, delays=delays)
-    if spec.lead is not None or spec.elastic:
+    if spec.ssp_staleness is not None or spec.moving_rate:
         return Arrays(*server.round_trajectories(spec, outcomes))
     if spec.gossip == "pairs":
         return Arrays(*pairwise.trajectories(spec, outcomes))

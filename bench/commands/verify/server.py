@@ -107,7 +107,7 @@ def _round_trajectory(spec: Spec, run: Outcome) -> tuple[Array, Array, Array]:
     *workers, server = run.traces
     y, g = (np.stack([getattr(trace, name) for trace in workers], axis=1) for name in ("y", "g"))
     assert server.v is not None
-    if not spec.elastic:  # the server holds v only at the end, when every gradient has arrived
+    if not spec.moving_rate:  # the server holds v only at the end, when every gradient has arrived
         v = y[0, 0] - spec.gam * np.cumsum(g.mean(axis=1), axis=0)
         return y, g, np.vstack((y[0, 0], v[:-1], server.v[-1]))
     centres = np.vstack((y[0, 0], server.v))[np.arange(spec.T + 1) // spec.H]

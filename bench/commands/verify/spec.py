@@ -17,7 +17,7 @@ class Spec:
     T: int  # steps
     H: int  # steps per round
     gam: float  # step size
-    offset: float | None  # if set, the step size is 1 / (mu (t + offset))
+    step_offset: float | None  # if set, the step size is 1 / (mu (t + step_offset))
     sqrt_schedule: float | None  # if set, the step size is this / sqrt(t + 1)
     mom: float  # momentum
     rule: str  # the optimizer: sgd, signs or clipped
@@ -35,10 +35,11 @@ class Spec:
     start: str  # "common", or "apart": distinct starting points and no gradients
     staleness: float | None  # the bound of a parameter server; None without a server
     speeds: str  # the workers' speed profile
-    lead: int | None = None  # the staleness bound of SSP with an objective per worker
-    elastic: float = 0.0  # EASGD's moving rate
+    ssp_staleness: int | None = None  # if set, SSP with an objective per worker
+    moving_rate: float = 0.0  # of EASGD
 
     @property
     def ranks(self) -> int:
         """The number of ranks required: the workers and the server, if any."""
-        return self.n + (self.staleness is not None or self.lead is not None or self.elastic > 0)
+        stale = self.staleness is not None or self.ssp_staleness is not None
+        return self.n + (stale or self.moving_rate > 0)

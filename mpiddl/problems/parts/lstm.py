@@ -31,7 +31,7 @@ from mpiddl.problems import NEED, READY
 from mpiddl.problems.parts import Layer, Steps
 
 
-class _Kept(NamedTuple):
+class _Activations(NamedTuple):
     """Saved activations: i, f, o, m (T, b, 4 p), tanh c (T, b, p); c, h (T + 1, b, p)."""
 
     gates: Array
@@ -61,7 +61,7 @@ class LSTM(Layer):
         """Initialize U."""
         w[0][...] = next(streams).standard_normal(self.shapes[0]) / np.sqrt(self.shapes[0][0])
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, _Kept]]:
+    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, _Activations]]:
         """Return h_1 .. h_T."""
         yield NEED, 0  # w[0] is about to be read: the caller may first wait for its update
         xp, (b, length, _), p = namespace(a), a.shape, self.shapes[0][0]
@@ -79,10 +79,10 @@ class LSTM(Layer):
             c[t + 1] += i * m
             xp.tanh(c[t + 1], out=tanh_c[t])
             xp.multiply(o, tanh_c[t], out=h[t + 1])
-        return xp.swapaxes(h[1:], 0, 1), _Kept(gates, tanh_c, c, h)
+        return xp.swapaxes(h[1:], 0, 1), _Activations(gates, tanh_c, c, h)
 
     def backward(
-        self, w: Sequence[Array], kept: _Kept, e: Array, g: Sequence[Array]
+        self, w: Sequence[Array], kept: _Activations, e: Array, g: Sequence[Array]
     ) -> Steps[Array]:
         """Return the input gradient s_1 .. s_T."""
         (gates, tanh_c, c, h), xp = kept, namespace(e)

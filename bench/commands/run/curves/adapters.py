@@ -54,7 +54,7 @@ def objective_of(problem: Any) -> Objective:
     kind = linear_loss(problem)
     if kind is None:
         return GradientFunction(problem)
-    # `_wide` has one row per sample, with the target in its last column.
+    # `_rows64` has one row per sample, with the target in its last column.
     features, targets = problem._rows64[:, :-1], problem._rows64[:, -1]
     if kind == "logistic":
         features = features * targets[:, None]  # stored multiplied by the label
