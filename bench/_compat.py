@@ -121,7 +121,6 @@ MOVED: Table = {
 
 RENAMED: Renames = {
     "bench.html.checks:sections": {"draws": "with_plots"},
-    "bench.inputs.datasets": {"Dataset": "bench.inputs.dataset:Dataset"},
     "bench.html.cells:section": {"draws": "with_plots"},
     "bench.html.curves": {"WHEN": "MODE_COLOURS"},
     "bench.claims": {"at_most": "check_ratio"},

@@ -24,6 +24,8 @@ from mpiddl.inputs.arrays import array_header
 from mpiddl.inputs.errors import escaped, file_error, listed, quoted
 from mpiddl.registry import unknown
 
+__all__ = ["MAX_BYTES", "MAX_ENTRIES", "MAX_PARAMETERS", "MAX_ROWS", "Dataset", "read"]
+
 MAX_ROWS = 200_000
 MAX_PARAMETERS = 2_000
 MAX_ENTRIES = 5_000_000
