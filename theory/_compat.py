@@ -698,6 +698,7 @@ RENAMED: Renames = {
 }
 
 # Keys of `theory.axioms.AXIOMS`, which proofs pass to `Proof.axiom`.
+RENAMED_STAGES = {"steepness": "second_moment"}
 RENAMED_AXIOMS = {
     "apart": "view_error",
     "averaged": "finite_time_consensus",

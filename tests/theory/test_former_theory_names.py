@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -54,3 +55,10 @@ def test_a_report_keeps_its_stored_keys() -> None:
         "fails": "bound",
         "run": {"late": 20},
     }
+
+
+@pytest.mark.parametrize(("name", "detected"), [("steepness", True), ("descent", False)])
+def test_a_control_may_name_a_stage_by_its_former_name(name, detected):
+    trial = SimpleNamespace(control=Control("more noise", name))
+    stages = [SimpleNamespace(name="second_moment", ok=False)]
+    assert Trial.as_expected(trial, stages) is detected

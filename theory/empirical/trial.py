@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from theory._compat import RENAMED_STAGES
 from theory.dynamics import graph_constants
 from theory.dynamics.compressor_constants import empirical_delta, error_constants
 from theory.dynamics.graph_constants import (
@@ -121,7 +122,8 @@ class Trial:
         """Whether all stages pass or, for a negative control, the designated stage fails."""
         if self.control is None:
             return all(stage.ok for stage in stages)
-        return any(stage.name == self.control.failing_stage and not stage.ok for stage in stages)
+        name = RENAMED_STAGES.get(self.control.failing_stage, self.control.failing_stage)
+        return any(stage.name == name and not stage.ok for stage in stages)
 
     def step_sizes(self) -> Floats:
         """Return the step sizes (T,)."""
