@@ -97,7 +97,7 @@ def curve_record(row: TunedRow, outcome: Outcome, curve: Curve, world: str) -> d
     """Return one entry of curves.json; `world` is "simulator" or "mpi"."""
     run, cost = outcome.job.run, cost_per_round(outcome.job.run)
     columns: dict[str, Any] = curve.as_dict()
-    *_, step_size, _seed = cast(tuple[Any, ...], outcome.job.key)
+    _, _, _, step_size, *_ = cast(tuple[Any, ...], outcome.job.key)
     record = CurveRecord(
         variant=str(run.variant),
         name=row.entry.name,

@@ -115,7 +115,7 @@ def _exchange(compressor: Any, v: Array, comm: SimulatedCommunicator, _: Engine)
             sent[t] = state.decompressed()  # the decompressed value of the message just sent
             received[t] = sum(state.receive(*one) for one in enumerate(payloads)) / comm.size
             continue
-        # this calls back once this worker's own message is known
+        # This calls back once this worker's own message is known
         collectives = average_and_update(state, vector, partial(_record, state, sent[t]))
         request = next(collectives)
         try:
