@@ -449,6 +449,11 @@ def attached(comm: MPI.Intracomm | None = None) -> _Attached:
     return found
 
 
+def before_finalize(function: Callable[[], None]) -> None:
+    """Call `function` at the start of MPI.Finalize(), while MPI is still usable."""
+    MPI.COMM_SELF.Set_attr(MPI.Comm.Create_keyval(delete_fn=lambda *_: function()), None)
+
+
 def _may_call() -> bool:
     running = MPI.Is_initialized() and not MPI.Is_finalized()
     return running and (MPI.Query_thread() >= MPI.THREAD_SERIALIZED or MPI.Is_thread_main())

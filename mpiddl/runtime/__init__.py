@@ -2,6 +2,7 @@
 
 session       what `Trainer` and `DistributedOptimizer` share
 driver        runs the engine from blocking calls and from a progress thread
+shutdown      closes sessions, or aborts the job, when the script ends
 coordinator   lets all ranks stop, save and load together
 resume        the checkpoints of `mpiddl.run`
 record        training curves; `snapshots` stores their models

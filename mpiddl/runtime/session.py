@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import atexit
 import random
-import sys
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, nullcontext
 from os import PathLike
@@ -29,6 +26,7 @@ from mpiddl.event_log import NoRecorder
 from mpiddl.layout import Layout, Plan
 from mpiddl.problems.base import require_integer
 from mpiddl.replica import Replica
+from mpiddl.runtime import shutdown
 from mpiddl.runtime.coordinator import Coordinator, require_interval
 from mpiddl.runtime.driver import Driver
 from mpiddl.runtime.shared_files import shared_files
@@ -37,10 +35,6 @@ from mpiddl.variant import Variant
 Folder = str | PathLike[str]
 SERVING, LISTENING = 0.001, 0.02  # seconds between background polls: for peers; for signals only
 BROADCAST = 2  # tag on the uncounted communicator
-TRACEBACKS = 1.0  # seconds for the other ranks to print their errors before the job is aborted
-
-# Open and failed sessions. A failed one stays here, since MPI may still use its buffers.
-_unclosed: list[Session] = []
 
 
 class Session:
@@ -139,9 +133,7 @@ class Session:
         self._comm.sync_memory()
         self._comm.rendezvous()  # in shared memory, every rank has now written the initial model
         self._comm.sync_memory()
-        _unclosed.append(self)
-        atexit.unregister(_close_at_exit)  # run before the exit handlers registered so far
-        atexit.register(_close_at_exit)
+        shutdown.register(self)
         if variant.sync.staleness or variant.architecture.has_servers:
             self._start_thread(SERVING)
 
@@ -245,7 +237,7 @@ class Session:
     def _save(self, folder: Folder, extra: Mapping[str, Any] | None, signal: int) -> None:
         coordinator = self._coordinator
         with self._active("save"):
-            others = (one for one in _unclosed if one is not self and not one._abandoned)
+            others = (one for one in shutdown.unclosed if one is not self and not one._abandoned)
             if folder_name(folder) in [one._coordinator.saved for one in others]:
                 raise CheckpointError(
                     f"{folder} holds the checkpoint of another open optimizer or trainer: give "
@@ -303,7 +295,7 @@ class Session:
             self._comm.reconcile()
             self._comm.close()
         self._closed = True
-        _unclosed.remove(self)
+        shutdown.unclosed.remove(self)
         self._core.release()
         self._detach()
         self._coordinator.exit_if_stopped()
@@ -384,24 +376,3 @@ class Session:
         self._resumed_closed, self._loaded = state["closed"], state["extra"]
         random.setstate(state["random"][0])
         np.random.set_state(state["random"][1])  # noqa: NPY002
-
-
-def _close_at_exit() -> None:
-    """Close open sessions; after an uncaught exception, end the job so that no rank hangs."""
-    error = None if hasattr(sys, "ps1") else getattr(sys, "last_value", None)
-    for session in [one for one in _unclosed if one._comm.running]:
-        if error is None and isinstance(session._driver.error, SystemExit):
-            error = session._driver.error
-        if error is None:
-            try:
-                session.close()
-                continue
-            except MpiddlError as failure:
-                print(f"mpiddl: error: {failure}", file=sys.stderr)
-                error = failure
-        session._abandon(error)
-        if session.size > 1:
-            sys.stdout.flush()
-            time.sleep(TRACEBACKS)
-            code = 2 if isinstance(error, ConfigurationError) else getattr(error, "code", 1)
-            session._comm.abort(code if isinstance(code, int) and 0 < code < 256 else 1)

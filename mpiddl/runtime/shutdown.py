@@ -1,0 +1,76 @@
+"""What becomes of open sessions when the script ends or finalizes MPI.
+
+uncaught exception  The job is aborted, before Python waits for other threads: they may never end.
+normal exit         Sessions are closed after the other threads have ended, which may be training.
+MPI.Finalize()      Sessions are closed first, which also ends their progress threads.
+"""
+
+from __future__ import annotations
+
+import atexit
+import concurrent.futures.thread  # noqa: F401 (its exit handler joins threads; ours must be newer)
+import sys
+import threading
+import time
+import traceback
+from contextlib import suppress
+from functools import cache
+from typing import Any
+
+from mpiddl.errors import ConfigurationError, MpiddlError
+
+TRACEBACKS = 1.0  # seconds for the other ranks to print their errors before the job is aborted
+
+# Open and failed sessions. A failed one stays here, since MPI may still use its buffers.
+unclosed: list[Any] = []
+
+
+def register(session: Any) -> None:
+    """Add `session` to `unclosed`."""
+    unclosed.append(session)
+    _install_handlers()
+    atexit.unregister(_close_all)  # run before the exit handlers registered so far
+    atexit.register(_close_all)
+
+
+@cache
+def _install_handlers() -> None:
+    from mpiddl.comm.mpi import before_finalize  # lazy import: it initializes MPI
+
+    before_finalize(_close_all)
+    with suppress(RuntimeError):  # the main thread has already ended
+        threading._register_atexit(_abort_after_exception)  # type: ignore[attr-defined]
+
+
+def _abort_after_exception() -> None:
+    error = None if hasattr(sys, "ps1") else getattr(sys, "last_value", None)
+    for session in unclosed:
+        if error is None and isinstance(session._driver.error, SystemExit):
+            error = session._driver.error
+    if error is not None:
+        _abort(error)
+
+
+def _close_all() -> None:
+    _abort_after_exception()
+    handled = sys.exception()  # as in `finally: MPI.Finalize()`
+    for session in [one for one in unclosed if one._comm.running]:
+        try:
+            with suppress(SystemExit):  # stopped by a signal, with the checkpoint saved
+                session.close()
+        except MpiddlError as error:
+            if handled is not None:
+                traceback.print_exception(handled)
+            print(f"mpiddl: error: {error}", file=sys.stderr)
+            _abort(error)
+
+
+def _abort(error: BaseException) -> None:
+    """End the job, so that no rank hangs; a single rank is left to exit by itself."""
+    for session in [one for one in unclosed if one._comm.running]:
+        session._abandon(error)
+        if session.size > 1:
+            sys.stdout.flush()
+            time.sleep(TRACEBACKS)
+            code = 2 if isinstance(error, ConfigurationError) else getattr(error, "code", 1)
+            session._comm.abort(code if isinstance(code, int) and 0 < code < 256 else 1)
