@@ -112,6 +112,7 @@ for count, layer in enumerate(SHARED, 1):
 RULES["theory.questions.plot"] = (*RULES["theory"], "matplotlib")
 RULES["theory._compat"] = ("mpiddl._compat",)
 RULES["theory.curve_file"] = (*RULES["theory"], "mpiddl.inputs.*", "mpiddl.errors")  # the reader
+RULES["theory.logs"] = RULES["theory.curve_file"]
 HEAVY = {
     "cupy",
     "matplotlib",

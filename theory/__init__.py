@@ -13,7 +13,8 @@ compressors, mixing  constants of compressors and of graphs
 cost, wire           communication cost and message sizes
 report               all checks of a theorem together
 summary              the table of rates and the page of theorems
-questions            the commands `ask` and `check`; `curve_file` reads training logs
+questions            the commands `ask` and `check`
+curve_file, logs     the reader of training logs
 
 A recursion is an algorithm's update rule, run in NumPy without MPI. A trial is one configuration of
 it on a test problem, whose runs are compared with a theorem.

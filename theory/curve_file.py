@@ -1,8 +1,6 @@
 """Read training logs: a column of steps, columns of logged quantities, and optionally seeds.
 
-The role of a column is the key of `COLUMNS` that it supplies. grad_norm2 is |grad f|^2, grad_norm1
-the gradient's 1-norm, distance2 is |x - x*|^2, and consensus the distance of the workers' models
-from their mean.
+`theory.logs` has the formats and the names of the columns.
 """
 
 from __future__ import annotations
@@ -11,33 +9,26 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 
 import numpy as np
 from numpy.typing import NDArray
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import escaped, file_error, listed, quoted
-from mpiddl.inputs.tables import Table, is_missing, normalized, parse_table, read_text
+from mpiddl.inputs.tables import Table, is_missing, read_text
+from theory.logs.formats import tables
+from theory.logs.names import COLUMNS, COSTS, PROBES, QUANTITIES, find_roles
+from theory.logs.order import in_order
 from theory.questions.constants import InputError
 from theory.testbed import Floats
 
 __all__ = ["COLUMNS", "Log", "Run", "escaped", "read_log"]
 
-MAX_BYTES, MAX_ROWS, MAX_CELLS, MAX_RUNS, MAX_STEP = 200_000_000, 2_000_000, 20_000_000, 1000, 1e15
-QUANTITIES = ("loss", "grad_norm2", "grad_norm", "grad_norm1", "distance2", "consensus")
-COLUMNS = {  # other accepted names, without punctuation or a prefix such as train/
-    "step": ("globalstep", "steps", "iteration", "iter"),
-    "seed": ("run",),
-    "lr": ("learningrate",),
-    "loss": ("lossstep", "objective"),
-    "grad_norm2": ("gradnormsq", "gradnormsquared"),
-    "grad_norm": (),
-    "grad_norm1": (),
-    "distance2": ("dist2",),
-    "consensus": (),
-}
+MAX_BYTES, MAX_RUNS, MAX_STEP = 200_000_000, 1000, 1e15
+UNIX_TIME = 1e9  # a larger number of seconds is a date
 NOT_FINITE = re.compile(r"[-+]?(nan|inf|infinity)", re.IGNORECASE)
+Column = tuple[Floats, NDArray[np.bool_]]  # the values, and the mask of cells that are not empty
 
 
 class Run(NamedTuple):
@@ -53,12 +44,13 @@ class Log:
     """The runs of each logged column.
 
     `notices` lists what was skipped or assumed. `blank_from` is the step from which a run has rows
-    but no values, which is how pandas writes NaN.
+    but no values, which is how pandas writes NaN. Steps count a `unit`: step, epoch or row.
     """
 
     columns: dict[str, list[Run]] = field(default_factory=dict)
     notices: list[str] = field(default_factory=list)
     blank_from: int | None = None
+    unit: str = "step"
 
 
 def read_log(paths: Sequence[Path | str], columns: Mapping[str, str] | None = None) -> Log:
@@ -66,59 +58,28 @@ def read_log(paths: Sequence[Path | str], columns: Mapping[str, str] | None = No
 
     An unreadable or ambiguous file raises `InputError`, with its name, line and cause.
     """
-    log, columns = Log(), columns or {}
+    log, columns, units = Log(), columns or {}, set()
     if unknown := sorted(set(columns) - set(COLUMNS)):
         raise InputError(f"--column cannot set {listed(unknown)}. Use {', '.join(COLUMNS)}")
     try:
         for path in map(Path, paths):
-            text = read_text(path, MAX_BYTES)
-            table = parse_table(path, text, max_rows=MAX_ROWS, max_cells=MAX_CELLS, names=COLUMNS)
-            log.notices += table.notices
-            roles = _roles(table, columns, log.notices)
-            _add_runs(log, table, roles, quoted(path.name) if len(paths) > 1 else "")
+            file = quoted(path.name) if len(paths) > 1 else ""
+            for run, table, chosen in tables(path, read_text(path, MAX_BYTES), columns):
+                log.notices += table.notices
+                roles = find_roles(table, chosen, log.notices)
+                _add_runs(log, table, roles, f"{file} {run}".strip())
+                units.add(log.unit)
     except ConfigurationError as error:
         raise InputError(str(error)) from error
+    if len(units) > 1:
+        raise InputError("some files count steps and others epochs. Choose with --column step=NAME")
+    if not set(log.columns) & set(QUANTITIES):
+        raise InputError("the log has no loss, grad_norm2 or distance2. Export one of them too")
     return log
 
 
-def _key(name: str) -> str:
-    return re.sub(r"^train(ing|er)?|train$", "", re.sub(r"\W", "", normalized(name)))
-
-
-def _roles(table: Table, chosen: Mapping[str, str], notices: list[str]) -> dict[str, int]:
-    """Return the index of the column for each key of COLUMNS that the table has."""
-    roles = {role: table.column(name) for role, name in chosen.items()}
-    keys = {j: _key(name) for j, name in enumerate(table.header) if j not in roles.values()}
-    for role in (role for role in COLUMNS if role not in chosen):
-        found = [j for j, key in keys.items() if key == _key(role)]
-        found = found or [j for j, key in keys.items() if key in COLUMNS[role]]
-        if len(found) > 1:
-            cause = f"{' and '.join(map(table.describe, found))} could each be the {role}"
-            raise file_error(table.path, None, cause, f"Choose with --column {role}=NUMBER")
-        if found:
-            roles[role] = found[0]
-    if "grad_norm2" in roles:
-        roles.pop("grad_norm", None)
-    if not set(roles) & set(QUANTITIES) and "value" in keys.values():  # TensorBoard
-        tag = _key(table.path.stem.rpartition("tag-")[2])
-        role = max((x for x in QUANTITIES if _key(x) in tag), key=len, default="loss")
-        roles[role] = table.column("value")
-        notices.append(f"the column Value is read as {role}; change with --column QUANTITY=Value")
-    present = f"the columns are {listed(table.header)}" if table.header else "it has no header"
-    if "step" not in roles:
-        cause = f"the file has no column step ({present})"
-        raise file_error(table.path, None, cause, "Add it, or choose one with --column step=NAME")
-    if not set(roles) & set(QUANTITIES):
-        cause = f"the file has no column loss, grad_norm2 or distance2 ({present})"
-        raise file_error(table.path, None, cause, "Add one, or choose with --column loss=NAME")
-    unused = [j for j, key in keys.items() if j not in roles.values() and key != "walltime"]
-    if ignored := [table.header[j] for j in unused if not table.is_index(j)]:
-        notices.append(f"columns not used: {listed(ignored)}")
-    return roles
-
-
-def _numbers(table: Table, column: int) -> tuple[Floats, NDArray[np.bool_]]:
-    """Return a column that may hold NaN and infinity, and the mask of cells that are not empty."""
+def _numbers(table: Table, column: int) -> Column:
+    """Return a column that may hold NaN and infinity."""
     cells = table.cells[:, column].tolist()
     special = np.array([bool(NOT_FINITE.fullmatch(cell)) for cell in cells])
     plain = ~special & ~np.array([is_missing(cell) for cell in cells])
@@ -130,48 +91,121 @@ def _numbers(table: Table, column: int) -> tuple[Floats, NDArray[np.bool_]]:
     return values, plain | special
 
 
-def _add_runs(log: Log, table: Table, roles: Mapping[str, int], file: str) -> None:
-    def reject(rows: NDArray[np.intp], cause: str, remedy: str) -> None:
-        if len(rows):
-            raise file_error(table.path, table.lines[rows.min()], cause, remedy)
+def _reject(table: Table, rows: NDArray[np.intp], cause: str, remedy: str) -> NoReturn:
+    raise file_error(table.path, table.lines[rows.min()], cause, remedy)
 
-    steps = table.numbers(roles["step"])
-    wrong = np.flatnonzero((steps < 0) | (steps > MAX_STEP) | (steps % 1 != 0))
-    reject(wrong, f"the step is not an integer from 0 to {MAX_STEP:g}", "Log the number of updates")
-    seeds = table.texts(roles["seed"]) if "seed" in roles else [""] * len(steps)
+
+def _columns(table: Table, roles: Mapping[str, int], notices: list[str]) -> dict[str, Column]:
+    """Return the numeric columns, and remove the shards' share from the estimates of `log=`."""
+    columns = {x: _numbers(table, roles[x]) for x in (*QUANTITIES, "lr") if x in roles}
+    for role in (x for x in ("epoch", *COSTS, *PROBES) if x in roles):
+        try:
+            columns[role] = _numbers(table, roles[role])
+        except ConfigurationError:  # no verdict needs them
+            notices.append(f"{table.describe(roles[role])} is not numeric, and is not used")
+    signed = ("loss", "grad_norm2") if "grad_variance" in columns else ("loss",)  # an estimate
+    for role in (x for x in (*QUANTITIES, "lr") if x in columns and x not in signed):
+        if len(negative := np.flatnonzero(columns[role][0] < 0)):
+            _reject(table, negative, f"{role} is negative", "Log the value, not its logarithm")
+    if {"grad_norm2", *PROBES} - {"consensus2"} <= set(columns):
+        workers = columns["workers"][0]
+        with np.errstate(invalid="ignore"):
+            share = columns.pop("heterogeneity")[0] / np.maximum(workers - 1, 1)
+            columns["grad_norm2"][0][:] += share
+            columns["grad_variance"][0][:] -= workers * share
+    return columns
+
+
+def _steps(log: Log, table: Table, roles: Mapping[str, int]) -> Floats:
+    steps: Floats = table.numbers(roles["step"])
+    log.unit = "epoch" if roles["step"] == roles.get("epoch") else "step"
+    if log.unit == "epoch":
+        log.notices.append("the log has no steps, so epochs are counted instead")
+        if (steps % 1).any():
+            log.unit, steps = "row", np.unique(steps, return_inverse=True)[1].astype(float) + 1
+            log.notices[-1] = "the log has no steps, so its rows are counted instead"
+    if len(wrong := np.flatnonzero((steps < 0) | (steps > MAX_STEP) | (steps % 1 != 0))):
+        cause = f"the step is not an integer from 0 to {MAX_STEP:g}"
+        _reject(table, wrong, cause, "Log the number of updates")
+    return steps
+
+
+def _add_runs(log: Log, table: Table, roles: Mapping[str, int], file: str) -> None:
+    counter, columns = _steps(log, table, roles), _columns(table, roles, log.notices)
+    epochs, has_epoch = columns.pop("epoch", (0 * counter, counter < 0))
+    epochs = np.where(has_epoch, epochs, np.nan)
+    seeds = table.texts(roles["seed"]) if "seed" in roles else [""] * len(counter)
     groups: dict[str, list[int]] = {}
-    for row in np.argsort(steps, kind="stable").tolist():
-        groups.setdefault(" ".join(seeds[row].split()), []).append(row)
+    for row, seed in enumerate(seeds):
+        groups.setdefault(" ".join(seed.split()), []).append(row)
     if len(groups) > MAX_RUNS:
         raise file_error(table.path, None, f"there are over {MAX_RUNS} seeds", "Use a subset")
-    columns = {x: _numbers(table, roles[x]) for x in (*QUANTITIES, "lr") if x in roles}
-    for seed, group in sorted(groups.items()):
+    judged = [columns[x] for x in QUANTITIES if x in columns] or [columns["lr"]]
+    for seed, members in sorted(groups.items()):
         label = f"{file} seed {quoted(seed)}".strip() if len(groups) > 1 else file
-        if not any(logged[group].any() for x, (_, logged) in columns.items() if x != "lr"):
-            reject(np.array(group), "the run has steps but no values", "Check what is logged")
+        group = np.array(members)
+        main, logged = max(judged, key=lambda column: int(column[1][group].sum()))
+        if not logged[group].any():
+            _reject(table, group, "the run has steps but no values", "Check what is logged")
+        kept, steps, notices = in_order(counter[group], epochs[group], main[group], logged[group])
+        for text, row in {text: row for row, text in reversed(notices)}.items():
+            log.notices.append(f"{label} line {table.lines[group[row]]}: {text}".strip())
+        rows = group[kept]
+        last_losses = columns["loss"][0][rows[columns["loss"][1][rows]]] if "loss" in roles else []
+        healthy = len(last_losses) > 0 and bool(np.isfinite(last_losses[-1]))
         for role, (values, logged) in columns.items():
-            rows = np.array(group)[logged[group]]
-            if not len(rows):
-                log.notices.append(f"{label or 'the file'} has no values of {role}")
-                continue
-            if len(rows) < len(group):
-                log.notices.append(f"rows without a value of {role} are skipped for that column")
-                spacing = np.diff(steps[rows]).max(initial=0)
-                if role != "lr" and 0 < spacing < steps[group[-1]] - steps[rows[-1]]:
-                    log.blank_from = int(steps[rows[-1]] + spacing)
-            repeated = np.diff(steps[rows]) == 0
-            same = np.isclose(values[rows[1:]], values[rows[:-1]], 0, 0, equal_nan=True)
-            remedy = "Add a seed column for several runs, or remove the overlap of a resumed run"
-            reject(rows[1:][repeated & ~same], f"the step is repeated with another {role}", remedy)
-            rows = rows[np.r_[True, ~repeated]]
-            y = values[rows]
-            if role != "loss":
-                reject(rows[y < 0], f"{role} is negative", "Log the value, not its logarithm")
-            recovers = np.isnan(y[:-1]) & np.isfinite(y[1:])
-            cause = f"{role} is NaN but finite afterwards, so it may be unlogged or an overflow"
-            reject(rows[:-1][recovers], cause, "Leave the cells of unlogged steps empty")
-            if role == "grad_norm":
-                log.notices.append("grad_norm is squared and read as grad_norm2")
-                with np.errstate(over="ignore"):
-                    role, y = "grad_norm2", y**2
-            log.columns.setdefault(role, []).append(Run(steps[rows], y, label))
+            run = Run(steps[logged[rows]], values[rows][logged[rows]], label)
+            if role in QUANTITIES and len(run.steps) < len(rows):
+                _note_blanks(log, role, run, steps[-1])
+            if len(run.steps):
+                _add(log, role, _without_skipped(run, role, healthy, log.notices))
+
+
+def _note_blanks(log: Log, role: str, run: Run, last: float) -> None:
+    if not len(run.steps):
+        log.notices.append(f"{run.label or 'the file'} has no values of {role}")
+        return
+    log.notices.append(f"rows without a value of {role} are skipped for that column")
+    spacing = np.diff(run.steps).max(initial=0)
+    if 0 < spacing < last - run.steps[-1]:
+        log.blank_from = int(run.steps[-1] + spacing)
+
+
+def _without_skipped(run: Run, role: str, healthy: bool, notices: list[str]) -> Run:
+    """Leave out overflows that the run recovers from, since mixed precision skips those updates.
+
+    If the last loss is finite (`healthy`), the log may also end with as many in a row as before.
+    """
+    finite = np.flatnonzero(np.isfinite(run.values))
+    if len(finite) in (0, len(run.steps)):
+        return run
+    trailing = np.arange(finite[-1] + 1, len(run.steps))
+    usual = max(1, np.diff(finite, prepend=-1).max() - 1)
+    rows = finite if healthy and len(trailing) <= usual else np.r_[finite, trailing]
+    if (count := len(run.steps) - len(rows)) and role in QUANTITIES:
+        where = f"{count} of {len(run.steps)} values of {role} are not finite, and are left out"
+        notices.append(f"{where} as skipped mixed-precision steps, since the run goes on")
+    return Run(run.steps[rows], run.values[rows], run.label)
+
+
+def _add(log: Log, role: str, run: Run) -> None:
+    """Add a run with one value per step."""
+    steps, first, counts = np.unique(run.steps, return_index=True, return_counts=True)
+    values = run.values[first + counts - 1]
+    if role in QUANTITIES and not np.array_equal(values, run.values[first], equal_nan=True):
+        if np.median(counts) > 1:  # one row for each rank or accumulated batch
+            values = np.add.reduceat(run.values, first) / counts
+        which = "their mean counts" if np.median(counts) > 1 else "the later one counts"
+        log.notices.append(f"steps are repeated with other values of {role}; {which}")
+    if role in COSTS:
+        rises = np.diff(values)
+        if not np.isfinite(values).all() or not (rises > 0).any() or (rises < 0).mean() > 0.1:
+            log.notices.append(f"the column of {role} is not cumulative, and is not used")
+            return
+        start = 0 if role == "seconds" and values[0] > UNIX_TIME else values[0]
+        values = start + np.r_[0, np.cumsum(np.maximum(rises, 0))]  # a resumed count may restart
+    if role == "grad_norm":
+        log.notices.append("grad_norm is squared and read as grad_norm2")
+        with np.errstate(over="ignore"):
+            role, values = "grad_norm2", values**2
+    log.columns.setdefault(role, []).append(Run(steps, values, run.label))

@@ -12,7 +12,7 @@ import pytest
 from tests.theory.test_ask import constants
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
-from theory.curve_file import Log, Run, read_log
+from theory.curve_file import Log, Run
 from theory.questions.check import check
 from theory.questions.output import check_lines
 from theory.questions.quantities import running_mean
@@ -171,25 +171,6 @@ def test_pytorch_runs(name):
             assert verdict(log, "bsp-sc-decreasing", **task.constants, a=a) == expected
 
 
-FORMS = {
-    "spreadsheet": "My run\r\n\r\n Step ;LOSS\r\n0;2,5\r\n10;1,25\r\n;\r\n20;0,5\r\n".encode(
-        "utf-16"
-    ),
-    "pandas": b",step,loss\n0,0.0,2.5\n1,10.0,1.25\n2,20.0,0.5\n",
-    "savetxt": b"# step loss\n0e0 2.5e0\n1e1 1.25e0\n2e1 5e-1\n",
-    "tensorboard": b"Wall time,Step,Value\n17.1,0,2.5\n17.2,10,1.25\n17.3,20,0.5\n",
-    "lightning": b"epoch,step,train_loss,val_loss\n0,0,2.5,\n0,10,1.25,\n0,10,,7\n1,20,0.5,\n",
-    "unsorted": b"train/loss\tglobal_step\n0.5\t20\n2.5\t0\n1.25\t10\n1.25\t10\n",
-}
-
-
-@pytest.mark.parametrize("name", FORMS)
-def test_files_as_saved(name, tmp_path):
-    (tmp_path / "log.csv").write_bytes(FORMS[name])
-    (run,) = read_log([tmp_path / "log.csv"]).columns["loss"]
-    assert (run.steps.tolist(), run.values.tolist()) == ([0, 10, 20], [2.5, 1.25, 0.5])
-
-
 GOOD = "step,loss\n" + "".join(f"{step},{1 / (step + 1)}\n" for step in range(200))
 
 
@@ -204,8 +185,6 @@ GOOD = "step,loss\n" + "".join(f"{step},{1 / (step + 1)}\n" for step in range(20
         (GOOD + "200,\n201,\n", "", 3, "how pandas writes NaN"),
         ("step,loss\n0,2\n1,1\n", "", 3, "log at least 10 points"),
         (GOOD, "--set f_star=0.5", 2, "below f_star"),
-        (GOOD + "5,3\n", "", 2, "line 202: the step is repeated"),
-        (GOOD + "200,nan\n201,1\n", "", 2, "line 202: loss is NaN"),
         (GOOD + "200,oops\n", "", 2, "line 202"),
         (GOOD + "200,1,2\n", "", 2, "line 202"),
         ("step,accuracy\n0,1\n", "", 2, "no column loss"),
@@ -256,11 +235,3 @@ def test_a_correct_run_that_is_still_slow_does_not_fail(first_step):
         assert verdict(logged(loss=loss), "bsp-convex", f_star=0) != "FAILS"
     distance2 = np.exp(-0.4 * first_step * np.outer(t**0.5 - 1, np.geomspace(10, 1e-3, 20)))
     assert verdict(logged(distance2=distance2.sum(axis=1)), "bsp-sc-const") != "FAILS"
-
-
-def test_seeds_and_files_separate_runs(tmp_path):
-    rows = "step,seed,loss\n0,run a,4\n0,run b,3\n1,run\u00a0a,2\n1,run b,1\n"
-    (tmp_path / "two.csv").write_text(rows, "utf-8")
-    (tmp_path / "one.csv").write_text("step,loss\n0,6\n1,5\n")
-    runs = read_log([tmp_path / "two.csv", tmp_path / "one.csv"]).columns["loss"]
-    assert [run.values.tolist() for run in runs] == [[4, 2], [3, 1], [6, 5]]

@@ -17,6 +17,7 @@ from typing import NamedTuple
 import numpy as np
 
 from theory.curve_file import Log, Run
+from theory.logs.names import QUANTITIES
 from theory.questions.bound import INITIAL, STABILITY, Bound, names
 from theory.questions.comparison import Comparison, compare
 from theory.questions.constants import InputError, find_theorem, validated
@@ -80,7 +81,7 @@ def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence
     Raises `InputError` if a constant is invalid, or no column is related to the theorem's quantity.
     """
     found, values = find_theorem(theorem), validated(constants)
-    logged = {column: runs for column, runs in log.columns.items() if column != "lr"}
+    logged = {column: runs for column, runs in log.columns.items() if column in QUANTITIES}
     chosen, notes = conversion(found, logged, values), list(dict.fromkeys(log.notices))
     bound = _bound(found, values, log, notes)
     evidence = Evidence(bound, chosen, violated=bound.violated(), notes=notes)

@@ -1,0 +1,231 @@
+"""Training logs as trainers, trackers and print statements write them."""
+
+from __future__ import annotations
+
+import json
+
+import numpy as np
+import pytest
+
+from theory.curve_file import read_log
+from theory.questions.constants import InputError
+
+pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
+
+
+@pytest.fixture
+def read(tmp_path):
+    def read(text, name="log.txt", **columns):
+        (tmp_path / name).write_text(text, "utf-8")
+        return read_log([tmp_path / name], columns)
+
+    return read
+
+
+def points(log, role="loss"):
+    return [list(zip(run.steps, run.values, strict=True)) for run in log.columns[role]]
+
+
+def csv(header, rows):
+    return "\n".join([header, *(",".join(map(str, row)) for row in rows)])
+
+
+FORMS = {
+    "spreadsheet": "My run\r\n\r\n Step ;LOSS\r\n0;2,5\r\n10;1,25\r\n;\r\n20;0,5\r\n".encode(
+        "utf-16"
+    ),
+    "pandas": b",step,loss\n0,0.0,2.5\n1,10.0,1.25\n2,20.0,0.5\n",
+    "savetxt": b"# step loss\n0e0 2.5e0\n1e1 1.25e0\n2e1 5e-1\n",
+    "tensorboard": b"Wall time,Step,Value\n17.1,0,2.5\n17.2,10,1.25\n17.3,20,0.5\n",
+    "lightning": b"epoch,step,train_loss,val_loss\n0,0,2.5,\n0,10,1.25,\n0,10,,7\n1,20,0.5,\n",
+    "unsorted": b"train/loss\tglobal_step\n0.5\t20\n2.5\t0\n1.25\t10\n1.25\t10\n",
+}
+
+
+@pytest.mark.parametrize("name", FORMS)
+def test_files_as_saved(name, tmp_path):
+    (tmp_path / "log.csv").write_bytes(FORMS[name])
+    (run,) = read_log([tmp_path / "log.csv"]).columns["loss"]
+    assert (run.steps.tolist(), run.values.tolist()) == ([0, 10, 20], [2.5, 1.25, 0.5])
+
+
+def test_seeds_and_files_separate_runs(tmp_path):
+    rows = "step,seed,loss\n0,run a,4\n0,run b,3\n1,run\u00a0a,2\n1,run b,1\n"
+    (tmp_path / "two.csv").write_text(rows, "utf-8")
+    (tmp_path / "one.csv").write_text("step,loss\n0,6\n1,5\n")
+    runs = read_log([tmp_path / "two.csv", tmp_path / "one.csv"]).columns["loss"]
+    assert [run.values.tolist() for run in runs] == [[4, 2], [3, 1], [6, 5]]
+
+
+POINTS = [(10, 2.5), (20, 1.25), (30, 0.5)]
+RECORDS = [{"step": step, "loss": loss} for step, loss in POINTS]
+LINES = {
+    "nanogpt": "step {0}: train loss {1}, val loss 7.0",
+    "val first": "step {0}: val loss 7.0, train loss {1}",
+    "separate evaluation": "iter {0}: loss {1}, time 35.2ms\nEvaluation at iter {0}: loss 7.0",
+    "logging": "2024-05-01 10:11:12,345 - INFO - epoch=0 step={0} loss={1} loss_scale=1024",
+    "megatron": " iteration {0}/ 5000 | loss scale: 4096.0 | lm loss: {1:E} | grad norm: 1.5 |",
+    "tutorial": "Epoch [1/5], Step [{0}/600], Loss: {1}",
+    "global step": "Epoch 3 step 1 global_step {0} loss: {1} aux loss: 9",
+    "parts": "step {0} | kl loss 9 | total loss {1}",
+    "tqdm": "\x1b[32m 3%|#  | {0}/1000 [00:10<01:30, 9.5it/s, loss={1}]\x1b[0m\r",
+    "tensor": "step: {0} loss: tensor({1}, grad_fn=<NllLossBackward0>)",
+    "dict": "{{'loss': {1}, 'learning_rate': 5e-05, 'step': {0}}}",
+    "json lines": '{{"step": {0}, "train": {{"loss": {1}}}}}\n{{"step": {0}, "eval/loss": 7}}',
+}
+DOCUMENTS = {
+    "trainer state": {
+        "global_step": 30,
+        "log_history": [
+            *RECORDS,
+            {"step": 30, "eval_loss": 7},
+            {"step": 30, "train_loss": 1.4, "train_runtime": 3},
+        ],
+    },
+    "records": RECORDS,
+    "lists": {"step": [10, 20, 30], "loss": [2.5, 1.25, 0.5], "val_loss": [7]},
+    "tensorboard": [[1.7e9 + step, step, loss] for step, loss in POINTS],
+}
+TEXTS = {
+    **{name: "\n".join(line.format(*x) for x in POINTS) for name, line in LINES.items()},
+    **{name: json.dumps(document, indent=1) for name, document in DOCUMENTS.items()},
+    "banner": "Loading 3 shards, loss weight 2\n"
+    + "\n".join(f"it {s} loss {y}" for s, y in POINTS),
+    "cut off": "\n".join(['{"lr": 1}', *map(json.dumps, RECORDS), '{"step": 40, "lo']),
+    "long": csv(
+        "key,value,step", [x for s, y in POINTS for x in (("acc", 0.9, s), ("train_loss", y, s))]
+    ),
+    "wandb history": csv("_step,_runtime,train/loss", [(s, s / 7, y) for s, y in POINTS]),
+    "other name": csv("step,cross_entropy,val_loss,loss_scale", [(*x, 7, 8) for x in POINTS]),
+    "clock": csv("step,loss,time", [(*x, "12:30:01") for x in POINTS]),
+}
+
+
+@pytest.mark.parametrize("name", TEXTS)
+def test_formats(name, read):
+    assert points(read(TEXTS[name])) == [POINTS]
+
+
+def test_keras_counts_epochs(read):
+    losses = [2.5, 1.25, 0.5]
+    table = csv("epoch,accuracy,loss,val_loss", [(k + 1, 0.9, y, 7) for k, y in enumerate(losses)])
+    for text in (table, json.dumps({"loss": losses, "val_loss": [7, 7, 7]})):
+        log = read(text)
+        assert (points(log), log.unit) == ([list(enumerate(losses, 1))], "epoch")
+    line = "Epoch {}/3\n10/10 [======] - 5s 2ms/step - loss: {} - accuracy: 0.9 - val_loss: 7\n"
+    assert points(read("".join(line.format(*x) for x in enumerate(losses, 1)))) == [POINTS]
+
+
+def test_a_wandb_chart_has_runs_of_different_lengths(read):
+    names = [f"{run} - train/loss{end}" for run in ("a - 1", "b") for end in ("", "__MIN", "__MAX")]
+    rows = [(step, *[loss if step < 30 else ""] * 3, *[2 * loss] * 3) for step, loss in POINTS]
+    text = csv(",".join(["Step", *names]), rows)
+    assert points(read(text)) == [POINTS[:2], [(step, 2 * loss) for step, loss in POINTS]]
+    for name in ("2", names[0]):
+        log = read(text, loss=name)
+        assert (points(log), log.blank_from) == ([POINTS[:2]], None)
+    with pytest.raises(InputError, match="no column loss"):
+        read(text.replace("loss", "accuracy"))
+
+
+@pytest.mark.parametrize(
+    ("name", "role"),
+    [
+        ("run-a-tag-grad_norm_sq.csv", "grad_norm2"),
+        ("run-a-tag-train_dist2 (2).csv", "distance2"),
+        ("run-lr_0.1-tag-Loss_train.csv", "loss"),
+        ("run-a-tag-cross_entropy.csv", "loss"),
+        ("version_0.csv", "loss"),
+        ("run-a-tag-accuracy.csv", None),
+        ("run-a-tag-loss_scale.csv", None),
+        ("run-loss-tag-tokens.csv", None),
+        ("run-a-tag-learning_rate.csv", None),
+        ("val_acc.csv", None),
+    ],
+)
+def test_a_tag_means_what_the_column_would(name, role, read):
+    text = csv("Wall time,Step,Value", [(1.7e9 + x[0], *x) for x in POINTS])
+    if role:
+        assert points(read(text, name), role) == [POINTS]
+    else:
+        with pytest.raises(InputError, match=r"not a loss|no loss"):
+            read(text, name)
+        assert points(read(text, name, loss="Value")) == [POINTS]
+
+
+def falling(steps, shift=0.0):
+    return [(step, 1 / (1 + step) + shift) for step in steps]
+
+
+WHOLE = falling(range(10, 610, 10))
+ORDERS = {
+    "resumed": (falling(range(10, 400, 10))[:29] + falling(range(300, 400, 10), 9) + WHOLE[29:]),
+    "resumed at other steps": WHOLE[:29] + falling(range(305, 400, 10), 9) + WHOLE[29:],
+    "counter restarts": WHOLE[:30] + [(step - 300, loss) for step, loss in WHOLE[30:]],
+    "new run": falling(range(10, 900, 10), 0.001) + WHOLE,
+    "sorted": WHOLE[30:] + WHOLE[:30],
+    "sorted as text": sorted(WHOLE, key=str),
+    "later one": [*WHOLE[:29], (300, 9), *WHOLE[29:]],
+    "mean": [(step, factor * loss) for step, loss in WHOLE for factor in (0, 2)],
+}
+
+
+@pytest.mark.parametrize("name", ORDERS)
+def test_steps_that_go_back_get_a_notice(name, read):
+    log = read(csv("step,loss", ORDERS[name]))
+    assert points(log) == [WHOLE]
+    assert name.split(" a")[0] in " ".join(log.notices)
+
+
+def test_a_counter_within_epochs_is_counted_on(read):
+    rows = [(step // 100, step % 100, 1.0 + step % 7) for step in range(0, 500, 10)]
+    assert read(csv("epoch,step,loss", rows)).columns["loss"][0].steps.tolist() == [
+        *range(0, 500, 10)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("norms", "last_loss", "kept"),
+    [
+        ("inf 1 nan 1 1 1", 1, 4),
+        ("1 1 1 1 1 inf", 1, 5),
+        ("1 1 1 1 1 inf", "nan", 6),
+        ("1 1 1 inf inf inf", 1, 6),
+    ],
+)
+def test_only_overflows_that_the_run_survives_are_skipped(norms, last_loss, kept, read):
+    rows = zip(range(6), [1] * 5 + [last_loss], norms.split(), strict=True)
+    log = read(csv("step,loss,grad_norm", rows))
+    (run,) = log.columns["grad_norm2"]
+    assert len(run.steps) == kept
+    assert np.isfinite(run.values).all() == (kept < 6) == ("mixed-precision" in str(log.notices))
+
+
+def test_costs_are_cumulative(read):
+    rows = [(step, 1, 1.7e9 + step, step % 200) for step in range(0, 300, 10)]
+    columns = read(csv("step,loss,Wall time,bytes", rows)).columns
+    assert (columns["seconds"][0].values[-1], columns["bytes"][0].values[-1]) == (290, 280)
+    assert "seconds" not in read(csv("step,loss,time", [(k, 1, k % 3) for k in range(30)])).columns
+
+
+def test_the_estimates_of_a_training_log_may_be_negative_and_exclude_heterogeneity(read):
+    header = "step,grad_norm2,grad_variance,heterogeneity,workers"
+    log = read(csv(header, [(0, -1, 9, "", 4), (1, -1, 9, 6, 4)]))
+    assert points(log, "grad_norm2") == [[(0, -1), (1, 1)]]
+    assert points(log, "grad_variance") == [[(0, 9), (1, 1)]]
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "message"),
+    [
+        ("state.json", json.dumps(DOCUMENTS["trainer state"], indent=1)[:60], "not valid JSON"),
+        ("log.jsonl", '{"step": 1, "accuracy": 1}\n{"step": 2, "accuracy": 1}', "no column loss"),
+        ("log.txt", "step 1 val loss 2\nstep 2 val loss 1", "'val_loss'"),
+        ("log.txt", "step 1 loss scale 2\nstep 2 loss scale 1", "no column"),
+        ("log.csv", "step,loss_scale\n1,2\n2,1", "no column loss"),
+        ("log.csv", "step,kl_loss,mse\n1,2,3\n2,1,3", "could each be the loss"),
+    ],
+)
+def test_refusals(name, text, message, read):
+    with pytest.raises(InputError, match=message):
+        read(text, name)
