@@ -628,6 +628,7 @@ RENAMED: Renames = {
     },
     "mpiddl.pytorch.backward": {"learnt": "trainable_parameters"},
     "mpiddl.pytorch.backward:Copy": {"lie_in": "bind"},
+    "mpiddl.pytorch.reducer": {"after_backward": "mpiddl.pytorch.internals:after_backward"},
     "mpiddl.registry": {"told": "format_spec"},
     "mpiddl.registry:Registry": {"room": "package"},
     "mpiddl.registry:Registry.__init__": {"room": "package"},

@@ -30,8 +30,9 @@ import torch
 
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
-from mpiddl.pytorch.cloning import TENSOR_HOOKS, clone, joined
+from mpiddl.pytorch.cloning import clone, joined
 from mpiddl.pytorch.graph import is_reentrant, nodes_of, reads_detached
+from mpiddl.pytorch.internals import AccumulateGrad, autocast_enabled, has_backward_hooks, version
 
 # A write through `.data` leaves no trace but the values. Checksums detect it: in every step for
 # models up to SMALL bytes, and otherwise in the first steps and every PERIOD steps.
@@ -58,11 +59,7 @@ def trainable(module: Any, loss: Any) -> dict[str, Any]:
 
 def differentiate(loss: Any) -> None:
     """Run the backward pass outside of autocast, as PyTorch recommends."""
-    with (
-        torch.autocast("cpu", enabled=False)
-        if torch._C._is_any_autocast_enabled()
-        else nullcontext()
-    ):
+    with torch.autocast("cpu", enabled=False) if autocast_enabled() else nullcontext():
         loss.backward()
 
 
@@ -82,11 +79,7 @@ class Copy:
         self._own = {*map(id, self.layers)}
         self._others: dict[int, Any] = {}  # other leaves of the previous graph
         self._graphs: set[int] = set()  # the sizes of the graphs so far
-        self._overlaps = not any(
-            getattr(one, hooks, None)
-            for one in (*self.layers, *self.both.modules())
-            for hooks in (*TENSOR_HOOKS, "_backward_pre_hooks")
-        )
+        self._overlaps = not has_backward_hooks((*self.layers, *self.both.modules()))
         self._x: Array = None
         self._g: Array = None
         self._checksums: list[object] | None = None
@@ -122,7 +115,7 @@ class Copy:
             parameter.grad, parameter.data = None, parameter.new_empty(0)
 
     def _current_versions(self) -> list[tuple[int, int]]:
-        return [(one._version, one.data_ptr()) for one in self.layers]
+        return [(version(one), one.data_ptr()) for one in self.layers]
 
     def _current_checksums(self) -> list[object]:
         return [*map(bytes if self._x.nbytes <= SMALL else crc32, self._bits)]  # a copy is faster
@@ -149,7 +142,7 @@ class Copy:
     def inspect(self, loss: Any, inputs: Iterable[Any]) -> None:
         """Check that `loss` depends on no other trainable tensor; decide whether to overlap."""
         nodes = nodes_of(loss, inputs)
-        found = (one.variable for one in nodes if type(one) is torch._C._functions.AccumulateGrad)
+        found = (one.variable for one in nodes if type(one) is AccumulateGrad)
         others = {id(leaf): leaf for leaf in found if id(leaf) not in self._own}
         for key, leaf in others.items():
             if isinstance(leaf, torch.nn.Parameter) or key in self._others:

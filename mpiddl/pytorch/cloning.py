@@ -20,11 +20,8 @@ from torch import nn
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.batches import leaves
+from mpiddl.pytorch.internals import TENSOR_HOOKS
 
-TENSOR_HOOKS = {
-    "_backward_hooks": "register_hook",
-    "_post_accumulate_grad_hooks": "register_post_accumulate_grad_hook",
-}
 DEPTH, WIDTH = 5, 4096  # of the search for references: levels, and entries of a container
 
 

@@ -10,6 +10,7 @@ from typing import Any
 import torch
 
 from mpiddl.arrays import Array
+from mpiddl.pytorch.internals import custom_function, saved_names
 
 
 def nodes_of(loss: Any, inputs: Iterable[Any]) -> list[Any]:
@@ -28,7 +29,7 @@ def nodes_of(loss: Any, inputs: Iterable[Any]) -> list[Any]:
 @cache
 def is_reentrant(kind: type) -> bool:
     """Return whether nodes of this class appear to run a backward pass of their own."""
-    function = getattr(kind, "_forward_cls", None)
+    function = custom_function(kind)
     if function is None:
         return False
     code = getattr(unwrap(function.backward), "__code__", None)
@@ -40,7 +41,7 @@ def reads_detached(nodes: Iterable[Any], x: Array) -> bool:
     """Return whether a node saved a part of `x` (d,) to which it passes no gradient."""
     memory = range(x.ctypes.data, x.ctypes.data + x.nbytes)
     for node in nodes:
-        for name in _saved_names(node.__class__):
+        for name in saved_names(node.__class__):
             saved = getattr(node, name)
             for one in saved if isinstance(saved, tuple) else (saved,):
                 tensor = getattr(one, "data", None)
@@ -48,8 +49,3 @@ def reads_detached(nodes: Iterable[Any], x: Array) -> bool:
                     if not tensor.requires_grad and tensor.data_ptr() in memory:
                         return True
     return False
-
-
-@cache
-def _saved_names(kind: type) -> list[str]:
-    return [name for name in dir(kind) if name.startswith("_raw_saved_")]

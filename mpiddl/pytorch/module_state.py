@@ -20,6 +20,8 @@ import numpy as np
 import torch
 from torch import nn
 
+from mpiddl.pytorch.internals import own_buffers, own_parameters, sparse_parts
+
 State = dict[str, Any]
 
 INTERNAL = frozenset(vars(nn.Module())) - {"training"}
@@ -51,8 +53,8 @@ def restore(module: Any, state: State) -> None:
 def _tables(module: Any) -> Iterator[tuple[str, Any]]:
     """Yield the dicts that hold the values of `module`, with their paths."""
     for path, part in module.named_modules():
-        yield f"{path}._buffers", part._buffers
-        yield f"{path}._parameters", part._parameters
+        yield f"{path}._buffers", own_buffers(part)
+        yield f"{path}._parameters", own_parameters(part)
         yield from _attributes(path, part, 2)
 
 
@@ -84,7 +86,7 @@ def _encode(value: Any) -> list[Any]:
         return ["scalar", value]
     if isinstance(value, torch.Tensor) and not value.requires_grad and not value.is_quantized:
         if value.is_sparse:
-            return ["sparse", [*value.shape], _encode(value._indices()), _encode(value._values())]
+            return ["sparse", [*value.shape], *map(_encode, sparse_parts(value))]
         if value.layout == torch.strided:
             flat = value.resolve_conj().contiguous().as_strided((value.numel(),), (1,))
             dtype = str(value.dtype).removeprefix("torch.")  # NumPy lacks some, such as bfloat16

@@ -15,8 +15,9 @@ from mpiddl.comm.watchdog import WARN_AFTER
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.pytorch.algorithm import Algorithm, Deliver
 from mpiddl.pytorch.flat import FlatParameters, broadcast_tensors
+from mpiddl.pytorch.internals import after_backward, before_loading, own_buffers
 from mpiddl.pytorch.ownership import MANAGED, named_parameters, refuse_loading, require_available
-from mpiddl.pytorch.reducer import Reducer, after_backward
+from mpiddl.pytorch.reducer import Reducer
 from mpiddl.pytorch.state import readable, to_arrays, to_tensors
 from mpiddl.pytorch.tensors import on_stream
 from mpiddl.replica import Replica
@@ -106,7 +107,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         ]
         self._hooks.append(optimizer.register_step_pre_hook(self._require_stepping))
         for module in model.modules() if self._views else ():
-            self._hooks.append(module._register_load_state_dict_pre_hook(refuse_loading, True))
+            self._hooks.append(before_loading(module, refuse_loading))
         MANAGED.update(self._managed)
 
     def _replica(self, vector: Array) -> Replica:
@@ -361,7 +362,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             "tensor": [
                 f"{name} {tuple(one.shape)} {one.dtype}" for name, one in self._named.items()
             ],
-            "module": [name for name, module in self.model.named_modules() if module._buffers],
+            "module": [name for name, module in self.model.named_modules() if own_buffers(module)],
             "optimizer": self._groups(options=False),
         }
 

@@ -25,7 +25,6 @@ from typing import Any
 import numpy as np
 import torch
 from torch import nn
-from torch.nn.modules.batchnorm import _BatchNorm
 
 from mpiddl.arrays import Array, block_slices
 from mpiddl.errors import ConfigurationError
@@ -37,6 +36,7 @@ from mpiddl.pytorch.accuracy import correct
 from mpiddl.pytorch.backward import Copy, differentiate, trainable, trainable_parameters
 from mpiddl.pytorch.batches import Epochs, check_loader, contents, fetch, leaves, pair, uniform_rows
 from mpiddl.pytorch.cloning import joined
+from mpiddl.pytorch.internals import BatchNorm, forward_pre_hooks, own_buffers
 from mpiddl.pytorch.module_state import State, changes, restore
 from mpiddl.pytorch.seeding import seeded
 from mpiddl.runtime.agreement import DATA, digest
@@ -350,7 +350,7 @@ class TorchProblem(Sampled):
             copy.release()
             copy = self._copy_at(x, state)  # those passes also changed any other state
             for one, measured in zip(_batch_norms(copy.module), norms, strict=True):
-                one._buffers.update(measured._buffers)
+                own_buffers(one).update(own_buffers(measured))
         modes = [name for name, one in copy.module.named_modules() if one.training]
         vars(copy.module)[MODES] = modes
         copy.both.eval()
@@ -496,7 +496,7 @@ def _correct(copy: Copy, batch: Any) -> Any:
 
 
 def _batch_norms(module: Any) -> list[Any]:
-    norms = (one for one in module.modules() if isinstance(one, _BatchNorm))
+    norms = (one for one in module.modules() if isinstance(one, BatchNorm))
     return [one for one in norms if one.training and one.track_running_stats]
 
 
@@ -566,7 +566,7 @@ def _check_aliases(module: Any) -> None:
     """Raise ConfigurationError if another tensor shares memory with a trainable parameter."""
     named = [*module.named_parameters(), *module.named_buffers()]
     for path, part in module.named_modules():
-        if not part._forward_pre_hooks:  # these recompute attributes, as for spectral_norm
+        if not forward_pre_hooks(part):  # these recompute attributes, as for spectral_norm
             named += [(f"{path}.{name}", value) for name, value in vars(part).items()]
     own = {*map(id, trainable_parameters(module).values())}
     storages: dict[int, list[tuple[str, Any]]] = {}

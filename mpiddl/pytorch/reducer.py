@@ -23,29 +23,10 @@ from mpiddl.compression.direct import Direct
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.flat import FlatParameters, can_alias
+from mpiddl.pytorch.internals import version
 
 USED = 3  # tag on the uncounted communicator
 DENSE, SPARSE = 1, 1 << 32  # what a rank adds to a parameter's entry of `used`
-
-
-def after_backward(function: Any) -> None:
-    """Call `function` at the end of the outermost backward pass; use from an autograd hook."""
-
-    def finished() -> None:
-        # Reentrant checkpointing runs a nested pass inside a node of the outer one.
-        outer = torch._C._current_autograd_node()
-        later = [node for node, _ in getattr(outer, "next_functions", ()) if node is not None]
-        if not later:
-            function()
-            return
-
-        def resumed(gradients: object) -> None:
-            handle.remove()
-            after_backward(function)
-
-        handle = later[0].register_prehook(resumed)
-
-    torch.autograd.Variable._execution_engine.queue_callback(finished)
 
 
 class Reducer:
@@ -71,8 +52,8 @@ class Reducer:
 
     def check_accumulation(self, layer: int) -> None:
         """Warn or raise if autograd has added to a mean, which would pass the channel again."""
-        gradient, (mean, version) = self.parameters[layer].grad, self.means.pop(layer, (None, 0))
-        if mean is None or mean() is not gradient or gradient._version != version + 1:
+        gradient, (mean, before) = self.parameters[layer].grad, self.means.pop(layer, (None, 0))
+        if mean is None or mean() is not gradient or version(gradient) != before + 1:
             return
         self.means.clear()
         channel = self.core.variant.channel
@@ -144,7 +125,7 @@ class Reducer:
                 parameter.grad = view.detach()
         for layer, parameter in enumerate(self.parameters if self.compresses else ()):
             if parameter.grad is not None:
-                self.means[layer] = weakref.ref(parameter.grad), parameter.grad._version
+                self.means[layer] = weakref.ref(parameter.grad), version(parameter.grad)
         self._recover_from_overflow()
         self.used[...], self.next = 0, len(self.views) - 1
         self.done.clear()

@@ -7,6 +7,8 @@ from typing import Any
 
 import torch
 
+from mpiddl.pytorch.internals import sparse_parts
+
 TENSOR, GENERATOR = "torch.Tensor", "torch.Generator"  # keys that mark a converted value
 
 
@@ -25,7 +27,7 @@ def to_arrays(value: Any) -> Any:
     if not isinstance(value, torch.Tensor):
         return _map(to_arrays, value)
     if value.is_sparse:  # not coalesced, which would change the order of later sums
-        parts = to_arrays((value._indices(), value._values(), tuple(value.shape)))
+        parts = to_arrays((*sparse_parts(value), tuple(value.shape)))
         return {TENSOR: parts, "coalesced": value.is_coalesced()}
     dtype = str(value.dtype).removeprefix("torch.")
     strides = torch.empty_like(value.to_dense(), device="meta").stride()

@@ -1,0 +1,94 @@
+"""Every use of PyTorch's private API. Importing this module checks that the names exist."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import cache
+from operator import attrgetter
+from typing import Any
+
+import torch
+
+from mpiddl.errors import ConfigurationError
+
+TESTED = "2.13"
+# The attributes of a tensor that hold its hooks, and the methods that register them.
+TENSOR_HOOKS = {
+    "_backward_hooks": "register_hook",
+    "_post_accumulate_grad_hooks": "register_post_accumulate_grad_hook",
+}
+
+
+def require(owner: Any, *paths: str) -> None:
+    """Raise ConfigurationError unless `owner` has all the dotted attributes in `paths`."""
+    for path in paths:
+        try:
+            attrgetter(path)(owner)
+        except AttributeError:
+            raise ConfigurationError(
+                f"PyTorch {torch.__version__} lacks {path}, which mpiddl uses; it is tested with "
+                f"PyTorch {TESTED}: pip install 'torch=={TESTED}.*'"
+            ) from None
+
+
+require(torch._C, "_current_autograd_node", "_functions.AccumulateGrad", "_is_any_autocast_enabled")
+require(torch, "autograd.Variable._execution_engine.queue_callback")
+require(torch, "nn.modules.batchnorm._BatchNorm")
+require(torch.Tensor, "_version", "_indices", "_values", *TENSOR_HOOKS)
+require(torch.nn.Module(), "_buffers", "_parameters", "_forward_pre_hooks", "_backward_pre_hooks")
+require(torch.nn.Module, "_register_load_state_dict_pre_hook")
+
+BatchNorm = torch.nn.modules.batchnorm._BatchNorm  # the base class of all batch normalizations
+AccumulateGrad = torch._C._functions.AccumulateGrad  # the autograd node of a leaf
+autocast_enabled = torch._C._is_any_autocast_enabled
+version = attrgetter("_version")  # of a tensor; in-place operations increase it
+own_buffers = attrgetter("_buffers")  # of a module: the mutable dict, without its submodules'
+own_parameters = attrgetter("_parameters")
+forward_pre_hooks = attrgetter("_forward_pre_hooks")
+
+
+def has_backward_hooks(owners: Iterable[Any]) -> bool:
+    """Return whether any of these tensors and modules has a hook for the backward pass."""
+    names = (*TENSOR_HOOKS, "_backward_pre_hooks")
+    return any(getattr(owner, name, None) for owner in owners for name in names)
+
+
+def sparse_parts(tensor: Any) -> tuple[Any, Any]:
+    """Return the indices and values of a sparse tensor without coalescing it."""
+    return tensor._indices(), tensor._values()
+
+
+def before_loading(module: Any, hook: Callable[..., None]) -> Any:
+    """Call `hook(module, state_dict, ...)` before `load_state_dict`; return the hook's handle."""
+    return module._register_load_state_dict_pre_hook(hook, True)
+
+
+def custom_function(kind: type) -> Any:
+    """Return the `autograd.Function` whose nodes have class `kind`, or None for built-in ones."""
+    return getattr(kind, "_forward_cls", None)
+
+
+@cache
+def saved_names(kind: type) -> list[str]:
+    """Return the attributes in which autograd nodes of class `kind` keep their saved tensors."""
+    return [name for name in dir(kind) if name.startswith("_raw_saved_")]
+
+
+def after_backward(function: Any) -> None:
+    """Call `function` at the end of the outermost backward pass; use from an autograd hook."""
+
+    def finished() -> None:
+        # Reentrant checkpointing runs a nested pass inside a node of the outer one.
+        outer = torch._C._current_autograd_node()
+        later = [node for node, _ in getattr(outer, "next_functions", ()) if node is not None]
+        if not later:
+            function()
+            return
+
+        def resumed(gradients: object) -> None:
+            handle.remove()
+            after_backward(function)
+
+        handle = later[0].register_prehook(resumed)
+
+    torch.autograd.Variable._execution_engine.queue_callback(finished)
