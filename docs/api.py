@@ -15,8 +15,8 @@ PAGE = ROOT / "docs" / "api.md"
 # By section and module. `Class(a,b)` lists the methods and properties to show; `Class(*)` all.
 SUPPORTED = {
     "Your own training loop": {
-        "mpiddl.pytorch": "DistributedOptimizer(*)",
-        "mpiddl": "Trainer(*) has_checkpoint load_model",
+        "mpiddl.pytorch": "DistributedOptimizer(*) init_process_group",
+        "mpiddl": "Trainer(*) rank size has_checkpoint load_model",
     },
     "Training a problem": {
         "mpiddl": "Variant(parse,timing_dependent) Run(rounds,ranks) run simulate Result Network",

@@ -7,6 +7,7 @@
     results = mpiddl.simulate(job)      # in one process
     result = mpiddl.run(job)            # under mpirun -np 4
 
+`python -m mpiddl launch` runs an unchanged PyTorch DDP script on any variant.
 To keep your own loop, use `Trainer` for arrays or `pytorch.DistributedOptimizer`.
 Public names and submodules are imported lazily, so each rank loads only what it uses.
 """
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
     from mpiddl.comm.guard import guard
     from mpiddl.comm.mpi import MPICommunicator
     from mpiddl.comm.simulated import Network
+    from mpiddl.launcher import rank, size
     from mpiddl.problems import problem
     from mpiddl.reduction import SharedGradient, allreduce
     from mpiddl.train import Result, Run, run, simulate
@@ -57,8 +59,10 @@ _HOMES = {
     "has_checkpoint": "mpiddl.checkpoint.folder",
     "load_model": "mpiddl.checkpoint.folder",
     "problem": "mpiddl.problems",
+    "rank": "mpiddl.launcher",
     "run": "mpiddl.train",
     "simulate": "mpiddl.train",
+    "size": "mpiddl.launcher",
 }
 
 __all__ = [
@@ -85,8 +89,10 @@ __all__ = [
     "has_checkpoint",
     "load_model",
     "problem",
+    "rank",
     "run",
     "simulate",
+    "size",
 ]
 
 

@@ -11,11 +11,12 @@ import mpiddl
 from mpiddl.bench import INSTALL_ROOT
 from mpiddl.launcher import ArgumentParser
 
-COMMANDS = {"bench": "mpiddl.bench", "theory": "theory.__main__"}
+COMMANDS = {"launch": "mpiddl.launch.command", "bench": "mpiddl.bench", "theory": "theory.__main__"}
 ABOUT = """\
 Distributed SGD over MPI, with the theory that predicts it.
 
 commands:
+  launch   run an unchanged PyTorch DDP script on any variant; start it with mpirun
   bench    train variants and check them against theory; start it with mpirun
   theory   show and verify the theorems, and apply them to your own run"""
 
@@ -24,9 +25,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run the command in `argv` (default: the command line) and return its exit code."""
     parser = ArgumentParser(
         prog="mpiddl",
-        usage="mpiddl [-h] [--version] {bench,theory} ...",
+        usage="mpiddl [-h] [--version] {launch,bench,theory} ...",
         description=ABOUT,
-        epilog="mpiddl bench --help and mpiddl theory --help list their commands.",
+        epilog="mpiddl COMMAND --help describes each.",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--version", action="version", version=f"mpiddl {mpiddl.__version__}")
@@ -35,7 +36,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     command = parser.parse_args(argv[:1] or ["--help"]).command
     # Import our packages before the working directory, which may hold a bench.py or a theory/.
     sys.path.insert(0, str(INSTALL_ROOT))
-    for package in COMMANDS:
+    for package in () if command == "launch" else ("bench", "theory"):  # a script may have its own
         import_module(package)
     sys.path.remove(str(INSTALL_ROOT))
     sys.argv = [f"mpiddl {command}", *argv[1:]]  # usage messages name the command

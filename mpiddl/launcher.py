@@ -10,6 +10,7 @@ import os
 import sys
 import time
 from importlib import import_module
+from traceback import walk_stack
 from typing import Any
 
 from mpiddl.errors import ConfigurationError, MpiddlError
@@ -19,6 +20,8 @@ RANK = ("OMPI_COMM_WORLD_RANK", "PMI_RANK", "PMIX_RANK", "PALS_RANKID", "SLURM_P
 SIZE = ("OMPI_COMM_WORLD_SIZE", "PMI_SIZE")
 STEP_SIZE = ("SLURM_STEP_NUM_TASKS", "SLURM_NTASKS")
 MPIRUN = ("OMPI_COMM_WORLD_SIZE", "MPI_LOCALNRANKS")  # set by Open MPI's and by MPICH's
+RUN_ID = "TORCHELASTIC_RUN_ID"  # set by torchrun, and to "mpiddl" by `mpiddl launch`
+SPAWN = "torch.multiprocessing.spawn"
 LAST_STEP = 0xFFFFFFF0  # Slurm's larger step ids denote batch scripts and salloc's shell
 VERSION = """
 try:
@@ -51,9 +54,43 @@ def in_job() -> bool:
 
 
 def rank() -> int:
-    """Return the rank that the launcher gave this process; 0 without a launcher."""
+    """Return the rank that the launcher gave this process; 0 without a launcher.
+
+    MPI is not initialized, so data loader workers may call it. They get their parent's rank.
+    """
     found = _first(RANK)
     return found[1] if found else 0
+
+
+def size() -> int:
+    """Return the number of processes that run this script; 1 without a launcher.
+
+    Under `mpiddl launch` that excludes dedicated servers. Like `rank`, it reads the launcher's
+    variables; only if they lack the number is MPI initialized.
+    """
+    found = _first(("WORLD_SIZE",)) if os.environ.get(RUN_ID) == "mpiddl" else launched()
+    if found is None and in_job():
+        return int(import_module("mpi4py.MPI").COMM_WORLD.size)
+    count = found[1] if found else 1
+    require_own_launcher(count)
+    return count
+
+
+def require_own_launcher(size: int) -> None:
+    """Raise ConfigurationError if PyTorch's tools started processes that are not MPI's `size`."""
+    found, cause = _first(("WORLD_SIZE",)), ""
+    if found and found[1] > size and _first(("RANK", "LOCAL_RANK")):
+        cause = (
+            f"torchrun, accelerate launch or Lightning started {found[1]} processes (WORLD_SIZE)"
+        )
+    elif size == 1 and SPAWN in (frame.f_globals.get("__name__") for frame, _ in walk_stack(None)):
+        cause = "torch.multiprocessing.spawn started this process"
+    if cause:
+        raise ConfigurationError(
+            f"{cause}, but MPI sees {size}, so they would train separately: start the script with "
+            "mpirun -np N python SCRIPT, or a DDP script with mpirun -np N python -m mpiddl launch "
+            "SCRIPT"
+        )
 
 
 def library_version() -> str:

@@ -50,7 +50,13 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl.arrays": ("mpiddl.errors", "mpiddl.devices", "mpiddl.kernels", "numpy"),
     # transport: only the MPI backend and the guard import mpi4py, only devices imports CuPy
     "mpiddl.comm": (*TRANSPORT, "!mpiddl.comm.collectives.*", "mpiddl.devices"),
-    "mpiddl.comm.mpi": (*TRANSPORT, "mpiddl.comm.guard", "mpiddl.devices", "mpi4py"),
+    "mpiddl.comm.mpi": (
+        *TRANSPORT,
+        "mpiddl.comm.guard",
+        "mpiddl.devices",
+        "mpiddl.launcher",
+        "mpi4py",
+    ),
     "mpiddl.comm.guard": (*TRANSPORT, "mpiddl.launcher", "mpi4py"),
     "mpiddl.comm.cuda": (*TRANSPORT, "mpi4py"),
     "mpiddl.comm.tags": (*TRANSPORT, "mpi4py"),
@@ -83,9 +89,11 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl.reference": ("numpy", "mpi4py"),  # standalone programs
     "mpiddl.bench": ("bench.*", "mpiddl.launcher"),
     "mpiddl.__main__": ("mpiddl", "mpiddl.bench", "mpiddl.launcher"),
-    "mpiddl.launcher": ("mpiddl.errors",),
+    "mpiddl.launcher": ("mpiddl.errors", "mpi4py"),
     # an optional dependency, loaded on demand
     "mpiddl.pytorch": (*LIBRARY, "numpy", "torch"),
+    "mpiddl.pytorch.process_group": (*LIBRARY, "torch", "mpi4py"),
+    "mpiddl.launch": (*LIBRARY, "torch", "mpi4py"),
     "mpiddl.examples.finetune_gpt2": (*LIBRARY, "numpy", "torch", "transformers"),
     "mpiddl.examples.torch_module": (*LIBRARY, "torch"),
     # theory is independent of the library; only bench imports both

@@ -43,6 +43,7 @@ from mpiddl.comm.transfers import (
 from mpiddl.comm.windows import Windows
 from mpiddl.devices import common_device, device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
+from mpiddl.launcher import require_own_launcher
 
 DONE = Request("nothing", done=True)
 
@@ -90,6 +91,8 @@ class MPICommunicator(OutOfBand):
         require_chunk(chunk_bytes)
         check_launcher(MPI.COMM_WORLD.size)
         base = MPI.COMM_WORLD if comm is None else comm
+        if base == MPI.COMM_WORLD:
+            require_own_launcher(base.size)
         self._raw = duplicate(base)
         super().__init__(duplicate(base))
         self._chunk_bytes, self.staging = chunk_bytes, self._agree_on(chunk_bytes, staging)

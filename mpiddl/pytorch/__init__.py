@@ -8,6 +8,9 @@ Reading order: optimizer.py, reducer.py and flat.py; problem.py and backward.py.
 
 from __future__ import annotations
 
+from datetime import timedelta
+from typing import Any
+
 from mpiddl.errors import ConfigurationError
 
 try:
@@ -20,4 +23,22 @@ except ImportError as error:
 from mpiddl.pytorch.optimizer import DistributedOptimizer
 from mpiddl.pytorch.problem import TorchProblem
 
-__all__ = ["DistributedOptimizer", "TorchProblem"]
+__all__ = ["DistributedOptimizer", "TorchProblem", "init_process_group"]
+
+
+def init_process_group(comm: Any = None, timeout: timedelta | None = None) -> None:
+    """Initialize `torch.distributed` over MPI, without an address or port; collective.
+
+    Call it instead of `torch.distributed.init_process_group`. Under `mpiddl launch` it is not
+    needed.
+
+    Parameters
+    ----------
+    comm : mpi4py.MPI.Intracomm or None
+        The ranks of the default group; defaults to COMM_WORLD.
+    timeout : timedelta or None
+        How long a call waits for other ranks before it raises `Timeout`; by default 30 minutes.
+    """
+    from mpiddl.pytorch import process_group  # lazy import: it initializes MPI
+
+    process_group.initialize(comm, timeout)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import cache
 from operator import attrgetter
+from types import SimpleNamespace
 from typing import Any
 
 import torch
@@ -92,3 +93,73 @@ def after_backward(function: Any) -> None:
         handle = later[0].register_prehook(resumed)
 
     torch.autograd.Variable._execution_engine.queue_callback(finished)
+
+
+# The process group. Some builds of PyTorch lack torch.distributed, so it is looked up on use.
+
+GROUP_METHODS = ("_get_backend", "_start_coalescing")  # they need a backend written in C++
+FORMER_GROUP_METHODS = {  # what earlier releases of PyTorch call
+    "_allgather_base": "all_gather_single",
+    "_reduce_scatter_base": "reduce_scatter_single",
+    "alltoall_base": "all_to_all_single",
+}
+
+
+def work_class() -> Any:
+    """Return a base class for a receive in flight, whose `source` is the sender's rank."""
+    require(torch, "_C._distributed_c10d._create_work_from_future", "distributed.Work._source_rank")
+    return type("Work", (torch.distributed.Work,), {"_source_rank": lambda self: self.source})
+
+
+def completed_work(result: list[Any]) -> Any:
+    """Return the handle of a collective that has finished with the tensors `result`."""
+    future = torch.futures.Future()
+    future.set_result(result)
+    return torch._C._distributed_c10d._create_work_from_future(future)
+
+
+# DistributedDataParallel under `mpiddl launch`.
+
+
+class IdleReducer:
+    """The calls of DDP to its reducer and its logger that need no action; it stands in for both."""
+
+    def prepare_for_forward(self) -> None:
+        """Do nothing."""
+
+    _rebuild_buckets = _set_static_graph = _delay_all_reduce = prepare_for_forward
+    _check_reducer_finalized = set_runtime_stats_and_log = prepare_for_forward
+
+    def set_error_and_log(self, message: str) -> None:
+        """Do nothing; DDP raises the error itself."""
+
+    def _get_ddp_logging_data(self) -> Any:
+        return SimpleNamespace(strs_map={}, ints_map={})
+
+
+# What DDP calls on its reducer only for features that need the real one.
+REDUCER_FEATURES = {
+    "_set_forward_pass_work_handle": "join()",
+    "_get_zeros_like_grad_buckets": "join()",
+    "_install_post_backward_futures": "a buffer communication hook",
+}
+
+
+def replace_reducer(build: Callable[[Any], Any], refuse_hook: Callable[..., None]) -> None:
+    """Make every DDP object use `build(ddp)` instead of allocating a reducer and its buckets."""
+    ddp = torch.nn.parallel.DistributedDataParallel
+    require(ddp, "_ddp_init_helper", "_pre_forward", "_post_forward", "_register_builtin_comm_hook")
+
+    def initialize(self: Any, *arguments: Any, **options: Any) -> None:
+        self.reducer = self.logger = build(self)
+
+    ddp._ddp_init_helper, ddp._register_builtin_comm_hook = initialize, refuse_hook
+    for name in ("_pre_forward", "_post_forward"):  # torch.compile must not trace communication
+        setattr(ddp, name, torch.compiler.disable(getattr(ddp, name)))
+
+
+def bypasses_reducer(ddp: Any) -> str:
+    """Return the option with which `ddp` averages gradients without its reducer, or ""."""
+    if getattr(ddp, "_use_python_reducer", False):
+        return 'optimize_ddp="python_reducer"'
+    return "delay_all_reduce_named_params" if getattr(ddp, "_delay_all_reduce_params", ()) else ""

@@ -34,7 +34,7 @@ __all__ = ["Coordinator", "require_interval"]
 
 TAG = 1  # uncounted collectives use tag 0
 LONGEST = 1 << 15  # bytes of an announcement: an escaped path or error message
-CLOSE, SAVE, LOAD = "close", "save", "load"
+CLOSE, SAVE, LOAD, WAIT = "close", "save", "load", "barrier"
 
 
 class Stop(NamedTuple):
@@ -84,6 +84,11 @@ class Coordinator:
     def load(self, folder: str) -> Task[None]:
         """Load a checkpoint; collective."""
         yield from self._stop(Stop(LOAD, self.core.clock, folder))
+
+    def pause(self) -> Task[None]:
+        """Let the other workers proceed without this one; the task waits until all have paused."""
+        self._announce("stop", Stop(WAIT, self.core.clock))
+        return self._meet()
 
     def close(self, on_error: Callable[[CheckpointError], None]) -> Task[None]:
         """Serve the other ranks until all have closed; `on_error` gets their failed checkpoints."""
@@ -247,6 +252,8 @@ class Coordinator:
             first = next(iter(paused.values()))
             if first.action == LOAD:
                 yield from load(core, self.owner, first.folder)
+            elif first.action == WAIT:
+                pass
             elif all(stop.finite for stop in paused.values()):
                 yield from save(core, self.owner, first.folder)
                 self.saved = first.folder

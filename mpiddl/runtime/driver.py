@@ -27,6 +27,7 @@ class Driver:
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
         self.error: BaseException | None = None
+        self.waited = 0.0  # seconds in `wait`
         self.lock = threading.RLock()
         self._thread: threading.Thread | None = None
         self._stopping = False
@@ -34,7 +35,10 @@ class Driver:
 
     def wait(self, task: Task[T], name: str) -> T:
         """Run the engine until `task` completes and return its value."""
-        return self.call(lambda: self.engine.wait(task, name))
+        began = time.perf_counter()
+        value = self.call(lambda: self.engine.wait(task, name))
+        self.waited += time.perf_counter() - began
+        return value
 
     def call(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function that uses the engine or the communicator."""

@@ -1,0 +1,124 @@
+"""The command line, torchrun's environment variables, and the run of the script."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import runpy
+import sys
+from collections.abc import Sequence
+from typing import Any
+
+from mpiddl.errors import ConfigurationError
+from mpiddl.launcher import RUN_ID, ArgumentParser, require_own_launcher
+
+DEFAULT = "bsp / allreduce:auto"
+ABOUT = """\
+Run a script that was written for torchrun, and train its DistributedDataParallel models with a
+variant. Dedicated servers are extra ranks, which do not run the script. For example:
+
+  mpirun -np 4 python -m mpiddl launch --variant "local:8 / allreduce:auto / int8" train.py"""
+
+
+def parse(argv: Sequence[str]) -> argparse.Namespace:
+    """Return the options; `command` is the script or module, followed by its arguments."""
+    parser = ArgumentParser(
+        prog="mpiddl launch",
+        usage="%(prog)s [options] (SCRIPT | -m MODULE) [ARGS ...]",
+        description=ABOUT,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        allow_abbrev=False,
+    )
+    parser.add_argument(
+        "--variant",
+        help=f"SYNCHRONIZATION / ARCHITECTURE / CHANNEL / SCHEDULE (default: {DEFAULT}, as DDP)",
+    )
+    parser.add_argument(
+        "--outer", help="optimizer of the mean update; momentum:0.7,nesterov=yes gives DiLoCo"
+    )
+    parser.add_argument(
+        "--seed", type=int, default=0, help="seed of compressors and gossip partners (default: 0)"
+    )
+    parser.add_argument("-m", "--module", action="store_true", help="run a module, as python -m")
+    parser.add_argument("command", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
+    options = parser.parse_args(argv)
+    if options.command[:1] == ["--"]:
+        del options.command[0]
+    if not options.command:
+        parser.error("name the script, or a module with -m")
+    return options
+
+
+def main(argv: Sequence[str]) -> int:
+    """Run the script on the workers; a failure on any rank ends the job."""
+    options = parse(argv)
+    from mpi4py import MPI  # lazy imports: --help needs neither MPI nor PyTorch
+
+    from mpiddl.comm.guard import guard
+
+    with guard():
+        world = MPI.COMM_WORLD
+        require_own_launcher(world.size)
+        if not options.module and not os.path.exists(options.command[0]):
+            raise ConfigurationError(f"there is no file {options.command[0]}: for a module, use -m")
+        machine: Any = world.Split_type(MPI.COMM_TYPE_SHARED)
+        if machine.size > 1:  # as torchrun does; PyTorch reads it on import
+            os.environ.setdefault("OMP_NUM_THREADS", "1")
+        from mpiddl.launch import ddp, patches, servers
+
+        settings = ddp.Settings(options.variant or DEFAULT, options.outer, options.seed)
+        cluster = servers.Cluster(world, settings)
+        if cluster.workers is None:
+            cluster.serve(machine.rank)
+            return 0
+        _set_environment(cluster.workers)
+        training = ddp.Training(settings, cluster.open)
+        patches.install(cluster.workers, training)
+        with training:
+            _run(options.command, options.module)
+        cluster.dismiss_servers()
+        training.report_unused(required=bool(options.variant or options.outer))
+    return 0
+
+
+def _set_environment(workers: Any) -> None:
+    """Set torchrun's variables. Nothing listens at the address; frameworks only require one."""
+    from mpi4py import MPI
+
+    machine = workers.Split_type(MPI.COMM_TYPE_SHARED)
+    first = machine.bcast(workers.rank)
+    machines = sorted({*workers.allgather(first)})
+    address = workers.bcast(MPI.Get_processor_name()) if len(machines) > 1 else "127.0.0.1"
+    variables = {
+        "RANK": workers.rank,
+        "WORLD_SIZE": workers.size,
+        "LOCAL_RANK": machine.rank,
+        "LOCAL_WORLD_SIZE": machine.size,
+        "GROUP_RANK": machines.index(first),
+        "GROUP_WORLD_SIZE": len(machines),
+        "ROLE_NAME": "default",
+        "ROLE_RANK": workers.rank,
+        "ROLE_WORLD_SIZE": workers.size,
+        "MASTER_ADDR": os.environ.get("MASTER_ADDR", address),
+        "MASTER_PORT": os.environ.get("MASTER_PORT", 29500),
+        RUN_ID: "mpiddl",
+        "TORCHELASTIC_RESTART_COUNT": 0,
+        "TORCHELASTIC_MAX_RESTARTS": 0,
+        "TORCH_DIST_INIT_BARRIER": 0,  # it would wait in a store that the ranks do not share
+    }
+    os.environ.update({name: str(value) for name, value in variables.items()})
+
+
+def _run(command: list[str], module: bool) -> None:
+    """Run a script or module as Python itself would; `sys.exit(0)` is a normal end."""
+    sys.argv = command
+    if not sys.flags.safe_path:
+        sys.path[0] = os.getcwd() if module else os.path.dirname(os.path.realpath(command[0]))
+    try:
+        if module:
+            runpy.run_module(command[0], run_name="__main__", alter_sys=True)
+        else:
+            runpy.run_path(os.path.abspath(command[0]), run_name="__main__")
+    except SystemExit as exit:
+        if exit.code:
+            raise

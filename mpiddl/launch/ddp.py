@@ -1,0 +1,263 @@
+"""Train the script's DistributedDataParallel objects with the core of `DistributedOptimizer`.
+
+Idea    A DDP object keeps its class and its `forward`, but its reducer is a stand-in. When DDP
+        prepares that for a backward pass, a `DistributedOptimizer` around a do-nothing optimizer
+        averages the pass. Once the script's own optimizers have stepped, so does that one, which
+        exchanges updates where the variant sends them.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple, NoReturn, Self
+from weakref import WeakKeyDictionary, WeakSet, ref
+
+import torch
+
+from mpiddl.errors import ConfigurationError
+from mpiddl.launcher import rank, size
+from mpiddl.pytorch import internals, process_group
+from mpiddl.pytorch.algorithm import Algorithm
+from mpiddl.pytorch.optimizer import DistributedOptimizer
+from mpiddl.pytorch.ownership import MANAGED
+
+KEY = "mpiddl"  # of the first session's state in an optimizer's state dict
+
+
+class Settings(NamedTuple):
+    """The options of the command that every session shares."""
+
+    variant: str
+    outer: str | None
+    seed: int
+
+
+def refuse(feature: str, remedy: str) -> NoReturn:
+    """Raise ConfigurationError for something that the launcher cannot honour."""
+    raise ConfigurationError(f"mpiddl launch does not support {feature}: {remedy}")
+
+
+def notify(message: str) -> None:
+    """Print `message` on rank 0."""
+    if rank() == 0:
+        print(f"mpiddl: {message}", file=sys.stderr, flush=True)
+
+
+def parameter_ids(optimizer: Any) -> set[int]:
+    """Return the ids of the parameters of `optimizer`."""
+    return {id(one) for group in optimizer.param_groups for one in group["params"]}
+
+
+class NoOptimizer(torch.optim.Optimizer):  # type: ignore[misc]
+    """Takes the place of the script's optimizers, which may be several or not exist yet."""
+
+    def step(self, closure: None = None) -> None:
+        """Do nothing."""
+
+
+class DDPSession(DistributedOptimizer):
+    """The training of one DDP object's module."""
+
+    def __init__(self, module: Any, settings: Settings, comm: Any, broadcast_buffers: bool) -> None:
+        optimizer = NoOptimizer([one for one in module.parameters() if one.requires_grad], {})
+        super().__init__(
+            module,
+            optimizer,
+            settings.variant,
+            comm,
+            outer=settings.outer,
+            broadcast_buffers=broadcast_buffers,
+            seed=settings.seed,
+        )
+        self._sync = self._expects_pass = False
+        self.stepped: set[int] = set()  # ids of the parameters updated in the current step
+        self.new_steps = self.passes = 0  # since construction; passes are those DDP would average
+        self.began, self._driver.waited = time.perf_counter(), 0.0
+
+    def expect_backward(self) -> None:
+        """Average the next backward pass, if the variant averages gradients."""
+        self._sync = self._expects_pass = True
+
+    def _on_gradient(self, layer: int, parameter: Any) -> None:
+        self.passes += self._expects_pass
+        self._expects_pass = False
+        super()._on_gradient(layer, parameter)
+
+    def _end_reduction(self) -> None:
+        super()._end_reduction()
+        self._sync = False
+
+    def _reduce_now(self) -> None:
+        """As in DDP, a gradient that no backward pass has averaged stays local."""
+
+    def end_step(self) -> None:
+        """Count the step that the script's optimizers have taken."""
+        self.stepped.clear()
+        self.new_steps += 1
+        self.step()
+
+    def summary(self) -> str:
+        """Describe what this rank has sent, beside a ring all-reduce of DDP's gradients."""
+        ring, traffic = 2 * (self.workers - 1) / self.workers, self._comm.traffic
+        sent = traffic.sent.bytes + ring * traffic.native_bytes
+        dense = ring * self.passes * sum(one.nbytes for one in self._flat.parameters)
+        share = f" ({100 * sent / dense:.3g} % of dense all-reduce)" if dense else ""
+        return (
+            f"{self.new_steps} steps; rank 0 sent {sent:,.0f} bytes{share} and waited "
+            f"{self._driver.waited:.1f} s of {time.perf_counter() - self.began:.1f} s"
+        )
+
+
+class Reducer(internals.IdleReducer):
+    """Stands in for the reducer of `ddp`. A copy of a DDP object has no `session`."""
+
+    def __init__(self, ddp: Any) -> None:
+        self.ddp, self.group = ref(ddp), ddp.process_group
+        self.parameters = {id(one) for one in ddp.module.parameters() if one.requires_grad}
+        self.session: DDPSession | None = None
+        self.orphaned = False  # whether a backward pass was prepared without a session
+
+    def prepare_for_backward(self, outputs: object) -> None:
+        """Called after each forward pass outside `no_sync`, or by Lightning's `manual_backward`."""
+        if self.session is None:
+            self.orphaned = True
+        else:
+            self.session.expect_backward()
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("__"):
+            raise AttributeError(name)
+        feature = internals.REDUCER_FEATURES.get(name, f"reducer.{name}")
+        refuse(
+            f"{feature} of DistributedDataParallel",
+            "leave it out; for uneven inputs, use a parameter server or asynchronous gossip",
+        )
+
+
+class Training:
+    """The sessions of this worker's DDP objects. Leaving the context closes them."""
+
+    def __init__(self, settings: Settings, open_session: Callable[[Any, bool], DDPSession]) -> None:
+        self.settings, self.open_session = settings, open_session
+        self.sends_updates = not Algorithm(settings.variant, settings.outer).averages_gradients
+        self.reducers: WeakSet[Reducer] = WeakSet()
+        self.open: dict[Reducer, DDPSession] = {}
+        # Every optimizer, with the loaded state of sessions that do not exist yet.
+        self.optimizers: WeakKeyDictionary[Any, dict[str, Any]] = WeakKeyDictionary()
+        self.built_ddp = self.trained_alone = False
+        self.optimizer_steps = 0
+        self.in_step = False  # between an optimizer's pre-hook and the next post-hook
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if error is None:
+            process_group.announce_end()
+            self.close(self.open)
+        for session in self.open.values():
+            session.__exit__(kind, error, trace)
+
+    def reducer_for(self, ddp: Any) -> Reducer:
+        """Return the stand-in for the reducer of a DDP object that is being built or copied."""
+        self.reducers.add(reducer := Reducer(ddp))
+        return reducer
+
+    def attach(self, ddp: Any) -> None:
+        """Start training a new DDP object; collective on its process group."""
+        if option := internals.bypasses_reducer(ddp):
+            refuse(f"{option} of DistributedDataParallel", "leave it out")
+        new, group = ddp.reducer, ddp.process_group
+        earlier = [one for one in self.open if one.group is group]
+        gone = group.comm.allgather([one.ddp() is None for one in earlier])
+        self.close(one for one, *votes in zip(earlier, *gone, strict=True) if all(votes))
+        self.close(one for one in self.open if one.parameters & new.parameters)
+        # DDP's broadcast before each forward pass would make every step synchronous.
+        after_rounds = self.sends_updates and ddp.broadcast_buffers
+        if after_rounds:
+            ddp.broadcast_buffers = False
+        self.open[new] = new.session = self.open_session(ddp, after_rounds)
+        self.built_ddp = True
+
+    def pause(self, reducers: Iterable[Reducer]) -> None:
+        """Wait for the other workers, who may need more rounds than this one to get here."""
+        sessions = [self.open[one] for one in reducers]
+        sessions = [one for one in sessions if one._core.variant.timing_dependent]
+        pauses = [one._driver.call(one._coordinator.pause) for one in sessions]
+        for session, pause in zip(sessions, pauses, strict=True):
+            session._driver.wait(pause, "a call of torch.distributed")
+
+    def close(self, reducers: Iterable[Reducer]) -> None:
+        """Close the sessions of `reducers` and print a line about each; collective."""
+        reducers = list(reducers)
+        self.pause(reducers if len(reducers) > 1 else ())  # peers may still need any of them
+        for reducer in reducers:
+            session = self.open[reducer]
+            if session.stepped:
+                session.end_step()
+            session.close()
+            reducer.session = None
+            del self.open[reducer]
+            outer = f", outer {self.settings.outer}" if self.settings.outer else ""
+            notify(f"{session.variant}{outer}: {session.summary()}")
+
+    def sessions_of(self, optimizer: Any) -> list[DDPSession]:
+        """Return the open sessions that have parameters in `optimizer`, oldest first."""
+        own = () if isinstance(optimizer, NoOptimizer) else parameter_ids(optimizer)
+        return [one for one in self.open.values() if not one._managed.isdisjoint(own)]
+
+    def watch(self, optimizer: Any) -> None:
+        """Take note of a new optimizer of the script."""
+        if self.sends_updates and type(optimizer).__name__ == "ZeroRedundancyOptimizer":
+            refuse("ZeroRedundancyOptimizer with local updates", "use bsp / allreduce")
+        self.optimizers[optimizer] = {}
+
+    def before_step(self, optimizer: Any, *arguments: object) -> None:
+        """End a step in which some optimizer took no part, if `optimizer` begins the next."""
+        own = parameter_ids(optimizer)
+        for session in self.sessions_of(optimizer):
+            if session.stepped & own:
+                session.end_step()
+        self.in_step = True
+        self.optimizer_steps += 1
+
+    def after_step(self, optimizer: Any, *arguments: object) -> None:
+        """End the step of each session once all its optimizers have stepped."""
+        if not self.in_step or isinstance(optimizer, NoOptimizer):
+            self.in_step = False
+            return  # around another optimizer, whose step has been counted
+        self.in_step, own = False, parameter_ids(optimizer)
+        for session in self.sessions_of(optimizer):
+            session.stepped |= own & session._managed
+            others = (one for one in self.optimizers if one is not optimizer)
+            if (session._managed - session.stepped).isdisjoint(
+                each for one in others for each in parameter_ids(one)
+            ):
+                session.end_step()
+        if local := own - MANAGED:
+            self._check_local(local)
+
+    def _check_local(self, stepped: set[int]) -> None:
+        """React to a step of parameters that no session manages."""
+        if any(one.orphaned and one.parameters & stepped for one in self.reducers):
+            refuse(
+                "training a DistributedDataParallel that was copied or unpickled, or whose process "
+                "group was destroyed",
+                "wrap its module in a new one",
+            )
+        if not (self.built_ddp or self.trained_alone or MANAGED):
+            self.trained_alone = True
+            notify("an optimizer steps, but no DistributedDataParallel exists to average it")
+
+    def report_unused(self, required: bool) -> None:
+        """Report a script without DDP; it is an error if it trained and a variant was given."""
+        if not self.built_ddp:
+            message = (
+                f"the script built no DistributedDataParallel, so {self.settings.variant} was not "
+                "used: wrap the model in one, or select the framework's DDP strategy"
+            )
+            if required and self.trained_alone and size() > 1:
+                raise ConfigurationError(message)
+            notify(message)

@@ -1,0 +1,135 @@
+"""What the launcher replaces in PyTorch before the script is imported."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from functools import wraps
+from inspect import signature
+from typing import Any, NoReturn
+
+import torch
+import torch.distributed as dist
+import torch.distributed.fsdp as fsdp
+from torch.distributed import device_mesh, distributed_c10d
+from torch.nn.parallel import DistributedDataParallel
+from torch.optim.optimizer import (
+    register_optimizer_step_post_hook,
+    register_optimizer_step_pre_hook,
+)
+
+from mpiddl.errors import ConfigurationError
+from mpiddl.launch.ddp import NoOptimizer, Training, refuse
+from mpiddl.pytorch import internals, process_group
+
+NO_SPAWN = (
+    "mpirun has started the processes, so call the function directly with the rank in LOCAL_RANK; "
+    'in Lightning use strategy="ddp"'
+)
+
+
+def install(workers: Any, training: Training) -> None:
+    """Give the script the ranks of `workers`, and hand its DDP objects to `training`."""
+    _patch_process_groups(workers, training)
+    _patch_ddp(training)
+    _patch_optimizers(training)
+    for name in ("spawn", "start_processes"):
+        _forbid(torch.multiprocessing, name, f"torch.multiprocessing.{name}", NO_SPAWN)
+    for owner, name in ((fsdp.FullyShardedDataParallel, "__init__"), (fsdp, "fully_shard")):
+        _forbid(owner, name, "FSDP", "variants need whole replicas, so use DistributedDataParallel")
+    if not (torch.cuda.is_available() or torch.backends.mps.is_available()):
+        # Otherwise Accelerate and Hugging Face's Trainer ignore the other ranks.
+        os.environ.setdefault("ACCELERATE_USE_CPU", "true")
+
+
+def _forbid(owner: Any, name: str, feature: str, remedy: str) -> None:
+    if hasattr(owner, name):
+        setattr(owner, name, wraps(getattr(owner, name))(lambda *_, **__: refuse(feature, remedy)))
+
+
+def _replace(name: str, function: Callable[[dict[str, Any]], Any]) -> None:
+    """Replace a function of torch.distributed by one that takes its arguments by name."""
+    original = getattr(dist, name)
+
+    @wraps(original)
+    def replacement(*arguments: Any, **options: Any) -> Any:
+        return function(signature(original).bind(*arguments, **options).arguments)
+
+    for module in (dist, distributed_c10d, device_mesh):
+        if hasattr(module, name):
+            setattr(module, name, replacement)
+
+
+def _patch_process_groups(workers: Any, training: Training) -> None:
+    class ProcessGroup(process_group.ProcessGroup):
+        def agree(self, call: str) -> None:
+            if process_group.on_main_thread():
+                training.pause(one for one in training.open if one.group.ranks == self.ranks)
+            super().agree(call)
+
+        def shutdown(self) -> None:
+            super().shutdown()
+            training.close(one for one in training.open if one.group is self)
+
+    process, ranks = os.getpid(), {"rank": workers.rank, "world_size": workers.size}
+
+    def init_process_group(given: dict[str, Any]) -> None:
+        if os.getpid() != process:
+            refuse("a process group in a child process", NO_SPAWN)
+        for name, value in ranks.items():
+            if given.get(name, -1) not in (-1, value):
+                raise ConfigurationError(
+                    f"the script passed {name}={given[name]} to init_process_group, but it is "
+                    f"{value} here: leave it out, or read it from {name.upper()}"
+                )
+        process_group.initialize(workers, given.get("timeout"), ProcessGroup)
+
+    new_group, ours = dist.new_group, {"backend": process_group.BACKEND, "pg_options": None}
+    _replace("init_process_group", init_process_group)
+    _replace("new_group", lambda given: new_group(**given | ours))
+    _replace("monitored_barrier", lambda given: dist.barrier(given.get("group")))
+
+
+def _patch_ddp(training: Training) -> None:
+    def refuse_hook(ddp: Any, *arguments: Any, **options: Any) -> NoReturn:
+        hook = options.get("hook") or arguments[-1]
+        refuse(
+            f"the communication hook {getattr(hook, '__name__', hook)}",
+            'remove it and compress with the variant, as in --variant "bsp / allreduce / fp16"',
+        )
+
+    construct = DistributedDataParallel.__init__
+
+    @wraps(construct)
+    def construct_and_attach(ddp: Any, *arguments: Any, **options: Any) -> None:
+        if options.get("mixed_precision") is not None:
+            refuse("mixed_precision of DistributedDataParallel", "use torch.autocast")
+        construct(ddp, *arguments, **options)
+        training.attach(ddp)
+
+    internals.replace_reducer(training.reducer_for, refuse_hook)
+    DistributedDataParallel.__init__ = construct_and_attach
+    DistributedDataParallel.register_comm_hook = refuse_hook
+
+
+def _patch_optimizers(training: Training) -> None:
+    construct, scaled_step = torch.optim.Optimizer.__init__, torch.amp.GradScaler.step
+
+    @wraps(construct)
+    def construct_and_watch(optimizer: Any, *arguments: Any, **options: Any) -> None:
+        construct(optimizer, *arguments, **options)
+        if not isinstance(optimizer, NoOptimizer):
+            training.watch(optimizer)
+
+    @wraps(scaled_step)
+    def step_or_skip(scaler: Any, optimizer: Any, *arguments: Any, **options: Any) -> Any:
+        before = training.optimizer_steps
+        result = scaled_step(scaler, optimizer, *arguments, **options)
+        if training.optimizer_steps == before:  # an overflow: other ranks may have none
+            training.before_step(optimizer)
+            training.after_step(optimizer)
+        return result
+
+    torch.optim.Optimizer.__init__, torch.amp.GradScaler.step = construct_and_watch, step_or_skip
+    register_optimizer_step_pre_hook(torch.compiler.disable(training.before_step))
+    register_optimizer_step_post_hook(torch.compiler.disable(training.after_step))

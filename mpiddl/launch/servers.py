@@ -1,0 +1,117 @@
+"""Dedicated servers: the last ranks of the job, which do not run the script.
+
+For each DDP object, rank 0 sends them the names and shapes of the model's tensors. They build a
+model of such tensors, join the workers' session with it, and serve it in a thread of its own.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any
+
+import torch
+from mpi4py import MPI
+
+from mpiddl.comm.guard import duplicate
+from mpiddl.errors import ConfigurationError
+from mpiddl.launch.ddp import DDPSession, Settings
+from mpiddl.pytorch.algorithm import Algorithm
+
+POLL = 0.02  # seconds between a server's checks for a new model
+MODELS = 256  # that a server can serve at once
+
+
+class Placeholder(torch.nn.Module):  # type: ignore[misc]
+    """A server's model: tensors like those of a module whose class only the script defines."""
+
+    def __init__(self, parameters: dict[str, Any], buffers: dict[str, Any], device: Any) -> None:
+        super().__init__()
+        self.tensors = [
+            {
+                name: torch.zeros_like(one, device=device, requires_grad=one.requires_grad)
+                for name, one in named.items()
+            }
+            for named in (parameters, buffers)
+        ]
+
+    def named_parameters(self, *arguments: Any, **options: Any) -> Iterator[tuple[str, Any]]:
+        """Yield the parameters under the workers' names."""
+        return iter(self.tensors[0].items())
+
+    def named_buffers(self, *arguments: Any, **options: Any) -> Iterator[tuple[str, Any]]:
+        """Yield the buffers under the workers' names."""
+        return iter(self.tensors[1].items())
+
+
+class Cluster:
+    """The roles of the ranks of `world`; `workers` is their communicator, None on a server."""
+
+    def __init__(self, world: Any, settings: Settings) -> None:
+        self.world, self.settings = duplicate(world), settings
+        if len({*self.world.allgather(settings)}) > 1:
+            raise ConfigurationError(
+                "ranks disagree on the options of launch: pass the same to all"
+            )
+        architecture = Algorithm(settings.variant, settings.outer).variant.architecture
+        self.servers = range(world.size - architecture.servers, world.size)
+        if self.servers.start < 1:
+            raise ConfigurationError(
+                f"{architecture} takes {len(self.servers)} ranks for its servers, which leaves no "
+                f"worker among {world.size}: start it with mpirun -np {len(self.servers) + 2}"
+            )
+        if self.servers and MPI.Query_thread() < MPI.THREAD_MULTIPLE:
+            raise ConfigurationError(
+                "dedicated servers need MPI_THREAD_MULTIPLE: unset MPI4PY_RC_THREAD_LEVEL"
+            )
+        own = self.world.Split(world.rank in self.servers)
+        self.workers: Any = None if world.rank in self.servers else own
+
+    def open(self, ddp: Any, broadcast_buffers: bool) -> DDPSession:
+        """Return the session that trains `ddp`; collective on its process group."""
+        module, comm = ddp.module, ddp.process_group.comm
+        if self.servers:
+            if comm.size < self.workers.size:
+                raise ConfigurationError(
+                    "dedicated servers cannot serve a DistributedDataParallel on a subgroup: use "
+                    "ps without servers="
+                )
+            tensors = [
+                {
+                    name: torch.empty_like(one, device="meta", requires_grad=one.requires_grad)
+                    for name, one in named
+                    if name not in ddp.parameters_to_ignore
+                }
+                for named in (module.named_parameters(), module.named_buffers())
+            ]
+            self._tell_servers((tensors, ddp.device.type, broadcast_buffers))
+            comm = self.world
+        return DDPSession(module, self.settings, comm, broadcast_buffers)
+
+    def dismiss_servers(self) -> None:
+        """Tell the servers that the script has ended."""
+        self._tell_servers(None)
+
+    def _tell_servers(self, message: object) -> None:
+        for server in self.servers if self.world.rank == 0 else ():
+            self.world.send(message, server)
+
+    def serve(self, local_rank: int) -> None:
+        """On a server, serve every model of the script until it ends."""
+        threads, serving = ThreadPoolExecutor(MODELS), list[Future[None]]()
+        while True:
+            while not self.world.iprobe(0):
+                time.sleep(POLL)
+                for future in filter(Future.done, serving):
+                    future.result()  # raises the thread's exception
+            if (message := self.world.recv(source=0)) is None:
+                break
+            tensors, device, broadcast_buffers = message
+            if device == "cuda":
+                device = torch.device(device, local_rank % max(torch.cuda.device_count(), 1))
+            model = Placeholder(tensors[0], tensors[1], device)
+            session = DDPSession(model, self.settings, self.world, broadcast_buffers)
+            serving.append(threads.submit(session.serve))
+        for future in serving:
+            future.result()
