@@ -160,8 +160,7 @@ def test_report_opens_released_results(results: Path):
 
 def test_replay_opens_released_results(results: Path):
     done = python("-m", "mpiddl.bench", "replay", results)
-    # The exit code reports bitwise equality, which needs the BLAS kernels of the recording.
-    assert done.returncode == 0 or "differs" in done.stdout, done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     assert "asp" in done.stdout
     assert "Traceback" not in done.stderr
 

@@ -1,14 +1,14 @@
 """The `replay` command: simulate the asynchronous runs that were recorded under MPI.
 
-With the recorded arrival order, the simulated curve must be bitwise identical, and the simulation
-gives the time that this order takes on a network. A second simulation lets that network determine
-the order.
+With the recorded arrival order, the simulated curve must be bitwise identical, or equal up to
+rounding if it may come from another CPU type. The simulation gives the time that this order takes
+on a network. A second simulation lets that network determine the order.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -50,6 +50,14 @@ class Replayed:
         """Descriptions of the differences from the MPI run."""
         return differences(self.recording, self.recorded_order)
 
+    @property
+    def verdict(self) -> str:
+        """The entry of the table's column "equal"."""
+        if self.mismatches:
+            return "DIFFERS"
+        local = replace(self.recording, arithmetic=frozenset([fingerprint()]))
+        return "up to rounding" if differences(local, self.recorded_order) else "yes"
+
 
 def replay_recording(recording: Recording, network: Preset | None = None) -> Replayed:
     """Replay `recording` on `network` (default: the recorded network)."""
@@ -65,7 +73,7 @@ def differences(recording: Recording, curve: Curve) -> list[str]:
 
     Times are not compared. Byte and message counts are compared only in the last snapshot, because
     a server may reply either before or after its own rank takes an earlier one. Rounding errors are
-    allowed if the recorded ranks round differently from this process.
+    allowed unless the recorded ranks are known to round as this process does.
     """
     wrong, columns = [], curve.as_dict()
     for name in COLUMNS:
@@ -128,12 +136,9 @@ def _replay(options: Options, network: Preset | None) -> bool:
             console.print(
                 f"{replayed.recording.name} differs: {replayed.mismatches[0]}", markup=False
             )
-    if not all(one.bitwise for one in recording):
-        console.print(f"recorded with {CAUSE}: equal means within {TOLERANCE:g}")
-    if any(
-        replayed.mismatches and replayed.recording.arithmetic != {fingerprint()}
-        for replayed in replays
-    ):
+    if any(replayed.verdict == "up to rounding" for replayed in replays):
+        console.print(f"equal up to rounding: within {TOLERANCE:g}, as expected of {CAUSE}")
+    if any(replayed.mismatches and not replayed.recording.bitwise for replayed in replays):
         console.print(f"{CAUSE} change the rounding: replay on the recording machine")
     return not any(replayed.mismatches for replayed in replays)
 
@@ -153,7 +158,7 @@ def _table(replays: Sequence[Replayed]) -> Any:
             str(recording.run.clocks),
             f"{len(staleness):,}",
             f"{staleness.mean():.2f}, {staleness.max()}" if staleness.size else "-",
-            Text("DIFFERS", "bold red") if replayed.mismatches else Text("yes", "green"),
+            Text(replayed.verdict, "bold red" if replayed.mismatches else "green"),
             *(significant(curve["seconds"][-1], 3, "diverged") for curve in curves),
             *(significant(curve["loss"][-1], 5, "diverged") for curve in curves),
         )

@@ -43,8 +43,8 @@ class Recording:
 
     @property
     def bitwise(self) -> bool:
-        """Whether no recorded rank is known to round differently from this process."""
-        return self.arithmetic <= {fingerprint()}
+        """Whether all recorded ranks are known to round as this process does."""
+        return self.arithmetic == {fingerprint()}
 
     @property
     def without_order(self) -> Run:

@@ -72,9 +72,11 @@ def changed(path, change):
     return path
 
 
-def test_a_changed_arrival_order_is_detected(path):
+@pytest.mark.parametrize("cpu", [{}, {"arithmetic": ["another"]}, {"arithmetic": []}])
+def test_a_changed_arrival_order_is_detected(path, cpu):
     def swap(content):
         """Swap two events of different workers on one server."""
+        content.update(cpu)
         events = content["services"]
         rows = list(zip(*(events[name] for name in FIELDS), strict=True))
         at = next(
@@ -95,6 +97,27 @@ def test_the_last_bit_of_a_curve_is_compared(path, column):
     changed(path, lambda content: content["curve"][column].__setitem__(1, np.nextafter(value, 9e9)))
     (message,) = differences(load(path), again.recorded_order)
     assert message.startswith(f"{column}, row 1: recorded ")
+
+
+@pytest.mark.parametrize(
+    ("recorded_on", "error", "verdict"),
+    [
+        ("this CPU", 0, "yes"),
+        ("this CPU", 3e-16, "DIFFERS"),
+        *[(cpu, 0, "yes") for cpu in ("another", "unknown")],
+        *[(cpu, 3e-16, "up to rounding") for cpu in ("another", "unknown")],
+        *[(cpu, 1e-4, "DIFFERS") for cpu in ("another", "unknown")],
+    ],
+)
+def test_rounding_errors_are_allowed_unless_the_cpu_is_the_same(path, recorded_on, error, verdict):
+    def change(content):
+        content["curve"]["loss"][2] *= 1 + error
+        if recorded_on == "another":
+            content["arithmetic"] = ["another"]
+        elif recorded_on == "unknown":  # as recorded by version 0.1
+            del content["arithmetic"]
+
+    assert replay_recording(load(changed(path, change))).verdict == verdict
 
 
 def test_bytes_are_compared_at_the_end(path):
