@@ -189,6 +189,10 @@ class Core:
         """Free the buffers of exchanges and optimizers without waiting for garbage collection."""
         for bucket in self.buckets:
             del bucket.exchange, bucket.inner, bucket.outer
+        if self.variant.architecture.shares_memory:
+            for bucket in self.buckets:
+                del bucket.x, bucket.anchor, bucket.g, bucket.delta, bucket.updates
+            self.replica.unshare()
 
     def state(self) -> dict[str, Any]:
         """Return the objects that a checkpoint saves and restores in place, except the model x."""

@@ -127,6 +127,12 @@ class Replica:
         replica.updates = [g]
         return replica
 
+    def unshare(self) -> None:
+        """After training, keep only x and drop all views of shared memory."""
+        self.x = self.anchor = self.model() if self.x is self.anchor else self.x
+        self.g = self.delta = self.x[:0]
+        self.updates, self._shares = [], False
+
     def model(self) -> Array:
         """Return x (d,), or a copy if it may be in shared memory."""
         return self.x.copy() if self._shares else self.x

@@ -171,6 +171,8 @@ def work(
             yield from core.pull()
         if recorder.due(clock):
             recorder.take(clock, x, comm)
+            if core.sync.staleness and not job.variant.timing_dependent:
+                recorder.count_in_flight(clock, core.engine, comm)
             if comm.rank == 0 and hasattr(problem, "snapshot"):
                 recorder.take_buffers(clock, problem.snapshot(0))
         if callback is not None and clock > first:
@@ -291,8 +293,8 @@ def run(
     checkpoint_every : int or None
         Rounds between checkpoints; None gives about ten per run.
     warn_after, timeout : float or None
-        Seconds without progress after which a waiting rank reports whom it waits for, and after
-        which it ends the job.
+        Seconds without progress on any rank after which a waiting rank reports who holds it up, and
+        after which it ends the job.
 
     Returns
     -------
@@ -317,7 +319,6 @@ def run(
         job.check(ours.size)
         check_problem(ours, job.problem)
         _require_callable(callback)
-        watchdog = Watchdog(ours.rank, warn_after, timeout)
         ours.agree("checkpoint and checkpoint_every", (checkpoint is not None, checkpoint_every))
         if any(ours.allgather(callback is not None)) and callback is None:
             callback = _ignore  # a callback changes the order of pulls, which ranks must share
@@ -329,7 +330,7 @@ def run(
                 checkpoints = stack.enter_context(Checkpoints(job, checkpoint, checkpoint_every))
                 # closing a private communicator cancels the receives that stay posted
                 ours = stack.enter_context(ours.duplicate())
-            engine = Engine(ours, watchdog)
+            engine = Engine(ours, Watchdog(ours.rank, warn_after, timeout, ours.heartbeats))
             result = engine.run(program(job, ours, engine, callback, checkpoints))
             ours.reconcile()
     refuse_divergence(job, result)

@@ -38,8 +38,8 @@ class Trainer(Session):
     seed : int
         Seed of random compressors and gossip partners.
     warn_after, timeout : float or None
-        Seconds without progress after which a waiting rank reports whom it waits for, and after
-        which it raises `Timeout`.
+        Seconds without progress on any rank after which a waiting rank reports who holds it up, and
+        after which it raises `Timeout`.
 
     Raises
     ------
@@ -132,6 +132,15 @@ class Trainer(Session):
                     f"assign in place, as in params[{name!r}][...] = value"
                 )
             target[...] = array
+
+    def _release(self) -> None:
+        shared = self._core.replica.x
+        super()._release()
+        self._gradients, x, layout = {}, self._core.replica.x, self._core.layout
+        if x is not shared:
+            for k, name in enumerate(self._params):
+                self._params[name] = x[layout.span(k)].reshape(layout.shapes[k])
+            self._user_params.update(self._params)
 
     def _settings(self) -> dict[str, Any]:
         return {"interface": "Trainer"}

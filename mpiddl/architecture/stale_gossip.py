@@ -12,10 +12,11 @@ Quality The fixed points are those of synchronous gossip, but the mean of the mo
         preserved, since i and j may mix different versions. With bounded staleness, pure averaging
         reaches consensus on a value that depends on the delays: Bertsekas & Tsitsiklis, "Parallel
         and distributed computation", 1989, chapter 7.
-Differs from the paper: there is no flow control. A receiver decodes all messages in order, which
+Differs from the paper: there are no token queues. A receiver decodes all messages in order, which
 keeps reference vectors consistent, and mixes only the latest. With ssp:s, at most 2 s + 2 messages
-are in flight on an edge whose reverse also exists; with asp, senders can outpace the network
-without bound. A finished worker counts as infinitely far ahead, and its final model stays in use.
+are in flight on an edge whose reverse also exists. With asp, a sender waits once its unsent
+messages fill its send buffers. A finished worker counts as infinitely far ahead, and its final
+model stays in use.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Sequence
 from itertools import pairwise
+from math import isfinite
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
@@ -35,6 +37,9 @@ from mpiddl.comm.engine import Task, Wait
 from mpiddl.compression import ChannelState
 from mpiddl.errors import ConfigurationError, ProtocolError
 from mpiddl.event_log import ReplayOrder
+
+# Under asp, a bucket has as many send buffers as fit into SEND_BYTES, within these limits.
+SEND_BYTES, FEWEST_SENDS, MOST_SENDS = 1 << 20, 8, 1024
 
 
 class ReceivedModels:
@@ -158,8 +163,11 @@ class StaleGossipExchange(GossipExchange):
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         """Wait for every neighbour's model of round `at_least` or later, then mix."""
-        yield self._reached(at_least)
         mixer, me = self.mixer, self.comm.rank
+        limit = min(max(SEND_BYTES // mixer.state.capacity, FEWEST_SENDS), MOST_SENDS)
+        if len(self.sends) >= limit and not isfinite(self.staleness):
+            yield self.sends[0][1]  # the oldest buffer, for the next push
+        yield self._reached(at_least)
         mixer.reset()
         for source in sorted([me, *self.received]):
             if source == me:

@@ -1,7 +1,12 @@
-"""Defer termination signals until a checkpoint is written."""
+"""Defer termination signals until a checkpoint is written.
+
+Launchers signal a rank's whole process group, which includes the workers of a data loader. These
+must outlive a warning signal, or the rank fails before it saves.
+"""
 
 from __future__ import annotations
 
+import multiprocessing
 import os
 import signal
 import threading
@@ -9,9 +14,11 @@ import time
 from typing import Any
 
 DEFERRED = (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1, signal.SIGUSR2)
+WARNINGS = (signal.SIGUSR1, signal.SIGUSR2)
 REPEATED_AFTER = 1.0  # seconds; a terminal and a launcher may both deliver one Ctrl-C
 
 _listeners: list[Signals] = []
+_protectors: set[Signals] = set()
 _previous: dict[int, Any] = {}  # the handlers from before the first listener
 
 
@@ -26,15 +33,24 @@ class Signals:
         """Whether signals are being recorded."""
         return self in _listeners
 
+    def protect_children(self) -> None:
+        """Make the processes that are started from now on ignore warning signals."""
+        _protectors.add(self)
+        _inherited()[__name__] = _IgnoreWarnings()
+
     def install(self) -> None:
         """Start recording, unless this is not the main thread."""
         if not self.installed and threading.current_thread() is threading.main_thread():
+            self.protect_children()
             _listeners.append(self)
             if not _previous:
                 _previous.update({number: signal.signal(number, _handle) for number in DEFERRED})
 
     def restore(self) -> None:
         """Stop recording; the last listener reinstalls the previous handlers."""
+        _protectors.discard(self)
+        if not _protectors:
+            _inherited().pop(__name__, None)
         if self.installed and threading.current_thread() is threading.main_thread():
             _listeners.remove(self)
             if not _listeners:
@@ -63,10 +79,26 @@ def _reset() -> None:
 
 def _reset_in_child() -> None:
     """Let a parent terminate its forked workers, but keep them alive through a warning signal."""
-    if _previous:
-        _reset()
-        for number in (signal.SIGUSR1, signal.SIGUSR2):
-            signal.signal(number, signal.SIG_IGN)
+    _reset()
+    if _protectors:
+        _ignore_warnings()
+
+
+def _ignore_warnings() -> None:
+    for number in WARNINGS:
+        signal.signal(number, signal.SIG_IGN)
+
+
+class _IgnoreWarnings:
+    """Takes effect when it is unpickled: in spawned processes, which run no fork handler."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _ignore_warnings, ()
+
+
+def _inherited() -> dict[str, Any]:
+    """Return the settings that `multiprocessing` passes to every process that it starts."""
+    return getattr(multiprocessing.current_process(), "_config", {})
 
 
 os.register_at_fork(after_in_child=_reset_in_child)

@@ -190,6 +190,8 @@ class Engine:
         while self.step():
             resumed = True
             transport.progress()
+        if resumed and self.watchdog:
+            self.watchdog.progressed()
         return resumed
 
     def run(self, task: Task[T], name: str = "main") -> T:
@@ -208,11 +210,15 @@ class Engine:
     def _drive(self, task: Task[T], name: str, everything: bool) -> T:
         transport, idle_polls = self._transport(), 0
         handle = self.start(task, name)
+        if self.watchdog:
+            self.watchdog.progressed()
         while self.alive if everything else self.ready or not handle.done:
             if self.yielded and not self.ready:  # poll before resuming computation
                 transport.progress()
             if (self.ready or self.conditional or self.yielded) and self.step():
                 idle_polls = 0
+                if self.watchdog:
+                    self.watchdog.progressed()
                 continue
             transport.idle()
             idle_polls += 1

@@ -23,6 +23,7 @@ from mpiddl.comm import Request, Traffic
 from mpiddl.comm.buffers import require_flat, require_peer, require_target
 from mpiddl.comm.cuda import VARIABLE, cuda_aware
 from mpiddl.comm.guard import _abort, check_launcher, duplicate, guard
+from mpiddl.comm.heartbeats import Heartbeats
 from mpiddl.comm.memory import require_host
 from mpiddl.comm.node import Node
 from mpiddl.comm.out_of_band import OutOfBand, format_ranks, ranks_per_core
@@ -105,6 +106,7 @@ class MPICommunicator(OutOfBand):
         self._nodes: dict[bool, Node] = {}  # filled on first use, for all buckets
         self.ranks_per_core = ranks_per_core(self.windows.machine)
         self._transfers = Transfers(MPI.Request.Testsome, self.ranks_per_core)
+        self.heartbeats = Heartbeats(self._out_of_band, self._transfers.computing)
         self._start = time.perf_counter()
 
     def _agree_on(self, chunk_bytes: int, staging: Staging) -> Staging:
@@ -375,7 +377,7 @@ class MPICommunicator(OutOfBand):
         seconds after all ranks have called.
         """
         if self._raw != MPI.COMM_NULL:
-            self.rendezvous()
+            self.heartbeats.close()  # also a barrier
             self._transfers.drain(self._raw, self._out_of_band)
             self.rendezvous()
             self._transfers.cancel(self._raw, self._out_of_band)
@@ -383,8 +385,7 @@ class MPICommunicator(OutOfBand):
             for node in self._nodes.values():
                 self._transfers.nodes.remove(node)
                 node.detach()
-            self.windows.collect()
-            self.windows.machine.Free()
+            self.windows.close()
             self._raw.Free()
             super().close()
 

@@ -16,7 +16,7 @@ import numpy as np
 from mpi4py import MPI
 
 BOUND = 32_767
-HEADER, PAYLOAD = BOUND - 1, BOUND
+HEARTBEAT, HEADER, PAYLOAD = BOUND - 2, BOUND - 1, BOUND
 TAGS = 1 << 12  # tags per bucket
 DIRECT = 8
 STREAMS = 3  # independent message sequences within one tag
@@ -32,7 +32,7 @@ def direct_tag(bucket: int | None, tag: int, stream: int = 0) -> int | None:
     if bucket is None and not stream:
         return tag
     first = TAGS + (0 if bucket is None else bucket + 1) * DIRECT * STREAMS
-    fits = tag < DIRECT and first + DIRECT * STREAMS <= HEADER
+    fits = tag < DIRECT and first + DIRECT * STREAMS <= HEARTBEAT
     return first + stream * DIRECT + tag if fits else None
 
 

@@ -216,6 +216,10 @@ class Transfers:
         heappush(self._timers, (time.perf_counter() + seconds, self._timed, request))
         return request
 
+    def computing(self) -> bool:
+        """Return whether a timer is running."""
+        return bool(self._timers)
+
     def drain(self, *raws: Any, limit: float = 10.0) -> None:
         """Complete the sends on the communicators `raws`; ProtocolError after `limit` seconds."""
         deadline = time.perf_counter() + limit

@@ -1,4 +1,8 @@
-"""Stall detection: report what a rank waits for, and optionally give up."""
+"""Stall detection: report what a rank waits for and who holds it up, and optionally give up.
+
+Only the time in which no rank progresses counts, since a worker that has finished may wait long for
+the others. Ranks learn of each other's progress from heartbeats (heartbeats.py).
+"""
 
 from __future__ import annotations
 
@@ -7,13 +11,20 @@ import time
 from collections.abc import Iterable
 from math import inf
 from numbers import Real
+from typing import TYPE_CHECKING
 
 from mpiddl.comm import Request
 from mpiddl.errors import ConfigurationError, Timeout
 
+if TYPE_CHECKING:
+    from mpiddl.comm.heartbeats import Heartbeats
+
 BACKGROUND = "background"  # the name of tasks that always wait, and are left out of reports
 WARN_AFTER = 60.0  # default seconds before the first report
-LISTED = 6  # tasks per report
+LISTED = 6  # tasks, and ranks, per report
+POLL = 0.02  # seconds between polls for heartbeats
+REQUESTS = 8  # requests for heartbeats before each report
+SUSPENDED = 1.0  # seconds between two checks beyond which this process was not running
 
 
 class Watchdog:
@@ -23,17 +34,48 @@ class Watchdog:
     doubles. `timeout` is the time in seconds before `Timeout` is raised.
     """
 
-    def __init__(self, rank: int, warn_after: float | None, timeout: float | None) -> None:
-        self.rank = rank
+    def __init__(
+        self,
+        rank: int,
+        warn_after: float | None,
+        timeout: float | None,
+        heartbeats: Heartbeats | None = None,
+    ) -> None:
+        self.rank, self.heartbeats = rank, heartbeats
         self.warn_after = _seconds("warn_after", warn_after)
         self.timeout = _seconds("timeout", timeout)
-        self.began, self.next_report = 0.0, inf
+        self.began, self.next_report = 0.0, inf  # when any rank last progressed; seconds from then
+        self._progressed = self._checked = self._polled = self._requested = 0.0
+
+    def progressed(self) -> None:
+        """Note that a task has run, and tell the ranks that have asked."""
+        self._progressed = now = time.monotonic()
+        self._poll(now)
+
+    def _poll(self, now: float) -> None:
+        if now - self._polled >= POLL and self.heartbeats:
+            self._polled = now
+            self.heartbeats.poll(now - self._progressed)
 
     def check(self, tasks: Iterable[Request], restart: bool) -> None:
         """Report the waiting `tasks` if it is time; `restart` is true if one ran recently."""
+        now, heartbeats = time.monotonic(), self.heartbeats
+        if heartbeats and heartbeats.computing():
+            return
         if restart:
-            self.began, self.next_report = time.monotonic(), self.warn_after
-        waited = time.monotonic() - self.began
+            self.began, self.next_report = now, self.warn_after
+        elif now - self._checked > SUSPENDED:  # as by a scheduler; the others need time to reply
+            self.began += now - self._checked - SUSPENDED / 10
+        self._checked = now
+        if heartbeats:
+            self._poll(now)
+            if heartbeats.last_progress > self.began + POLL:
+                self.began, self.next_report = heartbeats.last_progress, self.warn_after
+            interval = min(self.next_report, self.timeout) / REQUESTS
+            if now - max(self.began, self._requested) >= interval:
+                self._requested = now
+                heartbeats.request()
+        waited = now - self.began
         if waited >= self.timeout:
             raise Timeout(
                 f"{self._describe(tasks, waited)}. Check that the ranks named are running and make "
@@ -45,10 +87,23 @@ class Watchdog:
             sys.stderr.flush()
 
     def _describe(self, tasks: Iterable[Request], waited: float) -> str:
-        waits = sorted({str(task) for task in tasks if task.label != BACKGROUND})
-        if len(waits) > LISTED:
-            waits[LISTED:] = [f"and {len(waits) - LISTED} more"]
-        return f"rank {self.rank} has made no progress for {waited:.1f} s: {'; '.join(waits)}"
+        waits = _listed(sorted({str(task) for task in tasks if task.label != BACKGROUND}))
+        text = f"rank {self.rank} has made no progress for {waited:.1f} s: {waits}"
+        if not self.heartbeats:
+            return text
+        silent = [
+            f"rank {rank} on host {self.heartbeats.hosts[rank]}"
+            for rank, replied in enumerate(self.heartbeats.last_reply)
+            if rank != self.rank and replied < self.began + waited / 2
+        ]
+        if not silent:
+            return f"{text}. All ranks are waiting"
+        return f"{text}. Held up by {_listed(silent)} (frozen, or busy outside mpiddl)"
+
+
+def _listed(items: list[str]) -> str:
+    more = [f"and {len(items) - LISTED} more"] if len(items) > LISTED else []
+    return "; ".join(items[:LISTED] + more)
 
 
 def _seconds(name: str, value: object) -> float:

@@ -5,11 +5,13 @@ Order   A window stays in one passive-target epoch. A store is visible to anothe
 Space   MPI may map more than /dev/shm holds, and the job then dies of SIGBUS. A trial allocation
         (memory.py) comes first, and turns that into an error on all ranks.
 Release Freeing is collective, and would leave arrays dangling. `collect` therefore frees only the
-        windows to which no rank has an array left.
+        windows to which no rank has an array left. Those that outlive their communicator are freed
+        when the same ranks close another.
 """
 
 from __future__ import annotations
 
+import gc
 import weakref
 from collections.abc import Callable
 from typing import Any, cast
@@ -25,6 +27,9 @@ from mpiddl.errors import ConfigurationError
 # target's offset in its page is just above the source's, so tables start in the middle of a page.
 PAGE, OFFSET = 4096, 2048
 SPARE = 8 << 20  # bytes of /dev/shm that must remain for MPI's own segments
+
+# The windows of closed communicators that were still in use, by their ranks in COMM_WORLD.
+_left_open: dict[tuple[int, ...], list[Any]] = {}
 
 
 class Windows:
@@ -86,3 +91,17 @@ class Windows:
             window, _ = self._open.pop(index)
             window.Unlock_all()
             window.Free()
+
+    def close(self) -> None:
+        """Free the unused windows and `machine`; collective."""
+        ours, world = self.machine.Get_group(), MPI.COMM_WORLD.Get_group()
+        ranks = tuple(ours.Translate_ranks(None, world))
+        ours.Free()
+        world.Free()
+        self._open += _left_open.pop(ranks, [])
+        self.collect()
+        if self._open:
+            gc.collect()  # reference cycles may be all that holds an array
+            self.collect()
+        _left_open[ranks] = self._open
+        self.machine.Free()

@@ -343,6 +343,13 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             self._flat.update_from(self._views)
         yield from self._broadcast_buffers()
 
+    def _release(self) -> None:
+        super()._release()
+        if self._core.variant.architecture.shares_memory:
+            self._reducer.views = []
+            for parameter in self._flat.parameters:
+                parameter.grad = None if parameter.grad is None else parameter.grad.clone()
+
     def _detach(self) -> None:
         super()._detach()
         if self._hooks:

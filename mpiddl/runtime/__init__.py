@@ -5,7 +5,7 @@ driver        runs the engine from blocking calls and from a progress thread
 shutdown      closes sessions, or aborts the job, when the script ends
 coordinator   lets all ranks stop, save and load together
 resume        the checkpoints of `mpiddl.run`
-record        training curves; `snapshots` stores their models
+record        training curves; `snapshots` stores their models, `journal` saves the rest
 agreement     checks that all ranks have the same problem
 shared_files  sends the files that a variant names from rank 0 to the others
 """

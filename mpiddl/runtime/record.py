@@ -26,9 +26,11 @@ from mpiddl.arrays import Array
 from mpiddl.checkpoint.state import Decoder, Encoder
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import total
-from mpiddl.comm.engine import Task
-from mpiddl.event_log import FIELDS, SNAPSHOT_LOG, EventLog, ReplayOrder
+from mpiddl.comm.engine import Engine, Task
+from mpiddl.comm.watchdog import BACKGROUND
+from mpiddl.event_log import SNAPSHOT_LOG, EventLog, ReplayOrder
 from mpiddl.problems import Problem
+from mpiddl.runtime.journal import Journal, Tables
 from mpiddl.runtime.snapshots import Snapshots, release_free_memory
 
 AT_ONCE = 1 << 19  # entries of the snapshots that are averaged in one collective
@@ -96,6 +98,10 @@ class Mark(NamedTuple):
 NOTHING = Mark(0.0, 0, 0)
 
 
+def _now(comm: Communicator) -> Mark:
+    return Mark(comm.now(), comm.traffic.sent.bytes, comm.traffic.sent.messages)
+
+
 def due_clocks(every: int, clocks: int) -> tuple[int, ...]:
     """Return the snapshot rounds: the multiples of `every`, and the last round."""
     return tuple(sorted({*range(0, clocks, every), clocks}))
@@ -158,6 +164,8 @@ class Recorder:
         self._buffers: dict[int, tuple[Any, list[int]]] = {}
         self._marks: dict[int, Mark] = {}
         self._held: dict[int, float] = {}
+        self._journal = Journal(self.snapshots)
+        self._origin = NOTHING  # the zero of saved marks, on this process's clock and counters
 
     def _schedule(self, due: Sequence[int]) -> None:
         self.due_clocks, self._is_due = tuple(due), frozenset(due).__contains__
@@ -171,9 +179,31 @@ class Recorder:
     def take(self, clock: int, x: Array, comm: Communicator) -> None:
         """Record x (d,) and this worker's traffic at the start of round `clock`."""
         self._models[clock] = self.snapshots.put(x)
-        self._mark(clock, comm)
+        if clock != self.own_clocks or clock not in self._marks:  # else its server has counted
+            self._mark(clock, comm)
         if clock == self.own_clocks:
             self._mark(self.due_clocks[-1], comm)  # this rank may still send as a server
+
+    def count_in_flight(self, clock: int, engine: Engine, comm: Communicator) -> None:
+        """Add to the snapshot of round `clock` what the rounds in flight have yet to send.
+
+        It then counts whole rounds, however far a pipeline has got.
+        """
+        for handle in engine.alive:
+            if handle.label != BACKGROUND and not getattr(handle.task, "gi_running", False):
+                handle.task = self._counted(handle.task, clock, comm)
+
+    def _counted(self, task: Task[Any], clock: int, comm: Communicator) -> Task[Any]:
+        while True:
+            before = _now(comm)
+            try:
+                wait = next(task)
+            except StopIteration as stop:
+                return stop.value
+            finally:
+                _, *sent = map(sub, _now(comm), before)
+                self._marks[clock] = Mark(*map(add, self._marks[clock], (0.0, *sent)))
+            yield wait
 
     def take_buffers(self, clock: int, buffers: Any) -> None:
         """Record the result of `problem.snapshot`: the state besides x that the loss depends on."""
@@ -187,7 +217,7 @@ class Recorder:
         if clock is not None:
             self._pieces[clock].append((span.start, span.stop, self.snapshots.put(x)))
             self._held[clock] = comm.now()
-            if self.own_clocks < 0 or clock == self.due_clocks[-1]:
+            if clock >= self.own_clocks:  # no worker on this rank will count later replies
                 self._mark(clock, comm)
 
     def settle(self, comm: Communicator, x: Array | None) -> None:
@@ -202,34 +232,50 @@ class Recorder:
             self._models[clock] = self.snapshots.put(x)
 
     def _mark(self, clock: int, comm: Communicator) -> None:
-        sent = comm.traffic.sent
-        self._marks[clock] = Mark(comm.now(), sent.bytes, sent.messages)
+        self._marks[clock] = _now(comm)
 
     def collect(self, comm: Communicator) -> dict[str, Any]:
-        """Return the records so far for a checkpoint, with times and traffic relative to now."""
-        now = Mark(comm.now(), comm.traffic.sent.bytes, comm.traffic.sent.messages)
+        """Save the records so far, and return what a checkpoint needs to find them."""
+        now = tuple(map(sub, _now(comm), self._origin))
+        return {"journal": self._journal.append(self._tables()), "now": now}
+
+    def _tables(self) -> Tables:
+        origin = self._origin
         return {
-            "due": self.due_clocks,
+            "due": {0: self.due_clocks},
             "snapshots": self.snapshots.collect(),
             "models": self._models,
-            "pieces": self._pieces,
+            "pieces": {clock: tuple(pieces) for clock, pieces in self._pieces.items()},
             "buffers": self._buffers,
-            "marks": {clock: tuple(map(sub, mark, now)) for clock, mark in self._marks.items()},
-            "held": {clock: seconds - now.seconds for clock, seconds in self._held.items()},
-            "events": np.array(self.event_log.rows, np.int64).reshape(-1, len(FIELDS)),
+            "marks": {clock: tuple(map(sub, mark, origin)) for clock, mark in self._marks.items()},
+            "held": {clock: seconds - origin.seconds for clock, seconds in self._held.items()},
+            "events": self.event_log.rows,
         }
+
+    def _saved_tables(self, state: dict[str, Any]) -> Tables:
+        if "journal" in state:
+            return self._journal.read(state["journal"])
+        # Checkpoints of version 0.2 hold the tables themselves.
+        return state | {"due": {0: state["due"]}, "events": state["events"].tolist()}
+
+    def validate(self, state: dict[str, Any]) -> None:
+        """Raise CheckpointError unless the records to which `state` refers are intact."""
+        self.snapshots.validate(self._saved_tables(state)["snapshots"])
 
     def restore(self, state: dict[str, Any], clock: int, comm: Communicator) -> None:
         """Continue from `collect`; the stored snapshot rounds apply up to round `clock`."""
-        now = Mark(comm.now(), comm.traffic.sent.bytes, comm.traffic.sent.messages)
-        past = [due for due in state["due"] if due <= clock]
+        saved = self._saved_tables(state)
+        origin = self._origin = Mark(*map(sub, _now(comm), state.get("now", NOTHING)))
+        past = [due for due in saved["due"][0] if due <= clock]
         self._schedule(past + [due for due in self.due_clocks if due > clock])
-        self.snapshots.restore(state["snapshots"])
-        self._models, self._buffers = state["models"], state["buffers"]
-        self._pieces = defaultdict(list, state["pieces"])
-        self._marks = {at: Mark(*map(add, mark, now)) for at, mark in state["marks"].items()}
-        self._held = {at: seconds + now.seconds for at, seconds in state["held"].items()}
-        self.event_log.rows = state["events"].tolist()
+        self.snapshots.restore(saved["snapshots"])
+        self._models, self._buffers = saved["models"], saved["buffers"]
+        self._pieces = defaultdict(list, saved["pieces"])
+        self._marks = {at: Mark(*map(add, mark, origin)) for at, mark in saved["marks"].items()}
+        self._held = {at: seconds + origin.seconds for at, seconds in saved["held"].items()}
+        self.event_log.rows = saved["events"]
+        if "journal" in state:  # the next record replaces the schedule
+            self._journal.resume(state["journal"], self._tables() | {"due": {}})
 
     def evaluate(
         self, problem: Problem, comm: Communicator, start: Callable[[int], int], asynchronous: bool

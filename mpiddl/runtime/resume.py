@@ -124,7 +124,7 @@ class Checkpoints:
                 f"clocks={self.job.clocks} and every={self.job.snapshots}: use the original "
                 "clocks, ends and every, or another folder"
             )
-        self.recorder.snapshots.validate(state["records"]["snapshots"])
+        self.recorder.validate(state["records"])
 
     def restore(self, state: dict[str, Any]) -> None:
         """Restore what `collect` returned."""

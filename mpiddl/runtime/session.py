@@ -65,7 +65,8 @@ class Session:
         self._extra: Mapping[str, Any] = {}
         self._loaded: dict[str, Any] = {}
         with self._on_all_ranks():
-            self._driver = Driver(Engine(self._comm, Watchdog(self.rank, warn_after, timeout)))
+            watchdog = Watchdog(self.rank, warn_after, timeout, self._comm.heartbeats)
+            self._driver = Driver(Engine(self._comm, watchdog))
 
     @contextmanager
     def _on_all_ranks(self) -> Iterator[None]:
@@ -134,6 +135,7 @@ class Session:
         self._comm.rendezvous()  # in shared memory, every rank has now written the initial model
         self._comm.sync_memory()
         shutdown.register(self)
+        self._coordinator.signals.protect_children()
         if variant.sync.staleness or variant.architecture.has_servers:
             self._start_thread(SERVING)
 
@@ -292,11 +294,11 @@ class Session:
         with self._active("close"):
             self._driver.stop_thread()
             self._driver.wait(self._close(), "close()")
+            self._release()  # first: only shared memory without arrays can be freed
             self._comm.reconcile()
             self._comm.close()
         self._closed = True
         shutdown.unclosed.remove(self)
-        self._core.release()
         self._detach()
         self._coordinator.exit_if_stopped()
         self._coordinator.signals.deliver()
@@ -334,6 +336,10 @@ class Session:
     def _finish(self) -> Task[None]:
         """Complete `close`, once x is the final model."""
         yield from ()
+
+    def _release(self) -> None:
+        """Drop the buffers of training, and every view of shared memory."""
+        self._core.release()
 
     def _detach(self) -> None:
         """Undo the changes to the process and the model, after closing or a failure."""

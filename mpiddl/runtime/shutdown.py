@@ -8,7 +8,7 @@ MPI.Finalize()      Sessions are closed first, which also ends their progress th
 from __future__ import annotations
 
 import atexit
-import concurrent.futures.thread  # noqa: F401 (its exit handler joins threads; ours must be newer)
+import os
 import sys
 import threading
 import time
@@ -38,7 +38,10 @@ def _install_handlers() -> None:
     from mpiddl.comm.mpi import before_finalize  # lazy import: it initializes MPI
 
     before_finalize(_close_all)
+    os.register_at_fork(after_in_child=unclosed.clear)  # a child's exit does not end training
     with suppress(RuntimeError):  # the main thread has already ended
+        import concurrent.futures.thread  # noqa: F401 (its handler joins threads, so must be older)
+
         threading._register_atexit(_abort_after_exception)  # type: ignore[attr-defined]
 
 

@@ -84,9 +84,10 @@ class Snapshots:
 
     def get(self, index: int) -> Array:
         """Return the array with this `index`, on the host; it must not be modified."""
-        return self._read(self._entries[index])
+        return self.read(self._entries[index])
 
-    def _read(self, entry: Any) -> Array:
+    def read(self, entry: Any) -> Array:
+        """Return the array of `entry`; raise CheckpointError if the file does not hold it."""
         if not isinstance(entry, dict):
             return entry
         if (x := self._opened().read(entry)) is None:
@@ -108,15 +109,23 @@ class Snapshots:
         return self._file
 
     def collect(self) -> list[Any]:
-        """Make the file durable and return the entries for a checkpoint."""
-        if self._file is not None:
-            os.fsync(self._file.descriptor)
+        """Move the arrays in memory to the file, and return the entries for a checkpoint."""
+        for index, entry in enumerate(self._entries):
+            if not isinstance(entry, dict):
+                self._entries[index] = self._opened().append(entry)
+        self._held = 0
         return self._entries
+
+    def commit(self, x: Array) -> dict[str, Any]:
+        """Append `x` to the file, make the file durable, and return the entry for `read`."""
+        entry = self._opened().append(x)
+        os.fsync(self._opened().descriptor)
+        return entry
 
     def validate(self, entries: list[Any]) -> None:
         """Raise CheckpointError unless the file holds all `entries`."""
         for entry in entries:
-            self._read(entry)
+            self.read(entry)
 
     def restore(self, entries: list[Any]) -> None:
         """Continue with the `entries` of a checkpoint."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import socket
 from hashlib import sha256
 
 import pytest
@@ -95,7 +96,7 @@ def test_a_signal_to_one_rank_saves_on_all(interface, variant, number, tmp_path)
 
 
 LEAVE = """
-import sys, time, numpy as np, mpiddl
+import sys, threading, time, numpy as np, mpiddl
 from mpi4py.MPI import COMM_WORLD as world
 t = mpiddl.Trainer(np.ones(100_000), "bsp / gossip:ring", {})
 if t.rank == 1:
@@ -103,13 +104,17 @@ if t.rank == 1:
 {}
 """
 STEP = "t.step(t.params)"
+THREAD = "threading.Thread(target=time.sleep, args=[3600]).start()\n    "
+POOL = "import concurrent.futures as f; f.ThreadPoolExecutor().submit(time.sleep, 3600)\n    "
+FINALIZE = "from mpi4py.MPI import Finalize\n    try: {}['label']\n    finally: Finalize()"
 
 
 @pytest.mark.parametrize(
     ("options", "fault", "others", "message"),
     [
-        ("", "raise KeyError('label')", "world.Barrier()", "KeyError: 'label'"),
-        ("", "with t: sys.exit('bad data')", "world.Barrier()", "bad data"),
+        ("", THREAD + "raise KeyError('label')", "world.Barrier()", "KeyError: 'label'"),
+        ("", POOL + "with t: sys.exit('bad data')", "world.Barrier()", "bad data"),
+        ("", FINALIZE, STEP, "KeyError: 'label'"),
         ("", "sys.exit(0)", STEP, "rank 1 called close() after 0 rounds"),
         ("warn_after=0.1, timeout=2", "time.sleep(3600)", STEP, "raise timeout=2"),
     ],
@@ -122,10 +127,123 @@ def test_a_rank_that_leaves_or_stalls_ends_the_job(options, fault, others, messa
         report = next(line for line in job.err.splitlines() if line.startswith("mpiddl: rank 0"))
         assert "no progress" in report, job.all
         assert "recv from" in report, job.all
+        assert f"Held up by rank 1 on host {socket.gethostname()} (" in report, job.all
 
 
 def test_a_forgotten_close_is_made_at_exit():
     job = launch(2, ["-c", LEAVE.format("", "pass", STEP)])
+    assert (job.code, job.err) == (0, ""), job.all
+
+
+FINALIZED = """
+import sys, threading, numpy as np, mpiddl
+from mpi4py import MPI
+trainers = [mpiddl.Trainer(np.zeros(3), f"{one} / sgd:1") for one in ("ssp:2 / ps", "local:2")]
+for t in trainers:
+    t.step(np.full(3, t.rank + 1.0))
+    t.autosave(sys.argv[1])
+MPI.Finalize()
+for thread in set(threading.enumerate()) - {threading.current_thread()}:
+    thread.join()
+assert [t.params[0] for t in trainers] == [-1.5, -1.5]
+"""
+
+
+def test_finalizing_mpi_closes_the_trainers_and_ends_their_threads(tmp_path):
+    job = launch(2, ["-c", FINALIZED, str(tmp_path)])
+    assert (job.code, job.err) == (0, ""), job.all
+
+
+IN_A_THREAD = """
+import threading
+from mpi4py import MPI
+
+def train():
+    threading.main_thread().join()
+    import numpy as np, mpiddl
+    t = mpiddl.Trainer(np.zeros(3), "bsp / sgd:1")
+    t.step(np.ones(3))
+    print(t.params[0])
+
+threading.Thread(target=train).start()
+"""
+
+
+def test_a_thread_can_train_after_the_main_thread_has_ended():
+    job = launch(1, ["-c", IN_A_THREAD])
+    assert (job.code, job.out, job.err) == (0, "-1.0\n", ""), job.all
+
+
+CHILDREN = """
+import multiprocessing, signal
+
+def exit_codes():
+    for method in ("fork", "spawn"):
+        context = multiprocessing.get_context(method)
+        child = context.Process(target=signal.raise_signal, args=[signal.SIGUSR2])
+        child.start()
+        child.join()
+        yield child.exitcode
+
+import numpy as np, mpiddl
+with mpiddl.Trainer(np.ones(3), "bsp"):
+    print(*exit_codes())
+print(*exit_codes())
+"""
+
+
+def test_children_outlive_a_warning_signal_while_a_trainer_is_open():
+    job = launch(1, ["-c", CHILDREN])
+    assert job.out.split() == ["0", "0", *[str(-signal.SIGUSR2)] * 2], job.all
+
+
+TIMEOUT = """
+import os, signal, sys, time, numpy as np, mpiddl
+from mpi4py.MPI import COMM_WORLD as world
+interface, variant, frozen = sys.argv[1], mpiddl.Variant.parse(sys.argv[2]), len(sys.argv) > 3
+workers, limits = world.size - variant.architecture.servers, dict(warn_after=None, timeout=3)
+ends = [10**5] * workers if frozen else [5] * (workers - 1) + [100]
+
+def pause(step):
+    if frozen and (world.rank, step) == (1, 3):
+        os.kill(os.getpid(), signal.SIGSTOP)
+    time.sleep(0 if frozen else 0.05)
+
+if interface == "run":
+    ends = None if frozen else ends
+    job = mpiddl.Run(variant, mpiddl.problem("nc", workers), 100, ends=ends, curve=False)
+    mpiddl.run(job, callback=lambda progress: pause(progress.round), **limits)
+else:
+    with mpiddl.Trainer(np.ones(8), variant, **limits) as t:
+        for step in range(ends[t.rank] if t.is_worker else 0):
+            pause(step)
+            t.step(t.params)
+"""
+
+
+@pytest.mark.sampled(most=1)
+@pytest.mark.parametrize("interface", ["run", "Trainer"])
+@pytest.mark.parametrize(
+    "variant",
+    [
+        "ssp:2 / ps:servers=1",
+        "bsp / allreduce:ring",
+        "ssp:1 / allreduce:quorum=majority",
+        "asp / gossip:ring",
+        "asp / pairwise:ring",
+    ],
+)
+def test_a_timeout_names_the_frozen_rank_and_its_host(interface, variant):
+    job = launch(4, ["-c", TIMEOUT, interface, variant, "frozen"])
+    assert job.code != 0, job.all
+    assert f"Held up by rank 1 on host {socket.gethostname()} (" in job.err, job.all
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("interface", ["run", "Trainer"])
+@pytest.mark.parametrize("variant", ["asp / ps:servers=1", "bsp / ps:servers=1"])
+def test_no_timeout_while_another_worker_trains(interface, variant):
+    job = launch(3, ["-c", TIMEOUT, interface, variant])
     assert (job.code, job.err) == (0, ""), job.all
 
 

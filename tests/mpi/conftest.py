@@ -67,3 +67,13 @@ def run(comm):
     from mpiddl.comm.engine import Engine
 
     return Engine(comm).run
+
+
+@pytest.fixture
+def windows(monkeypatch):
+    """The shared-memory windows that are allocated during the test; a freed one is false."""
+    from mpiddl.comm.windows import Windows
+
+    found, allocate = [], Windows._allocate
+    monkeypatch.setattr(Windows, "_allocate", lambda *a: found.append(allocate(*a)) or found[-1])
+    return found

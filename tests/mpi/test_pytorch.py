@@ -81,3 +81,16 @@ def test_different_data_is_rejected_unless_it_is_local(comm):
         run(this, comm)
     this.problem.local_data = True
     assert len({*comm.allgather(run(this, comm).x.tobytes())}) == 1
+
+
+@pytest.mark.parametrize("variant", ["bsp / allreduce:auto", "bsp / shared", "local:2 / shared"])
+def test_a_closed_optimizer_frees_its_shared_memory(comm, windows, variant):
+    from mpiddl.pytorch import DistributedOptimizer
+
+    model = torch.nn.Linear(4, 3)
+    with DistributedOptimizer(model, torch.optim.SGD(model.parameters(), 0.1), variant) as opt:
+        model(torch.ones(4)).sum().backward()
+        opt.step()
+        assert any(windows) or comm.size == 1
+    assert not any(windows)
+    assert model.bias.grad.tolist() == [1, 1, 1]

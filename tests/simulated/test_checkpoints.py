@@ -81,9 +81,8 @@ def resumed(job, folder, shuffle=None):
 def assert_same(found, expected):
     for ours, theirs in zip(found, expected, strict=True):
         assert ours.x.tobytes() == theirs.x.tobytes()
-    for column in set(COLUMNS) - {"seconds", "bytes", "messages"}:
+    for column in set(COLUMNS) - {"seconds"}:
         np.testing.assert_array_equal(found[0].curve[column], expected[0].curve[column])
-    assert found[0].curve["bytes"][-1] == expected[0].curve["bytes"][-1]
     assert (np.diff(found[0].curve["seconds"]) >= 0).all()
 
 
@@ -158,7 +157,11 @@ def test_a_finished_run_continues_with_more_rounds(variant, tmp_path):
 
 def test_workers_that_finished_early_stay_finished(tmp_path):
     job = job_of("bsp / ps / ef+sign", ends=(3, 9, 5, 7))
-    assert_same(resumed(job, tmp_path), simulate(job))
+    results = resumed(job, tmp_path, shuffle=1)
+    assert_same(results, simulate(job))
+    events, curve = results[0].events, results[0].curve
+    by_round = [events[events[:, 4] < clock, 7:].sum() for clock in curve["round"]]
+    assert curve["bytes"].tolist() == by_round
 
 
 ASYNCHRONOUS = [
@@ -386,3 +389,31 @@ def test_an_impossible_folder_is_refused(folder):
     for function in (mpiddl.has_checkpoint, mpiddl.load_model):
         with pytest.raises(ConfigurationError, match="must be a path"):
             function(folder)
+
+
+@pytest.mark.parametrize("variant", ["bsp / ps", "asp / gossip:ring"])
+@pytest.mark.parametrize("options", [{"curve": False}, {"every": 1}])
+def test_a_save_writes_no_more_late_in_a_run_than_early(variant, options, tmp_path):
+    def sizes(rounds):
+        folder = tmp_path / str(rounds)
+        checkpointed(job_of(variant, rounds, **options), folder, every=10)
+        files = folder.glob("mpiddl-state-*/*"), folder.glob("*.bin")
+        return [sum(file.stat().st_size for file in some) for some in files]
+
+    (state, appended), (later_state, later_appended) = sizes(20), sizes(80)
+    assert later_state < 1.02 * state
+    assert 3 * appended < later_appended < 4.5 * appended
+
+
+def test_records_of_an_interrupted_save_are_ignored(tmp_path, monkeypatch):
+    job = job_of("bsp / ps", 12, every=1)
+    with pytest.raises(Killed):
+        checkpointed(job, tmp_path, kill_at=7)
+    with monkeypatch.context() as patch:
+        patch.setattr("mpiddl.checkpoint.folder.Folder.commit", lambda *_, **__: open(tmp_path))
+        with pytest.raises(CheckpointError, match="cannot access"):
+            checkpointed(job, tmp_path)
+    (found, rounds), expected = checkpointed(job, tmp_path), simulate(job)
+    assert min(rounds) == 6
+    assert_same(found, expected)
+    assert sorted(found[0].events.tolist()) == sorted(expected[0].events.tolist())

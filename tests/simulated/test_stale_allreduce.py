@@ -636,3 +636,22 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     for one, other in zip(here, there, strict=True):
         assert isinstance(other.x, FakeArray)
         assert np.array_equal(one.x, other.x.get())
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "allreduce / ef+randk:0.2 / layerwise",
+        "allreduce:ring / identity / whole",
+        "allreduce:reduce=scatter / ef+sign / whole",
+    ],
+)
+@pytest.mark.parametrize("shuffle", [None, 1, 2])
+def test_a_pipelined_curve_counts_the_traffic_of_whole_rounds(line, shuffle):
+    def curve(sync):
+        job = Run(Variant.parse(f"{sync} / {line}"), problem("nc", 3, layers=2), 8, every=1)
+        return simulate(job, Network(1e-3, 1e-9), shuffle=shuffle)[0].curve
+
+    pipelined, synchronous = curve("ssp:2"), curve("bsp")
+    for column in ("bytes", "messages"):
+        assert pipelined[column].tolist() == synchronous[column].tolist()

@@ -1,0 +1,80 @@
+"""Heartbeats on request: a rank that has waited for long asks the others when they last progressed.
+
+A rank replies while it works or waits inside mpiddl. Those that stay silent are frozen or in the
+user's code, so they are the ones that hold the others up.
+
+Cost    no message until a rank stalls; at most one unanswered request per pair of ranks
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Callable
+from math import inf
+
+import numpy as np
+from mpi4py import MPI
+
+from mpiddl.comm.out_of_band import wait_with_backoff
+from mpiddl.comm.tags import HEARTBEAT
+
+REQUEST = -1.0  # any other message is a reply: the seconds since its sender last progressed
+
+
+class Heartbeats:
+    """The heartbeats of the ranks of `raw`; construction is collective.
+
+    `computing` returns whether this rank is emulating a computation.
+
+    Attributes
+    ----------
+    hosts : list of str
+        The host name of each rank.
+    last_reply : list of float
+        When each rank last replied, by this rank's monotonic clock.
+    last_progress : float
+        The latest progress that any rank has reported, by the same clock.
+    """
+
+    def __init__(self, raw: MPI.Intracomm, computing: Callable[[], bool]) -> None:
+        self._raw, self.computing = raw, computing
+        self.hosts: list[str] = raw.allgather(socket.gethostname())
+        self.last_reply, self.last_progress = [-inf] * raw.size, -inf
+        self._unanswered = {raw.rank}
+        self._sends: list[MPI.Request] = []
+        self._sent, self._received = np.zeros(raw.size, np.int64), 0
+
+    def request(self) -> None:
+        """Ask every rank that has answered the previous request."""
+        for rank in {*range(self._raw.size)} - self._unanswered:
+            self._unanswered.add(rank)
+            self._send(REQUEST, rank)
+
+    def poll(self, idle: float) -> None:
+        """Read the replies, and answer requests with the seconds since this rank progressed."""
+        status, value = MPI.Status(), np.empty(1)
+        # A probe that finds nothing makes MPI progress, so the next one may succeed.
+        while any(self._raw.Iprobe(MPI.ANY_SOURCE, HEARTBEAT, status) for _ in range(2)):
+            rank = status.source
+            self._raw.Recv(value, rank, HEARTBEAT)
+            self._received += 1
+            if value[0] == REQUEST:
+                self._send(idle, rank)
+            else:
+                self._unanswered.remove(rank)
+                self.last_reply[rank] = now = time.monotonic()
+                self.last_progress = max(self.last_progress, now - value[0])
+        self._sends = [send for send in self._sends if not send.Test()]
+
+    def _send(self, value: float, rank: int) -> None:
+        self._sends.append(self._raw.Isend(np.array([value]), rank, HEARTBEAT))
+        self._sent[rank] += 1
+
+    def close(self) -> None:
+        """Receive what is left, which a later communicator might otherwise match; collective."""
+        expected = np.empty_like(self._sent)
+        wait_with_backoff(self._raw.Ialltoall(self._sent, expected))
+        for _ in range(expected.sum() - self._received):
+            self._raw.Recv(np.empty(1), MPI.ANY_SOURCE, HEARTBEAT)
+        MPI.Request.Waitall(self._sends)
