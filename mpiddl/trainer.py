@@ -13,7 +13,9 @@ from mpiddl.core import replica_for
 from mpiddl.devices import common_device
 from mpiddl.errors import BufferMismatch, ConfigurationError, Diverged
 from mpiddl.layout import Layout
-from mpiddl.runtime.session import Session
+from mpiddl.optim.options import BaseOptimizerConfig
+from mpiddl.runtime.session import Folder, Session
+from mpiddl.runtime.training_log import EVERY, TrainingLog
 from mpiddl.variant import Variant
 
 SINGLE = "params"  # the name of the parameters if they are one array
@@ -40,6 +42,11 @@ class Trainer(Session):
     warn_after, timeout : float or None
         Seconds without progress on any rank after which a waiting rank reports who holds it up, and
         after which it raises `Timeout`.
+    log : path or None
+        A CSV file in which rank 0 records the loss (see `log_loss`), the gradient's norm and
+        variance, and the traffic.
+    log_every : int
+        The steps between two measurements of the gradient.
 
     Raises
     ------
@@ -56,6 +63,8 @@ class Trainer(Session):
         seed: int = 0,
         warn_after: float | None = WARN_AFTER,
         timeout: float | None = None,
+        log: Folder | None = None,
+        log_every: int = EVERY,
     ) -> None:
         super().__init__(comm, warn_after, timeout)
         self._single = not isinstance(params, Mapping)
@@ -68,6 +77,7 @@ class Trainer(Session):
         layout = Layout(tuple(map(str, named)), tuple(array.shape for array in named.values()))
         flat = [array.reshape(-1) for array in named.values()]
         x0 = namespace(flat[0]).concatenate(flat)
+        start_log = self._prepare_log(log, log_every)
         plan = self._plan(self.variant, layout, x0, seed)
         self._driver.wait(self._broadcast(x0), "the broadcast of the parameters")
         replica = replica_for(self.variant, x0, self._comm)
@@ -81,6 +91,7 @@ class Trainer(Session):
                 array.flags.writeable = False
         self._user_params = dict(self._params)
         self._start(self.variant, layout, plan, replica, seed)
+        start_log()
 
     @property
     def params(self) -> Any:
@@ -102,6 +113,8 @@ class Trainer(Session):
             self._require_worker()
             self._copy(gradient)
             core = self._core
+            if self._log and self._log.due:
+                self._driver.call(self._send_record, self._log)
             if is_finite := finite(core.replica.g):
                 self._driver.wait(core.take_step(), "step()")
             if not (is_finite and core.finite):
@@ -110,6 +123,15 @@ class Trainer(Session):
                     f"{self.steps}; a smaller step size may help"
                 )
             self.steps += 1
+            self._begin_step()
+
+    def _send_record(self, log: TrainingLog) -> None:
+        """Log the gradient, and the step size of the optimizer that takes it."""
+        core, optimizers = self._core, self.variant.optimizers
+        config = optimizers.inner or optimizers.outer
+        t = core.step if optimizers.inner else core.clock
+        lr = config.at(t) if isinstance(config, BaseOptimizerConfig) else None
+        log.send(log.sketch(core.replica.g) if log.probed else None, lr)
 
     def _copy(self, gradient: Any) -> None:
         named = gradient if isinstance(gradient, Mapping) else {SINGLE: gradient}

@@ -17,11 +17,14 @@ from mpiddl.pytorch.algorithm import Algorithm, Deliver
 from mpiddl.pytorch.flat import FlatParameters, broadcast_tensors
 from mpiddl.pytorch.internals import after_backward, before_loading, own_buffers
 from mpiddl.pytorch.ownership import MANAGED, named_parameters, refuse_loading, require_available
+from mpiddl.pytorch.probe import GradientProbe, sketch_of
 from mpiddl.pytorch.reducer import Reducer
 from mpiddl.pytorch.state import readable, to_arrays, to_tensors
 from mpiddl.pytorch.tensors import on_stream
 from mpiddl.replica import Replica
-from mpiddl.runtime.session import Session
+from mpiddl.runtime.session import Folder, Session
+from mpiddl.runtime.sketch import Sketch
+from mpiddl.runtime.training_log import EVERY
 
 
 class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc]
@@ -46,7 +49,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     variant : str
         SYNCHRONIZATION / ARCHITECTURE / CHANNEL / SCHEDULE. Trailing parts default to
         ``allreduce / identity / fused:25MB``.
-    comm, seed, warn_after, timeout
+    comm, seed, warn_after, timeout, log, log_every
         As in `mpiddl.Trainer`.
     outer : str or torch.optim.Optimizer or callable or None
         The optimizer that applies the mean update, such as ``momentum:0.7,nesterov=yes`` for
@@ -74,6 +77,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         seed: int = 0,
         warn_after: float | None = WARN_AFTER,
         timeout: float | None = None,
+        log: Folder | None = None,
+        log_every: int = EVERY,
     ) -> None:
         Session.__init__(self, comm, warn_after, timeout)
         self.model, self.optimizer = model, optimizer
@@ -94,6 +99,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self._managed = {id(parameter) for parameter in flat.parameters}
         self._sync, self._in_backward, self._reduced = True, False, False
         self._stepping = self._has_gradients = False
+        self._probe: GradientProbe | None = None
+        start_log = self._prepare_log(log, log_every)
         plan = self._plan(algorithm.checked, flat.layout, vector, seed)
         with on_stream(flat.device):
             initial = broadcast_tensors(tensors.values(), self._broadcast)
@@ -109,6 +116,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         for module in model.modules() if self._views else ():
             self._hooks.append(before_loading(module, refuse_loading))
         MANAGED.update(self._managed)
+        start_log()
 
     def _replica(self, vector: Array) -> Replica:
         """Return the core's vectors. Only if updates are sent do the parameters live in x."""
@@ -245,7 +253,12 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             self._require_worker()
             self._driver.call(self._require_managed)
             averages = self._averages_gradients
+            if self._probe:
+                self._probe.include_assigned()
             loss = self._local_step(closure)
+            if self._probe and self._log and self._log.due:
+                lr = self.param_groups[0].get("lr")
+                self._driver.call(self._log.send, self._probe.gradient(), lr)
             if not averages:
                 self._driver.wait(self._exchange_update(), "step()")
             self.steps += 1
@@ -255,7 +268,19 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
                 for parameter in self._flat.parameters:  # the gradient's buffer will hold updates
                     if parameter.grad is not None and not self._averages_gradients:
                         parameter.grad = parameter.grad.clone()
+            self._begin_step()
         return loss
+
+    def _begin_step(self) -> None:
+        if self._log:
+            super()._begin_step()
+            self._probe = self._probe or GradientProbe(self._flat, self._log.sketch)
+            self._probe.reset(self._log.probed)
+
+    def _sketch_model(self, sketch: Sketch) -> Array:
+        if self._averages_gradients:  # the workers' models are equal
+            return sketch.xp.zeros(1)
+        return sum(sketch_of(self._flat, sketch, *one) for one in enumerate(self._flat.parameters))
 
     def _local_step(self, closure: Callable[[], Any] | None) -> Any:
         """Step the wrapped optimizer, unless a GradScaler has found an overflow."""
@@ -352,6 +377,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     def _detach(self) -> None:
         super()._detach()
+        if self._probe:
+            self._probe.reset(False)
         if self._hooks:
             MANAGED.difference_update(self._managed)
         while self._hooks:

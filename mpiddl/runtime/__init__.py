@@ -6,6 +6,7 @@ shutdown      closes sessions, or aborts the job, when the script ends
 coordinator   lets all ranks stop, save and load together
 resume        the checkpoints of `mpiddl.run`
 record        training curves; `snapshots` stores their models, `journal` saves the rest
+training_log  `log=` in the user's loop; `sketch` shortens vectors, `log_file` writes the rows
 agreement     checks that all ranks have the same problem
 shared_files  sends the files that a variant names from rank 0 to the others
 """

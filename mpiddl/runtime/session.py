@@ -30,6 +30,8 @@ from mpiddl.runtime import shutdown
 from mpiddl.runtime.coordinator import Coordinator, require_interval
 from mpiddl.runtime.driver import Driver
 from mpiddl.runtime.shared_files import shared_files
+from mpiddl.runtime.sketch import Sketch
+from mpiddl.runtime.training_log import TrainingLog, open_log
 from mpiddl.variant import Variant
 
 Folder = str | PathLike[str]
@@ -64,6 +66,7 @@ class Session:
         self._autosaved = self._sent_before = 0
         self._extra: Mapping[str, Any] = {}
         self._loaded: dict[str, Any] = {}
+        self._log: TrainingLog | None = None
         with self._on_all_ranks():
             watchdog = Watchdog(self.rank, warn_after, timeout, self._comm.heartbeats)
             self._driver = Driver(Engine(self._comm, watchdog))
@@ -112,6 +115,26 @@ class Session:
             self._require_same("the graph and the buckets", [graph, *ends])
             self._files = files.pop_all()
         return plan
+
+    def _prepare_log(self, path: Folder | None, every: int) -> Callable[[], None]:
+        """Validate the log's options, collectively; return what starts it after `_start`."""
+        with self._on_all_ranks():
+            others = [one._log for one in _unclosed if one._log and not one._abandoned]
+            file = open_log(path, every, self.rank, others)
+        self._require_same("the log", ["no log" if path is None else f"log_every={every}"])
+
+        def start() -> None:
+            if path is not None and self.is_worker:
+                sources = (lambda: self.bytes_sent), self._sketch_model
+                self._log = self._driver.call(TrainingLog, self._core, file, every, *sources)
+                self._begin_step()
+
+        return start
+
+    def log_loss(self, loss: Any) -> None:
+        """Record this worker's minibatch `loss` for the log, if any; call it before `step`."""
+        if self._log:
+            self._log.add_loss(loss)
 
     def _broadcast(self, x: Array) -> Task[Array]:
         """Overwrite `x` (b,) with that of rank 0."""
@@ -266,6 +289,7 @@ class Session:
             another variant, model or number of ranks.
         """
         self._checkpoint("load", extra, lambda: self._coordinator.load(folder_name(folder)))
+        self._begin_step()
         return self._loaded
 
     def _checkpoint(self, call: str, extra: Any, start: Callable[[], Task[None]]) -> None:
@@ -308,7 +332,11 @@ class Session:
         if self.is_worker and not coordinator.finished:
             yield from self._flush()
         self._closing = True
+        if self._log:
+            self._log.close(self.steps)
         yield from coordinator.close(lambda error: None)  # the workers that save report errors
+        if self._log:
+            yield from self._log.finish()
         if coordinator.stopped_by:
             return
         yield from core.close()
@@ -329,6 +357,14 @@ class Session:
             self._abandon(error)
 
     # Subclasses extend the following; see `mpiddl.checkpoint.collective.Owner`.
+
+    def _begin_step(self) -> None:
+        """Tell the log, if any, that the model is that of step `steps`."""
+        if self._log:
+            self._log.begin_step(self.steps)
+
+    def _sketch_model(self, sketch: Sketch) -> Array:
+        return sketch(self._core.replica.x)
 
     def _flush(self) -> Task[None]:
         return self._core.flush()
@@ -362,6 +398,7 @@ class Session:
             "closed": self._closing,
             "random": (random.getstate(), np.random.get_state()),  # noqa: NPY002
             "extra": self._extra_state(),
+            "log": self._log and self._log.state_dict(),
         }
 
     def _extra_state(self) -> Any:
@@ -380,5 +417,7 @@ class Session:
         self._autosaved = self._coordinator.position = self.steps = state["steps"]
         self._sent_before += state["bytes"] - self.bytes_sent
         self._resumed_closed, self._loaded = state["closed"], state["extra"]
+        if self._log:
+            self._log.load_state_dict(state.get("log"))
         random.setstate(state["random"][0])
         np.random.set_state(state["random"][1])  # noqa: NPY002

@@ -1,0 +1,102 @@
+"""Measure a worker's own gradient for the training log, before it is averaged or clipped.
+
+Idea    During a probed step, a hook sketches what each backward pass adds to a parameter's `.grad`.
+        Sketches are linear, so their sum is that of the accumulated local gradient, even if `.grad`
+        was averaged in between. Other steps have no hooks.
+Scaling A GradScaler does not tell the optimizer its scale, so `GradScaler.scale` is wrapped to note
+        it, from the first log on.
+"""
+
+from __future__ import annotations
+
+from functools import cache, partial, wraps
+from itertools import chain
+from typing import Any
+from weakref import WeakSet
+
+import numpy as np
+import torch
+
+from mpiddl.arrays import Array, finite
+from mpiddl.pytorch.flat import FlatParameters
+from mpiddl.pytorch.tensors import as_array, on_stream
+from mpiddl.runtime.sketch import Sketch
+
+_probes: WeakSet[GradientProbe] = WeakSet()
+
+
+@cache
+def _watch_scalers() -> None:
+    original = torch.amp.GradScaler.scale
+
+    @wraps(original)
+    def scale(scaler: Any, outputs: Any) -> Any:
+        scaled = original(scaler, outputs)
+        if scaler.is_enabled():
+            for probe in _probes:
+                probe.scale = scaler._scale.clone()
+        return scaled
+
+    torch.amp.GradScaler.scale = scale  # type: ignore[method-assign,unused-ignore]
+
+
+def sketch_of(flat: FlatParameters, sketch: Sketch, layer: int, tensor: Any) -> Array:
+    """Return the sketch of the vector that is `tensor` in `layer`, and zero elsewhere."""
+    if tensor.is_sparse or tensor.dtype != flat.dtype:
+        tensor = tensor.detach().to_dense().to(flat.dtype)
+    with on_stream(flat.device), np.errstate(over="ignore", invalid="ignore"):
+        return sketch(as_array(tensor).reshape(-1), flat.layout.span(layer).start)
+
+
+class GradientProbe:
+    """Sketches the gradient of `flat` in the steps that are probed.
+
+    `scale` is the factor that a GradScaler has applied to a loss in this step, if any.
+    """
+
+    def __init__(self, flat: FlatParameters, sketch: Sketch) -> None:
+        self.parameters, self._sketch = flat.parameters, partial(sketch_of, flat, sketch)
+        self.scale: Any = None
+        self._parts: dict[int, list[Array]] = {}  # by layer, the sketches that sum to its gradient
+        self._hooks: list[tuple[Any, Any]] = []  # with their nodes, which would otherwise be freed
+        _watch_scalers()
+        _probes.add(self)
+
+    def reset(self, probed: bool) -> None:
+        """Begin a step, and watch its backward passes if it is `probed`."""
+        self.scale, self._parts = None, {}
+        while self._hooks:
+            self._hooks.pop()[1].remove()
+        if probed:
+            with torch.inference_mode(False), torch.enable_grad():
+                for layer, one in enumerate(self.parameters):
+                    if one.requires_grad:
+                        node = one.view_as(one).grad_fn.next_functions[0][0]
+                        self._hooks.append((node, node.register_prehook(partial(self._add, layer))))
+
+    def _add(self, layer: int, gradients: tuple[Any]) -> None:
+        before, added = self.parameters[layer].grad, gradients[0]
+        if before is None or not before.to_dense().any():  # after zero_grad()
+            self._parts[layer] = []
+        elif layer not in self._parts:
+            self._parts[layer] = [self._sketch(layer, before)]
+        if added is not None:
+            self._parts[layer].append(self._sketch(layer, added))
+
+    def include_assigned(self) -> None:
+        """If a probed step had no backward pass so far, take what was assigned to `.grad`."""
+        if self._hooks and not self._parts:
+            for layer, one in enumerate(self.parameters):
+                if one.grad is not None:
+                    self._parts[layer] = [self._sketch(layer, one.grad)]
+
+    def gradient(self) -> Array | None:
+        """Return the sketch without the loss scale; None after an overflow or without gradients."""
+        used = (parts for k, parts in self._parts.items() if self.parameters[k].grad is not None)
+        if not (parts := [*chain.from_iterable(used)]):
+            return None
+        with np.errstate(over="ignore", invalid="ignore"):
+            total = sum(parts)
+            if self.scale is None:
+                return total
+            return total / self.scale.item() if finite(total) else None

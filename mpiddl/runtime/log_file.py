@@ -1,0 +1,145 @@
+"""The rows of a training log, computed from one record per worker, and their CSV file.
+
+Source  McCandlish et al., "An empirical model of large-batch training", 2018, appendix A.
+        arXiv:1812.06162
+Idea    The n workers' gradients g_i have independent noise. With u_i = g_i - mean(g),
+
+            grad_variance = sum |u_i|^2 / (n - 1)               estimates sigma2 + n zeta2 / (n - 1)
+            grad_norm2    = |mean(g)|^2 - grad_variance / n     |grad f|^2 - zeta2 / (n - 1)
+            heterogeneity = mean <u_i, u_i of the last probe>     zeta2
+
+        where sigma2 is the variance within a shard and zeta2 = mean |grad f_i - grad f|^2. The
+        third holds as far as the differences between the shards persist between probes.
+"""
+
+from __future__ import annotations
+
+import os
+import warnings
+import weakref
+from bisect import bisect_left
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+
+from mpiddl.arrays import Array
+from mpiddl.errors import ConfigurationError
+
+COLUMNS = (
+    *("step", "seconds", "bytes", "lr", "loss"),
+    *("grad_norm2", "grad_variance", "heterogeneity", "consensus2", "workers"),
+)
+HEADER = (",".join(COLUMNS) + "\n").encode()
+
+
+class Record(NamedTuple):
+    """A worker's measurements after `step` steps; None where there is none.
+
+    `losses` are the sum and the number of the losses since its last record. `probe` holds the
+    sketches of its model and its gradient, in float64; the latter may be empty.
+    """
+
+    step: int
+    seconds: float
+    bytes: int | None
+    lr: float | None
+    losses: tuple[float, int]
+    probe: tuple[Array, Array] | None
+
+
+class LogFile:
+    """Writes rows to `path`. A row replaces those from its step on, so a resumed run continues."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path.resolve()
+        self._latest: dict[int, Record] = {}
+        self._probes: dict[int, tuple[Array, Array]] = {}  # not yet in a row
+        self._deviations: dict[int, Array] = {}  # u_i of the last probe
+        self._steps: list[int] = []
+        self._ends: list[int] = []  # the size of the file with 0, 1, ... rows
+        self._failed = False
+        try:
+            self._open()
+        except (OSError, ValueError) as error:
+            raise ConfigurationError(
+                f"cannot write the log {str(path)!r} ({error}): choose another file"
+            ) from None
+
+    def _open(self) -> None:
+        if self.path.exists() and not self.path.is_file():
+            raise ValueError("it is not a regular file")
+        self.path.parent.mkdir(parents=True, exist_ok=True)
+        self._file = self.path.open("a+b", buffering=0)
+        self.close = weakref.finalize(self, self._file.close)
+        with self.path.open("rb") as file:
+            header = file.readline(2 * len(HEADER))
+            if header and header.rstrip() != HEADER.rstrip():
+                raise ValueError("it exists and is not a training log")
+            self._ends = [len(header) or self._file.write(HEADER)]
+            for line in file if header else ():
+                step = line.partition(b",")[0]
+                if not line.endswith(b"\n") or not step.isdigit():  # a killed job's last row
+                    break
+                self._steps.append(int(step))
+                self._ends.append(self._ends[-1] + len(line))
+
+    def add(self, records: Mapping[int, Record], mean_step: bool = False) -> None:
+        """Write the row of `records`, by worker; its step is the workers' largest or their mean."""
+        self._latest.update(records)
+        self._probes.update({worker: one.probe for worker, one in records.items() if one.probe})
+        steps, seconds, sent, *_ = zip(*self._latest.values(), strict=True)
+        total, count = map(sum, zip(*(one.losses for one in records.values()), strict=True))
+        row = {
+            "step": sum(steps) // len(steps) if mean_step else max(steps),
+            "seconds": round(max(seconds), 6),
+            "bytes": None if None in sent else sum(sent) // len(sent),
+            "lr": next((one.lr for one in records.values() if one.lr is not None), None),
+            "loss": total / count if count else None,
+            "workers": len(records),
+        }
+        if self._probes.keys() >= records.keys():
+            probes, self._probes = self._probes, {}
+            with np.errstate(over="ignore", invalid="ignore"):
+                row |= self._estimates(probes)
+        self._write([row.get(name) for name in COLUMNS])
+
+    def _estimates(self, probes: Mapping[int, tuple[Array, Array]]) -> dict[str, float]:
+        _, distances = _centered([model for model, _ in probes.values()])
+        columns: dict[str, float] = {"consensus2": np.vdot(distances, distances) / len(probes)}
+        gradients = {worker: gradient for worker, (_, gradient) in probes.items() if gradient.size}
+        if (n := len(gradients)) < 2:
+            return columns
+        mean, deviations = _centered(list(gradients.values()))
+        variance = np.vdot(deviations, deviations) / (n - 1)
+        last, self._deviations = self._deviations, dict(zip(gradients, deviations, strict=True))
+        if last.keys() == gradients.keys():
+            columns["heterogeneity"] = sum(u @ last[k] for k, u in self._deviations.items()) / n
+        norm2 = mean @ mean - variance / n
+        return columns | {"grad_norm2": norm2, "grad_variance": variance, "workers": n}
+
+    def _write(self, row: list[float | None]) -> None:
+        cells = ("" if x is None else str(x) if isinstance(x, int) else f"{x:.9g}" for x in row)
+        line, step = (",".join(cells) + "\n").encode(), int(row[0] or 0)
+        kept = bisect_left(self._steps, step)
+        try:
+            if self._file.seek(0, os.SEEK_END) > self._ends[kept]:
+                self._file.truncate(self._ends[kept])
+            if self._file.write(line) != len(line):
+                raise OSError("the disk is full")
+        except OSError as error:  # a full disk must not end training
+            if not self._failed:
+                warnings.warn(f"rows are missing from {self.path}: {error}", stacklevel=1)
+            self._failed = True
+        else:
+            self._steps[kept:], self._ends[kept + 1 :] = [step], [self._ends[kept] + len(line)]
+
+
+def _centered(vectors: list[Array]) -> tuple[Array, Array]:
+    """Return the mean (m,) and the deviations (n, m), which are exactly 0 for equal vectors."""
+    deviations = np.array(vectors)
+    deviations -= vectors[0]
+    shift = deviations.sum(axis=0) / len(vectors)
+    deviations -= shift
+    return vectors[0] + shift, deviations

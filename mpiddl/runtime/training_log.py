@@ -1,0 +1,191 @@
+"""One rank's side of `log=`: measure the workers, and collect their records on rank 0.
+
+Idea    Every few steps a worker sends its losses and counters to rank 0. Every k-th step is probed:
+        the record then includes sketches of the gradient and the model. Nobody waits for these
+        messages before `close`. Rank 0 writes a row once it has a record of every running worker.
+        If results depend on timing, the workers' counts of steps drift apart, so a row takes each
+        worker's latest record; these are close in time.
+Cost    per probe and worker: two sketches, and one uncounted message of at most 64 KB
+"""
+
+from __future__ import annotations
+
+import math
+import time
+import warnings
+from collections import deque
+from collections.abc import Callable
+from os import PathLike
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from mpiddl.arrays import Array, on_host
+from mpiddl.comm import Request
+from mpiddl.comm.engine import Task
+from mpiddl.comm.watchdog import BACKGROUND
+from mpiddl.core import Core
+from mpiddl.errors import ConfigurationError
+from mpiddl.problems.base import require_integer
+from mpiddl.runtime.log_file import LogFile, Record
+from mpiddl.runtime.sketch import Sketch
+
+EVERY = 50  # the default steps between probes
+ROWS, LEAST = 5, 10  # between probes: at most this many rows, at least this many steps apart
+TAG = 16  # on the uncounted communicator
+FIELDS = 9  # numbers in a message before the sketches
+RUNNING, CLOSED, IDLE = range(3)  # IDLE: closed without a step, so it must not replace any row
+EMPTY = np.zeros(0)
+
+
+def open_log(path: object, every: object, rank: int, others: list[TrainingLog]) -> LogFile | None:
+    """Validate the options `log` and `log_every`, and return the file on rank 0."""
+    require_integer("log_every", every, 1)
+    if path is not None and not isinstance(path, str | PathLike):
+        raise ConfigurationError(f"log must be a path or None, got {path!r}: use log='run.csv'")
+    if path is None or rank:
+        return None
+    file = LogFile(Path(path))
+    if any(one.file and one.file.path == file.path for one in others):
+        raise ConfigurationError(
+            f"{path} is the log of another open optimizer or trainer: give each its own file"
+        )
+    return file
+
+
+class TrainingLog:
+    """Probes a worker every `every` steps; only rank 0 has a `file`.
+
+    `bytes_sent` returns the worker's total, and `model` the sketch of its model. If the current
+    step is `due`, the owner must call `send`: with the gradient if the step is also `probed`.
+    """
+
+    def __init__(
+        self,
+        core: Core,
+        file: LogFile | None,
+        every: int,
+        bytes_sent: Callable[[], int],
+        model: Callable[[Sketch], Array],
+    ) -> None:
+        self.core, self.file, self.comm = core, file, core.comm.uncounted()
+        self.every, self.stride = every, max(LEAST, math.ceil(every / ROWS))
+        self.sketch, self.due, self.probed = Sketch(core.replica.x), False, False
+        self._bytes_sent, self._model = bytes_sent, model
+        self._losses: list[Any] = []
+        self._started, self._replies_before = time.perf_counter(), 0
+        self._first_step: int | None = None  # since construction or `load_state_dict`
+        self._collector = file and _Collector(core, file, self.sketch.size)
+        if file and core.workers == 1:
+            warnings.warn(
+                f"the gradient columns of {file.path} stay empty, since telling the gradient from "
+                "its noise takes at least two workers",
+                stacklevel=1,
+            )
+
+    def add_loss(self, loss: Any) -> None:
+        """Include the scalar `loss` in the next row's mean."""
+        if not isinstance(loss, int | float):
+            if math.prod(getattr(loss, "shape", (0,))) != 1:
+                found = f"shape {tuple(loss.shape)}" if hasattr(loss, "shape") else repr(loss)
+                raise ConfigurationError(f"the loss must be one number, got {found}: pass its mean")
+            on_gpu = getattr(loss, "is_cuda", False)  # reading it now would wait for the GPU
+            loss = loss.detach().clone() if on_gpu else loss.item()
+        self._losses.append(loss)
+
+    def begin_step(self, steps: int) -> None:
+        """Note that the worker has taken `steps` steps, and measure its state if a row is due."""
+        self.probed, self.due = steps % self.every == 0, steps % self.every % self.stride == 0
+        if self._first_step is None:
+            self._first_step = steps
+        if self.due:
+            self._measure(steps)
+
+    def _measure(self, steps: int) -> None:
+        unseen = self.core.comm.traffic.native_bytes  # MPI's own all-reduce hides its messages
+        sent = math.nan if unseen else self._bytes_sent() + self._replies()
+        self._counters = steps, time.perf_counter() - self._started, sent
+        with np.errstate(over="ignore", invalid="ignore"):
+            self._sketched = on_host(self._model(self.sketch)) if self.probed else EMPTY
+
+    def _replies(self) -> int:
+        """Return the bytes from dedicated servers, which no worker counts as sent."""
+        received = self.core.comm.traffic.received_from
+        servers = range(self.core.workers, self.comm.size)
+        return self._replies_before + sum(received[k].bytes for k in servers if k in received)
+
+    def send(self, gradient: Array | None, lr: float | None, status: int = RUNNING) -> None:
+        """Complete the record that is due with the sketch of the step's `gradient`, if any."""
+        losses, self._losses, model = self._losses, [], self._sketched
+        gradient = EMPTY if gradient is None else on_host(gradient)
+        header = [*self._counters, math.nan if lr is None else float(lr), sum(map(float, losses))]
+        header += [len(losses), model.size, gradient.size, status]
+        message = np.concatenate([header, model, gradient], dtype=np.float64)
+        if self._collector:
+            self._collector.add(0, message)
+        else:
+            self.comm.isend(message, 0, TAG)
+        self.core.engine.poll()
+
+    def close(self, steps: int) -> None:
+        """Send the last record, which has no gradient."""
+        self.probed = False
+        self._measure(steps)
+        self.send(None, None, IDLE if steps == self._first_step else CLOSED)
+
+    def finish(self) -> Task[None]:
+        """Write the remaining rows, after all workers have closed and the tasks were cancelled."""
+        if self._collector:
+            for worker in range(1, self.core.workers):
+                yield from self._collector.listen(worker)
+            self._collector.file.close()
+
+    def state_dict(self) -> dict[str, Any]:
+        """Return what the next rows need from the steps so far."""
+        seconds, losses = time.perf_counter() - self._started, [*map(float, self._losses)]
+        return {"seconds": seconds, "replies": self._replies(), "losses": losses}
+
+    def load_state_dict(self, state: dict[str, Any] | None) -> None:
+        """Continue from `state`, which is None if the saved run had no log."""
+        state = state or {"seconds": 0.0, "replies": 0, "losses": []}
+        self._started, self._losses = time.perf_counter() - state["seconds"], [*state["losses"]]
+        self._replies_before += state["replies"] - self._replies()
+        self._first_step = None
+
+
+class _Collector:
+    """Receives the records on rank 0 and groups them into rows."""
+
+    def __init__(self, core: Core, file: LogFile, size: int) -> None:
+        self.file, self.size, self.comm = file, size, core.comm.uncounted()
+        self.latest_only = core.variant.timing_dependent
+        self.queues: list[deque[Record]] = [deque() for _ in range(core.workers)]
+        self.running = set(range(core.workers))
+        self.receives: dict[int, tuple[Request, Array]] = {}  # they outlive a cancelled task
+        for worker in range(1, core.workers):
+            core.engine.start(self.listen(worker), BACKGROUND)
+
+    def listen(self, worker: int) -> Task[None]:
+        while worker in self.running:
+            if worker not in self.receives:
+                buffer = np.empty(FIELDS + 2 * self.size)
+                self.receives[worker] = self.comm.irecv(buffer, worker, TAG), buffer
+            yield self.receives[worker][0]
+            self.add(worker, self.receives.pop(worker)[1])
+
+    def add(self, worker: int, message: Array) -> None:
+        step, seconds, sent, lr, total, count, a, b, status = message[:FIELDS].tolist()
+        queue, end = self.queues[worker], FIELDS + int(a)
+        probe = (message[FIELDS:end], message[end : end + int(b)]) if a else None
+        if self.latest_only and queue and status == RUNNING:
+            old = queue.pop()
+            total, count, probe = total + old.losses[0], count + old.losses[1], probe or old.probe
+        known = None if math.isnan(sent) else int(sent), None if math.isnan(lr) else lr
+        if status != IDLE:
+            queue.append(Record(int(step), seconds, *known, (total, int(count)), probe))
+        if status != RUNNING:
+            self.running.remove(worker)
+        while any(self.queues) and all(self.queues[one] for one in self.running):
+            records = {one: queue.popleft() for one, queue in enumerate(self.queues) if queue}
+            self.file.add(records, mean_step=self.latest_only)

@@ -1,0 +1,131 @@
+"""The estimates of a training log against exact values, and its file."""
+
+from __future__ import annotations
+
+import errno
+import warnings
+from unittest.mock import Mock
+
+import numpy as np
+import pytest
+
+import mpiddl
+from mpiddl.errors import ConfigurationError
+from mpiddl.runtime.log_file import HEADER, LogFile
+from mpiddl.runtime.sketch import BLOCK, SIZE, Sketch
+from tests.logs import SimulatedLog, read
+
+SKETCH_ERROR = 4 * np.sqrt(2 / SIZE)  # four standard deviations
+
+
+def covers(values, exact, systematic=0.0):
+    """Return whether `exact` is within 3.5 standard errors of the mean of `values`."""
+    values = values[~np.isnan(values)]
+    return abs(values.mean() - exact) <= 3.5 * values.std() / len(values) ** 0.5 + systematic
+
+
+@pytest.mark.parametrize("kind", ["random", "constant", "low rank", "periodic", "sparse"])
+def test_the_sketch_keeps_the_norm_of_structured_vectors(kind):
+    rng = np.random.default_rng(0)
+    d = 1024 * 768
+    v = {
+        "random": rng.normal(size=d),
+        "constant": np.ones(d),
+        "low rank": np.outer(rng.normal(size=1024) + 1, rng.normal(size=768)).ravel(),
+        "periodic": np.resize(rng.normal(size=SIZE), d),
+        "sparse": rng.normal(size=d) * (rng.random(d) < 1e-3),
+    }[kind].astype(np.float32)
+    sketch, norm2 = Sketch(v), v.astype(float) @ v
+    layers = sum(sketch(v[start : start + 768], start) for start in range(0, d, 768))
+    for found in (sketch(v), layers):
+        assert found @ found == pytest.approx(norm2, rel=SKETCH_ERROR)
+    if kind in ("constant", "periodic"):  # negative control: no signs
+        sketch._signs[...] = 1
+        assert sketch(v) @ sketch(v) > 100 * norm2
+
+
+@pytest.mark.parametrize("d", [1, SIZE, SIZE + 1, BLOCK, 2 * BLOCK + 5])
+def test_the_sketch_is_linear_and_loses_no_entry(d):
+    u, v = np.random.default_rng(0).normal(size=(2, d))
+    sketch = Sketch(u)
+    np.testing.assert_allclose(sketch(u + 2 * v), sketch(u) + 2 * sketch(v), atol=1e-9)
+    for index in {0, d // 2, d - 1}:
+        assert np.abs(sketch(np.eye(1, d, index)[0])).sum() == 1
+
+
+@pytest.mark.parametrize("n", [2, 8])
+@pytest.mark.parametrize("differ", [False, True])
+@pytest.mark.parametrize("d", [30, 3 * SIZE])
+def test_the_estimates_cover_the_exact_values(tmp_path, n, differ, d):
+    """Least squares at a fixed model: all moments are sums over the shards' examples."""
+    rng = np.random.default_rng(n)
+    a = rng.normal(size=(n, 20, d)) + 0.2 + differ * 0.5 * rng.normal(size=(n, 1, d))
+    examples = a if differ else np.broadcast_to(a[0], a.shape)  # gradients, with residuals of 1
+    shards, batch = examples.mean(1), 2
+    norm2, zeta2 = np.sum(shards.mean(0) ** 2), shards.var(0).sum()
+    sigma2 = examples.var(1).sum(1).mean() / batch
+    log = SimulatedLog(tmp_path / "log.csv", shards[0])
+    for step in range(300):
+        log.add(step, [own[rng.integers(20, size=batch)].mean(0) for own in examples])
+    rows, error = read(tmp_path / "log.csv"), SKETCH_ERROR * (d > SIZE)
+    mixed = rows["heterogeneity"] / (n - 1)
+    assert covers(rows["grad_norm2"] + mixed, norm2, error * norm2)
+    assert covers(rows["grad_variance"] - n * mixed, sigma2, error * sigma2)
+    assert covers(rows["heterogeneity"], zeta2, error * zeta2)
+    # Negative controls: the norm of the mean; no correction for shards that differ.
+    assert not covers(rows["grad_norm2"] + rows["grad_variance"] / n, norm2, error * norm2)
+    assert covers(rows["grad_variance"], sigma2, error * sigma2) != differ
+
+
+def test_the_estimate_follows_the_full_gradient_of_a_training_run(tmp_path):
+    problem = mpiddl.problem("nc", 4, seed=0)
+    x, gradients, exact = problem.start(), np.zeros((4, problem.layout.size)), []
+    log = SimulatedLog(tmp_path / "log.csv", x)
+    for step in range(600):
+        for worker, g in enumerate(gradients):
+            list(problem.gradient(x, problem.batch(worker, step), g))
+        if step % 2 == 0:
+            log.add(step, gradients)
+            exact.append(np.sum(problem.full_gradient(x) ** 2))
+        x -= 0.02 * gradients.mean(0)
+    rows = read(tmp_path / "log.csv")
+    assert covers(rows["grad_norm2"] + rows["heterogeneity"] / 3 - exact, 0)
+    assert not covers(rows["grad_norm2"] + rows["grad_variance"] / 4 - exact, 0)
+
+
+def written(path, steps):
+    log = SimulatedLog(path, np.zeros(2))
+    for step in steps:
+        log.add(step, np.eye(2), loss=steps[0])
+    return [(row["step"], row["loss"]) for row in read(path)]
+
+
+def test_a_row_replaces_those_from_its_step_on(tmp_path):
+    path = tmp_path / "new" / "log.csv"
+    assert written(path, [1, 2, 3]) == [(1, 1), (2, 1), (3, 1)]
+    assert written(path, [2]) == [(1, 1), (2, 2)]
+    with path.open("a") as file:
+        file.write("3,0.5")  # the job was killed here
+    assert written(path, [4, 5]) == [(1, 1), (2, 2), (4, 4), (5, 4)]
+    path.write_bytes(path.read_bytes().replace(b"\n", b"\r\n"))
+    assert written(path, [5]) == [(1, 1), (2, 2), (4, 4), (5, 5)]
+    assert written(path, [0]) == [(0, 0)]
+    assert path.read_bytes().startswith(HEADER.rstrip())
+
+
+def test_another_file_is_not_overwritten(tmp_path):
+    path = tmp_path / "data.csv"
+    path.write_text("step,loss\n1,2\n")
+    for wrong, cause in ((path, "not a training log"), (tmp_path, "regular"), (path / "x", "")):
+        with pytest.raises(ConfigurationError, match=f"cannot write the log .*{cause}"):
+            LogFile(wrong)
+    assert path.read_text() == "step,loss\n1,2\n"
+
+
+def test_a_file_that_cannot_be_written_gives_one_warning(tmp_path):
+    log = SimulatedLog(tmp_path / "log.csv", np.zeros(2))
+    log.file._file = Mock(seek=lambda *_: 0, write=Mock(side_effect=OSError(errno.ENOSPC, "full")))
+    with pytest.warns(UserWarning, match="rows are missing"):
+        log.add(0, np.eye(2))
+    with warnings.catch_warnings(action="error"):
+        log.add(1, np.eye(2))
