@@ -119,7 +119,7 @@ class Session:
     def _prepare_log(self, path: Folder | None, every: int) -> Callable[[], None]:
         """Validate the log's options, collectively; return what starts it after `_start`."""
         with self._on_all_ranks():
-            others = [one._log for one in _unclosed if one._log and not one._abandoned]
+            others = [one._log for one in shutdown.unclosed if one._log and not one._abandoned]
             file = open_log(path, every, self.rank, others)
         self._require_same("the log", ["no log" if path is None else f"log_every={every}"])
 
