@@ -34,7 +34,7 @@ def _watch_scalers() -> None:
         scaled = original(scaler, outputs)
         if scaler.is_enabled():
             for probe in _probes:
-                probe.scale = scaler._scale.clone()
+                probe.scale = original(scaler, torch.ones((), device=probe.parameters[0].device))
         return scaled
 
     torch.amp.GradScaler.scale = scale  # type: ignore[method-assign,unused-ignore]
