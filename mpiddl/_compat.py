@@ -628,6 +628,10 @@ RENAMED: Renames = {
     },
     "mpiddl.pytorch.backward": {"learnt": "trainable_parameters"},
     "mpiddl.pytorch.backward:Copy": {"lie_in": "bind"},
+    "mpiddl.checkpoint.collective": {
+        "load": "mpiddl.checkpoint.loading:load",
+        "settings_of": "mpiddl.checkpoint.settings:settings_of",
+    },
     "mpiddl.pytorch.reducer": {"after_backward": "mpiddl.pytorch.internals:after_backward"},
     "mpiddl.registry": {"told": "format_spec"},
     "mpiddl.registry:Registry": {"room": "package"},

@@ -83,14 +83,18 @@ class Core:
         for bucket in self.buckets:
             self.open(bucket)
 
-    def open(self, bucket: BucketState) -> None:
-        """Give `bucket` a new exchange, with initial compressor state."""
+    def context(self, bucket: BucketState) -> ExchangeContext:
+        """Return what the exchange of `bucket` is built from."""
         index, shapes = bucket.index, self.layout.whole(bucket.span)
         key = Key(self.seed, self.comm.rank, index, senders=self.workers, shapes=shapes)
         comm, channel = self._comms[index], self.variant.channel
-        context = ExchangeContext(
+        return ExchangeContext(
             comm, self.engine, bucket, channel, key, self.sync, self.recorder, self.round_limits
         )
+
+    def open(self, bucket: BucketState) -> None:
+        """Give `bucket` a new exchange, with initial compressor state."""
+        context = self.context(bucket)
         bucket.exchange = accept_former_names(self.variant.architecture.open(context), Exchange)
         if self._credit:
             bucket.exchange = self._credit.wrap(bucket)

@@ -274,6 +274,7 @@ def run(
     callback: Callable[[Progress], object] | None = None,
     checkpoint: str | PathLike[str] | None = None,
     checkpoint_every: int | None = None,
+    checkpoint_keep: int = 1,
     warn_after: float | None = WARN_AFTER,
     timeout: float | None = None,
 ) -> Result:
@@ -292,6 +293,8 @@ def run(
         to it periodically, after the last round and on a termination signal.
     checkpoint_every : int or None
         Rounds between checkpoints; None gives about ten per run.
+    checkpoint_keep : int
+        How many of the newest checkpoints stay; the earlier ones are fallbacks.
     warn_after, timeout : float or None
         Seconds without progress on any rank after which a waiting rank reports who holds it up, and
         after which it ends the job.
@@ -327,7 +330,8 @@ def run(
             if checkpoint is not None or checkpoint_every is not None:
                 from mpiddl.runtime.resume import Checkpoints
 
-                checkpoints = stack.enter_context(Checkpoints(job, checkpoint, checkpoint_every))
+                checkpoints = Checkpoints(job, checkpoint, checkpoint_every, checkpoint_keep)
+                stack.enter_context(checkpoints)
                 # closing a private communicator cancels the receives that stay posted
                 ours = stack.enter_context(ours.duplicate())
             engine = Engine(ours, Watchdog(ours.rank, warn_after, timeout, ours.heartbeats))

@@ -1,6 +1,9 @@
 """Checkpoints: all training state of all ranks, written atomically and without pickle.
 
-Reading order: state.py turns objects into JSON and arrays, folder.py stores them, and collective.py
-saves and loads on all ranks. signals.py turns termination signals into a request to save.
+Reading order: state.py turns objects into JSON and arrays, folder.py stores them, collective.py
+saves on all ranks and loading.py loads. settings.py decides which checkpoints fit a job, and
+lock.py keeps other jobs out of its folder. signals.py turns termination signals into a request.
 `mpiddl.runtime.coordinator` first brings the ranks to a point at which no message is in flight.
+
+For another number of ranks: resize.py, with saved.py and channels.py.
 """

@@ -1,17 +1,18 @@
-"""Save and load on all ranks: each stage succeeds everywhere, or all ranks raise the same error."""
+"""Saving on all ranks: each stage succeeds everywhere, or all ranks raise the same error."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from hashlib import sha256
 from typing import Any, Protocol
 
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl.checkpoint.folder import MODEL, Folder
-from mpiddl.checkpoint.state import Decoder, Encoder
+from mpiddl.checkpoint import settings
+from mpiddl.checkpoint.folder import MODEL, Damaged, Folder
+from mpiddl.checkpoint.lock import lock
+from mpiddl.checkpoint.state import Encoder
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import total
 from mpiddl.comm.engine import Task
@@ -20,7 +21,15 @@ from mpiddl.errors import CheckpointError
 
 
 class Owner(Protocol):
-    """The part of a checkpoint that belongs to the caller of the training core."""
+    """The part of a checkpoint that belongs to the caller of the training core.
+
+    A loaded state has two more entries: ``saved workers`` and ``saved variant``. The user's own
+    loop, which continues after a failed load and on any number of ranks, has three more members:
+
+    - `snapshot()` returns a function that undoes a later `restore`.
+    - `resized()` is called once `restore` and resize.py have set the state.
+    - `stateless_buckets` is whether the buckets hold nothing that must be restored.
+    """
 
     def settings(self) -> dict[str, Any]:
         """Return what a checkpoint must match in order to be loaded, as JSON values."""
@@ -38,31 +47,12 @@ class Owner(Protocol):
         """Restore what `collect` returned."""
 
 
-def settings_of(core: Core) -> dict[str, Any]:
-    """Return the settings of `core` on which its state depends."""
-    layout, size = core.layout, core.comm.size
-    ends = [bucket.span.stop for bucket in core.buckets]
-    return {
-        "number of ranks": size,
-        "variant": str(core.variant),
-        "seed": int(core.seed),
-        "dtype": str(core.replica.x.dtype),
-        "device": "cpu" if isinstance(core.replica.x, np.ndarray) else "cuda",
-        "parameter": [
-            f"{name} {tuple(map(int, shape))}"
-            for name, shape in zip(layout.names, layout.shapes, strict=True)
-        ],
-        "buckets": f"{len(ends)} ({sha256(np.array(ends, '<i8').data).hexdigest()[:12]})",
-        "graph": core.variant.architecture.fingerprint(size),
-    }
-
-
 def on_all(comm: Communicator, stage: Callable[[], Any]) -> Task[list[Any]]:
     """Run `stage` on every rank and return all JSON results, or raise the first error on all."""
     try:
         outcome = {"value": stage()}
     except CheckpointError as error:
-        outcome = {"error": str(error)}
+        outcome = {"error": str(error), "damaged": isinstance(error, Damaged)}
     except OSError as error:
         outcome = {
             "error": f"rank {comm.rank} cannot access the checkpoint ({error}): check the folder's "
@@ -79,14 +69,22 @@ def on_all(comm: Communicator, stage: Callable[[], Any]) -> Task[list[Any]]:
     outcomes = [json.loads(part.tobytes()) for part in parts]
     for one in outcomes:
         if "error" in one:
-            raise CheckpointError(one["error"])
+            raise (Damaged if one.get("damaged") else CheckpointError)(one["error"])
     return [one["value"] for one in outcomes]
 
 
-def save(core: Core, owner: Owner, path: str) -> Task[None]:
-    """Write a checkpoint to the folder `path`; collective, with no message in flight."""
+def save(core: Core, owner: Owner, path: str, keep: int = 1, continues: bool = False) -> Task[None]:
+    """Write a checkpoint to the folder `path`; collective, with no message in flight.
+
+    The newest `keep` checkpoints stay. `continues` is whether this job has used the folder before.
+    """
     comm, folder = core.comm.uncounted(), Folder(path)
-    serial, *_ = yield from on_all(comm, lambda: folder.begin() if comm.rank == 0 else None)
+
+    def begin() -> int:
+        lock(path)
+        return folder.begin(continues)
+
+    serial, *_ = yield from on_all(comm, lambda: begin() if comm.rank == 0 else None)
 
     def write() -> dict[str, Any]:
         encoder = Encoder()
@@ -110,58 +108,6 @@ def save(core: Core, owner: Owner, path: str) -> Task[None]:
     def commit() -> None:
         if comm.rank == 0:
             files = {name: entry for some in written for name, entry in some.items()}
-            folder.commit(serial, settings_of(core) | owner.settings(), files)
+            folder.commit(serial, settings.settings_of(core) | owner.settings(), files, keep)
 
     yield from on_all(comm, commit)
-
-
-def load(core: Core, owner: Owner, path: str) -> Task[None]:
-    """Restore the checkpoint in the folder `path`; collective, with no message in flight.
-
-    No rank changes its state before all have verified their files.
-    """
-    comm, folder = core.comm.uncounted(), Folder(path)
-    opened: dict[str, Any] = {}
-    decoder = Decoder(lambda index: opened["archive"][str(index)], core.replica.x)
-
-    def verify() -> None:
-        manifest = folder.manifest()
-        if comm.rank == 0:  # the others agree with it, up to their CPUs' rounding of the data
-            _require_settings(path, manifest["settings"], settings_of(core) | owner.settings())
-            folder.verified(manifest, MODEL)
-        file = folder.verified(manifest, f"rank-{comm.rank}.npz")
-        opened["archive"] = np.load(file, allow_pickle=False)
-        opened["tree"] = json.loads(opened["archive"]["tree"].tobytes())
-        decoder.check(opened["tree"]["core"], core.state())
-        opened["owner"] = decoder.decode(opened["tree"]["owner"])
-
-    def restore() -> None:
-        owner.restore(opened["owner"])  # first, since the user's objects may reject their state
-        core.resume(decoder.decode(opened["tree"]["core"], core.state()))
-        for bucket in core.buckets:
-            bucket.exchange.limits_changed()
-
-    try:
-        yield from on_all(comm, verify)
-        yield from on_all(comm, lambda: owner.validate(opened["owner"]))
-        yield from on_all(comm, restore)
-    finally:
-        if "archive" in opened:
-            opened["archive"].close()
-
-
-def _require_settings(path: str, stored: dict[str, Any], current: dict[str, Any]) -> None:
-    differences = []
-    for name, value in json.loads(json.dumps(current)).items():
-        saved = stored.get(name)
-        if saved == value:
-            continue
-        if isinstance(saved, list) and isinstance(value, list):
-            pairs = zip([*saved, "none"], [*value, "none"], strict=False)
-            saved, value = next(pair for pair in pairs if pair[0] != pair[1])
-        differences.append(f"{name} {saved!r} there, {value!r} here")
-    if differences:
-        raise CheckpointError(
-            f"the checkpoint in {path} belongs to another run: {'; '.join(differences[:4])}. Use "
-            "the same settings or another folder; mpiddl.load_model(folder) reads the model alone"
-        )

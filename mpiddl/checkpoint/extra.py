@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from copy import copy, deepcopy
 from typing import Any
 
 import numpy as np
@@ -33,24 +35,77 @@ def collect(value: Any) -> Any:
     return type(value)(map(collect, value)) if type(value) in (list, tuple) else value
 
 
+def _is_generator(value: object) -> bool:
+    return isinstance(value, np.random.Generator | random.Random) or hasattr(value, "set_state")
+
+
+def _restorable(target: Any, saved: Any, path: str) -> Iterator[tuple[Any, Any, str]]:
+    """Yield the generators and stateful objects in `target`, with their saved states and names."""
+    if _stateful(target) or _is_generator(target):
+        yield target, saved, path
+    elif isinstance(target, Mapping) and isinstance(saved, Mapping):
+        for key in (key for key in target if key in saved):
+            yield from _restorable(target[key], saved[key], f"{path}[{key!r}]")
+    elif isinstance(target, list | tuple) and isinstance(saved, list | tuple):
+        for index, (item, state) in enumerate(zip(target, saved, strict=False)):
+            yield from _restorable(item, state, f"{path}[{index}]")
+
+
+def _set(target: Any, saved: Any) -> None:
+    if _stateful(target):
+        target.load_state_dict(saved)
+    elif isinstance(target, np.random.Generator):
+        target.bit_generator.state = saved.bit_generator.state
+    elif isinstance(target, random.Random):
+        target.setstate(saved.getstate())
+    else:
+        target.set_state(saved.get_state())
+
+
 def restore(target: Any, saved: Any, path: str = "extra") -> None:
     """Restore the generators and stateful objects in the nested containers `target`, in place."""
-    try:
-        if _stateful(target):
-            target.load_state_dict(saved)
-        elif isinstance(target, np.random.Generator):
-            target.bit_generator.state = saved.bit_generator.state
-        elif isinstance(target, random.Random):
-            target.setstate(saved.getstate())
-        elif hasattr(target, "set_state"):
-            target.set_state(saved.get_state())
-        elif isinstance(target, Mapping) and isinstance(saved, dict):
-            for key in (key for key in target if key in saved):
-                restore(target[key], saved[key], f"{path}[{key!r}]")
-        elif isinstance(target, list | tuple) and isinstance(saved, list | tuple):
-            for index, (item, state) in enumerate(zip(target, saved, strict=False)):
-                restore(item, state, f"{path}[{index}]")
-    except (AttributeError, LookupError, RuntimeError, TypeError, ValueError) as error:
-        raise CheckpointError(
-            f"{path} does not accept its saved state ({error}): build it as it was when saved"
-        ) from error
+    for item, state, name in _restorable(target, saved, path):
+        try:
+            _set(item, state)
+        except Exception as error:
+            raise CheckpointError(
+                f"{name} does not accept its saved state ({error}): build it as it was when saved"
+            ) from error
+
+
+def snapshot(extra: Mapping[str, Any]) -> Callable[[], None]:
+    """Return a function that undoes a later `restore`, as far as the objects in `extra` allow."""
+    copies = []
+    for target, _, _ in _restorable(extra, extra, "extra"):
+        with suppress(Exception):  # some have no state before they are first used
+            copies.append((target, deepcopy(collect(target))))
+
+    def undo() -> None:
+        for target, state in copies:
+            with suppress(Exception):
+                _set(target, state)
+
+    return undo
+
+
+def for_new_worker(saved: Any, extra: Any, rank: int) -> Any:
+    """Return a peer's `saved` state with the generators in `extra`, or else with reseeded ones."""
+    if isinstance(saved, dict):
+        given, result = extra if isinstance(extra, Mapping) else {}, copy(saved)
+        for key, item in saved.items():
+            result[key] = for_new_worker(item, given.get(key), rank)
+        return result
+    if isinstance(saved, list | tuple):
+        items = [*(extra if isinstance(extra, list | tuple) else ()), *[None] * len(saved)]
+        return type(saved)(map(for_new_worker, saved, items, [rank] * len(saved)))
+    if not _is_generator(saved):
+        return saved
+    if _is_generator(extra):
+        return extra
+    if isinstance(saved, np.random.Generator):
+        seed = [rank, int(saved.integers(2**32))]
+        return np.random.Generator(type(saved.bit_generator)(seed))
+    if hasattr(saved, "manual_seed"):
+        return saved.manual_seed(hash((rank, *saved.get_state().tolist())) % 2**63)
+    saved.seed(hash((rank, saved.random())) % 2**32)
+    return saved

@@ -4,8 +4,9 @@
     FOLDER/mpiddl-state-N/model.npz       rank 0's model, one array per name
     FOLDER/mpiddl-state-N/rank-R.npz      the state of rank R: a JSON tree and numbered arrays
 
-Each save fills a new state directory. Replacing the manifest commits it, and only then are older
-directories removed, so a crash at any moment leaves one complete checkpoint.
+Each save fills a new state directory, which a file `unfinished` marks as such. That file becomes
+the manifest, which commits the save, and only then are older directories removed. So a crash at any
+moment leaves one complete checkpoint. A directory kept as a fallback holds its own manifest.
 """
 
 from __future__ import annotations
@@ -15,11 +16,12 @@ import json
 import os
 import re
 import shutil
+import sys
 import zipfile
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import numpy as np
 
@@ -28,7 +30,12 @@ from mpiddl.errors import CheckpointError, ConfigurationError
 
 VERSION = 1
 MANIFEST, MODEL, PREFIX = "mpiddl-checkpoint.json", "model.npz", "mpiddl-state-"
+UNFINISHED = "unfinished"
 RESTORE = "restore it from a copy; mpiddl.load_model(folder) reads the model alone"
+
+
+class Damaged(CheckpointError):
+    """A file is missing or damaged, so an earlier checkpoint may be tried."""
 
 
 def folder_name(folder: object) -> str:
@@ -59,20 +66,29 @@ class Folder:
         )
         return sorted(int(match[1]) for match in matches if match)
 
-    def begin(self) -> int:
-        """Create a new state directory and return its number."""
+    def completed(self) -> list[int]:
+        """Return the numbers of the state directories whose saves were committed."""
+        names = {serial: _names(self.directory(serial)) for serial in self.serials()}
+        return [serial for serial, found in names.items() if found and UNFINISHED not in found]
+
+    def begin(self, continues: bool = False) -> int:
+        """Create a new state directory and return its number.
+
+        State without a manifest is only replaced if this job `continues` from this folder.
+        """
+        if not continues and self.completed() and not _visible(self.path / MANIFEST):
+            raise CheckpointError(self._without_manifest())
         serial = max(self.serials(), default=0) + 1
-        try:
-            self._keep_only(self.manifest()["serial"])  # reclaim the space of interrupted saves
-        except CheckpointError:
-            pass  # it is unknown which directory is complete
+        for interrupted in {*self.serials()} - {*self.completed()}:
+            self.discard(interrupted)
         self.directory(serial).mkdir(parents=True)
+        (self.directory(serial) / UNFINISHED).touch()
         return serial
 
     def write(self, serial: int, name: str, arrays: Iterable[tuple[str, Array]]) -> dict[str, Any]:
         """Write an .npz file, one array at a time; return its entry for the manifest."""
         directory = self.directory(serial)
-        if not directory.is_dir():
+        if not _visible(directory):
             raise CheckpointError(
                 f"{directory}, created by rank 0, is not visible: use a folder that all ranks share"
             )
@@ -84,38 +100,56 @@ class Folder:
                         np.lib.format.write_array(member, host, allow_pickle=False)
             file.flush()
             os.fsync(file.fileno())
-        return {name: _describe(directory / name)}
+        with open(directory / name, "rb") as written:
+            return {name: _describe(written)}
 
-    def commit(self, serial: int, settings: dict[str, Any], files: dict[str, Any]) -> None:
-        """Make save number `serial` the checkpoint, then remove the previous one."""
+    def commit(self, serial: int, settings: dict[str, Any], files: Any, keep: int = 1) -> None:
+        """Make save number `serial` the checkpoint, then remove all but the newest `keep`."""
+        if keep > 1:
+            with suppress(Damaged):
+                previous = self.manifest()
+                if (directory := self.directory(previous["serial"])).is_dir():
+                    _write_json(directory / MANIFEST, previous)
         manifest = {"version": VERSION, "serial": serial, "settings": settings, "files": files}
-        unfinished = self.directory(serial) / MANIFEST
-        with open(unfinished, "w", encoding="utf-8") as file:
-            json.dump(manifest, file, indent=1)
-            file.flush()
-            os.fsync(file.fileno())
-        _sync(self.directory(serial))
-        unfinished.replace(self.path / MANIFEST)
+        _write_json(self.directory(serial) / UNFINISHED, manifest)
+        (self.directory(serial) / UNFINISHED).replace(self.path / MANIFEST)
         _sync(self.path)
-        self._keep_only(serial)
+        kept = [serial, *(one["serial"] for one in self.fallbacks(serial))][:keep]
+        for other in {*self.serials()} - {*kept}:
+            self.discard(other)
 
     def discard(self, serial: int) -> None:
-        """Remove the state directory `serial`."""
+        """Remove the state directory `serial`; if it is unfinished, it stays so until the end."""
+        for file in self.directory(serial).glob("*.npz"):
+            with suppress(OSError):
+                file.unlink()
         shutil.rmtree(self.directory(serial), ignore_errors=True)
 
-    def _keep_only(self, serial: int) -> None:
-        for other in self.serials():
-            if other != serial:
-                self.discard(other)
+    def fallbacks(self, before: float) -> list[dict[str, Any]]:
+        """Return the manifests of the kept saves with numbers below `before`, newest first."""
+        manifests = []
+        for serial in reversed(self.completed()):
+            with suppress(CheckpointError):
+                if serial < before and MANIFEST in _names(self.directory(serial)):
+                    manifests.append(Folder(self.directory(serial)).manifest())
+        return manifests
+
+    def _without_manifest(self) -> str:
+        return (
+            f"{self.path} holds the state of a checkpoint, but {MANIFEST} is missing: {RESTORE}. "
+            "To start anew, remove the folder"
+        )
 
     def manifest(self) -> dict[str, Any]:
         """Return the manifest; raise CheckpointError if it is missing, damaged or too new."""
         path = self.path / MANIFEST
-        if not path.is_file():
-            raise CheckpointError(
+        if not has_checkpoint(self.path):
+            raise Damaged(
                 f"{self.path} holds no mpiddl checkpoint ({MANIFEST} is missing): check the path, "
                 "or test for one with mpiddl.has_checkpoint(folder)"
             )
+        if not _visible(path):
+            raise Damaged(self._without_manifest())
         try:
             manifest: dict[str, Any] = json.loads(path.read_bytes())
             if manifest["version"] != VERSION:
@@ -127,34 +161,46 @@ class Folder:
                 if not isinstance(manifest[key], kind):
                     raise KeyError(key)
         except (ValueError, KeyError, TypeError) as error:
-            raise CheckpointError(f"{path} is truncated or damaged ({error}): {RESTORE}") from None
+            raise Damaged(f"{path} is truncated or damaged ({error}): {RESTORE}") from None
         return manifest
+
+    def open(self, manifest: dict[str, Any], name: str) -> BinaryIO:
+        """Open the file `name`, which then stays readable if a later save removes it."""
+        path = self.directory(manifest["serial"]) / name
+        with suppress(FileNotFoundError, IsADirectoryError):
+            if _visible(path) and isinstance(manifest["files"].get(name), dict):
+                return open(path, "rb")
+        raise Damaged(f"{path} is missing: {RESTORE}")
 
     def verified(self, manifest: dict[str, Any], name: str) -> Path:
         """Return the path of the file `name`, after checking its size and checksum."""
-        path, expected = self.directory(manifest["serial"]) / name, manifest["files"].get(name)
-        if not path.is_file() or not isinstance(expected, dict):
-            raise CheckpointError(f"{path} is missing: {RESTORE}")
-        found = _describe(path)
-        if found["bytes"] != expected.get("bytes"):
-            raise CheckpointError(
-                f"{path} is truncated or damaged, with {found['bytes']} bytes instead of "
-                f"{expected.get('bytes')}: {RESTORE}"
-            )
-        if found != expected:
-            raise CheckpointError(f"{path} is damaged, as its checksum differs: {RESTORE}")
-        return path
+        with self.open(manifest, name) as file:
+            verify(manifest, file)
+        return Path(file.name)
+
+
+def verify(manifest: dict[str, Any], file: BinaryIO) -> None:
+    """Raise CheckpointError unless `file` has the size and checksum that `manifest` lists."""
+    found, expected = _describe(file), manifest["files"][Path(file.name).name]
+    if found["bytes"] != expected.get("bytes"):
+        raise Damaged(
+            f"{file.name} is truncated or damaged, with {found['bytes']} bytes instead of "
+            f"{expected.get('bytes')}: {RESTORE}"
+        )
+    if found != expected:
+        raise Damaged(f"{file.name} is damaged, as its checksum differs: {RESTORE}")
 
 
 def has_checkpoint(folder: str | os.PathLike[str]) -> bool:
-    """Return whether a save to `folder` has completed."""
-    return (Folder(folder).path / MANIFEST).is_file()
+    """Return whether a save to `folder` has completed, even if its files were damaged since."""
+    store = Folder(folder)
+    return _visible(store.path / MANIFEST) or bool(store.completed())
 
 
 def load_model(folder: str | os.PathLike[str]) -> dict[str, Array]:
     """Return rank 0's model in a checkpoint, as NumPy arrays by name.
 
-    This needs neither MPI nor the other files of the checkpoint.
+    This needs neither MPI nor the other files of the checkpoint, and works while a job saves.
 
     Raises
     ------
@@ -162,25 +208,66 @@ def load_model(folder: str | os.PathLike[str]) -> dict[str, Array]:
         If `folder` holds no intact model file.
     """
     store = Folder(folder)
-    try:
-        serials = [store.manifest()["serial"]]
-    except CheckpointError:
-        if not (serials := store.serials()):
-            raise
-    for serial in reversed(serials):
-        path = store.directory(serial) / MODEL
+
+    def candidates() -> list[int]:
         try:
-            with open(path, "rb") as file, np.load(file, allow_pickle=False) as archive:
-                return dict(archive)  # verifies the CRC of each array
-        except Exception as error:  # damage surfaces as any error of the zip and header parsers
-            cause = f"{path} is missing or damaged ({error})"
+            serial = store.manifest()["serial"]
+        except CheckpointError as error:
+            if not store.serials():
+                raise CheckpointError(str(error)) from None
+            return store.serials()[::-1]
+        return [serial, *(one["serial"] for one in store.fallbacks(serial))]
+
+    tried: list[int] = []
+    while (serials := candidates()) != tried:  # else no save has replaced them meanwhile
+        tried, cause = serials, ""
+        for serial in serials:
+            path = store.directory(serial) / MODEL
+            try:
+                with open(path, "rb") as file, np.load(file, allow_pickle=False) as archive:
+                    model = dict(archive)  # verifies the CRC of each array
+            except Exception as error:  # damage surfaces as any error of the zip and header parsers
+                cause = cause or f"{path} is missing or damaged ({error})"
+                continue
+            if cause:
+                report_fallback(cause, path.parent)
+            return model
     raise CheckpointError(f"{cause}: restore it from a copy")
 
 
-def _describe(path: Path) -> dict[str, Any]:
-    with open(path, "rb") as file:
-        digest = hashlib.file_digest(file, "sha256").hexdigest()
-    return {"bytes": path.stat().st_size, "sha256": digest}
+def report_fallback(cause: str, directory: Path) -> None:
+    """Tell the user that the earlier checkpoint in `directory` is loaded, and why."""
+    cause = cause.partition(f": {RESTORE}")[0]
+    print(f"mpiddl: {cause}; loading the earlier {directory}", file=sys.stderr, flush=True)
+
+
+def _names(directory: Path) -> list[str]:
+    with suppress(OSError):
+        return os.listdir(directory)
+    return []
+
+
+def _visible(path: Path) -> bool:
+    """Return whether `path` exists. NFS caches a failed lookup until the parent is listed."""
+    if not path.exists():
+        for parent in reversed(path.parents):
+            _names(parent)
+    return path.exists()
+
+
+def _describe(file: BinaryIO) -> dict[str, Any]:
+    digest = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[call-overload]
+    size = file.tell()
+    file.seek(0)
+    return {"bytes": size, "sha256": digest}
+
+
+def _write_json(path: Path, value: object) -> None:
+    with open(path, "w", encoding="utf-8") as file:
+        json.dump(value, file, indent=1)
+        file.flush()
+        os.fsync(file.fileno())
+    _sync(path.parent)
 
 
 def _sync(directory: Path) -> None:

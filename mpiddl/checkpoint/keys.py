@@ -142,6 +142,13 @@ class Keys(NamedTuple):
 
 
 @cache
+def keys_for(attribute: str) -> tuple[str, ...]:
+    """Return the keys under which any class stores an attribute of this name."""
+    entries = (one.removesuffix("?").partition("=") for one in " ".join(KEYS.values()).split())
+    return (*(key for key, _, name in entries if name == attribute), attribute)
+
+
+@cache
 def keys_of(cls: type) -> Keys:
     """Return the keys of `cls`, including those that a plugin inherits from built-in classes."""
     paths = [f"{base.__module__}:{base.__qualname__}".partition("mpiddl.") for base in cls.__mro__]

@@ -26,7 +26,7 @@ from typing import Any, cast
 
 import numpy as np
 
-from mpiddl.arrays import Array, namespace
+from mpiddl.arrays import Array, namespace, on_host
 from mpiddl.checkpoint.keys import keys_of
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Engine
@@ -223,7 +223,7 @@ class Decoder:
         if kind in ("array", "device"):
             current = self._array(self._read(content), current, kind == "device")
         elif kind in ("generator", "random_state", "random"):
-            current = _generator(kind, self.decode(content), current)
+            current = restore_generator(kind, self.decode(content), current)
         elif current is None:
             raise CheckpointError(
                 f"the checkpoint holds an object that {type(owner).__name__} does not have yet: "
@@ -273,7 +273,15 @@ class Decoder:
         return target
 
 
-def _generator(kind: str, state: Any, current: Any) -> Any:
+def snapshot(value: Any, like: Array) -> Callable[[Any], Any]:
+    """Copy `value` to host memory; return a function that restores it into the given objects."""
+    encoder = Encoder()
+    tree = encoder.encode(value, "state")
+    arrays = [np.array(on_host(one.reshape(-1))).reshape(one.shape) for one in encoder.arrays]
+    return partial(Decoder(arrays.__getitem__, like).decode, tree)
+
+
+def restore_generator(kind: str, state: Any, current: Any) -> Any:
     """Return `current`, or a new random generator of this `kind`, set to `state`."""
     if kind == "random":
         current = current or random.Random()

@@ -122,7 +122,7 @@ class DirectState:
 
     def _next(self, sender: int) -> Key:
         """Return the key of the next message of `sender`, and count that message."""
-        sequence = self.message_counts[sender]
-        self.message_counts[sender] += 1
         key = self.key  # _make is much faster than _replace
+        sequence = self.message_counts.get(sender, key.sequence)  # a checkpoint may set the key
+        self.message_counts[sender] = sequence + 1
         return Key._make((key.seed, sender, key.bucket, sequence, *key[4:]))

@@ -88,7 +88,13 @@ class _TorchOuter:
         return to_arrays(self.optimizer.state_dict())
 
     def load_state_dict(self, state: Any) -> None:
-        self.optimizer.load_state_dict(to_tensors(state))
+        state = to_tensors(state)
+        for saved, group in zip(state["param_groups"], self.optimizer.param_groups, strict=True):
+            if (
+                "lr" in group and "initial_lr" not in saved
+            ):  # no scheduler, so the rate is the user's
+                saved["lr"] = group["lr"]
+        self.optimizer.load_state_dict(state)
 
 
 @dataclass(frozen=True)

@@ -18,6 +18,7 @@ from mpiddl.pytorch.flat import FlatParameters, broadcast_tensors
 from mpiddl.pytorch.internals import after_backward, before_loading, own_buffers
 from mpiddl.pytorch.ownership import MANAGED, named_parameters, refuse_loading, require_available
 from mpiddl.pytorch.probe import GradientProbe, sketch_of
+from mpiddl.pytorch.rates import initial_rates, rescale
 from mpiddl.pytorch.reducer import Reducer
 from mpiddl.pytorch.state import readable, to_arrays, to_tensors
 from mpiddl.pytorch.tensors import on_stream
@@ -91,7 +92,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             self._flat = flat = FlatParameters(trainable)
             with on_stream(flat.device):
                 vector = flat.zeros()
-        self.variant = algorithm.text
+        self.variant, self._stateless_buckets = algorithm.text, exact
+        self._rates = initial_rates(optimizer)
         tensors = named | dict(model.named_buffers() if broadcast_buffers else ())
         self._require_same("the model", [_describe(*item) for item in tensors.items()])
         self._require_same("the optimizer", self._groups(options=algorithm.averages_gradients))
@@ -419,6 +421,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             "buffers": dict(self.model.named_buffers()),
             "module state": {name: one for name, one in saved if name.endswith("_extra_state")},
             "optimizer": self.optimizer.state_dict(),
+            "learning rates": self._rates,
             "gradients": [parameter.grad if pending else None for parameter in parameters],
             "reduction": (self._reduced, pending, self._reducer.used),
             "torch random": torch.get_rng_state(),
@@ -428,6 +431,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     def _restore(self, state: dict[str, Any]) -> None:
         state, device = to_tensors(state), self._flat.device
+        rescale(state["optimizer"], state["extra"], state.get("learning rates", ()), self._rates)
         MANAGED.difference_update(self._managed)  # `extra` may hold the model, or a part of it
         try:
             super()._restore(state)
@@ -445,9 +449,14 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self._reduced, self._has_gradients, self._reducer.used[...] = state["reduction"]
         if self._views:
             self._flat.move_into(self._views)
-        torch.set_rng_state(state["torch random"])
+        if state["torch random"] is not None:
+            torch.set_rng_state(state["torch random"])
         if state["cuda random"] is not None and device.type == "cuda":
             torch.cuda.set_rng_state(state["cuda random"], device)
+
+    def _resized(self) -> None:
+        if self._views:
+            self._flat.update_from(self._views)
 
 
 def _describe(name: str, tensor: Any) -> str:

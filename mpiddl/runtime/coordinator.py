@@ -23,7 +23,9 @@ from typing import Any, NamedTuple, NoReturn
 import numpy as np
 
 from mpiddl import errors
-from mpiddl.checkpoint.collective import Owner, load, on_all, save
+from mpiddl.checkpoint.collective import Owner, on_all, save
+from mpiddl.checkpoint.loading import load
+from mpiddl.checkpoint.lock import lock, unlock
 from mpiddl.checkpoint.signals import Signals
 from mpiddl.comm.engine import Task
 from mpiddl.comm.watchdog import BACKGROUND
@@ -45,6 +47,7 @@ class Stop(NamedTuple):
     folder: str = ""
     signal: int = 0  # if nonzero, training ends after this save
     finite: bool = True
+    keep: int = 1  # the number of checkpoints that stay in the folder
 
 
 def require_interval(name: str, every: object) -> None:
@@ -57,6 +60,15 @@ def require_interval(name: str, every: object) -> None:
         )
 
 
+def require_keep(name: str, keep: object) -> None:
+    """Raise ConfigurationError unless `keep` is a positive integer."""
+    if isinstance(keep, bool) or not isinstance(keep, int | np.integer) or keep < 1:
+        raise ConfigurationError(
+            f"{name} must be a positive integer, got {keep!r}: use {name}=2 to keep the previous "
+            "checkpoint too"
+        )
+
+
 class Coordinator:
     """One rank's side of the protocol."""
 
@@ -66,6 +78,8 @@ class Coordinator:
         self.failure: MpiddlError | None = None  # the failure that all ranks know of
         self.stopped_by = 0  # the signal that ended training
         self.saved = ""  # the folder of the last save
+        self.used: set[str] = set()  # the folders that this job has loaded or saved
+        self._locked: set[str] = set()
         self.finished = False
         self.position = 0  # the last position at which `stop_signal` decided to continue
         self.rounds: list[int] = []  # of each worker, when all last stopped
@@ -77,9 +91,9 @@ class Coordinator:
             if source != self.comm.rank:
                 core.engine.start(self._listen(source), BACKGROUND)
 
-    def save(self, folder: str, finite: bool = True, signal: int = 0) -> Task[None]:
+    def save(self, folder: str, finite: bool = True, signal: int = 0, keep: int = 1) -> Task[None]:
         """Save a checkpoint, unless a worker's state is not `finite`; collective."""
-        yield from self._stop(Stop(SAVE, self.core.clock, folder, signal, finite))
+        yield from self._stop(Stop(SAVE, self.core.clock, folder, signal, finite, int(keep)))
 
     def load(self, folder: str) -> Task[None]:
         """Load a checkpoint; collective."""
@@ -99,6 +113,17 @@ class Coordinator:
                 yield from self._meet()
             except CheckpointError as error:
                 on_error(error)
+
+    def lock(self, folder: str) -> None:
+        """On rank 0, keep other jobs from saving to `folder`; CheckpointError if one does."""
+        if self.comm.rank == 0 and folder not in self._locked:
+            lock(folder)
+            self._locked.add(folder)
+
+    def unlock(self) -> None:
+        """Let other jobs save to this job's folders."""
+        while self._locked:
+            unlock(self._locked.pop())
 
     def defer_signals(self) -> None:
         """Make all ranks defer termination signals from now on."""
@@ -252,16 +277,20 @@ class Coordinator:
             first = next(iter(paused.values()))
             if first.action == LOAD:
                 yield from load(core, self.owner, first.folder)
+                self.used.add(first.folder)
             elif first.action == WAIT:
                 pass
             elif all(stop.finite for stop in paused.values()):
-                yield from save(core, self.owner, first.folder)
+                self._locked.add(first.folder)  # by `save`, each time
+                keep = max(stop.keep for stop in paused.values())
+                yield from save(core, self.owner, first.folder, keep, first.folder in self.used)
                 self.saved = first.folder
+                self.used.add(first.folder)
             else:
                 self.saved = ""
             self.stopped_by = max(stop.signal for stop in paused.values())
         if not paused or self.stopped_by:
-            yield from on_all(self.comm, lambda: None)
+            yield from on_all(self.comm, self.unlock)
             yield None  # let the engine finish its pass over the other tasks
             self.finished = True
             core.engine.cancel_others()

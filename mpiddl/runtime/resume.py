@@ -7,6 +7,7 @@ continued with more rounds. A problem with state of its own provides `state_dict
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Any, NoReturn, Self
 
@@ -18,7 +19,7 @@ from mpiddl.core import Core
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.job import Run
 from mpiddl.runtime.agreement import digests
-from mpiddl.runtime.coordinator import Coordinator, require_interval
+from mpiddl.runtime.coordinator import Coordinator, require_interval, require_keep
 from mpiddl.runtime.record import Recorder
 from mpiddl.runtime.snapshots import Snapshots
 
@@ -26,11 +27,12 @@ from mpiddl.runtime.snapshots import Snapshots
 class Checkpoints:
     """The checkpoints of `job` on one rank, saved to `folder` every `every` rounds."""
 
-    def __init__(self, job: Run, folder: object, every: int | None) -> None:
+    def __init__(self, job: Run, folder: object, every: int | None, keep: int = 1) -> None:
         require_interval("checkpoint_every", every)
+        require_keep("checkpoint_keep", keep)
         if job.replay_order is not None:
             raise ConfigurationError("a replayed run cannot take checkpoints: omit one of the two")
-        self.job, self.folder = job, folder_name(folder)
+        self.job, self.folder, self.keep = job, folder_name(folder), keep
         self.every = every or max(1, job.clocks // 10)
         self._settings = {
             "problem": job.problem.name,
@@ -45,6 +47,7 @@ class Checkpoints:
     def __exit__(self, *error: object) -> None:
         if hasattr(self, "coordinator"):
             self.coordinator.signals.restore()
+            self.coordinator.unlock()
 
     def snapshots(self, rank: int) -> Snapshots:
         """Return the storage for the curve's snapshots."""
@@ -58,6 +61,7 @@ class Checkpoints:
 
         def inspect() -> bool:
             Path(self.folder).mkdir(parents=True, exist_ok=True)  # fail before training
+            self.coordinator.lock(self.folder)
             return has_checkpoint(self.folder)
 
         if any((yield from on_all(core.comm.uncounted(), inspect))):
@@ -72,7 +76,7 @@ class Checkpoints:
         if signal or (save and (clock % self.every == 0 or clock == self.job.clocks)):
             yield from core.pull()
             is_finite = core.finite and finite(core.replica.x)
-            yield from self.coordinator.save(self.folder, is_finite, signal)
+            yield from self.coordinator.save(self.folder, is_finite, signal, self.keep)
             self.coordinator.exit_if_stopped()
         if clock == self.recorder.own_clocks:
             yield from core.flush()
@@ -116,6 +120,12 @@ class Checkpoints:
     def validate(self, state: dict[str, Any]) -> None:
         """Accept other numbers of rounds only if all workers continue from the same round."""
         rounds, (every, *clocks) = state["rounds"], state["planned"]
+        saved = state["saved variant"]
+        if saved != str(self.job.variant) and min(rounds) >= self.job.clocks:
+            raise CheckpointError(
+                f"{self.folder} holds the finished run of {saved!r}, so the step size of "
+                f"'{self.job.variant}' would never be used: use another folder, or more rounds"
+            )
         extends = min(rounds) == max(rounds) < min(self.job.all_clocks)
         if state["planned"] != self._planned() and not extends:
             raise CheckpointError(
@@ -131,6 +141,8 @@ class Checkpoints:
         core, problem = self.core, self.job.problem
         core.replica.x[...] = namespace(core.replica.x).asarray(state["x"])
         self.recorder.restore(state["records"], max(state["rounds"]), core.comm)
+        if core.comm.rank == 0 and (saved := state["saved variant"]) != str(core.variant):
+            print(f"mpiddl: the first {max(state['rounds'])} rounds ran {saved!r}", file=sys.stderr)
         if "problem" in state and hasattr(problem, "load_state_dict"):
             problem.load_state_dict(core.comm.rank, state["problem"])
 

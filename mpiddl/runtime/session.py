@@ -15,7 +15,7 @@ from mpiddl.arrays import Array, finite
 from mpiddl.checkpoint import extra as extras
 from mpiddl.checkpoint.collective import Owner
 from mpiddl.checkpoint.folder import folder_name
-from mpiddl.checkpoint.state import Encoder
+from mpiddl.checkpoint.state import Encoder, snapshot
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.watchdog import Watchdog
@@ -27,7 +27,7 @@ from mpiddl.layout import Layout, Plan
 from mpiddl.problems.base import require_integer
 from mpiddl.replica import Replica
 from mpiddl.runtime import shutdown
-from mpiddl.runtime.coordinator import Coordinator, require_interval
+from mpiddl.runtime.coordinator import Coordinator, require_interval, require_keep
 from mpiddl.runtime.driver import Driver
 from mpiddl.runtime.shared_files import shared_files
 from mpiddl.runtime.sketch import Sketch
@@ -52,7 +52,12 @@ class Session:
         False on a dedicated server, which calls `serve` instead of `step`.
     steps : int
         The steps that this worker has taken, including those of a loaded checkpoint.
+    saved_workers : int or None
+        On a worker, the number of workers that wrote the loaded checkpoint; None before `load`.
     """
+
+    saved_workers: int | None = None
+    _stateless_buckets = False  # whether the core keeps only counters between steps
 
     def __init__(self, comm: Any, warn_after: float | None, timeout: float | None) -> None:
         from mpiddl.comm.mpi import MPICommunicator  # lazy import: it initializes MPI
@@ -152,6 +157,9 @@ class Session:
             collect=self._collect,
             validate=self._validate,
             restore=self._restore,
+            snapshot=self._snapshot,
+            resized=self._resized,
+            stateless_buckets=self._stateless_buckets,
         )
         self._coordinator = Coordinator(self._core, cast(Owner, owner))
         self._comm.sync_memory()
@@ -217,7 +225,7 @@ class Session:
                 )
         self.close()
 
-    def save(self, folder: Folder, extra: Mapping[str, Any] | None = None) -> None:
+    def save(self, folder: Folder, extra: Mapping[str, Any] | None = None, keep: int = 1) -> None:
         """Write all training state to `folder`, replacing its checkpoint atomically.
 
         Every worker that has not closed must call this, between two steps.
@@ -229,17 +237,24 @@ class Session:
         extra : mapping or None
             This rank's own state by name: plain data, arrays, random generators, or objects with
             `state_dict` and `load_state_dict`, such as a learning rate scheduler.
+        keep : int
+            How many of the newest checkpoints stay. `load` falls back on the earlier ones.
 
         Raises
         ------
         CheckpointError
-            On all ranks, if a file cannot be written. Training can continue.
+            On all ranks, if a file cannot be written or another job saves to `folder`. Training can
+            continue.
         """
         if self.is_worker or not (self._closed and self._coordinator.saved):  # saved in serve()
-            self._save(folder, extra, 0)
+            self._save(folder, extra, keep, 0)
 
     def autosave(
-        self, folder: Folder, every: int | None = None, extra: Mapping[str, Any] | None = None
+        self,
+        folder: Folder,
+        every: int | None = None,
+        extra: Mapping[str, Any] | None = None,
+        keep: int = 1,
     ) -> None:
         """Save every `every` steps, and on a termination signal; call it after each iteration.
 
@@ -249,19 +264,24 @@ class Session:
         with self._active("autosave"):
             self._require_worker()
             require_interval("every", every)
+            require_keep("keep", keep)
             folder, self._extra = folder_name(folder), extras.named(extra)
             if not self._coordinator.signals.installed:  # fail now, not when a signal arrives
                 Encoder().encode(self._extra_state(), "extra", objects=False)
+            self._coordinator.lock(folder)
             self._start_thread(LISTENING)
             self._driver.call(self._coordinator.defer_signals)
             signal = self._driver.wait(self._coordinator.stop_signal(self.steps), "autosave()")
         if signal or (every and self.steps // every > self._autosaved // every):
             self._autosaved = self.steps
-            self._save(folder, extra, signal)
+            self._save(folder, extra, keep, signal)
 
-    def _save(self, folder: Folder, extra: Mapping[str, Any] | None, signal: int) -> None:
+    def _save(
+        self, folder: Folder, extra: Mapping[str, Any] | None, keep: int, signal: int
+    ) -> None:
         coordinator = self._coordinator
         with self._active("save"):
+            require_keep("keep", keep)
             others = (one for one in shutdown.unclosed if one is not self and not one._abandoned)
             if folder_name(folder) in [one._coordinator.saved for one in others]:
                 raise CheckpointError(
@@ -269,24 +289,29 @@ class Session:
                     "each its own folder"
                 )
         self._checkpoint(
-            "save", extra, lambda: coordinator.save(folder_name(folder), self._finite(), signal)
+            "save",
+            extra,
+            lambda: coordinator.save(folder_name(folder), self._finite(), signal, keep),
         )
         if not coordinator.saved:
             raise CheckpointError(
                 f"a worker's model is not finite, so the checkpoint in {folder} was not replaced: "
-                "restart from mpiddl.load_model(folder) with a smaller step size"
+                "load it with a smaller step size"
             )
 
     def load(self, folder: Folder, extra: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Restore the checkpoint in `folder` and return its extra state; called by all workers.
 
         Random generators in `extra`, and objects with a `load_state_dict`, are restored in place.
+        The step size and the numbers of workers and servers may differ from the saved ones. Then
+        every worker continues from the mean of the `saved_workers`, and one that was added takes a
+        peer's `extra` but keeps its own generators.
 
         Raises
         ------
         CheckpointError
             On all ranks, with nothing changed, if the checkpoint is missing, damaged, or from
-            another variant, model or number of ranks.
+            another variant or model.
         """
         self._checkpoint("load", extra, lambda: self._coordinator.load(folder_name(folder)))
         self._begin_step()
@@ -380,6 +405,7 @@ class Session:
     def _detach(self) -> None:
         """Undo the changes to the process and the model, after closing or a failure."""
         self._coordinator.signals.restore()
+        self._coordinator.unlock()
         self._files.close()
 
     def _finite(self) -> bool:
@@ -413,11 +439,32 @@ class Session:
                 )
 
     def _restore(self, state: dict[str, Any]) -> None:
-        extras.restore(self._extra, state["extra"])
+        self._loaded = state["extra"]
+        if state.get("joined"):
+            self._loaded = extras.for_new_worker(self._loaded, self._extra, self.rank)
+        extras.restore(self._extra, self._loaded)
         self._autosaved = self._coordinator.position = self.steps = state["steps"]
         self._sent_before += state["bytes"] - self.bytes_sent
-        self._resumed_closed, self._loaded = state["closed"], state["extra"]
         if self._log:
             self._log.load_state_dict(state.get("log"))
-        random.setstate(state["random"][0])
-        np.random.set_state(state["random"][1])  # noqa: NPY002
+        self._resumed_closed, self.saved_workers = state["closed"], state["saved workers"]
+        if state["random"] is not None:
+            random.setstate(state["random"][0])
+            np.random.set_state(state["random"][1])  # noqa: NPY002
+
+    def _snapshot(self) -> Callable[[], None]:
+        extra, self._extra = self._extra, {}
+        own = {"closed": self._resumed_closed, "saved workers": self.saved_workers}
+        copied = snapshot(self._collect() | own, self._core.replica.x)
+        self._extra, undo_extra = extra, extras.snapshot(extra)
+
+        def undo() -> None:
+            undo_extra()
+            self._extra = {}
+            self._restore(copied(None))
+            self._extra = extra
+
+        return undo
+
+    def _resized(self) -> None:
+        """Take over x, which loading on another number of ranks has moved."""

@@ -77,3 +77,21 @@ def windows(monkeypatch):
     found, allocate = [], Windows._allocate
     monkeypatch.setattr(Windows, "_allocate", lambda *a: found.append(allocate(*a)) or found[-1])
     return found
+
+
+@pytest.fixture
+def on(comm):
+    """Return a function that runs `job(communicator)` on the first ranks; gives their results."""
+    from mpi4py import MPI
+
+    from mpiddl.comm.out_of_band import wait_with_backoff
+
+    def run(ranks, job):
+        part = MPI.COMM_WORLD.Split(0 if comm.rank < ranks else MPI.UNDEFINED)
+        result = job(part) if part else None
+        assert wait_with_backoff(MPI.COMM_WORLD.Ibarrier(), 300)
+        if part:
+            part.Free()
+        return comm.allgather(result)[:ranks]
+
+    return run

@@ -1,0 +1,181 @@
+"""Loading on all ranks: choose an intact checkpoint, then restore it on every rank or on none."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable
+from contextlib import ExitStack
+from math import inf
+from typing import Any
+
+import numpy as np
+
+from mpiddl.checkpoint.collective import Owner, on_all
+from mpiddl.checkpoint.folder import MODEL, Damaged, Folder, report_fallback, verify
+from mpiddl.checkpoint.settings import require_settings, saved_architecture, settings_of
+from mpiddl.checkpoint.state import Decoder, snapshot
+from mpiddl.comm.engine import Task
+from mpiddl.core import Core
+from mpiddl.errors import CheckpointError
+
+
+def load(core: Core, owner: Owner, path: str) -> Task[None]:
+    """Restore the checkpoint in the folder `path`; collective, with no message in flight.
+
+    If it is damaged, the kept ones are tried. If another job replaces it, the new one is.
+    """
+    comm, folder = core.comm.uncounted(), Folder(path)
+
+    def candidates() -> tuple[str, list[dict[str, Any]]]:
+        try:
+            manifest = folder.manifest()
+        except Damaged as error:
+            return str(error), folder.fallbacks(inf)
+        return "", [manifest, *folder.fallbacks(manifest["serial"])]
+
+    tried, cause = None, ""
+    while True:
+        found, *_ = yield from on_all(comm, lambda: candidates() if comm.rank == 0 else None)
+        if found == tried:
+            raise CheckpointError(cause)
+        cause, manifests = tried = found
+        for manifest in manifests:
+            with ExitStack() as files:
+                checkpoint = _Checkpoint(core, owner, folder, manifest, files)
+                try:
+                    yield from on_all(comm, checkpoint.open)
+                except Damaged as error:
+                    cause = cause or str(error)
+                    continue
+                if cause and comm.rank == 0:
+                    report_fallback(cause, folder.directory(manifest["serial"]))
+                yield from checkpoint.restore()
+                return
+
+
+class _Checkpoint:
+    """One save, as one rank reads it. `files` closes what is opened."""
+
+    def __init__(
+        self, core: Core, owner: Any, folder: Folder, manifest: dict[str, Any], files: ExitStack
+    ) -> None:
+        self.core, self.owner, self.folder = core, owner, folder
+        self.manifest, self.stored, self.files = manifest, manifest["settings"], files
+        self.ours = settings_of(core) | owner.settings()
+        self.size = self.stored.get("number of ranks")
+        self.architecture = saved_architecture(self.stored, core.variant)
+        servers = core.variant.architecture.servers
+        same = self.size == core.comm.size and self.architecture.servers == servers
+        self.resizes = not same and hasattr(owner, "resized") and isinstance(self.size, int)
+        self.any_buckets = getattr(owner, "stateless_buckets", False)
+        self.former: Any = None  # the saved job, if this one resizes it
+
+    def open(self) -> None:
+        """Check the settings, open the files that this rank needs, and verify its share of them."""
+        comm, manifest = self.core.comm, self.manifest
+        if comm.rank == 0:  # the others agree with it, up to their CPUs' rounding of the data
+            free = ["number of ranks", "graph"] * self.resizes + ["buckets"] * self.any_buckets
+            require_settings(str(self.folder.path), self.stored, self.ours, self.core.variant, free)
+        ranks = range(self.size) if self.resizes else [comm.rank]
+        self.opened = {
+            rank: self.files.enter_context(self.folder.open(manifest, f"rank-{rank}.npz"))
+            for rank in ranks
+        }
+        if comm.rank == 0:
+            self.folder.verified(manifest, MODEL)
+        for rank, file in self.opened.items():
+            if rank % comm.size == comm.rank:
+                verify(manifest, file)
+
+    def restore(self) -> Task[None]:
+        """Restore the verified files; if that fails on any rank, undo it on all."""
+        core, owner, comm = self.core, self.owner, self.core.comm.uncounted()
+        undo: list[Callable[[], object]] = []
+
+        def apply() -> None:
+            if hasattr(owner, "snapshot"):
+                restore_core = snapshot(core.state(), core.replica.x)
+                undo.extend([owner.snapshot(), lambda: self._resume(restore_core(core.state()))])
+            self._restore()
+
+        yield from on_all(comm, _reported(self._prepare, comm.rank))
+        try:
+            yield from on_all(comm, _reported(apply, comm.rank))
+        except CheckpointError:
+            yield from on_all(comm, lambda: [step() for step in undo] and None)
+            raise
+        if self.resizes and comm.rank == 0:
+            before = _ranks(self.workers, self.architecture.servers)
+            now = _ranks(core.workers, comm.size - core.workers)
+            print(f"mpiddl: resumed a checkpoint of {before} on {now}", file=sys.stderr, flush=True)
+
+    @property
+    def workers(self) -> int:
+        """The number of workers that saved."""
+        return int(self.size - self.architecture.servers)
+
+    def _prepare(self) -> None:
+        """Read and validate the owner's state; change nothing."""
+        core = self.core
+        trees: list[tuple[Any, Any]] = []
+        for file in self.opened.values():
+            archive = self.files.enter_context(np.load(file, allow_pickle=False))
+            tree = json.loads(archive["tree"].tobytes())
+            trees.append((tree, lambda index, archive=archive: archive[str(index)]))
+        if self.resizes:
+            from mpiddl.checkpoint.resize import Former  # lazy import: it needs most architectures
+
+            self.former = Former(self.architecture, trees)
+            self.state = self.former.owner_state(core.comm.rank) if core.is_worker else None
+        else:
+            self.tree, read = trees[0]
+            self.decoder = Decoder(read, core.replica.x)
+            if self.stored["buckets"] == self.ours["buckets"]:
+                self.decoder.check(self.tree["core"], core.state())
+            self.state = self.decoder.decode(self.tree["owner"])
+        if self.state is not None:
+            self.state |= {"saved workers": self.workers, "saved variant": self.stored["variant"]}
+            self.owner.validate(self.state)
+
+    def _restore(self) -> None:
+        core, same_buckets = self.core, self.stored["buckets"] == self.ours["buckets"]
+        if self.state is not None:
+            self.owner.restore(self.state)
+        if self.former is not None:
+            self.former.resize(core, same_buckets)
+            self.owner.resized()
+            self._resume({"position": (core.clock, core.local_step)})
+        elif same_buckets:
+            self._resume(self.decoder.decode(self.tree["core"], core.state()))
+        else:
+            self._resume({"position": self.decoder.decode(dict(self.tree["core"][1])["position"])})
+            for bucket in core.buckets:
+                bucket.skip(core.clock - 1)
+
+    def _resume(self, state: dict[str, Any]) -> None:
+        self.core.resume(state)
+        for bucket in self.core.buckets:
+            bucket.exchange.limits_changed()
+
+
+def _ranks(workers: int, servers: int) -> str:
+    counts = (workers, "worker"), (servers, "dedicated server")
+    return " and ".join(f"{count} {name}{'s' * (count > 1)}" for count, name in counts if count)
+
+
+def _reported(stage: Callable[[], None], rank: int) -> Callable[[], None]:
+    """Return `stage` with any error of the user's objects as a CheckpointError."""
+
+    def run() -> None:
+        try:
+            stage()
+        except (CheckpointError, OSError):
+            raise
+        except Exception as error:
+            raise CheckpointError(
+                f"rank {rank} cannot restore its state ({error!r}): build the model and the "
+                "optimizer as they were when saved"
+            ) from error
+
+    return run

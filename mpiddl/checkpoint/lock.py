@@ -1,0 +1,71 @@
+"""One job at a time writes to a checkpoint folder.
+
+Rank 0 holds a `flock` on a file in the folder, which the system releases however the process ends.
+Readers take no lock. Where the file system has no locks, nothing is refused.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from mpiddl.errors import CheckpointError
+
+LOCK = "mpiddl-lock"
+PATIENCE = 1.0  # seconds for which the holder may still be exiting
+MOST = 64  # locks per process: a job that saves to ever new folders releases the oldest
+
+_held: dict[str, int] = {}  # descriptors by folder, the most recently used last
+
+
+def lock(folder: str) -> None:
+    """Lock `folder` for this process; raise CheckpointError if another process holds it."""
+    path, folder = Path(folder, LOCK), os.path.realpath(folder)
+    with suppress(KeyError, OSError):
+        if os.path.samestat(os.fstat(_held[folder]), path.stat()):  # else the folder was replaced
+            _held[folder] = _held.pop(folder)
+            return
+    unlock(folder)
+    if len(_held) >= MOST:
+        unlock(next(iter(_held)))
+    with suppress(OSError):  # no locks here, or no permission, which saving reports
+        path.parent.mkdir(parents=True, exist_ok=True)
+        descriptor = _held[folder] = os.open(path, os.O_RDWR | os.O_CREAT, 0o666)
+        if not _acquire(descriptor):
+            holder = os.read(descriptor, 200).decode(errors="replace")
+            unlock(folder)
+            raise CheckpointError(
+                f"{path.parent} is the checkpoint folder of a running job ({holder!r}): end that "
+                "job, or give each job its own folder"
+            )
+        os.ftruncate(descriptor, 0)
+        os.write(descriptor, f"process {os.getpid()} on {os.uname().nodename}".encode())
+
+
+def _acquire(descriptor: int) -> bool:
+    deadline = time.monotonic() + PATIENCE
+    while True:
+        with suppress(BlockingIOError):
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return True
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(0.05)
+
+
+def unlock(folder: str) -> None:
+    """Release this process's lock on `folder`, if it has one."""
+    if (descriptor := _held.pop(os.path.realpath(folder), None)) is not None:
+        os.close(descriptor)
+
+
+def _close_inherited() -> None:
+    """Keep a forked child, such as a data loader's worker, from holding its parent's locks."""
+    while _held:
+        os.close(_held.popitem()[1])
+
+
+os.register_at_fork(after_in_child=_close_inherited)

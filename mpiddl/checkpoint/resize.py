@@ -1,0 +1,330 @@
+"""Load a checkpoint of another number of workers or servers.
+
+Idea    Every new worker starts as the mean of the former ones. Updates are averaged with weight
+        1/n, so only gradients move the virtual iterate  mean(x_i) - mean(e_i) - pending rounds,
+        and this keeps it: no gradient is lost or applied twice.
+Rules   per worker: residuals, inner optimizer, progress within a round     the mean
+        replicated: outer optimizer, low-rank factors, pending means        a copy
+        sharded: the servers' model and optimizer, residuals by shard       joined and cut again
+        reference vectors                                                   one value on both ends
+        counters                                                            as if all workers had
+                                                                            reached the latest round
+Cost    no message. A worker reads each former worker's arrays once, one at a time; a dedicated
+        server reads only the shards that overlap its own.
+
+Exchanges are changed in place, since their background tasks have receives posted.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+
+from mpiddl.architecture import ExchangeContext
+from mpiddl.architecture.push_sum import Weighted
+from mpiddl.architecture.server import open_downlink, open_uplink, shards
+from mpiddl.arrays import Array, block_slices, namespace
+from mpiddl.checkpoint.channels import restart, restart_means
+from mpiddl.checkpoint.keys import keys_of
+from mpiddl.checkpoint.saved import Parts, Reader, Saved, cut, mean, refuse, write
+from mpiddl.compression.channels import parse_channel
+from mpiddl.core import Core
+
+
+class Former:
+    """The job that saved, from its architecture and each rank's tree and reader of arrays.
+
+    Attributes
+    ----------
+    owners, cores : list of dict
+        Each rank's state of the `Session` and of the core.
+    active : list of int
+        The workers that had not closed.
+    furthest : int
+        The active worker with the most steps, from whose position all continue.
+    """
+
+    def __init__(self, architecture: Any, trees: list[tuple[Any, Callable[[int], Array]]]) -> None:
+        self.architecture, self.workers = architecture, len(trees) - architecture.servers
+        self.owners, self.cores = [], []
+        for tree, read in trees:
+            reader = Reader(read, np.zeros(0))
+            self.owners.append(reader.decode(tree["owner"]))
+            self.cores.append(reader.decode(tree["core"]))
+        self.active = [rank for rank in range(self.workers) if not self.owners[rank]["closed"]]
+        self.furthest = max(self.active, key=lambda rank: self.owners[rank]["steps"])
+
+    def owner_state(self, rank: int) -> dict[str, Any]:
+        """Return what the `Session` of worker `rank` restores.
+
+        A worker keeps its own extra state, generators and byte count. One that has ``joined`` takes
+        a peer's extra state but no generators, or it would repeat that peer's random numbers.
+        """
+        joined = rank not in self.active
+        own = self.owners[self.active[rank % len(self.active)] if joined else rank]
+        order = sorted(range(self.workers), key=lambda worker: worker != self.furthest)
+        state = {"joined": joined, "extra": mean([own["extra"]])}
+        state["bytes"] = 0 if joined else own["bytes"]
+        for key in own.keys() - state.keys():
+            if key.endswith("random"):
+                state[key] = None if joined else mean([own[key]])
+            else:
+                state[key] = mean([self.owners[worker][key] for worker in order])
+        return state
+
+    def resize(self, core: Core, buckets: bool) -> None:
+        """Restore `core`, whose x is already the mean model; its `buckets` only if that is set."""
+        workers, scale = self.cores[: self.workers], self._scale(core)
+        clock, local_step = self.cores[self.furthest]["position"]
+        if any(one["position"][1] for one in workers):  # so that closing sends that progress
+            local_step = local_step or min(1, core.sync.steps(clock) - 1)
+        if core.is_worker:
+            core.resume({"position": (clock, local_step)})
+            if "anchor" in workers[0]:
+                write(core.replica.anchor, mean([one["anchor"] for one in workers]))
+            elif "accumulated" in workers[0] and local_step:
+                sums = [one["accumulated"] if one["position"][1] else None for one in workers]
+                write(core.replica.delta, scale * mean(sums))
+        for bucket in core.buckets:
+            if core.is_worker:
+                bucket.skip(clock - 1)
+            if buckets:
+                _Bucket(core.context(bucket), self, clock, scale).resize(core)
+
+    def _scale(self, core: Core) -> float:
+        """Return the factor for what workers have yet to send; 1 if updates have the weight 1/n.
+
+        A synchronous server instead divides by the number of workers that its round waits for.
+        """
+        architecture = core.variant.architecture
+        if core.sync.staleness or not (architecture.has_servers and architecture.sends_gradients):
+            return 1.0
+        before = max(1, len(self.active) - getattr(self.architecture, "backup", 0))
+        after = core.workers - getattr(architecture, "backup", 0)
+        return float(self.workers * after / (before * core.workers))
+
+
+def assign(optimizer: Any, saved: Any) -> None:
+    """Set the state of `optimizer`; refuse a plugin that has any but constants."""
+    keys = keys_of(optimizer.__class__)
+    if type(optimizer).__module__.startswith("mpiddl.") and hasattr(optimizer, "load_state_dict"):
+        optimizer.load_state_dict(saved)
+    elif keys.complete:
+        for name, key in keys.by_attribute.items():
+            if isinstance(value := saved.get(key), Saved):
+                assign(getattr(optimizer, name), value)
+            elif isinstance(value, np.ndarray):
+                write(getattr(optimizer, name), value)
+            elif isinstance(value, int | float):
+                setattr(optimizer, name, value)
+    elif saved and (not isinstance(saved, Saved) or not _holds(optimizer, saved)):
+        refuse(optimizer)
+
+
+def _holds(optimizer: Any, saved: Saved) -> bool:
+    """Return whether `saved` has only plain values, which `optimizer` has too."""
+    plain = all(isinstance(one, int | float | str | None) for one in saved.values())
+    return plain and all(getattr(optimizer, key, None) == one for key, one in saved.items())
+
+
+class _Bucket:
+    """One bucket on one rank, and what the former ranks had saved for it.
+
+    `exchanges` holds the saved exchange of every former rank, and `old` those of the workers.
+    """
+
+    def __init__(self, context: ExchangeContext, former: Former, clock: int, scale: float) -> None:
+        self.context, self.former, self.clock, self.scale = context, former, clock, scale
+        self.bucket, self.whole = context.bucket, slice(0, context.bucket.x.size)
+        self.saved = [one["buckets"][self.bucket.index] for one in former.cores]
+        self.exchanges = [_unwrapped(one.exchange) for one in self.saved]
+        self.old = self.exchanges[: former.workers]
+
+    def resize(self, core: Core) -> None:
+        """Restore the optimizers and the exchange."""
+        bucket, architecture = self.bucket, core.variant.architecture
+        exchange = _unwrapped(bucket.exchange)
+        rule = RULES.get(type(exchange).__module__.removeprefix("mpiddl.architecture."))
+        if rule is None:
+            refuse(exchange)
+        sharded = architecture.has_servers or architecture.shares_memory
+        for name in ("inner",) if sharded else ("inner", "outer"):
+            if core.is_worker:
+                states = [one.get(name) for one in self.saved[: len(self.old)]]
+                assign(getattr(bucket, name), mean(states))
+        rule(self, exchange, architecture)
+
+    def mean(self, name: str) -> Array:
+        """Return the workers' mean of the exchange's vector `name`, on the host."""
+        return mean([getattr(one, name) for one in self.old])
+
+    def move_anchor(self, anchor: Array, scale: float = 1.0) -> None:
+        """Replace the anchor by the host array `anchor`, and keep the progress within the round."""
+        bucket = self.bucket
+        progress = bucket.x - bucket.anchor
+        write(bucket.anchor, anchor)
+        bucket.x[...] = bucket.anchor + scale * progress
+
+    def allreduce(self, exchange: Any, architecture: Any) -> None:
+        """Means that a pipeline has completed stay pending, and are applied when due."""
+        restart_means(exchange.means, self.context, [one.means for one in self.old])
+        xp, pending = namespace(self.bucket.x), getattr(self.old[0], "drained", ())
+        if hasattr(exchange, "drained"):
+            exchange.drained = deque(
+                (clock, xp.asarray(update.read()), exchange._reference().copy())
+                for clock, update, _ in pending
+            )
+
+    def eager(self, exchange: Any, architecture: Any) -> None:
+        """Workers start from the global model, which includes every push."""
+        self.allreduce(exchange, architecture)
+        model, starter, saved = exchange.global_model, exchange.starter, self.old[0].global_model
+        self.move_anchor(saved.x.read())
+        model.x[...] = self.bucket.anchor
+        counts = [self.clock] * len(starter.counts)
+        model.counts, starter.counts, starter.pushed = counts, counts.copy(), counts.copy()
+        exchange.pushed = exchange.sent = self.clock
+        exchange.read = model.rounds = starter.rounds = saved.rounds
+
+    def shared(self, exchange: Any, architecture: Any) -> None:
+        """Every block of a rank's shard has an outer optimizer."""
+
+        def blocks(n: int) -> list[tuple[int, int, slice]]:
+            return [
+                (shard.rank, index, slice(start + one.start, start + one.stop))
+                for shard in shards(self.bucket.span, n, n)
+                for start in [shard.part.start]
+                for index, one in enumerate(block_slices(shard.part.stop - start))
+            ]
+
+        parts = [(part, [self.old[r].blocks[i][2]]) for r, i, part in blocks(len(self.old))]
+        for rank, index, part in blocks(self.context.comm.size):
+            if rank == self.context.comm.rank:
+                assign(exchange.blocks[index][2], cut(parts, part))
+
+    def servers(self, exchange: Any, architecture: Any) -> None:
+        """Workers start from the servers' model, which includes every push."""
+        context, bucket, clock = self.context, self.bucket, self.clock
+        before = self.former.architecture.shards(bucket.span, len(self.saved))
+        held: Parts = [(one.part, self.exchanges[one.rank].servers) for one in before]
+        by_rank = [{client.rank: client for client in one.clients} for one in self.old]
+        clients = [(one.part, [each[one.rank] for each in by_rank]) for one in before]
+        uplinks = [(part, [client.up for client in some]) for part, some in clients]
+        if exchange.clients:
+            self._start_from(cut(held, self.whole, "x"), architecture.sends_gradients)
+        after = {one.rank: one for one in architecture.shards(bucket.span, context.comm.size)}
+        down = parse_channel(architecture.down)
+        for client in exchange.clients:
+            shard = after[client.rank]
+            if not keys_of(client.__class__).complete:
+                refuse(client)
+            up = open_uplink(context, shard, client.x, client.exchanges_models)
+            client.up = client.last_state = restart(up, clock, uplinks, shard.part, self.scale)
+            client.down = restart(open_downlink(context, shard, down, client.anchor), clock)
+            if client.may_be_late:
+                write(client.late, self.scale * cut(clients, shard.part, "late"))
+                client.round = clock - 1
+        for server in exchange.servers:
+            self._server(server, held, uplinks if context.channel.has_reference else ())
+
+    def _start_from(self, model: Array, sends_gradients: bool) -> None:
+        if sends_gradients:
+            self.move_anchor(model, self.scale)
+            return
+        # Under EASGD, n workers and the centre c agree on c + n / (n + 1) (mean x - c) in the end.
+        n, m, bucket = len(self.old), len(self.context.round_limits), self.bucket
+        write(bucket.anchor, model)
+        bucket.x[...] = bucket.anchor + n * (m + 1) / ((n + 1) * m) * (bucket.x - bucket.anchor)
+
+    def _server(self, server: Any, held: Parts, uplinks: Parts) -> None:
+        if not keys_of(server.__class__).complete:
+            refuse(server)
+        part, clock, n = server.shard.part, self.clock, len(server.clocks)
+        write(server.x, cut(held, part, "x"))
+        if "outer" in held[0][1][0]:
+            assign(server.outer, cut(held, part, "outer"))
+        up = open_uplink(self.context, server.shard, server.x, server.exchanges_models)
+        server.up, server.pushes = restart(up, clock, uplinks, part), clock * n
+        if hasattr(server, "states"):
+            server.states = [restart(server.open_downlink(), clock) for _ in range(n)]
+        else:
+            server.replies = restart(server.open_downlink(), clock)
+        if hasattr(server, "push_counts"):
+            server.push_counts, server.read = [clock] * n, [server.pushes] * n
+        else:
+            server.round = clock
+        if hasattr(server, "reached"):  # backup workers
+            server.reached = [clock - 1] * n
+        if hasattr(server, "sent_to"):  # DC-ASGD
+            write(server.square, cut(held, part, "square"))
+            server.sent_to = [server.x.copy() for _ in range(n)]
+
+    def _mixer(self, mixer: Any, start: Array, context: ExchangeContext) -> None:
+        """Restart the channel of each of the graph's matrices, with the reference `start`."""
+        period = len(mixer.states)
+        for index in range(period):
+            states = [one.mixer.states[index % len(one.mixer.states)] for one in self.old]
+            saved = [(self.whole, states)] if context.channel.has_residual else []
+            state, sent = (
+                context.open_channel(start, start, index),
+                range(index, self.clock, period),
+            )
+            mixer.states[index] = restart(state, len(sent), saved, self.whole)
+        mixer.state = mixer.states[0]
+
+    def gossip(self, exchange: Any, architecture: Any) -> None:
+        """All models are equal, so the corrections of D2, DCD and ECD start again from none."""
+        self._mixer(exchange.mixer, self.bucket.anchor, self.context)
+        exchange.clock = self.clock - 1
+        for name in ("previous", "difference", "estimate"):
+            vars(exchange).pop(name, None)
+        for received in getattr(exchange, "received", {}).values():
+            received.newest = self.clock - 1
+            received.kept = {received.newest: (self.bucket.anchor.copy(), 0)}
+
+    def push_sum(self, exchange: Any, architecture: Any) -> None:
+        """The weights w are folded in: the model is sum(w x) / sum(w), and w is 1."""
+        cores = self.former.cores
+        weights = [float(one.weight.read()[0]) for one in self.old]
+        anchors = (one["anchor"].read()[self.bucket.span] for one in cores)
+        self.move_anchor(sum(w * x for w, x in zip(weights, anchors, strict=True)) / sum(weights))
+        exchange.shared[...], exchange.weight[...] = self.bucket.anchor, 1
+        exchange.clock = self.clock - 1
+        context = replace(self.context, channel=Weighted(self.context.channel))
+        self._mixer(exchange.mixer, exchange.message, context)
+
+    def tracking(self, exchange: Any, architecture: Any) -> None:
+        """The mean tracker stays the mean of the previous gradients."""
+        write(exchange.previous, self.mean("previous"))
+        write(exchange.tracker, self.mean("tracker"))
+        exchange.model[...] = self.bucket.anchor
+        self._mixer(exchange.mixer, exchange.message, self.context)
+
+    def pairwise(self, exchange: Any, architecture: Any) -> None:
+        """Requests of all earlier rounds count as answered."""
+        write(exchange.model, self.mean("model"))
+        exchange.models = restart(self.context.open_channel(exchange.model), 0)
+        exchange.halves = restart(self.context.open_channel(exchange.model, shard=1), 0)
+        exchange.answered_until = [self.clock] * len(exchange.answered_until)
+        exchange.clock = self.clock - 1
+
+
+def _unwrapped(exchange: Any) -> Any:
+    """Return the exchange, live or saved, under a credit limit."""
+    return getattr(exchange, "exchange", exchange)
+
+
+RULES: dict[str, Callable[[_Bucket, Any, Any], None]] = {  # by the module of the exchange
+    **dict.fromkeys(("allreduce", "dynamic"), _Bucket.allreduce),
+    **dict.fromkeys(("gossip_exchange", "stale_gossip", "d2", "dcd", "ecd"), _Bucket.gossip),
+    "eager": _Bucket.eager,
+    "pairwise": _Bucket.pairwise,
+    "push_sum": _Bucket.push_sum,
+    "shared": _Bucket.shared,
+    "tracking": _Bucket.tracking,
+    "worker": _Bucket.servers,
+}

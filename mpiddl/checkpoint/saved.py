@@ -1,0 +1,153 @@
+"""Read the saved state of other ranks, average it over workers, and cut it into other shards.
+
+Arrays stay on disk until they are used, and a mean reads them one at a time, so memory does not
+grow with the number of ranks that saved.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, NoReturn
+
+import numpy as np
+
+from mpiddl.arrays import Array, namespace
+from mpiddl.checkpoint.keys import keys_for
+from mpiddl.checkpoint.state import Decoder, restore_generator
+from mpiddl.errors import CheckpointError
+
+GENERATORS = ("generator", "random_state", "random")
+
+
+@dataclass(frozen=True)
+class Stored:
+    """An array on disk."""
+
+    read: Callable[[], Array]
+
+
+class Saved(dict[str, Any]):
+    """A saved object by key. Its entries can also be read as the attributes that they were."""
+
+    def __getattr__(self, name: str) -> Any:
+        for key in keys_for(name):
+            if key in self:
+                return self[key]
+        raise AttributeError(name)
+
+
+Parts = Sequence[tuple[slice, Sequence[Any]]]
+"""Slices that cover a bucket, each with the state that every former worker had for it."""
+
+
+class Reader(Decoder):
+    """Decodes a tree without live objects, into `Saved` objects and `Stored` arrays."""
+
+    def decode(self, node: Any, current: Any = None, owner: Any = None) -> Any:
+        """Return the value of `node`."""
+        kind = node[0] if isinstance(node, list) else ""
+        if kind not in ("object", "array", "device", "stateful", *GENERATORS):
+            return super().decode(node)
+        number, content = node[1]
+        value: Any
+        if kind == "object":
+            value = self._restored[number] = Saved()  # its attributes may refer back to it
+            value.update({key: self.decode(child) for key, child in content.items()})
+        elif kind in GENERATORS:
+            value = restore_generator(kind, mean([self.decode(content)]), None)
+        elif kind == "stateful":
+            value = self.decode(content)
+        else:
+            value = Stored(partial(self._read, content))
+        self._restored[number] = value
+        return value
+
+
+def mean(values: Sequence[Any]) -> Any:
+    """Return the mean of the floating-point arrays in like containers; the rest is the first's.
+
+    An array that some lack, such as a gradient that is None, counts as zero there.
+    """
+    present = [one for one in values if one is not None]
+    first = present[0] if present else None
+    if isinstance(first, Stored):
+        return _mean_array(present, len(values))
+    if isinstance(first, dict) and "coalesced" in first and len(values) > 1:
+        return _mean_sparse(present, len(values))
+    if isinstance(first, dict):
+        keys = dict.fromkeys(key for one in present for key in one)
+        return type(first)({key: mean([(one or {}).get(key) for one in values]) for key in keys})
+    if isinstance(first, list | tuple | deque):
+        rows = [[None] * len(first) if one is None else one for one in values]
+        rows = rows if all(len(row) == len(first) for row in rows) else [first]
+        return type(first)(map(mean, zip(*rows, strict=True)))
+    return first
+
+
+def _mean_array(arrays: Sequence[Stored], count: int) -> Array:
+    """Sum the differences from the first array, so that the mean of equal ones is exact."""
+    first = arrays[0].read()
+    if first.dtype.kind not in "fc" or count == 1:
+        return first
+    total = np.zeros(first.shape, np.result_type(first, np.float32))
+    if count > len(arrays):
+        total -= first * (count - len(arrays))
+    for stored in arrays[1:]:
+        other = stored.read()
+        if other.shape != first.shape:  # a buffer that each rank sizes for itself
+            return first
+        differs = other != first  # infinite entries of a mask stay as they are
+        total += np.subtract(other, first, out=np.zeros_like(total), where=differs)
+    total /= count
+    total += first
+    return total.astype(first.dtype, copy=False)
+
+
+def _mean_sparse(tensors: Sequence[dict[str, Any]], count: int) -> dict[str, Any]:
+    """Average sparse tensors as `mpiddl.pytorch.state` stores them, by listing all entries."""
+    key = "torch.Tensor"
+    parts = [mean([one[key]]) for one in tensors]
+    indices = np.concatenate([one[0][key] for one in parts], axis=1)
+    values = np.concatenate([one[1][key] for one in parts]) / count
+    contiguous = {"strides": (indices.shape[1], 1)}
+    entries = parts[0][0] | {key: indices} | contiguous, parts[0][1] | {key: values}, parts[0][2]
+    return {key: entries, "coalesced": False}
+
+
+def cut(parts: Parts, part: slice, name: str | None = None) -> Any:
+    """Return the workers' mean state for the entries `part`, or only its attribute `name`."""
+    pieces = [
+        (span, mean([getattr(one, name) for one in states] if name else states))
+        for span, states in sorted(parts, key=lambda one: one[0].start)
+        if span == part or (span.start < part.stop and part.start < span.stop)
+    ]
+    return _join(pieces, part)
+
+
+def _join(pieces: Sequence[tuple[slice, Any]], part: slice) -> Any:
+    """Concatenate the entries `part` of the pieces' vectors; the rest is the first piece's."""
+    first = pieces[0][1]
+    if isinstance(first, dict):
+        return type(first)({k: _join([(s, one[k]) for s, one in pieces], part) for k in first})
+    if all(getattr(one, "shape", None) == (span.stop - span.start,) for span, one in pieces):
+        return np.concatenate(
+            [one[max(part.start - s.start, 0) : part.stop - s.start] for s, one in pieces]
+        )
+    return first
+
+
+def write(target: Array, values: Array) -> None:
+    """Copy the host array `values` into `target`, which may be on a device."""
+    target[...] = namespace(target).asarray(values)
+
+
+def refuse(state: object) -> NoReturn:
+    """Raise CheckpointError for the plugin whose `state` has no rule."""
+    raise CheckpointError(
+        f"mpiddl has no rule for dividing the state of {type(state).__module__}."
+        f"{type(state).__qualname__} among another number of ranks: resume on the former number, "
+        "or read the model alone with mpiddl.load_model(folder)"
+    )

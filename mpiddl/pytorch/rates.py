@@ -1,0 +1,38 @@
+"""Resume with another learning rate than the one that a checkpoint was started with.
+
+`load_state_dict` restores the saved rates, as a schedule needs, and so would ignore a new one. If
+the optimizer was constructed with another rate, the saved rates are scaled by the same factor.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+IN_GROUPS = ("lr", "initial_lr", "max_lr", "min_lr")
+IN_SCHEDULERS = ("base_lrs", "_last_lr", "max_lrs")  # lists with one rate per group
+
+
+def initial_rates(optimizer: Any) -> list[float]:
+    """Return the learning rate of each parameter group before any schedule; 0 if it has none."""
+    return [float(one.get("initial_lr", one.get("lr")) or 0) for one in optimizer.param_groups]
+
+
+def rescale(optimizer: Any, extra: Any, before: Sequence[float], now: Sequence[float]) -> None:
+    """Scale the rates in the saved `optimizer` and in the saved schedulers within `extra`."""
+    groups = optimizer["param_groups"]
+    for index, (group, old, new) in enumerate(zip(groups, before, now, strict=False)):
+        if old and old != new:
+            group.update({key: group[key] / old * new for key in IN_GROUPS if key in group})
+            for rates in _scheduled(extra):
+                if len(rates) == len(groups):
+                    rates[index] = rates[index] / old * new
+
+
+def _scheduled(value: Any) -> list[list[Any]]:
+    """Return the lists of rates of all schedulers in the nested containers `value`."""
+    if isinstance(value, dict):
+        own = [value[key] for key in IN_SCHEDULERS if key in value]
+        return own + _scheduled(list(value.values()))
+    nested = value if isinstance(value, list | tuple) else ()
+    return [rates for item in nested for rates in _scheduled(item)]
