@@ -127,7 +127,7 @@ gpu-check: $(READY)  ## compare CuPy with NumPy on a GPU; installs CuPy if there
 	@python -c 'import ctypes; ctypes.CDLL("libcuda.so.1")' 2>/dev/null || { echo "gpu-check: nothing" \
 	    "was checked: there is no NVIDIA driver; run it on a machine with a GPU" >&2; exit 2; }
 	@python -c 'import cupy' 2>/dev/null || python -m pip install -qq --disable-pip-version-check \
-	    --config-settings editable_mode=compat -e '.[cuda]'
+	    --config-settings editable_mode=compat -e ".[$$(python -m tests.gpu.extra)]"
 	@python -m tests.gpu $(ARGS)
 
 check: $(READY)  ## lint, format, types and import rules

@@ -76,6 +76,11 @@ class Core:
         )
         self._order: dict[int, BucketState] = {}  # in send order: MPI collectives match by order
         self._credit = None
+        # MPI's collectives, and a compressor's later phases, need one order of buckets on all ranks
+        native = getattr(variant.architecture, "collective", "") == "native"
+        self._fixed_order = native or not variant.channel.compressor.single_phase
+        self._early: set[int] = set()  # layers that were ready before a later one
+        self._next = len(layout.names) - 1
         if plan.credit is not None:
             self._credit = Credit(engine, plan.credit, len(plan.buckets))
         accept_former_names(comm, Communicator)
@@ -117,11 +122,23 @@ class Core:
         last = self.clock - 1
         if at_least is None:
             at_least = self.sync.required_round(last)
-        for bucket in self.buckets.all if layer is None else self.buckets.touching(layer):
+        buckets = self.buckets.all if layer is None else self.buckets.touching(layer)
+        if self._fixed_order and buckets and (first := buckets[0].index):
+            buckets = buckets if self.buckets.all[first - 1].pulled >= last else self.buckets.all
+        for bucket in buckets:
             yield from bucket.pull(last, at_least)
 
     def ready(self, layer: int) -> None:
         """Process the buckets that the gradient of `layer` completes."""
+        if not self._fixed_order:
+            return self._process(layer)
+        self._early.add(layer)
+        while self._next in self._early:
+            self._early.remove(self._next)
+            self._process(self._next)
+            self._next = (self._next - 1) % len(self.layout.names)
+
+    def _process(self, layer: int) -> None:
         for bucket in self.buckets.completed_by(layer):
             steps = self.sync.steps(self.clock)
             bucket.take_gradient(self.step, self.local_step, steps)

@@ -98,7 +98,7 @@ class Cuda:
 
     def current(self) -> AbstractContextManager[None]:
         """Capture this thread's stream; another thread enters the result, once, to work on it."""
-        return self._entered(self._cupy.cuda.get_current_stream(self.index))
+        return self._entered(self._cupy.cuda.get_current_stream(self.index), stay=True)
 
     def on_stream(self, handle: int) -> AbstractContextManager[None]:
         """Return a context in which this GPU and its CUDA stream `handle` are current."""
@@ -117,7 +117,9 @@ class Cuda:
                 previous.synchronize()
 
     @contextmanager
-    def _entered(self, stream: Any) -> Iterator[None]:
+    def _entered(self, stream: Any, stay: bool = False) -> Iterator[None]:
+        if stay:  # returning to a new thread's GPU 0 would create a context there
+            self.use()
         with self._cupy.cuda.Device(self.index), stream:
             yield
 
@@ -175,7 +177,7 @@ def _import_cupy() -> Any:
     except (ImportError, OSError, RuntimeError) as error:
         raise ConfigurationError(
             f"a GPU was requested, but CuPy cannot be imported ({_summary(error)}): "
-            'pip install "mpiddl[cuda]", or use the device cpu'
+            'pip install "mpiddl[cuda]" (for CUDA 12, "mpiddl[cuda12]"), or use the device cpu'
         ) from error
     return cupy
 

@@ -83,6 +83,10 @@ class Exchange(Protocol):
         """Receive what is still in flight once all workers have stopped, without changing x."""
         yield from ()
 
+    def restart(self) -> None:
+        """Set all copies of the model to the anchor, which all ranks now share; follows `drain`."""
+        return
+
     def close(self) -> Generator[Wait, None, None]:
         """Complete the communication that peers still expect after this rank's last round.
 
@@ -311,6 +315,9 @@ class _CreditLimited(Exchange):
 
     def drain(self) -> Generator[Wait, None, None]:
         yield from self.exchange.drain()
+
+    def restart(self) -> None:
+        self.exchange.restart()
 
     def close(self) -> Generator[Wait, None, None]:
         yield from self.exchange.close()

@@ -123,6 +123,8 @@ class Trainer(Session):
                     f"{self.steps}; a smaller step size may help"
                 )
             self.steps += 1
+            if self._replica_check.due(self.steps):
+                self._driver.wait(self._replica_check.after_step(self.steps), "step()")
             self._begin_step()
 
     def _send_record(self, log: TrainingLog) -> None:

@@ -115,6 +115,12 @@ class AllReduceExchange(Exchange):
             self.drained.append((clock, direction.copy(), self._reference().copy()))
         self._reference()[...] = current
 
+    def restart(self) -> None:
+        """Drop the pending means, which belong to the previous model."""
+        if self.drained:
+            self._reference()[...] = self.drained[-1][2]
+        self.drained.clear()
+
     def _reference(self) -> Array:
         """Return the mean reference vector of difference compression, or an empty vector.
 

@@ -64,6 +64,11 @@ class BackupClient(ShardClient):
         """Return whether round `clock` is known to have closed."""
         return self.round >= clock
 
+    def restart(self) -> None:
+        """Also drop a late update, which belongs to the previous model."""
+        super().restart()
+        self.late[...] = 0
+
     def receive(self) -> None:
         """Set the anchor to the reply, if any, and keep the update if it was rejected."""
         if not self.awaits_reply:

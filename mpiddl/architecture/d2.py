@@ -102,3 +102,8 @@ class _Exchange(GossipExchange):
         self.corrected += bucket.x
         self.previous[...] = bucket.x
         return self.corrected
+
+    def restart(self) -> None:
+        """Continue as in the first round."""
+        super().restart()
+        self.previous = None

@@ -83,3 +83,8 @@ class _Exchange(GossipExchange):
         xp.multiply(self.mixer.state.decompressed(), -1, out=self.scratch)
         bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
         bucket.x[...] = bucket.anchor
+
+    def restart(self) -> None:
+        """Continue as in the first round."""
+        super().restart()
+        self.difference = None

@@ -284,6 +284,10 @@ class EagerExchange(Exchange):
         """Participate in rounds until the global model includes every update."""
         yield lambda: list(self.global_model.counts) == list(self.round_limits)
 
+    def restart(self) -> None:
+        """Set the global model to the anchor."""
+        self.global_model.x[...] = self.bucket.anchor
+
     def close(self) -> Generator[Wait, None, None]:
         """Participate in the remaining rounds, then set x to the final global model."""
         yield [self.rounds, *self.starter.listeners]

@@ -67,3 +67,8 @@ class _Exchange(GossipExchange):
         xp.subtract(bucket.anchor, self.next, out=self.scratch)
         bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
         bucket.x[...] = bucket.anchor
+
+    def restart(self) -> None:
+        """Continue as in the first round."""
+        super().restart()
+        self.estimate = None

@@ -10,7 +10,7 @@ from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.topology import Matrix
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm.engine import Handle, Task, Wait
-from mpiddl.compression import ChannelState
+from mpiddl.compression import ChannelState, restart_state
 from mpiddl.replica import Exchange
 
 
@@ -134,6 +134,11 @@ class GossipExchange(Exchange):
         """Wait for the neighbours' models of this round and apply the mixed model."""
         yield self.handle
         self.apply_mixed(self.handle.value)
+
+    def restart(self) -> None:
+        """Set the reference vectors to the anchor."""
+        for state in self.mixer.states:
+            restart_state(state, self.bucket.anchor)
 
     def vector_to_mix(self, finite: bool) -> Array:
         """Return the vector (b,) to mix."""

@@ -301,6 +301,10 @@ class PairwiseExchange(Exchange):
     def _log(self, choice: int, worker: int, clock: int, delay: int, nbytes: int = 0) -> list[int]:
         return self.event_log.record(*self.place, choice, worker, clock, delay, nbytes)
 
+    def restart(self) -> None:
+        """Set the model that partners average with to the anchor."""
+        self.model[...] = self.bucket.anchor
+
     def close(self) -> Generator[Wait, None, None]:
         """Reply to all remaining requests, then set x to the final model."""
         yield self.reply_tasks

@@ -28,7 +28,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar
+from typing import ClassVar, cast
 
 import numpy as np
 
@@ -39,7 +39,7 @@ from mpiddl.architecture.neighbours import Neighbours
 from mpiddl.architecture.topology import Matrix
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm.engine import Handle, Wait
-from mpiddl.compression import Channel, ChannelState, Compressor, Key, open_state
+from mpiddl.compression import Channel, ChannelState, Compressor, Key, open_state, restart_state
 from mpiddl.errors import ConfigurationError, ProtocolError
 from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
@@ -217,3 +217,8 @@ class _Exchange(Exchange):
         update *= -1
         bucket.outer.apply(bucket.anchor, update, self.clock)
         bucket.x[...] = bucket.anchor
+
+    def restart(self) -> None:
+        self.weight[...] = 1
+        for state in self.mixer.states:
+            restart_state(cast(WeightedState, state).inner, self.bucket.anchor)

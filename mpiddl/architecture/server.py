@@ -40,7 +40,7 @@ from mpiddl.architecture import ExchangeContext
 from mpiddl.arrays import Array, finite, namespace
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Handle, Task
-from mpiddl.compression import Channel, ChannelState
+from mpiddl.compression import Channel, ChannelState, restart_state
 from mpiddl.errors import ProtocolError
 from mpiddl.layout import within
 from mpiddl.optim.weight_decay import apply_fraction
@@ -146,6 +146,16 @@ class Server:
     def limits_changed(self) -> None:
         """Stop waiting for the workers that have reached their limit of rounds."""
 
+    def restart(self) -> None:
+        """Set the shard, and the references of the channels that carry models, to the anchor."""
+        self.x[...] = self.context.bucket.anchor[self.shard.part]
+        for state in self.downlinks() + [self.up] * self.exchanges_models:
+            restart_state(state, self.x)
+
+    def downlinks(self) -> list[ChannelState]:
+        """Return the channel states of the replies."""
+        raise NotImplementedError
+
     def decode_push(self, worker: int, nbytes: int) -> Array:
         """Decode the last push of `worker`; the result (b,) must not be modified."""
         if worker == self.comm.rank:
@@ -203,6 +213,10 @@ class SequentialServer(Server):
     def expects(self, worker: int) -> bool:
         """Return whether `worker` will push again."""
         raise NotImplementedError
+
+    def downlinks(self) -> list[ChannelState]:
+        """Return the channel state of each worker's replies."""
+        return self.states
 
     def listen(self) -> None:
         """Start one receive task per remote worker."""
@@ -309,6 +323,10 @@ class SyncServer(Server):
     def limits_changed(self) -> None:
         """Close the current round if only stopped workers are missing."""
         self.tasks[0].wake()
+
+    def downlinks(self) -> list[ChannelState]:
+        """Return the one channel state of all replies."""
+        return [self.replies]
 
     def _active(self) -> list[int]:
         return [worker for worker, end in enumerate(self.context.round_limits) if self.round < end]

@@ -193,6 +193,12 @@ class StaleGossipExchange(GossipExchange):
         """Receive all models that the neighbours have sent."""
         yield self._reached(max(self.round_limits))
 
+    def restart(self) -> None:
+        """Replace the neighbours' last models too."""
+        super().restart()
+        for received in self.received.values():
+            received.take()[1][...] = self.bucket.anchor
+
     def _take(self, source: int, last: int) -> Array:
         """Return and log the model (b,) of `source` to mix now."""
         clock, model, nbytes = self.received[source].take()

@@ -10,7 +10,7 @@ from mpiddl.architecture.server import PULL, PUSH, Server, Shard, open_downlink,
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Wait
-from mpiddl.compression import Channel, ChannelState
+from mpiddl.compression import Channel, ChannelState, restart_state
 from mpiddl.replica import Exchange
 
 
@@ -74,6 +74,11 @@ class ShardClient:
         self.receive()
         self.x[...] = self.anchor
 
+    def restart(self) -> None:
+        """Set the references of the channels that carry models to the anchor."""
+        for state in [self.down] + [self.up] * self.exchanges_models:
+            restart_state(state, self.anchor)
+
     def receive(self) -> None:
         """Decode the server's reply into the anchor."""
         if self.local_server is not None:
@@ -114,6 +119,13 @@ class ServerExchange(Exchange):
         """Notify the servers on this rank."""
         for server in self.servers:
             server.limits_changed()
+
+    def restart(self) -> None:
+        """Restart the clients and the servers on this rank."""
+        for client in self.clients:
+            client.restart()
+        for server in self.servers:
+            server.restart()
 
     def close(self) -> Generator[Wait, None, None]:
         """Wait until the servers on this rank have replied to all pushes."""

@@ -15,13 +15,16 @@ VARIABLE = "MPIDDL_CUDA_AWARE"
 def cuda_aware() -> bool:
     """Return whether this process's MPI library is CUDA-aware; MPI must be initialized.
 
-    Asks MPIX_Query_cuda_support (Open MPI, MPICH), or else reads the memory kinds of MPI 4.1. For
-    libraries that have neither, MPIDDL_CUDA_AWARE=1 or 0 overrides the answer.
+    Asks MPIX_Query_cuda_support (Open MPI 5, MPICH), or else reads the memory kinds of MPI 4.1. For
+    other libraries, MPIDDL_CUDA_AWARE=1 or 0 overrides the answer.
     """
     if override := os.environ.get(VARIABLE):
         if override not in ("0", "1"):
             raise ConfigurationError(f"{VARIABLE} must be 0 or 1, got {override!r}")
         return override == "1"
+    vendor, version = MPI.get_vendor()
+    if vendor == "Open MPI" and version < (5,):  # it reports how it was built, not how it runs
+        return False
     answer = _query()
     return bool({"cuda", "cuda:device"} & _memory_kinds()) if answer is None else answer
 

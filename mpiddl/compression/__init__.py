@@ -226,5 +226,11 @@ def open_state(channel: Channel, like: Array, key: Key, start: Array | None = No
     return state
 
 
+def restart_state(state: ChannelState, start: Array) -> None:
+    """Set the reference vectors of `state`, if it has any, to `start` (b,)."""
+    if hasattr(state, "restart"):
+        state.restart(start)
+
+
 compressors: Registry[Any] = Registry("mpiddl.compression", "compressor", nests=True)
 memories: Registry[Any] = Registry("mpiddl.compression", "memory")

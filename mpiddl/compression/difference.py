@@ -95,6 +95,11 @@ class DifferenceState:
         )
         return self._take(self.mean, mean)
 
+    def restart(self, start: Array) -> None:
+        """Set all references to `start` (b,)."""
+        for reference in (self.start, self.mean, self.own_reference, *self.references.values()):
+            reference[...] = start
+
     def _update_own_reference(self) -> None:
         self.estimate = self._take(self.own_reference, self.compressor_state.decompressed())
 

@@ -80,6 +80,10 @@ class DDPSession(DistributedOptimizer):
         """Average the next backward pass, if the variant averages gradients."""
         self._sync = self._expects_pass = True
 
+    def _refuse_second_reducer(self) -> list[Any]:
+        """No DDP object has a reducer here, and a new one takes over from this session."""
+        return []
+
     def _on_gradient(self, layer: int, parameter: Any) -> None:
         self.passes += self._expects_pass
         self._expects_pass = False

@@ -3,7 +3,7 @@
     opt = DistributedOptimizer(model, torch.optim.AdamW(model.parameters()), "bsp / allreduce:auto")
     problem = TorchProblem(module, loss, loader, workers=4)
 
-Reading order: optimizer.py, reducer.py and flat.py; problem.py and backward.py.
+Reading order: optimizer.py, reducer.py, flat.py and state_dicts.py; problem.py and backward.py.
 """
 
 from __future__ import annotations

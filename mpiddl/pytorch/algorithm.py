@@ -125,6 +125,8 @@ class Algorithm:
         Whether every round ends with an all-reduce that all ranks wait for.
     averages_gradients : bool
         Whether gradients rather than updates are exchanged.
+    has_outer : bool
+        Whether the user gave an outer optimizer.
     warmup : int
         The number of first steps in which post-local SGD averages gradients instead of updates.
     """
@@ -145,6 +147,7 @@ class Algorithm:
             )
         self.collective = isinstance(architecture, AllReduce) and not sync.staleness
         self.averages_gradients = self.collective and sync.period == 1 and outer is None
+        self.has_outer = outer is not None
         optimizers = Optimizers(_External(), _outer(outer))
         self.checked = self.variant = replace(parsed, optimizers=optimizers)
         if self.averages_gradients:

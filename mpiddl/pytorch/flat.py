@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, TypeAlias
 
 import torch
@@ -15,6 +15,7 @@ from mpiddl.pytorch.tensors import as_array, as_tensor
 
 Tensor: TypeAlias = Any
 COALESCE = 1 << 22  # bytes of small tensors that are broadcast together
+ALIGNMENT = 16  # bytes; torch.compile assumes it of a parameter at the start of its storage
 
 
 def can_alias(parameter: Tensor, view: Tensor) -> bool:
@@ -26,7 +27,7 @@ class FlatParameters:
     """Trainable parameters by name, laid out in one vector.
 
     The vector is float64 if any parameter is, and float32 otherwise. Parameters with its dtype and
-    layout share its memory; others, such as bfloat16 or channels-last ones, are copied.
+    layout share its memory; others, such as bfloat16, channels-last or misaligned ones, are copied.
     """
 
     def __init__(self, named: Mapping[str, Tensor]) -> None:
@@ -66,8 +67,25 @@ class FlatParameters:
         for parameter, view in zip(self.parameters, views, strict=True):
             if parameter.data_ptr() != view.data_ptr():
                 view.copy_(parameter.data)
-                if can_alias(parameter, view):
+                if can_alias(parameter, view) and not view.data_ptr() % ALIGNMENT:
                     parameter.data = view
+
+    def undo_rounding(self, x: Array, anchor: Array, unchanged_only: bool) -> None:
+        """Add to `x` (d,) what parameters of a lower precision lost of `anchor` (d,).
+
+        Otherwise that rounding error would be sent as an update in every round. Where a round does
+        not start from the anchor, this applies only to entries that equal the rounded anchor.
+        """
+        for layer, parameter in enumerate(self.parameters):
+            if parameter.dtype != self.dtype:
+                span = self.layout.span(layer)
+                own, exact = as_tensor(x[span]), as_tensor(anchor[span])
+                rounded = exact.to(parameter.dtype)
+                own += (exact - rounded) * (own == rounded) if unchanged_only else exact - rounded
+
+    def arrays(self) -> Iterator[Array]:
+        """Yield the bytes of each parameter."""
+        return (as_array(_as_bytes(parameter.data)) for parameter in self.parameters)
 
     def update_from(self, views: list[Tensor]) -> None:
         """Copy `views` into the parameters that do not share their memory."""

@@ -10,7 +10,7 @@ from typing import Any
 import torch
 
 from mpiddl.arrays import Array
-from mpiddl.pytorch.internals import custom_function, saved_names
+from mpiddl.pytorch.internals import custom_function, saved_names, shows_saved_tensors
 
 
 def nodes_of(loss: Any, inputs: Iterable[Any]) -> list[Any]:
@@ -38,7 +38,9 @@ def is_reentrant(kind: type) -> bool:
 
 
 def reads_detached(nodes: Iterable[Any], x: Array) -> bool:
-    """Return whether a node saved a part of `x` (d,) to which it passes no gradient."""
+    """Return whether a node may have saved a part of `x` (d,) to which it passes no gradient."""
+    if not shows_saved_tensors():
+        return True
     memory = range(x.ctypes.data, x.ctypes.data + x.nbytes)
     for node in nodes:
         for name in saved_names(node.__class__):

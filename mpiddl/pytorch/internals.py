@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import ChainMap
 from collections.abc import Callable, Iterable
 from functools import cache
 from operator import attrgetter
@@ -34,10 +35,10 @@ def require(owner: Any, *paths: str) -> None:
 
 require(torch._C, "_current_autograd_node", "_functions.AccumulateGrad", "_is_any_autocast_enabled")
 require(torch, "autograd.Variable._execution_engine.queue_callback")
-require(torch, "nn.modules.batchnorm._BatchNorm")
+require(torch, "nn.modules.batchnorm._BatchNorm", "_C._autograd.SavedTensor")
 require(torch.Tensor, "_version", "_indices", "_values", *TENSOR_HOOKS)
 require(torch.nn.Module(), "_buffers", "_parameters", "_forward_pre_hooks", "_backward_pre_hooks")
-require(torch.nn.Module, "_register_load_state_dict_pre_hook")
+require(torch.nn.Module(), "_load_state_dict_pre_hooks")
 
 BatchNorm = torch.nn.modules.batchnorm._BatchNorm  # the base class of all batch normalizations
 AccumulateGrad = torch._C._functions.AccumulateGrad  # the autograd node of a leaf
@@ -59,9 +60,34 @@ def sparse_parts(tensor: Any) -> tuple[Any, Any]:
     return tensor._indices(), tensor._values()
 
 
-def before_loading(module: Any, hook: Callable[..., None]) -> Any:
-    """Call `hook(module, state_dict, ...)` before `load_state_dict`; return the hook's handle."""
-    return module._register_load_state_dict_pre_hook(hook, True)
+class BeforeLoading(ChainMap[Any, Any]):
+    """Calls `hook(module, assign)` before `module.load_state_dict`, until `remove` is called.
+
+    It stands in for the module's dict of hooks, so that pickles and copies get that dict alone.
+    """
+
+    def __init__(self, module: Any, hook: Callable[[Any, bool], None]) -> None:
+        def call(state_dict: Any, prefix: str, metadata: dict[str, Any], *others: Any) -> None:
+            hook(module, metadata.get("assign_to_params_buffers", False))
+
+        super().__init__(module._load_state_dict_pre_hooks, {id(self): call})
+        self.module, module._load_state_dict_pre_hooks = module, self
+
+    def __reduce_ex__(self, protocol: Any) -> Any:
+        return self.maps[0].__reduce_ex__(protocol)
+
+    def remove(self) -> None:
+        """Remove the hook; another optimizer may have added its own since."""
+        self.maps[1].clear()
+        while isinstance(hooks := self.module._load_state_dict_pre_hooks, BeforeLoading):
+            if hooks.maps[1]:
+                break
+            self.module._load_state_dict_pre_hooks = hooks.maps[0]
+
+
+def ignored_names(model: Any) -> set[str]:
+    """Return the parameters and buffers that DistributedDataParallel is told to leave alone."""
+    return set(getattr(model, "_ddp_params_and_buffers_to_ignore", ()))
 
 
 def custom_function(kind: type) -> Any:
@@ -93,6 +119,12 @@ def after_backward(function: Any) -> None:
         handle = later[0].register_prehook(resumed)
 
     torch.autograd.Variable._execution_engine.queue_callback(finished)
+
+
+@cache
+def shows_saved_tensors() -> bool:
+    """Return whether the attributes in `saved_names` have `data`; in older PyTorch they do not."""
+    return hasattr(torch._C._autograd.SavedTensor, "data")
 
 
 # The process group. Some builds of PyTorch lack torch.distributed, so it is looked up on use.

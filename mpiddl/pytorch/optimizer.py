@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import warnings
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, NoReturn
@@ -12,17 +13,26 @@ import torch
 from mpiddl.arrays import Array, finite
 from mpiddl.comm.engine import Task
 from mpiddl.comm.watchdog import WARN_AFTER
-from mpiddl.errors import ConfigurationError, Diverged
+from mpiddl.errors import CheckpointError, ConfigurationError, Diverged
 from mpiddl.pytorch.algorithm import Algorithm, Deliver
 from mpiddl.pytorch.flat import FlatParameters, broadcast_tensors
-from mpiddl.pytorch.internals import after_backward, before_loading, own_buffers
-from mpiddl.pytorch.ownership import MANAGED, named_parameters, refuse_loading, require_available
+from mpiddl.pytorch.internals import after_backward, ignored_names, own_buffers
+from mpiddl.pytorch.ownership import (
+    MANAGED,
+    named_parameters,
+    refuse_second_reducer,
+    require_available,
+    require_process_group,
+)
 from mpiddl.pytorch.probe import GradientProbe, sketch_of
 from mpiddl.pytorch.rates import initial_rates, rescale
 from mpiddl.pytorch.reducer import Reducer
-from mpiddl.pytorch.state import readable, to_arrays, to_tensors
+from mpiddl.pytorch.state import broadcast_optimizer_state, readable, to_arrays, to_tensors
+from mpiddl.pytorch.state_dicts import KEY, STEPS, StateDicts
 from mpiddl.pytorch.tensors import on_stream
+from mpiddl.pytorch.training_state import TrainingState
 from mpiddl.replica import Replica
+from mpiddl.runtime.replicas import PERIOD
 from mpiddl.runtime.session import Folder, Session
 from mpiddl.runtime.sketch import Sketch
 from mpiddl.runtime.training_log import EVERY
@@ -46,7 +56,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     model : torch.nn.Module
         On its final device. Rank 0's parameters and buffers are copied to all ranks.
     optimizer : torch.optim.Optimizer
-        Shares its parameter groups, state and hooks with this object.
+        Shares its parameter groups, state and hooks with this object. Rank 0's state is copied to
+        all ranks or, where updates are exchanged, to those that have none.
     variant : str
         SYNCHRONIZATION / ARCHITECTURE / CHANNEL / SCHEDULE. Trailing parts default to
         ``allreduce / identity / fused:25MB``.
@@ -65,6 +76,11 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     ConfigurationError
         On all ranks, if an argument is invalid or differs between ranks.
     """
+
+    _causes_of_drift = (
+        "a scheduler that reads a local loss; weights or optimizer state loaded on some ranks "
+        "only; clipping or updates that depend on local data; parameters changed outside step()"
+    )
 
     def __init__(
         self,
@@ -86,27 +102,43 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         with self._on_all_ranks():
             self._algorithm = algorithm = Algorithm(variant, outer)
             self._named = named = named_parameters(model, optimizer)
-            trainable = {name: one for name, one in named.items() if one.requires_grad}
+            self._ignored = ignored = ignored_names(model)
+            shared = {name: one for name, one in named.items() if name not in ignored}
+            trainable = {name: one for name, one in shared.items() if one.requires_grad}
             exact = algorithm.averages_gradients and str(algorithm.variant.channel) == "identity"
             require_available(trainable, optimizer, exact)
+            require_process_group(model, self.size - algorithm.variant.architecture.servers)
             self._flat = flat = FlatParameters(trainable)
+            if flat.device.type == "cuda" and self._comm.thread_level in ("SINGLE", "FUNNELED"):
+                raise ConfigurationError(
+                    "PyTorch runs the backward pass of a CUDA module in another thread, but MPI "
+                    f"has thread level {self._comm.thread_level}: keep mpi4py's default, MULTIPLE"
+                )
+            steps = optimizer.param_groups[0].pop(STEPS, 0)
             with on_stream(flat.device):
                 vector = flat.zeros()
         self.variant, self._stateless_buckets = algorithm.text, exact
         self._rates = initial_rates(optimizer)
-        tensors = named | dict(model.named_buffers() if broadcast_buffers else ())
+        tensors = shared | (self._shared_buffers() if broadcast_buffers else {})
         self._require_same("the model", [_describe(*item) for item in tensors.items()])
         self._require_same("the optimizer", self._groups(options=algorithm.averages_gradients))
-        self._has_buffers = len(tensors) > len(named)
+        self._has_buffers = len(tensors) > len(shared)
         self._managed = {id(parameter) for parameter in flat.parameters}
         self._sync, self._in_backward, self._reduced = True, False, False
+        self._per_rank = {id(named[name]) for name in ignored & named.keys()}
         self._stepping = self._has_gradients = False
+        self._passes = 0  # backward passes before the first step
         self._probe: GradientProbe | None = None
         start_log = self._prepare_log(log, log_every)
         plan = self._plan(algorithm.checked, flat.layout, vector, seed)
         with on_stream(flat.device):
             initial = broadcast_tensors(tensors.values(), self._broadcast)
             self._driver.wait(initial, "the broadcast of the parameters")
+            initial = broadcast_optimizer_state(
+                optimizer, self._managed, self._uncounted, algorithm.averages_gradients
+            )
+            self._driver.wait(initial, "the broadcast of the optimizer's state")
+            steps = self._comm.allgather(steps)[0]
             self._start(algorithm.variant, flat.layout, plan, self._replica(vector), seed)
             self._reducer = Reducer(flat, self._core)
         self._local = [(bucket.inner, bucket.outer) for bucket in self._core.buckets]
@@ -114,11 +146,25 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             parameter.register_post_accumulate_grad_hook(partial(self._on_gradient, layer))
             for layer, parameter in enumerate(flat.parameters)
         ]
-        self._hooks.append(optimizer.register_step_pre_hook(self._require_stepping))
-        for module in model.modules() if self._views else ():
-            self._hooks.append(before_loading(module, refuse_loading))
+        self._hooks += [
+            optimizer.register_step_pre_hook(self._require_stepping),
+            *self._reducer.hooks(),
+            *self._refuse_second_reducer(),
+        ]
         MANAGED.update(self._managed)
+        self._state_dicts = StateDicts(self, TrainingState(self._core, flat, algorithm))
+        self._state_dicts.attach(optimizer)
+        if self._views:
+            self._state_dicts.watch(model)
+        if steps:
+            self._state_dicts.take_from(optimizer, {KEY: {"steps": steps}})
         start_log()
+
+    def _refuse_second_reducer(self) -> list[Any]:
+        return refuse_second_reducer(self._managed)
+
+    def _shared_buffers(self) -> dict[str, Any]:
+        return {name: one for name, one in self.model.named_buffers() if name not in self._ignored}
 
     def _replica(self, vector: Array) -> Replica:
         """Return the core's vectors. Only if updates are sent do the parameters live in x."""
@@ -159,12 +205,23 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         return f"DistributedOptimizer({self.optimizer!r}, {self.variant!r})"
 
     def state_dict(self) -> Any:
-        """Return the wrapped optimizer's state; only `save` includes residuals and servers."""
-        return self.optimizer.state_dict()
+        """Return the wrapped optimizer's state with this rank's steps, residuals and outer state.
+
+        It is not collective. Only `save` includes the other ranks, servers and messages in flight.
+        """
+        state_dict = self.optimizer.state_dict()
+        if self._closed:
+            self._state_dicts.add_to(self.optimizer, state_dict)
+        return state_dict
 
     def load_state_dict(self, state_dict: Any) -> None:
-        """Load the wrapped optimizer's state."""
+        """Load what `state_dict` returned, on all workers; warn about what it cannot restore."""
         self.optimizer.load_state_dict(state_dict)
+
+    def _checkpoint(self, call: str, extra: Any, start: Callable[[], Task[None]]) -> None:
+        if call == "save":
+            self._state_dicts.apply(call)
+        super()._checkpoint(call, extra, start)
 
     def add_param_group(self, param_group: dict[str, Any]) -> None:
         """Add a group of parameters that were trainable when this object was constructed."""
@@ -195,25 +252,47 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     @contextmanager
     def _active(self, call: str) -> Iterator[None]:
-        with super()._active(call), on_stream(self._flat.device):
-            yield
+        previous, self._state_dicts.busy = self._state_dicts.busy, True
+        try:
+            with super()._active(call), on_stream(self._flat.device):
+                yield
+        finally:
+            self._state_dicts.busy = previous
 
     def _on_gradient(self, layer: int, parameter: Any) -> None:
         self._has_gradients = True
+        self._state_dicts.apply("backward")
         if not self._averages_gradients or parameter.grad is None:
+            if not (self.steps or layer):
+                self._passes += 1
+                if self._passes == PERIOD:
+                    self._warn_if_never_stepped()
             return
         self._reducer.accumulated(layer)
         self._reduced = False
         with self._active("backward"):
-            self._reducer.check_accumulation(layer)
-            if self._sync:
+            self._reducer.check_accumulation(layer, self._stepping)
+            if self._sync and getattr(self.model, "require_backward_grad_sync", True):
                 if not self._in_backward:
                     self._begin_reduction()
                     after_backward(self._end_reduction)
                 self._driver.call(self._reducer.ready, layer)
 
-    def _begin_reduction(self) -> None:
+    def _warn_if_never_stepped(self) -> None:
+        if self.steps or not self._has_gradients or self._state_dicts.state.previous:
+            return
+        anchors = self._flat.views(self._core.replica.anchor)
+        pairs = zip(self._flat.parameters, anchors, strict=True)
+        if not all(torch.equal(one, anchor.to(one.dtype)) for one, anchor in pairs):
+            warnings.warn(
+                f"the parameters have changed, but step() was never called, and {self.variant} "
+                "communicates only there: update them with an optimizer's step()",
+                stacklevel=1,
+            )
+
+    def _begin_reduction(self, in_step: bool = False) -> None:
         self._in_backward = True
+        self._reducer.begin(in_step)
         if self._algorithm.warmup:
             for bucket in self._core.buckets:
                 bucket.inner, bucket.outer = None, Deliver(bucket.g)
@@ -239,7 +318,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             bucket.skip(self.steps - 1)
 
     def _broadcast_buffers(self) -> Task[None]:
-        return broadcast_tensors(self.model.buffers() if self._has_buffers else (), self._broadcast)
+        buffers = self._shared_buffers() if self._has_buffers else {}
+        return broadcast_tensors(buffers.values(), self._broadcast)
 
     def step(self, closure: Callable[[], Any] | None = None) -> Any:
         """Take one step, and exchange updates if it ends a round; return the closure's value.
@@ -254,6 +334,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         with self._active("step"):
             self._require_worker()
             self._driver.call(self._require_managed)
+            self._state_dicts.apply("step")
             averages = self._averages_gradients
             if self._probe:
                 self._probe.include_assigned()
@@ -264,12 +345,16 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             if not averages:
                 self._driver.wait(self._exchange_update(), "step()")
             self.steps += 1
-            self._reduced = self._has_gradients = False
+            self._reduced = self._has_gradients = self._reducer.unused = False
             if averages and self._algorithm.warmup:
                 self._rewind()
                 for parameter in self._flat.parameters:  # the gradient's buffer will hold updates
                     if parameter.grad is not None and not self._averages_gradients:
                         parameter.grad = parameter.grad.clone()
+            if averages and self._reducer.uneven:
+                self._driver.wait(self._require_same_step(), "step()")
+            if self._replica_check.due(self.steps):
+                self._driver.wait(self._replica_check.after_step(self.steps), "step()")
             self._begin_step()
         return loss
 
@@ -283,6 +368,19 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         if self._averages_gradients:  # the workers' models are equal
             return sketch.xp.zeros(1)
         return sum(sketch_of(self._flat, sketch, *one) for one in enumerate(self._flat.parameters))
+
+    def _require_same_step(self) -> Task[None]:
+        """Raise if ranks that averaged in `step` have missed what the others did to the mean."""
+        check = self._replica_check
+        if not check.reported and (found := (yield from check.difference())):
+            raise ConfigurationError(
+                f"in step {self.steps - 1}, some ranks had no gradient to average in backward(), "
+                f"so their clipping or unscaling did not apply to the mean, and now {found}: run "
+                "backward() through the model on all ranks, with the loss times 0 if need be"
+            )
+
+    def _replicated(self, final: bool) -> Iterable[Array]:
+        return super()._replicated(final) if self._views and not final else self._flat.arrays()
 
     def _local_step(self, closure: Callable[[], Any] | None) -> Any:
         """Step the wrapped optimizer, unless a GradScaler has found an overflow."""
@@ -299,7 +397,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         if vars(self).get("found_inf"):
             return None
         if (scale := vars(self).get("grad_scale")) is not None:
-            for parameter in self._flat.parameters:
+            for parameter in (one for group in self.param_groups for one in group["params"]):
                 if parameter.grad is not None:
                     parameter.grad.div_(scale)
         self._stepping = True
@@ -324,7 +422,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             )
         for group in self.param_groups:
             for parameter in group["params"]:
-                if id(parameter) not in self._managed and parameter.grad is not None:
+                known = id(parameter) in self._managed or id(parameter) in self._per_rank
+                if not known and parameter.grad is not None:
                     names = (name for name, one in self._named.items() if one is parameter)
                     raise ConfigurationError(
                         f"parameter {next(names, tuple(parameter.shape))} was frozen or absent "
@@ -337,7 +436,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         for layer, parameter in enumerate(self._flat.parameters):
             if parameter.grad is not None:
                 self._reducer.accumulated(layer)
-        self._begin_reduction()
+        self._begin_reduction(in_step=True)
         self._end_reduction()
 
     def _exchange_update(self) -> Task[None]:
@@ -345,15 +444,19 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         if not core.ends_round:
             core.end_step()
             return
-        self._take_parameters()
+        self._take_parameters(sends=True)
         yield from core.take_step()
         self._flat.update_from(self._views)
         if self._algorithm.collective:
             yield from self._broadcast_buffers()
 
-    def _take_parameters(self) -> None:
+    def _take_parameters(self, sends: bool) -> None:
+        replica = self._core.replica
         self._flat.move_into(self._views)
-        if not finite(self._core.replica.x):
+        if sends:
+            name = getattr(self._core.variant.architecture, "name", "")
+            self._flat.undo_rounding(replica.x, replica.anchor, name in ("easgd", "dynamic"))
+        if not finite(replica.x):
             raise Diverged(
                 f"{self.variant}: rank {self.rank} has non-finite parameters in step {self.steps}; "
                 "a smaller learning rate may help"
@@ -361,13 +464,17 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     def _flush(self) -> Task[None]:
         if self._views:
-            self._take_parameters()
+            self._warn_if_never_stepped()
+            self._state_dicts.state.swap_weights()  # until `_finish`
+            self._take_parameters(sends=self._core.local_step > 0)
             yield from self._core.flush()
             self._flat.update_from(self._views)
 
     def _finish(self) -> Task[None]:
         if self._views:
             self._flat.update_from(self._views)
+        self._state_dicts.state.swap_weights()
+        self._state_dicts.state.previous = []
         yield from self._broadcast_buffers()
 
     def _release(self) -> None:
@@ -381,6 +488,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         super()._detach()
         if self._probe:
             self._probe.reset(False)
+        self._state_dicts.detach()
         if self._hooks:
             MANAGED.difference_update(self._managed)
         while self._hooks:
@@ -429,14 +537,19 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         }
         return dict(to_arrays(state))
 
+    def _validate(self, state: dict[str, Any]) -> None:
+        super()._validate(state)
+        if self._ignored and state.get("saved workers", self.workers) != self.workers:
+            raise CheckpointError(
+                f"{min(self._ignored)} is in _ddp_params_and_buffers_to_ignore, so each worker has "
+                f"its own: resume with {state['saved workers']} workers"
+            )
+
     def _restore(self, state: dict[str, Any]) -> None:
         state, device = to_tensors(state), self._flat.device
         rescale(state["optimizer"], state["extra"], state.get("learning rates", ()), self._rates)
-        MANAGED.difference_update(self._managed)  # `extra` may hold the model, or a part of it
-        try:
-            super()._restore(state)
-        finally:
-            MANAGED.update(self._managed)
+        super()._restore(state)
+        self._state_dicts.state.discard()
         for name, parameter in self._named.items():
             parameter.data.copy_(state["parameters"].pop(name))
         for name, saved in state["buffers"].items():

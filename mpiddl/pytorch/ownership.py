@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Mapping
 from typing import Any
 
 import torch
+from torch.nn.modules.module import register_module_module_registration_hook
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.runtime.session import Session
 
 MANAGED: set[int] = set()  # ids of the parameters of all open optimizers
+WRAPPERS = ("DistributedDataParallel", "FullyShardedDataParallel")
 SEVERAL = (
     "for several optimizers, wrap each with torch.nn.ParameterList(its parameters) as the model"
 )
@@ -62,10 +65,50 @@ def require_available(trainable: Mapping[str, Any], optimizer: Any, exact: bool)
             )
 
 
-def refuse_loading(module: Any, *arguments: object) -> None:
-    """Raise before `load_state_dict` overwrites managed parameters; copies of `module` pass."""
-    if any(id(parameter) in MANAGED for parameter in module.parameters(recurse=False)):
-        raise ConfigurationError(
-            "weights loaded now would be sent to the other ranks as an update: call "
-            "load_state_dict before constructing the DistributedOptimizer or after close()"
-        )
+def require_process_group(model: Any, workers: int) -> None:
+    """Refuse a SyncBatchNorm that would silently use the statistics of this rank alone."""
+    distributed = torch.distributed
+    size = distributed.get_world_size() if _has_process_group() else 1
+    for name, module in model.named_modules():
+        if isinstance(module, torch.nn.SyncBatchNorm) and module.process_group is None:
+            if size != workers:
+                raise ConfigurationError(
+                    f"{name or 'the model'} is a SyncBatchNorm, which needs torch.distributed on "
+                    f"the {workers} workers, but it spans {size}: call "
+                    "mpiddl.pytorch.init_process_group() first, or use BatchNorm"
+                )
+
+
+def _has_process_group() -> bool:
+    return bool(torch.distributed.is_available() and torch.distributed.is_initialized())
+
+
+def refuse_second_reducer(managed: set[int]) -> list[Any]:
+    """Refuse wrappers that would average the gradients of `managed` too; return the hooks.
+
+    A new one fails in its constructor. One that exists may never be used again, so it fails in its
+    next forward pass; nothing but the garbage collector knows of it.
+    """
+
+    def refuse(wrapper: Any, module: Any) -> None:
+        if not managed.isdisjoint(map(id, module.parameters())):
+            raise ConfigurationError(
+                f"{type(wrapper).__name__} and a DistributedOptimizer would both average the "
+                "gradients of this model: remove one of them. If a framework adds the wrapper, "
+                "remove the DistributedOptimizer and start the script with python -m mpiddl launch"
+            )
+
+    def on_submodule(parent: Any, name: str, module: Any) -> None:
+        if module is not None and _is_wrapper(type(parent)):
+            refuse(parent, module)
+
+    hooks = [register_module_module_registration_hook(on_submodule)]
+    for one in gc.get_objects() if _has_process_group() else ():
+        if issubclass(type(one), torch.nn.parallel.DistributedDataParallel):
+            if hasattr(one, "module") and not managed.isdisjoint(map(id, one.parameters())):
+                hooks.append(one.register_forward_pre_hook(lambda ddp, _: refuse(ddp, ddp)))
+    return hooks
+
+
+def _is_wrapper(kind: type) -> bool:
+    return any(base.__name__ in WRAPPERS for base in kind.__mro__)

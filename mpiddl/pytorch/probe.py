@@ -3,41 +3,22 @@
 Idea    During a probed step, a hook sketches what each backward pass adds to a parameter's `.grad`.
         Sketches are linear, so their sum is that of the accumulated local gradient, even if `.grad`
         was averaged in between. Other steps have no hooks.
-Scaling A GradScaler does not tell the optimizer its scale, so `GradScaler.scale` is wrapped to note
-        it, from the first log on.
 """
 
 from __future__ import annotations
 
-from functools import cache, partial, wraps
+from functools import partial
 from itertools import chain
 from typing import Any
-from weakref import WeakSet
 
 import numpy as np
 import torch
 
 from mpiddl.arrays import Array, finite
 from mpiddl.pytorch.flat import FlatParameters
+from mpiddl.pytorch.loss_scale import observers, watch_scalers
 from mpiddl.pytorch.tensors import as_array, on_stream
 from mpiddl.runtime.sketch import Sketch
-
-_probes: WeakSet[GradientProbe] = WeakSet()
-
-
-@cache
-def _watch_scalers() -> None:
-    original = torch.amp.GradScaler.scale
-
-    @wraps(original)
-    def scale(scaler: Any, outputs: Any) -> Any:
-        scaled = original(scaler, outputs)
-        if scaler.is_enabled():
-            for probe in _probes:
-                probe.scale = original(scaler, torch.ones((), device=probe.parameters[0].device))
-        return scaled
-
-    torch.amp.GradScaler.scale = scale  # type: ignore[method-assign,unused-ignore]
 
 
 def sketch_of(flat: FlatParameters, sketch: Sketch, layer: int, tensor: Any) -> Array:
@@ -59,8 +40,8 @@ class GradientProbe:
         self.scale: Any = None
         self._parts: dict[int, list[Array]] = {}  # by layer, the sketches that sum to its gradient
         self._hooks: list[tuple[Any, Any]] = []  # with their nodes, which would otherwise be freed
-        _watch_scalers()
-        _probes.add(self)
+        watch_scalers()
+        observers.add(self)
 
     def reset(self, probed: bool) -> None:
         """Begin a step, and watch its backward passes if it is `probed`."""

@@ -26,7 +26,7 @@ import numpy as np
 import torch
 from torch import nn
 
-from mpiddl.arrays import Array, block_slices
+from mpiddl.arrays import Array, Purpose, block_slices, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Constants, Event
@@ -346,7 +346,7 @@ class TorchProblem(Sampled):
                 one.reset_running_stats()
                 one.momentum = None  # the mean over all batches
             with self._seeded():
-                self._losses(copy)
+                self._losses(copy, self._mixed_batches())
             copy.release()
             copy = self._copy_at(x, state)  # those passes also changed any other state
             for one, measured in zip(_batch_norms(copy.module), norms, strict=True):
@@ -388,19 +388,28 @@ class TorchProblem(Sampled):
                 one.data = one.data.clone()  # torch.save would write all of x for a view
         return copy
 
-    def _losses(self, copy: Copy) -> list[float]:
-        """Return the weighted loss of every batch."""
+    def _mixed_batches(self) -> list[Array]:
+        """Return all rows in batches like those of training: stored ones may hold one class."""
+        batches = self._parts()[0]
+        if self._epoch:
+            return batches
+        rows = stream(0, Purpose.SAMPLES).permutation(np.concatenate(batches))
+        return np.split(rows, np.cumsum([one.size for one in batches[:-1]], dtype=int))
+
+    def _losses(self, copy: Copy, batches: list[Array]) -> list[float]:
+        """Return the weighted loss of each of the `batches`."""
         return _without_graph(
             lambda: [
                 self._mean(copy.module, rows, copy.loss).item() * self._weight(rows)
-                for rows in self._parts()[0]
+                for rows in batches
             ]
         )
 
     def loss(self, x: Array) -> float:
         """Return f at `x` (d,)."""
         with self._evaluating(x) as copy:
-            return float(sum(self._losses(copy))) * self._parts()[1].scale
+            batches, whole = self._parts()
+            return float(sum(self._losses(copy, batches))) * whole.scale
 
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x), or grad f_i(x) of one worker; float64 (d,), a new array."""

@@ -4,6 +4,7 @@ Idea    A hook moves each finished gradient into the flat vector, and `.grad` be
         Layers are handed to the training core from last to first on every rank, so a bucket starts
         as soon as it and the later ones are complete. At the end of the pass, unused parameters
         contribute zeros; those that no rank used keep their `.grad`, usually None.
+        A compressor sees gradients without their loss scale, so its state outlasts a change of it.
 Cost    one vector (d,); per pass, one uncounted all-reduce of an integer per parameter
 """
 
@@ -11,10 +12,12 @@ from __future__ import annotations
 
 import warnings
 import weakref
+from functools import partial
 from typing import Any
 
 import numpy as np
 import torch
+from torch.utils.hooks import unserializable_hook
 
 from mpiddl.arrays import finite
 from mpiddl.comm.collectives import collective
@@ -24,6 +27,7 @@ from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.flat import FlatParameters, can_alias
 from mpiddl.pytorch.internals import version
+from mpiddl.pytorch.loss_scale import loss_scale, watch_scalers
 
 USED = 3  # tag on the uncounted communicator
 DENSE, SPARSE = 1, 1 << 32  # what a rank adds to a parameter's entry of `used`
@@ -35,31 +39,70 @@ class Reducer:
     def __init__(self, flat: FlatParameters, core: Core) -> None:
         self.parameters, self.core, self.comm = flat.parameters, core, core.comm.uncounted()
         self.views = flat.views(core.replica.g)
-        self.counts = np.zeros(len(self.views) + 1, np.int64)  # `used`, then the step
-        self.used = self.counts[:-1]  # since the last reduction
+        self.counts = np.zeros(len(self.views) + 2, np.int64)  # `used`, `in_step` and the step
+        self.used = self.counts[:-2]  # since the last reduction
+        self.uneven = False  # whether some ranks averaged in backward() and others in step()
         self.done: set[int] = set()  # the layers whose gradient this pass has finished
         self.next = len(self.views) - 1  # the next layer for the core
         auto = getattr(core.variant.architecture, "collective", "") == "auto"
         self.allreduce = collective("auto" if auto else "recursive_doubling")
         self.compresses = str(core.variant.channel) != "identity"
         self.means: dict[int, tuple[Any, int]] = {}  # by layer: the last `.grad`, and its version
+        self.carried: set[int] = set()  # the layers whose `.grad` still holds that mean
+        self.unused = False  # whether no step has followed the last mean
+        self.remembers = not isinstance(core.variant.channel, Direct)
+        # a plain cast to half precision needs the loss scale, as the backward pass does
+        self.unscales = self.remembers or (
+            self.compresses and "fp16" not in str(core.variant.channel)
+        )
+        self.scale = 1.0
         for bucket in core.buckets:
             bucket.checks_finite = self.compresses  # a plain sum propagates an overflow by itself
+
+    def hooks(self) -> list[Any]:
+        """Register and return the hooks that compression needs."""
+        if self.unscales:
+            watch_scalers()
+        return [
+            parameter.register_hook(unserializable_hook(partial(self._before_accumulation, layer)))
+            for layer, parameter in enumerate(self.parameters if self.compresses else ())
+        ]
+
+    def begin(self, in_step: bool) -> None:
+        """Start a reduction, in a backward pass or else `in_step`."""
+        self.counts[-2] = in_step
+        self.scale = loss_scale() if self.unscales and not in_step else 1.0
 
     def accumulated(self, layer: int) -> None:
         """Note that `layer` has a local gradient."""
         self.used[layer] = SPARSE if self.parameters[layer].grad.is_sparse else DENSE
 
-    def check_accumulation(self, layer: int) -> None:
-        """Warn or raise if autograd has added to a mean, which would pass the channel again."""
-        gradient, (mean, before) = self.parameters[layer].grad, self.means.pop(layer, (None, 0))
-        if mean is None or mean() is not gradient or version(gradient) != before + 1:
+    def _before_accumulation(self, layer: int, incoming: Any) -> None:
+        gradient, (mean, before) = self.parameters[layer].grad, self.means.get(layer, (None, 0))
+        self.carried.discard(layer)
+        if mean and gradient is not None and mean() is gradient and version(gradient) == before:
+            if gradient.any():  # zeroing does not always raise the version
+                self.carried.add(layer)
+
+    def check_accumulation(self, layer: int, in_closure: bool) -> None:
+        """Warn or raise if the last mean was added to or dropped, which the channel cannot know."""
+        channel, unused = self.core.variant.channel, self.unused and not in_closure
+        if self.means.pop(layer, None) is None:
+            return
+        self.unused = False
+        if layer not in self.carried:
+            if unused and self.remembers:
+                warnings.warn(
+                    f"an averaged gradient was not followed by step(). If it was dropped, as in a "
+                    f"GAN, part of it returns through the state of {channel}: run that backward() "
+                    "under no_sync(), or with requires_grad_(False) on these parameters",
+                    stacklevel=1,
+                )
             return
         self.means.clear()
-        channel = self.core.variant.channel
         cause = f"backward() added to an averaged gradient, which {channel} would process again"
         remedy = "run all but the last backward() of a step under no_sync(), and call zero_grad()"
-        if not isinstance(channel, Direct) and not getattr(channel, "on_gradients", False):
+        if self.remembers and not getattr(channel, "on_gradients", False):
             raise ConfigurationError(f"{cause}, corrupting its state: {remedy}")
         warnings.warn(f"{cause}, with more traffic and error: {remedy}", stacklevel=1)
 
@@ -76,9 +119,15 @@ class Reducer:
         self._take(layer)
         self.done.add(layer)
         while self.next in self.done:
-            core.ready(self.next)
+            self._send(self.next)
             self.next -= 1
         core.engine.poll()
+
+    def _send(self, layer: int) -> None:
+        for bucket in self.core.buckets.touching(layer) if self.scale != 1 else ():
+            if bucket.bucket.layers.start == layer:  # the last one to arrive
+                bucket.g /= self.scale
+        self.core.ready(layer)
 
     def _take(self, layer: int) -> None:
         parameter, view = self.parameters[layer], self.views[layer]
@@ -103,7 +152,7 @@ class Reducer:
         for layer in range(self.next, -1, -1):
             if layer not in self.done:
                 self._take(layer)
-            core.ready(layer)
+            self._send(layer)
         self.counts[-1] = step
         counted = core.engine.start(self.allreduce(self.comm, self.counts, USED), "used parameters")
         yield from core.finish_step()
@@ -111,9 +160,12 @@ class Reducer:
         if self.counts[-1] != step * self.comm.size:
             raise ConfigurationError(
                 f"a backward pass in step {step} of rank {self.comm.rank} was averaged with one of "
-                "another step: call backward() and step() equally often on all ranks, or use "
-                "no_sync() or torch.autograd.grad for a pass on one rank"
+                "another step: call backward(), step() and load_state_dict() equally often on all "
+                "ranks, or use no_sync() or torch.autograd.grad for a pass on one rank"
             )
+        self.uneven = 0 < self.counts[-2] < self.comm.size
+        if self.scale != 1:
+            core.replica.g *= self.scale
         for parameter, view, used in zip(
             self.parameters, self.views, self.used.tolist(), strict=True
         ):
@@ -131,10 +183,10 @@ class Reducer:
         self.done.clear()
 
     def _recover_from_overflow(self) -> None:
-        """Reset the compressor of each bucket with a non-finite mean, which a GradScaler skips."""
+        """Reset the compressors after a non-finite mean, since a GradScaler drops all buckets."""
         core = self.core
         core.finite = True
-        if self.compresses:
+        self.unused = self.compresses and finite(core.replica.g)
+        if self.compresses and not self.unused:
             for bucket in core.buckets:
-                if not finite(bucket.g):
-                    core.open(bucket)
+                core.open(bucket)

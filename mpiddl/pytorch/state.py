@@ -1,12 +1,18 @@
-"""Convert PyTorch state dicts to and from the plain data that checkpoints store."""
+"""Convert PyTorch state dicts to and from the plain data of checkpoints, and broadcast them."""
 
 from __future__ import annotations
 
+import io
 from copy import copy
 from typing import Any
 
+import numpy as np
 import torch
 
+from mpiddl.comm import Communicator
+from mpiddl.comm.collectives import total
+from mpiddl.comm.collectives.broadcast import broadcast
+from mpiddl.comm.engine import Task
 from mpiddl.pytorch.internals import sparse_parts
 
 TENSOR, GENERATOR = "torch.Tensor", "torch.Generator"  # keys that mark a converted value
@@ -60,3 +66,29 @@ def _map(function: Any, value: Any) -> Any:
     if isinstance(value, list | tuple):
         return (list if isinstance(value, list) else tuple)(map(function, value))
     return value
+
+
+def broadcast_optimizer_state(
+    optimizer: Any, managed: set[int], comm: Communicator, replace: bool
+) -> Task[None]:
+    """Copy rank 0's state of the `managed` parameters to the other ranks; collective.
+
+    Unless `replace`, a rank keeps the state that it has.
+    """
+    parameters = [one for group in optimizer.param_groups for one in group["params"]]
+    shared = {index: one for index, one in enumerate(parameters) if id(one) in managed}
+    state = {at: optimizer.state[one] for at, one in shared.items() if one in optimizer.state}
+    accepts, file = comm.rank > 0 and (replace or not state), io.BytesIO()
+    yield from total(comm, takers := np.array([int(accepts)]))
+    if comm.rank == 0 and state and takers[0]:
+        torch.save(state, file)
+    size = yield from broadcast(comm, np.array([file.tell()]))
+    file.write(bytes(int(size[0]) - file.tell()))
+    if size[0]:
+        yield from broadcast(comm, np.frombuffer(file.getbuffer(), np.uint8))
+    if accepts and (size[0] or state):
+        file.seek(0)
+        received = torch.load(file, "cpu", weights_only=False) if size[0] else {}  # not from disk
+        own = optimizer.state_dict()
+        kept = {key: one for key, one in own["state"].items() if key not in shared}
+        optimizer.load_state_dict(own | {"state": kept | received})

@@ -46,5 +46,6 @@ def on_stream(device: torch.device) -> Iterator[None]:
         yield
         return
     stream = torch.cuda.current_stream(device)
-    with cuda(stream.device.index).on_stream(stream.cuda_stream):
+    # PyTorch caches its own current GPU, and exports tensors only from that one
+    with torch.cuda.device(stream.device), cuda(stream.device.index).on_stream(stream.cuda_stream):
         yield

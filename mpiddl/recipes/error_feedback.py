@@ -20,6 +20,9 @@ def dgc(
     The momentum of sent entries is reset. The first 4 * `warmup` rounds are compressed less.
 
     Lin et al., "Deep gradient compression", ICLR 2018.  arXiv:1712.01887
+
+    Differs from the authors' code: one top-k is taken over the whole model. They take one per
+    tensor, and send one-dimensional tensors uncompressed.
     """
     compression = f"mc:{beta},mask=yes+warmup:{warmup}*topk:{ratio}"
     return Variant.parse(f"bsp / allreduce / {compression} / whole / sgd:{rate}")

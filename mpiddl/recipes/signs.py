@@ -43,6 +43,9 @@ def one_bit_adam(rate: float | str = 0.01, warmup: int = 20) -> Variant:
     """Adam with a frozen second moment and sign-compressed momentum after a warm-up.
 
     Tang et al., "1-bit Adam", ICML 2021.  arXiv:2102.02888
+
+    Differs from DeepSpeed's code: the signs are scaled by the mean magnitude, not by the root mean
+    square.
     """
     optimizer = f"one_bit_adam:{rate},warmup={warmup}"
     return Variant.parse(f"bsp / allreduce / ef+after:{warmup}*sign / whole / {optimizer}")
@@ -54,6 +57,8 @@ def zero_one_adam(rate: float | str = 0.01, period: int = 4, warmup: int = 20) -
 
     Lu et al., "Maximizing communication efficiency for large-scale training via 0/1 Adam", 2022.
     arXiv:2202.06009
+
+    Differs from DeepSpeed's code in the scale of the signs, as `one_bit_adam` does.
     """
     sync, optimizer = f"post_local:{period},after={warmup}", f"one_bit_adam:{rate},warmup={warmup}"
     return Variant.parse(f"{sync} / allreduce / ef+after:{warmup}*sign / whole / {optimizer}")

@@ -8,5 +8,6 @@ resume        the checkpoints of `mpiddl.run`
 record        training curves; `snapshots` stores their models, `journal` saves the rest
 training_log  `log=` in the user's loop; `sketch` shortens vectors, `log_file` writes the rows
 agreement     checks that all ranks have the same problem
+replicas      checks that their models stay equal in a user's own loop
 shared_files  sends the files that a variant names from rank 0 to the others
 """

@@ -37,6 +37,7 @@ __all__ = ["Coordinator", "require_interval"]
 TAG = 1  # uncounted collectives use tag 0
 LONGEST = 1 << 15  # bytes of an announcement: an escaped path or error message
 CLOSE, SAVE, LOAD, WAIT = "close", "save", "load", "barrier"
+LOAD_STATE_DICT = "load_state_dict"
 
 
 class Stop(NamedTuple):
@@ -87,6 +88,7 @@ class Coordinator:
         self._proposals: dict[int, int] = {}
         self._signal = 0
         self._autosaves = False
+        self.tasks: dict[str, Callable[[], Task[Any]]] = {}  # by action; run if no worker closed
         for source in range(self.comm.size):
             if source != self.comm.rank:
                 core.engine.start(self._listen(source), BACKGROUND)
@@ -103,6 +105,10 @@ class Coordinator:
         """Let the other workers proceed without this one; the task waits until all have paused."""
         self._announce("stop", Stop(WAIT, self.core.clock))
         return self._meet()
+
+    def load_state_dict(self) -> Task[None]:
+        """Stop until all ranks have run the task for loaded state dicts; collective."""
+        yield from self._stop(Stop(LOAD_STATE_DICT, self.core.clock))
 
     def close(self, on_error: Callable[[CheckpointError], None]) -> Task[None]:
         """Serve the other ranks until all have closed; `on_error` gets their failed checkpoints."""
@@ -275,10 +281,12 @@ class Coordinator:
         if paused:
             yield from on_all(self.comm, lambda: _require_agreement(stops, paused))
             first = next(iter(paused.values()))
+            if first.action in self.tasks and paused == stops:
+                yield from self.tasks[first.action]()
             if first.action == LOAD:
                 yield from load(core, self.owner, first.folder)
                 self.used.add(first.folder)
-            elif first.action == WAIT:
+            elif first.action != SAVE:
                 pass
             elif all(stop.finite for stop in paused.values()):
                 self._locked.add(first.folder)  # by `save`, each time
@@ -299,7 +307,7 @@ class Coordinator:
 def _require_agreement(stops: dict[int, Stop], paused: dict[int, Stop]) -> None:
     """Raise CheckpointError unless the paused workers made the same call; all must load."""
     worker, first = next(iter(paused.items()))
-    for other, stop in (stops if first.action == LOAD else paused).items():
+    for other, stop in (paused if first.action == SAVE else stops).items():
         if (stop.action, stop.folder) != (first.action, first.folder):
             raise CheckpointError(
                 f"rank {worker} called {first.action}({first.folder}), but rank {other} called "

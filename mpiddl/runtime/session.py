@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, nullcontext
 from os import PathLike
 from types import SimpleNamespace
@@ -27,8 +27,9 @@ from mpiddl.layout import Layout, Plan
 from mpiddl.problems.base import require_integer
 from mpiddl.replica import Replica
 from mpiddl.runtime import shutdown
-from mpiddl.runtime.coordinator import Coordinator, require_interval, require_keep
+from mpiddl.runtime.coordinator import SAVE, Coordinator, require_interval, require_keep
 from mpiddl.runtime.driver import Driver
+from mpiddl.runtime.replicas import ReplicaCheck
 from mpiddl.runtime.shared_files import shared_files
 from mpiddl.runtime.sketch import Sketch
 from mpiddl.runtime.training_log import TrainingLog, open_log
@@ -162,6 +163,9 @@ class Session:
             stateless_buckets=self._stateless_buckets,
         )
         self._coordinator = Coordinator(self._core, cast(Owner, owner))
+        self._replica_check = ReplicaCheck(self._core, self._replicated, self._causes_of_drift)
+        self._coordinator.tasks[SAVE] = self._replica_check.before_save
+        self._driver.order_streams = getattr(device_of(replica.x), "order_streams", None)
         self._comm.sync_memory()
         self._comm.rendezvous()  # in shared memory, every rank has now written the initial model
         self._comm.sync_memory()
@@ -173,7 +177,6 @@ class Session:
     def _start_thread(self, interval: float) -> None:
         if self.size > 1 and self._comm.thread_level == "MULTIPLE":
             device = device_of(self._core.replica.x)
-            self._driver.order_streams = getattr(device, "order_streams", None)
             self._driver.start_thread(interval, getattr(device, "current", nullcontext)())
 
     @property
@@ -371,6 +374,7 @@ class Session:
             model = core.replica.x if outdated or not self.is_worker else core.replica.delta
             yield from core.read_servers(model)
         yield from self._finish()
+        yield from self._replica_check.at_close()
 
     def __enter__(self) -> Self:
         return self
@@ -390,6 +394,14 @@ class Session:
 
     def _sketch_model(self, sketch: Sketch) -> Array:
         return sketch(self._core.replica.x)
+
+    _causes_of_drift = "params changed in place on some ranks only"
+
+    def _replicated(self, final: bool) -> Iterable[Array]:
+        """Return the layers of the model that ranks have in common, during training or after it."""
+        core = self._core
+        model = core.replica.x if final else core.replica.anchor
+        return (model[core.layout.span(layer)] for layer in range(len(core.layout.names)))
 
     def _flush(self) -> Task[None]:
         return self._core.flush()

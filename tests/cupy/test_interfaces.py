@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import runpy
 import sys
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import cupy
@@ -79,7 +80,11 @@ class CudaTensor:
 def test_tensors_are_viewed_without_a_copy_on_pytorchs_stream(monkeypatch):
     stream = SimpleNamespace(device=CudaTensor.device, cuda_stream=STREAM)
     torch = SimpleNamespace(strided="strided", bfloat16="bfloat16")
-    torch.cuda = SimpleNamespace(current_stream=lambda device: stream)
+    entered = []
+    torch.cuda = SimpleNamespace(
+        current_stream=lambda device: stream,
+        device=lambda device: nullcontext(entered.append(device.index)),
+    )
     monkeypatch.setitem(sys.modules, "torch", torch)
     tensors = runpy.run_path(str(ROOT / "mpiddl/pytorch/tensors.py"))
     with tensors["on_stream"](CudaTensor.device), counted():
@@ -88,3 +93,12 @@ def test_tensors_are_viewed_without_a_copy_on_pytorchs_stream(monkeypatch):
         array += 1
     assert (array.data.ptr, tensor.consumer_stream) == (tensor.array.data.ptr, STREAM)
     assert events == [("launch", 1, STREAM)]
+    assert entered == [1]  # PyTorch has a current GPU of its own
+
+
+def test_a_session_without_a_polling_thread_waits_for_the_previous_stream():
+    with cupy.cuda.Device(1), mpiddl.Trainer(cupy.empty(1000), "bsp / allreduce") as t:
+        t.progress()
+        with select("cuda:1").on_stream(STREAM), counted():
+            t.progress()
+        assert events == [("synchronize", 1, 0)]

@@ -74,6 +74,7 @@ def test_another_thread_works_on_the_captured_stream(handle):
     def work(context):
         with context:
             on_host(cupy.ones(3))
+        assert cupy.cuda.Device().id == 1  # selecting GPU 0 would create a context there
 
     with cuda(1).on_stream(handle):
         context = cuda(1).current()

@@ -93,7 +93,10 @@ def test_direct_needs_a_cuda_aware_mpi_on_every_rank(monkeypatch):
 def test_the_query_takes_precedence_over_memory_kinds(monkeypatch, answer, kinds, aware):
     monkeypatch.setattr(cuda, "_query", lambda: answer)
     monkeypatch.setattr(cuda, "_memory_kinds", lambda: {kinds})
+    monkeypatch.setattr(MPI, "get_vendor", lambda: ("Open MPI", (5, 0, 0)))
     assert cuda.cuda_aware() is aware
+    monkeypatch.setattr(MPI, "get_vendor", lambda: ("Open MPI", (4, 1, 6)))
+    assert not cuda.cuda_aware()
 
 
 @pytest.mark.enough(2)

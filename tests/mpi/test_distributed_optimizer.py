@@ -14,7 +14,11 @@ from mpiddl.errors import CheckpointError, ConfigurationError
 
 torch = pytest.importorskip("torch")
 nn = torch.nn
-pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.enough(3)]
+pytestmark = [
+    pytest.mark.mpi(min_size=2),
+    pytest.mark.enough(3),
+    pytest.mark.filterwarnings("error:the replicas", "error:an averaged gradient"),
+]
 STEPS = 20
 
 
@@ -379,9 +383,6 @@ def test_changes_that_bypass_the_exchange_are_refused(comm):
     with distributed(model, adamw(model), "local:2") as opt:
         with pytest.raises(ConfigurationError, match="stepped directly"):
             opt.optimizer.step()
-        with pytest.raises(ConfigurationError, match="as an update"):
-            model[2].load_state_dict(model[2].state_dict())
-    model.load_state_dict(model.state_dict())
     opt.optimizer.step()
 
 
@@ -473,3 +474,26 @@ def test_the_extra_state_may_repeat_the_model(comm, folder):
         opt.load(folder, {"model": model, "optimizer": opt})
         train(model, opt, 3)
         assert torch.equal(model[0].weight, expected)
+
+
+@pytest.mark.parametrize("variant", ["bsp", "local:4"])
+@pytest.mark.parametrize("ddp_first", [True, False])
+def test_a_second_reducer_is_refused_in_either_order(comm, gloo, variant, ddp_first):
+    model, other = built(mlp, 0), built(mlp, 0)
+    ddp = gloo(nn.Sequential(model)) if ddp_first else None
+    with distributed(model, adamw(model), variant) as opt:
+        train(model, opt, 1)  # a DDP object that is not used does no harm
+        loss_of(gloo(other)).backward()
+        with pytest.raises(ConfigurationError, match="DistributedDataParallel and a Distrib"):
+            loss_of(ddp or gloo(model))
+    loss_of(ddp or gloo(model))
+
+
+def test_sync_batch_norm_needs_a_process_group_of_all_workers(comm, gloo, monkeypatch):
+    model = nn.Sequential(nn.SyncBatchNorm(2), nn.Linear(2, 2))
+    distributed(model, adamw(model)).close()
+    with pytest.raises(ConfigurationError, match="0 is a SyncBatchNorm"):
+        distributed(model, adamw(model), "bsp / ps:servers=1")
+    monkeypatch.setattr(torch.distributed, "is_initialized", lambda: False)
+    with pytest.raises(ConfigurationError, match="but it spans 1: call"):
+        distributed(model, adamw(model))

@@ -240,3 +240,22 @@ def test_memory_does_not_grow_with_the_steps(comm, cell):
         kept = []
         assert new_objects(kept.append) > 500  # the control keeps one object per step
         assert new_objects(len) < 500
+
+
+@pytest.mark.mpi(min_size=2)
+@pytest.mark.enough(3)
+@pytest.mark.filterwarnings("error:the replicas")
+@pytest.mark.parametrize("variant", ["bsp / allreduce:auto", "ssp:2 / allreduce"])
+def test_parameters_changed_on_one_rank_are_reported(comm, variant):
+    def train():
+        for _ in range(100):
+            t.step(t.params - comm.rank)
+            np.clip(t.params, -1, 0.25, out=t.params)  # the same on all ranks
+
+    t = mpiddl.Trainer(np.zeros(20_000), f"{variant} / identity / whole / sgd:1e-4")
+    train()
+    t.params[7] -= comm.rank == 1
+    with pytest.warns(UserWarning, match="after step 200, .* params on 1 of the other ranks"):
+        train()
+    with pytest.warns(UserWarning, match=r"in close\(\)"):
+        t.close()

@@ -204,3 +204,16 @@ def test_unsupported_input_is_rejected_with_a_remedy(change, remedy):
     whole = {"module": module, "loss": loss, "loader": loader(samples=50), "workers": 2}
     with pytest.raises(ConfigurationError, match=remedy):
         TorchProblem(**(whole | change))
+
+
+@pytest.mark.parametrize(("shuffle", "drop_last"), [(True, False), (False, True)])
+def test_batch_norm_statistics_are_right_for_rows_stored_by_class(shuffle, drop_last):
+    torch.manual_seed(0)
+    labels = torch.arange(390) // 130
+    inputs = 3.0 * labels[:, None] + torch.randn(390, 4)
+    batches = DataLoader(TensorDataset(inputs, labels), 32, shuffle, drop_last=drop_last)
+    module = nn.Sequential(nn.BatchNorm1d(4), nn.Linear(4, 3))
+    one = TorchProblem(module, nn.CrossEntropyLoss(), batches, 2)
+    norm = one.holding(one.start())[0]
+    torch.testing.assert_close(norm.running_var, inputs.var(0), rtol=0.1, atol=0)  # 7, not 1
+    torch.testing.assert_close(norm.running_mean, inputs.mean(0), rtol=0.05, atol=0)

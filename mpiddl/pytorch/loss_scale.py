@@ -1,0 +1,50 @@
+"""The factor by which a `GradScaler` has multiplied the gradients of the running backward pass.
+
+A scaler tells an optimizer its scale only in `step`, and only if the gradients were not unscaled
+before. Compressors and the log need it earlier, so `GradScaler.scale` is wrapped to pass it along.
+"""
+
+from __future__ import annotations
+
+from functools import cache, partial, wraps
+from typing import Any
+from weakref import WeakSet
+
+import torch
+
+from mpiddl.pytorch.internals import after_backward
+
+_running: list[Any] = []  # the scaler of the running backward pass, if there is one
+observers: WeakSet[Any] = WeakSet()  # each scaled loss sets their `scale`, a tensor
+
+
+@cache
+def watch_scalers() -> None:
+    """Make `loss_scale` see the losses that are scaled from now on."""
+    scale = torch.amp.GradScaler.scale
+
+    @wraps(scale)
+    def watched(scaler: Any, outputs: Any) -> Any:
+        if not scaler.is_enabled():
+            return scale(scaler, outputs)
+        if not isinstance(outputs, torch.Tensor):
+            each = map(scaler.scale, outputs)
+            return type(outputs)(each) if isinstance(outputs, list | tuple) else each
+        scaled = scale(scaler, outputs)
+        if scaled.requires_grad:
+            scaled.register_hook(partial(_begin_backward, scaler))
+        for observer in observers:
+            observer.scale = scale(scaler, torch.ones((), device=outputs.device))
+        return scaled
+
+    torch.amp.GradScaler.scale = watched
+
+
+def _begin_backward(scaler: Any, gradient: Any) -> None:
+    _running[:] = [scaler]
+    after_backward(_running.clear)
+
+
+def loss_scale() -> float:
+    """Return the scale of the running backward pass, or 1; use from an autograd hook."""
+    return float(_running[0].get_scale()) if _running else 1.0

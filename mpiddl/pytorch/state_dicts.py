@@ -1,0 +1,90 @@
+"""Make PyTorch's `state_dict` and `load_state_dict` cover the training state, through hooks.
+
+Neither call communicates, since scripts often make them on one rank. What is loaded, into the
+optimizer or the model, takes effect in the next `backward`, `step` or `save`, where all workers
+stop as for a checkpoint. The order of the two loads therefore does not matter.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from mpiddl.errors import ConfigurationError
+from mpiddl.pytorch.internals import BeforeLoading
+from mpiddl.pytorch.training_state import TrainingState
+from mpiddl.runtime.coordinator import LOAD_STATE_DICT
+from mpiddl.runtime.session import Session
+
+KEY = "mpiddl"  # in the optimizer's state dict
+STEPS = "mpiddl_steps"  # in its first parameter group, which a plain optimizer keeps on loading
+
+
+class StateDicts:
+    """The hooks of `session`. They do nothing while it is `busy` with a call such as `save`."""
+
+    def __init__(self, session: Session, state: TrainingState) -> None:
+        self.session, self.state, self.busy = session, state, False
+        self.handles: list[Any] = []
+        session._coordinator.tasks[LOAD_STATE_DICT] = state.apply
+
+    def attach(self, optimizer: Any) -> None:
+        """Extend the state dicts of `optimizer` until `detach`."""
+        self.handles.append(optimizer.register_state_dict_post_hook(self.add_to))
+        self.handles.append(optimizer.register_load_state_dict_pre_hook(self.take_from))
+
+    def watch(self, model: Any) -> None:
+        """Notice when trained parameters of `model` are loaded, until `detach`."""
+        trained = {id(parameter) for parameter in self.state.flat.parameters}
+        for module in model.modules():
+            if not trained.isdisjoint(map(id, module.parameters(recurse=False))):
+                self.handles.append(BeforeLoading(module, self._before_loading))
+
+    def detach(self) -> None:
+        """Remove all hooks."""
+        while self.handles:
+            self.handles.pop().remove()
+
+    def add_to(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
+        """Add this rank's training state to `state_dict`."""
+        session, state = self.session, self.state
+        if self.busy or session._abandoned or not session.is_worker:
+            return
+        if session._closed:
+            state_dict[KEY] = state.collect(session.steps, closed=True)
+        else:
+            with session._active("state_dict"):
+                session._driver.wait(state.drain(), "state_dict()")
+                state_dict[KEY] = session._driver.call(state.collect, session.steps)
+        # torch.distributed.checkpoint requires a stored dict to have all keys of one after a step
+        if session.steps > 1 and not state.stateless and "param_groups" in state_dict:
+            state_dict["param_groups"][0][STEPS] = session.steps
+
+    def take_from(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
+        """Remove the training state from `state_dict`, a shallow copy, and load it."""
+        session, saved = self.session, state_dict.pop(KEY, None)
+        first, *others = state_dict.get("param_groups") or [{}]
+        if STEPS in first:
+            state_dict["param_groups"] = [first := dict(first), *others]
+            steps = first.pop(STEPS)
+            saved = saved or {"steps": steps}
+        if session.is_worker and not self.busy:
+            self.state.load(saved, session.steps, bool(state_dict.get("state", True)))
+            if saved:
+                session._autosaved = session._coordinator.position = session.steps = saved["steps"]
+                session._begin_step()
+
+    def _before_loading(self, module: Any, assign: bool) -> None:
+        if assign:
+            raise ConfigurationError(
+                "load_state_dict(assign=True) would replace the parameters that a "
+                "DistributedOptimizer trains: omit assign, or load before constructing it"
+            )
+        if self.session.is_worker and not self.busy:
+            self.state.before_loading(module)
+
+    def apply(self, call: str) -> None:
+        """In the public method `call`, let any loads take effect; then it is collective."""
+        session = self.session
+        if self.state.pending():
+            with session._active(call):
+                session._driver.wait(session._coordinator.load_state_dict(), "load_state_dict()")

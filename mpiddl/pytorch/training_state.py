@@ -1,0 +1,217 @@
+"""One rank's part of the training state as tensors, and how training continues from loaded parts.
+
+every worker has its own dict and weights   the run continues bitwise, if it is deterministic
+other dicts, such as copies of rank 0's     the steps and a replicated outer optimizer continue
+other weights                               rank 0's become the common model, and what the
+others' differ by is their next update
+"""
+
+from __future__ import annotations
+
+import json
+import warnings
+from bisect import bisect_right
+from collections import Counter
+from typing import Any
+
+import numpy as np
+import torch
+
+from mpiddl.arrays import on_host
+from mpiddl.checkpoint.collective import on_all
+from mpiddl.checkpoint.settings import settings_of
+from mpiddl.checkpoint.state import Decoder, Encoder
+from mpiddl.comm.collectives.broadcast import broadcast
+from mpiddl.comm.engine import Task
+from mpiddl.core import Core
+from mpiddl.errors import CheckpointError
+from mpiddl.pytorch.algorithm import Algorithm
+from mpiddl.pytorch.flat import FlatParameters
+from mpiddl.runtime.replicas import checksum
+
+REPLACEABLE = ("number of ranks", "graph", "seed", "device")  # an outer optimizer ignores these
+
+
+class TrainingState:
+    """The training state of `core` as a state dict, and the loads that have yet to take effect."""
+
+    def __init__(self, core: Core, flat: FlatParameters, algorithm: Algorithm) -> None:
+        self.core, self.flat, self.algorithm = core, flat, algorithm
+        variant, architecture = core.variant, core.variant.architecture
+        self.compresses = str(variant.channel) != "identity"
+        self.stateless = algorithm.averages_gradients and not self.compresses
+        # whether the workers hold all state between two steps, and whether each counts its rounds
+        self.complete = not (variant.timing_dependent or architecture.servers)
+        self.counts_rounds = not (variant.timing_dependent or architecture.has_servers)
+        self.outer = [bucket.outer for bucket in core.buckets]  # outlives `Core.release`
+        self.settings = json.loads(json.dumps(settings_of(core)))
+        self.saved: dict[str, Any] | None = None
+        self.local_state = self.warned = False
+        self.previous: list[Any] = []  # the parameters before the model was loaded
+        self.loads: Counter[int] = Counter()  # by id of the module
+
+    def drain(self) -> Task[None]:
+        """Complete the means of a pipelined all-reduce, which the other workers start unasked."""
+        for bucket in self.core.buckets if self.complete else ():
+            yield from bucket.exchange.drain()
+
+    def collect(self, steps: int, closed: bool = False) -> dict[str, Any]:
+        """Return this rank's state as tensors and plain data; follows `drain`."""
+        if self.saved is not None or self.stateless:
+            return self.saved or {"steps": steps}
+        core, encoder = self.core, Encoder()
+        tree = {"outer": encoder.encode(self.outer, "outer")}
+        if not (closed or self.algorithm.averages_gradients):
+            tree["anchor"] = encoder.encode(core.replica.anchor, "anchor")
+        if self.complete and not closed:
+            tree["core"] = encoder.encode(core.state(), "state")
+        return {
+            "steps": steps,
+            "rank": core.comm.rank,
+            "settings": json.dumps(self.settings),
+            "weights": -1 if closed or self.previous else self._weights(),
+            "tree": json.dumps(tree),
+            "arrays": [torch.from_numpy(np.array(on_host(one))) for one in encoder.arrays],
+        }
+
+    def _weights(self) -> int:
+        return checksum(np.array([checksum(layer) for layer in self.flat.arrays()]))
+
+    def load(self, saved: dict[str, Any] | None, steps: int, local_state: bool) -> None:
+        """Keep `saved`, if any, for `apply`; `local_state` is whether the optimizer has state."""
+        self.local_state, self.warned = local_state, False
+        if self.stateless or (saved and not saved["steps"] and not steps):  # nothing to restore
+            return
+        self.saved = saved
+        self._warn(saved or {"steps": 0})
+
+    def before_loading(self, module: Any) -> None:
+        """Note that the parameters of `module` are about to be overwritten."""
+        self.previous = self.previous or [one.detach().clone() for one in self.flat.parameters]
+        self.loads[id(module)] += 1
+
+    def pending(self) -> bool:
+        """Return whether the workers must `apply`; weights swapped out and back need nothing."""
+        if self.previous and min(self.loads.values()) > 1 and not self._changed():
+            self.previous, self.loads = [], Counter()
+        return bool(self.previous) or self.saved is not None
+
+    def discard(self) -> None:
+        """Forget what was loaded."""
+        self.saved, self.previous, self.loads = None, [], Counter()
+
+    def _changed(self) -> bool:
+        return not all(map(torch.equal, self.previous, self.flat.parameters))
+
+    def swap_weights(self) -> None:
+        """Exchange loaded weights with the previous ones, so that a round can end without them."""
+        for index, previous in enumerate(self.previous):
+            self.previous[index] = self.flat.parameters[index].detach().clone()
+            self.flat.parameters[index].data.copy_(previous)
+
+    def _parts(self, saved: dict[str, Any]) -> list[str]:
+        """Return the parts of `saved` that fit this rank, in the order of decoding."""
+        stored = json.loads(saved.get("settings", "{}"))
+        differing = {name for name, value in self.settings.items() if stored.get(name) != value}
+        if not differing.issubset(REPLACEABLE):
+            return []
+        own = not differing and saved["rank"] == self.core.comm.rank
+        return [part for part in json.loads(saved["tree"]) if own or part != "core"]
+
+    def apply(self) -> Task[None]:
+        """Restore what the workers have loaded; collective, with no message in flight."""
+        core, saved = self.core, self.saved
+        own = {
+            "steps": saved["steps"] if saved else None,
+            "parts": self._parts(saved) if saved else [],
+            "same": bool(saved and saved.get("weights") == self._weights()),
+            "changed": self._changed(),
+        }
+        workers = (yield from on_all(core.comm.uncounted(), lambda: own))[: core.workers]
+        steps = [one["steps"] for one in workers]
+        if len({one is None if core.variant.timing_dependent else one for one in steps}) > 1:
+            raise CheckpointError(
+                f"the workers loaded optimizer states of different steps, {steps}: call "
+                "load_state_dict on all workers, with state dicts that were saved together"
+            )
+        parts = [part for part in workers[0]["parts"] if all(part in w["parts"] for w in workers)]
+        same = all(one["same"] for one in workers)
+        if saved:
+            self._warn(saved, parts)
+            self._decode(saved, parts)
+        moved = any(one["changed"] for one in workers)
+        if steps[0] is not None:
+            moved = not (same and "core" in parts)
+        if moved and not self.algorithm.averages_gradients:
+            yield from self._restart(keep_anchor=same and "anchor" in parts)
+        self.discard()
+        yield from on_all(core.comm.uncounted(), lambda: None)  # no rank sends before the others
+
+    def _decode(self, saved: dict[str, Any], parts: list[str]) -> None:
+        core, tree = self.core, json.loads(saved.get("tree", "{}"))
+        decoder = Decoder(lambda at: saved["arrays"][at].numpy(force=True).copy(), core.replica.x)
+        if "outer" in parts and (self.counts_rounds or "core" in parts):
+            decoder.decode(tree["outer"], self.outer)
+        if "anchor" in parts:
+            decoder.decode(tree["anchor"], core.replica.anchor)
+        if "core" in parts:
+            core.resume(decoder.decode(tree["core"], core.state()))
+        elif self.counts_rounds:
+            clock, local_step = self._position(saved["steps"])
+            core.resume({"position": (clock, local_step)})
+            for bucket in core.buckets:
+                bucket.skip(clock - 1)
+                if self.algorithm.collective and self.compresses:
+                    core.open(bucket)
+        for bucket in core.buckets:
+            bucket.exchange.limits_changed()
+
+    def _position(self, steps: int) -> tuple[int, int]:
+        start = self.core.sync.start
+        clock = bisect_right(range(steps + 1), steps, key=start) - 1
+        return clock, steps - start(clock)
+
+    def _restart(self, keep_anchor: bool) -> Task[None]:
+        """Make rank 0's anchor, or else its weights, the model that all ranks have in common."""
+        core, replica = self.core, self.core.replica
+        self.flat.move_into(self.flat.views(replica.x))
+        model = (replica.anchor if keep_anchor else replica.x).copy()
+        yield from broadcast(core.comm.uncounted(), model)
+        yield from on_all(core.comm.uncounted(), lambda: None)  # the anchor may be shared memory
+        replica.anchor[...] = model
+        for bucket in core.buckets:
+            bucket.exchange.restart()
+
+    def _warn(self, saved: dict[str, Any], parts: list[str] | None = None) -> None:
+        """Warn, once per load, about what these `parts` of `saved` do not restore."""
+        parts = self._parts(saved) if parts is None else parts
+        if "core" in parts or self.warned:
+            return
+        variant, (clock, local_step) = self.core.variant, self._position(saved["steps"])
+        common_model = variant.architecture.sends_gradients and not local_step
+        own = "rank" not in saved or (saved["rank"] == self.core.comm.rank and not self.complete)
+        replicated = self.counts_rounds and not variant.architecture.shares_memory
+        losses = {
+            "the residuals and other state of the compressor": self.compresses,
+            "the state of the outer optimizer": self.algorithm.has_outer
+            and not (replicated and "outer" in parts),
+            "the other workers' own models and optimizer state": self.core.workers > 1
+            and not (self.algorithm.averages_gradients or own)
+            and (self.local_state or not common_model),
+            "the updates that were in flight": variant.sync.staleness,
+            "the position in the schedule of rounds": not self.counts_rounds
+            and (local_step or variant.sync.steps(clock) != variant.sync.steps(0)),
+        }
+        if lost := [what for what, is_lost in losses.items() if is_lost]:
+            self.warned = True
+            cause = "only a state dict of each worker, loaded on that worker, is complete"
+            if not parts:
+                cause = "this state dict was not saved by a DistributedOptimizer like this one, or "
+                cause += "was loaded before constructing it"
+            elif not self.complete:
+                cause = "a state dict does not include servers or asynchronous peers"
+            warnings.warn(
+                f"load_state_dict does not restore {'; '.join(lost)} for {self.algorithm.text}, "
+                f"because {cause}. To continue exactly, use save(folder) and load(folder)",
+                stacklevel=1,
+            )

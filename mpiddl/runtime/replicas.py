@@ -1,0 +1,91 @@
+"""Find replicas that should be equal and are not.
+
+Ranks exchange gradients or updates, so nothing corrects a model that the user's code has changed on
+some of them. The result is a warning, since the difference may be intended, or only the rounding of
+another kind of processor.
+
+Cost    every PERIOD steps, one pass over the model and two uncounted collectives of an integer per
+        layer
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Iterable
+from zlib import crc32
+
+import numpy as np
+
+from mpiddl.arrays import Array, on_host
+from mpiddl.comm.collectives import total
+from mpiddl.comm.collectives.broadcast import broadcast
+from mpiddl.comm.engine import Task
+from mpiddl.core import Core
+
+PERIOD = 100
+COLUMNS = 4093  # a prime, so that rows of a layer are not summed with each other
+
+
+def checksum(array: Array) -> int:
+    """Return a checksum of the bits of `array` (b,); most of it is summed on its device."""
+    data = array.view("uint8")
+    split = data.size - data.size % (8 * COLUMNS)
+    sums = data[:split].view("uint64").reshape(split // (8 * COLUMNS), COLUMNS).sum(axis=0)
+    return crc32(on_host(data[split:]), crc32(on_host(sums)) if split else 0)
+
+
+class ReplicaCheck:
+    """Compares `layers(final)` between the workers of `core`; reports name the likely `causes`."""
+
+    def __init__(self, core: Core, layers: Callable[[bool], Iterable[Array]], causes: str) -> None:
+        self.core, self.layers, self.causes = core, layers, causes
+        architecture = core.variant.architecture
+        self.lockstep = architecture.global_mean and not (
+            core.variant.timing_dependent or architecture.shares_memory or core.comm.size == 1
+        )
+        self.checked = 0  # the step of the last periodic check
+        self.reported = False
+
+    def due(self, steps: int) -> bool:
+        """Return whether all workers call `after_step` after this many `steps`."""
+        new_period = steps // PERIOD != self.checked // PERIOD
+        return new_period and self.lockstep and not (self.reported or self.core.local_step)
+
+    def after_step(self, steps: int) -> Task[None]:
+        """Warn if the replicas differ; collective."""
+        self.checked = steps
+        yield from self._warn(f"after step {steps}")
+
+    def before_save(self) -> Task[None]:
+        """Warn if the replicas differ; collective."""
+        if self.lockstep:
+            yield from self._warn("in save()")
+
+    def at_close(self) -> Task[None]:
+        """Warn if the workers of an architecture with one final model differ; collective."""
+        architecture = self.core.variant.architecture
+        if architecture.sends_gradients and (architecture.global_mean or architecture.has_servers):
+            yield from self._warn("in close()", final=True)
+
+    def difference(self, final: bool = False) -> Task[str]:
+        """Describe the layers that differ from rank 0's, or return ""; collective."""
+        core, comm = self.core, self.core.comm.uncounted()
+        own = np.array([checksum(layer) for layer in self.layers(final)], np.int64)
+        first = yield from broadcast(comm, own.copy(), 0, 0)
+        ranks = ((own != first) & core.is_worker).astype(np.int64)
+        yield from total(comm, ranks)
+        if not (layers := np.flatnonzero(ranks)).size:
+            return ""
+        return (
+            f"{layers.size} of {ranks.size} parameters differ from rank 0's, "
+            f"{core.layout.names[layers[0]]} on {ranks[layers[0]]} of the other ranks"
+        )
+
+    def _warn(self, when: str, final: bool = False) -> Task[None]:
+        if difference := (yield from self.difference(final)):
+            self.reported = True
+            warnings.warn(
+                f"the replicas of the model should be equal {when}, but {difference}. Likely "
+                f"causes: {self.causes}; or processors that round differently",
+                stacklevel=1,
+            )
