@@ -139,11 +139,19 @@ class TrainingState:
         if saved:
             self._warn(saved, parts)
             self._decode(saved, parts)
+        if "core" in parts and workers[0]["same"] and not same:
+            warnings.warn(
+                "load_state_dict does not restore the other workers' own models: they do not hold "
+                "the weights that were saved with their state dicts. Load each worker's weights "
+                "after constructing the DistributedOptimizer, which copies rank 0's, or use "
+                "save(folder) and load(folder)",
+                stacklevel=1,
+            )
         moved = any(one["changed"] for one in workers)
         if steps[0] is not None:
             moved = not (same and "core" in parts)
         if moved and not self.algorithm.averages_gradients:
-            yield from self._restart(keep_anchor=same and "anchor" in parts)
+            yield from self._restart(keep_anchor=workers[0]["same"] and "anchor" in parts)
         self.discard()
         yield from on_all(core.comm.uncounted(), lambda: None)  # no rank sends before the others
 

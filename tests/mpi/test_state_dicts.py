@@ -153,6 +153,19 @@ def test_a_state_dict_without_usable_training_state_loads_with_a_warning(comm, s
     assert "mpiddl_steps" not in opt.param_groups[0]
 
 
+def test_own_state_dicts_with_rank_0s_weights_of_an_unfinished_round_warn(comm):
+    model, opt = start("local:4", DILOCO)
+    with opt:
+        train(model, opt, 7)
+        weights, state = stored(model, opt)
+    model, opt = start("local:4", DILOCO, 1)
+    with opt:
+        model.load_state_dict(comm.allgather(weights)[0])
+        opt.load_state_dict(state)
+        with pytest.warns(UserWarning, match="other workers' own models"):
+            train(model, opt, 1)
+
+
 def test_a_state_dict_after_close_holds_the_outer_optimizer(comm):
     whole, opt = start("local:2", DILOCO)
     with opt:
