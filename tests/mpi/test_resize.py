@@ -55,6 +55,18 @@ def test_every_gradient_arrives_once(on, folder, cell, before, after):
     np.testing.assert_allclose(np.mean(on(after, train), 0), expected, rtol=0, atol=1e-12)
 
 
+def test_run_falls_back_on_a_kept_checkpoint(comm, folder):
+    job = mpiddl.Run(mpiddl.Variant.parse("bsp / ps / ef+sign"), mpiddl.problem("nc", 3), 6)
+    options, rounds = {"checkpoint": folder, "checkpoint_every": 2, "checkpoint_keep": 2}, []
+    expected = mpiddl.run(job, **options)
+    if comm.rank == 0:
+        (folder / "mpiddl-state-3" / "rank-1.npz").unlink()
+    found = mpiddl.run(job, callback=lambda progress: rounds.append(progress.clock), **options)
+    assert (rounds, found.x.tolist()) == ([5, 6], expected.x.tolist())
+    if comm.rank == 0:
+        assert found.curve["loss"].tolist() == expected.curve["loss"].tolist()
+
+
 class Counter:
     def __init__(self, value, accepts=True):
         self.value, self.accepts = value, accepts

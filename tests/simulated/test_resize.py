@@ -14,10 +14,12 @@ import numpy as np
 import pytest
 
 from mpiddl.architecture.allreduce import AllReduce, AllReduceExchange
+from mpiddl.arrays import namespace, on_host
 from mpiddl.checkpoint import channels, resize
 from mpiddl.comm.simulated import Network, World
 from mpiddl.compression import Memory
 from mpiddl.compression.direct import open_compressor
+from mpiddl.compression.draws import device_draws
 from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.core import Core, replica_for
 from mpiddl.errors import CheckpointError
@@ -27,6 +29,7 @@ from mpiddl.optim import Optimizers
 from mpiddl.optim.sgd import SGD
 from mpiddl.runtime.coordinator import Coordinator
 from mpiddl.variant import Variant
+from tests.fake_device import FakeDevice
 from tests.sampling import sweep
 from tests.simulated.test_checkpoint_keys import ARCHIVE, SAVED, VARIANTS
 
@@ -56,10 +59,10 @@ class Loop:
         pass
 
     def restore(self, state):
-        self.x[...], self.steps = state["x"], state["steps"]
+        self.x[...], self.steps = namespace(self.x).asarray(state["x"]), state["steps"]
 
 
-def train(variant, workers, plan, folder, gradient, shuffle=None, layout=LAYOUT):
+def train(variant, workers, plan, folder, gradient, shuffle=None, layout=LAYOUT, xp=np):
     """Return the final models. `plan` lists calls and numbers of steps, or returns that by rank.
 
     `gradient(x, rank, workers, step)` is a worker's gradient.
@@ -67,7 +70,7 @@ def train(variant, workers, plan, folder, gradient, shuffle=None, layout=LAYOUT)
     variant = Variant.parse(variant) if isinstance(variant, str) else variant
 
     def rank(comm, engine):
-        replica = replica_for(variant, np.linspace(-1, 1, layout.size), comm)
+        replica = replica_for(variant, xp.asarray(np.linspace(-1, 1, layout.size)), comm)
         buckets, loop = variant.schedule.plan(layout, 8), Loop(replica.x)
         core = Core(variant, layout, buckets, replica, comm, engine, NoRecorder(workers), 0)
         coordinator = Coordinator(core, loop)
@@ -76,7 +79,8 @@ def train(variant, workers, plan, folder, gradient, shuffle=None, layout=LAYOUT)
                 yield from getattr(coordinator, action)(str(folder))
                 continue
             for _ in range(action):
-                replica.g[...] = gradient(replica.x, comm.rank, workers, loop.steps)
+                g = gradient(on_host(replica.x), comm.rank, workers, loop.steps)
+                replica.g[...] = xp.asarray(g + np.zeros(layout.size))
                 yield comm.spend(1e-3)
                 yield from core.take_step()
                 loop.steps += 1
@@ -87,7 +91,7 @@ def train(variant, workers, plan, folder, gradient, shuffle=None, layout=LAYOUT)
         yield from core.close()
         if variant.architecture.has_servers and variant.architecture.sends_gradients:
             yield from core.read_servers(replica.x)
-        return replica.x.copy()
+        return on_host(replica.x).copy()
 
     world = World(workers + variant.architecture.servers, Network(1e-4, 1e-9), shuffle=shuffle)
     with np.errstate(all="ignore"):
@@ -286,6 +290,25 @@ def test_weights_other_than_one_over_n_are_kept(variant, steps, tmp_path):
     expected = train(variant, 4, lambda r: ["load", 160 * (steps[r] == 5)], tmp_path, zeros, 1)
     found = train(variant, 2, ["load", 160], tmp_path, zeros, 1)
     np.testing.assert_allclose(found[0], expected[1], atol=1e-9)
+
+
+@pytest.mark.parametrize(
+    "variant",
+    [
+        "ssp:1 / allreduce:reduce=scatter / ef+topk:0.4 / whole / adam:0.1",
+        "bsp / allreduce / efg+powersgd:1",
+        "bsp / allreduce / diff+accordion:0.3,messages=2,by=3*topk:0.1",
+        "local:2 / ps:down=diff+sign / mc+topk:0.4",
+        "local:2 / push_sum:ring / diff+topk:0.4",
+    ],
+)
+def test_device_arrays_are_resized_as_host_arrays_are(variant, tmp_path):
+    found = []
+    for xp in (np, FakeDevice().namespace):
+        with device_draws():
+            train(variant, 3, [3, "save"], tmp_path, noise, xp=xp)
+            found.append(train(variant, 2, ["load", 3], tmp_path, noise, xp=xp))
+    np.testing.assert_allclose(*found, atol=1e-12)
 
 
 def test_options_that_depend_on_the_size_may_change_with_it(tmp_path):
