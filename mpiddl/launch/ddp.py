@@ -11,6 +11,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Iterable
+from statistics import fmean
 from typing import Any, NamedTuple, NoReturn, Self
 from weakref import WeakKeyDictionary, WeakSet, ref
 
@@ -102,15 +103,17 @@ class DDPSession(DistributedOptimizer):
         self.new_steps += 1
         self.step()
 
-    def summary(self) -> str:
-        """Describe what this rank has sent, beside a ring all-reduce of DDP's gradients."""
+    def summary(self, workers: Any) -> str:
+        """Describe the mean of `workers`, beside a ring all-reduce of gradients; collective."""
         ring, traffic = 2 * (self.workers - 1) / self.workers, self._comm.traffic
         sent = traffic.sent.bytes + ring * traffic.native_bytes
         dense = ring * self.passes * sum(one.nbytes for one in self._flat.parameters)
+        own = self.new_steps, sent, dense, self._driver.waited, time.perf_counter() - self.began
+        steps, sent, dense, waited, seconds = map(fmean, zip(*workers.allgather(own), strict=True))
         share = f" ({100 * sent / dense:.3g} % of dense all-reduce)" if dense else ""
         return (
-            f"{self.new_steps} steps; rank 0 sent {sent:,.0f} bytes{share} and waited "
-            f"{self._driver.waited:.1f} s of {time.perf_counter() - self.began:.1f} s"
+            f"per worker {steps:.0f} steps, {sent:,.0f} bytes sent{share}, {waited:.1f} of "
+            f"{seconds:.1f} s waiting"
         )
 
 
@@ -161,8 +164,8 @@ class Training:
         if error is None:
             process_group.announce_end()
             self.close(self.open)
-        for session in self.open.values():
-            session.__exit__(kind, error, trace)
+        while self.open:
+            self.open.popitem()[1].__exit__(kind, error, trace)
 
     def reducer_for(self, ddp: Any) -> Reducer:
         """Return the stand-in for the reducer of a DDP object that is being built or copied."""
@@ -205,7 +208,7 @@ class Training:
             reducer.session = None
             del self.open[reducer]
             outer = f", outer {self.settings.outer}" if self.settings.outer else ""
-            notify(f"{session.variant}{outer}: {session.summary()}")
+            notify(f"{session.variant}{outer}: {session.summary(reducer.group.comm)}")
 
     def sessions_of(self, optimizer: Any) -> list[DDPSession]:
         """Return the open sessions that have parameters in `optimizer`, oldest first."""
@@ -242,6 +245,12 @@ class Training:
                 session.end_step()
         if local := own - MANAGED:
             self._check_local(local)
+
+    def skip_step(self, optimizer: Any) -> None:
+        """Count a step that a GradScaler skipped, if the other workers may have taken it."""
+        if not all(session._averages_gradients for session in self.sessions_of(optimizer)):
+            self.before_step(optimizer)
+            self.after_step(optimizer)
 
     def _check_local(self, stepped: set[int]) -> None:
         """React to a step of parameters that no session manages."""

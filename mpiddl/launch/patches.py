@@ -125,9 +125,8 @@ def _patch_optimizers(training: Training) -> None:
     def step_or_skip(scaler: Any, optimizer: Any, *arguments: Any, **options: Any) -> Any:
         before = training.optimizer_steps
         result = scaled_step(scaler, optimizer, *arguments, **options)
-        if training.optimizer_steps == before:  # an overflow: other ranks may have none
-            training.before_step(optimizer)
-            training.after_step(optimizer)
+        if training.optimizer_steps == before:
+            training.skip_step(optimizer)
         return result
 
     torch.optim.Optimizer.__init__, torch.amp.GradScaler.step = construct_and_watch, step_or_skip

@@ -171,8 +171,7 @@ class IdleReducer:
 
 # What DDP calls on its reducer only for features that need the real one.
 REDUCER_FEATURES = {
-    "_set_forward_pass_work_handle": "join()",
-    "_get_zeros_like_grad_buckets": "join()",
+    "_set_uneven_input_join": "join()",
     "_install_post_backward_futures": "a buffer communication hook",
 }
 

@@ -136,9 +136,10 @@ def test_a_variant_equals_distributed_optimizer(variant, outer, capsys):
     if opt.is_worker:
         torch.testing.assert_close(values([found]), values([expected]), rtol=0, atol=0)
     line = capsys.readouterr().err
+    sent = sum(WORLD.allgather(opt.bytes_sent)[: opt.workers]) / opt.workers
     if RANK == 0:
         assert f"mpiddl: {opt.variant}" in line
-        assert f": 11 steps; rank 0 sent {opt.bytes_sent:,} bytes" in line
+        assert f": per worker {opt.steps} steps, {sent:,.0f} bytes sent" in line
     else:
         assert "mpiddl:" not in line
 
@@ -167,10 +168,10 @@ def test_a_step_is_counted_once_for_all_optimizers(optimizers):
 
 
 def test_the_closing_line_compares_with_dense_gradients(capsys):
-    for variant, share in (("bsp / allreduce:native", 100), ("local:3 / allreduce:native", 33.3)):
+    for variant, share in (("bsp", 100), ("bsp / allreduce:native", 100), ("local:3", 33.3)):
         call(lambda: train(DDP(network())), *options(variant))
         line = capsys.readouterr().err
-        pattern = rf"\({share} % of dense all-reduce\) and waited [0-9.]+ s of [0-9.]+ s\n"
+        pattern = rf"\({share} % of dense all-reduce\), [0-9.]+ of [0-9.]+ s waiting\n"
         assert RANK or re.search(pattern, line), line
 
 
@@ -181,7 +182,7 @@ CELLS = [
 ]
 
 
-@pytest.mark.parametrize("variant", [*CELLS, "asp / ps:servers=1", "asp / pairwise"])
+@pytest.mark.parametrize("variant", [*CELLS, "asp / ps:servers=1", "asp / pairwise:path"])
 def test_every_cell_trains_beside_the_scripts_collectives(variant):
     def script():
         model = nn.Sequential(DDP(network(nn.BatchNorm1d(12))), DDP(network()))

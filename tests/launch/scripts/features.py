@@ -13,7 +13,7 @@ from torch.utils.checkpoint import checkpoint
 
 def network(*middle):
     """A model that differs between ranks until it is wrapped."""
-    return nn.Sequential(nn.Linear(8, 12), *middle, nn.Tanh(), nn.Linear(12, 8)).double()
+    return nn.Sequential(nn.Linear(8, 12), nn.Tanh(), *middle, nn.Linear(12, 8)).double()
 
 
 def batches(count=6):
