@@ -18,13 +18,12 @@ from weakref import WeakKeyDictionary, WeakSet, ref
 import torch
 
 from mpiddl.errors import ConfigurationError
+from mpiddl.launch.state_dicts import StateCarrier
 from mpiddl.launcher import rank, size
 from mpiddl.pytorch import internals, process_group
 from mpiddl.pytorch.algorithm import Algorithm
 from mpiddl.pytorch.optimizer import DistributedOptimizer
 from mpiddl.pytorch.ownership import MANAGED
-
-KEY = "mpiddl"  # of the first session's state in an optimizer's state dict
 
 
 class Settings(NamedTuple):
@@ -62,7 +61,9 @@ class DDPSession(DistributedOptimizer):
     """The training of one DDP object's module."""
 
     def __init__(self, module: Any, settings: Settings, comm: Any, broadcast_buffers: bool) -> None:
-        optimizer = NoOptimizer([one for one in module.parameters() if one.requires_grad], {})
+        ignored = internals.ignored_names(module)
+        shared = (one for name, one in module.named_parameters() if name not in ignored)
+        optimizer = NoOptimizer([one for one in shared if one.requires_grad], {})
         super().__init__(
             module,
             optimizer,
@@ -151,8 +152,7 @@ class Training:
         self.sends_updates = not Algorithm(settings.variant, settings.outer).averages_gradients
         self.reducers: WeakSet[Reducer] = WeakSet()
         self.open: dict[Reducer, DDPSession] = {}
-        # Every optimizer, with the loaded state of sessions that do not exist yet.
-        self.optimizers: WeakKeyDictionary[Any, dict[str, Any]] = WeakKeyDictionary()
+        self.optimizers: WeakKeyDictionary[Any, StateCarrier] = WeakKeyDictionary()
         self.built_ddp = self.trained_alone = False
         self.optimizer_steps = 0
         self.in_step = False  # between an optimizer's pre-hook and the next post-hook
@@ -187,6 +187,8 @@ class Training:
             ddp.broadcast_buffers = False
         self.open[new] = new.session = self.open_session(ddp, after_rounds)
         self.built_ddp = True
+        for optimizer, carrier in self.optimizers.items():
+            carrier.deliver(optimizer, new.session)
 
     def pause(self, reducers: Iterable[Reducer]) -> None:
         """Wait for the other workers, who may need more rounds than this one to get here."""
@@ -219,7 +221,7 @@ class Training:
         """Take note of a new optimizer of the script."""
         if self.sends_updates and type(optimizer).__name__ == "ZeroRedundancyOptimizer":
             refuse("ZeroRedundancyOptimizer with local updates", "use bsp / allreduce")
-        self.optimizers[optimizer] = {}
+        self.optimizers[optimizer] = StateCarrier(optimizer, self.sessions_of)
 
     def before_step(self, optimizer: Any, *arguments: object) -> None:
         """End a step in which some optimizer took no part, if `optimizer` begins the next."""

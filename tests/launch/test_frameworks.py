@@ -112,3 +112,22 @@ def test_other_variants_equal_distributed_optimizer(results, framework):
 def test_the_frameworks_own_checkpoint_resumes(results, framework):
     assert len(results(framework, "resumed-bsp")[0]["seen"]) == 4
     assert_equal(weights(results, framework, "resumed-bsp"), weights(results, framework, "bsp"))
+
+
+@each_framework
+def test_diloco_resumes_its_outer_momentum_and_says_what_rank_0_could_not_save(results, framework):
+    first, second = weights(results, framework, "resumed-diloco")
+    assert_equal(first, second)
+    whole = weights(results, framework, "diloco")[0]
+    torch.testing.assert_close(first, whole, rtol=0, atol=0.02)
+    assert "does not restore the other workers' own models and optimizer state" in results.output
+    assert "the state of the outer optimizer" not in results.output
+
+
+@pytest.mark.skipif("trainer" not in INSTALLED, reason="no trainer")
+def test_the_best_model_is_loaded_at_the_end_in_the_middle_of_a_round(results):
+    from safetensors.torch import load_file
+
+    best = load_file(results.folder / "trainer-best" / "checkpoint-4" / "model.safetensors")
+    names = [f"network.{layer}.{name}" for layer in (0, 2) for name in ("weight", "bias")]
+    assert_equal(weights(results, "trainer", "best"), [[best[name] for name in names]] * 2)

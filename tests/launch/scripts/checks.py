@@ -144,6 +144,41 @@ def test_a_variant_equals_distributed_optimizer(variant, outer, capsys):
         assert "mpiddl:" not in line
 
 
+@pytest.mark.parametrize("early", [False, True], ids=["after wrapping", "before wrapping"])
+@pytest.mark.parametrize(
+    ("variant", "outer"), [("bsp / allreduce / ef+powersgd:2", None), ("local:4", DILOCO)]
+)
+def test_each_ranks_own_state_dicts_resume_in_the_middle_of_a_round(variant, outer, early):
+    def script(first, last, saved=None):
+        modules = nn.Sequential(network(), network())
+        optimizer = adam(modules)
+
+        def load():
+            modules.load_state_dict(saved[0])
+            optimizer.load_state_dict(saved[1])
+
+        if saved and early:
+            optimizer.load_state_dict(saved[1])
+        model = nn.Sequential(*map(DDP, modules))
+        if saved:
+            modules.load_state_dict(saved[0]) if early else load()
+        for x in batches(11)[first:last]:
+            model.zero_grad()
+            loss(model, x).backward()
+            optimizer.step()
+        return deepcopy((modules.state_dict(), optimizer.state_dict()))
+
+    def run(*arguments):
+        return call(seeded(partial(script, *arguments)), *options(variant, outer))
+
+    whole, saved = run(0, 11), run(0, 6)
+    torch.testing.assert_close(run(6, 11, saved)[0], whole[0], rtol=0, atol=0)
+    plain = {key: saved[1][key] for key in ("state", "param_groups")}
+    with pytest.warns(UserWarning, match="does not restore"):
+        lossy = run(6, 11, (saved[0], plain))
+    assert not torch.equal(lossy[0]["0.0.weight"], whole[0]["0.0.weight"])
+
+
 class Wrapper(torch.optim.Optimizer):
     def __init__(self, *inner):
         super().__init__([p for one in inner for p in one.param_groups[0]["params"]], {})

@@ -1,0 +1,49 @@
+"""Carry the sessions' training state in the state dicts of the script's own optimizers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from mpiddl.pytorch.state_dicts import KEY
+
+
+class StateCarrier:
+    """The hooks of one `optimizer`; `sessions_of(optimizer)` lists the sessions that it trains."""
+
+    def __init__(self, optimizer: Any, sessions_of: Callable[[Any], list[Any]]) -> None:
+        self.sessions_of = sessions_of
+        self.early: dict[str, Any] = {}  # what was loaded before the model was wrapped
+        optimizer.register_state_dict_post_hook(self.add_to)
+        optimizer.register_load_state_dict_pre_hook(self.take_from)
+
+    def _keyed(self, optimizer: Any) -> Iterator[tuple[str, Any]]:
+        for index, session in enumerate(self.sessions_of(optimizer)):
+            yield f"{KEY}{index or ''}", session
+
+    def add_to(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
+        """Add each session's state under a key of its own."""
+        state_dict.update((key, one) for key, one in self.early.items() if key.startswith(KEY))
+        for key, session in self._keyed(optimizer):
+            session._state_dicts.add_to(optimizer, part := dict(state_dict))
+            state_dict[key] = part.get(KEY)
+
+    def take_from(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
+        """Hand the state to the sessions, or keep it until they exist."""
+        self.early = {key: state_dict.pop(key) for key in [*state_dict] if key.startswith(KEY)}
+        if self.early or state_dict.get("state"):
+            self.early |= {"state": bool(state_dict.get("state"))}
+            self.early |= {"param_groups": state_dict.get("param_groups")}
+        for session in self.sessions_of(optimizer):
+            self.deliver(optimizer, session)
+
+    def deliver(self, optimizer: Any, session: Any) -> None:
+        """Give `session` its part of what was loaded, if it trains `optimizer`'s parameters."""
+        for key, one in self._keyed(optimizer) if self.early else ():
+            if one is session:
+                saved = self.early.pop(key, None)
+                session._state_dicts.take_from(optimizer, self.early | {KEY: saved})
+        if self.sessions_of(optimizer)[-1:] == [session] and not any(
+            key.startswith(KEY) for key in self.early
+        ):
+            self.early = {}

@@ -1,0 +1,99 @@
+"""`mpiddl launch` as a command, and launchers that mpiddl does not own."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from importlib.util import find_spec
+
+import pytest
+
+import mpiddl
+from mpiddl import launcher
+from tests.launcher import HANG, environment, launch, mpirun
+
+needs_torch = pytest.mark.skipif(
+    not (mpirun() and find_spec("torch")), reason="needs mpirun and PyTorch"
+)
+LAUNCH = ["-m", "mpiddl", "launch"]
+START = """
+import os, sys, torch, torch.distributed as dist
+dist.init_process_group("gloo")
+model = torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(2, 2))
+"""
+LOADER = """
+import os, sys, torch, mpiddl
+
+class Ranks(list):
+    def __getitem__(self, index):
+        return mpiddl.rank(), mpiddl.size()
+
+if __name__ == "__main__":
+    rows = Ranks([0])
+    loader = torch.utils.data.DataLoader(rows, None, num_workers=1, multiprocessing_context="spawn")
+    found = [*next(iter(loader)), os.environ["LOCAL_WORLD_SIZE"], *sys.argv[1:]]
+    sys.stdout.write(" ".join(map(str, found)) + "\\n")
+    sys.exit(0)
+"""
+
+
+@needs_torch
+def test_the_checks_on_three_ranks():
+    options = ["-q", "-x", "-s", "--with-mpi", "-p", "tests.mpi.conftest", "-p", "no:cacheprovider"]
+    job = launch(3, ["-m", "pytest", *options, "tests/launch/scripts/checks.py"], 900)
+    assert job.code == 0, job.all
+
+
+@needs_torch
+def test_a_module_gets_its_arguments_and_its_spawned_loader_workers_their_rank(tmp_path):
+    (tmp_path / "own_module.py").write_text(LOADER)
+    command = ["--variant", "bsp / ps:servers=1", "-m", "own_module", "--variant", "-h"]
+    path = os.pathsep.join([environment()["PYTHONPATH"], str(tmp_path)])
+    job = launch(3, [*LAUNCH, *command], extra={"PYTHONPATH": path})
+    assert job.code == 0, job.all
+    assert sorted(job.out.splitlines()) == [f"{rank} 2 2 --variant -h" for rank in (0, 1)]
+
+
+@needs_torch
+@pytest.mark.parametrize(
+    ("fault", "shown"),
+    [
+        ("1 / 0", 'script.py", line 6'),
+        pytest.param("sys.exit()", "the end of the script", marks=pytest.mark.full),
+    ],
+)
+def test_a_fault_on_one_rank_ends_the_job(tmp_path, fault, shown):
+    script = tmp_path / "script.py"
+    script.write_text(f"{START}if dist.get_rank() == 1:\n    {fault}\ndist.barrier()\n")
+    job = launch(3, [*LAUNCH, "--variant", "ssp:1 / ps:servers=1", str(script)])
+    assert job.code != 0, job.all
+    assert shown in job.err, job.all
+
+
+def test_rank_and_size_read_the_launchers_variables(monkeypatch):
+    assert (mpiddl.rank(), mpiddl.size()) == (0, 1)
+    monkeypatch.setenv("PMI_RANK", "2")
+    monkeypatch.setenv("PMI_SIZE", "4")
+    assert (mpiddl.rank(), mpiddl.size()) == (2, 4)
+
+
+def test_processes_of_another_launcher_are_refused(monkeypatch):
+    monkeypatch.setenv("WORLD_SIZE", "2")
+    launcher.require_own_launcher(1)  # exported by a batch script
+    monkeypatch.setenv("LOCAL_RANK", "0")
+    launcher.require_own_launcher(2)
+    with pytest.raises(mpiddl.ConfigurationError, match="torchrun.*2 processes.*mpiddl launch"):
+        mpiddl.size()
+    command = [sys.executable, "-c", "import mpiddl; mpiddl.allreduce(1.0)"]
+    done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=HANG)
+    assert done.returncode != 0
+    assert "would train separately" in done.stderr
+
+
+@needs_torch
+def test_a_process_of_torchs_spawn_is_refused():
+    import torch
+
+    with pytest.raises(torch.multiprocessing.ProcessRaisedException, match="train separately"):
+        torch.multiprocessing.start_processes(lambda index: mpiddl.size(), start_method="fork")
