@@ -79,6 +79,11 @@ def size() -> int:
 def require_own_launcher(size: int) -> None:
     """Raise ConfigurationError if PyTorch's tools started processes that are not MPI's `size`."""
     found, cause = _first(("WORLD_SIZE",)), ""
+    if found and found[1] < size and os.environ.get(RUN_ID) == "mpiddl":
+        raise ConfigurationError(
+            "COMM_WORLD includes the dedicated servers of mpiddl launch, which do not run the "
+            "script: use torch.distributed, or start the script with plain mpirun"
+        )
     if found and found[1] > size and _first(("RANK", "LOCAL_RANK")):
         cause = (
             f"torchrun, accelerate launch or Lightning started {found[1]} processes (WORLD_SIZE)"

@@ -412,6 +412,8 @@ class _Attached:
     """An MPICommunicator that is cached on an mpi4py communicator, with its guard."""
 
     def __init__(self, raw: MPI.Intracomm) -> None:
+        if raw == MPI.COMM_WORLD:
+            require_own_launcher(raw.size)
         self._raw, self._guard = raw, guard(raw, reraise=True)
         self._guard.__enter__()
         self.comm = MPICommunicator(raw)

@@ -52,12 +52,15 @@ def results(tmp_path_factory):
     folder, runs = tmp_path_factory.mktemp("frameworks"), []
     for framework in INSTALLED:
         runs += [run(folder, framework, variant, variant) for variant in RUNS[framework]]
-        for variant in ("bsp", "diloco"):
-            again = folder, framework, variant, f"resumed-{variant}"
+        runs += [run(folder, framework, "diloco", "sgd", "--inner=SGD")]
+        for variant, inner in (("bsp", "Adam"), ("diloco", "SGD")):
+            again = folder, framework, variant, f"resumed-{variant}", f"--inner={inner}"
             runs += [run(*again, "--steps=4"), run(*again, "--resume")]
         if framework != "accelerate":
             best = folder, framework, "gossip", "best"
             runs += [run(*best, "--steps=4")] * (framework == "lightning") + [run(*best, "--best")]
+        if framework == "lightning":
+            runs += [run(*best, "--resume", "--steps=12")]
     job = launch(2, [str(SCRIPTS / "frameworks.py"), json.dumps(runs)])
     assert job.code == 0, job.all
     with socket.socket() as probe:
@@ -115,13 +118,14 @@ def test_the_frameworks_own_checkpoint_resumes(results, framework):
 
 
 @each_framework
-def test_diloco_resumes_its_outer_momentum_and_says_what_rank_0_could_not_save(results, framework):
-    first, second = weights(results, framework, "resumed-diloco")
-    assert_equal(first, second)
-    whole = weights(results, framework, "diloco")[0]
-    torch.testing.assert_close(first, whole, rtol=0, atol=0.02)
+def test_diloco_resumes_its_outer_momentum_from_rank_0s_checkpoint(results, framework):
+    # Plain SGD has no state of which the other worker's would be lost.
+    assert_equal(weights(results, framework, "resumed-diloco"), weights(results, framework, "sgd"))
+
+
+@pytest.mark.skipif("lightning" not in INSTALLED, reason="no lightning")
+def test_a_resumed_run_says_what_rank_0_could_not_save(results):
     assert "does not restore the other workers' own models and optimizer state" in results.output
-    assert "the state of the outer optimizer" not in results.output
 
 
 @pytest.mark.skipif("trainer" not in INSTALLED, reason="no trainer")

@@ -57,6 +57,8 @@ def test_a_script_gets_the_group_for_any_backend_and_never_sees_a_server():
     def script():
         dist.monitored_barrier(group := dist.new_group(backend="nccl"))
         collectives.objects(RANK, range(2))
+        with pytest.raises(mpiddl.ConfigurationError, match="includes the dedicated servers"):
+            mpiddl.Trainer(torch.ones(1).numpy(), "bsp")
         return mpiddl.rank(), mpiddl.size(), dist.get_world_size(group), dist.get_backend(group)
 
     found = call(script, *options("bsp / ps:servers=1"))

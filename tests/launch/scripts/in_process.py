@@ -1,4 +1,4 @@
-"""Run `mpiddl launch` several times in one job, since importing PyTorch takes longer than a test."""
+"""Run `mpiddl launch` several times in one job, since importing PyTorch is slow."""
 
 import os
 import sys

@@ -2,11 +2,12 @@
 
 import os
 import sys
-from argparse import ArgumentParser
+from argparse import ArgumentParser, Namespace
 
 import torch
 
 RATE = 0.01
+chosen = Namespace()
 seen = []  # the training batches of this rank
 
 
@@ -16,8 +17,10 @@ def options():
     parser.add_argument("--steps", type=int, default=8)
     parser.add_argument("--resume", action="store_true")
     parser.add_argument("--best", action="store_true")
+    parser.add_argument("--inner", default="Adam")
     seen.clear()
-    return parser.parse_args(sys.argv[1:])
+    vars(chosen).update(vars(parser.parse_args(sys.argv[1:])))
+    return chosen
 
 
 def rows(count=64):
@@ -30,7 +33,7 @@ def network():
 
 
 def optimizer(module):
-    return torch.optim.Adam(module.parameters(), RATE)
+    return getattr(torch.optim, chosen.inner)(module.parameters(), RATE)
 
 
 def loss(module, x):
