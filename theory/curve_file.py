@@ -110,7 +110,7 @@ def _columns(table: Table, roles: Mapping[str, int], notices: list[str]) -> dict
     if {"grad_norm2", *PROBES} - {"consensus2"} <= set(columns):
         workers = columns["workers"][0]
         with np.errstate(invalid="ignore"):
-            share = columns.pop("heterogeneity")[0] / np.maximum(workers - 1, 1)
+            share = columns["heterogeneity"][0] / np.maximum(workers - 1, 1)
             columns["grad_norm2"][0][:] += share
             columns["grad_variance"][0][:] -= workers * share
     return columns

@@ -39,6 +39,12 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "--seed", type=int, default=0, help="seed of compressors and gossip partners (default: 0)"
     )
+    parser.add_argument(
+        "--log", metavar="FILE", help="write the loss, bytes and gradient statistics as CSV"
+    )
+    parser.add_argument(
+        "--log-every", type=int, metavar="STEPS", help="between gradient probes (default: 50)"
+    )
     parser.add_argument("-m", "--module", action="store_true", help="run a module, as python -m")
     parser.add_argument("command", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
     options = parser.parse_args(argv)
@@ -46,6 +52,8 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
         del options.command[0]
     if not options.command:
         parser.error("name the script, or a module with -m")
+    if options.log_every is not None and (options.log is None or options.log_every < 1):
+        parser.error("--log-every takes a positive number of steps, and needs --log FILE")
     return options
 
 
@@ -64,9 +72,12 @@ def main(argv: Sequence[str]) -> int:
         machine: Any = world.Split_type(MPI.COMM_TYPE_SHARED)
         if machine.size > 1:  # as torchrun does; PyTorch reads it on import
             os.environ.setdefault("OMP_NUM_THREADS", "1")
-        from mpiddl.launch import ddp, patches, servers
+        from mpiddl.launch import ddp, losses, patches, servers
 
         settings = ddp.Settings(options.variant or DEFAULT, options.outer, options.seed)
+        if options.log is not None:  # the script may change the directory
+            every = options.log_every or settings.log_every
+            settings = settings._replace(log=os.path.abspath(options.log), log_every=every)
         cluster = servers.Cluster(world, settings)
         if cluster.workers is None:
             cluster.serve(machine.rank)
@@ -74,6 +85,8 @@ def main(argv: Sequence[str]) -> int:
         _set_environment(cluster.workers)
         training = ddp.Training(settings, cluster.open)
         patches.install(cluster.workers, training)
+        if settings.log:
+            losses.watch_backward(training)
         with training:
             _run(options.command, options.module)
         cluster.dismiss_servers()

@@ -11,6 +11,8 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Iterable
+from itertools import count
+from pathlib import Path
 from statistics import fmean
 from typing import Any, NamedTuple, NoReturn, Self
 from weakref import WeakKeyDictionary, WeakSet, ref
@@ -24,6 +26,9 @@ from mpiddl.pytorch import internals, process_group
 from mpiddl.pytorch.algorithm import Algorithm
 from mpiddl.pytorch.optimizer import DistributedOptimizer
 from mpiddl.pytorch.ownership import MANAGED
+from mpiddl.runtime.training_log import EVERY
+
+_logs = count(1)
 
 
 class Settings(NamedTuple):
@@ -32,6 +37,8 @@ class Settings(NamedTuple):
     variant: str
     outer: str | None
     seed: int
+    log: str | None = None
+    log_every: int = EVERY
 
 
 def refuse(feature: str, remedy: str) -> NoReturn:
@@ -48,6 +55,13 @@ def notify(message: str) -> None:
 def parameter_ids(optimizer: Any) -> set[int]:
     """Return the ids of the parameters of `optimizer`."""
     return {id(one) for group in optimizer.param_groups for one in group["params"]}
+
+
+def _log_file(name: str, comm: Any) -> Path:
+    """Return a new session's log: `name`, with a suffix for later models and other groups."""
+    path, number = Path(name), next(_logs)
+    suffix = f"-{number}" * (number > 1) + f"-rank{rank()}" * (comm.rank == 0 and rank() > 0)
+    return path.parent / f"{path.stem}{suffix}{path.suffix}"
 
 
 class NoOptimizer(torch.optim.Optimizer):  # type: ignore[misc]
@@ -72,7 +86,12 @@ class DDPSession(DistributedOptimizer):
             outer=settings.outer,
             broadcast_buffers=broadcast_buffers,
             seed=settings.seed,
+            log=None if settings.log is None else _log_file(settings.log, comm),
+            log_every=settings.log_every,
         )
+        self.lr: Any = None  # of the first optimizer in the current step
+        self._losses: list[Any] = []  # of the backward passes in the current step
+        self._reached = False  # whether the current backward pass has reached a parameter
         self._sync = self._expects_pass = False
         self.stepped: set[int] = set()  # ids of the parameters updated in the current step
         self.new_steps = self.passes = 0  # since construction; passes are those DDP would average
@@ -88,8 +107,23 @@ class DDPSession(DistributedOptimizer):
 
     def _on_gradient(self, layer: int, parameter: Any) -> None:
         self.passes += self._expects_pass
-        self._expects_pass = False
+        self._expects_pass, self._reached = False, True
         super()._on_gradient(layer, parameter)
+
+    def begin_pass(self) -> None:
+        """Forget the losses of the passes whose gradients the script has discarded."""
+        self._reached = False
+        if self._losses and all(one.grad is None for one in self._flat.parameters):
+            self._losses.clear()
+
+    def end_pass(self, loss: Any) -> None:
+        """Count `loss` toward this step's, if its backward pass reached the module."""
+        if self._reached and self._probe:
+            scale = self._probe.scale
+            self._losses.append(loss.detach().clone() if scale is None else loss.detach() / scale)
+
+    def _learning_rate(self) -> Any:
+        return self.lr
 
     def _end_reduction(self) -> None:
         super()._end_reduction()
@@ -102,6 +136,9 @@ class DDPSession(DistributedOptimizer):
         """Count the step that the script's optimizers have taken."""
         self.stepped.clear()
         self.new_steps += 1
+        if self._losses:
+            self.log_loss(sum(self._losses[1:], self._losses[0]))
+            self._losses.clear()
         self.step()
 
     def summary(self, workers: Any) -> str:
@@ -229,6 +266,8 @@ class Training:
         for session in self.sessions_of(optimizer):
             if session.stepped & own:
                 session.end_step()
+            if not session.stepped:
+                session.lr = optimizer.param_groups[0].get("lr")
         self.in_step = True
         self.optimizer_steps += 1
 

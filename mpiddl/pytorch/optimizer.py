@@ -340,8 +340,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
                 self._probe.include_assigned()
             loss = self._local_step(closure)
             if self._probe and self._log and self._log.due:
-                lr = self.param_groups[0].get("lr")
-                self._driver.call(self._log.send, self._probe.gradient(), lr)
+                self._driver.call(self._log.send, self._probe.gradient(), self._learning_rate())
             if not averages:
                 self._driver.wait(self._exchange_update(), "step()")
             self.steps += 1
@@ -357,6 +356,9 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
                 self._driver.wait(self._replica_check.after_step(self.steps), "step()")
             self._begin_step()
         return loss
+
+    def _learning_rate(self) -> Any:
+        return self.param_groups[0].get("lr")
 
     def _begin_step(self) -> None:
         if self._log:

@@ -57,6 +57,9 @@ class GradientProbe:
 
     def _add(self, layer: int, gradients: tuple[Any]) -> None:
         before, added = self.parameters[layer].grad, gradients[0]
+        if before is None and layer in self._parts:  # the earlier passes were discarded
+            kept = self._parts.items()
+            self._parts = {k: v for k, v in kept if self.parameters[k].grad is not None}
         if before is None or not before.to_dense().any():  # after zero_grad()
             self._parts[layer] = []
         elif layer not in self._parts:
@@ -73,8 +76,7 @@ class GradientProbe:
 
     def gradient(self) -> Array | None:
         """Return the sketch without the loss scale; None after an overflow or without gradients."""
-        used = (parts for k, parts in self._parts.items() if self.parameters[k].grad is not None)
-        if not (parts := [*chain.from_iterable(used)]):
+        if not (parts := [*chain.from_iterable(self._parts.values())]):
             return None
         with np.errstate(over="ignore", invalid="ignore"):
             total = sum(parts)

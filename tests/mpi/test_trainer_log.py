@@ -72,7 +72,7 @@ def test_rows_are_exact_and_results_unchanged(comm, folder, text):
         assert row["workers"] == n
         assert row["consensus2"] == pytest.approx(models[:, step].var(0).sum(), 1e-7, 1e-20)
         found = row["grad_norm2"], row["grad_variance"]
-        assert found == pytest.approx(exact_columns(gradients[:, step])) or n == 1
+        assert n == 1 or found == pytest.approx(exact_columns(gradients[:, step]))
         if "sqrt" in text:
             assert row["lr"] == pytest.approx(0.1 / np.sqrt(step + 1))
             assert row["bytes"] == sent[:, step].sum() // n

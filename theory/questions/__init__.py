@@ -2,6 +2,7 @@
 
 constants, bound   the values of `--set`, and a theorem's bound at those values
 ask                step size, iterations and dominating term
+workers            the constants in a training log, and the useful number of workers
 quantities         from a logged column to the quantity that a theorem bounds
 trend, fit         whether a curve falls at all; its floor and exponent
 comparison         a curve against the bound

@@ -26,6 +26,10 @@ CAUSES = {
     "graph": {"lam", "nu", "m"},
     "momentum": {"mom"},
 }
+WORST_CASE = (
+    "T is the worst case over all problems with these constants; a real run with a larger step "
+    "can need hundreds of times fewer"
+)
 
 
 @dataclass(frozen=True)
@@ -129,6 +133,8 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
     if epsilon is not None:
         answer.epsilon = epsilon
         answer.iterations = bound.first(lambda steps: bound(**best(steps)) <= epsilon * (1 + 1e-12))
+        if answer.iterations:
+            answer.notes.append(WORST_CASE)
     answer.T = int(values["T"]) if "T" in values else answer.iterations
     if answer.unreachable:
         limit = best(bound.round_up(MAX_STEPS))
@@ -149,6 +155,16 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
         answer.step = point["gam"]
         _add_closed_form(answer, bound)
     return answer
+
+
+def with_measured(
+    theorem: str, given: dict[str, float], measured: dict[str, float]
+) -> dict[str, float]:
+    """Return the `given` constants, completed by the `measured` ones that the theorem uses."""
+    used = Bound(find_theorem(theorem), {}).symbols
+    if "Pw" in used and "Pw" not in given:  # `Bound` takes it from n
+        used.add("n")
+    return {name: value for name, value in measured.items() if name in used} | given
 
 
 def _require_applicable(bound: Bound) -> None:

@@ -28,7 +28,14 @@ def add_commands(commands: Any) -> None:
         help="step size and iterations for your constants",
         epilog="Exit status: 0 answered, 1 the bound never reaches the target, 2 bad input.",
     )
-    ask.add_argument("theorem", metavar="THEOREM", help="a name from the list command")
+    ask.add_argument("theorem", nargs="?", metavar="THEOREM", help="a name from the list command")
+    ask.add_argument(
+        "--from",
+        dest="log",
+        type=Path,
+        metavar="LOG",
+        help="a file of log= or launch --log: its constants, and the useful number of workers",
+    )
     ask.add_argument("--epsilon", type=number, help="target for the bounded quantity")
     check = commands.add_parser(
         "check",
@@ -95,11 +102,23 @@ def _page(options: argparse.Namespace) -> int:
 
 
 def _ask(options: argparse.Namespace) -> int:
-    from theory.questions.ask import ask
+    from theory.curve_file import read_log
+    from theory.questions.ask import ask, with_measured
     from theory.questions.output import answer_lines
+    from theory.questions.workers import scaling
 
-    answer = ask(options.theorem, options.epsilon, **parse_constants(options.set))
-    _print(options.format, answer_lines(answer), asdict(answer))
+    constants, lines, record = parse_constants(options.set), [], {}
+    if not options.theorem and (not options.log or options.epsilon or {*constants} - {"f_star"}):
+        raise InputError("name a THEOREM (see the list command), or give only --from LOG")
+    if options.log:
+        measured = scaling(read_log([options.log]), constants.pop("f_star", None))
+        lines, record = [*measured.lines()], {"log": asdict(measured)}
+        if not options.theorem:
+            _print(options.format, lines, record)
+            return 0
+        constants = with_measured(options.theorem, constants, measured.constants)
+    answer = ask(options.theorem, options.epsilon, **constants)
+    _print(options.format, [*lines, *answer_lines(answer)], record | asdict(answer))
     return int(answer.unreachable)
 
 

@@ -1,0 +1,53 @@
+"""`launch --log`, and the worked example of docs/logging.md at a small size."""
+
+from __future__ import annotations
+
+import json
+import math
+
+import numpy as np
+import pytest
+
+from tests.launcher import ROOT, launch, mpirun
+from tests.logs import read
+from tests.test_docs import commands
+from theory.__main__ import main
+
+pytest.importorskip("torch")
+pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun")
+SCRIPT = str(ROOT / "tests/launch/scripts/digits_ddp.py")
+
+
+@pytest.fixture(scope="module")
+def example(tmp_path_factory):
+    """Run the page's launches on two ranks; return their folder and the arguments of `theory`."""
+    folder, questions = tmp_path_factory.mktemp("example"), []
+    for words in commands((ROOT / "docs/logging.md").read_text("utf-8")):
+        words = [str(folder / word) if word.endswith(".csv") else word for word in words]
+        if "launch" in words:
+            job = launch(2, [*words[words.index("-m") : -1], SCRIPT, "600"], 300)
+            assert job.code == 0, job.all
+        elif words[1:3] == ["-m", "theory"]:
+            questions.append(words[3:])
+    return folder, questions
+
+
+def test_the_example_gives_the_useful_workers(example, capsys):
+    (ask,) = (words for words in example[1] if words[0] == "ask")
+    assert main([*ask, "--format", "json"]) == 0
+    found = json.loads(capsys.readouterr().out)["log"]
+    assert found["constants"]["n"] == 2
+    assert found["constants"]["Delta"] == pytest.approx(math.log(10), rel=0.05)
+    assert found["workers"][0] > 1
+
+
+def test_accumulation_and_loss_scaling_give_the_same_log(example):
+    path = example[0] / "accumulated.csv"
+    job = launch(2, ["-m", "mpiddl", "launch", "--log", str(path), SCRIPT, "60", "accumulate"], 300)
+    assert job.code == 0, job.all
+    plain, accumulated = read(example[0] / "bsp.csv")[:6], read(path)[:6]
+    assert (plain["lr"] == 0.1).all()
+    assert np.isfinite(plain["grad_variance"]).tolist() == [1, 0, 0, 0, 0, 1]
+    for name in ("step", "lr", "loss", "grad_norm2", "grad_variance"):
+        np.testing.assert_allclose(accumulated[name], plain[name], rtol=1e-3, err_msg=name)
+    assert accumulated["bytes"][-1] == 2 * plain["bytes"][-1]

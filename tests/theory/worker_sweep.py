@@ -1,0 +1,91 @@
+"""Compare `ask --from` with a sweep over n: python -m tests.theory.worker_sweep
+
+For each n, synchronous SGD on the digits runs with the best step size of a grid until the full loss
+reaches a target. The steps are fitted by S (1 + N / n). The estimates of N come from single logs.
+"""
+
+from __future__ import annotations
+
+import math
+import tempfile
+from pathlib import Path
+
+import numpy as np
+
+from mpiddl.problems.datasets import load
+from tests.logs import SimulatedLog
+from theory.curve_file import read_log
+from theory.questions.workers import scaling
+
+DIGITS = load("digits")
+X, Y = (
+    DIGITS.features[:500].reshape(500, -1) / 16 - 0.3,
+    np.eye(10)[DIGITS.labels[:500].astype(int)],
+)
+WORKERS = (1, 2, 4, 8, 16, 32, 64, 128, 256)
+MODELS = {"softmax": (0, 0.25), "network": (16, 0.25)}  # hidden units, and the target loss
+
+
+def evaluate(x, hidden, rows):
+    """Return the loss and the gradient on `rows`."""
+    a, y = X[rows], Y[rows]
+    inputs = np.tanh(a @ x[: 64 * hidden].reshape(64, hidden)) if hidden else a
+    last = x[64 * hidden :].reshape(-1, 10)
+    z = inputs @ last
+    z -= z.max(1, keepdims=True)
+    p = np.exp(z)
+    total = p.sum(1, keepdims=True)
+    error = (p / total - y) / len(a)
+    gradient = (inputs.T @ error).ravel()
+    if hidden:
+        gradient = np.concatenate([(a.T @ (error @ last.T * (1 - inputs**2))).ravel(), gradient])
+    return (np.log(total).sum() - np.vdot(z, y)) / len(a), gradient
+
+
+def train(model, n, lr, seed, limit=4000, path=None, every=1, batch=1):
+    """Return the steps to the target, or infinity; each worker takes `batch` examples."""
+    (hidden, target), rng = MODELS[model], np.random.default_rng(seed)
+    x = 0.1 * rng.normal(size=74 * hidden if hidden else 640)
+    log, check = path and SimulatedLog(path, x), 0
+    for step in range(int(limit)):
+        if step >= check:
+            check = step + 1 + step // 16
+            if evaluate(x, hidden, slice(None))[0] <= target:
+                return step
+        rows = rng.integers(len(X), size=(n, batch))
+        if log and step % every == 0:
+            log.add(step, [evaluate(x, hidden, own)[1] for own in rows], lr=lr)
+        x -= lr * evaluate(x, hidden, rows.ravel())[1]
+    return math.inf
+
+
+def sweep(model, seeds, workers=WORKERS):
+    """Return the fitted N, and the best steps and step size for each n."""
+    best = {}
+    for n in workers:
+        best[n] = (4000, None)
+        for lr in 2.0 ** np.arange(5, -5, -1 if len(seeds) == 1 else -0.5):
+            if n / 16 <= lr <= 4 * n or 0.4 < lr <= 4 * n:
+                steps = np.mean([train(model, n, lr, seed, 2 * best[n][0]) for seed in seeds])
+                best[n] = min(best[n], (steps, lr), key=lambda pair: pair[0])
+    steps, candidates = np.log([best[n][0] for n in workers]), np.geomspace(0.1, 1e4, 500)
+    errors = [np.var(steps - np.log1p(N / np.array(workers))) for N in candidates]
+    return candidates[np.argmin(errors)], best
+
+
+def estimate(model, n, lr, path, seed=100, batch=1):
+    """Return the `Scaling` from the log of one run to the target, with about 100 probes."""
+    every = max(1, train(model, n, lr, seed, batch=batch) // 100)
+    train(model, n, lr, seed, path=path, every=every, batch=batch)
+    return scaling(read_log([path]))
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as folder:
+        for name in MODELS:
+            fitted, table = sweep(name, range(3))
+            print(name, f"N = {fitted:.3g}", {n: (round(s), lr) for n, (s, lr) in table.items()})
+            for workers in (2, 4, 8, 16):
+                for factor in (1, 1 / 4):
+                    found = estimate(name, workers, factor * table[workers][1], Path(folder, "log"))
+                    print(f"  {workers} workers, {factor} of the best step: {found.workers}")
