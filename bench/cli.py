@@ -222,8 +222,8 @@ def _check_run(parser: ArgumentParser, values: dict[str, Any]) -> None:
         parser.error("--full has replicated data and no stragglers: leave it out to set these")
     if values["full"] and files:
         parser.error(f"{unknown('problem', files[0], problems)}; for a file, leave out --full")
-    if not files and (values["label"] is not None or values["loss"]):
-        parser.error("--label and --loss describe a data file: add --problem FILE")
+    if not files and (values["label"] is not None or values["loss"] or values["missing"]):
+        parser.error("--missing, --label and --loss describe a data file: add --problem FILE")
     if values["run_stragglers"] and values["compute"] is not None:
         parser.error("--stragglers includes the seconds of a gradient: leave out --compute")
 

@@ -60,6 +60,7 @@ class Options:
     sharding: str | None = None
     run_stragglers: str | None = None
     device: str = "cpu"
+    missing: str | None = None  # what to do about the missing values of a data file
 
     @property
     def claim_names(self) -> tuple[str, ...]:

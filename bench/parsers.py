@@ -180,10 +180,12 @@ def _add_run(parser: Parser) -> None:
     )
     add = parser.add_argument
     add("--problem", action="append", metavar="NAME|FILE",
-        help="a name from list, or a LIBSVM, CSV, TSV or .npz file; repeatable; "
+        help="a name from list, or a LIBSVM, CSV, TSV, ARFF or .npz file; repeatable; "
         f"default: {' and '.join(DEFAULT_PROBLEMS)}")  # fmt: skip
     add("--p", dest="problem", action="append", help=argparse.SUPPRESS)  # not --plugin
     add("--label", metavar="COLUMN", help="the label column of a file; default: the last")
+    add("--missing", choices=("drop", "fill"),
+        help="drop a table's rows with missing values, or fill in the column's mean")  # fmt: skip
     add("--loss", choices=("logistic", "least_squares", "softmax"),
         help="the loss for a file; default: logistic, for two label values")  # fmt: skip
     add("--sharding", choices=("replicated", "iid", "sorted"),

@@ -1,4 +1,4 @@
-"""Read a data set from a LIBSVM, CSV/TSV or .npz file. The format is detected from the contents."""
+"""Read a data set from a LIBSVM, CSV/TSV, ARFF or .npz file; the contents tell the format."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from typing import Any
 
 import numpy as np
 
+from bench.inputs import columns
 from bench.inputs.dataset import LOSSES, Dataset
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
@@ -48,6 +49,7 @@ class _Samples:
     notices: list[str]
     name: str | None = None  # this and the loss are stored by `Dataset.save`
     loss: str | None = None
+    hint: str = ""  # how to select a column that looks more like the label
 
     def error(self, row: int, cause: str, remedy: str) -> ConfigurationError:
         if self.lines is None:
@@ -55,15 +57,20 @@ class _Samples:
         return file_error(self.path, self.lines[row], cause, remedy)
 
 
-def read(path: Path, label: str | None = None, loss: str | None = None) -> Dataset:
+def read(
+    path: Path, label: str | None = None, loss: str | None = None, missing: str | None = None
+) -> Dataset:
     """Read a data set; ConfigurationError if it is malformed, ambiguous or too large.
 
     `label` is a column by name or number (from 1; default: the last), or an array of an .npz.
     `loss` is required unless there are exactly two label values, which give logistic regression.
+    `missing` is drop or fill, for a table with missing values.
     """
     if loss is not None and loss not in LOSSES:
         raise ConfigurationError(unknown("loss", loss, LOSSES))
-    samples = _read_samples(Path(path), label, loss)
+    if missing is not None and missing not in columns.MISSING:
+        raise ConfigurationError(unknown("missing", missing, columns.MISSING))
+    samples = _read_samples(Path(path), label, loss, missing)
     loss = loss or samples.loss or "logistic"
     _check_values(samples, samples.features, "feature")
     labels = _encode_labels(samples, loss)
@@ -74,27 +81,27 @@ def read(path: Path, label: str | None = None, loss: str | None = None) -> Datas
     return Dataset(name, samples.features, labels, loss, notices)
 
 
-def _read_samples(path: Path, label: str | None, loss: str | None) -> _Samples:
+def _read_samples(path: Path, label: str | None, loss: str | None, missing: str | None) -> _Samples:
     data = tables.read_bytes(path, MAX_BYTES)
     if data.startswith(b"PK\x03\x04") or path.suffix.lower() == ".npz":
         return _read_npz(path, data, label)
     text = tables.decode(path, data)
     del data
     if not LIBSVM_LINE.search(text, 0, 200_000):
-        return _read_table(path, text, label, loss)
+        return _read_table(path, text, label, loss, missing)
     if label is not None:
         cause = "a LIBSVM file has its label at the start of each line"
         raise file_error(path, None, cause, "Leave out --label")
     return _read_libsvm(path, text)
 
 
-def _check_size(path: Path, line: int | None, rows: int, columns: int) -> None:
+def _check_size(path: Path, line: int | None, rows: int, width: int) -> None:
     if rows > MAX_ROWS:
         cause = f"{rows:,} rows exceed the limit of {MAX_ROWS:,}"
-    elif columns > MAX_PARAMETERS:
-        cause = f"{columns:,} features exceed the limit of {MAX_PARAMETERS:,} model parameters"
-    elif rows * columns > MAX_ENTRIES:
-        cause = f"{rows:,} x {columns:,} matrix entries exceed the limit of {MAX_ENTRIES:,}"
+    elif width > MAX_PARAMETERS:
+        cause = f"{width:,} features exceed the limit of {MAX_PARAMETERS:,} model parameters"
+    elif rows * width > MAX_ENTRIES:
+        cause = f"{rows:,} x {width:,} matrix entries exceed the limit of {MAX_ENTRIES:,}"
     else:
         return
     raise file_error(path, line, cause, "Use a subset")
@@ -136,16 +143,19 @@ def _encode_labels(samples: _Samples, loss: str) -> Array:
             raise samples.error(0, cause, "Use --loss softmax for classes")
         return np.array(labels, dtype=np.float64)
     if loss == "logistic" and len(classes) > 2:
+        remedy = "--loss softmax for classes or --loss least_squares for targets"
         raise samples.error(
             labels.index(rarest),
             f"logistic regression needs 2 label values, but {source} has {len(classes):,} "
             f"({listed(classes)}); this row has the rarest, {quoted(rarest)}",
-            "Pass --loss softmax for classes or --loss least_squares for targets, or check --label",
+            f"The label is the last column; {samples.hint}. Or pass {remedy}"
+            if samples.hint
+            else f"Pass {remedy}, or check --label",
         )
-    rows, columns = samples.features.shape
+    rows, width = samples.features.shape
     outputs = len(classes) if loss == "softmax" else 1
     for size, limit, unit in (
-        ((columns + 1) * outputs, MAX_PARAMETERS, "model parameters"),
+        ((width + 1) * outputs, MAX_PARAMETERS, "model parameters"),
         (rows * outputs, MAX_ENTRIES, "matrix entries (rows x classes)"),
     ):
         if size > limit:
@@ -159,45 +169,70 @@ def _encode_labels(samples: _Samples, loss: str) -> Array:
     return np.array([index[label] for label in labels], dtype=np.float64)
 
 
-def _read_table(path: Path, text: str, label: str | None, loss: str | None) -> _Samples:
-    table = tables.parse_table(
-        path,
-        text,
-        max_rows=MAX_ROWS,
-        max_cells=MAX_ENTRIES + 2 * MAX_ROWS,  # with a label and an index column
-        names=LABEL_NAMES if label is None else (label,),
-    )
-    rows, width = table.cells.shape
+def _features(table: tables.Table, used: list[int], fill: bool, notices: list[str]) -> Array:
+    """Return the `used` columns as numbers, with one 0/1 column for each category of text."""
+    remedy = "Pass --missing drop to leave out such rows, or --missing fill to fill in the mean"
+    for j in () if fill else used:
+        columns.require_complete(table, j, remedy)
+    coded = {j: columns.categories(table, j, notices) for j in used if columns.is_text(table, j)}
+    width = len(used) + sum(int(indices.max()) for indices in coded.values())
+    _check_size(table.path, None, len(table.cells), width)
+    parts = [
+        coded[j][:, np.newaxis] == np.arange(coded[j].max() + 1)
+        if j in coded
+        else columns.filled(table, j, notices)
+        for j in used
+    ]
+    return np.column_stack(parts).astype(np.float64, order="C", copy=False)
+
+
+def _likely_label(table: tables.Table, used: list[int]) -> int | None:
+    """Return the column that looks like the label, if the last does not."""
+    named = [j for j, name in enumerate(table.header) if tables.normalized(name) in LABEL_NAMES]
+    if named:
+        return None if table.cells.shape[1] - 1 in named else named[0]
+    counts = {j: len(set(table.cells[:, j].tolist())) for j in (*used, -1)}
+    few = [j for j in used if 1 < counts[j] <= columns.MANY < counts[-1]]
+    return few[0] if len(few) == 1 or few[:1] == used[:1] else None
+
+
+def _read_table(
+    path: Path, text: str, label: str | None, loss: str | None, missing: str | None
+) -> _Samples:
+    if columns.ARFF.match(text):
+        table = columns.arff_table(path, text)
+    else:
+        table = tables.parse_table(
+            path,
+            text,
+            max_rows=MAX_ROWS,
+            max_cells=MAX_ENTRIES + 2 * MAX_ROWS,  # with a label and an index column
+            names=LABEL_NAMES if label is None else (label,),
+        )
+    width = table.cells.shape[1]
     target = width - 1 if label is None else table.column(label)
-    source, notices, columns = table.describe(target), list(table.notices), []
+    source, notices, used = table.describe(target), list(table.notices), []
     if label and label.isdecimal() and label in table.header:
         notices.append(f"--label {label} is read as a name: {source}")
     for j in (j for j in range(width) if j != target):
-        if table.is_index(j):
-            notices.append(f"{table.describe(j)} is a row index and is not used as a feature")
-        elif not (table.header and table.header[j]) and (table.cells[:, j] == "").all():
-            notices.append(f"{table.describe(j)} is empty and is skipped")
+        if reason := columns.unused_because(table, j):
+            notices.append(f"{table.describe(j)} {reason}")
         else:
-            columns.append(j)
-    if not columns:
+            used.append(j)
+    if not used:
         remedy = "Separate features and label by commas, semicolons, tabs or spaces"
         raise file_error(path, table.lines[0], "there is no feature column", remedy)
-    _check_size(path, None, rows, len(columns))
-    likely = [j for j, name in enumerate(table.header) if tables.normalized(name) in LABEL_NAMES]
-    if label is None and likely and target not in likely:
-        notices.append(f"the label is {source}; for {table.describe(likely[0])}, pass --label")
-
-    features = np.empty((rows, len(columns)))
-    for i, j in enumerate(columns):
-        try:
-            features[:, i] = table.numbers(j)
-        except ConfigurationError as error:
-            if label is None and not any(map(tables.is_numeric, table.cells[:, j])):
-                hint = "If it is the label column, name it with --label."
-                raise ConfigurationError(f"{error} {hint}") from None
-            raise
+    _check_size(path, None, len(table.cells), len(used))
+    hint = ""
+    if label is None and (likely := _likely_label(table, used)) is not None:
+        hint = f"for {table.describe(likely)}, pass --label {likely + 1}"
+        notices.append(f"the label is {source}; {hint}")
+    if missing:
+        table = columns.complete_rows(table, [target, *used * (missing == "drop")], notices)
+    rows, features = len(table.cells), _features(table, used, missing == "fill", notices)
     if rows >= 10 and np.array_equal(features[:, 0] - features[0, 0], np.arange(rows)):
-        notices.append(f"{table.describe(columns[0])} counts the rows but is used as a feature")
+        notices.append(f"{table.describe(used[0])} counts the rows but is used as a feature")
+    columns.require_complete(table, target, "Pass --missing drop to leave out such rows")
     labels: list[Any] = table.texts(target)
     numeric = [tables.is_numeric(value) for value in set(labels)]
     if loss == "least_squares" or all(numeric):
@@ -208,7 +243,7 @@ def _read_table(path: Path, text: str, label: str | None, loss: str | None) -> _
         raise file_error(path, table.lines[0], cause, remedy)
     elif any(numeric):
         notices.append(f"{source} mixes numbers and text; each spelling is a separate class")
-    return _Samples(path, features, labels, source, table.lines, notices)
+    return _Samples(path, features, labels, source, table.lines, notices, hint=hint)
 
 
 def _libsvm_entries(path: Path, line: int, tokens: Sequence[str]) -> dict[int, float]:

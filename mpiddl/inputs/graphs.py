@@ -47,6 +47,7 @@ EDGE_FIELDS = {
     "type": (),  # Gephi writes Directed or Undirected
 }
 NETWORKX = {".graphml": "graphml", ".gml": "gml", ".gexf": "gexf", ".net": "pajek"}
+RANK = re.compile(r"n?\d{1,9}")  # igraph writes n0, n1, ...
 ARROW = re.compile(r"(\s*-?\d+)\s*(-?>|--|<->)\s*(-?\d.*)")
 
 
@@ -171,9 +172,13 @@ def _networkx(path: Path, text: str, form: str) -> GraphFile:
         raise file_error(path, None, "this format needs NetworkX", remedy) from error
     document = parse_json(path, text) if form == "json" else {}
     try:
-        if form != "json":
-            options = {"label": "id"} if form == "gml" and "label" not in text else {}
-            graph = getattr(nx, f"read_{form}")(io.BytesIO(text.strip().encode()), **options)
+        if form == "gml":
+            graph = nx.parse_gml(text.strip().split("\n"), label="id")
+            labels = dict(graph.nodes(data="label"))
+            if all(RANK.fullmatch(str(label)) for label in labels.values()):
+                graph = nx.parse_gml(text.strip().split("\n"))  # NetworkX's ids are only positions
+        elif form != "json":
+            graph = getattr(nx, f"read_{form}")(io.BytesIO(text.strip().encode()))
         elif "adjacency" in document:
             graph = nx.adjacency_graph(document)
         else:
@@ -197,7 +202,7 @@ def _networkx(path: Path, text: str, form: str) -> GraphFile:
 
 
 def _node(path: Path, line: int | None, label: object) -> int:
-    if not re.fullmatch(r"n?\d{1,9}", str(label)):  # igraph writes n0, n1, ...
+    if not RANK.fullmatch(str(label)):
         cause = f"the node {quoted(label)} is not a rank"
         raise file_error(path, line, cause, "Number the nodes from 0")
     return int(str(label).removeprefix("n"))

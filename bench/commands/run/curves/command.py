@@ -50,7 +50,7 @@ def _sources(options: Options) -> list[str | Dataset]:
             continue
         if text.isidentifier() and not Path(text).exists():
             raise ConfigurationError(f"{unknown('problem', text, problems)}; or name a data file")
-        data = read(Path(text), options.label, options.loss)
+        data = read(Path(text), options.label, options.loss, options.missing)
         if data.name in sources or data.name in problems:
             data = replace(data, name=f"{data.name}-{len(sources) + 1}")
         sources[data.name] = data

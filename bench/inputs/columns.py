@@ -1,0 +1,125 @@
+"""From the columns of a table to features: missing values, categories and identifiers; ARFF."""
+
+from __future__ import annotations
+
+import io
+import re
+import unicodedata
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+
+from mpiddl.arrays import Array
+from mpiddl.inputs.errors import file_error, listed, quoted
+from mpiddl.inputs.tables import Table, is_missing, is_numeric, normalized
+
+MISSING = ("drop", "fill")
+ARFF = re.compile(r"(\s*%[^\n]*\n)*+\s*@relation\b", re.IGNORECASE)
+MANY = 20  # distinct texts, above which a column with few repeats is no category
+QUANTITY = re.compile(
+    r"[-+\u2212]?[$\u00a3\u20ac]?\s*\d[\d\s.,:/T-]*(%|[$\u00a3\u20ac]|\s[^\W\d]{1,3})?"
+)
+RANGE = re.compile(r"\d+-\d+")  # an age group, unlike a date
+
+
+def arff_table(path: Path, text: str) -> Table:
+    """Return the attributes and rows of an ARFF file."""
+    from scipy.io import arff
+
+    lines = [line.strip() for line in text.split("\n")]
+    start = next((k for k, line in enumerate(lines, 1) if line.lower().startswith("@data")), 0)
+    numbers = [k for k, line in enumerate(lines, 1) if k > start and line[:1] not in ("", "%")]
+    remedy = "Use dense rows with numeric and nominal attributes, or save the data as CSV"
+    if not start or not numbers:
+        raise file_error(path, None, "the ARFF file has no rows after @data", remedy)
+    try:
+        rows, attributes = arff.loadarff(io.StringIO("\n".join(lines)))
+    except Exception as error:  # SciPy's parser has no exception of its own for most faults
+        cause = f"SciPy cannot read the ARFF file ({type(error).__name__}: {error})"
+        raise file_error(path, None, cause, remedy) from error
+    names = attributes.names()
+    for number in numbers:  # SciPy drops surplus cells
+        found = re.sub(r"'[^']*'|\"[^\"]*\"", "", lines[number - 1]).rstrip(",").count(",") + 1
+        if found > len(names):
+            raise file_error(path, number, f"expected {len(names)} cells, found {found}", remedy)
+    cells = np.column_stack([rows[name].astype(str) for name in names])
+    return Table(path, tuple(names), cells.astype(np.dtypes.StringDType()), numbers, ())
+
+
+def _absent(table: Table, column: int) -> Array:
+    cells = table.cells[:, column].tolist()
+    markers = set(filter(is_missing, set(cells)))
+    return np.array([cell in markers for cell in cells])
+
+
+def complete_rows(table: Table, columns: list[int], notices: list[str]) -> Table:
+    """Return the rows that have a value in all `columns`."""
+    kept = ~np.any([_absent(table, column) for column in columns], axis=0)
+    if not kept.any():
+        remedy = "Pass --missing fill, or check --label"
+        raise file_error(table.path, None, "every row has a missing value", remedy)
+    if not kept.all():
+        notices.append(f"{(~kept).sum():,} of {len(kept):,} rows miss a value and are left out")
+    return replace(table, cells=table.cells[kept], lines=np.asarray(table.lines)[kept].tolist())
+
+
+def is_text(table: Table, column: int) -> bool:
+    """Whether a column holds words. Numbers with typing errors, units or dates do not count."""
+    cells = table.cells[:, column].tolist()
+    if all(map(is_numeric, cells[:100])):
+        return False
+    present = {cell for cell in set(cells) if not is_missing(cell)}
+    numbers = {
+        x for x in present if is_numeric(x) or QUANTITY.fullmatch(x) and not RANGE.fullmatch(x)
+    }
+    words = sum(cell in present and cell not in numbers for cell in cells)
+    few = len(numbers) <= MANY and words >= 2 and 10 * words >= len(cells)  # 2, 3, 4, 5more
+    return words > sum(cell in numbers for cell in cells) or few
+
+
+def unused_because(table: Table, column: int) -> str | None:
+    """Return why a column is no feature, if it is not."""
+    cells = table.cells[:, column].tolist()
+    if table.is_index(column):
+        return "is a row index and is not used as a feature"
+    if not (table.header and table.header[column]) and not any(cells):
+        return "is empty and is skipped"
+    if is_text(table, column):
+        present = [cell for cell in cells if not is_missing(cell)]
+        distinct = len(set(present))
+        if distinct == len(cells) >= 10 or distinct > max(MANY, len(present) / 2):
+            return f"has {distinct:,} different texts, like an identifier, and is left out"
+    return None
+
+
+def require_complete(table: Table, column: int, remedy: str) -> None:
+    """Raise ConfigurationError with `remedy` at the first missing value of a column."""
+    for row in np.flatnonzero(_absent(table, column)).tolist():
+        cell = table.cells[row, column]
+        cause = f"{table.describe(column)} has a missing value{f' ({quoted(cell)})' * bool(cell)}"
+        raise file_error(table.path, table.lines[row], cause, remedy)
+
+
+def categories(table: Table, column: int, notices: list[str]) -> Array:
+    """Return the index of each row's category; missing values form one of their own."""
+    cells = table.cells[:, column].tolist()
+    texts = [
+        "" if is_missing(x) else unicodedata.normalize("NFC", " ".join(x.split())) for x in cells
+    ]
+    names, indices = np.unique(texts, return_inverse=True)
+    found = f"{len(names):,} categories ({listed(names.tolist())})"
+    notices.append(f"{table.describe(column)} has {found} and is one-hot encoded")
+    if len({*map(normalized, names.tolist())}) < len(names):
+        notices.append(f"{table.describe(column)}: spellings that differ are separate categories")
+    return indices
+
+
+def filled(table: Table, column: int, notices: list[str]) -> Array:
+    """Return a numeric column with the mean in place of missing values."""
+    if not (absent := _absent(table, column)).any():
+        return table.numbers(column)
+    values = table.optional_numbers(column)
+    values[absent] = 0 if absent.all() else values[~absent].mean()
+    notices.append(f"{table.describe(column)}: {absent.sum():,} missing values become the mean")
+    return values
