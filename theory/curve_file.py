@@ -18,7 +18,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import escaped, file_error, listed, quoted
 from mpiddl.inputs.tables import Table, is_missing, read_text
 from theory.logs.formats import tables
-from theory.logs.names import COLUMNS, COSTS, PROBES, QUANTITIES, find_roles
+from theory.logs.names import COLUMNS, COSTS, PROBES, QUANTITIES, find_roles, is_held_out
 from theory.logs.order import in_order
 from theory.questions.constants import InputError
 from theory.testbed import Floats
@@ -45,12 +45,14 @@ class Log:
 
     `notices` lists what was skipped or assumed. `blank_from` is the step from which a run has rows
     but no values, which is how pandas writes NaN. Steps count a `unit`: step, epoch or row.
+    `held_out` is whether the name of the loss marks it as that of validation or test data.
     """
 
     columns: dict[str, list[Run]] = field(default_factory=dict)
     notices: list[str] = field(default_factory=list)
     blank_from: int | None = None
     unit: str = "step"
+    held_out: bool = False
 
 
 def read_log(paths: Sequence[Path | str], columns: Mapping[str, str] | None = None) -> Log:
@@ -69,6 +71,8 @@ def read_log(paths: Sequence[Path | str], columns: Mapping[str, str] | None = No
                 roles = find_roles(table, chosen, log.notices)
                 _add_runs(log, table, roles, f"{file} {run}".strip())
                 units.add(log.unit)
+                if "loss" in roles and table.header:
+                    log.held_out = is_held_out(table.header[roles["loss"]])
     except ConfigurationError as error:
         raise InputError(str(error)) from error
     if len(units) > 1:

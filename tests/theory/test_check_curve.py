@@ -53,18 +53,18 @@ def sgd(seeds: int, d: int, rate=lambda step: 0.1, bias=0.0, sigma2=1.0, steps=2
 def test_exponent_and_floor_are_recovered(power, floor):
     finding, evidence = check(logged(grad_norm2=(t**power + floor) * NOISE), "bsp-nonconvex")
     fit = evidence.fit
-    assert finding.verdict.name == "HOLDS"
+    assert finding.verdict.name == ("UNDECIDED" if floor else "HOLDS")
     assert power - 0.3 < fit.exponent.low <= power <= fit.exponent.high < power + 0.3
     assert (fit.floor.value if fit.floor else 0) == pytest.approx(floor, rel=0.15)
 
 
 CURVES = {
     "geometric": ("bsp-sc-const", "distance2", 0.9**t, "HOLDS"),
-    "geometric to a floor": ("bsp-sc-const", "distance2", 0.9**t + 0.01, "HOLDS"),
-    "unknown minimum": ("bsp-convex", "loss", 3 + t**-0.5 * NOISE, "HOLDS"),
-    "negative loss": ("bsp-convex", "loss", t**-0.5 * NOISE - 3, "HOLDS"),
-    "rounded": ("bsp-convex", "loss", np.round(0.3 + 0.98**t, 4), "HOLDS"),
-    "coarsely rounded": ("bsp-convex", "loss", np.round(0.3 + 0.9**t, 2), "HOLDS"),
+    "geometric to a floor": ("bsp-sc-const", "distance2", 0.9**t + 0.01, "UNDECIDED"),
+    "unknown minimum": ("bsp-convex", "loss", 3 + t**-0.5 * NOISE, "UNDECIDED"),
+    "negative loss": ("bsp-convex", "loss", t**-0.5 * NOISE - 3, "UNDECIDED"),
+    "rounded": ("bsp-convex", "loss", np.round(0.3 + 0.98**t, 4), "UNDECIDED"),
+    "coarsely rounded": ("bsp-convex", "loss", np.round(0.3 + 0.9**t, 2), "UNDECIDED"),
     "1/t": ("bsp-sc-decreasing", "distance2", NOISE / t, "HOLDS"),
     "forbidden floor": ("bsp-sc-decreasing", "distance2", (1 / t + 0.05) * NOISE, "FAILS"),
     "late forbidden floor": ("bsp-sc-decreasing", "distance2", (1 / t + 0.005) * NOISE, "FAILS"),
@@ -79,6 +79,8 @@ CURVES = {
     "falls, then rises": ("bsp-convex", "loss", (1 / t + (t / 2500) ** 4) * NOISE, "FAILS"),
     "late explosion": ("bsp-nonconvex", "loss", np.r_[1 / t, 0.1, 1, 5, 30], "FAILS"),
     "one stalled seed": ("bsp-convex", "loss", np.array([1 / t, NOISE / t, t**0]), "FAILS"),
+    "only the loss falls": ("bsp-nonconvex", "loss", 1 + 1 / t, "UNDECIDED"),
+    "zeroed gradient": ("bsp-nonconvex", "grad_norm2", NOISE / t * (t < 100), "FAILS"),
     "short": ("bsp-convex", "loss", 1 / t[:8], "UNDECIDED"),
     "one row": ("bsp-convex", "loss", t[:1], "UNDECIDED"),
     "zero": ("bsp-sc-const", "distance2", 0 * t, "UNDECIDED"),
@@ -144,7 +146,9 @@ def test_every_theorem_tells_convergence_from_divergence(name):
     columns = ("loss", "grad_norm2", "distance2", "consensus")
     for values in ({"f_star": 0}, constants(name) | {"gam": 0.005, "f_star": 0}):
         for y, expected in ((0.4**t, "HOLDS"), (1.01**t, "FAILS")):
-            assert verdict(logged(**dict.fromkeys(columns, y)), name, **values) == expected
+            finding, _ = check(logged(**dict.fromkeys(columns, y)), name, **values)
+            vacuous = expected == "HOLDS" and "a frozen run meets it too" in finding.reason
+            assert finding.verdict.name == ("UNDECIDED" if vacuous else expected)
 
 
 @pytest.mark.full
@@ -159,7 +163,7 @@ def test_pytorch_runs(name):
     given = task.constants | {"gam": 0.1}
     for run, values in ((task.train(lambda step: 0.1, 600), given), (decaying, {})):
         for column, every in (("loss", 1), ("loss", 20), ("batch_loss", 1)):
-            assert verdict(logged(every, loss=run[column]), theorem, **values) == "HOLDS"
+            assert verdict(logged(every, loss=run[column]), theorem, **values) != "FAILS"
     for fault in sorted(set(FAULTS) - {"biased"}):
         run = task.train(lambda step: 0.1, 200, fault=fault)
         assert verdict(logged(loss=run["loss"]), theorem) == "FAILS", fault
@@ -178,11 +182,11 @@ GOOD = "step,loss\n" + "".join(f"{step},{1 / (step + 1)}\n" for step in range(20
     ("text", "options", "status", "message"),
     [
         (GOOD, "--set f_star=0", 0, "fitted exponent  -1.00"),
-        (GOOD.replace("loss", "nll"), "--column loss=nll", 0, "HOLDS"),
+        (GOOD.replace("loss", "nll"), "--column loss=nll --set f_star=0", 0, "HOLDS"),
         (GOOD + "200,inf\n201,NaN\n", "", 1, "loss is inf at step 200"),
         ("step,loss\n0,nan\n1,nan\n", "", 1, "loss is nan at step 0"),
         ("step,loss,seed\n0,1,a\n0,1,[b]\x1b\n1,nan,[b]\x1b\n", "", 1, r"seed '[b]\x1b'"),
-        (GOOD + "200,\n201,\n", "", 3, "how pandas writes NaN"),
+        (GOOD + "200,\n201,\n", "--set f_star=0", 3, "how pandas writes NaN"),
         ("step,loss\n0,2\n1,1\n", "", 3, "log at least 10 points"),
         (GOOD, "--set f_star=0.5", 2, "below f_star"),
         (GOOD + "200,oops\n", "", 2, "line 202"),
@@ -235,3 +239,31 @@ def test_a_correct_run_that_is_still_slow_does_not_fail(first_step):
         assert verdict(logged(loss=loss), "bsp-convex", f_star=0) != "FAILS"
     distance2 = np.exp(-0.4 * first_step * np.outer(t**0.5 - 1, np.geomspace(10, 1e-3, 20)))
     assert verdict(logged(distance2=distance2.sum(axis=1)), "bsp-sc-const") != "FAILS"
+
+
+def test_a_stall_is_found_before_a_bound_that_permits_it():
+    run, given = sgd(1, 10)[0], TIGHT | {"sigma2": 10}
+    assert verdict(logged(distance2=run), "bsp-sc-const", **given) == "HOLDS"
+    run[100:] = run[100]
+    assert verdict(logged(distance2=run), "bsp-sc-const", **given) == "FAILS"
+
+
+def test_a_bound_that_a_frozen_run_meets_is_undecided():
+    log = logged(distance2=sgd(1, 10))
+    assert verdict(log, "bsp-sc-const", **TIGHT | {"sigma2": 1000}) == "UNDECIDED"
+
+
+def test_the_loss_must_deliver_what_step_sizes_and_gradients_promise():
+    columns = {"loss": 1 / t, "grad_norm2": 10 / t**2, "lr": 0.1 * t**0}
+    assert verdict(logged(**columns), "bsp-nonconvex") == "HOLDS"
+    for fault in ({"lr": 0.97**t}, {"lr": 10 * t**0}, {"consensus2": t}, {"grad_norm2": 1 / t}):
+        columns["grad_norm2"] = 10 / t**2 + 0.01 / t**0.6 * ("lr" in fault)
+        assert verdict(logged(**columns | fault), "bsp-nonconvex") == "UNDECIDED", fault
+
+
+def test_a_minimum_from_the_log_proves_nothing():
+    slow = 1 + t**-0.2
+    assert verdict(logged(loss=slow), "gd-convex", f_star=1) == "FAILS"
+    for digits in (3, 5, 15):
+        assert verdict(logged(loss=slow), "gd-convex", f_star=round(slow[-1], digits)) != "HOLDS"
+    assert verdict(logged(loss=1 + 0.9**t), "gd-convex", f_star=1) == "HOLDS"

@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
-from dataclasses import replace
 from itertools import zip_longest
 from pathlib import Path
 from typing import Any
@@ -15,7 +13,7 @@ import numpy as np
 
 from mpiddl.inputs.errors import file_error, listed, quoted
 from mpiddl.inputs.tables import Table, parse_table, split_lines
-from theory.logs.names import COLUMNS, HELD_OUT, QUANTITIES, key, role_of
+from theory.logs.names import COLUMNS, QUANTITIES, is_held_out, key, role_of
 
 MAX_ROWS, MAX_CELLS = 2_000_000, 20_000_000
 Record = tuple[int, dict[str, str]]  # a line number, and cells by column name
@@ -34,18 +32,21 @@ WANDB = re.compile(r"(?P<run>.+) - (?P<metric>.+?)(?P<range>__MIN|__MAX)?")
 
 def tables(path: Path, text: str, chosen: Mapping[str, str]) -> list[tuple[str, Table, Any]]:
     """Return the log as tables, each with the name of its run, if any, and its chosen columns."""
-    records = _json_records(path, text)
+    notices: list[str] = []
+    records = _json_records(path, text, notices)
     if not records and PRINTED.search(text):
         records = list(_printed_records(path, text))
         if sum(bool({"step", "epoch", chosen.get("step")} & set(x)) for _, x in records) < 2:
             records = []
     if records:
-        return [("", _table(path, records, chosen), chosen)]
+        return [("", _table(path, records, chosen, notices), chosen)]
     table = parse_table(path, text, max_rows=MAX_ROWS, max_cells=MAX_CELLS, names=COLUMNS)
     return _wandb_runs(table, chosen) or [("", _pivoted(table, chosen), chosen)]
 
 
-def _table(path: Path, records: list[Record], chosen: Mapping[str, str]) -> Table:
+def _table(
+    path: Path, records: list[Record], chosen: Mapping[str, str], notices: Iterable[str]
+) -> Table:
     """Tabulate the records that have a step; failing that, an epoch; failing that, all."""
     header = list(dict.fromkeys(name for _, cells in records for name in cells))
     if len(records) > MAX_ROWS or len(records) * len(header) > MAX_CELLS:
@@ -55,7 +56,7 @@ def _table(path: Path, records: list[Record], chosen: Mapping[str, str]) -> Tabl
     records = [one for one in records if any(one[1].get(x) for x in counters)] or records
     rows = [[cells.get(name, "") for name in header] for _, cells in records]
     cells = np.array(rows, dtype=np.dtypes.StringDType())
-    return Table(path, tuple(header), cells, [line for line, _ in records], ())
+    return Table(path, tuple(header), cells, [line for line, _ in records], tuple(notices))
 
 
 def _flat(record: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]:
@@ -78,7 +79,7 @@ def _json_rows(document: Any) -> Iterable[Any]:
     return [{"epoch": epoch, **row} for epoch, row in enumerate(rows, 1)] or [document]
 
 
-def _json_records(path: Path, text: str) -> list[Record]:
+def _json_records(path: Path, text: str, notices: list[str]) -> list[Record]:
     """Return the records of a JSON document or of JSON lines; none if the text is neither."""
     if not re.match(r'\s*(\{\s*"|\[\s*[\[{])', text):
         return []
@@ -86,11 +87,17 @@ def _json_records(path: Path, text: str) -> list[Record]:
     try:
         rows = [(1, row) for row in _json_rows(json.loads(text))]
     except (ValueError, RecursionError) as error:
-        lines = split_lines(path, text, MAX_ROWS)[0]
-        for number, line in lines:
-            with suppress(ValueError, RecursionError):  # such as a line that a crash cut off
-                rows.append((number, json.loads(line.strip().removesuffix(","))))
-        if 2 * len(rows) < len(lines) and "json" in path.name.lower():
+        skipped = []
+        for number, line in split_lines(path, text, MAX_ROWS)[0]:
+            try:
+                rows.append((number, json.loads(re.sub(r",\s*(\}?)\s*$", r"\1", line))))
+            except (ValueError, RecursionError):  # such as a line that a crash cut off
+                skipped.append(number)
+        if rows and skipped:
+            notices.append(
+                f"{len(skipped)} line(s) are not JSON and skipped, from line {skipped[0]}"
+            )
+        if len(rows) < len(skipped) and "json" in path.name.lower():
             cause, line_number = f"this is not valid JSON ({error})", getattr(error, "lineno", None)
             raise file_error(path, line_number, cause, "Check that the file is complete") from error
     records = [(line, dict(_flat(row))) for line, row in rows if isinstance(row, dict)]
@@ -112,7 +119,7 @@ def _printed_records(path: Path, text: str) -> Iterator[Record]:
             if key(name) in ("it", "batch", "update"):  # counters of last resort
                 progress = progress or match["number"]
             splits = re.split(r"(?<![a-z])train", line[: match.start("name")].lower())
-            if role == "loss" and HELD_OUT.search(splits[-1]):
+            if role == "loss" and is_held_out(splits[-1]):
                 role = "val_loss"
             elif match["before"] and not role_of(both) and role in (None, "loss"):
                 name, role = both, None  # such as "loss scale" or "aux loss"
@@ -138,7 +145,7 @@ def _pivoted(table: Table, chosen: Mapping[str, str]) -> Table:
         (line, {table.header[j]: row[j] for j in others} | {row[tag]: row[value]})
         for line, row in zip(table.lines, table.cells.tolist(), strict=True)
     ]
-    return replace(_table(table.path, records, chosen), notices=table.notices)
+    return _table(table.path, records, chosen, table.notices)
 
 
 def _wandb_runs(table: Table, chosen: Mapping[str, str]) -> list[tuple[str, Table, Any]]:

@@ -56,6 +56,11 @@ def _words(name: str) -> str:
     return re.sub(r"\W+", " ", normalized(name))
 
 
+def is_held_out(name: str) -> bool:
+    """Whether a name marks a metric of validation or test data."""
+    return bool(HELD_OUT.search(_words(name)))
+
+
 def _is_loss(name: str) -> bool:
     return bool(LOSS.search(_words(name)) and not OTHER_METRIC.search(_words(name)))
 
@@ -97,7 +102,7 @@ def find_roles(table: Table, chosen: Mapping[str, str], notices: list[str]) -> d
     if "step" not in roles and "epoch" in roles:
         roles["step"] = roles["epoch"]
     losses = [j for j in keys if _is_loss(table.header[j])]
-    losses = [j for j in losses if not HELD_OUT.search(_words(table.header[j]))]
+    losses = [j for j in losses if not is_held_out(table.header[j])]
     judged = bool(set(roles) & set(QUANTITIES))
     if not judged and "value" in keys.values():
         role, judged = _tag_role(table), True

@@ -6,5 +6,8 @@ workers            the constants in a training log, and the useful number of wor
 quantities         from a logged column to the quantity that a theorem bounds
 trend, fit         whether a curve falls at all; its floor and exponent
 comparison         a curve against the bound
-check, plot        the verdict and its figure
+symptoms           signs of a broken run that need no theorem
+check              the verdict by a theorem
+smoothing, baseline  the verdict against another run
+verdict, plot      the outcome of either, and its figure
 """

@@ -1,7 +1,8 @@
 """Judge a logged curve by a theorem.
 
-The evidence is taken in order of strength: divergence, the bound, the trend, then floor and
-exponent. The last two are asymptotic statements, so they cannot fail a run that meets the bound.
+A pass needs evidence about the quantity that the theorem bounds: a bound that demands real progress
+and is met, or a fall at the predicted rate that lasts to the end. Divergence and stalls are tested
+first. Floor and exponent are asymptotic statements, so they cannot fail a run that meets the bound.
 
 The floor is the level that a curve approaches, and the exponent its log-log slope. `Bound` predicts
 them, and `Fit` measures them.
@@ -11,42 +12,34 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
-from enum import Enum
-from typing import NamedTuple
 
 import numpy as np
 
-from theory.curve_file import Log, Run
+from theory.curve_file import Log
 from theory.logs.names import QUANTITIES
 from theory.questions.bound import INITIAL, STABILITY, Bound, names
 from theory.questions.comparison import Comparison, compare
 from theory.questions.constants import InputError, find_theorem, validated
 from theory.questions.fit import Exponent, Fit, fit
 from theory.questions.quantities import Conversion, Curve, conversion, curve, factor
-from theory.questions.trend import ABRUPT, frozen_from, trend
+from theory.questions.symptoms import (
+    OVERFLOW,
+    doubt,
+    explosion,
+    finite,
+    frozen,
+    missing_descent,
+    overflow,
+    spent_step_size,
+)
+from theory.questions.trend import trend
+from theory.questions.verdict import Finding, Verdict
 from theory.theorem import Theorem
 
 MIN_POINTS, MIN_STEPS, MIN_SPAN = 10, 50, 8  # span: last step / first step
-OVERFLOW = 1e100
-EXPLOSION = 1e3  # growth over the start that counts as divergence
 TOLERANCE = 0.15  # on exponents: a factor log T adds 0.14 at T = 1000
 STALLED, PROGRESS = 0.02, 0.1  # relative decreases: none to speak of, and enough to judge
-
-
-class Verdict(Enum):
-    """The outcome; the value is the exit status."""
-
-    HOLDS = 0
-    FAILS = 1
-    UNDECIDED = 3
-
-
-class Finding(NamedTuple):
-    """A verdict, its reason, and what would decide or change it."""
-
-    verdict: Verdict
-    reason: str
-    advice: str = ""
+DEMANDING = 0.1  # a bound or a final level below this share of the start shows real progress
 
 
 @dataclass
@@ -89,11 +82,11 @@ def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence
     needed |= {"f_star"} if chosen.column == "loss" else set()
     evidence.missing = list(dict.fromkeys([*bound.missing, *sorted(needed - set(values))]))
 
-    f_star, runs = values.get("f_star"), [_finite(run) for run in logged[chosen.column]]
+    f_star, runs = values.get("f_star"), [finite(run) for run in logged[chosen.column]]
     if all(len(run.steps) for run in runs):
         evidence.curve = curve(chosen.column, runs, f_star, chosen.power)
-    if overflow := _overflow(logged):
-        return overflow, evidence
+    if diverged := overflow(log):
+        return diverged, evidence
     main = evidence.curve
     assert main is not None
     if any(len(run.steps) != len(main.t) for run in runs):
@@ -101,7 +94,8 @@ def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence
     loss = curve("loss", logged["loss"], f_star) if "loss" in logged else None
     if loss and f_star is not None:
         _require_minimum(loss, f_star)
-    if main.absolute and not (bound.missing or evidence.violated or found.measure in STABILITY):
+    applies = log.unit == "step" and found.measure not in STABILITY
+    if applies and main.absolute and not (bound.missing or evidence.violated):
         evidence.comparison = compare(main, chosen, bound)
     if _long_enough(main):
         shift = max(values.get("a", 1) - 1, 0) if "a" in bound.symbols else 0
@@ -109,16 +103,15 @@ def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence
         if shift:
             notes.append("exponents and their ranges are in terms of step + a")
 
-    findings = filter(None, (_broken_run(evidence, logged), _judge(evidence, main, loss)))
+    findings = filter(None, (_broken_run(evidence, log, main), _judge(evidence, log, main, loss)))
     finding = min(findings, key=lambda one: one.verdict is not Verdict.FAILS)
     if finding.verdict is not Verdict.FAILS and evidence.violated:
         reason = f"the theorem does not cover this run: {'; '.join(evidence.violated)}"
         steps = f" ({bound.admissible})" if bound.admissible else ""
         advice = f"rerun within the conditions{steps}, or leave out the constants to check the rate"
         finding = Finding(Verdict.UNDECIDED, reason, advice)
-    elif finding.verdict is Verdict.HOLDS and log.blank_from is not None:
-        reason = f"values are empty from step {log.blank_from}, which is how pandas writes NaN"
-        finding = Finding(Verdict.UNDECIDED, reason, "write nan there, or remove those rows")
+    elif finding.verdict is Verdict.HOLDS:
+        finding = doubt(log) or _circular(main, f_star) or finding
     return finding, evidence
 
 
@@ -146,29 +139,16 @@ def _bound(theorem: Theorem, given: dict[str, float], log: Log, notes: list[str]
             if all(run.steps[0] <= 1 for run in runs) and 0 <= start < OVERFLOW:
                 values[name] = start
                 notes.append(f"{name}={start:.4g} is taken from the first {column}")
+    for name, column in (("sigma2", "grad_variance"), ("n", "workers")):
+        if name in symbols - set(values) and column in log.columns:
+            level = float(np.mean([run.values.mean() for run in log.columns[column]]))
+            if 0 < level < OVERFLOW:
+                values[name] = round(level) if name == "n" else level
+                notes.append(f"{name}={values[name]:.4g} is the mean of the column {column}")
     if set(bound.missing) - INITIAL == {"n"} and not symbols & {"H", "lam", "nu", "m", "omega"}:
         values["n"] = 1
         notes.append("n=1 is assumed, which gives the weakest bound")
     return Bound(theorem, values)
-
-
-def _finite(run: Run) -> Run:
-    """Return a run up to its first overflow."""
-    keep = np.logical_and.accumulate(np.abs(run.values) < OVERFLOW)
-    return Run(run.steps[keep], run.values[keep], run.label)
-
-
-def _subject(column: str, run: Run) -> str:
-    return f"{column} of {run.label}" if run.label else column
-
-
-def _overflow(logged: dict[str, list[Run]]) -> Finding | None:
-    for column, runs in logged.items():
-        for run in runs:
-            if (index := len(_finite(run).steps)) < len(run.steps):
-                what = f"{_subject(column, run)} is {run.values[index]:.3g}"
-                return Finding(Verdict.FAILS, f"diverged: {what} at step {run.steps[index]:.0f}")
-    return None
 
 
 def _require_minimum(loss: Curve, f_star: float) -> None:
@@ -181,44 +161,67 @@ def _require_minimum(loss: Curve, f_star: float) -> None:
         )
 
 
+def _circular(main: Curve, f_star: float | None) -> Finding | None:
+    """Doubt an f_star that may be read off the log, since every run converges to its own end.
+
+    It was not if it is 0, or if the loss settles on it to many more digits than it has.
+    """
+    if main.column != "loss" or not f_star:
+        return None
+    digits = next(k for k in range(18) if float(f"{f_star:.{k}e}") == f_star)
+    unit = 10.0 ** (math.floor(math.log10(abs(f_star))) - digits)
+    late = main.mean[-max(len(main.t) // 10, 3) :]
+    if np.abs(late).max() < 1e-4 * unit and digits < 2:
+        return None
+    rounding = max(main.resolution, min(unit, 0.01 * abs(f_star)))
+    noise = 3 * float(np.diff(late).std()) / math.sqrt(len(late))
+    if min(abs(main.runs.min()), abs(late[-1]), late.mean() - noise) > rounding:
+        return None
+    reason = f"f_star={f_star:.7g} is where this log ends, and every run converges to its own end"
+    return Finding(
+        Verdict.UNDECIDED, reason, "take f_star from a much longer run, or log distance2"
+    )
+
+
 def _long_enough(series: Curve) -> bool:
     return bool(
         len(series.t) >= MIN_POINTS and series.t[-1] >= max(MIN_STEPS, MIN_SPAN * series.t[0])
     )
 
 
-def _broken_run(evidence: Evidence, logged: dict[str, list[Run]]) -> Finding | None:
-    """Find a run that explodes or freezes, which the mean over runs could hide."""
-    chosen, undecided = evidence.conversion, None
-    for column in dict.fromkeys((chosen.column, "loss")):
-        for run in logged.get(column, ()):
-            series = curve(column, [run], evidence.bound.values.get("f_star"))
-            y, subject = run.values, _subject(column, run)
-            permitted = evidence.curve and evidence.within_floor(evidence.curve.mean[-1])
-            early = np.abs(y[: max(2, len(y) // 10)]).max()
-            climbs = len(y) > 4 and (np.diff(y[-4:]) > 0).all() and y[-1] == y.max()
-            limit = 10 if climbs and not column.startswith("grad") else EXPLOSION
-            if y[-1] > limit * early > 0 and not permitted:
-                reason = f"diverged: {subject} grows from {y[0]:.3g} to {y[-1]:.3g}"
-                return Finding(Verdict.FAILS, reason)
-            index = frozen_from(series) if _long_enough(series) else None
-            if index == 0 or (index and not permitted):
-                where = f"{y[-1]:.6g} from step {run.steps[index]:.0f} on"
-                if not 0 < index < ABRUPT:
-                    return Finding(Verdict.FAILS, f"stalled: {subject} is exactly {where}")
-                reason = f"{subject} is exactly {where}: it has either converged or stalled"
-                undecided = Finding(
-                    Verdict.UNDECIDED, reason, evidence.more("log every early step")
-                )
+def _vanishes(series: Curve) -> bool:
+    """Whether a curve ends at zero up to rounding, and not merely up to noise."""
+    late = np.abs(series.mean[-max(len(series.t) // 10, 3) :]).max()
+    return series.absolute and late <= max(series.resolution, 1e-6 * series.mean.max())
+
+
+def _broken_run(evidence: Evidence, log: Log, main: Curve) -> Finding | None:
+    """Find a run that explodes or stops, which the mean over runs or a loose bound could hide."""
+    undecided = None
+    for column in dict.fromkeys((main.column, "loss")):
+        for run in log.columns.get(column, ()):
+            if (exploded := explosion(column, run)) and not evidence.within_floor(main.mean[-1]):
+                return exploded
+            if evidence.fit and (stop := frozen(column, run, evidence.bound.values.get("f_star"))):
+                if stop.verdict is Verdict.FAILS:
+                    return stop
+                undecided = stop
+    if evidence.fit and (spent := spent_step_size(log)):
+        if _vanishes(main):
+            return undecided
+        high = trend(main).end > DEMANDING**2 * main.mean[0]
+        if main.absolute and high and not evidence.fit.converged:
+            return Finding(Verdict.FAILS, f"stalled: {spent}", "a slower decay would go further")
+        return Finding(Verdict.UNDECIDED, f"training has stopped: {spent}", "decay more slowly")
     return undecided
 
 
-def _judge(evidence: Evidence, main: Curve, loss: Curve | None) -> Finding:
+def _judge(evidence: Evidence, log: Log, main: Curve, loss: Curve | None) -> Finding:
     compared, bound = evidence.comparison, evidence.bound
     if compared and compared.status == "violated":
         reason = f"the bound is violated: {compared.low:.4g} against {compared.bound:.4g}"
         advice = "this assumes that the constants and the step size are those of the whole run"
-        if main.column == "grad_norm2":
+        if main.column == "grad_norm2" and "grad_variance" not in log.columns:
             advice += ", and that grad_norm2 is of the full gradient, not of a minibatch"
         return Finding(Verdict.FAILS, reason, advice)
     if evidence.fit is None:
@@ -231,26 +234,35 @@ def _judge(evidence: Evidence, main: Curve, loss: Curve | None) -> Finding:
     by_loss = evidence.conversion.target.startswith("grad") and loss and _long_enough(loss)
     symptom = _by_trend(evidence, loss if loss and by_loss else main)
     finding = symptom or _by_rate(evidence, evidence.fit, main, descends=bool(by_loss))
+    shape, met = trend(main), compared is not None and compared.status == "met"
+    if finding.verdict is Verdict.HOLDS and by_loss and not _vanishes(main):
+        if shortfall := missing_descent(log, bound.values.get("gam")):
+            reason = f"{shortfall}, as at a noise floor, in a stall, or with minibatch gradients"
+            advice = evidence.more("log the gradient with log=FILE, or compare with --baseline")
+            finding = Finding(Verdict.UNDECIDED, reason, advice)
     if compared and compared.status == "exceeded" and finding.verdict is not Verdict.FAILS:
         reason = "the curve is above the bound, but by an amount that chance could explain"
         return Finding(Verdict.UNDECIDED, reason, f"log {max(5, 4 * len(main.runs))} seeds")
-    shape, met = trend(main), compared is not None and compared.status == "met"
+    if symptom and symptom.verdict is Verdict.FAILS and loss and by_loss and trend(loss).rise:
+        return symptom
     permitted = evidence.within_floor(float(main.mean[len(main.t) // 2 :].mean()))
-    if compared and met and not compared.vacuous:
-        if permitted or not (finding.verdict is Verdict.FAILS or (symptom and shape.rise)):
+    upper = factor(evidence.conversion.upper, bound.values) or 1
+    if compared and met and not (symptom and shape.rise and not permitted):
+        share = compared.bound / max(upper * float(main.mean[0]), main.resolution)
+        unopposed = finding.verdict is not Verdict.FAILS or (permitted and not symptom)
+        if (share <= DEMANDING and unopposed) or (share < 1 and finding.verdict is Verdict.HOLDS):
             return Finding(Verdict.HOLDS, "the curve meets the bound")
-    if finding.verdict is Verdict.HOLDS or (symptom and loss and by_loss and trend(loss).rise):
-        return finding
-    if permitted:
+        reason = f"the bound is {share:.2g} times the initial value, so a frozen run meets it too"
+        if finding.verdict is Verdict.FAILS:
+            reason = f"{finding.reason}; the bound still allows this"
+        advice = "reduce gam, start farther from the optimum, or compare with --baseline"
+        goal = min(shape.end / 2, DEMANDING * float(main.mean[0])) * upper
+        if (crossing := bound.first(lambda steps: bound(T=steps) <= goal) or 0) > main.t[-1]:
+            advice = f"run {crossing:,} steps, where the bound demands more than the present level"
+        return Finding(Verdict.UNDECIDED, reason, advice)
+    if permitted and finding.verdict is Verdict.FAILS:
         reason = "the run is within the permitted noise floor, but shows too little descent to it"
         return Finding(Verdict.UNDECIDED, reason, "start farther from the optimum, or reduce gam")
-    if met and not (symptom and shape.rise):
-        level = shape.end * (factor(evidence.conversion.upper, bound.values) or 1)
-        crossing = bound.first(lambda steps: bound(T=steps) <= level / 2)
-        advice = finding.advice or "run 10 times longer"
-        if crossing and crossing > main.t[-1]:
-            advice = f"run {crossing:,} steps, where the bound is half of the present level"
-        return Finding(Verdict.UNDECIDED, f"{finding.reason}; the bound still allows this", advice)
     return finding
 
 
@@ -340,49 +352,33 @@ def _by_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> 
         unexplained = bound.floor == 0 or (measured.power_law and overall.low > limit)
         if unexplained and overall.low > predicted + 1.5 * TOLERANCE:
             return Finding(Verdict.FAILS, f"too slow: {reason}", slow_start)
-    if chosen.upper is None and not descends:
-        reason = f"{chosen.column} falls, but without strong convexity it does not bound the loss"
-        return Finding(Verdict.UNDECIDED, reason, f"log {chosen.target}, or add --set mu=...")
-    if bound.floor == 0 and not main.absolute and not descends:
-        reason = "the loss falls, but the theorem requires that its limit is the minimum"
-        return Finding(Verdict.UNDECIDED, reason, "add --set f_star=...")
-    if measured.converged:
+    wanted = "grad_norm2 with log=FILE" if chosen.target == "grad_norm2" else chosen.target
+    if not main.absolute:
+        reason = f"the loss falls, but the theorem bounds {bound.theorem.measure.value}"
+        log = "" if chosen.target == "loss" else f"log {wanted}, "
+        return Finding(Verdict.UNDECIDED, reason, f"{log}add --set f_star=..., or use --baseline")
+    if chosen.upper is None:
+        reason = f"{chosen.column} falls, but that does not bound {chosen.target}"
+        return Finding(Verdict.UNDECIDED, reason, f"log {wanted}, or add --set mu=...")
+    error = 3 * shape.noise / math.sqrt(len(main.t) // 10)
+    far = _vanishes(main) or shape.end + error <= DEMANDING * main.mean.max()
+    if _vanishes(main) or (measured.converged and far and main.column == "loss"):
         return Finding(Verdict.HOLDS, "the curve falls to zero, within its noise and rounding")
 
-    exponents = [measured.exponent, measured.average if chosen.averaged else None]
-    if bound.floor == 0 and main.absolute:
-        slows = (measured.plateau or floor) and not (raw and raw.low <= predicted + TOLERANCE)
-        exponents = [raw, None if slows else overall]
+    # The running mean that some theorems bound is no evidence: it falls like 1/T after any stall.
+    exponents = [raw, None if floor or bound.floor != 0 else overall]
     if raw and measured.tail and measured.tail.high < raw.value:  # it is still steepening
         exponents.append(measured.tail)
-    fast = any(_reaches(exponent, predicted) for exponent in exponents)
-    if (
-        floor
-        and bound.floor != 0
-        and (main.absolute or fast or shape.end - floor.value < shape.fall / 4)
-    ):
-        upper = factor(chosen.upper, bound.values)
-        if main.absolute and upper and bound.floor and upper * floor.low <= bound.floor:
-            return Finding(Verdict.HOLDS, "the curve falls to a floor that the theorem permits")
-        if not main.absolute or floor.value < shape.fall:
-            how = "at least as fast as predicted, " if fast else ""
-            reason = f"the curve falls {how}towards a floor, as the theorem allows"
-            advice = "the floor's height is not verified, and a biased gradient also causes one: "
-            direct = chosen.column == chosen.target or evidence.missing
-            advice += evidence.more(
-                "see if it falls with gam" if direct else f"log {chosen.target}"
-            )
-            return Finding(Verdict.HOLDS, reason, advice)
-        if not descends:
-            reason = f"the curve levels off at {floor.value:.4g}, over half of its initial value"
-            return Finding(Verdict.UNDECIDED, reason, evidence.more("reduce the step size"))
-    elif fast:
+    levels_off = measured.plateau or (floor and bound.floor != 0)
+    recent = (x for x in exponents if x and x.last > main.t[-1] / 2)
+    if far and not levels_off and any(_reaches(exponent, predicted) for exponent in recent):
         return Finding(Verdict.HOLDS, "the curve falls at least as fast as predicted")
-    if descends:
-        reason = "the loss falls, as the descent inequality behind the theorem requires"
-        advice = "the gradient's exponent is not confirmed: " + evidence.more(
-            "run 10 times longer" if main.column == chosen.target else f"log {chosen.target}"
-        )
-        return Finding(Verdict.HOLDS, reason, advice)
-    reason = f"the curve falls, but its exponent has neither reached {rate} nor settled"
+    if levels_off:
+        reason = f"the curve levels off near {shape.end:.4g}, at a noise floor or by a fault"
+        return Finding(Verdict.UNDECIDED, reason, evidence.more("compare with --baseline"))
+    reason = f"the exponent has neither reached {rate} nor settled"
+    if measured.converged:
+        reason = f"{main.column} falls below its own noise, which hides any floor"
+    elif not far:
+        reason = f"{main.column} has not clearly fallen to a tenth of its largest value"
     return Finding(Verdict.UNDECIDED, reason, evidence.more("run 10 times longer with 5 seeds"))

@@ -5,8 +5,9 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import asdict
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -39,24 +40,39 @@ def add_commands(commands: Any) -> None:
     ask.add_argument("--epsilon", type=number, help="target for the bounded quantity")
     check = commands.add_parser(
         "check",
-        help="judge a logged curve by a theorem",
+        help="judge a training log by a theorem or against a baseline",
         epilog="Exit status: 0 HOLDS, 1 FAILS, 2 bad input, 3 UNDECIDED.",
     )
     check.add_argument(
         "files",
         nargs="+",
         type=Path,
-        metavar="CURVE.csv",
-        help="columns step and loss, grad_norm2 or distance2, optionally seed and lr; or "
-        "TensorBoard's CSV export. Several files are runs with different seeds",
+        metavar="LOG",
+        help="CSV, JSON or printed lines with step and loss, grad_norm2 or distance2, optionally "
+        "seed and lr. Several files are runs with different seeds",
     )
-    check.add_argument("--theorem", required=True, metavar="NAME", help="see the list command")
+    against = check.add_mutually_exclusive_group(required=True)
+    against.add_argument("--theorem", metavar="NAME", help="see the list command")
+    against.add_argument(
+        "--baseline",
+        nargs="+",
+        action="extend",
+        type=Path,
+        metavar="LOG",
+        help="compare the steps, bytes and seconds to the same loss with these runs",
+    )
+    check.add_argument(
+        "--slowdown",
+        type=number,
+        metavar="FACTOR",
+        help="how many times the baseline's steps a run may need (default: 1.5)",
+    )
     pairs: dict[str, Any] = {"nargs": "+", "action": "extend", "default": []}
     check.add_argument(
         "--column", metavar="ROLE=NAME", help="other column names: step=it loss=nll", **pairs
     )
     plot = check.add_mutually_exclusive_group()
-    plot.add_argument("--plot", type=Path, metavar="FILE", help="default: out/CURVE-NAME.png")
+    plot.add_argument("--plot", type=Path, metavar="FILE", help="default: out/LOG-NAME.png")
     plot.add_argument("--no-plot", action="store_true", help="write no plot")
     for parser in (ask, check):
         parser.add_argument(
@@ -124,34 +140,54 @@ def _ask(options: argparse.Namespace) -> int:
 
 def _check(options: argparse.Namespace) -> int:
     from theory.curve_file import read_log
+    from theory.questions import output, plot
+    from theory.questions.baseline import SLOWDOWN, against_baseline
     from theory.questions.check import check
-    from theory.questions.output import check_json, check_lines
-    from theory.questions.plot import figure
 
     constants = parse_constants(options.set)
     if not all("=" in pair for pair in options.column):
         raise InputError("--column takes ROLE=NAME, such as loss=train_nll")
-    log = read_log(options.files, dict(pair.split("=", 1) for pair in options.column))
-    finding, evidence = check(log, options.theorem, **constants)
-    written: dict[str, str] = {}
-    if not options.no_plot and not find_spec("matplotlib"):
-        evidence.notes.append("the plot needs Matplotlib: pip install matplotlib")
-    elif not options.no_plot and evidence.curve:
-        name = f"{options.files[0].stem}-{evidence.bound.theorem.name}.png"
-        path = options.plot or Path("out", name)
-        drawn = figure(evidence.curve, finding, evidence)
-        try:
-            path.parent.mkdir(parents=True, exist_ok=True)
-            drawn.savefig(path, format=path.suffix[1:] or "png", dpi=130)
-            written["plot"] = str(path)
-        except (OSError, ValueError) as error:
-            problem = f"cannot write the plot {str(path)!r} ({error}). Choose another with --plot"
-            if options.plot:
-                raise InputError(problem) from error
-            evidence.notes.append(problem)
-    lines = [*check_lines(finding, evidence), *written.items()]
-    _print(options.format, lines, check_json(finding, evidence) | written)
+    if constants if options.baseline else options.slowdown is not None:
+        raise InputError("--set goes with --theorem, and --slowdown with --baseline. Remove one")
+    columns = dict(pair.split("=", 1) for pair in options.column)
+    log, written = read_log(options.files, columns), {}
+    if options.baseline:
+        slowdown = SLOWDOWN if options.slowdown is None else options.slowdown
+        finding, costs = against_baseline(log, read_log(options.baseline, columns), slowdown)
+        if costs.curves:
+            draw = partial(plot.baseline_figure, finding, costs)
+            written = _plot(options, "baseline", draw, costs.notes)
+        lines, record = output.baseline_lines(finding, costs), output.baseline_json(finding, costs)
+    else:
+        finding, evidence = check(log, options.theorem, **constants)
+        if evidence.curve:
+            draw = partial(plot.figure, evidence.curve, finding, evidence)
+            written = _plot(options, evidence.bound.theorem.name, draw, evidence.notes)
+        lines, record = output.check_lines(finding, evidence), output.check_json(finding, evidence)
+    _print(options.format, [*lines, *written.items()], record | written)
     return finding.verdict.value
+
+
+def _plot(
+    options: argparse.Namespace, name: str, draw: Callable[[], Any], notes: list[str]
+) -> dict[str, str]:
+    """Write the figure of `check` if it is wanted, and return the line that says where."""
+    if options.no_plot:
+        return {}
+    if not find_spec("matplotlib"):
+        notes.append("the plot needs Matplotlib: pip install matplotlib")
+        return {}
+    path, drawn = options.plot or Path("out", f"{options.files[0].stem}-{name}.png"), draw()
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        drawn.savefig(path, format=path.suffix[1:] or "png", dpi=130)
+    except (OSError, ValueError) as error:
+        problem = f"cannot write the plot {str(path)!r} ({error}). Choose another with --plot"
+        if options.plot:
+            raise InputError(problem) from error
+        notes.append(problem)
+        return {}
+    return {"plot": str(path)}
 
 
 COMMANDS = {"table": _table, "page": _page, "ask": _ask, "check": _check}

@@ -8,8 +8,10 @@ from dataclasses import asdict
 from typing import Any
 
 from theory.questions.ask import Answer
-from theory.questions.check import Evidence, Finding, Verdict
+from theory.questions.baseline import Costs
+from theory.questions.check import Evidence
 from theory.questions.comparison import Comparison
+from theory.questions.verdict import Finding, Verdict
 
 Lines = Iterator[tuple[str, str]]
 STATUS = {
@@ -97,7 +99,11 @@ def check_lines(finding: Finding, evidence: Evidence) -> Lines:
         yield "bound", _compared(evidence.comparison)
     elif evidence.missing:
         yield "bound", f"not evaluated; missing constants: {', '.join(evidence.missing)}"
-    yield from (("note", note) for note in evidence.notes)
+    yield from _verdict_lines(finding, evidence.notes)
+
+
+def _verdict_lines(finding: Finding, notes: list[str]) -> Lines:
+    yield from (("note", note) for note in notes)
     yield finding.verdict.name, finding.reason
     if finding.advice:
         yield "to decide" if finding.verdict is Verdict.UNDECIDED else "caveat", finding.advice
@@ -121,3 +127,22 @@ def check_json(finding: Finding, evidence: Evidence) -> dict[str, Any]:
         "violated": evidence.violated,
         "notes": evidence.notes,
     }
+
+
+def baseline_lines(finding: Finding, costs: Costs) -> Lines:
+    """Yield the label and text of each line of a comparison with a baseline."""
+    if costs.level is not None:
+        run, base = (one.y[-1] for one in costs.curves)
+        yield "final loss", f"{run:.4g} against the baseline's {base:.4g}"
+        yield "compared at", f"the loss {costs.level:.4g}"
+    for name, ratio in costs.ratios.items():
+        own, other = (f"{x:,.0f}" if x >= 100 else f"{x:.3g}" for x in costs.amounts[name])
+        times = f"{ratio.value:.3g} [{ratio.low:.3g}, {ratio.high:.3g}] times the baseline's"
+        yield f"{costs.unit}s" if name == "steps" else name, f"{times}: {own} against {other}"
+    yield from _verdict_lines(finding, costs.notes)
+
+
+def baseline_json(finding: Finding, costs: Costs) -> dict[str, Any]:
+    """Return a comparison with a baseline as a dictionary."""
+    measured = {name: value for name, value in asdict(costs).items() if name != "curves"}
+    return {**finding._asdict(), "verdict": finding.verdict.name, **measured}

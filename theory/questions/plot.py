@@ -1,4 +1,4 @@
-"""The figure of `check`: the curve, its running mean, floor, fitted and predicted slope, bound."""
+"""The figures of `check`: a curve with its floor, slopes and bound, or beside its baseline."""
 
 from __future__ import annotations
 
@@ -7,10 +7,12 @@ from typing import Any
 
 import numpy as np
 
-from theory.questions.check import Evidence, Finding
+from theory.questions.baseline import SIGMAS, Costs
+from theory.questions.check import Evidence
 from theory.questions.comparison import bound_along
 from theory.questions.fit import binned
 from theory.questions.quantities import Curve, factor, running_mean
+from theory.questions.verdict import Finding
 
 MAX_POINTS = 4000
 
@@ -56,6 +58,29 @@ def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
         xlabel="step, counted from 1",
         ylabel=name if conversion.power == 1 else f"sqrt({name})",
         title=f"{evidence.bound.theorem.name}: {finding.verdict.name}",
+    )
+    axes.legend(fontsize="small")
+    return fig
+
+
+def baseline_figure(finding: Finding, costs: Costs) -> Any:
+    """Return a Matplotlib figure of both losses, and of where they reach the same level."""
+    from matplotlib.figure import Figure  # an optional dependency
+
+    fig = Figure(figsize=(7.5, 4.8), layout="constrained")
+    axes = fig.subplots()
+    for name, one in zip(("run", "baseline"), costs.curves, strict=True):
+        axes.plot(one.t, one.y, label=name)
+        axes.fill_between(one.t, one.y - SIGMAS * one.error, one.y + SIGMAS * one.error, alpha=0.2)
+    if costs.level is not None:
+        label = f"{costs.ratios['steps'].value:.2f} times the {costs.unit}s to {costs.level:.4g}"
+        axes.plot(costs.amounts["steps"], [costs.level] * 2, "ko-", markersize=4, label=label)
+    axes.set(
+        xlabel=costs.unit,
+        ylabel="smoothed loss",
+        xscale="log",
+        yscale="log" if all(one.y[-1] > 0 for one in costs.curves) else "linear",
+        title=f"At most {costs.slowdown:g} times the {costs.unit}s: {finding.verdict.name}",
     )
     axes.legend(fontsize="small")
     return fig

@@ -138,7 +138,8 @@ def curve(column: str, runs: Sequence[Run], f_star: float | None, power: float =
     elif column in ("consensus", "grad_norm1"):
         resolution = max(resolution, 1e-6 * start)
     absolute = column != "loss" or f_star is not None
-    return Curve(column, steps + (steps[0] == 0), values**power, absolute, resolution**power)
+    values = values if power == 1 else np.maximum(values, 0) ** power  # estimates may be negative
+    return Curve(column, steps + (steps[0] == 0), values, absolute, resolution**power)
 
 
 def running_mean(t: Floats, values: Floats, interpolate: bool = True) -> Floats:

@@ -92,9 +92,12 @@ def frozen_from(curve: Curve) -> int | None:
     A converging curve changes less and less until rounding hides it. A frozen one stops abruptly.
     """
     y = curve.mean
-    if abs(y[-1]) <= 10 * curve.resolution:
-        return None
     changes = np.flatnonzero(np.diff(y))
+    zeroed = curve.column.startswith("grad") and len(changes) >= ABRUPT  # as by a detached graph
+    if abs(y[-1]) <= 10 * curve.resolution and not (
+        zeroed and abs(y[changes[-1]]) > 1e-4 * y.max()
+    ):
+        return None
     if not len(changes):
         return 0 if curve.absolute or curve.t[0] == 1 else None
     index = int(changes[-1]) + 1

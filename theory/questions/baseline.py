@@ -1,0 +1,187 @@
+"""Compare a run with a baseline: the steps, bytes and seconds that each needs to the same loss.
+
+Near a noise floor, a slightly different loss takes very different times. So the runs are compared
+at two levels: near the baseline's final loss, which shows whether the run gets there, and at the
+lowest loss that the baseline still passes quickly, which shows how fast it is.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import astuple, dataclass, field
+from operator import truediv
+
+import numpy as np
+
+from theory.curve_file import Log
+from theory.empirical.statistics import Estimate
+from theory.logs.names import COSTS, QUANTITIES
+from theory.questions.constants import InputError
+from theory.questions.quantities import Curve, curve
+from theory.questions.smoothing import Smoothed, smoothed
+from theory.questions.symptoms import doubt, explosion, frozen, overflow
+from theory.questions.verdict import Finding, Verdict
+
+SLOWDOWN, MIN_POINTS = 1.5, 10
+SIGMAS = 2.0  # standard errors on each side of an interval
+# Two single runs of one method are assumed to differ by up to a factor in steps, or else in their
+# loss by the smaller of two shares: of the descent after the first 1 % of steps, and of the loss.
+OF_STEPS, OF_DESCENT, OF_LOSS = 1.2, 0.02, 0.05
+RESOLUTION = 0.1  # the largest share of the baseline's descent that noise may hide
+HELD_OUT = "compare a held-out loss with --column loss=NAME"
+
+
+@dataclass
+class Costs:
+    """What was measured.
+
+    target, level  the baseline's final loss plus its uncertainty, and where the ratios are taken
+    amounts        steps, seconds and bytes of the run and of the baseline, up to that level
+    ratios         the run's amounts over the baseline's
+    """
+
+    slowdown: float
+    unit: str
+    notes: list[str]
+    curves: tuple[Smoothed, ...] = ()
+    target: float | None = None
+    level: float | None = None
+    amounts: dict[str, tuple[float, float]] = field(default_factory=dict)
+    ratios: dict[str, Estimate] = field(default_factory=dict)
+
+
+def against_baseline(run: Log, base: Log, slowdown: float = SLOWDOWN) -> tuple[Finding, Costs]:
+    """Return whether `run` needs at most `slowdown` times the steps of `base`, and the costs."""
+    if not 1 <= slowdown < math.inf:
+        raise InputError(f"--slowdown must be at least 1, got {slowdown:g}")
+    if run.unit != base.unit:
+        raise InputError(f"the run counts {run.unit}s, but the baseline {base.unit}s. Log steps")
+    notes = [*run.notices, *(f"baseline: {x}" for x in base.notices if x not in run.notices)]
+    costs = Costs(slowdown, run.unit, list(dict.fromkeys(notes)))
+    for name, log in (("baseline", base), ("run", run)):
+        if "loss" not in log.columns:
+            raise InputError(f"the {name} has no loss. Choose one with --column loss=NAME")
+        exploded = (explosion("loss", one) for one in log.columns["loss"])
+        if broken := overflow(log) or next(filter(None, exploded), None):
+            unusable = Finding(Verdict.UNDECIDED, f"the baseline {broken.reason}", "repair it")
+            return (broken if log is run else unusable), costs
+    losses = [curve("loss", log.columns["loss"], None) for log in (run, base)]
+    if (points := min(len(loss.t) for loss in losses)) < MIN_POINTS:
+        reason = f"a log is too short: {points} points"
+        return Finding(Verdict.UNDECIDED, reason, f"log at least {MIN_POINTS} points"), costs
+    # Steps before either log begins, as in two continuations of one checkpoint, are not counted.
+    origin = max(0.0, min(2 * loss.t[0] - loss.t[1] for loss in losses))
+    if origin:
+        costs.notes.append(f"{run.unit}s are counted from {origin:.0f}, where the logs begin")
+    own, other = costs.curves = tuple(smoothed(loss.t - origin, loss.runs) for loss in losses)
+    pair = _Pair(own, other, losses)
+    finding = _judge(costs, pair)
+    for name in (x for x in COSTS if costs.ratios and x in run.columns and x in base.columns):
+        _add_cost(costs, name, (run, base), origin)
+    if finding.verdict is Verdict.HOLDS:
+        stops = (frozen(x, one) for x in QUANTITIES for one in run.columns.get(x, ()))
+        if stopped := next(filter(None, stops), None):
+            return Finding(Verdict.UNDECIDED, stopped.reason, "find out why it stopped"), costs
+        if not run.held_out:
+            finding = finding._replace(advice=f"a training loss misses data left out; {HELD_OUT}")
+        finding = doubt(run) or _too_good(pair, run, base) or finding
+    return finding, costs
+
+
+class _Pair:
+    """A run and its baseline; `seeds` is 1 for single runs, and shrinks with their number."""
+
+    def __init__(self, run: Smoothed, base: Smoothed, losses: list[Curve]) -> None:
+        self.run, self.base = run, base
+        self.single = min(len(loss.runs) for loss in losses) == 1
+        self.seeds = math.sqrt(np.mean([1 / len(loss.runs) for loss in losses]))
+        descent = np.interp(base.t[-1] / 100, base.t, base.y) - base.y[-1]
+        margin = max(min(OF_DESCENT * descent, OF_LOSS * abs(base.y[-1])), 1e-4 * np.ptp(base.y))
+        self.margin = float(self.seeds * margin + losses[1].resolution)
+        # A run's own noise must not make its target easier, so only the baseline's counts here.
+        self.uncertainty = np.hypot(self.margin, SIGMAS * math.sqrt(2) * base.error)
+        self.target = float(base.y[-1] + self.uncertainty[-1])
+
+    def clear_level(self) -> float:
+        """Return the lowest loss whose uncertainty moves the baseline by OF_STEPS at most."""
+        levels = np.maximum(self.base.y, self.target)
+        later = np.array([self.base.reaches(x) for x in levels - self.uncertainty])
+        blur = np.maximum(later / [self.base.reaches(x) for x in levels], OF_STEPS)
+        blur[levels == self.target] = math.inf
+        return float(levels[np.flatnonzero(blur == blur.min())[-1]])
+
+    def steps(self, level: float, shift: float = 0) -> tuple[float, float]:
+        """Return both runs' steps to `level`, or to the run's end, if its loss were higher."""
+        return self.run.reaches(level - shift), self.base.reaches(
+            max(level, self.run.y[-1] + shift)
+        )
+
+    def ratio(self, level: float) -> Estimate:
+        """Return the ratio of `steps`, with an interval for noise and for other seeds."""
+        errors = self.run.error_at(level), self.base.error_at(max(level, self.run.y[-1]))
+        shift, spread = math.hypot(self.margin, SIGMAS * math.hypot(*errors)), OF_STEPS**self.seeds
+        # Seeds differ most in where they end, so a failure there needs a second margin.
+        shifts = (-shift - self.margin * (level == self.target), 0, shift)
+        low, value, high = (truediv(*self.steps(level, x)) for x in shifts)
+        return Estimate(value, min(low, value / spread), max(high, value * spread))
+
+    def on_course(self, steps: float) -> bool:
+        """Whether the run is at the target, or nearly so and at a pace to be there by `steps`."""
+        t, y = self.run.t, self.run.y
+        pace = (np.interp(t[-1] / OF_STEPS, t, y) - y[-1]) / math.log(OF_STEPS)
+        return bool(y[-1] - pace * np.clip(math.log(steps / t[-1]), 0, math.log(2)) <= self.target)
+
+
+def _judge(costs: Costs, pair: _Pair) -> Finding:
+    limit, units, end = costs.slowdown, f"{costs.unit}s", float(pair.run.y[-1])
+    if pair.uncertainty[-1] > RESOLUTION * np.ptp(pair.base.y):
+        reason = "the baseline's loss does not fall clearly, given its noise"
+        return Finding(Verdict.UNDECIDED, reason, "log from step 0, more often, or more seeds")
+    level = pair.clear_level()
+    final, ratio = pair.ratio(pair.target), pair.ratio(level)
+    allowed = limit * pair.base.reaches(pair.target)
+    arrives = pair.on_course(allowed)
+    caught_up = ratio.low > limit >= final.value
+    if final.low > limit or final.high <= limit or caught_up or not (arrives or ratio.low > limit):
+        level, ratio = pair.target, final
+    costs.target, costs.level = pair.target, max(level, end)
+    costs.amounts["steps"], costs.ratios["steps"] = pair.steps(level), ratio
+
+    reason = f"the run needs {ratio.value:.2f} times the {units} to reach {costs.level:.4g}"
+    if end > pair.target:
+        ends = f"it ends at {end:.4g}, and the baseline at {pair.base.y[-1]:.4g}"
+        reason += f"; {ends}"
+    if ratio.low > limit:
+        return Finding(Verdict.FAILS, reason)
+    if ratio.high <= limit and not arrives and allowed > pair.run.t[-1]:
+        return Finding(Verdict.UNDECIDED, reason, f"continue it to {allowed:,.0f} {units}")
+    if ratio.high > limit or not arrives:
+        few = "one seed" if pair.single else "these seeds"
+        reason += f"; {few} cannot decide whether it costs over {limit:g} times the {units}"
+        return Finding(Verdict.UNDECIDED, reason, "give more seeds of both, or log more often")
+    return Finding(Verdict.HOLDS, reason)
+
+
+def _add_cost(costs: Costs, name: str, logs: tuple[Log, Log], origin: float) -> None:
+    """Convert the steps to seconds or bytes; the interval is that of the steps."""
+    spent = []
+    for log, steps in zip(logs, costs.amounts["steps"], strict=True):
+        used = curve(name, log.columns[name], None)
+        before = used.mean[0] if origin else 0
+        spent.append(float(np.interp(steps + origin, used.t, used.mean) - before))
+    if spent[1] > 0:
+        steps_ratio, costs.amounts[name] = costs.ratios["steps"], (spent[0], spent[1])
+        scale = spent[0] / spent[1] / steps_ratio.value
+        costs.ratios[name] = Estimate(*(scale * x for x in astuple(steps_ratio)))
+
+
+def _too_good(pair: _Pair, run: Log, base: Log) -> Finding | None:
+    """Doubt a training loss that ends lower at the same step sizes, as it is on less data."""
+    if not all("lr" in log.columns for log in (run, base)) or run.held_out:
+        return None
+    own, other = (curve("lr", log.columns["lr"], None) for log in (run, base))
+    same = abs(np.interp(other.t, own.t, own.mean) - other.mean).mean() < 0.1 * other.mean.mean()
+    if same and pair.run.y[-1] < pair.base.y[-1] - pair.uncertainty[-1]:
+        reason = "the loss ends lower at the same step sizes, as it does when data are left out"
+        return Finding(Verdict.UNDECIDED, reason, HELD_OUT)
+    return None
