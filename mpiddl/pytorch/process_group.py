@@ -297,6 +297,8 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         )
 
 
+for _name in ("allreduce", "allgather", "broadcast"):  # DDP calls these under torch.compile
+    setattr(ProcessGroup, _name, torch.compiler.disable(getattr(ProcessGroup, _name)))
 for _name in UNSUPPORTED:
     setattr(ProcessGroup, _name, partialmethod(ProcessGroup.refuse, _name))
 for _name, _current in internals.FORMER_GROUP_METHODS.items():

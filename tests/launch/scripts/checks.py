@@ -65,6 +65,35 @@ def test_a_script_gets_the_group_for_any_backend_and_never_sees_a_server():
     assert found == ((RANK, 2, 2, "mpiddl") if RANK < 2 else None)
 
 
+def test_sync_batch_norm_gets_the_statistics_of_all_ranks(monkeypatch):
+    """PyTorch has its kernels for GPUs only, so these stand in for them."""
+
+    def gather(x, means, inverses, running_mean, running_var, momentum, eps, counts):
+        weights = counts[:, None] / counts.sum()
+        mean = (weights * means).sum(0)
+        return mean, (weights * (inverses**-2 + (means - mean) ** 2)).sum(0) ** -0.5
+
+    def backward(g, x, mean, inverse, weight, total, moment, counts):
+        return (g - (total + (x - mean) * inverse**2 * moment) / counts.sum()) * inverse
+
+    kernels = {
+        "stats": lambda x, eps: (x.mean(0), (x.var(0, False) + eps) ** -0.5),
+        "gather_stats_with_counts": gather,
+        "elemt": lambda x, weight, bias, mean, inverse, eps: (x - mean) * inverse,
+        "backward_reduce": lambda g, x, mean, *_: (g.sum(0), (g * (x - mean)).sum(0), None, None),
+        "backward_elemt": backward,
+    }
+    for name, kernel in kernels.items():
+        monkeypatch.setattr(torch, f"batch_norm_{name}", kernel)
+    whole = torch.randn(9, 4, generator=torch.Generator().manual_seed(0)).double().requires_grad_()
+    nn.functional.batch_norm(whole, None, None, training=True).pow(3).sum().backward()
+    own = whole.detach().split([2, 3, 4])[RANK].requires_grad_()
+    with by_hand():
+        arguments = None, None, None, None, 1e-5, 0.1, dist.group.WORLD, 3
+        nn.modules._functions.SyncBatchNorm.apply(own, *arguments).pow(3).sum().backward()
+    torch.testing.assert_close(own.grad, whole.grad.split([2, 3, 4])[RANK])
+
+
 def test_a_call_that_nobody_answers_times_out():
     init_process_group(timeout=timedelta(seconds=0.1))
     if RANK == 0:
