@@ -17,8 +17,8 @@ from mpiddl.inputs.tables import Table, is_missing, is_numeric, normalized
 MISSING = ("drop", "fill")
 ARFF = re.compile(r"(\s*%[^\n]*\n)*+\s*@relation\b", re.IGNORECASE)
 MANY = 20  # distinct texts, above which a column with few repeats is no category
-QUANTITY = re.compile(
-    r"[-+\u2212]?[$\u00a3\u20ac]?\s*\d[\d\s.,:/T-]*(%|[$\u00a3\u20ac]|\s[^\W\d]{1,3})?"
+QUANTITY = re.compile(  # an amount, a date, or a number with a unit
+    r"[-+(\u2212]?[$\u00a3\u20ac]?\s*\d[\d\s.,:/T-]*([%)$\u00a3\u20ac]|(\s|[.,]\d+)[^\W\d]{1,3})?"
 )
 RANGE = re.compile(r"\d+-\d+")  # an age group, unlike a date
 

@@ -58,7 +58,7 @@ def test_identifiers_are_left_out_and_counts_with_words_are_categories(read):
         np.testing.assert_array_equal(data.features[:3, :3], np.eye(3))
 
 
-@pytest.mark.parametrize("form", ["{} kg", "${}", "{}%", "2020-01-{:02}", "{}"])
+@pytest.mark.parametrize("form", ["{} kg", "{}.5kg", "({})", "${}", "{}%", "2020-01-{:02}", "{}"])
 def test_quantities_and_typing_errors_are_not_categories(read, form):
     with pytest.raises(ConfigurationError, match="not a finite number"):
         read(rows(lambda i: "oops" if i == 7 else form.format(i)))

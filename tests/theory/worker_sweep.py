@@ -63,9 +63,9 @@ def sweep(model, seeds, workers=WORKERS):
     """Return the fitted N, and the best steps and step size for each n."""
     best = {}
     for n in workers:
-        best[n] = (4000, None)
+        best[n] = (2 * min((steps for steps, _ in best.values()), default=1000), None)
         for lr in 2.0 ** np.arange(5, -5, -1 if len(seeds) == 1 else -0.5):
-            if n / 16 <= lr <= 4 * n or 0.4 < lr <= 4 * n:
+            if min(n / 16, 0.4) <= lr <= 4 * n:
                 steps = np.mean([train(model, n, lr, seed, 2 * best[n][0]) for seed in seeds])
                 best[n] = min(best[n], (steps, lr), key=lambda pair: pair[0])
     steps, candidates = np.log([best[n][0] for n in workers]), np.geomspace(0.1, 1e4, 500)
