@@ -41,7 +41,7 @@ class Run(NamedTuple):
 
 @dataclass
 class Log:
-    """The runs of each logged column.
+    """The runs of each logged column; those of seconds and bytes are in `costs`.
 
     `notices` lists what was skipped or assumed. `blank_from` is the step from which a run has rows
     but no values, which is how pandas writes NaN. Steps count a `unit`: step, epoch or row.
@@ -53,6 +53,7 @@ class Log:
     blank_from: int | None = None
     unit: str = "step"
     held_out: bool = False
+    costs: dict[str, list[Run]] = field(default_factory=dict)
 
 
 def read_log(paths: Sequence[Path | str], columns: Mapping[str, str] | None = None) -> Log:
@@ -212,4 +213,6 @@ def _add(log: Log, role: str, run: Run) -> None:
         log.notices.append("grad_norm is squared and read as grad_norm2")
         with np.errstate(over="ignore"):
             role, values = "grad_norm2", values**2
-    log.columns.setdefault(role, []).append(Run(steps, values, run.label))
+    (log.costs if role in COSTS else log.columns).setdefault(role, []).append(
+        Run(steps, values, run.label)
+    )

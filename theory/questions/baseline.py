@@ -76,7 +76,7 @@ def against_baseline(run: Log, base: Log, slowdown: float = SLOWDOWN) -> tuple[F
     own, other = costs.curves = tuple(smoothed(loss.t - origin, loss.runs) for loss in losses)
     pair = _Pair(own, other, losses)
     finding = _judge(costs, pair)
-    for name in (x for x in COSTS if costs.ratios and x in run.columns and x in base.columns):
+    for name in (x for x in COSTS if costs.ratios and x in run.costs and x in base.costs):
         _add_cost(costs, name, (run, base), origin)
     if finding.verdict is Verdict.HOLDS:
         stops = (frozen(x, one) for x in QUANTITIES for one in run.columns.get(x, ()))
@@ -166,7 +166,7 @@ def _add_cost(costs: Costs, name: str, logs: tuple[Log, Log], origin: float) -> 
     """Convert the steps to seconds or bytes; the interval is that of the steps."""
     spent = []
     for log, steps in zip(logs, costs.amounts["steps"], strict=True):
-        used = curve(name, log.columns[name], None)
+        used = curve(name, log.costs[name], None)
         before = used.mean[0] if origin else 0
         spent.append(float(np.interp(steps + origin, used.t, used.mean) - before))
     if spent[1] > 0:
