@@ -32,6 +32,14 @@ def example(tmp_path_factory):
     return folder, questions
 
 
+def test_the_example_gives_the_cost_in_steps_and_the_saving_in_bytes(example, capsys):
+    (check,) = (words for words in example[1] if words[0] == "check")
+    assert main([*check, "--no-plot", "--format", "json"]) == 0
+    ratios = json.loads(capsys.readouterr().out)["ratios"]
+    assert ratios["steps"]["value"] == pytest.approx(1, abs=0.2)
+    assert 0.05 < ratios["bytes"]["value"] < 0.1  # 5 % of the values, and their indices
+
+
 def test_the_example_gives_the_useful_workers(example, capsys):
     (ask,) = (words for words in example[1] if words[0] == "ask")
     assert main([*ask, "--format", "json"]) == 0
