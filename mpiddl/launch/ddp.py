@@ -198,11 +198,19 @@ class Training:
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        if error is None:
+        if error is not None:
+            return self._abandon(error)
+        try:
             process_group.announce_end()
             self.close(self.open)
+        except BaseException as failure:
+            self._abandon(failure)
+            raise
+
+    def _abandon(self, error: BaseException) -> None:
+        process_group.abandon()
         while self.open:
-            self.open.popitem()[1].__exit__(kind, error, trace)
+            self.open.popitem()[1].__exit__(type(error), error, None)
 
     def reducer_for(self, ddp: Any) -> Reducer:
         """Return the stand-in for the reducer of a DDP object that is being built or copied."""

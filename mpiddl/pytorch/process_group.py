@@ -131,6 +131,7 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         self.comm, self.label, self.timeout = comm, name, timeout
         self.direct = duplicate(comm)  # for the script's own messages and tags
         self.ranks = frozenset(comm.group.Translate_ranks(None, MPI.COMM_WORLD.group))
+        self.left = False
         groups.append(self)
 
     def getBackendName(self) -> str:
@@ -169,11 +170,17 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
                     f"{theirs}: make the same torch.distributed calls on all ranks"
                 )
 
+    def leave(self, call: str) -> None:
+        """Announce this rank's last `call` once, since the others answer only one."""
+        if not self.left:
+            self.left = True
+            _last_calls.append(self.announce(call)[0])
+
     def shutdown(self) -> None:
         """Leave the group without waiting; ranks that still call it raise."""
         if self in groups and not MPI.Is_finalized():
             groups.remove(self)
-            _last_calls.append(self.announce("destroy_process_group")[0])
+            self.leave("destroy_process_group")
             self.direct.Free()
 
     def _reduced(self, call: str, tensor: Tensor, opts: Any) -> Tensor:
@@ -326,7 +333,13 @@ def initialize(comm: Any, timeout: timedelta | None, kind: type = ProcessGroup) 
 
 def announce_end() -> None:
     """Tell the ranks of every group that this one makes no more calls, so that theirs raise."""
-    _last_calls.extend(group.announce("the end of the script")[0] for group in groups)
+    for group in groups:
+        group.leave("the end of the script")
+
+
+def abandon() -> None:
+    """After a failure, wait for no other rank at exit."""
+    atexit.unregister(_at_exit)
 
 
 def _at_exit() -> None:

@@ -60,7 +60,7 @@ def test_a_module_gets_its_arguments_and_its_spawned_loader_workers_their_rank(t
     ("fault", "shown"),
     [
         ("1 / 0", 'script.py", line 6'),
-        pytest.param("sys.exit()", "the end of the script", marks=pytest.mark.full),
+        pytest.param("sys.exit()", "rank 1 called close()", marks=pytest.mark.full),
     ],
 )
 def test_a_fault_on_one_rank_ends_the_job(tmp_path, fault, shown):
@@ -69,6 +69,14 @@ def test_a_fault_on_one_rank_ends_the_job(tmp_path, fault, shown):
     job = launch(3, [*LAUNCH, "--variant", "ssp:1 / ps:servers=1", str(script)])
     assert job.code != 0, job.all
     assert shown in job.err, job.all
+
+
+@needs_torch
+def test_only_some_ranks_need_destroy_the_group(tmp_path):
+    script = tmp_path / "script.py"
+    script.write_text(f"{START}if dist.get_rank() == 0:\n    dist.destroy_process_group()\n")
+    job = launch(2, [*LAUNCH, str(script)])
+    assert job.code == 0, job.all
 
 
 def test_rank_and_size_read_the_launchers_variables(monkeypatch):

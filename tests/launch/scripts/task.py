@@ -7,7 +7,7 @@ from argparse import ArgumentParser, Namespace
 import torch
 
 RATE = 0.01
-chosen = Namespace()
+chosen = Namespace(inner="Adam")  # a dedicated server parses no options
 seen = []  # the training batches of this rank
 
 
