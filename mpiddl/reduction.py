@@ -26,7 +26,7 @@ from mpiddl.comm.summation import divide, sum_in_one_pass
 from mpiddl.devices import device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
-NATIVE = 16 << 10  # bytes up to which `auto` calls MPI_Allreduce
+NATIVE = 16 << 10  # bytes up to which `auto` calls MPI_Allreduce, if it has no shared memory
 ARGUMENTS = "the shape, dtype, op and collective of allreduce"
 FLOATS = {np.dtype(np.float32): "float32", np.dtype(np.float64): "float64"}
 _serial = count()  # tells SharedGradients of equal shape apart
@@ -139,17 +139,17 @@ def _auto(comm: Any, x: Array, out: Array, op: str) -> None:
     """Reduce a NumPy array into a C-contiguous `out`, which is x or does not overlap it."""
     text, digest = _signature(x.shape, x.dtype, op, "auto")
     flat, divisor = out.ravel(), comm.size if op == "mean" else 1
-    source, short = flat if x is out else x.ravel(), x.nbytes <= NATIVE
-    done = None if short else comm.reduce_if_same(digest, source, flat, divisor)
+    source = flat if x is out else x.ravel()
+    done = comm.reduce_if_same(digest, source, flat, divisor)
     if done:
         comm.traffic.share(halving_doubling.transfers(comm.rank, comm.size, x.size, x.itemsize))
     elif done is False or not comm.same(digest):
         comm.agree(ARGUMENTS, text)  # raises
-    elif short:
-        comm.native_sum(source, flat)
-        divide(flat, divisor)
     elif comm.node(blocking=True).shares:  # the first call has just allocated it
         _auto(comm, x, out, op)
+    elif x.nbytes <= NATIVE:
+        comm.native_sum(source, flat)
+        divide(flat, divisor)
     else:
         Engine(comm).run(auto.allreduce(comm, source, out=flat, mean=op == "mean"))
 

@@ -116,7 +116,8 @@ def test_out_may_have_any_layout_and_overlap_the_input(comm, collective):
             x[...] = np.arange(b) + comm.rank
             assert mpiddl.allreduce(x, comm, collective=collective, out=out) is out
             assert np.array_equal(out, expected)
-    assert comm.traffic.native_bytes == (200 if collective == "auto" else 0)
+    native = collective == "auto" and not (comm.size > 1 and comm.node(blocking=True).shares)
+    assert comm.traffic.native_bytes == (200 if native else 0)
 
 
 @pytest.mark.enough(3)

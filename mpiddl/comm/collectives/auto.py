@@ -4,8 +4,8 @@ Idea    On one node the vector is summed in shared memory (comm/node.py). On sev
         reduce-scatters it in shared memory, the owners of a shard sum it by messages, and each node
         all-gathers the shards. Without shared memory, as in the simulator, only messages are used.
         Between nodes, several pieces of a long vector are in flight, which keeps the link busy.
-        `mpiddl.allreduce` hands short vectors to MPI_Allreduce instead. A task cannot: MPI matches
-        collectives by call order, and buckets start in any order.
+        There `mpiddl.allreduce` hands short vectors to MPI_Allreduce instead. A task cannot: MPI
+        matches collectives by call order, and buckets start in any order.
 Cost    2 (n-1) m bytes in total. On one node they are counted as the messages of halving_doubling
         that they replace; `Traffic.shared_bytes` is the part that went through shared memory.
 Sums    Bitwise identical to halving_doubling on one node, and on 2^i nodes of 2^j consecutive
