@@ -255,7 +255,9 @@ class AllReduce(ServerlessArchitecture):
         prepare(self.collective, context.comm)
         collectives = collective(self.collective), allgathers[self.gather]
         form = reduction(self.reduce, self.collective)
-        means = Means(context, *collectives, depth, form, warn=not self.reduce)
+        # Without staleness, the update is not needed between its encoding and the next step.
+        out = None if context.sync.staleness else context.bucket.delta
+        means = Means(context, *collectives, depth, form, warn=not self.reduce, out=out)
         if self.quorum == "all":
             if self.collective == "auto":
                 means.persist(context.channel)

@@ -60,10 +60,11 @@ class Means:
 
     `depth` is the maximum number of means in flight; they use tags 0 to `depth` - 1. `reduce` is
     the form for payloads that cannot be summed: ``gather``, ``scatter`` or ``auto``. `warn` sets
-    whether to warn if all-gathers send more than no compression would.
+    whether to warn if all-gathers send more than no compression would. Means may be decoded into
+    `out` (b,), which saves a buffer and a copy; it may be the update itself.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("like", "parts", "rows", "monitor", "persistent")
+    transient: ClassVar[tuple[str, ...]] = ("like", "out", "parts", "rows", "monitor", "persistent")
 
     def __init__(
         self,
@@ -73,8 +74,9 @@ class Means:
         depth: int = 1,
         reduce: str = "gather",
         warn: bool = True,
+        out: Array = None,
     ) -> None:
-        self.comm, self.like = context.comm, context.bucket.x
+        self.comm, self.like, self.out = context.comm, context.bucket.x, out
         self.allreduce, self.allgather, self.depth = allreduce, allgather, depth
         self.run_collective = CollectiveRunner(self.comm, allreduce, allgather)
         shape = context.key.shapes, self.like.size, self.like.dtype
@@ -83,6 +85,9 @@ class Means:
             self.sharded = ShardedChannel(context)
         else:
             self.state = context.open_channel(self.like)
+            decode_into = getattr(self.state.compressor_state, "decode_into", None)
+            if decode_into and out is not None and not context.channel.has_reference:
+                decode_into(out)
         self.monitor = monitor_of(context) if warn and reduce == "gather" else None
         self.persistent: PersistentMean | None = None
         self.means_started = 0
@@ -119,6 +124,7 @@ class Means:
                 number=number,
                 tag=tag,
                 overlaps=self.depth > 1,
+                out=self.out,
             )
         state = self.state if finite else self.state.compressor_state
         return (_Reduced if state.linear else _Gathered)(self, state, v, tag)
@@ -203,10 +209,13 @@ class _Gathered(Mean):
 
     def decode(self) -> Task[Array]:
         yield from ()
-        mean, comm = namespace(self.decoded).zeros_like(self.decoded), self.means.comm
+        mean, comm = self.means.out, self.means.comm
+        if mean is None:
+            mean = namespace(self.decoded).empty_like(self.decoded)
         for source in range(comm.size):
             payload = self.rows[source, : self.used[source]]
-            mean += self.decoded if source == comm.rank else self.state.receive(source, payload)
+            term = self.decoded if source == comm.rank else self.state.receive(source, payload)
+            namespace(mean).add(mean if source else 0, term, out=mean)
         mean /= comm.size
         self.means.report_gathered(sum(self.used))
         return mean

@@ -145,7 +145,7 @@ class ScatteredMean:
 
     It holds payloads and one decoded shard. Owners compress in the order of the means, so the
     result depends neither on message timing nor on when `decode` is called. If `overlaps`, later
-    means may start before this one completes.
+    means may start before this one completes. The mean is decoded into `out` (b,), if given.
     """
 
     def __init__(
@@ -159,8 +159,9 @@ class ScatteredMean:
         number: int,
         tag: int,
         overlaps: bool,
+        out: Array = None,
     ) -> None:
-        self.channel, self.comm, self.allgather = channel, comm, allgather
+        self.channel, self.comm, self.allgather, self.out = channel, comm, allgather, out
         self.like, self.number, self.tag = v, number, tag
         self.payloads: dict[int, Array] = {}
         self.nbytes = 0
@@ -213,7 +214,8 @@ class ScatteredMean:
     def decode(self) -> Task[Array]:
         """Decode the owners' payloads into the mean (b,)."""
         yield from ()
-        channel, mean = self.channel, namespace(self.like).empty_like(self.like)
+        channel = self.channel
+        mean = namespace(self.like).empty_like(self.like) if self.out is None else self.out
         for owner, (start, stop) in channel.bounds.items():
             if owner == self.comm.rank:
                 mean[start:stop] = self.own

@@ -104,4 +104,7 @@ class ErrorFeedbackState:
 
     def _update_residual(self) -> None:
         """Subtract what was sent, which leaves the new residual."""
-        self.residual -= self.compressor_state.decompressed()
+        if subtract_from := getattr(self.compressor_state, "subtract_from", None):
+            subtract_from(self.residual)
+        else:
+            self.residual -= self.compressor_state.decompressed()

@@ -15,8 +15,11 @@ NaN are preserved.
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass
 from typing import Any
+
+import numpy as np
 
 from mpiddl.arrays import Array, blocks
 from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
@@ -44,12 +47,29 @@ class Half(BaseCompressor):
         fields.exponent[...] = power = exponent(v) if v.size else 0
         for part, block, scratch in blocks(v):
             scaled(block, 15 - power, scratch)
-            fields.values[part] = scratch
+            _convert(scratch, fields.values[part])
         return wire.nbytes
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Convert the values into `out` (b,) and undo the scaling."""
         fields = self.wire(out.size, out.dtype).views(payload)
         for part, block, _ in blocks(out):
-            block[...] = fields.values[part]
+            _convert(fields.values[part], block)
             scaled(block, fields.exponent.astype("int32") - 15, block)
+
+
+def _convert(source: Array, out: Array) -> None:
+    """Copy between float16 and a wider type.
+
+    NumPy converts in software. If the program has imported PyTorch, its vector instructions give
+    the same numbers from float32 several times as fast; from float64 it would round twice.
+    """
+    torch = sys.modules.get("torch")
+    if torch and all(_is_plain(one) for one in (source, out)):
+        torch.from_numpy(out).copy_(torch.from_numpy(source))
+    else:
+        out[...] = source
+
+
+def _is_plain(v: Array) -> bool:
+    return type(v) is np.ndarray and v.itemsize <= 4 and v.flags.carray

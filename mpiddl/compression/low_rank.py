@@ -104,9 +104,7 @@ class LowRankFactors:
         self.all_p, self.all_q = fields.left, fields.right
         self.plain_and_p = payload[: fields.plain.nbytes + fields.left.nbytes].view(like.dtype)
         self.plain: list[tuple[slice, Array]] = []
-        self.matrices: list[
-            tuple[Layer, Array, Array]
-        ] = []  # (layer, P, Q) of each factored matrix
+        self.matrices: list[tuple[Layer, Array, Array]] = []  # (layer, P, Q)
         plain = p = q = 0
         for layer in compressor.layers(like.size):
             if layer.columns:
@@ -170,6 +168,14 @@ class LowRankFactors:
             for m, part in _blocks(out, layer, p):
                 namespace(out).matmul(part, q, out=m)
         return out
+
+    def subtract_from(self, v: Array) -> None:
+        """Subtract the decompressed factors from `v` (b,), one cached block at a time."""
+        for span, plain in self.plain:
+            v[span] -= plain
+        for layer, p, q in self.matrices:
+            for m, part in _blocks(v, layer, p):
+                m -= part @ q
 
 
 def _blocks(v: Array, layer: Layer, p: Array) -> Iterator[tuple[Array, Array]]:

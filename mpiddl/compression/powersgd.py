@@ -91,6 +91,14 @@ class _State(DirectState):
             averaged.all_q[...] = yield averaged.all_q
         return averaged.expand(self.received_vector)
 
+    def decode_into(self, out: Array) -> None:
+        """Make `average` write its result to `out` (b,), which may be its input."""
+        self.received_vector = out
+
+    def subtract_from(self, v: Array) -> None:
+        """Subtract `decompressed()` from `v` (b,) without storing it."""
+        self.local.subtract_from(v)
+
     def _begin(self, factors: LowRankFactors, v: Array) -> None:
         """Compute P = M Q' for `v` (b,), from the previous Q or a random one."""
         key = self._next(self.key.sender)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import numpy as np
 import pytest
 
@@ -209,6 +211,17 @@ def test_sums_of_fp16_messages_neither_overflow_nor_underflow(dtype, size):
         assert total[0] / 8 == 60000
         with np.errstate(over="ignore"):
             assert not np.isfinite(np.float16(size) + np.float16(size))  # a sum in float16
+
+
+@pytest.mark.parametrize("dtype", [np.float32, np.float64])
+def test_fp16_rounds_the_same_with_and_without_pytorch(dtype, monkeypatch):
+    pytest.importorskip("torch")
+    halves = np.arange(0x7800, dtype=np.uint16).view(np.float16).astype(dtype)  # all below 2^15
+    ties = (halves[1:] + halves[:-1]) / 2
+    v = np.concatenate([halves, -ties, np.nextafter(ties, 0), np.nextafter(ties, np.inf)])
+    with_pytorch = roundtrip(Half(), v)
+    monkeypatch.setitem(sys.modules, "torch", None)
+    assert with_pytorch.tobytes() == roundtrip(Half(), v).tobytes()
 
 
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
