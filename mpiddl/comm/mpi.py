@@ -366,6 +366,10 @@ class MPICommunicator(OutOfBand):
         """Poll if the polling interval has elapsed; return whether any operation completed."""
         return self._transfers.progress()
 
+    def advance_long_messages(self) -> None:
+        """Let MPI fill and empty its sockets; for callers that poll only every few milliseconds."""
+        self._transfers.advance_long_messages()
+
     def idle(self) -> None:
         """Poll for completed operations, and release the CPU if there are none."""
         self._transfers.idle()

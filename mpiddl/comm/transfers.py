@@ -155,6 +155,7 @@ class Incoming(Request):
 
 POLL_INTERVAL = 100e-6  # in seconds, while tasks can run
 BURST = 20  # consecutive polls, each after yielding the CPU
+SEGMENTS = 32  # polls of `advance_long_messages`
 SPIN = 50  # empty bursts before the first sleep, with one core per rank
 NODE_SPIN = 20  # the same while a shared-memory operation is pending, whose polls are cheap
 SHORTEST, LONGEST = 20e-6, 200e-6  # range of sleep durations in seconds
@@ -245,6 +246,11 @@ class Transfers:
         self._idle_calls = 0
         now = time.perf_counter()
         return self._finish(now) if now >= self._next_poll else self._expire(now)
+
+    def advance_long_messages(self) -> None:
+        """Poll several times in a row, since one call of MPI moves only a segment over TCP."""
+        for _ in range(SEGMENTS):
+            self._poll()
 
     def idle(self) -> None:
         """Poll for completed operations, and wait briefly if there are none."""

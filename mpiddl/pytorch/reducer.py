@@ -155,7 +155,9 @@ class Reducer:
             self._send(layer)
         self.counts[-1] = step
         counted = core.engine.start(self.allreduce(self.comm, self.counts, USED), "used parameters")
-        yield from core.finish_step()
+        core.end_step()
+        for bucket in reversed(core.buckets.all):  # decode while the last one is in flight
+            yield from bucket.pull(core.clock - 1, core.clock - 1)
         yield counted
         if self.counts[-1] != step * self.comm.size:
             raise ConfigurationError(

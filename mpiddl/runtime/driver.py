@@ -16,9 +16,11 @@ from typing import Any, TypeVar
 import numpy as np
 
 from mpiddl.comm.engine import Engine, Task
+from mpiddl.comm.watchdog import BACKGROUND
 
 T = TypeVar("T")
 BUSY = 1e-4  # seconds between polls while messages arrive
+IDLE = 0.02  # and at most, while no collective is in flight and no peer needs an answer
 
 
 class Driver:
@@ -32,6 +34,7 @@ class Driver:
         self._thread: threading.Thread | None = None
         self._stopping = False
         self.order_streams: Callable[[], None] | None = None  # the threads' GPU streams may differ
+        self.advance_transfers: Callable[[], None] | None = None  # while collectives are in flight
 
     def wait(self, task: Task[T], name: str) -> T:
         """Run the engine until `task` completes and return its value."""
@@ -75,6 +78,14 @@ class Driver:
                     if self._stopping or self.error is not None:
                         return
                     try:
-                        pause = BUSY if self.call(self.engine.poll) else min(2 * pause, interval)
+                        pause = self.call(self._progress, pause, interval)
                     except Exception:  # kept in `error` for the main thread
                         return
+
+    def _progress(self, pause: float, longest: float) -> float:
+        """Poll, and return the next pause."""
+        if self.advance_transfers and any(one.label != BACKGROUND for one in self.engine.alive):
+            self.advance_transfers()
+        elif self.advance_transfers:
+            longest = IDLE
+        return BUSY if self.engine.poll() else min(2 * pause, longest)

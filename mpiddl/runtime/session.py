@@ -37,6 +37,7 @@ from mpiddl.variant import Variant
 
 Folder = str | PathLike[str]
 SERVING, LISTENING = 0.001, 0.02  # seconds between background polls: for peers; for signals only
+TRANSFERRING = 0.003  # for all-reduces between hosts, whose socket buffers bridge the pauses
 BROADCAST = 2  # tag on the uncounted communicator
 
 
@@ -171,7 +172,12 @@ class Session:
         self._comm.sync_memory()
         shutdown.register(self)
         self._coordinator.signals.protect_children()
-        if variant.sync.staleness or variant.architecture.has_servers:
+        overlaps = variant.sync.staleness or len(plan.buckets) > 1
+        between_hosts = len(self._comm.local_ranks) < self.size
+        if overlaps and between_hosts and getattr(variant.architecture, "quorum", "") == "all":
+            self._driver.advance_transfers = self._comm.advance_long_messages
+            self._start_thread(TRANSFERRING)
+        elif variant.sync.staleness or variant.architecture.has_servers:
             self._start_thread(SERVING)
 
     def _start_thread(self, interval: float) -> None:

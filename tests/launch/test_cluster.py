@@ -119,12 +119,12 @@ print("\\n".join(comm.gather(f"{platform.node()} {left}") or []), flush=True)
 """
 
 
-@needs_hosts
-def test_two_hosts_communicate_over_their_link():
+def on_two_hosts(source: str) -> str:
+    """Run the program `source` on two emulated hosts and return its output."""
     program = (
         "import subprocess, sys; from bench.cluster.hosts import *; "
         "from bench.cluster.launch import mpirun_command; build(2); shape(2, '1gbit'); "
-        f"sys.exit(subprocess.call(mpirun_command(2, 1, [sys.executable, '-c', {CROSSING!r}])))"
+        f"sys.exit(subprocess.call(mpirun_command(2, 1, [sys.executable, '-c', {source!r}])))"
     )
     command = namespaces.in_namespaces([sys.executable, "-c", program])
     job = subprocess.run(
@@ -133,8 +133,50 @@ def test_two_hosts_communicate_over_their_link():
         env=environment(),
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=HANG,
         check=False,
     )
     assert job.returncode == 0, job.stderr
-    assert "host1 1\nhost2 0\n" in job.stdout, job.stdout + job.stderr
+    return job.stdout
+
+
+@needs_hosts
+def test_two_hosts_communicate_over_their_link():
+    assert "host1 1\nhost2 0\n" in on_two_hosts(CROSSING)
+
+
+WAITS_IN_BACKWARD = """
+import time, torch
+from mpi4py import MPI
+from mpiddl.pytorch import DistributedOptimizer
+
+def averaged_during_backward(thread, patience):
+    model = torch.nn.ParameterList(torch.zeros(1 << 20) for _ in range(2))
+    opt = DistributedOptimizer(model, torch.optim.SGD(model.parameters()), VARIANT)
+    if not thread:
+        opt._driver.stop_thread()
+    seen = []
+
+    def compute(gradient):
+        deadline = time.monotonic() + patience
+        while (model[1].grad != 0.5).any() and time.monotonic() < deadline:
+            time.sleep(0.01)
+        seen.append(bool((model[1].grad == 0.5).all()))
+
+    first = model[0] * 1
+    first.register_hook(compute)
+    ((first + model[1]).sum() * opt.rank).backward()
+    opt.step()
+    opt.close()
+    return MPI.COMM_WORLD.allgather(seen[0])
+
+VARIANT = "bsp / allreduce:auto / identity / layerwise"
+found = averaged_during_backward(True, 30), averaged_during_backward(False, 0.5)
+print(found if MPI.COMM_WORLD.rank == 0 else "", flush=True)
+"""
+
+
+@needs_hosts
+def test_a_bucket_crosses_the_link_while_the_backward_pass_computes():
+    pytest.importorskip("torch")
+    assert "([True, True], [False, False])" in on_two_hosts(WAITS_IN_BACKWARD)
