@@ -301,7 +301,7 @@ def _add_advise(parser: Parser) -> None:
 def _add_peers(parser: Parser) -> None:
     add_json(parser)
     parser.add_argument("--only", type=_names, default=(), metavar="NAME,..",
-        help="parts to run, from numpy, step, setup, memory, gpt2, target; "
+        help="parts to run, from numpy, step, setup, memory, gpt2, target, text, link, diloco; "
         "default: the first four, or target on several hosts")  # fmt: skip
 
 

@@ -111,7 +111,7 @@ RULES: dict[str, tuple[str, ...]] = {
     ),
 }
 RULES["bench.commands"] = (*RULES["bench"], "!bench.cli", "!bench.parsers")
-RULES["bench.commands.peers"] = (*RULES["bench.commands"], "torch")  # the baseline
+RULES["bench.commands.peers"] = (*RULES["bench.commands"], "torch", "transformers")  # baselines
 RULES["bench.commands.speed"] = (*RULES["bench.commands"], "mpi4py")  # the baseline
 # The layers of bench, lowest first. Each imports only itself and those before it.
 SHARED = ("inputs", "perfmodel", "output", "harness", "html", "claims", "options")

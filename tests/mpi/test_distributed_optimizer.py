@@ -239,6 +239,27 @@ def test_outer_optimizer_gives_diloco(comm, form):
     assert distance(ours, theirs) < 1e-12
 
 
+@pytest.mark.parametrize(("delay", "equal"), [(1, True), (0, False), (2, False)])
+def test_overlapped_diloco_applies_each_mean_one_round_late(comm, delay, equal):
+    theirs = built(mlp, 0)
+    ours, shared, inner = deepcopy(theirs), deepcopy(theirs), adamw(theirs)
+    outer, means = nesterov(shared.parameters()), []
+    torch.manual_seed(comm.rank)
+    for pending in (delay, delay, delay, delay, 0):  # close() applies all that are pending
+        train(theirs, inner, 4)
+        pairs = zip(shared.parameters(), theirs.parameters(), strict=True)
+        means.append([sum(comm.allgather(old.data - new.data)) / comm.size for old, new in pairs])
+        while len(means) > pending:
+            for parameter, mean in zip(shared.parameters(), means.pop(0), strict=True):
+                parameter.grad = mean
+            outer.step()
+        theirs.load_state_dict(shared.state_dict())
+    torch.manual_seed(comm.rank)
+    with distributed(ours, adamw(ours), "ssp:1,period=4", outer=nesterov) as opt:
+        train(ours, opt, 20)
+    assert (distance(ours, theirs) < 1e-12) == equal
+
+
 def test_buckets_are_sent_during_the_backward_pass(comm):
     model, sent = built(mlp, 0), []
     model[0].weight.register_hook(lambda gradient: sent.append(opt.bytes_sent))

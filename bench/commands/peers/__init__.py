@@ -10,8 +10,8 @@ as between machines). PyTorch runs DistributedDataParallel over Gloo with its de
 which the limit applies, and with its fastest options.
 
 Reading order: command.py; models.py, ours.py and theirs.py for NumPy models. The other parts train
-one PyTorch module both ways (loops.py): own_loop.py, memory.py, language_model.py and
-time_to_target.py.
+one PyTorch module both ways (loops.py): own_loop.py, memory.py, language_model.py,
+slow_link.py and time_to_target.py.
 """
 
 import mpiddl.pytorch  # noqa: F401 - imported first for its error message if PyTorch is missing

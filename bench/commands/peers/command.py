@@ -13,8 +13,9 @@ from bench.commands.peers.memory import memory
 from bench.commands.peers.models import MODELS, Model
 from bench.commands.peers.ours import ALLREDUCE, final_loss, step_seconds, torch_problem
 from bench.commands.peers.own_loop import setup_time, step_time
+from bench.commands.peers.slow_link import diloco, synchronous
 from bench.commands.peers.theirs import DDPTrainer, gloo
-from bench.commands.peers.time_to_target import time_to_target
+from bench.commands.peers.time_to_target import time_on_text, time_to_target
 from bench.commands.speed.command import report_measurements
 from bench.commands.speed.measure import Measurement, limits_apply, summarize
 from bench.harness.header import print_header
@@ -59,6 +60,9 @@ PARTS = {
     "memory": memory,
     "gpt2": language_model,
     "target": time_to_target,
+    "text": time_on_text,
+    "link": synchronous,
+    "diloco": diloco,
 }
 
 

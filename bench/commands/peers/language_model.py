@@ -5,24 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterator
 from copy import deepcopy
 from functools import partial
-from importlib.util import find_spec
 from typing import Any
 
 import torch
 
 from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed
 from bench.commands.peers.memory import MAX_OVER_DDP, peak_memory
+from bench.commands.peers.transformer import import_transformers
 from bench.commands.speed.measure import Measurement, alternate, summarize
 from mpiddl.comm.mpi import MPICommunicator
-from mpiddl.errors import ConfigurationError
 
 BLOCKS, BLOCK, PAIRS = 3, 4, 7  # a block of steps is one round of DiLoCo
+POWERSGD_TIME, POWERSGD_MEMORY = 1.15, 1.3  # limits, relative to BSP
 
 
 def language_model(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield the results of each method, then paired step times; collective."""
-    if find_spec("transformers") is None:
-        raise ConfigurationError("the gpt2 part needs transformers: pip install transformers")
+    import_transformers()
     from mpiddl.examples import finetune_gpt2 as example
 
     pretrained, rows = example.load(example.MODEL)
@@ -53,9 +52,18 @@ def language_model(comm: MPICommunicator) -> Iterator[Measurement]:
         if last["bytes"] is not None:
             yield summarize(f"{what}: sent", "MB per step", [last["bytes"] / BLOCKS / BLOCK / 1e6])
     yield summarize("distilgpt2: memory", "x DDP", [peaks["bsp"] / peaks["DDP"]], MAX_OVER_DDP)
-    with Loop(workload, ddp) as theirs, Loop(workload, methods["bsp"]) as ours:
-        theirs.train(1)  # DDP rebuilds its buckets in the second step
-        contenders = {"DDP": partial(theirs.train, 1), "ours": partial(ours.train, 1)}
-        if timings := alternate(comm, contenders, PAIRS):
-            ratios, limit = timings["DDP"] / timings["ours"], 1.0 if comm.size == 2 else None
-            yield summarize("distilgpt2 vs DDP", "x as fast", ratios, limit, at_least=True)
+    ratios = [peaks["powersgd"] / peaks["bsp"]]
+    yield summarize("distilgpt2, powersgd: memory", "x bsp", ratios, POWERSGD_MEMORY)
+
+    def time_ratios(first: str, second: str) -> Any:
+        with Loop(workload, methods[first]) as one, Loop(workload, methods[second]) as other:
+            one.train(1)  # DDP rebuilds its buckets in the second step
+            contenders = {first: partial(one.train, 1), second: partial(other.train, 1)}
+            timings = comm.allgather(alternate(comm, contenders, PAIRS))[0]
+        return timings[first] / timings[second]
+
+    faster, slower = (1.0, POWERSGD_TIME) if comm.size == 2 else (None, None)
+    yield summarize(
+        "distilgpt2 vs DDP", "x as fast", time_ratios("DDP", "bsp"), faster, at_least=True
+    )
+    yield summarize("distilgpt2, powersgd: time", "x bsp", time_ratios("powersgd", "bsp"), slower)

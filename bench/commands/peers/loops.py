@@ -6,6 +6,13 @@ import time
 from collections.abc import Callable
 from typing import Any, NamedTuple, Self
 
+from torch.distributed.algorithms.ddp_comm_hooks import (
+    default_hooks,
+    post_localSGD_hook,
+    powerSGD_hook,
+)
+from torch.distributed.algorithms.model_averaging.averagers import PeriodicModelAverager
+from torch.distributed.optim import PostLocalSGDOptimizer
 from torch.nn.parallel import DistributedDataParallel
 
 from mpiddl.pytorch import DistributedOptimizer
@@ -21,9 +28,30 @@ class Workload(NamedTuple):
     loss: Callable[[Any, int], Any]
 
 
-def ddp(module: Any, optimizer: Any) -> tuple[Any, Any]:
-    """Wrap the module in DistributedDataParallel with its default options."""
-    return DistributedDataParallel(module), optimizer
+def ddp(module: Any, optimizer: Any, **options: Any) -> tuple[Any, Any]:
+    """Wrap the module in DistributedDataParallel."""
+    return DistributedDataParallel(module, **options), optimizer
+
+
+def hooked(
+    name: str, module: Any, optimizer: Any, rank: int = 1, period: int = 1, bucket_cap_mb: int = 100
+) -> tuple[Any, Any]:
+    """Wrap the module in DDP with a built-in hook.
+
+    The default is one bucket: with several, Gloo can order PowerSGD's all-reduces differently on
+    two ranks.
+    """
+    wrapped, state = DistributedDataParallel(module, bucket_cap_mb=bucket_cap_mb), None
+    if name == "post_localSGD":
+        hooks = post_localSGD_hook
+        state = hooks.PostLocalSGDState(None, None, 0, post_local_gradient_allreduce=False)
+        optimizer = PostLocalSGDOptimizer(optimizer, PeriodicModelAverager(period, period - 1))
+    elif name == "powerSGD":
+        hooks, state = powerSGD_hook, powerSGD_hook.PowerSGDState(None, rank, start_powerSGD_iter=2)
+    else:
+        hooks = default_hooks
+    wrapped.register_comm_hook(state, getattr(hooks, f"{name}_hook"))
+    return wrapped, optimizer
 
 
 def distributed(variant: str, outer: str | None = None) -> Method:

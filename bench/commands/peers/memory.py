@@ -30,6 +30,7 @@ WIDTH, SAMPLES, REPETITIONS = 1024, 16, 3
 MODEL_BYTES = 2 * 4 * WIDTH * (WIDTH + 1)  # 8.4 MB
 MAX_OVER_DDP, MODELS_IN_RUN, GROWTH = 1.25, 16, 1.05  # limits
 LIBC = ctypes.CDLL(None)
+M_TRIM_THRESHOLD, M_MMAP_MAX = -1, -4  # from malloc.h
 
 
 def _status(field: str) -> int:
@@ -45,6 +46,13 @@ def peak_memory(comm: MPICommunicator, work: Callable[[], object]) -> int:
     before = _status("VmRSS")
     work()
     return int(max(comm.allgather(_status("VmHWM") - before)))
+
+
+def keep_freed_memory() -> None:
+    """Make glibc reuse freed memory: on a virtual machine, page faults dominate a step's noise."""
+    if mallopt := getattr(LIBC, "mallopt", None):
+        mallopt(M_TRIM_THRESHOLD, 2**31 - 1)
+        mallopt(M_MMAP_MAX, 0)
 
 
 class _MallInfo(ctypes.Structure):

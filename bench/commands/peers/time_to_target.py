@@ -1,103 +1,171 @@
 """Time to a target loss between hosts: mpiddl's variants against DDP and its built-in hooks.
 
-All train the PyTorch MLP on the digits, enlarged to 28 x 28 pixels, with the same optimizer,
-initial model and batches. The loss on all images is evaluated every `PERIOD` steps, untimed.
-Each side's best method is the one with the least median time over the seeds.
+All methods get the same initial model and batches. The loss of rank 0's model is evaluated every
+`PERIOD` steps, untimed; an overlapped exchange goes on meanwhile, so part of its cost is not timed.
+Where a task has several learning rates, every method takes the one that needs the fewest steps on a
+seed that is not timed. Each side's best method has the least median time over the seeds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
-from torch.distributed.algorithms.ddp_comm_hooks import (
-    default_hooks,
-    post_localSGD_hook,
-    powerSGD_hook,
-)
-from torch.distributed.algorithms.model_averaging.averagers import PeriodicModelAverager
-from torch.distributed.optim import PostLocalSGDOptimizer
 from torch.nn.functional import cross_entropy, interpolate
 
-from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed
+from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed, hooked
 from bench.commands.peers.models import BATCH, MODELS, SIDE
+from bench.commands.peers.transformer import gpt2, link
 from bench.commands.speed.measure import Measurement, summarize
 from bench.perfmodel.machine import barrier
 from mpiddl.comm.mpi import MPICommunicator
-from mpiddl.problems.datasets import load
+from mpiddl.problems.datasets import load, text
 
-TARGET, PERIOD, MAX_STEPS, SEEDS = 0.1, 8, 400, 3
-OVER_DDP, OVER_HOOKS = 3.0, 1.2  # minimum speedups
-VARIANTS = (
-    "bsp / allreduce:auto / ef+powersgd:2",
-    "bsp / allreduce:auto / ef+sign",
-    f"local:{PERIOD} / allreduce:auto",
-    f"local:{PERIOD} / allreduce:auto / int8",
-    f"local:{PERIOD} / allreduce:auto / int8 / partitioned:512KB,4MB",  # encodes while it sends
-    f"local:{PERIOD} / allreduce:auto / ef+powersgd:8",
-    f"local:{PERIOD} / allreduce:auto / ef+sign",
-)
+PERIOD, MAX_STEPS, SEEDS = 8, 400, 3
+LENGTH, SEQUENCES, HELD_OUT = 32, 16, 128  # characters per sequence; sequences per batch, held out
+LOCAL = f"local:{PERIOD} / allreduce:auto"
+FP16 = partial(hooked, "fp16_compress")  # bf16 sends as much
+POST_LOCAL = partial(hooked, "post_localSGD", period=PERIOD)
+# batched_powerSGD_hook is left out: it fails an assertion of its own in PyTorch 2.13.
 
 
-def _hooked(name: str, module: Any, optimizer: Any) -> tuple[Any, Any]:
-    # one bucket, as with mpiddl's default schedule
-    wrapped = torch.nn.parallel.DistributedDataParallel(module, bucket_cap_mb=100)
-    state = None
-    if name == "post_localSGD":
-        hooks = post_localSGD_hook
-        state = hooks.PostLocalSGDState(None, None, 0, post_local_gradient_allreduce=False)
-        optimizer = PostLocalSGDOptimizer(optimizer, PeriodicModelAverager(PERIOD, PERIOD - 1))
-    elif name == "powerSGD":
-        hooks, state = powerSGD_hook, powerSGD_hook.PowerSGDState(None, 2, start_powerSGD_iter=2)
-    else:
-        hooks = default_hooks
-    wrapped.register_comm_hook(state, getattr(hooks, f"{name}_hook"))
-    return wrapped, optimizer
+class Task(NamedTuple):
+    """What is trained, to which loss, and by which methods."""
+
+    build: Callable[[Any, float], tuple[Workload, Callable[[Any], Any]]]  # see `_digits`
+    target: float
+    rates: tuple[float, ...]
+    hooks: Mapping[str, Method]
+    variants: Mapping[str, Method]
 
 
-# batched_powerSGD_hook fails an assertion of its own in PyTorch 2.13; bf16 sends as much as fp16.
-HOOKS = ("fp16_compress", "powerSGD", "post_localSGD")
-
-
-def _seconds(comm: MPICommunicator, method: Method, seed: int) -> float:
-    """Return the slowest rank's training time until the target, or inf if it is not reached."""
+def _digits(random: Any, rate: float) -> tuple[Workload, Callable[[Any], Any]]:
+    """Return the MLP on the digits, enlarged to 28 x 28 pixels, and its loss on all of them."""
     features, labels = map(torch.from_numpy, load("digits")[:2])
     images = interpolate(features.float().view(-1, 1, 8, 8), SIDE, mode="bilinear").flatten(1)
     images, labels = (images - images.mean(0)) / images.std(), labels.long()
-    rows = np.random.default_rng([seed, comm.rank]).integers(len(images), size=(MAX_STEPS, BATCH))
+    rows = random.integers(len(images), size=(MAX_STEPS, BATCH))
     workload = Workload(
         MODELS[0].module,
-        partial(torch.optim.SGD, lr=0.02, momentum=0.9),
+        partial(torch.optim.SGD, lr=rate, momentum=0.9),
         lambda module, step: cross_entropy(module(images[rows[step]]), labels[rows[step]]),
     )
+    return workload, lambda module: cross_entropy(module(images), labels)
+
+
+def _hamlet(random: Any, rate: float) -> tuple[Workload, Callable[[Any], Any]]:
+    """Return a small transformer on the characters of Hamlet, and its loss on the play's end."""
+    indices, alphabet = text("hamlet")
+    sequences = torch.tensor(indices.tolist()).unfold(0, LENGTH, LENGTH)
+    rows = random.integers(len(sequences) - HELD_OUT, size=(MAX_STEPS, SEQUENCES))
+    size = {"vocab_size": len(alphabet), "n_positions": LENGTH, "n_embd": 128, "n_layer": 2}
+
+    def loss(module: Any, chosen: Any) -> Any:
+        return module(input_ids=sequences[chosen], labels=sequences[chosen]).loss
+
+    workload = Workload(
+        partial(gpt2, **size, n_head=4, resid_pdrop=0, embd_pdrop=0, attn_pdrop=0),
+        partial(torch.optim.AdamW, lr=rate),
+        lambda module, step: loss(module, rows[step]),
+    )
+    return workload, partial(loss, chosen=slice(-HELD_OUT, None))
+
+
+DIGITS = Task(
+    _digits,
+    target=0.1,
+    rates=(0.02,),
+    hooks={"fp16": FP16, "PowerSGD": partial(hooked, "powerSGD", rank=2), "post-local": POST_LOCAL},
+    variants={
+        variant: distributed(variant)
+        for variant in (
+            "bsp / allreduce:auto / ef+powersgd:2",
+            "bsp / allreduce:auto / ef+sign",
+            LOCAL,
+            f"{LOCAL} / int8",
+            f"{LOCAL} / int8 / partitioned:512KB,4MB",  # encodes while it sends
+            f"{LOCAL} / ef+powersgd:8",
+            f"{LOCAL} / ef+sign",
+        )
+    },
+)
+HAMLET = Task(
+    _hamlet,
+    target=2.4,
+    rates=(1e-3, 2e-3, 5e-4),
+    hooks={"fp16": FP16, "PowerSGD": partial(hooked, "powerSGD", rank=4), "post-local": POST_LOCAL},
+    variants={
+        "PowerSGD": distributed("bsp / allreduce:auto / ef+powersgd:4"),
+        "DiLoCo, int8": distributed(f"{LOCAL} / int8", "momentum:0.7,beta=0.5,nesterov=yes"),
+        "overlapped DiLoCo, int8": distributed(
+            f"ssp:1,period={PERIOD} / allreduce:auto / int8", "momentum:0.5,beta=0.3,nesterov=yes"
+        ),
+    },
+)
+
+
+def loss_curve(
+    comm: MPICommunicator, task: Task, method: Method, rate: float, seed: int, steps: int
+) -> Any:
+    """Return rows of steps, the slowest rank's seconds and the loss, to the target or `steps`."""
+    workload, evaluate = task.build(np.random.default_rng([seed, comm.rank]), rate)
     torch.manual_seed(seed)
-    seconds = 0.0
+    seconds, loss, curve = 0.0, np.inf, []
     with Loop(workload, method) as loop:
-        while loop.step < MAX_STEPS:
+        while loop.step < steps and loss > task.target:
             barrier(comm)
             seconds += float(max(comm.allgather(loop.train(PERIOD))))
             with torch.no_grad():
-                if comm.allgather(float(cross_entropy(loop.module(images), labels)))[0] <= TARGET:
-                    return seconds
-    return np.inf
+                loss = comm.allgather(float(evaluate(loop.module)))[0]
+            curve.append((loop.step, seconds, loss))
+    return np.array(curve)
+
+
+def tuned_rate(comm: MPICommunicator, task: Task, method: Method) -> float:
+    """Return the rate with the fewest steps to the target, or else with the lowest loss."""
+    best = MAX_STEPS, np.inf, task.rates[0]
+    for rate in task.rates if len(task.rates) > 1 else ():
+        steps, _, loss = loss_curve(comm, task, method, rate, SEEDS, best[0])[-1]
+        best = min(best, (int(steps), np.nan_to_num(loss, nan=np.inf), rate))
+    return best[2]
+
+
+def _compared(comm: MPICommunicator, task: Task, limits: Any) -> Iterator[Measurement]:
+    """Yield each method's results, and the best variant's speedups over DDP and the best hook."""
+    hooks = {f"DDP, {name}": method for name, method in task.hooks.items()}
+    methods: dict[str, Method] = {"DDP": ddp, **hooks, **task.variants}
+    rates = {name: tuned_rate(comm, task, method) for name, method in methods.items()}
+    ends = [
+        [loss_curve(comm, task, methods[name], rates[name], seed, MAX_STEPS)[-1] for name in rates]
+        for seed in range(SEEDS)
+    ]
+    timings: dict[str, Any] = {}
+    for name, (steps, seconds, losses) in zip(methods, np.transpose(ends, (1, 2, 0)), strict=True):
+        timings[name] = np.where(losses <= task.target, seconds, np.inf)
+        if missed := int(np.isinf(timings[name]).sum()):
+            yield summarize(name, "seeds missed", [missed])
+        else:
+            yield summarize(name, f"s to loss {task.target}", seconds)
+            yield summarize(f"{name}: steps", f"at rate {rates[name]}", steps)
+    ours, hook = (
+        min((timings[name] for name in side), key=np.median) for side in (task.variants, hooks)
+    )
+    for name, theirs, limit in zip(
+        ("DDP", "best hook"), (timings["DDP"], hook), limits, strict=True
+    ):
+        yield summarize(f"best variant vs {name}", "x as fast", theirs / ours, limit, at_least=True)
 
 
 def time_to_target(comm: MPICommunicator) -> Iterator[Measurement]:
-    """Yield each method's time, and the speedups of the best variant; collective."""
-    hooks: dict[str, Method] = {f"DDP, {name}": partial(_hooked, name) for name in HOOKS}
-    methods: dict[str, Method] = {"DDP": ddp, **hooks}
-    methods |= {variant: distributed(variant) for variant in VARIANTS}
-    runs = [[_seconds(comm, method, seed) for method in methods.values()] for seed in range(SEEDS)]
-    timings = dict(zip(methods, np.array(runs).T, strict=True))
-    for name, seconds in timings.items():
-        if missed := int(np.isinf(seconds).sum()):
-            yield summarize(name, "seeds missed", [missed])
-        else:
-            yield summarize(name, f"s to loss {TARGET}", seconds)
-    ours, hook = (min((timings[one] for one in side), key=np.median) for side in (VARIANTS, hooks))
-    for name, theirs, limit in (("DDP", timings["DDP"], OVER_DDP), ("best hook", hook, OVER_HOOKS)):
-        what = f"best variant vs {name}"
-        yield summarize(what, "x as fast", theirs / ours, limit, at_least=True)
+    """Compare on the digits; collective."""
+    return _compared(comm, DIGITS, (3.0, 1.2))
+
+
+def time_on_text(comm: MPICommunicator) -> Iterator[Measurement]:
+    """Compare on text, for 100 Mbit/s; collective."""
+    bandwidth, limited = link(comm, 100)
+    yield bandwidth
+    yield from _compared(comm, HAMLET, (4.0, 1.3) if limited else (None, None))

@@ -1,0 +1,113 @@
+"""Step times of a 14M-parameter transformer between hosts, beside DDP and its hooks.
+
+The floor is the same step without communication, followed by a barrier, since synchronous workers
+also wait for the slower one. The limits apply on two hosts at the bandwidth that each part names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack
+from functools import partial
+from typing import Any
+
+import numpy as np
+import torch
+
+from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed, hooked
+from bench.commands.peers.memory import keep_freed_memory
+from bench.commands.peers.transformer import gpt2, link
+from bench.commands.speed.measure import Measurement, summarize
+from bench.perfmodel.machine import barrier
+from mpiddl.comm.mpi import MPICommunicator
+
+VOCABULARY, BATCH, LENGTH = 8192, 4, 128
+WARM_UP = 3  # steps: DDP rebuilds its buckets in the second, and starts PowerSGD in the third
+TURNS, ROUND_TURNS, PERIOD = 15, 7, 4
+OVER_DDP, OVER_HOOK = 1.2, 1.15  # minimum speedups
+COMPRESSED, OVERLAPPED = 1.12, 1.10  # maximum times, relative to the floor
+BSP = "bsp / allreduce:auto"
+DENSE = BSP, f"{BSP} / identity / fused:4MB"
+FP16 = f"{BSP} / fp16", f"{BSP} / fp16 / fused:4MB"
+POWERSGD = f"{BSP} / ef+powersgd:4"
+OTHERS = f"{BSP} / int8", f"{BSP} / ef+sign", f"{BSP} / ef+topk:0.01"
+THEIRS: dict[str, Method] = {
+    "DDP": partial(ddp, gradient_as_bucket_view=True),
+    "DDP, 4 MB": partial(ddp, gradient_as_bucket_view=True, bucket_cap_mb=4),
+    "DDP, fp16": partial(hooked, "fp16_compress", bucket_cap_mb=25),
+    "DDP, fp16, 4 MB": partial(hooked, "fp16_compress", bucket_cap_mb=4),
+    "DDP, PowerSGD": partial(hooked, "powerSGD", rank=4),
+}
+
+
+def workload(rank: int) -> Workload:
+    """Return the transformer with AdamW, on a fixed batch of random tokens."""
+    generator = torch.Generator().manual_seed(rank)
+    tokens = torch.randint(VOCABULARY, (BATCH, LENGTH), generator=generator)
+    return Workload(
+        partial(gpt2, vocab_size=VOCABULARY, n_positions=LENGTH, n_embd=384, n_layer=6, n_head=6),
+        partial(torch.optim.AdamW, lr=1e-4),
+        lambda module, step: module(input_ids=tokens, labels=tokens).loss,
+    )
+
+
+def _seconds(
+    comm: MPICommunicator, methods: Mapping[str, Method], turns: int, steps: int
+) -> dict[str, Any]:
+    """Return the slowest rank's seconds per step (turns,), for each method and the floor.
+
+    Several `steps` are a round. It follows an untimed one, so that an exchange is in flight at its
+    start and none of another method is.
+    """
+
+    def floor(module: Any, optimizer: Any) -> tuple[Any, Any]:
+        optimizer.register_step_post_hook(lambda *_: barrier(comm))
+        return module, optimizer
+
+    def timed(loop: Loop) -> float:
+        loop.train(steps if steps > 1 else 0)
+        barrier(comm)
+        return loop.train(steps) / steps
+
+    keep_freed_memory()
+    methods = {"floor": floor, **methods}
+    with ExitStack() as stack:
+        loops = [stack.enter_context(Loop(workload(comm.rank), one)) for one in methods.values()]
+        for loop in loops:
+            loop.train(max(steps, WARM_UP))
+        timings = [[timed(loop) for loop in loops] for _ in range(turns)]
+    return dict(zip(methods, np.max(comm.allgather(timings), axis=0).T, strict=True))
+
+
+def synchronous(comm: MPICommunicator) -> Iterator[Measurement]:
+    """Yield the step times of dense and compressed BSP, for 1 Gbit/s; collective."""
+    bandwidth, limited = link(comm, 1000)
+    ours = {variant: distributed(variant) for variant in (*DENSE, *FP16, POWERSGD, *OTHERS)}
+    timings = _seconds(comm, THEIRS | ours, TURNS, 1)
+    floor = timings.pop("floor")
+    yield from (bandwidth, summarize("floor", "s per step", floor))
+    yield from (summarize(name, "x floor", seconds / floor) for name, seconds in timings.items())
+
+    def best(*names: str) -> Any:
+        return min((timings[name] for name in names), key=np.median)
+
+    for what, ratios, limit in (
+        ("dense vs the better DDP", best("DDP", "DDP, 4 MB") / best(*DENSE), OVER_DDP),
+        ("fp16 vs DDP's hook", best("DDP, fp16", "DDP, fp16, 4 MB") / best(*FP16), OVER_HOOK),
+        ("PowerSGD vs DDP's hook", best("DDP, PowerSGD") / best(POWERSGD), OVER_HOOK),
+    ):
+        yield summarize(what, "x as fast", ratios, limit if limited else None, at_least=True)
+    ratios = best(*FP16, POWERSGD, *OTHERS) / floor
+    yield summarize("best compressed BSP", "x floor", ratios, COMPRESSED if limited else None)
+
+
+def diloco(comm: MPICommunicator) -> Iterator[Measurement]:
+    """Yield the step times of DiLoCo with and without overlap, for 100 Mbit/s; collective."""
+    bandwidth, limited = link(comm, 100)
+    limits = {f"local:{PERIOD}": None, f"ssp:1,period={PERIOD}": OVERLAPPED if limited else None}
+    outer = "momentum:0.7,nesterov=yes"
+    methods = {sync: distributed(f"{sync} / allreduce:auto / int8", outer) for sync in limits}
+    timings = _seconds(comm, methods, ROUND_TURNS, PERIOD)
+    yield from (bandwidth, summarize("floor", "s per step", timings["floor"]))
+    for sync, limit in limits.items():
+        yield summarize(f"DiLoCo, {sync}, int8", "x floor", timings[sync] / timings["floor"], limit)
