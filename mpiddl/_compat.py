@@ -24,7 +24,9 @@ Classes
     Instances read and write either spelling, and subclasses may override either and call either on
     `super()`. Fields of dataclasses and named tuples keep their keywords in the constructor and in
     `replace`; a dataclass's row covers its subclasses. Old pickles load. `asdict` and `_asdict`
-    return the current names, and patching a class (not an instance) needs the current name.
+    return the current names. An enum also finds a former member by name. What is assigned to a
+    class under a former name, as by `mock.patch.object`, takes effect when the next run or trainer
+    starts (`apply_patches`).
     Pass objects that may implement a protocol without inheriting it to `accept_former_names`.
 Keywords
     The function is wrapped, and `inspect.signature` reports the released parameter names. This
@@ -36,11 +38,13 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from enum import EnumType
 from functools import partial, wraps
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, TypeVar
+from weakref import WeakKeyDictionary
 
 __all__ = ["MOVED", "Table", "install"]
 
@@ -690,6 +694,7 @@ _rows: dict[str, Renames] = {}  # by module, then by the path inside it
 _members: dict[type, Names] = {}
 _keywords: dict[type, Renames] = {}  # by class, then by method
 _undecorated: list[type] = []  # new subclasses, whose `@dataclass` has not run yet
+_forwarded: WeakKeyDictionary[type, Names] = WeakKeyDictionary()  # the members that can be patched
 
 
 def install(table: Table, renamed: Renames | None = None) -> None:
@@ -980,6 +985,44 @@ class _FormerMember:
         object.__delattr__(instance, self.target)
 
 
+class _Patch:
+    """Takes the place of `current` in `owner` for as long as its name `former` is patched."""
+
+    def __init__(self, owner: type, former: str, current: str) -> None:
+        self.owner, self.former, self.current = owner, former, current
+        self.original = [vars(owner)[current]] if current in vars(owner) else []
+
+    def __get__(self, instance: Any, cls: type) -> Any:
+        owner, current = self.owner, self.current
+        if _is_patched(owner, self.former):
+            rows = (_keywords.get(base, {}).get(current, {}) for base in owner.__mro__)
+            value = vars(owner)[self.former]
+            keywords = {new: old for row in rows for old, new in row.items()}
+            if outdated := {new: old for new, old in keywords.items() if old in _parameters(value)}:
+                value = _accepting(value, outdated)
+        elif self.original:
+            setattr(owner, current, value := self.original[0])
+        else:
+            delattr(owner, current)
+            return getattr(super(owner, cls if instance is None else instance), current)
+        return value.__get__(instance, cls) if hasattr(type(value), "__get__") else value
+
+
+def _is_patched(cls: type, former: str) -> bool:
+    return former in vars(cls) and not isinstance(vars(cls)[former], _FormerMember)
+
+
+def apply_patches() -> None:
+    """Let the current names reach whatever was assigned to a class under a former name.
+
+    Only a metaclass sees such an assignment, and it would conflict with those of users' mixins.
+    """
+    for cls, members in list(_forwarded.items()):
+        for former, current in members.items():
+            if _is_patched(cls, former) and not isinstance(vars(cls).get(current), _Patch):
+                setattr(cls, current, _Patch(cls, former, current))
+
+
 def _definer(cls: type, *names: str) -> type | None:
     """Return the first class in the method resolution order that defines one of `names`."""
     return next((base for base in cls.__mro__ if not vars(base).keys().isdisjoint(names)), None)
@@ -1008,6 +1051,9 @@ def _add_members(root: Any) -> None:
         _align(cls)
         _accept_former_fields(cls)
         classes += type.__subclasses__(cls)
+    if isinstance(root, EnumType):
+        aliases = {old: new for old, new in _inherited(root).items() if new in root.__members__}
+        vars(root)["_member_map_"].update({old: root[new] for old, new in aliases.items()})
 
 
 def _align(cls: type) -> None:
@@ -1027,6 +1073,7 @@ def _align(cls: type) -> None:
         elif former in defined and former not in _members.get(cls, ()):
             continue
         setattr(cls, former, _FormerMember(cls, former, current, keywords.get(current)))
+    _forwarded[cls] = {old: new for old, new in members.items() if not _is_patched(cls, old)}
     for method, names in keywords.items():
         function = vars(cls).get(method)
         function = getattr(function, "_plain", function)  # a base class's row may have wrapped it

@@ -17,7 +17,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl._compat import accept_former_names
+from mpiddl._compat import accept_former_names, apply_patches
 from mpiddl.architecture import Architecture, architectures
 from mpiddl.comm.collectives.native import require_tags
 from mpiddl.compression import Channel, accept_former_compressor_names
@@ -142,6 +142,7 @@ class Variant:
         ConfigurationError
             If two components are incompatible; the message names both and a remedy.
         """
+        apply_patches()
         workers = size - self.architecture.servers
         if workers < 1:
             raise ConfigurationError(

@@ -7,6 +7,7 @@ import sys
 from dataclasses import dataclass, replace
 from types import SimpleNamespace
 from typing import ClassVar
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -18,6 +19,7 @@ from mpiddl.architecture.parameter_server import ParameterServer
 from mpiddl.architecture.server import SyncServer
 from mpiddl.compression.direct import Direct, DirectState
 from mpiddl.compression.error_feedback import ErrorFeedback
+from mpiddl.compression.qsgd import QSGD
 from mpiddl.compression.topk import TopK
 
 SPELLINGS = pytest.mark.parametrize("former", [False, True], ids=["current", "former"])
@@ -161,3 +163,12 @@ def calls_of_the_mechanism(text: str, rounds: int) -> int:
 def test_a_step_with_current_names_never_enters_the_mechanism(text: str):
     calls_of_the_mechanism(text, 1)  # imports
     assert calls_of_the_mechanism(text, 6) == calls_of_the_mechanism(text, 2) > 0
+
+
+def test_a_patch_of_a_built_in_class_applies_under_either_name():
+    plain, original, results = trained(BASE), DirectState.decompressed, []
+    for name in ("said", "decompressed"):
+        with mock.patch.object(DirectState, name, lambda self: original(self) / 2):
+            results.append(trained(replace(BASE, channel=ErrorFeedback(QSGD(4)))))
+    assert results[0] == results[1] != trained(replace(BASE, channel=ErrorFeedback(QSGD(4))))
+    assert trained(BASE) == plain

@@ -29,7 +29,13 @@ def test_a_trial_and_its_control_take_former_fields() -> None:
     trial = Trial("delay-stability", "iso", 2, 4, 0.1, late=1, control=control)
     assert (trial.delay, trial.real().delay, replace(trial, late=3).late) == (1, 20, 3)
     assert trial.steps().tolist() == [0.1] * 4
-    assert Assumption.FAITHFUL is Assumption.UNBIASED_COMPRESSION
+
+
+def test_an_enum_finds_a_member_by_its_former_name() -> None:
+    assert Assumption.FAITHFUL is Assumption["FAITHFUL"] is Assumption.UNBIASED_COMPRESSION
+    assert "FAITHFUL" not in [member.name for member in Assumption]
+    with pytest.raises(KeyError):
+        Assumption["UNFAITHFUL"]
 
 
 @pytest.mark.parametrize(("name", "proved"), [("own_losses", True), ("own_loss", False)])

@@ -14,7 +14,7 @@ from unittest import mock
 
 import pytest
 
-from mpiddl._compat import accept_former_names
+from mpiddl._compat import accept_former_names, apply_patches
 from tests.launcher import ROOT, environment
 
 FILES = {
@@ -212,3 +212,35 @@ def test_duck_typed_objects_are_adopted(core):
     for duck in (Duck(), SimpleNamespace(share=2, say=lambda word: -word)):
         assert accept_former_names(duck, core.Codec) is duck
         assert (duck.encode(1), duck.ratio) == (-1, 2)
+
+
+@pytest.mark.parametrize("owner", ["Codec", "Inheriting"])
+def test_a_class_may_be_patched_under_a_former_name(core, owner: str):
+    inheriting = type("Inheriting", (core.Codec,), {})
+    cls = inheriting if owner == "Inheriting" else core.Codec
+    original, members = cls.say, dict(vars(cls))
+    with mock.patch.object(cls, "say", lambda self, word: 5 + original(self, word=word)):
+        apply_patches()
+        assert cls().run() == (6, 0)
+        assert cls().encode(message=2) == cls().say(word=2) == 7
+        assert core.Negated().run()[0] == (-6 if owner == "Codec" else -1)
+    assert cls().run() == (1, 0)
+    assert dict(vars(cls)) == members
+
+
+def test_a_class_may_be_assigned_to_under_a_former_name(core, monkeypatch):
+    monkeypatch.setattr(core.Codec, "made", classmethod(lambda cls: cls(3)))
+    apply_patches()
+    assert core.Negated.create().run()[0] == -3
+
+
+def test_a_class_that_defines_both_names_is_not_patched(core):
+    class Both(core.Codec):
+        def encode(self, message):
+            return 7
+
+        def say(self, word):
+            return self.encode(word) + 1
+
+    apply_patches()
+    assert (Both().encode(0), Both().say(0)) == (7, 8)
