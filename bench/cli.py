@@ -231,10 +231,7 @@ def _check_run(parser: ArgumentParser, values: dict[str, Any]) -> None:
 def parse(argv: Sequence[str]) -> Options:
     """Parse `argv`; the default command is `run`.
 
-    Raises
-    ------
-    SystemExit
-        With code 0 after --help or --version, 2 after a usage error; rank 0 prints the message.
+    Exits with code 0 after --help or --version, and 2 after a usage error, which rank 0 prints.
     """
     parser = _parser()
     named = bool(argv) and argv[0] in (*COMMANDS, "-h", "--help", "--version")

@@ -6,7 +6,7 @@ Start with `symbols` (notation), `statement` and `theorem` (what a theorem is), 
 axioms, samplers     the inequalities that proofs assume, and random tests of them
 proof, limits        the proof kernel, and reductions of one theorem to another
 testbed, dynamics    test problems, and the algorithms as NumPy recursions
-exact, empirical     exact moments, and checks of runs against the bounds
+exact, empirical     exact moments, and checks of runs against the bounds (options: `choices`)
 curves               reference recursions and predicted curves on real data
 compression          the formulas of the basic compressors, which dynamics and curves share
 compressors, mixing  constants of compressors and of graphs

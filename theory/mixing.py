@@ -45,6 +45,7 @@ import numpy as np
 import sympy as sp
 from numpy.typing import NDArray
 
+from theory import choices
 from theory.symbols import n as _n
 from theory.testbed import Floats
 
@@ -187,7 +188,7 @@ def matrix(topology: str, n: int) -> Floats:
     ring, torus (as square as possible), hypercube (n a power of two), two_level:G (cliques of G,
     with two external neighbours per worker), exponential (directed, from offsets 1, 2, 4, ...).
     Metropolis weights: path (1/3 per edge), star (1/n). Others: one_peer_exponential (product over
-    a period), alone (W = I), lopsided (a ring with W[0, 0] = 2/3, which is only row-stochastic).
+    a period), and the negative controls in `theory.choices`.
     Raises ValueError if the topology is unknown, or n workers cannot form it.
     """
     graph, damping = _parse_topology(topology, n)
@@ -253,7 +254,7 @@ def one_peer(n: int) -> tuple[Floats, ...]:
     return tuple((eye + np.roll(eye, -(2**j), axis=1)) / 2 for j in period)
 
 
-def _lopsided(n: int) -> Floats:
+def _row_stochastic_ring(n: int) -> Floats:
     w = _equal_weights(_ring_adjacency(n))
     w[0, 0] += 1
     w[0] /= w[0].sum()
@@ -270,8 +271,8 @@ _MATRICES: dict[str, Callable[..., Floats]] = {
     "two_level": _two_level,
     "exponential": _exponential_matrix,
     "one_peer_exponential": lambda n: reduce(np.matmul, one_peer(n)),
-    "alone": np.eye,
-    "lopsided": _lopsided,
+    choices.DISCONNECTED: np.eye,
+    choices.ROW_STOCHASTIC_RING: _row_stochastic_ring,
 }
 
 
@@ -297,8 +298,7 @@ NU_FORMULAS: dict[str, sp.Expr] = {
 
 def edges(topology: str, n: int) -> NDArray[np.int64]:
     """Return the undirected edges, (edges, 2)."""
-    pairs: NDArray[np.int64] = np.argwhere(np.triu(matrix(topology, n), 1) > 0)
-    return pairs
+    return np.argwhere(np.triu(matrix(topology, n), 1) > 0)
 
 
 def nu(topology: str, n: int) -> float:

@@ -52,7 +52,7 @@ class Measure(Enum):
     GRADSQ = "(1/T) sum_{t<T} E||grad f(v_t)||^2"
     GRADSQ_X = "(1/T) sum_{t<T} E||grad f(x_t)||^2"
     GRAD1 = "(1/T) sum_{t<T} E||grad f(v_t)||_1"
-    CUT = "(1/T) sum_{t<T} min(||grad f(v_t)||, c) ||grad f(v_t)||"
+    CLIPPED_GRAD = "(1/T) sum_{t<T} min(||grad f(v_t)||, c) ||grad f(v_t)||"
     GAP = "(1/T) sum_{t<T} E f(v_t) - f*"
     GAP_X = "(1/T) sum_{t<T} E f(x_t) - f*"
     LAST_GAP = "f(x_T) - f*"

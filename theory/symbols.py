@@ -101,48 +101,21 @@ def symbol(name: str) -> sp.Symbol:
     return LOCALS[name]
 
 
+def _at_least(low: int, *symbols: sp.Symbol) -> dict[str, tuple[sp.Rel, ...]]:
+    return {x.name: (sp.Ge(x, low, evaluate=False),) for x in symbols}
+
+
 # The range of each symbol. Theorems add their own conditions.
 RANGE: dict[str, tuple[sp.Rel, ...]] = {
-    "n": (sp.Ge(n, 1, evaluate=False),),
-    "T": (sp.Ge(T, 1, evaluate=False),),
-    "H": (sp.Ge(H, 1, evaluate=False),),
-    "gam": (sp.Gt(gam, 0, evaluate=False),),
-    "L": (sp.Gt(L, 0, evaluate=False),),
+    **_at_least(1, n, T, H, Pw, skew),
+    **_at_least(0, Delta, R2, Fd, L1, sigma2, s1, ss, zeta2, zs, G2, G0),
+    **_at_least(0, omega, bW, neg, m, C0, B0, s, tau, taumax, tauC),
+    **{x.name: (sp.Gt(x, 0, evaluate=False),) for x in (gam, L, Ltil)},
+    **{x.name: (sp.Gt(x, 0, evaluate=False), sp.Le(x, 1)) for x in (gc, delta)},
+    **{x.name: (sp.Ge(x, 0, evaluate=False), sp.Lt(x, 1)) for x in (lam, nu, mom)},
     "mu": (sp.Gt(mu, 0, evaluate=False), sp.Le(mu, L)),
     "Lmax": (sp.Ge(Lmax, L),),
-    "Delta": (sp.Ge(Delta, 0, evaluate=False),),
-    "R2": (sp.Ge(R2, 0, evaluate=False),),
-    "sigma2": (sp.Ge(sigma2, 0, evaluate=False),),
-    "s1": (sp.Ge(s1, 0, evaluate=False),),
-    "ss": (sp.Ge(ss, 0, evaluate=False),),
-    "zeta2": (sp.Ge(zeta2, 0, evaluate=False),),
-    "lam": (sp.Ge(lam, 0, evaluate=False), sp.Lt(lam, 1)),
-    "bW": (sp.Ge(bW, 0, evaluate=False),),
-    "gc": (sp.Gt(gc, 0, evaluate=False), sp.Le(gc, 1)),
-    "zs": (sp.Ge(zs, 0, evaluate=False),),
-    "neg": (sp.Ge(neg, 0, evaluate=False),),
-    "skew": (sp.Ge(skew, 1, evaluate=False),),
-    "Fd": (sp.Ge(Fd, 0, evaluate=False),),
-    "nu": (sp.Ge(nu, 0, evaluate=False), sp.Lt(nu, 1)),
-    "L1": (sp.Ge(L1, 0, evaluate=False),),
-    "Ltil": (sp.Gt(Ltil, 0, evaluate=False),),
-    "G0": (sp.Ge(G0, 0, evaluate=False),),
-    "omega": (sp.Ge(omega, 0, evaluate=False),),
-    "delta": (sp.Gt(delta, 0, evaluate=False), sp.Le(delta, 1)),
-    "m": (sp.Ge(m, 0, evaluate=False),),
-    "G2": (sp.Ge(G2, 0, evaluate=False),),
-    "mom": (sp.Ge(mom, 0, evaluate=False), sp.Lt(mom, 1)),
-    "tau": (sp.Ge(tau, 0, evaluate=False),),
     "Tp": (sp.Ge(Tp, 0, evaluate=False), sp.Le(Tp, T)),
-    "C0": (sp.Ge(C0, 0, evaluate=False),),
-    "B0": (sp.Ge(B0, 0, evaluate=False),),
-    "s": (sp.Ge(s, 0, evaluate=False),),
-    "Pw": (sp.Ge(Pw, 1, evaluate=False),),
-    "taumax": (sp.Ge(taumax, 0, evaluate=False),),
-    "tauC": (sp.Ge(tauC, 0, evaluate=False),),
-    "tauavg": (  # the delays sum to the same total as the counts of gradients in flight
-        sp.Ge(tauavg, 0, evaluate=False),
-        sp.Le(tauavg, taumax),
-        sp.Le(tauavg, tauC),
-    ),
+    # The delays sum to the same total as the counts of gradients in flight.
+    "tauavg": (sp.Ge(tauavg, 0, evaluate=False), sp.Le(tauavg, taumax), sp.Le(tauavg, tauC)),
 }

@@ -142,10 +142,7 @@ class Theorem:
     def at(self, **values: float) -> float:
         """Evaluate the bound at `values`, given by symbol name; unused names are ignored.
 
-        Raises
-        ------
-        ValueError
-            If a symbol has no value or a condition is violated; the message names it.
+        Raises ValueError, which names it, if a symbol has no value or a condition is violated.
         """
         return self._evaluate_checked(self._bound, values)
 

@@ -10,41 +10,7 @@ step size gam, gradient variance sigma2, heterogeneity zeta2. Most claims train 
 f = |x|^2 / 2, and read a column of the curve (`mpiddl.Result`): "distance2" is |x - x*|^2, and
 "consensus2" the workers' mean squared distance from their average xbar.
 
-| file                  | theorem                        | measured                               |
-|-----------------------|--------------------------------|----------------------------------------|
-| `linear_speedup`      | bsp-sc-const                   | slope of the stationary error in n     |
-| `speedup_of_cells`    | bsp-sc-const, dynamics.delayed | the same in all twelve cells           |
-| `exponent_in_T`       | bsp-convex, bsp-sc-decreasing, | slope of the error in T, also with     |
-|                       | ef-sgd-convex                  | error feedback                         |
-| `worst_case`          | gd-convex                      | f - f*, which attains the bound        |
-| `large_batch`         | linear scaling                 | loss of n workers vs. one worker       |
-| `local_consensus`     | local-sgd-nonconvex            | consensus distance vs. its bound       |
-| `local_price`         | local-sgd-convex-iid           | loss vs. its bound and vs. H = 1       |
-| `critical_period`     | local-sgd-*, exact.bias        | period H that adds 25% error           |
-| `critical_staleness`  | asgd-nonconvex, exact moments  | staleness s that adds 25% error        |
-| `critical_density`    | ef-sgd-nonconvex, exact.noise  | density k/d that adds 25% error        |
-| `free_density`        | theory.tradeoffs               | time per round, by density             |
-| `overlap`             | theory.least_step              | time per step, by schedule             |
-| `spectral_gap`        | gossip-consensus               | contraction per gossip step, by graph  |
-| `graph_consensus`     | dpsgd-nonconvex-atc, -cta      | consensus distance vs. its bounds      |
-| `unbiased_noise`      | qsgd-nonconvex, -shared        | variance of randk, qsgd, a shared mask |
-| `error_feedback`      | ef-sgd-nonconvex               | top-k and sign, with and without EF    |
-| `majority_vote`       | sign-majority                  | slope of the cost of sign errors in n  |
-| `loss_by_bytes`       | none (empirical)               | f - f* at equal bytes, by compressor   |
-| `difference`          | ef21                           | gradient norm of EF21 and plain top-k  |
-| `compressed_gossip`   | choco                          | consensus distance of compressed gossip|
-| `staleness`           | the definition of SSP          | staleness of pulls; ssp:0 vs. bsp      |
-| `asynchronous`        | asgd-nonconvex, exact moments  | error of asp, given its delays         |
-| `staleness_price`     | dynamics.delayed               | error of pipelined all-reduce          |
-| `time_to_target`      | gradient throughput            | simulated time of asp, ssp, bsp        |
-| `wall_clock`          | theory.tradeoffs, theory.exact | simulated time by H, delta and s       |
-| `backup_workers`      | critical path, dynamics.delayed| round time and error of n - b workers  |
-| `outer_momentum`      | 2x2 recursion                  | contraction per round, rounds saved    |
-| `heterogeneity`       | fixed point of gossip          | final error of D-PSGD, D2, tracking    |
-| `bytes_on_the_wire`   | theory.cost, theory.wire       | bytes of all runs vs. the cost model   |
-| `collective_cost`     | theory.cost                    | messages, bytes and time, by exchange  |
-| `advisor_is_right`    | bench.perfmodel             | time per step, by method               |
-| `same_in_both_worlds` | the simulator                  | bitwise equality with MPI runs         |
+`python -m mpiddl.bench list` prints the statement of every claim.
 """
 
 from __future__ import annotations

@@ -39,9 +39,9 @@ STEPS = 8
 
 @dataclass(frozen=True)
 class AdvisorIsRight:
-    """The claim; the advisor assumes links `believed` times as fast as the actual ones."""
+    """The claim; the advisor assumes links `scale` times as fast as the actual ones."""
 
-    believed: float = 1.0
+    scale: float = 1.0
 
     subject: ClassVar[Subject] = Subject("the recommended method is the fastest", "bench.perfmodel")
 
@@ -57,8 +57,8 @@ class AdvisorIsRight:
     def recommended(self, setting: Setting) -> Method:
         """Return the recommended method."""
         link = setting.cluster.link
-        believed = replace(link, beta=link.beta / self.believed, alpha=link.alpha / self.believed)
-        cluster = replace(setting.cluster, link=believed)
+        assumed = replace(link, beta=link.beta / self.scale, alpha=link.alpha / self.scale)
+        cluster = replace(setting.cluster, link=assumed)
         return recommend(rank_methods(replace(setting, cluster=cluster))).method
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
@@ -122,7 +122,6 @@ def _rounds(method: Method) -> int:
 
 
 def _step_seconds(outcomes: Outcomes, scenario: tuple[int, float], method: Method) -> float:
-    """Return the simulated seconds per step."""
     seconds = outcomes["advisor_is_right", scenario, method.text].curve["seconds"]
     return float(seconds[-1]) / (_rounds(method) * method.period)
 

@@ -63,10 +63,10 @@ def delays(run: Outcome) -> Ints:
 
 @dataclass(frozen=True)
 class DelayNoise:
-    """The error matches the logged delays, which the prediction scales by `believed`."""
+    """The error matches the logged delays, which the prediction scales by `scale`."""
 
     workers: int = 3
-    believed: float = 1.0
+    scale: float = 1.0
 
     subject: ClassVar[Subject] = Subject(
         "ASP error matches the exact delay analysis", "theory.dynamics.delayed"
@@ -99,7 +99,7 @@ class DelayNoise:
     def exact(self, recorded: Ints) -> Array:
         """Return E|x_t|^2 before every push, given its delay, (T,)."""
         steps = np.arange(recorded.size)
-        read_at = steps - np.minimum(steps, (self.believed * recorded).astype(np.int64))
+        read_at = steps - np.minimum(steps, (self.scale * recorded).astype(np.int64))
         return delayed_errors(read_at, STEP_SIZE, DIM, 1.0, RADIUS)[:-1]
 
 

@@ -118,7 +118,6 @@ def _gradient_seconds(network: Network) -> float:
 
 
 def _round_seconds(network: Network) -> float:
-    """Return the predicted seconds per round."""
     from theory.cost.exchanges import REPLY_HEADER
 
     push, reply = _message_seconds(network), _message_seconds(network, REPLY_HEADER)

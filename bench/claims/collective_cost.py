@@ -45,9 +45,9 @@ def exchanges() -> list[str]:
 
 @dataclass(frozen=True)
 class CollectiveCost:
-    """The claim; `pretended` maps an exchange to another one whose formula is used instead."""
+    """The claim; `substitutes` maps an exchange to another one whose formula is used instead."""
 
-    pretended: Mapping[str, str] = field(default_factory=dict)
+    substitutes: Mapping[str, str] = field(default_factory=dict)
 
     subject: ClassVar[Subject] = Subject(
         "messages, bytes and time of exchanges match the cost model", "theory.cost"
@@ -68,14 +68,14 @@ class CollectiveCost:
         wrong, points = [], []
         for text in exchanges():
             outcome = outcomes["collective_cost", text]
-            cost = formula(self.pretended.get(text, text), budget)
+            cost = formula(self.substitutes.get(text, text), budget)
             if cost is None:
                 continue
             seconds = outcome.curve["seconds"]
             simulated = 2 * seconds[1] if text.startswith("ps") else seconds[-1] - seconds[-2]
             points.append((cost.time, float(simulated)))
-            timely = abs(simulated - cost.time) <= TOLERANCE * cost.time
-            if not (timely and _counts_match(outcome, cost)):
+            time_matches = abs(simulated - cost.time) <= TOLERANCE * cost.time
+            if not (time_matches and _counts_match(outcome, cost)):
                 wrong.append(text)
         reason = (
             f"exchanges (of {len(points)}) matching in all three, time within {TOLERANCE:g}; "

@@ -34,9 +34,9 @@ VARIANT = "bsp / allreduce / ef+randk:{} / whole / sgd:{}>sgd:1"
 
 @dataclass(frozen=True)
 class CriticalDensity:
-    """The claim; the prediction scales each compression ratio by `counted`."""
+    """The claim; the prediction scales each compression ratio by `scale`."""
 
-    counted: float = 1.0
+    scale: float = 1.0
 
     subject: ClassVar[Subject] = Subject(
         "the bound's density adds at most 25% error; critical density as predicted",
@@ -65,7 +65,7 @@ class CriticalDensity:
             [error(outcomes["critical_density", n, sigma2, ratio, seed]) for ratio in RATIOS]
             for seed in budget.all_seeds[:SEEDS]
         ]
-        assumed = [max(1.0, self.counted * ratio) for ratio in RATIOS]
+        assumed = [max(1.0, self.scale * ratio) for ratio in RATIOS]
         predictions = [predicted(n, sigma2, 1 / ratio) for ratio in assumed]
         bounds, exact = zip(*predictions, strict=True)
         return Point(n, RATIOS, errors, bounds, exact)

@@ -4,10 +4,10 @@ Theorem     local-sgd-convex-iid, local-sgd-nonconvex. The largest H whose bound
             the bound at H = 1 must add at most 25% measured error. Both bounds are loose, so this
             is their practical reading, not a theorem. theory.exact.bias gives the exact error,
             hence the critical H to one grid step
-Problem     homogeneous workers ("alike"): softplus, since H has no effect on quadratics with a
-            common Hessian. Heterogeneous workers ("unlike"): f_i = (1 + c_i / 3)
-            |x|^2 / 2 + <s_i, x> with zeta2 = 1, whose unequal curvatures bias local SGD. Their
-            bound uses the largest mean gradient dissimilarity along the run as zeta2
+Problem     homogeneous workers: softplus, since H has no effect on quadratics with a common
+            Hessian. Heterogeneous workers: f_i = (1 + c_i / 3) |x|^2 / 2 + <s_i, x> with zeta2 = 1,
+            whose unequal curvatures bias local SGD. Their bound uses the largest mean gradient
+            dissimilarity along the run as zeta2
 Measured    f(xbar) - f* and |xbar - x*|^2 respectively, averaged over steps 32 and 64 of a run
             started at the minimum, relative to H = 1 with the same noise
 Broken if   the prediction undercounts local steps, or workers average more often than claimed
@@ -38,16 +38,16 @@ STEP_SIZE, CURVATURE_SPREAD = 0.1, 1 / 3
 PERIODS = (1, 2, 4, 8, 16, 32)
 STEPS, SNAPSHOT_STEPS = 64, 32  # total steps, and steps between snapshots, for every H
 GRIDS = Grid((2, 6, 16), (0.5, 5.0, 50.0)), Grid((2, 8), (5.0,))  # by default and in quick mode
-KINDS = ("alike", "unlike")
-_LABELS = {"alike": "iid", "unlike": "non-iid"}
-DIM = {"alike": 10, "unlike": 2000}  # small d: much noise per entry; large d: a precise mean
+KINDS = IID, NON_IID = "alike", "unlike"
+_LABELS = {IID: "iid", NON_IID: "non-iid"}
+DIM = {IID: 10, NON_IID: 2000}  # small d: much noise per entry; large d: a precise mean
 VARIANT = "local:{} / allreduce:naive / identity / whole / sgd:{}"
 
 
 @cache
 def problem(kind: str, n: int, seed: int, sigma2: float) -> Problem:
     """Return the problem, started at its minimum."""
-    if kind == "alike":
+    if kind == IID:
         return AtMinimum(Softplus(n, seed, sigma2=sigma2, d=DIM[kind]))
     quadratic = iso(n, seed, sigma2=sigma2, d=DIM[kind], zeta2=1.0, radius=0.0)
     return UnequalCurvature(quadratic, CURVATURE_SPREAD)
@@ -55,9 +55,9 @@ def problem(kind: str, n: int, seed: int, sigma2: float) -> Problem:
 
 @dataclass(frozen=True)
 class CriticalPeriod:
-    """The claim; runs use `periods`, the prediction uses `PERIODS` scaled by `counted`."""
+    """The claim; runs use `periods`, the prediction uses `PERIODS` scaled by `scale`."""
 
-    counted: float = 1.0
+    scale: float = 1.0
     periods: tuple[int, ...] = PERIODS
 
     subject: ClassVar[Subject] = Subject(
@@ -92,8 +92,8 @@ class CriticalPeriod:
             [error(kind, outcomes[*key, H, seed]) for H in self.periods]
             for seed in budget.all_seeds[:SEEDS]
         ]
-        assumed = [max(1, round(self.counted * H)) for H in PERIODS]
-        if kind == "alike":
+        assumed = [max(1, round(self.scale * H)) for H in PERIODS]
+        if kind == IID:
             return Point(n, PERIODS, errors, [_iid_bound(n, sigma2, H) for H in assumed])
         bounds, exact = zip(*(_non_iid_prediction(n, sigma2, H) for H in assumed), strict=True)
         return Point(n, PERIODS, errors, bounds, exact)
@@ -102,13 +102,12 @@ class CriticalPeriod:
 def error(kind: str, run: Any) -> float:
     """Return the mean error of the snapshots from step `SNAPSHOT_STEPS` on."""
     column, minimum = "distance2", 0.0
-    if kind == "alike":
+    if kind == IID:
         column, minimum = "loss", run.job.run.problem.constants.f_star
     return float(np.mean(run.curve[column][run.curve["step"] >= SNAPSHOT_STEPS] - minimum))
 
 
 def _iid_bound(n: int, sigma2: float, H: int) -> float:
-    """Return the bound for homogeneous workers."""
     L = Softplus(n, 0).constants.L or 0.0
     symbols = {"n": n, "T": STEPS, "gam": STEP_SIZE, "L": L, "sigma2": sigma2, "R2": 0.0}
     return find_theorem("local-sgd-convex-iid").at(H=H, **symbols)

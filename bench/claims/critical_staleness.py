@@ -52,9 +52,9 @@ def problem(n: int, seed: int, sigma2: float) -> Problem:
 
 @dataclass(frozen=True)
 class CriticalStaleness:
-    """The claim; the prediction scales each staleness s by `counted`."""
+    """The claim; the prediction scales each staleness s by `scale`."""
 
-    counted: float = 1.0
+    scale: float = 1.0
 
     subject: ClassVar[Subject] = Subject(
         "the bound's staleness adds at most 25% error; critical s as predicted", "asgd-nonconvex"
@@ -82,7 +82,7 @@ class CriticalStaleness:
             [error(outcomes["critical_staleness", n, sigma2, s, seed], s) for s in STALENESS]
             for seed in budget.all_seeds[:SEEDS]
         ]
-        assumed = [round(self.counted * s) for s in STALENESS]
+        assumed = [round(self.scale * s) for s in STALENESS]
         step_size, noise = tuned_step_size(n, sigma2), sigma2 / n
         bounds = [limit(step_size, noise, s) for s in assumed]
         return Point(n, STALENESS, errors, bounds, [exact(step_size, noise, s) for s in assumed])

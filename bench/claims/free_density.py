@@ -30,9 +30,9 @@ TOLERANCE = 1e-9  # relative, for rounding errors accumulated in times
 
 @dataclass(frozen=True)
 class FreeDensity:
-    """The claim; the prediction scales the gradient time by `believed`."""
+    """The claim; the prediction scales the gradient time by `scale`."""
 
-    believed: float = 1.0
+    scale: float = 1.0
 
     subject: ClassVar[Subject] = Subject(
         "communication is hidden up to the predicted density", "theory.tradeoffs"
@@ -55,7 +55,7 @@ class FreeDensity:
         n, compute = budget.workers(MIN_WORKERS), _gradient_seconds(budget)
         al, be = budget.network.alpha, budget.network.beta  # seconds per message and per byte
         cutoff = float(
-            hidden_density(self.believed * compute, n=n, b=ENTRIES, w=ITEMSIZE, al=al, be=be)
+            hidden_density(self.scale * compute, n=n, b=ENTRIES, w=ITEMSIZE, al=al, be=be)
         )
         times = [
             _round_seconds(outcomes["free_density", one].curve["seconds"]) for one in DENSITIES
@@ -77,7 +77,6 @@ class FreeDensity:
 
 
 def _gradient_seconds(budget: Budget) -> float:
-    """Return the seconds per gradient."""
     others, network = budget.workers(MIN_WORKERS) - 1, budget.network
     sent = HIDDEN_FRACTION * ENTRIES * ITEMSIZE * others
     return others.bit_length() * network.alpha + sent * network.beta

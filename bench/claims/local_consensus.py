@@ -98,8 +98,7 @@ def _consensus_bound(period: int) -> float:
 def _consensus_distances(run: Outcome) -> Array:
     """Return (1/n) sum |y_i - ybar|^2, (T,); worker i evaluates its gradient at y_i."""
     models = np.stack([trace.y for trace in run.traces])
-    distances: Array = ((models - models.mean(axis=0)) ** 2).sum(axis=2).mean(axis=0)
-    return distances
+    return ((models - models.mean(axis=0)) ** 2).sum(axis=2).mean(axis=0)
 
 
 claims.register("local_consensus")(LocalConsensus())

@@ -97,8 +97,7 @@ def radius(beta: float, inner: float | Array, outer: float | Array) -> Array:
     q = 1 - (1 - np.asarray(inner)[..., None] * SPECTRUM) ** PERIOD
     trace = 1 + beta - np.asarray(outer)[..., None] * q  # of matrices with determinant beta
     root = np.sqrt(trace**2 - 4 * beta + 0j)
-    result: Array = np.maximum(abs(trace + root), abs(trace - root)).max(axis=-1) / 2
-    return result
+    return np.maximum(abs(trace + root), abs(trace - root)).max(axis=-1) / 2
 
 
 def _best_step_sizes(beta: float) -> tuple[float, float]:

@@ -37,9 +37,9 @@ ROUNDING = 1e-9  # relative, for rounding errors accumulated in times
 
 @dataclass(frozen=True)
 class Overlap:
-    """The claim; `believed` scales the lower bound, and `planned` is compared with `whole`."""
+    """The claim; `scale` multiplies the lower bound, and `planned` is compared with `whole`."""
 
-    believed: float = 1.0
+    scale: float = 1.0
     planned: str = "planned"
 
     subject: ClassVar[Subject] = Subject(
@@ -65,7 +65,7 @@ class Overlap:
                 {name: _step_seconds(outcomes["overlap", length, work, name]) for name in schedules}
                 for work in WORK
             ]
-            lower_bounds = [self.believed * _lower_bound(budget, length, work) for work in WORK]
+            lower_bounds = [self.scale * _lower_bound(budget, length, work) for work in WORK]
             for by_schedule, limit in zip(steps, lower_bounds, strict=True):
                 vs_bound += [
                     self.bound(limit * (1 - ROUNDING), seconds) for seconds in by_schedule.values()
@@ -94,7 +94,6 @@ def _slow_network(budget: Budget) -> Network:
 
 
 def _step_seconds(run: Outcome) -> float:
-    """Return the seconds per step of `run`."""
     return float(run.curve["seconds"][-1]) / run.job.run.clocks
 
 

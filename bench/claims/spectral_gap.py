@@ -64,8 +64,7 @@ def cycle(text: str, n: int) -> list[Array]:
 
 def cycle_product(text: str, n: int) -> Array:
     """Return the product of the mixing matrices of one cycle, (n, n)."""
-    result: Array = reduce(np.matmul, reversed(cycle(text, n)))
-    return result
+    return reduce(np.matmul, reversed(cycle(text, n)))
 
 
 def cycle_lam(text: str, n: int) -> float:

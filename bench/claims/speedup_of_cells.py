@@ -131,7 +131,6 @@ class SpeedupOfCells:
 
 
 def _seeds_and_sizes(budget: Budget) -> tuple[Sequence[int], Sequence[int]]:
-    """Return the seeds and the numbers of workers."""
     return (budget.all_seeds, QUICK_SIZES) if budget.quick else (budget.all_seeds[:SEEDS], SIZES)
 
 

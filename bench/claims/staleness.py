@@ -80,10 +80,9 @@ class Staleness:
 
 def column(runs: Sequence[Outcome], name: str) -> Ints:
     """Return one field of the servers' event logs, concatenated over runs."""
-    result: Ints = np.concatenate(
+    return np.concatenate(
         [run.event_log[:, FIELDS.index(name)] for run in runs if run.event_log is not None]
     )
-    return result
 
 
 def frequencies(label: str, numbers: Ints) -> Line:

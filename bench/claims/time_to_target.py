@@ -151,8 +151,7 @@ def _seconds_to_target(run: Outcome) -> float:
 def _gaps_at(run: Outcome, seconds: Array) -> Array:
     """Return the most recent f - f* at each time in `seconds` (m,)."""
     known = np.searchsorted(run.curve["seconds"], seconds, side="right") - 1
-    result: Array = gaps(run)[known]
-    return result
+    return gaps(run)[known]
 
 
 claims.register("time_to_target")(TimeToTarget())

@@ -18,7 +18,14 @@ from typing import ClassVar
 
 from bench.claims import Budget, claims, find_theorem
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Subject, Verdict, check_attained, check_bound, require_control_fails
+from bench.harness.judge import (
+    Decision,
+    Subject,
+    Verdict,
+    check_attained,
+    check_bound,
+    require_control_fails,
+)
 from bench.output.series import Line, Series, line, mean_line
 from mpiddl.problems.quadratic import iso
 from mpiddl.train import Run
@@ -115,7 +122,7 @@ class UnbiasedNoise:
             f"n = {WORKERS}, {budget.describe(WORKERS)}"
         )
         verdict = check_attained(self.subject, with_dropped_term, limit, reason)
-        if verdict.outcome is qsgd_verdict.outcome.HOLDS:
+        if verdict.outcome is Decision.HOLDS:
             verdict = replace(verdict, outcome=qsgd_verdict.outcome)
         rounds = range(ROUNDS)
         lines = (

@@ -47,9 +47,9 @@ GRADIENT_SECONDS = {"H": 2.5e-5, "1/delta": 3.5e-5, "s": 2e-4}
 
 @dataclass(frozen=True)
 class WallClock:
-    """The claim; the prediction scales communication times by `believed`."""
+    """The claim; the prediction scales communication times by `scale`."""
 
-    believed: float = 1.0
+    scale: float = 1.0
 
     subject: ClassVar[Subject] = Subject(
         "theory predicts the fastest H, delta and s", "theory.tradeoffs, theory.cost"
@@ -68,9 +68,9 @@ class WallClock:
         verdicts, summaries, plots = [], [], []
         for name, values in VALUES.items():
             timings = [measured_seconds(outcomes["wall_clock", name, value]) for value in values]
-            expected = [_predicted_seconds(name, value, self.believed) for value in values]
+            expected = [_predicted_seconds(name, value, self.scale) for value in values]
             best, exact = min(timings), int(np.argmin(expected))
-            by_bounds = _choice_from_bounds(name, self.believed)
+            by_bounds = _choice_from_bounds(name, self.scale)
             for index, slack in ((exact, EXACT_LIMIT), (by_bounds, BOUNDS_LIMIT)):
                 verdicts.append(
                     check_ratio(self.subject, [timings[index]], [best], slack, exact=True)
@@ -116,9 +116,9 @@ def _seconds_to_target(errors: Array, seconds: Array) -> float:
     return float(seconds[hits[0]]) if hits.size else inf
 
 
-def _predicted_seconds(parameter: str, value: int, believed: float) -> float:
-    """Return the predicted seconds to the target, with communication scaled by `believed`."""
-    gradient, exchange = GRADIENT_SECONDS[parameter], believed * _exchange_seconds(parameter, value)
+def _predicted_seconds(parameter: str, value: int, scale: float) -> float:
+    """Return the predicted seconds to the target, with communication scaled by `scale`."""
+    gradient, exchange = GRADIENT_SECONDS[parameter], scale * _exchange_seconds(parameter, value)
     errors = exact(parameter, value)
     if parameter != "s":
         per_round = _period(parameter, value) * gradient + exchange
@@ -131,7 +131,6 @@ def _predicted_seconds(parameter: str, value: int, believed: float) -> float:
 
 
 def _exchange_seconds(parameter: str, value: int) -> float:
-    """Return the seconds of an exchange."""
     from theory.cost import ALLGATHER, ALLREDUCE
 
     network = {"al": NETWORK.alpha, "be": NETWORK.beta}
@@ -155,12 +154,12 @@ def exact(parameter: str, value: int) -> Array:
     return delayed_errors(read_at[:-1], STEP_SIZE, DIM, SIGMA2 / N, RADIUS)[read_at]
 
 
-def _choice_from_bounds(parameter: str, believed: float) -> int:
+def _choice_from_bounds(parameter: str, scale: float) -> int:
     """Return the index of the value closest to the choice from the bounds."""
     from theory.tradeoffs import best_value
 
     numbers = dict(L=1.0, n=N, sigma2=SIGMA2, gam=STEP_SIZE, gs=GRADIENT_SECONDS[parameter])
-    numbers["es"] = believed * _exchange_seconds(parameter, 1)
+    numbers["es"] = scale * _exchange_seconds(parameter, 1)
     name = parameter.rpartition("/")[2]
     eps = EPS if name == "s" else EPS / 2  # |grad f|^2, or f - f*
     wanted = best_value(name, eps=eps, **numbers)

@@ -132,6 +132,12 @@ class Outcome:
 Outcomes = Mapping[Hashable, Outcome]  # the outcomes of finished jobs, by job key
 
 
+def stack_traces(outcomes: Iterable[Outcome], name: str, ranks: slice = slice(None)) -> Array:
+    """Return the field `name` of the traces of `ranks`, as an array (runs, steps, ranks, d)."""
+    by_run = ([getattr(trace, name) for trace in run.traces[ranks]] for run in outcomes)
+    return np.stack([np.stack(by_rank, axis=1) for by_rank in by_run])
+
+
 def validate_jobs(jobs: Iterable[Job]) -> None:
     """Raise ConfigurationError if a job is invalid; deterministic, so all ranks agree."""
     for job in jobs:

@@ -32,10 +32,10 @@ from theory.cost import (
     SHARED,
     Evaluated,
     allreduce,
+    compressed_server,
     gossip_by,
     pairwise,
     scattered,
-    served,
 )
 from theory.shards import shards_of
 from theory.wire import MESSAGE, PAYLOAD, PayloadSize
@@ -135,7 +135,11 @@ def _bucket_cost(
         return _gossip_cost(architecture, size_of, b, w, n)
     if isinstance(architecture, ServerArchitecture) and not getattr(architecture, "backup", 0):
         down = _fixed_size(parse_channel(architecture.down).compressor, w, b, shapes)
-        return None if down is None else served(architecture.servers or None, n, b, size_of, down)
+        return (
+            None
+            if down is None
+            else compressed_server(architecture.servers or None, n, b, size_of, down)
+        )
     if isinstance(architecture, AllReduce) and architecture.quorum == "all":
         gather = ALLGATHER[architecture.gather]
         if not compressor.linear:

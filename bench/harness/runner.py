@@ -33,8 +33,9 @@ from bench.harness.jobs import (
     exposed_fraction,
     timing_dependent,
 )
-from bench.harness.wrappers import Trace, with_tracing
+from bench.harness.wrappers import Log, Trace, with_tracing
 from bench.output.console import Progress
+from mpiddl import Result
 from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.arrays import Array
 from mpiddl.comm.engine import Engine
@@ -60,6 +61,17 @@ class RankResult:
     event_log: Array | None
     times: tuple[float, float]
     arithmetic: str = field(default_factory=fingerprint)
+
+
+def rank_result(
+    run: Run, result: Result, log: Log | None, rank: int, sent: int, received: int
+) -> RankResult:
+    """Summarize a rank's `result`, for which it sent and received this many bytes."""
+    diverged = result.diverged is not None
+    trace = None if log is None or diverged else log.trace(rank, result.x)
+    events = result.events if timing_dependent(run) else None  # large, and otherwise not needed
+    checksum, times = digest(result.x, trace), (result.exposed, result.worked)
+    return RankResult(result.curve, diverged, sent, received, checksum, trace, events, times)
 
 
 def hash_jobs(jobs: Sequence[Job]) -> str:
@@ -111,28 +123,14 @@ def simulate_job(job: Job) -> Execution:
     world = World(job.size, job.network or Network(0.0, 0.0))
     with _quiet():
         results = world.run(partial(program, task))
-    diverged = results[0].diverged is not None
-    traces = [
-        log.trace(rank, result.x) if log and not diverged else None
-        for rank, result in enumerate(results)
-    ]
-    curve, traffic = results[0].curve, [comm.traffic for comm in world.communicators]
-    assert curve is not None
+    traffic = [comm.traffic for comm in world.communicators]
     del world
     _release_memory()
-    return Execution(
-        curve,
-        diverged,
-        sum(one.sent.bytes for one in traffic),
-        sum(one.received.bytes for one in traffic),
-        tuple(digest(result.x, trace) for result, trace in zip(results, traces, strict=True)),
-        tuple(trace for trace in traces if trace is not None),
-        results[0].events
-        if timing_dependent(job.run)
-        else None,  # large, and only needed for stale runs
-        exposed_fraction((result.exposed, result.worked) for result in results),
-        frozenset([fingerprint()]),
-    )
+    by_rank = [
+        rank_result(job.run, result, log, rank, counts.sent.bytes, counts.received.bytes)
+        for rank, (result, counts) in enumerate(zip(results, traffic, strict=True))
+    ]
+    return combine_ranks(by_rank)
 
 
 def _release_memory() -> None:
@@ -191,16 +189,11 @@ class JobRunner:
         self._known.update(job.key for job in fresh)
         self._simulated |= self._simulate(f"{title}, simulated", fresh)
         mpi_jobs = [job for job in jobs if job.mpi]
-        mpi_results, scripts = self._under_mpi(f"{title}, under MPI", mpi_jobs)
+        mpi_results, replay_orders = self._under_mpi(f"{title}, under MPI", mpi_jobs)
         replay_jobs = [
-            Job(
-                job.key,
-                replace(job.run, replay_order=scripts[job.key]),
-                job.traced,
-                device=job.device,
-            )
+            replace(job, run=replace(job.run, replay_order=replay_orders[job.key]), network=None)
             for job in mpi_jobs
-            if job.key in scripts
+            if job.key in replay_orders
         ]
         replays = self._simulate(f"{title}, replayed", replay_jobs)
         if self.comm.rank:
@@ -260,7 +253,7 @@ class JobRunner:
             and result.curve is not None
             and result.event_log is not None
         ]
-        scripts = {
+        replay_orders = {
             key: {place: workers.tolist() for place, workers in order.items()}
             for from_rank in self.comm.allgather(orders)
             for key, order in from_rank
@@ -270,7 +263,7 @@ class JobRunner:
         for from_rank in gathered or ():
             for key, result in from_rank:
                 by_job[key].append(result)
-        return {key: combine_ranks(results) for key, results in by_job.items()}, scripts
+        return {key: combine_ranks(results) for key, results in by_job.items()}, replay_orders
 
     def _run_in_groups(self, size: int, jobs: Sequence[Job]) -> list[tuple[Job, RankResult]]:
         """Run jobs of `size` ranks on concurrent groups; return this rank's results."""
@@ -279,8 +272,8 @@ class JobRunner:
         if size == self.comm.size:
             return self._one_by_one(jobs, self.comm, 1)
         group = min(self.comm.rank // size, groups)  # leftover ranks form an idle group
-        with self.comm.split(group) as result:
-            return self._one_by_one(jobs[group::groups] if group < groups else (), result, groups)
+        with self.comm.split(group) as comm:
+            return self._one_by_one(jobs[group::groups] if group < groups else (), comm, groups)
 
     def _one_by_one(
         self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
@@ -295,32 +288,20 @@ class JobRunner:
 
     def _one(self, job: Job, comm: MPICommunicator, groups: int) -> RankResult:
         """Run one job on all ranks of `comm`; synchronous jobs skip the emulated compute time."""
-        planned = (
-            job.run_on_device
-            if timing_dependent(job.run)
-            else replace(job.run_on_device, compute=0.0)
-        )
+        planned = job.run_on_device
+        if not timing_dependent(planned):
+            planned = replace(planned, compute=0.0)
         task, log = with_tracing(planned) if job.traced else (planned, None)
         sent, received = comm.traffic.sent.bytes, comm.traffic.received.bytes
         engine = Engine(comm)
         with _quiet():
             result = engine.run(program(task, comm, engine))
-        diverged = result.diverged is not None
-        trace = log.trace(comm.rank, result.x) if log is not None and not diverged else None
         self.progress.advance(groups)
-        return RankResult(
-            result.curve,
-            diverged,
-            comm.traffic.sent.bytes - sent,
-            comm.traffic.received.bytes - received,
-            digest(result.x, trace),
-            trace,
-            result.events if timing_dependent(job.run) else None,
-            (result.exposed, result.worked),
-        )
+        sent, received = comm.traffic.sent.bytes - sent, comm.traffic.received.bytes - received
+        return rank_result(job.run, result, log, comm.rank, sent, received)
 
-    def _begin(self, title: str, rank_results: int) -> None:
-        self.progress.stage(title, rank_results)
+    def _begin(self, title: str, total: int) -> None:
+        self.progress.stage(title, total)
         self._began = time.perf_counter()
 
     def _gather(self, title: str, local: list[Any]) -> list[Any] | None:

@@ -33,7 +33,7 @@ class ConstantGradient(Base):
     optimum = None
 
     def __init__(self, workers: int, layout: Layout) -> None:
-        super().__init__("still", workers, 0, layout, np.float32)
+        super().__init__("constant_gradient", workers, 0, layout, np.float32)
         random = stream(0, Purpose.NOISE)
         self._slope = random.standard_normal(layout.size, dtype=np.float32)
 

@@ -32,12 +32,8 @@ class Trace:
     y: Array  # (T, d): the points at which gradients were evaluated
     g: Array  # (T, d): the gradients
     x: Array  # (d,): the final model
-    e: (
-        Array | None
-    )  # (T + 1, d): with error feedback, the residual before each message and after all
-    decompressed: Array | None = (
-        None  # (M, d), as receivers see it; with compression but no residual
-    )
+    e: Array | None  # (M + 1, d): with error feedback, the residual before and after each message
+    decompressed: Array | None = None  # (M, d), as received; with compression but no residual
     inputs: Array | None = None  # (M, d), of the compressor
     v: Array | None = None  # (pushes, d): a dedicated server's models; it has no y, g or e
 
@@ -112,6 +108,18 @@ class Wrapped:
     def test_accuracy(self, x: Array) -> float:
         """Return the accuracy of `x` on held-out samples, or NaN."""
         return self.inner.test_accuracy(x)
+
+
+class ScaledGradient(Wrapped):
+    """Base class for problems whose batch is the inner batch and a factor for its gradient."""
+
+    def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
+        """Compute the gradient of `inner` and scale it."""
+        inner_batch, factor = batch
+        for event, layer in self.inner.gradient(x, inner_batch, out):
+            if event is READY:
+                out[self.layout.span(layer)] *= factor
+            yield event, layer
 
 
 class SharedNoise(Wrapped):

@@ -18,11 +18,6 @@ def write_report(folder: Path) -> Path:
     """Write the report for `folder` and return its path. Call on rank 0 only.
 
     Without Matplotlib the report has its tables, and a notice in place of the plots.
-
-    Raises
-    ------
-    ConfigurationError
-        If a result file is missing or invalid, or the report cannot be written.
     """
     from bench.html.page import page
     from bench.html.results import read

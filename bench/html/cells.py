@@ -45,12 +45,12 @@ def section(cells: Sequence[CellRecord], with_plots: bool) -> Iterator[tuple[str
 
 def _table(cells: Sequence[CellRecord]) -> Markup:
     best = {(one.synchronization, one.architecture): one for one in cells if one.best_of_cell}
-    soonest = min((_or_inf(one.seconds_to_target) for one in best.values()), default=inf)
+    fastest = min((_or_inf(one.seconds_to_target) for one in best.values()), default=inf)
     fewest = min((_or_inf(one.bytes_to_target) for one in best.values()), default=inf)
     rows = []
     for sync in SYNCHRONIZATIONS.values():
         entries = [best.get((sync, architecture)) for architecture in ARCHITECTURES.values()]
-        shown = (_cell(one, soonest, fewest) for one in entries)
+        shown = (_cell(one, fastest, fewest) for one in entries)
         rows.append(element("tr", element("th", sync, scope="row"), *shown))
     titles = (element("th", architecture, scope="col") for architecture in ARCHITECTURES.values())
     head = element("thead", element("tr", element("td", ""), *titles))
@@ -58,14 +58,14 @@ def _table(cells: Sequence[CellRecord]) -> Markup:
     return scrolling(table, "table of the twelve cells")
 
 
-def _cell(record: CellRecord | None, soonest: float, fewest: float) -> Markup:
+def _cell(record: CellRecord | None, fastest: float, fewest: float) -> Markup:
     if record is None:
         return element("td", element("small", "left out"))
     if record.seconds_to_target is None:
         return element("td", record.algorithm, element("small", record.outcome))
     values = []
     for text, is_least in (
-        (seconds(record.seconds_to_target), record.seconds_to_target == soonest),
+        (seconds(record.seconds_to_target), record.seconds_to_target == fastest),
         (size(record.bytes_to_target), record.bytes_to_target == fewest),
     ):
         values.append(element("strong", f"{text} \u2605") if is_least else element("span", text))

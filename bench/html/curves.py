@@ -87,7 +87,7 @@ def read_traces(bench: Bench, problem: str) -> Iterator[Trace]:
     records: defaultdict[tuple[str, str], list[CurveRecord]] = defaultdict(list)
     for record in bench.curves:
         if record.problem == problem and record.chosen and record.clock:
-            records[record.name, record.world].append(record)
+            records[record.name, record.backend].append(record)
     plots = {plot.name: plot.series for plot in bench.plots if plot.problem == problem}
     for row in bench.rows:
         runs = records[row.name, "simulator"] or records[row.name, "mpi"]

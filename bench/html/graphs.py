@@ -27,12 +27,12 @@ def graphs(ranks: int | None) -> Markup:
     return element("div", *(_figure(name, ranks) for name in PLACES), class_="graphs")
 
 
-def gap(turn: Sequence[Matrix]) -> float:
-    """Return the spectral gap 1 - lam of the product of `turn`, one period of mixing matrices.
+def gap(matrices: Sequence[Matrix]) -> float:
+    """Return the spectral gap 1 - lam of the product of `matrices`, one period of mixing matrices.
 
     If the rows do not sum to 1, as in push-sum, lam is the second largest eigenvalue modulus.
     """
-    w = reduce(np.matmul, reversed(turn))
+    w = reduce(np.matmul, reversed(matrices))
     if np.allclose(w.sum(axis=1), 1):
         return 1 - contraction(w)
     return 1 - float(np.sort(np.abs(np.linalg.eigvals(w)))[-2])

@@ -127,17 +127,16 @@ def spread_out(wanted: Array, least: float, low: float, high: float) -> Array:
         max(min(shifted[a:b].mean() for b in range(at + 1, size + 1)) for a in range(at + 1))
         for at in range(size)
     ]
-    heights: Array = np.clip(fitted, low, high - steps[-1:]) + steps
-    return heights
+    return np.clip(fitted, low, high - steps[-1:]) + steps
 
 
-def _draw_number(ax: Any, spot: Array, stroke: Stroke) -> None:
+def _draw_number(ax: Any, position: Array, stroke: Stroke) -> None:
     text = str(stroke.number)
     plain: dict[str, Any] = {"transform": ax.transAxes, "clip_on": False, "zorder": 5}
     colour, paper = placeholder(stroke.colour), placeholder("paper")
-    ax.plot(*spot, "o", color=colour, markersize=9, mew=0.5, mec=paper, **plain)
+    ax.plot(*position, "o", color=colour, markersize=9, mew=0.5, mec=paper, **plain)
     ax.text(
-        *spot, text, color=paper, fontsize=7.5 - len(text), fontweight="bold",
+        *position, text, color=paper, fontsize=7.5 - len(text), fontweight="bold",
         ha="center", va="center_baseline", **plain,
     )  # fmt: skip
 

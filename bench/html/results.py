@@ -54,13 +54,7 @@ class Bench:
 
 
 def read(folder: Path) -> Bench:
-    """Read the results in `folder`.
-
-    Raises
-    ------
-    ConfigurationError
-        If a file is missing, is not JSON, or lacks a required field.
-    """
+    """Read the results in `folder`."""
     machine, table, curves, verdicts = (_load(folder / name) for name in FILES)
     replays = sorted((folder / "replays").glob("*.json"))
     cells, timelines = folder / "cells.json", folder / "timelines.json"

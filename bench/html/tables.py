@@ -71,7 +71,7 @@ def variants(rows: Sequence[RowRecord], problem: str, gap: str) -> Markup:
     )
     table = element(
         "table",
-        element("caption", f"Variants on {problem}", class_="unseen"),
+        element("caption", f"Variants on {problem}", class_="visually-hidden"),
         element("thead", element("tr", *heads)),
         element("tbody", *body),
         class_="variants",
@@ -80,7 +80,7 @@ def variants(rows: Sequence[RowRecord], problem: str, gap: str) -> Markup:
 
 
 def _name(row: RowRecord) -> Markup:
-    star = element("span", "★ ", element("span", "best", class_="unseen"), class_="star")
+    star = element("span", "★ ", element("span", "best", class_="visually-hidden"), class_="star")
     schedule = row.variant.split(" / ")[3:4]  # usually "whole"
     parts = [row.synchronization, row.architecture, row.compressor]
     parts += [part for part in schedule if part != "whole"]
@@ -160,7 +160,7 @@ def verdicts(records: Sequence[VerdictRecord]) -> Markup:
     )
     table = element(
         "table",
-        element("caption", "Claims and their verdicts", class_="unseen"),
+        element("caption", "Claims and their verdicts", class_="visually-hidden"),
         element("thead", element("tr", *heads)),
         element("tbody", *body),
         class_="verdicts",

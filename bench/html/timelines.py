@@ -14,7 +14,7 @@ from bench.output.numbers import percent, seconds
 
 AXIS_WIDTH, ROW_HEIGHT, WORKER_GAP = 1000.0, 14, 6  # in SVG units, pixels, pixels
 LABEL_STYLE = f"line-height:{ROW_HEIGHT}px;row-gap:{WORKER_GAP}px"
-BACKENDS = {"simulator": "Simulated", "mpi": "Measured under MPI"}  # by `Timeline.world`
+BACKENDS = {"simulator": "Simulated", "mpi": "Measured under MPI"}
 TICKS = 8  # at most
 BAR_GAP = 1.5  # gap between adjacent bars, in SVG units
 ABOUT = (
@@ -32,13 +32,13 @@ def section(timelines: Sequence[Timeline]) -> Iterator[tuple[str, str, Markup]]:
     """Yield the section's id, title and content, if there are timelines."""
     if timelines:
         about = ABOUT.format(layers=len(timelines[0].sizes))
-        quickest = sorted(timelines, key=lambda one: (one.world != "simulator", one.step))
+        quickest = sorted(timelines, key=lambda one: (one.backend != "simulator", one.step))
         order = [one.schedule for one in quickest]
         ranked = sorted(timelines, key=lambda one: order.index(one.schedule))
         worlds = (
             element("div", element("h4", title), *_backend(own))
-            for world, title in BACKENDS.items()
-            if (own := [one for one in ranked if one.world == world])
+            for backend, title in BACKENDS.items()
+            if (own := [one for one in ranked if one.backend == backend])
         )
         content = element("div", *worlds, class_="timelines")
         text = element("p", about, " ", MPI_NOTE, class_="about")
@@ -46,13 +46,12 @@ def section(timelines: Sequence[Timeline]) -> Iterator[tuple[str, str, Markup]]:
 
 
 def _legend(layers: int) -> Markup:
-    """Return the colour legend."""
     steps = ",".join(_colour(layer, layers) for layer in range(layers))
     band = f"background:linear-gradient(90deg,{steps})"
     entries = (
         (element("i", style=band), "backward pass, and messages: first layer to last"),
-        (element("i", style=band, class_="ahead"), "forward pass"),
-        (element("i", class_="still"), "idle worker"),
+        (element("i", style=band, class_="forward"), "forward pass"),
+        (element("i", class_="idle"), "idle worker"),
     )
     items = (element("li", sample, element("span", summary)) for sample, summary in entries)
     return element("ul", *items, class_="legend bands")
@@ -97,19 +96,15 @@ def _tick(longest: float) -> float:
 
 
 def _drawing(timeline: Timeline, longest: float, tick: float, summary: str) -> Markup:
-    scale, height = (
-        AXIS_WIDTH / longest,
-        len(timeline.workers) * (2 * ROW_HEIGHT + WORKER_GAP) - WORKER_GAP,
-    )
+    scale = AXIS_WIDTH / longest
+    height = len(timeline.workers) * (2 * ROW_HEIGHT + WORKER_GAP) - WORKER_GAP
     paths: dict[tuple[int, str], str] = {}
     idle = ""
     for worker, bars in enumerate(timeline.workers):
         top = worker * (2 * ROW_HEIGHT + WORKER_GAP)
         for bar in bars:
-            row, css_class = (
-                top + ROW_HEIGHT * (bar.what == "message"),
-                "ahead" * (bar.what == "forward"),
-            )
+            row = top + ROW_HEIGHT * (bar.what == "message")
+            css_class = "forward" * (bar.what == "forward")
             for layer, begin, end in _pieces(bar, timeline.sizes, BAR_GAP / scale):
                 box = _box(begin * scale, end * scale, row, ROW_HEIGHT - 1)
                 paths[layer, css_class] = paths.get((layer, css_class), "") + box
@@ -129,7 +124,7 @@ def _drawing(timeline: Timeline, longest: float, tick: float, summary: str) -> M
         "svg",
         element("title", f"{timeline.schedule}: {summary}"),
         element("path", d=lines, class_="grid"),
-        element("path", d=idle, class_="still"),
+        element("path", d=idle, class_="idle"),
         *layers,
         viewBox=f"0 0 {AXIS_WIDTH:.0f} {height}",
         preserveAspectRatio="none",

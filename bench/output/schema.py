@@ -27,6 +27,7 @@ STORED_KEYS = {
     "compressor": "words",
     "rounds": "clocks",
     "event_log": "services",
+    "backend": "world",
 }
 # The labels in cells.json.
 SYNCHRONIZATIONS = {"bsp": "BSP", "local": "Local SGD", "ssp": "SSP", "asp": "ASP"}
@@ -112,7 +113,7 @@ class CurveRecord:
     name: str
     problem: str
     seed: int
-    world: str  # "mpi" or "simulator"
+    backend: str  # "mpi" or "simulator"
     chosen: bool  # whether it has the step size that its row reports
     clock: Numbers  # communication rounds
     bytes: Numbers
@@ -401,6 +402,11 @@ class SweepRecord:
     left_out: list[str]
     machine: Machine
     rows: list[SweepRow]
+
+
+def with_stored_keys(record: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of a record, also under the keys that released versions read."""
+    return {**record, **{key: record[name] for name, key in STORED_KEYS.items() if name in record}}
 
 
 def build(kind: type[T], entry: Any, where: str) -> T:

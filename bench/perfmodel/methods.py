@@ -135,9 +135,8 @@ class Exchange:
     busy: Seconds  # the same with computing GPUs
     payloads: int = 1  # that each worker decodes
     servers: int = 0  # dedicated machines
-    offsets: tuple[
-        int, ...
-    ] = ()  # on the ring, of the neighbours that a node waits for; () for all
+    # On the ring, of the neighbours that a node waits for; () for all.
+    offsets: tuple[int, ...] = ()
 
 
 def exchanges(cluster: Cluster, compressor: CompressorCost, nbytes: int) -> Iterator[Exchange]:
@@ -165,7 +164,6 @@ def exchanges(cluster: Cluster, compressor: CompressorCost, nbytes: int) -> Iter
 
 
 def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[str, Seconds]:
-    """Return the communication cost function of each architecture."""
     intra_node, ratio, nodes = intra_node_cost(cluster), compressor.ratio, cluster.nodes
     if compressor.summable:
         allreduces = allreduce_costs(cluster, ratio)
@@ -181,13 +179,11 @@ def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[st
     if nodes == 1 or compressor.joint:
         return costs
     for text, servers in (("ps", 0), (f"ps:servers={nodes}", nodes)):
-        push_and_pull = server_cost(cluster, servers).compressed(
-            (1 + ratio) / 2
-        )  # replies are uncompressed models
+        # Replies are uncompressed models.
+        push_and_pull = server_cost(cluster, servers).compressed((1 + ratio) / 2)
         costs[text] = intra_node + push_and_pull
-    if (
-        compressor == IDENTITY
-    ):  # a worker starts one exchange and serves one: two requests, two replies
+    # A worker starts one exchange and serves one: two requests, two replies.
+    if compressor == IDENTITY:
         message = gossip_cost(cluster, 1)
         costs["pairwise:complete"] = intra_node + message + message + message + message
     return costs | {

@@ -16,9 +16,8 @@ from bench.perfmodel.methods import IDENTITY, Candidate, Method, Setting, method
 from bench.perfmodel.step_counts import guaranteed_steps
 from mpiddl.errors import ConfigurationError
 
-MODEL_ERROR = (
-    0.05  # relative model error: at least half of the survey's results are predicted this well
-)
+# Relative model error: at least half of the survey's results are predicted this well.
+MODEL_ERROR = 0.05
 RESOLUTION = 0.01  # relative resolution at which equally simple methods are compared by time
 STRICTEST_FIRST = ("bsp", "local", "ssp", "asp")
 

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.claims.same_in_both_worlds import SameInBothWorlds
+from bench.claims.bitwise_identical import BitwiseIdentical
 from bench.commands.replay import differences
 from bench.harness.arithmetic import describe_mismatch, fingerprint
 from bench.harness.jobs import Job, Outcome
@@ -37,7 +37,7 @@ def test_only_rounding_errors_between_different_cpus_are_allowed(other_cpu, colu
     rows = np.array(made.curve.rows)
     rows[-1, COLUMNS.index(column)] *= 1 + error
     under_mpi = replace(made, curve=Curve(tuple(map(tuple, rows))), arithmetic=cpus)
-    found = SameInBothWorlds().judge({0: Outcome.of(job, made, under_mpi, None)}, None)
+    found = BitwiseIdentical().judge({0: Outcome.of(job, made, under_mpi, None)}, None)
     assert found.outcome.value == verdict
     assert ("one node type" in found.reason) == (other_cpu and error > 0)
     assert ("1 by more than" in found.reason) == (error > 1e-6)

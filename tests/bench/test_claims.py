@@ -14,6 +14,7 @@ from bench.claims import Budget, Claim, claims, compressed_gossip, speedup_of_ce
 from bench.claims.advisor_is_right import AdvisorIsRight
 from bench.claims.asynchronous import DelayBound, DelayNoise
 from bench.claims.backup_workers import BackupWorkers
+from bench.claims.bitwise_identical import BitwiseIdentical
 from bench.claims.bytes_on_the_wire import BytesOnTheWire
 from bench.claims.collective_cost import CollectiveCost, exchanges
 from bench.claims.compressed_gossip import CompressedGossip
@@ -34,7 +35,6 @@ from bench.claims.loss_by_bytes import LossByBytes
 from bench.claims.majority_vote import CONE, MajorityVote
 from bench.claims.outer_momentum import OuterMomentum
 from bench.claims.overlap import Overlap
-from bench.claims.same_in_both_worlds import SameInBothWorlds
 from bench.claims.spectral_gap import GRAPHS, SpectralGap, cycle_lam, cycle_product
 from bench.claims.speedup_of_cells import SpeedupOfCells
 from bench.claims.staleness import Staleness, ZeroStaleness
@@ -148,14 +148,14 @@ CONTROLS = {
     "the step of n workers is that of one": LargeBatch(scale=1.0),
     "H = 16 runs, H = 2 is claimed": LocalConsensus(16, 2),
     "workers average after every step": LocalPrice(periods=(1, 1, 1)),
-    "four local steps count as one": CriticalPeriod(counted=0.25),
+    "four local steps count as one": CriticalPeriod(scale=0.25),
     "all H average after every step": CriticalPeriod(periods=(1,) * 6),
-    "four rounds of delay count as one": CriticalStaleness(counted=0.25),
-    "one entry of four counts as all": CriticalDensity(counted=0.25),
-    "gradients are assumed to hide more": FreeDensity(believed=2.0),
-    "the step-time lower bound is too high": Overlap(believed=1.1),
+    "four rounds of delay count as one": CriticalStaleness(scale=0.25),
+    "one entry of four counts as all": CriticalDensity(scale=0.25),
+    "gradients are assumed to hide more": FreeDensity(scale=2.0),
+    "the step-time lower bound is too high": Overlap(scale=1.1),
     "a message for each layer counts as planned": Overlap(planned="layerwise"),
-    "messages are assumed to be free": WallClock(believed=1e-3),
+    "messages are assumed to be free": WallClock(scale=1e-3),
     "a ring runs, a complete graph is claimed": SpectralGap({"ring": "complete"}),
     "a complete graph runs, a ring is claimed": SpectralGap({"complete": "ring"}),
     "one of two graphs is another": SpectralGap({"ring": "ring", "path": "star"}),
@@ -186,7 +186,7 @@ CONTROLS = {
     "asp runs, ssp:3 is claimed": Staleness("asp"),
     "ssp:1 runs, ssp:3 is claimed": Staleness("ssp:1"),
     "ssp:1 runs, ssp:0 is claimed": ZeroStaleness("ssp:1 / ps"),
-    "the prediction ignores delays": DelayNoise(believed=0.0),
+    "the prediction ignores delays": DelayNoise(scale=0.0),
     "the step is twice as long": DelayBound(step_size=0.4),
     "averages arrive without delay": StalenessPrice(run=(0, 0, 0, 0, 0)),
     "s = 8 runs, s = 0 is claimed": StalenessPrice((8,), (0,)),
@@ -198,7 +198,7 @@ CONTROLS = {
     "there is no outer momentum": OuterMomentum(beta=0.0),
     "rounds wait for the straggler": BackupWorkers(backups=0),
     "there are two backup workers": BackupWorkers(backups=2),
-    "links are assumed to cost nothing": AdvisorIsRight(believed=1e6),
+    "links are assumed to cost nothing": AdvisorIsRight(scale=1e6),
     "a tree costs as a ring": CollectiveCost(
         {"allreduce:tree / identity": "allreduce:ring / identity"}
     ),
@@ -351,18 +351,18 @@ def test_a_lost_byte_fails(some_runs, lost):
 
 def test_mpi_matches_the_simulator_only_if_every_run_does(some_runs):
     equal = {key: replace(run, same=True) for key, run in some_runs.items()}
-    verdict = SameInBothWorlds().judge(equal, BUDGET)
+    verdict = BitwiseIdentical().judge(equal, BUDGET)
     assert verdict.outcome is Decision.HOLDS
     assert verdict.measured == len(equal)
     key = next(iter(equal))
     equal[key] = replace(equal[key], identical=False, difference="the column loss of the curve")
-    verdict = SameInBothWorlds().judge(equal, BUDGET)
+    verdict = BitwiseIdentical().judge(equal, BUDGET)
     assert verdict.outcome is Decision.FAILS
     assert "loss" in verdict.reason
 
 
 def test_without_mpi_runs_the_comparison_is_undecided(some_runs):
-    assert SameInBothWorlds().judge(some_runs, BUDGET).outcome is Decision.UNDECIDED
+    assert BitwiseIdentical().judge(some_runs, BUDGET).outcome is Decision.UNDECIDED
 
 
 def test_verdicts_are_named_after_their_claims(some_runs):

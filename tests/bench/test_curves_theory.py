@@ -39,7 +39,8 @@ def test_default_rows_cover_the_twelve_cells_with_one_step_size_and_all_are_pred
     table = table_of(ranks=32, steps=128)
     plans = [_plan(table, one, None) for one in default_entries(True, False)]
     cells = {
-        (p.entry.parsed.sync.name, p.algorithm.served, bool(p.algorithm.matrices)) for p in plans
+        (p.entry.parsed.sync.name, p.algorithm.has_servers, bool(p.algorithm.matrices))
+        for p in plans
     }
     order = Order(128, [], None)
     reasons = {obstacle(p.algorithm, table.objective(p.entry), order) for p in plans}

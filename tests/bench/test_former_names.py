@@ -9,9 +9,10 @@ import pytest
 
 from bench.claims import Budget, claims
 from bench.commands.run.rows import TunedRow
+from bench.commands.run.saved import curve_record
 from bench.harness.jobs import Job
 from bench.harness.variants import parse_entry
-from bench.output.schema import STORED_KEYS, RowRecord, build
+from bench.output.schema import STORED_KEYS, CurveRecord, RowRecord, build
 from mpiddl import Run, problem
 from mpiddl.errors import ConfigurationError
 
@@ -43,3 +44,14 @@ def test_a_row_is_stored_under_both_keys_and_read_from_either(simulated):
         ]
     with pytest.raises(ConfigurationError, match="synchronization"):
         build(RowRecord, stored | {"when": None, "synchronization": None}, "row")
+
+
+def test_a_curve_is_stored_under_both_keys_and_read_from_either(simulated):
+    entry = parse_entry("bsp")
+    job = Job(("table", "iso", entry, 0.1), Run(entry.variant(0.1), problem("iso", 2), 3))
+    outcome = simulated([job])[job.key]
+    row = TunedRow(entry, 0.1, False, [outcome], None)
+    stored = curve_record(row, outcome, outcome.curve, world="simulator")
+    for left_out in ("world", "backend"):
+        curve = build(CurveRecord, {k: v for k, v in stored.items() if k != left_out}, "curve")
+        assert curve.backend == curve.world == "simulator"

@@ -66,7 +66,7 @@ def test_timelines_are_drawn_from_their_file(found):
     assert not list(section([]))
     read = [build(Timeline, json.loads(json.dumps(asdict(one))), "here") for one in found.values()]
     assert read == list(found.values())
-    ((_, _, drawn),) = section([*read, *(replace(one, world="mpi") for one in read)])
+    ((_, _, drawn),) = section([*read, *(replace(one, backend="mpi") for one in read)])
     assert drawn.count("<figure") == 2 * len(found)
     places = [drawn.index(f"<b>{name}</b>") for name in sorted(found, key=lambda n: found[n].step)]
     assert places == sorted(places)  # the quickest first

@@ -107,7 +107,7 @@ def test_every_theorem_has_trials_and_every_trial_can_be_built():
         assert seeds >= 2
         run = build(spec, 0)
         run.check(spec.ranks)
-        one_by_one = run.variant.architecture.served or spec.gossip == "pairs"
+        one_by_one = run.variant.architecture.has_servers or spec.gossip == "pairs"
         assert (sum(run.all_clocks) if one_by_one else run.clocks) * spec.H >= spec.T
 
 

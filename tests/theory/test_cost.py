@@ -13,6 +13,7 @@ from theory.cost import (
     Cost,
     allreduce,
     ceil_log2,
+    compressed_server,
     dynamic,
     eager,
     floor_log2,
@@ -21,7 +22,6 @@ from theory.cost import (
     gossip_by,
     pairwise,
     parameter_server,
-    served,
     square_side,
 )
 from theory.cost.double_tree import pieces
@@ -245,14 +245,14 @@ def test_parameter_server_with_compression() -> None:
     for servers in (None, 1, 2, 3, 8):
         for n, b in [(1, 5), (2, 5), (4, 10), (5, 3), (3, 0)]:
             dense = parameter_server(servers).at(n=n, b=b, w=4)
-            cost = served(servers, n, b, lambda size: 4 * size, lambda size: 4 * size)
+            cost = compressed_server(servers, n, b, lambda size: 4 * size, lambda size: 4 * size)
             assert (cost.messages, cost.bytes) == (dense.messages, dense.bytes)
             assert np.isnan(cost.time)
     # 31 entries on 2 servers: signs of 16 and 15 entries and a scale up, doubles down, 3 workers
-    signs = served(2, 3, 31, lambda size: int(sign(size, 8)), lambda size: 8 * size)
+    signs = compressed_server(2, 3, 31, lambda size: int(sign(size, 8)), lambda size: 8 * size)
     assert (signs.messages, signs.bytes) == (3 * 2 * 2, 3 * (2 + 8 + 2 + 8 + 31 * 8))
     # 2 entries on 4 colocated servers: the two empty shards need no messages
-    ones = served(None, 4, 2, lambda size: 1, lambda size: 2)
+    ones = compressed_server(None, 4, 2, lambda size: 1, lambda size: 2)
     assert (ones.messages, ones.bytes) == (2 * 3 * 2, 3 * 2 * (1 + 2))
 
 

@@ -78,9 +78,9 @@ CASES = {
     "qsparse": (TOPK | {"H": 4}, {"inner": SGD, "period": 4, "up": topk("ef")}),
     "ef21": (TOPK | {"reference_step": 1.0}, {"outer": SGD, "up": topk("diff")}),
     "diana": (RANDK | {"reference_step": K / D}, {"outer": SGD, "up": randk(memory="diana")}),
-    "sign-sgd": ({"rule": "signs"}, {"outer": SIGNS}),
+    "sign-sgd": ({"optimizer": "signs"}, {"outer": SIGNS}),
     "majority vote": (
-        {"rule": "signs", "compressor": "signs", "feedback": 0},
+        {"optimizer": "signs", "compressor": "signs", "feedback": 0},
         {"outer": SIGNS, "up": Channel("signs")},
     ),
     "d-psgd atc": (RING, gossip()),
@@ -136,19 +136,19 @@ class Replay(Draws):
                 g[j] += self.noise[at]
         return g
 
-    def _of_messages(self, values, senders, turns):
-        steps = (turns + 1) * self.trial.H - 1
+    def _of_messages(self, values, senders, seqs):
+        steps = (seqs + 1) * self.trial.H - 1
         indices = [self.index(*one) or (0, 0) for one in zip(senders, steps, strict=True)]
         return np.array([values[at] for at in indices])[:, None]
 
-    def uniform(self, link, senders, turns, size):
+    def uniform(self, link, senders, seqs, size):
         inputs = self.run.g if self.run.inputs is None else self.run.inputs
-        return self._of_messages(np.where(inputs[0] < 0, self.u, 1 - self.u), senders, turns)
+        return self._of_messages(np.where(inputs[0] < 0, self.u, 1 - self.u), senders, seqs)
 
-    def mask(self, link, senders, turns, size, kept):
+    def mask(self, link, senders, seqs, size, kept):
         if senders is None:  # one mask for all workers
-            senders, turns = [0], turns[:1]
-        return largest(self._of_messages(self.u, senders, turns), kept)
+            senders, seqs = [0], seqs[:1]
+        return largest(self._of_messages(self.u, senders, seqs), kept)
 
     def order(self) -> Order | None:
         """Return the trial's arrivals, followed by those that give all workers T rounds."""

@@ -7,12 +7,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from theory import choices
 from theory.axioms import AXIOMS
 from theory.catalogue import THEOREMS
 from theory.empirical.trial import Control, Trial
 from theory.proof.check import check
 from theory.proof.derivation import Proof
-from theory.report import as_json, verify
+from theory.proof.setting import SGD
+from theory.report import as_json, json_types, verify
 from theory.statement import Assumption
 
 STORED_TRIAL_KEYS = {"falling", "after", "late", "order", "memory", "refers", "shown", "pace"}
@@ -68,3 +70,17 @@ def test_a_control_may_name_a_stage_by_its_former_name(name, detected):
     trial = SimpleNamespace(control=Control("more noise", name))
     stages = [SimpleNamespace(name="second_moment", ok=False)]
     assert Trial.as_expected(trial, stages) is detected
+
+
+def test_a_trial_keeps_its_released_options() -> None:
+    trial = Trial("push-sum", "iso", 4, 8, topology="one_way", order="share", start="apart")
+    assert (trial.topology, trial.gossip) == (choices.PUSH_SUM_RING, choices.PUSH_SUM)
+    assert trial.values()["skew"] > 1
+    stored = json_types(replace(trial, rule="signs"))
+    assert [stored[key] for key in ("rule", "masks", "noise")] == ["signs", "own", "own"]
+
+
+def test_a_setting_is_the_same_recursion_under_a_former_field() -> None:
+    stated = THEOREMS["sign-sgd"].setting
+    assert SGD.extended(rule="signs").recursion == stated.recursion
+    assert stated.extended(rule="clipped").recursion != stated.recursion

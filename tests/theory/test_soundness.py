@@ -269,7 +269,7 @@ def test_only_the_kernel_touches_its_private_state():
 def test_trials_run_the_recursion_of_their_proof():
     for trial in (one for one in TRIALS if one.control is None):
         proved = runs(THEOREMS[trial.theorem].setting, False)[0].trial
-        for field in ("gossip", "rule", "start", "masks"):
+        for field in ("gossip", "optimizer", "start", "masks"):
             assert getattr(trial, field) == getattr(proved, field), (trial, field)
         for field in (
             "H",

@@ -17,6 +17,7 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory import choices
 from theory.empirical import faults
 from theory.empirical.inequalities import (
     Entry,
@@ -281,8 +282,10 @@ ENTRIES = {
 NO_AVERAGING = Control("workers never average", "end", {"H": 192})
 RARE_AVERAGING = Control("H = 64 instead of 4", "end", {"H": 64})
 DOUBLE_PERIOD = Control("H = 8 instead of 4", "end", {"H": 8})
-LOPSIDED = Control("W is row- but not column-stochastic", "identity", {"topology": "lopsided"})
-DISCONNECTED = Control("workers never communicate", "end", {"topology": "alone"})
+LOPSIDED = Control(
+    "W is row- but not column-stochastic", "identity", {"topology": choices.ROW_STOCHASTIC_RING}
+)
+DISCONNECTED = Control("workers never communicate", "end", {"topology": choices.DISCONNECTED})
 RING = Control("a ring instead of a torus", "end", {"topology": "ring"})
 
 

@@ -58,8 +58,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
 def strongly_convex(proof: Proof) -> sp.Expr:
     """Unroll the recursion for E|z|^2, z = x - x*: a contraction plus the noise variance."""
-    claim = proof.define(X_NEXT, z - gam * (g + NOISE.part("mean")))
-    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
+    claim = lemmas.distance_step(proof, X_NEXT, z, g)
     claim = lemmas.gradient_step(proof, claim, z, g)
     return unroll(proof, claim, sq(z), X_NEXT, R2)
 
@@ -67,16 +66,14 @@ def strongly_convex(proof: Proof) -> sp.Expr:
 def decreasing(proof: Proof) -> sp.Expr:
     """Follow `strongly_convex` with the decreasing step size gam_t = 1 / (mu (t + a))."""
     step = 1 / (mu * (t + a))
-    claim = proof.define(X_NEXT, z - step * (g + NOISE.part("mean")))
-    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
+    claim = lemmas.distance_step(proof, X_NEXT, z, g, step)
     claim = lemmas.gradient_step(proof, claim, z, g)
     return unroll_weighted(proof, claim, sq(z), X_NEXT, R2, weight=(t + a - 1) ** 2)
 
 
 def convex(proof: Proof) -> sp.Expr:
     """Telescope the squared distance to the minimizer; <g, z> bounds the optimality gap."""
-    claim = proof.define(X_NEXT, z - gam * (g + NOISE.part("mean")))
-    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
+    claim = lemmas.distance_step(proof, X_NEXT, z, g)
     (cross,) = inner(z, g).terms
     claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", F, g, z), cross)
     claim = proof.absorb(claim, sq(g), at={gam: 1 / L})
@@ -203,8 +200,7 @@ THEOREMS = (
 
 
 def _decreasing_steps(values: Values) -> Floats:
-    steps: Floats = 1 / (values["mu"] * (np.arange(int(values["T"])) + values["a"]))
-    return steps
+    return 1 / (values["mu"] * (np.arange(int(values["T"])) + values["a"]))
 
 
 def _constant_descent(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -235,7 +231,7 @@ ENTRIES = {
 }
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
@@ -266,8 +262,6 @@ def trials() -> list[Trial]:
         replace(convex, problem="iso", options={}, gam=0.9),
     ]
 
-
-# --- Rates ---
 
 RATES: Rates = {
     "bsp-nonconvex": (RATE_ISO, T_GRID, N_GRID),

@@ -21,7 +21,7 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory import catalogue
+from theory import catalogue, choices
 from theory.catalogue.error_feedback import contraction
 from theory.catalogue.second_moment import bounded_gradient_entry
 from theory.dynamics.graph_constants import best_consensus_step, compressed_gossip_constants
@@ -82,19 +82,17 @@ def exchange(proof: Proof) -> CoupledNorms:
 
     With the compression error e = p - C(p), X' = X + gc (W - I)(X - e) and X' - H' = e + X' - X.
     """
-    x, moved, p, mismatch = (
-        Vector.deviation("x"),
-        Vector.deviation("x'"),
-        whole_stack("p"),
-        whole_stack("p'"),
-    )
+    x = Vector.deviation("x")
+    x_next = Vector.deviation("x'")
+    p = whole_stack("p")
+    p_next = whole_stack("p'")
     e, mixed, e_dev = whole_stack("e"), Vector.deviation("W x"), Vector.deviation("e")
     x_update, e_update = whole_stack("(W - I) x"), whole_stack("(W - I) e")
     e_claim = proof.root(proof.axiom("contraction", p, e))
 
-    x_bound = proof.axiom("minkowski", moved, (1 - gc) * x + gc * mixed - gc * e_update)
+    x_bound = proof.axiom("minkowski", x_next, (1 - gc) * x + gc * mixed - gc * e_update)
     x_bound = proof.substitute(x_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
-    p_claim = proof.axiom("minkowski", mismatch, e + gc * x_update - gc * e_update)
+    p_claim = proof.axiom("minkowski", p_next, e + gc * x_update - gc * e_update)
     p_claim = proof.substitute(
         p_claim, proof.root(proof.axiom("gossip_update", x, x_update)), norm(x_update)
     )
@@ -107,7 +105,7 @@ def exchange(proof: Proof) -> CoupledNorms:
         claim = proof.substitute(claim, projection, norm(e_dev))
         claims.append(proof.substitute(claim, e_claim, norm(e)))
     first, second = claims
-    return CoupledNorms((norm(x), norm(p)), (norm(moved), norm(mismatch)), (first, second))
+    return CoupledNorms((norm(x), norm(p)), (norm(x_next), norm(p_next)), (first, second))
 
 
 def consensus(proof: Proof) -> sp.Expr:
@@ -179,7 +177,7 @@ THEOREMS = (
         bound=r**T * sp.sqrt(C0**2 + RELATIVE_ERROR * B0**2),
         where={r: R},
         derive=consensus,
-        setting=EXCHANGE.extended(start="apart"),
+        setting=EXCHANGE.extended(start=choices.DISTINCT_STARTS),
         limits=(Limit("gossip-consensus", {delta: UNIT, gc: UNIT}),),
     ),
     Theorem(
@@ -227,8 +225,8 @@ def _bound_values(values: Values, steps: float) -> Values:
 
 def _lyapunov_factor(measured: Measured, values: Values) -> tuple[Floats, float]:
     """Return the largest one-step contraction factor per seed, above the rounding level."""
-    mismatch = np.sqrt(1 - values["delta"]) * _estimate_error(measured)
-    lengths = np.sqrt(measured.perturbation + mismatch)
+    p_next = np.sqrt(1 - values["delta"]) * _estimate_error(measured)
+    lengths = np.sqrt(measured.perturbation + p_next)
     before, after = lengths[:, :-1], lengths[:, 1:]
     significant = before > measured.tolerance * lengths[:, :1]
     factors = np.divide(after, before, out=np.zeros_like(after), where=significant)
@@ -255,7 +253,7 @@ ENTRIES = {
 }
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 NO_ESTIMATES = Control(
     "models are sent instead of differences", "perturbation", {"reference_step": False}
@@ -281,7 +279,7 @@ def trials() -> list[Trial]:
         T=60,
         gam=1.0,
         topology=tuned_topology("complete", 9),
-        start="apart",
+        start=choices.DISTINCT_STARTS,
         seeds=4,
     )
     top9 = replace(top9, gossip="choco", compressor="topk", k=9, feedback=0, reference_step=True)
@@ -309,8 +307,6 @@ def _sgd_trials(base: Trial) -> list[Trial]:
         replace(cube, problem="pseudo_huber", options={"zeta2": 4.0}, H=8, empirical_delta=True),
     ]
 
-
-# --- Rates ---
 
 RATE_CHOCO = replace(
     RATE_LOCAL_TOPK,

@@ -33,7 +33,7 @@ from theory.proof import lemmas
 from theory.proof.bounds import Mechanisms, perturbation_radius, whole_stack
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import NOISE, F, sq
+from theory.proof.lemmas import F, sq
 from theory.proof.rules import round_average_square, telescope
 from theory.proof.setting import SGD
 from theory.statement import Assumption, Measure
@@ -53,8 +53,7 @@ NAMES = {"gy": SGD.names["g"]}
 def _lemma(proof: Proof, step: sp.Expr, perturbation: Claim) -> sp.Expr:
     """Bound the average gap at v, given a bound on the average of |r|^2, r = y - v."""
     z, g, r, after = Vector.mean("zv"), Vector.mean("gy"), whole_stack("r"), Scalar("X'")
-    claim = proof.define(after, z - step * (g + NOISE.part("mean")))
-    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
+    claim = lemmas.distance_step(proof, after, z, g, step)
     claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), *inner(g, z).terms)
     claim = telescope(proof, proof.absorb(claim, sq(g), at={step: 1 / L}), sq(z), after, R2)
     return proof.expand(proof.isolate(proof.substitute(claim, perturbation, sq(r)), F))
@@ -161,7 +160,7 @@ def trials() -> list[Trial]:
         sparse, theorem="choco-convex", T=128, gossip="choco", reference_step=1.0, feedback=0
     )
     gossip = replace(gossip, options={**FLAT, "spectrum": (0.1,) * 10}, k=9)
-    served = replace(sparse, theorem="asgd-feedback-convex", options={}, H=1, staleness=1)
+    server_trial = replace(sparse, theorem="asgd-feedback-convex", options={}, H=1, staleness=1)
     return [
         *with_controls(replace(local, mom=0.5), NO_AVERAGING, SHARED_NOISE),
         *with_controls(replace(local, mom=0.5), STEP_TOO_LARGE, gam=1.5)[1:],
@@ -173,7 +172,7 @@ def trials() -> list[Trial]:
             LONGER_ROUNDS,
             SHARED_NOISE,
         ),
-        *with_controls(served, RESIDUAL_DROPPED),
+        *with_controls(server_trial, RESIDUAL_DROPPED),
     ]
 
 

@@ -24,14 +24,12 @@ from theory.proof.forms import Vector
 from theory.proof.lemmas import sq
 from theory.proof.rules import add_over_round, round_average_linear, unroll
 from theory.proof.setting import GOSSIP
-from theory.proof.tuning import tune_power_step
+from theory.proof.tuning import convex_tuning
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure
 from theory.symbols import R2, H, L, T, gam, k, lam, n, sigma2
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Limit, Theorem
 
 # --- Theorems and proofs ---
-
-HALF = sp.Rational(1, 2)
 
 
 def convex_iid(proof: Proof) -> sp.Expr:
@@ -79,15 +77,7 @@ THEOREMS = (
         derive=convex_iid,
         setting=GOSSIP.extended("H"),
         perturbation=CONSENSUS_ERROR,
-        tuned=Tuned(
-            step=sp.Min(1 / L, sp.sqrt(R2 * n / (T * sigma2)), sp.cbrt(R2 / (2 * DRIFT * T))),
-            value=L * R2 / (2 * T)
-            + sp.sqrt(R2 * sigma2 / (n * T))
-            + 2 * sp.cbrt(DRIFT) * sp.cbrt(R2 / (2 * T)) ** 2,
-            rate_T=-HALF,
-            rate_n=-HALF,
-            compute=tune_power_step(1 / L),
-        ),
+        tuned=convex_tuning(1 / L, DRIFT),
         limits=(
             Limit("local-sgd-convex-iid", {lam: sp.Integer(0)}),
             Limit("bsp-convex", {lam: sp.Integer(0), H: sp.Integer(1)}),
@@ -106,7 +96,7 @@ ENTRIES = {
 }
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
@@ -123,8 +113,6 @@ def trials() -> list[Trial]:
         replace(cube, problem="iso", options={"radius": 0.3}, gam=0.05, H=1),
     ]
 
-
-# --- Rates ---
 
 RATES: Rates = {
     "cooperative-sgd": (replace(RATE_ISO, topology="hypercube", H=2), T_GRID, N_GRID[:4]),

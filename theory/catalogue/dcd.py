@@ -53,12 +53,10 @@ def exchange(proof: Proof, moved: Claim) -> tuple[Claim, Claim]:
     With the local update d and the compression error q, p = W s - s - d and s' = W s - d + q.
     """
     x, mixed, y, d_dev = (Vector.deviation(one) for one in ("s", "W s", "y", "d_H"))
-    after, z, x_update, q = (
-        Vector.deviation("s'"),
-        whole_stack("p"),
-        whole_stack("(W - I) s"),
-        Vector.stack("q"),
-    )
+    after = Vector.deviation("s'")
+    z = whole_stack("p")
+    x_update = whole_stack("(W - I) s")
+    q = Vector.stack("q")
     y_bound = proof.axiom("minkowski", y, mixed - d_dev)
     y_bound = proof.substitute(y_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
     y_bound = bounds.substitute_projection(proof, y_bound, d_dev, whole_stack("d_H"), moved)
@@ -174,7 +172,7 @@ THEOREMS = (
 ENTRIES = {"dcd-psgd": compressed_entry("dcd-psgd")}
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 TOO_FEW_LEVELS = Control("one quantization level is too few for a ring", "conditions")
 ONE_LEVEL = Control("1 quantization level instead of 16", "compression", {"k": 1})
@@ -195,8 +193,6 @@ def trials() -> list[Trial]:
         replace(ring, problem="pseudo_huber", options={"zeta2": 4.0}, topology="hypercube", H=8),
     ]
 
-
-# --- Rates ---
 
 RATE_DCD = replace(RATE_LOCAL_QSGD, H=1, topology="complete", gossip="dcd", k=16)
 RATES: Rates = {

@@ -426,7 +426,7 @@ DELAY_ENTRIES = {
 ENTRIES = DELAY_ENTRIES | FEEDBACK_ENTRIES
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 MORE_WORKERS = Control("6 workers instead of 2", "delays", {"n": 6})
 ASYNCHRONOUS = Control("6 asynchronous workers instead of 1", "perturbation", {"n": 6})
@@ -475,7 +475,6 @@ def _compressed_trials() -> list[Trial]:
 
 
 def _feedback_trials() -> list[Trial]:
-    """Return the trials with error feedback."""
     top = Trial("asgd-feedback", "nc", n=4, T=200, gam=0.02, staleness=1, compressor="topk", k=5)
     return [
         *with_controls(top, faults.RESIDUAL_DROPPED, faults.RESIDUAL_ADDED_TWICE),
@@ -485,11 +484,8 @@ def _feedback_trials() -> list[Trial]:
     ]
 
 
-# --- Rates ---
-
-RATE_ASYNC = replace(
-    RATE_ISO, staleness=np.inf, speeds="even", seeds=1
-)  # round robin: exact moments
+# Round robin: exact moments.
+RATE_ASYNC = replace(RATE_ISO, staleness=np.inf, speeds="even", seeds=1)
 RATE_ASYNC_RANDK = replace(
     RATE_ASYNC, options={"d": 2, "radius": 0.3, "sigma2": 0.2}, T=2000, seeds=12
 )

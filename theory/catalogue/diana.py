@@ -66,12 +66,10 @@ SETTING = SGD.extended(
 
 # --- Theorems and proofs ---
 
-Q_VARIANCE, X_NEXT, SHIFT_ERROR, SHIFT_ERROR_NEXT = (
-    Scalar("Var q"),
-    Scalar("X'"),
-    Scalar("D"),
-    Scalar("D'"),
-)
+Q_VARIANCE = Scalar("Var q")
+X_NEXT = Scalar("X'")
+SHIFT_ERROR = Scalar("D")
+SHIFT_ERROR_NEXT = Scalar("D'")
 z, u, d = Vector.mean("z"), Vector.stack("u"), Vector.stack("d")
 SHIFT_STEP, ONE = 1 / (1 + omega), sp.Integer(1)
 
@@ -224,7 +222,7 @@ ENTRIES = {
 }
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 NOISELESS = {"zeta2": 1.0, "sigma2": 0.0}
 
@@ -253,8 +251,6 @@ def trials() -> list[Trial]:
         ),
     ]
 
-
-# --- Rates ---
 
 RATE_SHIFTS = replace(RATE_RANDK, T=1000, reference_step=0.5, seeds=100)
 RATE_SHIFTS = replace(RATE_SHIFTS, options={"d": 2, "radius": 3.0, "sigma2": 0.1, "zeta2": 0.1})

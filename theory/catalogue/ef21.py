@@ -21,6 +21,7 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory import choices
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, Rates
 from theory.empirical.inequalities import Values, mean_decompressed, standard_entry, time_average
@@ -177,9 +178,11 @@ _ENTRY = _ENTRY.with_stages(smoothness=_smoothness, contraction=_contraction)
 ENTRIES = {"ef21": replace(_ENTRY, directions=mean_decompressed)}
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
-OVERSCALED = Control("top-5 is scaled by 2.5", "contraction", {"compressor": "loud"})
+OVERSCALED = Control(
+    "top-5 is scaled by 2.5", "contraction", {"compressor": choices.AMPLIFIED_TOP_K}
+)
 NO_ESTIMATES = Control(
     "the gradient estimates are discarded", "contraction", {"reference_step": 0.0, "feedback": 0}
 )
@@ -200,8 +203,6 @@ def trials() -> list[Trial]:
         het,
     ]
 
-
-# --- Rates ---
 
 NOISELESS = {"d": 4, "sigma2": 0.0, "zeta2": 0.1}
 RATE_EF21 = replace(RATE_FEEDBACK, options=NOISELESS, reference_step=1.0, seeds=1)

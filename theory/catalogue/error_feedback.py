@@ -45,7 +45,13 @@ from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.lyapunov import lyapunov_step, potential
 from theory.proof.rules import telescope, unroll
 from theory.proof.setting import NAMES, NAMES_AT_X, SGD, TOP_K, Meaning, gap_at
-from theory.proof.tuning import ERROR_REDUCTION, enlarge, tune_log_step, tune_power_step
+from theory.proof.tuning import (
+    ERROR_REDUCTION,
+    convex_tuning,
+    enlarge,
+    nonconvex_tuning,
+    tune_log_step,
+)
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import R2, Delta, L, T, delta, gam, mu, n, sigma2, zeta2
 from theory.testbed import Floats
@@ -69,8 +75,6 @@ CONVEX_FEEDBACK = FEEDBACK.extended(
 
 # --- Theorems and proofs ---
 
-HALF = sp.Rational(1, 2)
-
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v = x - mean e, whose update does not involve the compressor."""
@@ -84,8 +88,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     (cross,) = inner(h, u).terms
     claim = proof.substitute(claim, proof.axiom("square", h - u), cross)
     claim = proof.substitute(claim, proof.axiom("smooth", u, ebar), sq(u))
-    total = proof.define(residual, ebar, e.part("deviation"))
-    claim = proof.absorb(proof.substitute(claim, total, sq(ebar)), sq(e.part("deviation")))
+    claim = _mean_residual(proof, claim)
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
     bound = proof.isolate(proof.substitute(claim, residuals, residual), sq(h))
 
@@ -101,14 +104,15 @@ KARIMIREDDY = Source(
     "arXiv:1901.09847; here for n workers and without bounded gradients",
 )
 
-GRADIENT_TERM = (
-    4 * gam**2 * L**2 * (1 - delta) / delta**2
-)  # residual term that scales with |grad f|^2
+# Residual term that scales with |grad f|^2.
+GRADIENT_TERM = 4 * gam**2 * L**2 * (1 - delta) / delta**2
 # Residual term due to heterogeneity and noise.
 RESIDUAL_TERM = (1 - delta) * (4 * zeta2 / delta**2 + 2 * sigma2 / delta)
 BOUND = (2 * Delta / (gam * T) + gam * L * sigma2 / n + gam**2 * L**2 * RESIDUAL_TERM) / (
     1 - gam * L - GRADIENT_TERM
 )
+
+AT_MOST_DOUBLED = enlarge((1 / (1 - gam * L - GRADIENT_TERM), sp.Integer(2)))
 
 NONCONVEX_THEOREMS = (
     Theorem(
@@ -124,21 +128,7 @@ NONCONVEX_THEOREMS = (
         derive=nonconvex,
         setting=FEEDBACK,
         perturbation=gam**2 * (1 - delta) * (4 * (BOUND + zeta2) / delta**2 + 2 * sigma2 / delta),
-        tuned=Tuned(
-            step=sp.Min(
-                delta / (4 * L),
-                sp.sqrt(2 * Delta * n / (L * T * sigma2)),
-                sp.cbrt(2 * Delta / (L**2 * RESIDUAL_TERM * T)),
-            ),
-            value=16 * Delta * L / (delta * T)
-            + 4 * sp.sqrt(2 * L * Delta * sigma2 / (n * T))
-            + 4 * sp.cbrt(L**2 * RESIDUAL_TERM) * sp.cbrt(2 * Delta / T) ** 2,
-            rate_T=-HALF,
-            rate_n=-HALF,
-            compute=tune_power_step(
-                delta / (4 * L), enlarge((1 / (1 - gam * L - GRADIENT_TERM), sp.Integer(2)))
-            ),
-        ),
+        tuned=nonconvex_tuning(delta / (4 * L), L**2 * RESIDUAL_TERM, AT_MOST_DOUBLED, factor=2),
         limits=(Limit("bsp-nonconvex", {delta: 1}, Kind.IMPLIED_BY),),
     ),
 )
@@ -154,8 +144,7 @@ def _virtual_step(proof: Proof) -> Claim:
 
     Convexity is applied at x, where x - x* = z + ebar.
     """
-    claim = proof.define(X_NEXT, z - gam * (h + NOISE.part("mean")))
-    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
+    claim = lemmas.distance_step(proof, X_NEXT, z, h)
     (cross,) = inner(z, h).terms
     return proof.substitute(claim, proof.axiom("convex_smooth_gap", F, h, z + ebar), cross)
 
@@ -210,9 +199,8 @@ STICH = Source(
     "arXiv:1909.05350; here for n heterogeneous workers, with smaller constants",
 )
 
-GRADIENT_TERM_CONVEX = (
-    gam**2 * L**2 * (1 - delta) / delta**2
-)  # residual term in the step size conditions
+# Residual term in the step size conditions.
+GRADIENT_TERM_CONVEX = gam**2 * L**2 * (1 - delta) / delta**2
 STATEMENT = (
     "p_i = gam g_i(x) + e_i; e_i <- p_i - C(p_i); x <- x - mean_i C(p_i). Initially e_i = 0. "
 )
@@ -239,19 +227,7 @@ CONVEX_THEOREMS = (
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * L * RESIDUAL_TERM,
         derive=convex,
         setting=CONVEX_FEEDBACK,
-        tuned=Tuned(
-            step=sp.Min(
-                delta / (4 * L),
-                sp.sqrt(R2 * n / (T * sigma2)),
-                sp.cbrt(R2 / (2 * L * RESIDUAL_TERM * T)),
-            ),
-            value=2 * L * R2 / (delta * T)
-            + sp.sqrt(R2 * sigma2 / (n * T))
-            + 2 * sp.cbrt(L * RESIDUAL_TERM) * sp.cbrt(R2 / (2 * T)) ** 2,
-            rate_T=-HALF,
-            rate_n=-HALF,
-            compute=tune_power_step(delta / (4 * L)),
-        ),
+        tuned=convex_tuning(delta / (4 * L), L * RESIDUAL_TERM),
         limits=(Limit("bsp-convex", {delta: 1}),),
     ),
     Theorem(
@@ -341,7 +317,7 @@ ENTRIES = {
 }
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
@@ -385,8 +361,6 @@ def _convex_trials() -> list[Trial]:
         replace(heterogeneous, problem="iso", options={}, compressor="sign", k=0, gam=0.02),
     ]
 
-
-# --- Rates ---
 
 RATES: Rates = {
     "ef-sgd-nonconvex": (RATE_FEEDBACK, SHORT_T_GRID, N_GRID[:4]),

@@ -111,7 +111,7 @@ def compressed_entry(theorem: str) -> Entry:
 ENTRIES = {"fedpaq-nonconvex": compressed_entry("fedpaq-nonconvex")}
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
@@ -129,8 +129,6 @@ def trials() -> list[Trial]:
         replace(qsgd, problem="pseudo_huber", options={"zeta2": 4.0}, k=4, H=8),
     ]
 
-
-# --- Rates ---
 
 RATES: Rates = {
     "fedpaq-nonconvex": (RATE_LOCAL_QSGD, SHORT_T_GRID, N_GRID[:4]),

@@ -140,13 +140,13 @@ THEOREMS = (
     Theorem(
         name="clipped-gd",
         source=KOLOSKOVA,
-        measure=Measure.CUT,  # the average of |clipped gradient| |gradient|
+        measure=Measure.CLIPPED_GRAD,
         statement="x <- x - gam min(1, c/|grad f(x)|) grad f(x), without noise; any c > 0.",
         assumes=frozenset({Assumption.SMOOTH}),
         conditions=(gam * L < 2,),
         bound=2 * Delta / (gam * T * (2 - gam * L)),
         derive=clipped,
-        setting=NOISELESS.extended(rule="clipped", clip=0.6),
+        setting=NOISELESS.extended(optimizer="clipped", clip=0.6),
         # Halving the step size and doubling T does not increase the bound.
         limits=(Limit("clipped-gd", {}, Kind.IMPLIED_BY, target={T: 2 * T, gam: gam / 2}),),
         attained=True,
@@ -210,7 +210,7 @@ def trials() -> list[Trial]:
     noisy = Control("gradients are noisy", "noise", {"options": {**worst.options, "sigma2": 1e-6}})
     iso = Trial("gd-convex", "iso", n=4, T=100, gam=0.05, options={"sigma2": 0.0}, seeds=2)
     het = replace(iso, problem="het")
-    clipping = replace(iso, theorem="clipped-gd", rule="clipped", clip=0.2, gam=0.5)
+    clipping = replace(iso, theorem="clipped-gd", optimizer="clipped", clip=0.2, gam=0.5)
     biased = Control(
         "clipping skewed noise causes bias", "noise", {"noise": "skewed", "options": {}}
     )

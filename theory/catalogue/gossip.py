@@ -12,6 +12,7 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory import choices
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_ISO, T_GRID, Rates
 from theory.empirical.inequalities import (
@@ -28,7 +29,7 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Norm, Vector
 from theory.proof.rules import unroll
 from theory.proof.setting import GOSSIP
-from theory.proof.tuning import enlarge, tune_power_step
+from theory.proof.tuning import enlarge, nonconvex_tuning
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import C0, Delta, H, L, T, gam, lam, n, r, sigma2, zeta2
 from theory.testbed import Floats
@@ -58,7 +59,11 @@ def nonconvex_cta(proof: Proof) -> sp.Expr:
     return lemmas.perturbed_descent(proof, proof.bounded(atom, growth.squared, "for all t"), atom)
 
 
-HALF = sp.Rational(1, 2)
+def _tuned(factor: sp.Expr, drift: sp.Expr) -> Tuned:
+    """Tune for step sizes at which the contraction `factor` is at most (1 + lam) / 2."""
+    relax = enlarge((1 / (1 - factor), 2 / (1 - lam)), (1 / (1 - factor**2), 2 / (1 - lam)))
+    return nonconvex_tuning((1 - lam) / (2 * L), drift, relax)
+
 
 CONSENSUS_ERROR = (lam * gam) ** 2 * (
     sp.sqrt(zeta2) / (1 - r) + sp.sqrt(sigma2 * (1 - 1 / n) / (1 - r**2))
@@ -100,7 +105,7 @@ THEOREMS = (
         conditions=(),
         bound=lam**T * C0,
         derive=contraction,
-        setting=GOSSIP.extended(start="apart"),
+        setting=GOSSIP.extended(start=choices.DISTINCT_STARTS),
         limits=(Limit("gossip-consensus", {T: 2 * T}, target={C0: lam**T * C0}),),
         attained=True,
     ),
@@ -117,22 +122,7 @@ THEOREMS = (
         derive=nonconvex_atc,
         setting=GOSSIP,
         perturbation=CONSENSUS_ERROR,
-        tuned=Tuned(
-            step=sp.Min(
-                (1 - lam) / (2 * L),
-                sp.sqrt(2 * Delta * n / (L * T * sigma2)),
-                sp.cbrt(2 * Delta / (DRIFT * T)),
-            ),
-            value=4 * Delta * L / ((1 - lam) * T)
-            + 2 * sp.sqrt(2 * L * Delta * sigma2 / (n * T))
-            + 2 * sp.cbrt(DRIFT) * sp.cbrt(2 * Delta / T) ** 2,
-            rate_T=-HALF,
-            rate_n=-HALF,
-            compute=tune_power_step(
-                (1 - lam) / (2 * L),
-                enlarge((1 / (1 - FACTOR), 2 / (1 - lam)), (1 / (1 - FACTOR**2), 2 / (1 - lam))),
-            ),
-        ),
+        tuned=_tuned(FACTOR, DRIFT),
         limits=(
             Limit("bsp-nonconvex", {lam: 0}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {n: 1, zeta2: 0}, Kind.IMPLIED_BY),
@@ -153,24 +143,7 @@ THEOREMS = (
         derive=nonconvex_cta,
         setting=GOSSIP.extended(gossip="cta"),
         perturbation=CONSENSUS_ERROR_CTA,
-        tuned=Tuned(
-            step=sp.Min(
-                (1 - lam) / (2 * L),
-                sp.sqrt(2 * Delta * n / (L * T * sigma2)),
-                sp.cbrt(2 * Delta / (DRIFT_CTA * T)),
-            ),
-            value=4 * Delta * L / ((1 - lam) * T)
-            + 2 * sp.sqrt(2 * L * Delta * sigma2 / (n * T))
-            + 2 * sp.cbrt(DRIFT_CTA) * sp.cbrt(2 * Delta / T) ** 2,
-            rate_T=-HALF,
-            rate_n=-HALF,
-            compute=tune_power_step(
-                (1 - lam) / (2 * L),
-                enlarge(
-                    (1 / (1 - FACTOR_CTA), 2 / (1 - lam)), (1 / (1 - FACTOR_CTA**2), 2 / (1 - lam))
-                ),
-            ),
-        ),
+        tuned=_tuned(FACTOR_CTA, DRIFT_CTA),
         limits=(
             Limit("bsp-nonconvex", {lam: 0}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {n: 1, zeta2: 0}, Kind.IMPLIED_BY),
@@ -201,12 +174,20 @@ ENTRIES = {
 }
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    pure = Trial("gossip-consensus", "iso", n=8, T=24, topology="ring", start="apart", seeds=8)
+    pure = Trial(
+        "gossip-consensus",
+        "iso",
+        n=8,
+        T=24,
+        topology="ring",
+        start=choices.DISTINCT_STARTS,
+        seeds=8,
+    )
     cube = replace(pure, topology="hypercube")
     ring = Trial("dpsgd-nonconvex-atc", "het", n=8, T=200, gam=0.05, topology="ring")
     ring = replace(ring, options={"zeta2": 0.1})
@@ -226,8 +207,6 @@ def trials() -> list[Trial]:
         replace(nc, theorem="dpsgd-nonconvex-cta", gossip="cta"),
     ]
 
-
-# --- Rates ---
 
 RATES: Rates = {
     "dpsgd-nonconvex-atc": (replace(RATE_ISO, topology="ring"), T_GRID, N_GRID[:4]),

@@ -38,7 +38,13 @@ from theory.proof.lemmas import NOISE, F, sq
 from theory.proof.positivity import Domain
 from theory.proof.rules import round_average, telescope, unroll
 from theory.proof.setting import SGD
-from theory.proof.tuning import ERROR_REDUCTION, enlarge, tune_log_step, tune_power_step
+from theory.proof.tuning import (
+    ERROR_REDUCTION,
+    convex_tuning,
+    enlarge,
+    nonconvex_tuning,
+    tune_log_step,
+)
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import R2, Delta, H, L, T, gam, k, mu, n, sigma2, zeta2
 from theory.testbed import Floats
@@ -127,19 +133,7 @@ NONCONVEX_THEOREMS = (
         derive=nonconvex,
         setting=SGD.extended("H"),
         perturbation=CONSENSUS_ERROR,
-        tuned=Tuned(
-            step=sp.Min(
-                1 / (4 * L * H),
-                sp.sqrt(2 * Delta * n / (L * T * sigma2)),
-                sp.cbrt(2 * Delta / (DRIFT_COEFFICIENT * T)),
-            ),
-            value=8 * Delta * L * H / T
-            + 2 * sp.sqrt(2 * L * Delta * sigma2 / (n * T))
-            + 2 * sp.cbrt(DRIFT_COEFFICIENT) * sp.cbrt(2 * Delta / T) ** 2,
-            rate_T=-HALF,
-            rate_n=-HALF,
-            compute=tune_power_step(1 / (4 * L * H), short_rounds),
-        ),
+        tuned=nonconvex_tuning(1 / (4 * L * H), DRIFT_COEFFICIENT, short_rounds),
         limits=(
             Limit("bsp-nonconvex", {H: 1}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {n: 1, zeta2: 0}, Kind.IMPLIED_BY),
@@ -199,8 +193,7 @@ def convex_iid(proof: Proof) -> sp.Expr:
 
 def mean_gap(proof: Proof, consensus: Claim) -> sp.Expr:
     """Bound the average of f(xbar) - f*; computing gradients at the x_i adds (L/2) D."""
-    claim = proof.define(X_NEXT, zbar - gam * (gbar + NOISE.part("mean")))
-    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
+    claim = lemmas.distance_step(proof, X_NEXT, zbar, gbar)
     (cross,) = inner(zbar, gbar).terms
     gaps = Scalar("mean_i f(x_i) - f*")
     claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", gaps, g, z), cross)
@@ -216,8 +209,7 @@ def strongly_convex_iid(proof: Proof) -> sp.Expr:
     worst = _consensus_after(proof, H - 1)
 
     gaps, lowest = Scalar("mean_i f(x_i) - f*"), Scalar("f(y) - f*")
-    claim = proof.define(X_NEXT, zbar - gam * (gbar + NOISE.part("mean")))
-    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
+    claim = lemmas.distance_step(proof, X_NEXT, zbar, gbar)
     (cross,) = inner(zbar, gbar).terms
     curved = proof.absorb(proof.axiom("strong_convex_gap", gaps, g, z), sq(z_dev))
     claim = proof.substitute(claim, curved, cross)
@@ -256,19 +248,7 @@ CONVEX_THEOREMS = (
         derive=convex_iid,
         setting=SGD.extended("H"),
         perturbation=CONSENSUS_ERROR_CONVEX,
-        tuned=Tuned(
-            step=sp.Min(
-                1 / L,
-                sp.sqrt(R2 * n / (T * sigma2)),
-                sp.cbrt(R2 / (2 * DRIFT_CONVEX * T)),
-            ),
-            value=L * R2 / (2 * T)
-            + sp.sqrt(R2 * sigma2 / (n * T))
-            + 2 * sp.cbrt(DRIFT_CONVEX) * sp.cbrt(R2 / (2 * T)) ** 2,
-            rate_T=-HALF,
-            rate_n=-HALF,
-            compute=tune_power_step(1 / L),
-        ),
+        tuned=convex_tuning(1 / L, DRIFT_CONVEX),
         limits=(
             Limit("bsp-convex", {H: 1}),
             Limit("bsp-convex", {n: 1}, target={n: 1}),
@@ -358,7 +338,7 @@ ENTRIES = {
 }
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
@@ -381,8 +361,6 @@ def trials() -> list[Trial]:
         replace(het, options={"zeta2": 0.1}, H=10, gam=0.02),
     ]
 
-
-# --- Rates ---
 
 RATES: Rates = {
     "local-sgd-sc-iid": (replace(RATE_FAR_START, H=4), T_GRID, N_GRID),

@@ -181,7 +181,7 @@ _PLAIN = standard_entry("momentum-nonconvex", _descent, average_gradient2_at_x, 
 ENTRIES = {"momentum-nonconvex": with_momentum(_PLAIN)}
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 MORE_MOMENTUM = Control("momentum 0.9 instead of 0.5", "identity", {"mom": 0.9})
 
@@ -202,8 +202,6 @@ def trials() -> list[Trial]:
         replace(heavy, mom=0.99, gam=0.00005, T=400),
     ]
 
-
-# --- Rates ---
 
 RATES: Rates = {
     "momentum-nonconvex": (replace(RATE_ISO, mom=0.5), T_GRID, N_GRID),

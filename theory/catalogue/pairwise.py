@@ -26,6 +26,7 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory import choices
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_NONCONVEX, T_GRID, Rates
 from theory.empirical.inequalities import (
@@ -59,7 +60,7 @@ SETTING = GOSSIP.extended(
         "u": Meaning("n g_i for the active worker, 0 for the others", lambda run: run.applied),
         "d": NAMES["u"],
     },
-    gossip="pairs",
+    gossip=choices.PAIRWISE,
 )
 
 # --- Theorems and proofs ---
@@ -207,16 +208,18 @@ _STAGES: dict[str, StageCheck] = {
 ENTRIES = {"adpsgd-sync": Entry(_STAGES, average_gradient2, _steps)}
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
-SAME_WORKER = Control("the same worker is always active", "unbiased", {"speeds": "first"})
+SAME_WORKER = Control(
+    "the same worker is always active", "unbiased", {"speeds": choices.ONLY_WORKER_0}
+)
 MORE_NOISE = Control("the noise is scaled by 3", "second_moment", {"options": {"sigma2": 9.0}})
 SYNCHRONOUS = Control("all workers step at once", "identity", {"gossip": "atc"})
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    ring = Trial("adpsgd-sync", "nc", n=8, T=400, gam=0.1, topology="ring", gossip="pairs")
+    ring = Trial("adpsgd-sync", "nc", n=8, T=400, gam=0.1, topology="ring", gossip=choices.PAIRWISE)
     heterogeneous = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
     flat = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
     complete = replace(ring, topology="complete", options=heterogeneous)
@@ -229,11 +232,9 @@ def trials() -> list[Trial]:
     ]
 
 
-# --- Rates ---
-
 RATES: Rates = {
     "adpsgd-sync": (
-        replace(RATE_NONCONVEX, H=1, gossip="pairs", topology="complete"),
+        replace(RATE_NONCONVEX, H=1, gossip=choices.PAIRWISE, topology="complete"),
         T_GRID,
         N_GRID[:4],
     ),

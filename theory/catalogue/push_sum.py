@@ -17,6 +17,7 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory import choices
 from theory.empirical import faults
 from theory.empirical.inequalities import (
     Entry,
@@ -50,7 +51,11 @@ SETTING = Setting(
         "s0": Meaning("s at the start", lambda run: run.initial(run.weights * (run.y - run.v))),
         "s'": Meaning("s after the step", lambda run: later(run.weights * (run.y - run.v))),
     },
-    {"topology": "one_way", "gossip": "share", "start": "apart"},
+    {
+        "topology": choices.PUSH_SUM_RING,
+        "gossip": choices.PUSH_SUM,
+        "start": choices.DISTINCT_STARTS,
+    },
 )
 
 # --- Theorems and proofs ---
@@ -124,15 +129,21 @@ ENTRIES = {
 # --- Trials ---
 
 NO_DEBIASING = Control("models are not divided by their weights", "perturbation", {"gossip": "atc"})
-ROW_STOCHASTIC = Control("P is row- but not column-stochastic", "identity", {"topology": "rows"})
+ROW_STOCHASTIC = Control(
+    "P is row- but not column-stochastic",
+    "identity",
+    {"topology": choices.PUSH_SUM_RING_TRANSPOSED},
+)
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    directed = Trial("push-sum", "iso", n=8, T=80, options={"d": 100}, topology="one_way", seeds=4)
-    directed = replace(directed, start="apart", gossip="share")
+    directed = Trial(
+        "push-sum", "iso", n=8, T=80, options={"d": 100}, topology=choices.PUSH_SUM_RING, seeds=4
+    )
+    directed = replace(directed, start=choices.DISTINCT_STARTS, gossip=choices.PUSH_SUM)
     return [
         *with_controls(directed, NO_DEBIASING, ROW_STOCHASTIC, faults.DISCONNECTED),
-        replace(directed, topology="leaves"),
+        replace(directed, topology=choices.PUSH_SUM_STAR),
         replace(directed, topology="ring"),
     ]

@@ -44,9 +44,8 @@ BASU = Source(
     "arXiv:1906.02367; here for any contractive compressor, by Minkowski's inequality",
 )
 
-PERTURBATION = (
-    gam**2 * G2 * bounds.mean_square_radius(RESIDUAL)
-)  # bound on the average of |x_i - v|^2
+# Bound on the average of |x_i - v|^2.
+PERTURBATION = gam**2 * G2 * bounds.mean_square_radius(RESIDUAL)
 
 THEOREMS = (
     Theorem(
@@ -80,7 +79,7 @@ _ENTRY = bounded_gradient_entry("qsparse-local-sgd").with_stages(contraction=con
 ENTRIES = {"qsparse-local-sgd": _ENTRY}
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
@@ -103,8 +102,6 @@ def trials() -> list[Trial]:
         replace(top, problem="pseudo_huber", options={"zeta2": 4.0}, compressor="sign", k=0, H=8),
     ]
 
-
-# --- Rates ---
 
 RATES: Rates = {
     "qsparse-local-sgd": (RATE_LOCAL_TOPK, (500, *T_GRID[:3]), N_GRID[:4]),

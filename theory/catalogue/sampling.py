@@ -158,7 +158,7 @@ _DEFAULT = standard_entry("bsp-sc-sampling", _descent, final_distance2)
 ENTRIES = {"bsp-sc-sampling": _DEFAULT.with_stages(noise=_noise, unbiased=_unbiased)}
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
@@ -172,8 +172,6 @@ def trials() -> list[Trial]:
         replace(base, options=more_curved, n=4, T=200, gam=0.02),
     ]
 
-
-# --- Rates ---
 
 RATE_LEAST_SQUARES = Trial(
     "", "least_squares", 4, 4000, options={"samples": 50, "spectrum": (1.0, 1.0)}

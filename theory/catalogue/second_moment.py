@@ -361,7 +361,7 @@ ENTRIES = {
 }
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 HETEROGENEOUS = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
 LOW_CURVATURE = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
@@ -427,8 +427,6 @@ def _composed() -> list[Trial]:
         *with_controls(pipelined, LONGER_DELAY),
     ]
 
-
-# --- Rates ---
 
 RATE_PEERS = replace(RATE_NONCONVEX, T=8000, H=1, topology="one_peer_exponential")
 RATE_PEERS = replace(RATE_PEERS, options={"d": 1, "radius": 0.3, "sigma2": 20.0})

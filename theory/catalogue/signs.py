@@ -57,7 +57,7 @@ SETTING = SGD.extended(
             ),
         ),
     },
-    rule="signs",
+    optimizer="signs",
 )
 
 # --- Theorems and proofs ---
@@ -189,7 +189,7 @@ ENTRIES = {
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    mean = Trial("sign-sgd", "iso", n=4, T=200, gam=0.02, rule="signs")
+    mean = Trial("sign-sgd", "iso", n=4, T=200, gam=0.02, optimizer="signs")
     skewed_mean = replace(mean, n=1, noise="skewed")
     vote = replace(mean, theorem="sign-majority", n=8, compressor="signs", feedback=0)
     skewed = Control("the noise is skewed", "signs", {"noise": "skewed"})

@@ -69,11 +69,9 @@ SETTING = Setting(NAMES).extended(
 # --- Theorems and proofs ---
 
 ZERO = sp.Integer(0)
-INSIDE_AT_SMALL_STEP, INSIDE, GROWTH = (
-    Scalar("inside at small gam"),
-    Scalar("inside"),
-    Scalar("growth"),
-)
+INSIDE_AT_SMALL_STEP = Scalar("inside at small gam")
+INSIDE = Scalar("inside")
+GROWTH = Scalar("growth")
 
 
 def stable(proof: Proof) -> sp.Expr:

@@ -77,6 +77,7 @@ from theory.theorem import Limit, Theorem, Tuned
 ZERO, UNIT = sp.Integer(0), sp.Integer(1)
 X_NEXT, D_NEXT = Scalar("X'"), Scalar("D'")
 z, h, u = Vector.mean("zv"), Vector.mean("h"), whole_stack("u")
+# |y - v| at the start of a round / (gam sqrt(G2)).
 START_RADIUS = (
     H
     * (
@@ -85,14 +86,13 @@ START_RADIUS = (
         + 2 * bounds.RESIDUAL_FACTOR * bounds.GOSSIP_FACTOR
     )
     + tau
-)  # |y - v| at the start of a round / (gam sqrt(G2))
+)
 
 
 def _distance(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
     """Bound |v_T - x*|^2, given |offset|^2 <= bound at every step for offset = +-(y - v)."""
     ubar, proof.perturbation = Vector.mean("u"), bound
-    claim = proof.define(X_NEXT, z - gam * (h + ubar + NOISE.part("mean")))
-    claim = lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
+    claim = lemmas.distance_step(proof, X_NEXT, z, h + ubar)
     (cross,) = inner(z, ubar).terms
     young = proof.axiom("young", z - gam * h, -gam * ubar, gam * mu / (1 - gam * mu))
     claim = lemmas.gradient_step(proof, proof.substitute(claim, young, cross), z, h)
@@ -350,7 +350,7 @@ ENTRIES = {
     "qsgd-sc-shared": _from_nonconvex(unbiased.ENTRIES["qsgd-nonconvex-shared"]),
 }
 
-# --- Trials ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
@@ -377,8 +377,6 @@ def trials() -> list[Trial]:
         ),
     ]
 
-
-# --- Rates ---
 
 RATE_BOUNDED = replace(RATE_FAR_START, second_moment=2.5)
 RATE_PEERS = replace(RATE_BOUNDED, topology="one_peer_exponential", options={"d": 16}, seeds=6)

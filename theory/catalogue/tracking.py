@@ -139,13 +139,11 @@ def _unroll_lyapunov(
 
 def _initial_value(proof: Proof) -> sp.Expr:
     """Bound V at the common initial model, where |y~| <= L |x_0 - x*| + sqrt(zs)."""
-    g, dev, w, star, z0 = (
-        whole_stack("g0"),
-        Vector.deviation("g0"),
-        whole_stack("w"),
-        whole_stack("g*"),
-        whole_stack("z0"),
-    )
+    g = whole_stack("g0")
+    dev = Vector.deviation("g0")
+    w = whole_stack("w")
+    star = whole_stack("g*")
+    z0 = whole_stack("z0")
     first = bounds.triangle_inequality(
         proof,
         g,

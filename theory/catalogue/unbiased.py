@@ -18,6 +18,7 @@ from dataclasses import replace
 
 import sympy as sp
 
+from theory import choices
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_RANDK, T_GRID, Rates
 from theory.empirical.inequalities import (
@@ -236,10 +237,10 @@ ENTRIES = {
 }
 
 
-# --- Trials ---
+# --- Trials and rates ---
 
 NO_SHARED_MASK = Control(
-    "independent masks instead of a shared one", "compression", {"masks": "own"}
+    "independent masks instead of a shared one", "compression", {"masks": choices.INDEPENDENT}
 )
 
 
@@ -264,8 +265,6 @@ def trials() -> list[Trial]:
         replace(shared_mask, problem="nc", gam=0.1),
     ]
 
-
-# --- Rates ---
 
 RATES: Rates = {
     "qsgd-nonconvex": (RATE_RANDK, T_GRID, N_GRID),

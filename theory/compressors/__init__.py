@@ -112,10 +112,8 @@ def _qsgd() -> bool:
 def _fp16() -> bool:
     """The maximum is in [2^14, 2^15), so norm2 >= 2^28; each entry meets one of the two bounds."""
     above = norm2 - 2**28
-    dropped, allowed = (
-        FP16_RELATIVE_ERROR**2 * norm2 + b * FP16_ABSOLUTE_ERROR**2,
-        (1 - CONSTANTS["fp16"].value) * norm2,
-    )
+    dropped = FP16_RELATIVE_ERROR**2 * norm2 + b * FP16_ABSOLUTE_ERROR**2
+    allowed = (1 - CONSTANTS["fp16"].value) * norm2
     return is_zero(allowed - dropped - above * b / sp.Integer(2) ** 78)
 
 

@@ -39,8 +39,8 @@ def _random_projection() -> bool:
     s, p, X, Y, G = sp.symbols("s p X Y G", nonnegative=True)
     u, v, m, n = sp.symbols("u v m n")
 
-    def retained(mine: sp.Expr, other: sp.Expr) -> sp.Expr:
-        own = mine * X + mine * other * G
+    def retained(this: sp.Expr, other: sp.Expr) -> sp.Expr:
+        own = this * X + this * other * G
         return own / (1 + own + other * Y)
 
     monotone = Domain().nonnegative(sp.together(retained(s + p, s) - retained(s, s + p)))

@@ -116,8 +116,7 @@ def _keep_largest(x: Floats, count: Floats) -> Floats:
     """Keep the `count` (m, 1) largest magnitudes of each row, breaking ties by index."""
     order = np.argsort(-np.abs(x), axis=-1, kind="stable")
     rank = np.argsort(order, axis=-1, kind="stable")
-    kept: Floats = np.where(rank < count, x, 0.0)
-    return kept
+    return np.where(rank < count, x, 0.0)
 
 
 def _count_above(x: Floats, threshold: Floats | float) -> Floats:
@@ -329,11 +328,9 @@ def adversaries(b: int, s: int, rng: np.random.Generator) -> Floats:
     random = rng.standard_normal((40, b)) * np.exp(3 * rng.standard_normal((40, b)) * rng.random())
     orthogonal = np.zeros(b)  # as a matrix, its rows are orthogonal
     orthogonal[:: b // isqrt(b) + 1] = 1
-    plain = np.stack(
-        [orthogonal, np.full(b, 4 / 3), one_hot, one_hot - np.eye(b)[1]]
-    )  # signs matter here
-    rows: Floats = np.concatenate((signs * np.stack(special), random, plain))
-    return rows
+    # Signs matter here.
+    plain = np.stack([orthogonal, np.full(b, 4 / 3), one_hot, one_hot - np.eye(b)[1]])
+    return np.concatenate((signs * np.stack(special), random, plain))
 
 
 def relative_errors(name: str, x: Floats, parameter: int) -> Floats:
@@ -370,10 +367,8 @@ def constant_problems(name: str, constant: Constant) -> list[str]:
     found = [] if constant.proof() else ["not proved"]
     for b, parameter in ((b, p) for b in (2, 5, 8) for p in _PARAMETERS.get(name, (1, 2))):
         x = adversaries(b, parameter, np.random.default_rng([b, parameter]))
-        errors, limit = (
-            relative_errors(name, x, parameter),
-            guaranteed_error(constant, b, parameter),
-        )
+        errors = relative_errors(name, x, parameter)
+        limit = guaranteed_error(constant, b, parameter)
         setting = f"b = {b}, k or s = {parameter}"
         if not np.all(errors <= limit + ROUNDING):
             found.append(f"violated for {setting}")

@@ -31,6 +31,7 @@ from theory.cost.exchanges import (
     SHARED,
     alltoall,
     backup_workers,
+    compressed_server,
     dynamic,
     eager,
     gathered,
@@ -39,13 +40,19 @@ from theory.cost.exchanges import (
     pairwise,
     parameter_server,
     scattered,
-    served,
 )
 from theory.cost.forms import Cost, Evaluated, ceil_log2, floor_log2, square_side
 from theory.cost.sums import ALLREDUCE, allreduce
 
 __all__ = ["ALLGATHER", "ALLREDUCE", "BARRIER", "SHARED", "Cost", "Evaluated", "allreduce"]
 __all__ += ["ceil_log2", "double_tree_time", "floor_log2", "gathered", "gossip", "gossip_by"]
-__all__ += ["backup_workers", "dynamic", "eager", "pairwise", "parameter_server", "served"]
+__all__ += [
+    "backup_workers",
+    "dynamic",
+    "eager",
+    "pairwise",
+    "parameter_server",
+    "compressed_server",
+]
 __all__ += ["ALLTOALL", "BROADCAST", "JOINT", "MERGE", "RENEWED", "alltoall", "square_side"]
 __all__ += ["scattered"]

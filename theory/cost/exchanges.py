@@ -132,7 +132,7 @@ def parameter_server(servers: int | sp.Expr | None = None) -> Cost:
     return Cost(2 * senders * smaller(shards, b), 2 * senders * m, time)
 
 
-def served(
+def compressed_server(
     servers: int | None, n: int, b: int, up: Callable[[int], int], down: Callable[[int], int]
 ) -> Evaluated:
     """Return the cost of one parameter-server round with compression.

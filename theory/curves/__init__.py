@@ -1,8 +1,8 @@
 """Loss curves on real data: reference recursions, expected curves, rates and bounds.
 
 The recursions implement the documented update of every architecture on arrays of shape
-(workers, runs, parameters), without messages. Batches, random draws and the arrival order are
-inputs, so one recursion can follow an MPI run exactly or sample hundreds of runs at once.
+(n workers, S runs, d parameters), without messages. Batches, random draws and the arrival order
+are inputs, so one recursion can follow an MPI run exactly or sample hundreds of runs at once.
 
 | module                           | content                                               |
 |----------------------------------|-------------------------------------------------------|

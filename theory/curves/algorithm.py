@@ -4,8 +4,6 @@ A round is a worker's work between two exchanges. A bucket is a part of the mode
 unit. A compressor's memory is its state between messages: error feedback (ef; efg on gradients; lp
 with a low-pass filter; mc with momentum correction), or a reference vector from which differences
 are sent (diff, diana).
-
-Notation  S: independent runs; omega, 1 - delta: bounds on E|C(v) - v|^2 / |v|^2
 """
 
 from __future__ import annotations
@@ -32,7 +30,7 @@ class Channel:
     """A compressor and its memory ("", "ef", "efg", "lp", "mc", "diff" or "diana").
 
     `external` stands in for a compressor that `theory.curves.channels` does not implement. It has
-    the methods `compress(v, link, sender, turn, run)` and `constants(size)`.
+    the methods `compress(v, link, sender, seq, run)` and `constants(size)`.
     """
 
     compressor: str = "identity"
@@ -51,7 +49,7 @@ class Channel:
         return max(1, ceil(Fraction(str(self.options["ratio"])) * size))
 
     def constants(self, size: int) -> dict[str, float]:
-        """Return omega (unbiased compressors) and delta (contractions), where guaranteed."""
+        """Return omega and delta where guaranteed: E|C(v) - v|^2 / |v|^2 <= omega, 1 - delta."""
         if self.external is not None:
             return dict(self.external.constants(size))
         match self.compressor:
@@ -105,48 +103,25 @@ class Block(NamedTuple):
 
 @dataclass(frozen=True)
 class Algorithm:
-    """Everything that defines the update.
+    """Everything that defines the update."""
 
-    Parameters
-    ----------
-    n : int
-        Number of workers.
-    buckets : tuple of (slice, shapes)
-        The parameters and layer shapes of each bucket.
-    architecture, options
-        The architecture's name and options.
-    period, warmup, doubling : int
-        A round has `period` local steps. The first `warmup` rounds have one; with `doubling` the
-        number starts at one and doubles after that many rounds.
-    staleness : float
-        The bound s of SSP; 0 for BSP, infinite for ASP.
-    up, down : Channel
-        The channels of workers and of servers.
-    inner, outer : Optimizer
-        The optimizer of local steps (None: gradients are averaged), and that of the exchange.
-    matrices : tuple of (n, n) arrays
-        Mixing matrices, used in turn.
-    scattered : tuple of int
-        The buckets that an all-reduce averages by shards, compressing the mean again.
-    """
-
-    n: int
-    buckets: tuple[tuple[slice, Shapes], ...]
+    n: int  # workers
+    buckets: tuple[tuple[slice, Shapes], ...]  # the parameters and layer shapes of each
     architecture: str = "allreduce"
-    options: Mapping[str, Any] = field(default_factory=dict)
-    period: int = 1
-    warmup: int = 0
-    doubling: int = 0
-    staleness: float = 0
-    up: Channel = Channel()
-    down: Channel = Channel()
-    inner: Optimizer | None = None
-    outer: Optimizer = Optimizer()
-    matrices: tuple[Array, ...] = ()
-    scattered: tuple[int, ...] = ()
+    options: Mapping[str, Any] = field(default_factory=dict)  # of the architecture
+    period: int = 1  # local steps per round
+    warmup: int = 0  # initial rounds of a single step
+    doubling: int = 0  # if nonzero, the period starts at 1 and doubles after this many rounds
+    staleness: float = 0  # the bound s of SSP; 0 for BSP, infinite for ASP
+    up: Channel = Channel()  # of the workers
+    down: Channel = Channel()  # of the servers
+    inner: Optimizer | None = None  # of local steps; None if gradients are averaged
+    outer: Optimizer = Optimizer()  # of the exchange
+    matrices: tuple[Array, ...] = ()  # mixing matrices (n, n), used in turn
+    scattered: tuple[int, ...] = ()  # buckets averaged by shards, whose mean is compressed again
 
     @property
-    def served(self) -> bool:
+    def has_servers(self) -> bool:
         """Whether parameter servers hold the model."""
         return self.architecture in SERVERS
 
@@ -206,7 +181,7 @@ class Algorithm:
     @cached_property
     def blocks(self) -> list[Block]:
         """The blocks; the first shard of a bucket goes to server `start mod servers`."""
-        servers = (self.options.get("servers") or self.n) if self.served else 1
+        servers = (self.options.get("servers") or self.n) if self.has_servers else 1
         blocks: list[Block] = []
         for bucket, (span, shapes) in enumerate(self.buckets):
             for k, part in enumerate(np.array_split(np.arange(span.start, span.stop), servers)):

@@ -4,8 +4,7 @@ A `Rule` is a generator that updates one block, a slice of the model. `workers.t
 updates of round t, and `workers.give` hands out the model for the next round. `Senders.send`
 returns the decompressed values C(u_i) of one `Link`, a stream of messages.
 
-Notation  n: workers; S: independent runs; s: staleness; outer: the optimizer applied to the mean;
-          r: the model after the last averaging
+Notation  s: staleness; outer: the optimizer of the mean; r: the model after the last averaging
 """
 
 from __future__ import annotations

@@ -10,12 +10,11 @@
 With ef, lp, mc and diff, an unbiased compressor is scaled by 1 / (1 + omega).
 
 A memory is a sender's state between messages: error feedback (ef), with a low-pass filter (lp) or
-momentum correction (mc), or difference coding (diff, diana). A link is one stream of messages, and
-a turn is a message's sequence number at its sender. `Draws` supplies the random numbers: fresh
-ones, or those of a library run that is being reproduced (the followed run).
+momentum correction (mc), or difference coding (diff, diana). `Draws` supplies the random numbers,
+by link and sequence number: fresh ones, or those of a library run that is being reproduced.
 
 Notation  v: the vector to send; C: compressor; e: residual; u: momentum; h: reference vector;
-          omega: relative variance of C; S: independent runs
+          omega: relative variance of C
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ class Senders:
         self.channel, self.link, self.ranks, self.draws = channel, link, ranks, draws
         self.lossless, self.size = channel.lossless, start.size
         shape = (len(ranks), draws.runs, self.size)
-        self.turns = np.zeros(len(ranks), int)
+        self.seqs = np.zeros(len(ranks), int)
         self.e, self.u, self.h = np.zeros(shape), np.zeros(shape), np.zeros(shape) + start
         self.scale = 1 / (1 + channel.constants(self.size).get("omega", 0.0))
         self.k = channel.kept(self.size) if "ratio" in channel.options else 0
@@ -88,55 +87,55 @@ class Senders:
         A message is a tie if the run's input equals v up to rounding, and yet the reference
         compressor maps the two to different values. The run's output is never used.
         """
-        senders, turns = self.ranks[who], self.turns[who].copy()
-        self.turns[who] += 1
+        senders, seqs = self.ranks[who], self.seqs[who].copy()
+        self.seqs[who] += 1
         if self.channel.compressor == "powersgd":
-            return self._low_rank(v, int(turns[0]))
-        result = self._compress(v, senders, turns)
-        run_inputs = self.draws.inputs(self.link, senders, turns, v)
+            return self._low_rank(v, int(seqs[0]))
+        result = self._compress(v, senders, seqs)
+        run_inputs = self.draws.inputs(self.link, senders, seqs, v)
         if run_inputs is None:
             return result
-        other = self._compress(run_inputs, senders, turns)
+        other = self._compress(run_inputs, senders, seqs)
         rounding = ROUNDING * np.abs(v).max(axis=-1, initial=1.0)
         same_input = np.abs(run_inputs - v).max(axis=-1) <= rounding
         tie = same_input & (np.abs(other - result).max(axis=-1) > rounding)
         self.draws.ties += int(tie.sum())
         return np.where(tie[..., None], other, result)
 
-    def _compress(self, v: Array, senders: Array, turns: Array) -> Array:
+    def _compress(self, v: Array, senders: Array, seqs: Array) -> Array:
         options, external = self.channel.options, self.channel.external
         if external is not None:
             result = np.empty_like(v)
             for i, run in np.ndindex(v.shape[:2]):
-                message = int(senders[i]), int(turns[i]), self.draws.seeds[run]
+                message = int(senders[i]), int(seqs[i]), self.draws.seeds[run]
                 result[i, run] = external.compress(v[i, run], self.link, *message)
             return result
         match self.channel.compressor:
             case "topk":
                 return v * largest(v, self.k)
             case "scalecom":
-                return v * largest(v[turns[0] % len(v)], self.k)
+                return v * largest(v[seqs[0] % len(v)], self.k)
             case "randk":
                 private = senders if options["mask"] == "private" else None
-                mask = self.draws.mask(self.link, private, turns, self.size, self.k)
+                mask = self.draws.mask(self.link, private, seqs, self.size, self.k)
                 return random_k(v, self.k, mask)
             case "qsgd":
-                dither = self.draws.uniform(self.link, senders, turns, self.size)
+                dither = self.draws.uniform(self.link, senders, seqs, self.size)
                 return qsgd(v, options["levels"], dither)
             case "sign":
                 return scaled_sign(v)
             case "signs":
-                return np.where(v == 0, 1 - 2 * (turns[:, None, None] % 2), np.sign(v))
+                return np.where(v == 0, 1 - 2 * (seqs[:, None, None] % 2), np.sign(v))
             case "fp16":
                 return fp16(v)
         return v
 
-    def _low_rank(self, v: Array, turn: int) -> Array:
+    def _low_rank(self, v: Array, seq: int) -> Array:
         """PowerSGD: P = orthonormal(mean M Q'), Q = mean P' M, and worker i sends P P' M_i."""
         rank, side = self.channel.options["rank"], isqrt(self.size)
         if not self.channel.options["warm"]:
             self.factors.clear()
-        normal: Array = None if self.factors else self.draws.normal(self.link, turn, self.size)
+        normal: Array = None if self.factors else self.draws.normal(self.link, seq, self.size)
         result, stop = v.copy(), 0
         for shape in self.link.shapes or ((side, self.size // side),):
             rows, columns = prod(shape[:1]), prod(shape[1:])

@@ -1,8 +1,7 @@
 """Random numbers for the NumPy reference implementation of an algorithm (its recursion).
 
-A turn is a message's sequence number at its sender, and a shard is a worker's part of the data. A
-tie is a message whose compression depends on rounding error, as when top-k chooses between two
-equal magnitudes.
+Each sender numbers its messages in sequence (`seq`). A tie is a message whose compression depends
+on rounding error, as when top-k chooses between two equal magnitudes.
 """
 
 from __future__ import annotations
@@ -26,14 +25,9 @@ class Draws:
     """Independent random numbers for S runs.
 
     To follow a particular run, override the methods to return that run's numbers. `senders` and
-    `turns` (k,) identify k messages of a link; `senders` is None where all ranks share one draw.
-
-    Attributes
-    ----------
-    seeds : list of int
-        One number per run, for gradient functions and compressors that draw for themselves.
-    ties : int
-        Messages so far in which the recursion followed the run's choice at a tie.
+    `seqs` (k,) identify k messages of a link; `senders` is None where all ranks share one draw.
+    `seeds` has one number per run, for gradient functions and compressors that draw for themselves.
+    `ties` counts the messages in which the recursion followed the run's choice at a tie.
     """
 
     def __init__(self, runs: int, *seed: int) -> None:
@@ -46,19 +40,19 @@ class Draws:
         uniform = self.rng.random((len(workers), self.runs, batch))
         return (uniform * sizes[:, None, None]).astype(np.intp)
 
-    def uniform(self, link: Link, senders: Array, turns: Array, size: int) -> Array:
+    def uniform(self, link: Link, senders: Array, seqs: Array, size: int) -> Array:
         """Return numbers (k, S, size) in [0, 1)."""
-        return self.rng.random((len(turns), self.runs, size))
+        return self.rng.random((len(seqs), self.runs, size))
 
-    def mask(self, link: Link, senders: Array | None, turns: Array, size: int, kept: int) -> Array:
+    def mask(self, link: Link, senders: Array | None, seqs: Array, size: int, kept: int) -> Array:
         """Return masks (k or 1, S, size), each with `kept` entries set."""
-        order = self.rng.random((1 if senders is None else len(turns), self.runs, size))
+        order = self.rng.random((1 if senders is None else len(seqs), self.runs, size))
         return order <= np.sort(order)[..., kept - 1, None]
 
-    def normal(self, link: Link, turn: int, size: int) -> Array:
+    def normal(self, link: Link, seq: int, size: int) -> Array:
         """Return standard normal numbers (S, size) that all ranks share."""
         return self.rng.standard_normal((self.runs, size))
 
-    def inputs(self, link: Link, senders: Array, turns: Array, v: Array) -> Array | None:
+    def inputs(self, link: Link, senders: Array, seqs: Array, v: Array) -> Array | None:
         """Return what the followed run compressed in place of v (k, 1, size), if recorded."""
         return None

@@ -85,10 +85,8 @@ class Linearization:
 
     def _sum_over_rows(self, matrices: Array, workers: slice) -> Array:
         """Return the weighted sum (k, d, d) of B' M B, for the rows' Jacobians B and matrices M."""
-        design, product = (
-            self.design[workers],
-            np.multiply if self.model.outputs == 1 else np.matmul,
-        )
+        design = self.design[workers]
+        product = np.multiply if self.model.outputs == 1 else np.matmul
         right = product(self.row_weights[workers, :, None, None] * matrices, self._by_row(design))
         return design.mT @ right.reshape(design.shape)
 

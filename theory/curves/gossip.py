@@ -8,10 +8,8 @@ A `Rule` is a generator that updates one block, a slice of the model, and yields
 round. `send` returns the decompressed value C(Y). `logs` holds each worker's part of the arrival
 order of an asynchronous run (`theory.curves.orders`).
 
-Notation  n: workers; S: independent runs; W: mixing matrix; G: gradients; C: compressor;
-          up, back: the workers' compressors for outgoing messages and for replies;
-          outer: the optimizer applied to the exchange's result;
-          cta: combine, then adapt (mix first)
+C is the compressor and G the gradients. The optimizer `outer` is applied to an exchange's result.
+The order cta (combine, then adapt) mixes first.
 """
 
 from __future__ import annotations
@@ -147,29 +145,29 @@ def pairwise(
     workers: Workers, block: Block, logs: Sequence[tuple[list[int], list[int]]]
 ) -> list[Rule]:
     """AD-PSGD: x_i <- x_i - u_i;  a neighbour answers d = (x_j - x_i) / 2;  x_j -= d,  x_i += d."""
-    up, back = workers.senders(block, 0), workers.senders(block, 1)
+    up, replies = workers.senders(block, 0), workers.senders(block, 1)
     requests: dict[tuple[int, int], Array] = {}
     answers: dict[int, Array] = {}
 
     def worker(i: int, events: list[int], partners: list[int]) -> Rule:
         x = read = workers.start(block)
-        outer, t, asking = workers.outer(x), 0, False
+        outer, t, awaiting_reply = workers.outer(x), 0, False
         # An event j != i answers worker j. Events i alternately send a request and take its reply.
         for j in events * (workers.rounds // len(partners)):
             if j != i:
                 while (j, i) not in requests:
                     yield
-                answers[j] = back.send_one((x - requests.pop((j, i))) / 2, i)
+                answers[j] = replies.send_one((x - requests.pop((j, i))) / 2, i)
                 x = x - answers[j]
                 workers.events += 1  # counts progress, to detect a deadlock
-            elif not asking:
-                x, asking = x - (yield from workers.take(block, i, t)), True
+            elif not awaiting_reply:
+                x, awaiting_reply = x - (yield from workers.take(block, i, t)), True
                 requests[i, partners[t % len(partners)]] = up.send_one(x, i)
             else:
                 while workers.n > 1 and i not in answers:
                     yield
                 x = read = read - outer.step(read - x - answers.pop(i, 0), t)
-                t, asking = t + 1, False
+                t, awaiting_reply = t + 1, False
                 workers.give(block, i, t, x)
         workers.give(block, i, t, x)
 

@@ -273,7 +273,7 @@ def _asynchronous(
     s, feedback = algorithm.staleness, _error_feedback(algorithm) and not up.lossless
     if up.memory and not feedback:
         raise NoTheorem(UNCOVERED)
-    if not (algorithm.served and model.replicated and len(algorithm.blocks) == 1):
+    if not (algorithm.has_servers and model.replicated and len(algorithm.blocks) == 1):
         if feedback or not _independent(algorithm):
             raise NoTheorem(
                 "with error feedback or a shared mask, the SSP and ASP theorems assume replicated "
@@ -295,7 +295,7 @@ def _largest_lead(algorithm: Algorithm, order: Order) -> int:
     for events in order.events:
         counts = np.zeros(algorithm.n, int)
         for event in events:
-            senders, readers = ([event], [event]) if algorithm.served else event
+            senders, readers = ([event], [event]) if algorithm.has_servers else event
             counts[senders] += 1
             for t in counts[readers]:
                 lead = max(lead, t - counts.min(), counts.max() - 1 - t)

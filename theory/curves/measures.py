@@ -4,8 +4,7 @@ A reference run is a run of the NumPy implementation in `theory.curves.recursion
 worker's steps between two exchanges. An `Order` is the logged arrival order that an asynchronous
 algorithm replays; `shown=None` takes all workers' models at the same round.
 
-Notation  n: workers; S: independent runs; d: parameters; gam: step size; sigma2: gradient variance;
-          G2 = mean_i E|g_i|^2; zeta2 = mean_i |grad f_i - grad f|^2
+The constants gam, sigma2, G2 and zeta2 are those of `theory.symbols`.
 """
 
 from __future__ import annotations
@@ -26,29 +25,17 @@ from theory.curves.recursion import groups, iterate
 class Experiment:
     """What to measure, and under which step sizes.
 
-    Parameters
-    ----------
-    quantity : {"gradient", "virtual", "distance", "worker_distance", "virtual_distance"}
-        The mean over steps of |grad f|^2, at the mean model or at the virtual sequence
-        v <- v - gam mean_i g_i; or the final |x - x*|^2, of the mean model, all workers or v.
-    step : float
-        The first step size.
-    shift : float
-        If positive, the step size at step t is `step * shift / (shift + t)`.
-    transient : float
-        The number of steps below which the asymptotic rate cannot be expected.
-    gain : float
-        The step size of v, as a multiple of gam.
-    by_arrival : bool
-        Whether v takes asynchronous gradients in the order of arrival, instead of round by round.
+    "gradient" and "virtual" are the mean over steps of |grad f|^2, at the mean model and at the
+    virtual sequence v <- v - gam mean_i g_i. "distance", "worker_distance" and "virtual_distance"
+    are the final |x - x*|^2 of the mean model, of all workers and of v.
     """
 
     quantity: str = "gradient"
-    step: float = 0.0
-    shift: float = 0.0
-    transient: float = 0.0
-    gain: float = 1.0
-    by_arrival: bool = False
+    step: float = 0.0  # the first step size
+    shift: float = 0.0  # if positive, the step size at step t is step * shift / (shift + t)
+    transient: float = 0.0  # the steps below which the asymptotic rate cannot be expected
+    gain: float = 1.0  # the step size of v, as a multiple of gam
+    by_arrival: bool = False  # whether v takes asynchronous gradients as they arrive, not by round
 
 
 class Measurement(NamedTuple):

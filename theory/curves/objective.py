@@ -6,7 +6,7 @@ X (p, C) is x as a matrix, with C = 1 except for softmax. w_i is the size of sha
 size. A stochastic gradient draws `batch` rows of the shard with replacement.
 
 Notation  a_k, y_k: features and target of row k; phi: one row's loss; m: rows; p: features;
-          C: outputs; d = p C; n: workers; S: independent runs
+          C: outputs; d = p C
 """
 
 from __future__ import annotations
@@ -36,20 +36,10 @@ class Objective(Protocol):
 
 
 class LinearModel:
-    """Logistic, least-squares or softmax regression.
+    """Logistic, least-squares or softmax regression, by `kind`, from the model x0 (p C,).
 
-    Parameters
-    ----------
-    kind : {"logistic", "least_squares", "softmax"}
-        The loss phi.
-    features, targets : (m, p) and (m,) arrays
-        Targets are +-1, real numbers or class indices.
-    shards : sequence of index arrays
-        The rows of each worker: a partition, or all rows for everyone.
-    batch, ridge
-        Rows per stochastic gradient, and the weight of the penalty.
-    x0 : (p C,) array
-        The initial model.
+    `features` is (m, p), and `targets` (m,) are +-1, real numbers or class indices. `shards` has
+    each worker's row indices: a partition, or all rows for everyone.
     """
 
     def __init__(

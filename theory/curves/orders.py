@@ -52,20 +52,14 @@ class Order:
 
 
 def read_order(algorithm: Algorithm, log: Mapping[str, Array], rounds: int) -> Order:
-    """Return the order in an event log, given by columns; "lane" is the bucket.
-
-    Raises
-    ------
-    RuleViolation
-        If the log breaks a rule.
-    """
+    """Return the order in an event log, given by columns; RuleViolation if it breaks a rule."""
     readers = {"allreduce": _partial_rounds, "gossip": _versions, "pairwise": _pairwise_events}
     reader: Any = _backup if algorithm.options.get("backup") else _pushes
     reader = readers.get(algorithm.architecture, reader)
     events = [reader(algorithm, log, block, rounds) for block in algorithm.blocks]
     age = log["staleness"].max()
     require(age <= algorithm.staleness, f"staleness: the run logged a read {age} rounds old")
-    if algorithm.served:
+    if algorithm.has_servers:
         return Order(rounds, events, None)
     shown = [_rows_at(log, SNAPSHOTS, i)["choice"] for i in range(algorithm.n)]
     return Order(rounds, events, np.array(shown).T)
@@ -90,10 +84,8 @@ def _pushes(algorithm: Algorithm, log: Mapping[str, Array], block: Block, rounds
 
 def _backup(algorithm: Algorithm, log: Mapping[str, Array], block: Block, rounds: int) -> list[int]:
     """Return the workers in the order in which their updates, late ones included, arrived."""
-    rows, quorum = (
-        _rows_at(log, block.bucket, block.server),
-        algorithm.n - algorithm.options["backup"],
-    )
+    rows = _rows_at(log, block.bucket, block.server)
+    quorum = algorithm.n - algorithm.options["backup"]
     on_time = [
         clock for clock, delay in zip(rows["clock"], rows["delay"], strict=True) if not delay
     ]
@@ -119,9 +111,11 @@ def _partial_rounds(
     require(complete and reads.max() <= len(new), "delivery: an update was lost or repeated")
     # A round may start early if too few workers are as far behind as its slowest contributor.
     slowest = np.where(new, counts[1:], rounds + 1).min(axis=1, keepdims=True)
-    excused = (counts[:-1] < slowest).sum(axis=1) < quorum
+    may_start_early = (counts[:-1] < slowest).sum(axis=1) < quorum
     enough = new.sum(axis=1) >= quorum
-    require(enough | excused, f"quorum: an all-reduce started with fewer than {quorum} updates")
+    require(
+        enough | may_start_early, f"quorum: an all-reduce started with fewer than {quorum} updates"
+    )
     pushed = np.arange(1, rounds + 1)[:, None]
     require(counts[reads, np.arange(n)] == pushed, "delivery: a worker missed its own update")
     age = (pushed - counts.min(axis=1)[reads]).max()

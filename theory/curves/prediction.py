@@ -62,7 +62,7 @@ def obstacle(algorithm: Algorithm, model: LinearModel, order: Order | None = Non
         return "moments are derived only for SGD with a constant step size"
     if not algorithm.asynchronous:
         covered = algorithm.averages or algorithm.mixes or name == "easgd"
-    elif algorithm.served:
+    elif algorithm.has_servers:
         covered = name == "ps" and not algorithm.options.get("backup")
     else:
         covered = len(algorithm.blocks) == 1 and algorithm.options.get("order") != "cta"
@@ -89,11 +89,7 @@ def expected_loss(
     """Return E f after each number of rounds in `points`, which start with 0.
 
     f is taken at the servers' or the mean model. An asynchronous algorithm needs its `order`.
-
-    Raises
-    ------
-    MemoryError
-        If the order keeps so many messages in flight that the covariance is too large.
+    Raises MemoryError if that keeps so many messages in flight that the covariance is too large.
     """
     return Propagation(Linearization(algorithm, model), Moments(model.d), points, order).losses()
 

@@ -56,7 +56,7 @@ class Propagation:
             (self._elastic if algorithm.architecture == "easgd" else rule)()
             return
         assert self.order is not None
-        if algorithm.served:
+        if algorithm.has_servers:
             self._interleave(self._server(self.order.events))
             return
         models = [self.moments.new(self.x0) for _ in range(self.n)]
@@ -248,7 +248,7 @@ class Propagation:
 
         def worker(i: int) -> Iterator[None]:
             (events, partners), x, message = logs[i], models[i], messages[i]
-            t, asking = 0, False
+            t, awaiting_reply = 0, False
             self.assign(message, (self._update(x, t, i), x))
             for j in events:
                 if j != i:
@@ -257,15 +257,15 @@ class Propagation:
                     self.assign(messages[j], (0.5, x), (-0.5, messages[j]))
                     self.assign(x, (1, x), (-1, messages[j]))
                     del asked[j]
-                elif not asking:
+                elif not awaiting_reply:
                     self.assign(x, (1, x), (-1, message))
                     self.assign(message, (1 if self.n > 1 else 0, x))
-                    asked[i], asking = partners[t], True
+                    asked[i], awaiting_reply = partners[t], True
                 else:
                     while self.n > 1 and i in asked:
                         yield
                     self.assign(x, (1, x), (1, message))
-                    t, asking = t + 1, False
+                    t, awaiting_reply = t + 1, False
                     self._show(i, t, x)
                     if t < len(self.steps):
                         self.assign(message, (self._update(x, t, i), x))

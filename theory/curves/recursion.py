@@ -64,11 +64,7 @@ def iterate(
     """Run `points[-1]` rounds and return the iterates after each number of rounds in `points`.
 
     An asynchronous algorithm needs an `order`, and a multiple of its number of rounds.
-
-    Raises
-    ------
-    RuleViolation
-        If the order uses a message before it can have been sent.
+    Raises RuleViolation if the order uses a message before that can have been sent.
     """
     workers = Workers(algorithm, objective, draws, points, observer)
     rules = [rule for block in algorithm.blocks for rule in _rules(workers, block, order)]
@@ -83,7 +79,7 @@ def iterate(
     x[-1] = workers.x  # a worker may have answered others after its last round
     if order is not None and order.shown is not None:
         x = x[np.searchsorted(points, order.shown), np.arange(algorithm.n)]
-    model = workers.served if algorithm.served else x.mean(axis=1)
+    model = workers.server_snapshots if algorithm.has_servers else x.mean(axis=1)
     x -= model[:, None]
     return Iterates(model, np.vecdot(x, x).mean(axis=1))
 

@@ -31,17 +31,10 @@ class Workers:
     An update rule `take`s a worker's update and later `give`s it the model for its next round. A
     worker that has been given every block computes that round.
 
-    Attributes
-    ----------
-    x, updates : (n, S, d) arrays
-        The models at the start of each worker's round, and the updates not yet taken: the sum of
-        the inner optimizer's steps, or without one the mean gradient.
-    round : (n,) array
-        The last round that each worker has computed.
-    snapshots, served : (points, n, S, d) and (points, S, d) arrays
-        The workers' and the servers' models at the start of the rounds `points`.
-    events : int
-        Counts progress, to detect an order that cannot be followed.
+    `x` (n, S, d) holds the models at the start of each worker's `round`. `updates` are not yet
+    taken: the sum of the inner optimizer's steps, or without one the mean gradient. `snapshots`
+    (points, n, S, d) and `server_snapshots` (points, S, d) hold the models at the rounds `points`.
+    `events` counts progress, to detect an order that cannot be followed.
     """
 
     def __init__(
@@ -58,7 +51,7 @@ class Workers:
         self.updates = np.zeros_like(self.x)
         self.round, self.events = np.full(self.n, -1), 0
         self.snapshots = np.empty((len(points), *self.x.shape))
-        self.served = np.tile(objective.x0, (len(points), draws.runs, 1))
+        self.server_snapshots = np.tile(objective.x0, (len(points), draws.runs, 1))
         self._index = {point: k for k, point in enumerate(points)}
         self._points, self._saved = np.array([*points, self.rounds + 1]), np.zeros(self.n, int)
         self._next = np.zeros((len(algorithm.blocks), self.n), int)
@@ -98,7 +91,7 @@ class Workers:
     def record(self, block: Block, t: int, x: Array) -> None:
         """Record a server's model after t rounds."""
         if t in self._index:
-            self.served[self._index[t], :, block.span] = x
+            self.server_snapshots[self._index[t], :, block.span] = x
 
     def compute(self) -> None:
         """Compute the next round of all workers that have their model."""

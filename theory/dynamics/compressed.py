@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 from numpy.typing import NDArray
 
+from theory import choices
 from theory.compression import largest, qsgd, random_k, scaled_sign
 from theory.dynamics.affine import unrolled
 from theory.empirical.measured import Trajectory
@@ -44,12 +45,14 @@ SKEW_MAGNITUDE = sqrt(_P_POSITIVE / (1 - _P_POSITIVE))
 """Magnitude of the negative value of skewed noise, in standard deviations."""
 
 
-def update_direction(rule: str, clip: float, mean: Floats, t: int | NDArray[np.int64]) -> Floats:
-    """Return the update direction of `rule` at step `t` for the mean gradient `mean` (..., d)."""
-    if rule == "signs":
+def update_direction(
+    optimizer: str, clip: float, mean: Floats, t: int | NDArray[np.int64]
+) -> Floats:
+    """Return the update direction at step `t` for the mean gradient `mean` (..., d)."""
+    if optimizer == "signs":
         signs: Floats = np.where(mean == 0, 1.0 - 2 * (t % 2), np.sign(mean))
         return signs
-    if rule == "clipped":
+    if optimizer == "clipped":
         length = np.linalg.norm(mean, axis=-1, keepdims=True)
         clipped: Floats = mean * (clip / np.maximum(length, clip))
         return clipped
@@ -58,20 +61,17 @@ def update_direction(rule: str, clip: float, mean: Floats, t: int | NDArray[np.i
 
 def skewed(noise: Floats, size: float) -> Floats:
     """Map normal `noise` to skewed noise with the same standard deviation, `size`."""
-    drawn: Floats = np.where(
-        noise > _SKEW_THRESHOLD * size, size / SKEW_MAGNITUDE, -SKEW_MAGNITUDE * size
-    )
-    return drawn
+    return np.where(noise > _SKEW_THRESHOLD * size, size / SKEW_MAGNITUDE, -SKEW_MAGNITUDE * size)
 
 
-OVERSCALE = 2.5  # scale factor of `loud`, the deliberately non-contractive top-k
-_TOP_K = {"topk": 1.0, "damped": 0.8, "loud": OVERSCALE}
+OVERSCALE = 2.5  # makes the amplified top-k non-contractive
+_TOP_K = {"topk": 1.0, "damped": 0.8, choices.AMPLIFIED_TOP_K: OVERSCALE}
 
 
 def compress(name: str, k: int, p: Floats, u: Floats | None = None) -> Floats:
     """Return C(p) of every row p (..., d).
 
-    topk          the k largest magnitudes; damped and loud are 0.8 and 2.5 times that
+    topk          the k largest magnitudes; damped and amplified top-k are 0.8 and 2.5 times that
     sign, signs   the signs, scaled by the mean magnitude or not
     randk, qsgd   k entries scaled by d/k, and k levels; both need uniform draws u (..., d)
     """
@@ -112,7 +112,7 @@ def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
         correction = compress(trial.compressor, trial.k, inputs[:, t], u[:, t])
         decoded[:, t] = reference + correction
         reference = reference + trial.reference_step * correction
-        direction = update_direction(trial.rule, trial.clip, decoded[:, t].mean(axis=1), t)
+        direction = update_direction(trial.optimizer, trial.clip, decoded[:, t].mean(axis=1), t)
         v[:, t + 1] = v[:, t] - step_sizes[t] * direction
     return Trajectory(y, g, v, decompressed=decoded, inputs=inputs)
 

@@ -34,13 +34,8 @@ at least the factor
     lam = |D^(-1/2) (P - phi 1') D^(1/2)|_2,   D = diag(phi).
 
 The asymptotic factor is |lambda_2(P)|, which equals lam if P is reversible (P_ij phi_j = P_ji
-phi_i). A doubly stochastic P has phi = 1/n, w = 1 and the lam of gossip. In the push-sum
-topologies, each worker splits its mass equally among itself and its out-neighbours:
-
-one_way    i sends to i + 1, and worker 0 sends to all
-leaves     a star centred on worker 0; lam = 1/2 for n > 2
-rows       negative control: the transpose of one_way, which is only row-stochastic
-others     doubly stochastic: `theory.mixing`
+phi_i). A doubly stochastic P has phi = 1/n, w = 1 and the lam of gossip. `theory.choices` lists
+the push-sum topologies.
 """
 
 from __future__ import annotations
@@ -50,6 +45,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
+from theory import choices
 from theory.dynamics.compressed import compress, compressor_draws
 from theory.dynamics.graph_constants import graph_and_consensus_step, push_sum_matrix
 from theory.empirical.measured import Trajectory
@@ -61,17 +57,15 @@ if TYPE_CHECKING:
 
 
 def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[Any]) -> Trajectory:
-    """Run CHOCO-SGD or DCD-PSGD from models x (S, n, d), without gradients if they start apart.
+    """Run CHOCO-SGD or DCD-PSGD from models x (S, n, d), without gradients if those differ.
 
     xi (S, T, n, ...) holds the gradients' random draws; trial.gossip is in `COMPRESSED_GOSSIP`.
     """
     graph, gc = graph_and_consensus_step(trial.topology)
     mixing = gc * (matrix(graph, trial.n) - np.eye(trial.n))
-    step_sizes, u, no_gradients = (
-        trial.step_sizes(),
-        compressor_draws(trial, oracle.d),
-        trial.start == "apart",
-    )
+    step_sizes = trial.step_sizes()
+    u = compressor_draws(trial, oracle.d)
+    no_gradients = trial.start == choices.DISTINCT_STARTS
     shape = (len(x), trial.T, *x.shape[1:])
     y, g, inputs, errors = np.empty(shape), np.zeros(shape), np.zeros(shape), np.zeros(shape)
     v, before, m = np.empty((len(x), trial.T + 1, oracle.d)), x, np.zeros_like(x)

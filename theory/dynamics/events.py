@@ -19,6 +19,8 @@ from typing import TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
+from theory import choices
+
 Ints: TypeAlias = NDArray[np.int64]
 Durations: TypeAlias = Callable[[int, int], float]  # (worker, clock) -> compute time in seconds
 
@@ -53,8 +55,7 @@ class Schedule:
     @cached_property
     def delays(self) -> Ints:
         """Pushes between the read and the push, (T,)."""
-        delays: Ints = np.arange(self.read.size) - self.read
-        return delays
+        return np.arange(self.read.size) - self.read
 
 
 def schedule(
@@ -117,12 +118,9 @@ SPEED_MODELS: dict[str, Callable[[int, int], Durations]] = {
 
 
 def activation_probabilities(n: int, speeds: str) -> NDArray[np.float64]:
-    """Return each worker's probability of being the active one in a step, (n,).
-
-    With the speeds "first", worker 0 is always active.
-    """
+    """Return each worker's probability of being the active one in a step, (n,)."""
     always = np.arange(n) == 0
-    return np.where(always, 1.0, 0.0) if speeds == "first" else np.full(n, 1 / n)
+    return np.where(always, 1.0, 0.0) if speeds == choices.ONLY_WORKER_0 else np.full(n, 1 / n)
 
 
 def worst_case_durations(staleness: int) -> Durations:

@@ -1,8 +1,4 @@
-"""Graph constants of CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum.
-
-Push-sum has three graphs of its own: one_way (a directed ring in which worker 0 also sends to all),
-leaves (a star), and rows (the transpose of one_way, deliberately invalid). Its weights are w.
-"""
+"""Graph constants of CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum."""
 
 from __future__ import annotations
 
@@ -10,6 +6,7 @@ from math import sqrt
 
 import numpy as np
 
+from theory import choices
 from theory.mixing import distance_from_identity, lam, matrix, smallest_eigenvalue
 from theory.testbed import Floats
 
@@ -54,13 +51,13 @@ STEPS = 200  # enough rounds for the push-sum weights to converge
 
 def push_sum_matrix(topology: str, n: int) -> Floats:
     """Return the push-sum matrix P (n, n); P[i, j] is the fraction that j sends to i."""
-    if topology == "rows":
-        return push_sum_matrix("one_way", n).T.copy()
+    if topology == choices.PUSH_SUM_RING_TRANSPOSED:
+        return push_sum_matrix(choices.PUSH_SUM_RING, n).T.copy()
     adjacency = np.eye(n)
     adjacency[:, 0] = 1
-    if topology == "one_way":
+    if topology == choices.PUSH_SUM_RING:
         adjacency[(np.arange(n) + 1) % n, np.arange(n)] = 1
-    elif topology == "leaves":
+    elif topology == choices.PUSH_SUM_STAR:
         adjacency[0] = 1
     else:
         return matrix(topology, n)
@@ -84,7 +81,7 @@ def contraction(p: Floats) -> float:
 
 
 def skew(p: Floats) -> float:
-    """Return sqrt(max / min) of w_i^2 / phi_i over all workers and rounds."""
+    """Return sqrt(max / min) of w_i^2 / phi_i over all workers and rounds, for weights w."""
     phi, w = perron(p), np.ones(len(p))
     ratios = []
     for _ in range(STEPS):

@@ -39,6 +39,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from theory import choices
 from theory.dynamics import compressed, delayed, graph_constants, servers, views
 from theory.dynamics.compressed import compress, compressor_draws, skewed
 from theory.dynamics.decentralized import run_compressed_gossip, run_push_sum, run_tracking
@@ -115,10 +116,8 @@ def run_pairwise(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajecto
     )
     edge_indices = [s.integers(max(1, len(pairs)), size=trial.T) for s in streams]
     chosen_pairs = pairs[np.stack(edge_indices)] if len(pairs) else None
-    y, v = (
-        np.empty((trial.seeds, trial.T, n, oracle.d)),
-        np.empty((trial.seeds, trial.T + 1, oracle.d)),
-    )
+    y = np.empty((trial.seeds, trial.T, n, oracle.d))
+    v = np.empty((trial.seeds, trial.T + 1, oracle.d))
     g = np.zeros(y.shape)
     x = np.broadcast_to(oracle.x0, y[:, 0].shape).copy()
     v[:, 0] = oracle.x0
@@ -142,14 +141,14 @@ def simulate(trial: Trial) -> Trajectory:
     if executed.T % executed.H:
         raise ValueError(f"H={executed.H} does not divide T={executed.T}")
     starts = np.broadcast_to(oracle.x0, (executed.seeds, executed.n, oracle.d)).copy()
-    if executed.start == "apart":
+    if executed.start == choices.DISTINCT_STARTS:
         starts = np.stack(
             [distinct_starts(seed, executed.n, oracle.d) for seed in range(executed.seeds)]
         )
     if executed.gossip in COMPRESSED_GOSSIP:
         return run_compressed_gossip(executed, oracle, starts, draw(executed, oracle))
-    if executed.start == "apart":
-        if executed.gossip == "share":
+    if executed.start == choices.DISTINCT_STARTS:
+        if executed.gossip == choices.PUSH_SUM:
             return run_push_sum(executed, starts)
         return _mixed(
             executed, None, starts, np.zeros((executed.seeds, executed.T, executed.n, oracle.d))
@@ -165,10 +164,10 @@ def simulate(trial: Trial) -> Trajectory:
         return servers.run_easgd(executed, oracle, xi)
     if executed.gossip in CORRECTED_GOSSIP:
         return run_tracking(executed, oracle, xi)
-    if executed.gossip == "pairs":
+    if executed.gossip == choices.PAIRWISE:
         return run_pairwise(executed, oracle, xi)
-    if executed.compressor != "identity" or executed.rule != "sgd":
-        feedback = executed.feedback and not executed.reference_step and executed.rule == "sgd"
+    if executed.compressor != "identity" or executed.optimizer != "sgd":
+        feedback = executed.feedback and not executed.reference_step and executed.optimizer == "sgd"
         return _feedback(executed, oracle, xi) if feedback else compressed.run(executed, oracle, xi)
     return _mixed(executed, oracle, starts, xi)
 

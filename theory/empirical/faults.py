@@ -6,13 +6,16 @@ the fields of a `Trial` that inject it.
 
 from math import inf
 
+from theory import choices
 from theory.empirical.trial import NOISELESS_SPECTRUM, Control
 
 SHARED_NOISE = Control("all workers draw the same noise", "noise", {"noise": "shared"})
 FROZEN_NOISE = Control("every step draws the same noise", "unbiased", {"noise": "frozen"})
 NO_AVERAGING = Control("workers never average", "perturbation", {"H": 200})
 NOT_COLUMN_STOCHASTIC = Control(
-    "W is row-stochastic but not column-stochastic", "identity", {"topology": "lopsided"}
+    "W is row-stochastic but not column-stochastic",
+    "identity",
+    {"topology": choices.ROW_STOCHASTIC_RING},
 )
 RING_FOR_HYPERCUBE = Control(
     "a ring is used instead of a hypercube", "perturbation", {"topology": "ring"}
@@ -34,6 +37,8 @@ NOISY_GRADIENTS = Control(
     "gradients are noisy", "noise", {"options": {**NOISELESS_SPECTRUM, "sigma2": 1e-6}}
 )
 STEP_TOO_LARGE = Control("the step size exceeds the theorem's limit", "conditions")
-DISCONNECTED = Control("workers never communicate", "perturbation", {"topology": "alone"})
+DISCONNECTED = Control(
+    "workers never communicate", "perturbation", {"topology": choices.DISCONNECTED}
+)
 UNBOUNDED_STALENESS = Control("the staleness bound is not enforced", "delays", {"staleness": inf})
 UNEXPECTED_MOMENTUM = Control("momentum 0.9 instead of none", "identity", {"mom": 0.9})

@@ -119,10 +119,8 @@ def _with_tuned_step(trial: Trial) -> Trial:
 
 def _noise_dominates(trial: Trial) -> bool:
     """Whether a T-dependent step size is below its cap and the initial error has decayed."""
-    gam, gam_at_2T = (
-        trial.step_sizes(),
-        _with_tuned_step(replace(trial, T=2 * trial.T)).step_sizes(),
-    )
+    gam = trial.step_sizes()
+    gam_at_2T = _with_tuned_step(replace(trial, T=2 * trial.T)).step_sizes()
     tuned = THEOREMS[trial.theorem].tuned
     constant = tuned is not None and not tuned.step.has(T, t)
     remaining = np.prod(np.abs(1 - gam * trial.oracle().L))

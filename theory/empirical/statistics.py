@@ -2,8 +2,6 @@
 
 A bound counts as violated only if the lower confidence limit of measured / bound exceeds 1, since
 half of the point estimates of a tight bound do. Intervals use Student's t distribution.
-
-Notation  m: points of a curve
 """
 
 from __future__ import annotations
@@ -80,7 +78,7 @@ def slope(x: Any, samples: Any, resamples: int = 1000, coverage: float = 0.95) -
     The estimate is the mean of the jackknife pseudo-values, with a Student's t interval. Bootstrap
     percentiles would be too narrow for few seeds. A single seed is taken as exact.
 
-    `x` is (m,) and `samples` (S, m), with positive means. `resamples` is ignored.
+    `x` has m points, and `samples` (S, m), with positive means. `resamples` is ignored.
     """
     log_x, rows = np.log(np.asarray(x, dtype=np.float64)), np.asarray(samples, dtype=np.float64)
     value = float(_fit(log_x, np.log(rows.mean(axis=0))))

@@ -3,8 +3,6 @@
 A trial is an algorithm and a test problem on which a theorem is tested. Its runs must satisfy each
 inequality (stage) of the proof; `theory.empirical.stages` lists them. A negative control injects a
 fault, which one named stage must detect.
-
-Notation  Fd^2: bound on E|x - x*|^2 / 2
 """
 
 from __future__ import annotations
@@ -15,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from theory import choices
 from theory._compat import RENAMED_STAGES
 from theory.dynamics import graph_constants
 from theory.dynamics.compressor_constants import empirical_delta, error_constants
@@ -49,32 +48,10 @@ class Control:
 class Trial:
     """One run, on a problem of `theory.testbed`, and the theorem that is claimed for it.
 
-    n, T, H, gam, mom  as in `theory.symbols`; momentum buffers are local and are not averaged
-    step_offset        if given, the step size is 1 / (mu (t + step_offset))
-    sqrt_schedule      if given, the step size is sqrt_schedule / sqrt(t + 1)
-    warmup, delay      synchronous steps before local steps begin, and a constant gradient delay;
-                       H divides T - warmup
-    topology           a graph of `theory.mixing`; complete averages exactly
-    rule               sgd: step along the mean decompressed gradient; signs: along its signs;
-                       clipped: clip it to norm `clip` first
-    gossip             atc: adapt then combine; cta: combine then adapt; d2; tracking; choco; dcd;
-                       share: push-sum; pairs: a random worker steps, then a random pair averages
-    compressor, k      see `theory.dynamics.compressed.compress`
-    feedback           the multiple of the residual that is added to the next message
-    reference_step     if nonzero, workers compress the difference from a reference vector with this
-                       step size, 1 in EF21 and 1 / (1 + omega) in DIANA, and keep no residual
-    masks              of random-k; own: independent; shared: one for all workers
-    empirical_delta    claim the delta measured in the run, not the worst case
-    noise              own: independent; shared: identical across workers; frozen: identical across
-                       steps; skewed: zero mean but biased in sign
-    start              common: all workers start at x0; apart: distinct points and no gradients
-    staleness          if given, a server applies T gradients one at a time, under this bound
-                       (infinite for ASP); with `sqrt_schedule`, workers read stale views
-    speeds             a key of `theory.dynamics.events.SPEED_MODELS`; oldest: the stalest allowed
-                       views; first: in pairwise gossip, only worker 0 steps
-    second_moment      the G2 claimed for the run, if the problem's gradients are unbounded
-    ssp_staleness      if given, SSP with an objective per worker; T counts rounds
-    moving_rate        if nonzero, EASGD
+    n, T, H, gam and mom are as in `theory.symbols`; momentum buffers are local and not averaged.
+    The optimizer steps along the mean decompressed gradient (sgd), its signs, or its clipped value.
+    With `staleness`, a server applies T gradients one at a time; with `sqrt_schedule` as well, the
+    workers read stale views. `theory.choices` has the options that are not plain strings here.
     """
 
     theorem: str
@@ -82,32 +59,34 @@ class Trial:
     n: int
     T: int
     gam: float = 0.0
-    options: Mapping[str, Any] = field(default_factory=dict)
+    options: Mapping[str, Any] = field(default_factory=dict)  # of the problem
     H: int = 1
-    step_offset: float | None = None
-    sqrt_schedule: float | None = None
+    step_offset: float | None = None  # if given, the step size is 1 / (mu (t + step_offset))
+    sqrt_schedule: float | None = None  # if given, the step size is sqrt_schedule / sqrt(t + 1)
     mom: float = 0.0
-    warmup: int = 0
-    delay: int = 0
-    topology: str = "complete"
-    rule: str = "sgd"
-    clip: float = 0.0
-    gossip: str = "atc"
-    compressor: str = "identity"
+    warmup: int = 0  # synchronous steps before local steps begin; H divides T - warmup
+    delay: int = 0  # of every gradient, in steps
+    topology: str = "complete"  # a graph of `theory.mixing`
+    optimizer: str = "sgd"  # sgd, signs or clipped
+    clip: float = 0.0  # the largest norm
+    gossip: str = "atc"  # adapt then combine; cta, d2, tracking, choco, dcd, push-sum or pairwise
+    compressor: str = "identity"  # with k, as in `theory.dynamics.compressed.compress`
     k: int = 0
-    feedback: int = 1
+    feedback: int = 1  # the multiple of the residual that is added to the next message
+    # If nonzero, workers keep no residual and compress the difference from a reference vector,
+    # which has this step size: 1 in EF21, and 1 / (1 + omega) in DIANA.
     reference_step: float = 0.0
-    masks: str = "own"
-    empirical_delta: bool = False
-    noise: str = "own"
-    start: str = "common"
-    staleness: float | None = None
-    speeds: str = "random"
+    masks: str = choices.INDEPENDENT  # of random-k; or shared by all workers
+    empirical_delta: bool = False  # whether to claim the run's delta instead of the worst case
+    noise: str = choices.INDEPENDENT  # or shared by workers, frozen over steps, or skewed
+    start: str = "common"  # or distinct
+    staleness: float | None = None  # the bound of SSP; infinite for ASP
+    speeds: str = "random"  # a key of `events.SPEED_MODELS`, or oldest: the stalest allowed views
     seeds: int = 12
     control: Control | None = None
-    second_moment: float | None = None
-    ssp_staleness: int | None = None
-    moving_rate: float = 0.0
+    second_moment: float | None = None  # the claimed G2, if the problem's gradients are unbounded
+    ssp_staleness: int | None = None  # if given, SSP with an objective per worker; T counts rounds
+    moving_rate: float = 0.0  # if nonzero, EASGD
 
     def executed(self) -> Trial:
         """Return the configuration to execute, with the negative control's overrides applied."""
@@ -172,10 +151,10 @@ class Trial:
         """Return the graph constants that the trial's algorithm needs."""
         if self.gossip in COMPRESSED_GOSSIP:
             return compressed_gossip_constants(self.topology, self.n)
-        if self.gossip == "share":
+        if self.gossip == choices.PUSH_SUM:
             return push_sum_constants(self.topology, self.n)
         found = mixing_constants(self.topology, self.n)
-        if self.gossip == "pairs":
+        if self.gossip == choices.PAIRWISE:
             found |= {"nu": nu(self.topology, self.n)}
         if self.gossip in CORRECTED_GOSSIP:
             found |= {"neg": graph_constants.negative_eigenvalue(self.topology, self.n)}
@@ -199,10 +178,7 @@ class Trial:
 
 # Options of test problems.
 SPECTRUM_KAPPA_10 = tuple(np.geomspace(0.1, 1, 10))
-NOISELESS_SPECTRUM: dict[str, Any] = {
-    "spectrum": tuple(np.geomspace(0.5, 1, 6)),
-    "sigma2": 0.0,
-}  # for heta
+NOISELESS_SPECTRUM: dict[str, Any] = {"spectrum": tuple(np.geomspace(0.5, 1, 6)), "sigma2": 0.0}
 HIGH_HETEROGENEITY = {"zeta2": 25.0, "sigma2": 0.5}  # heterogeneity dominates the noise
 
 

@@ -83,8 +83,7 @@ class HeterogeneousCurvature:
 
 def _exclusive_cumsum(powers: Floats) -> Floats:
     """Return the exclusive cumulative sum of the rows of `powers` (H + 1, n)."""
-    sums: Floats = np.cumsum(powers, axis=0) - powers
-    return sums
+    return np.cumsum(powers, axis=0) - powers
 
 
 def fixed_point(problem: HeterogeneousQuadratic, gam: float, H: int, w: Floats) -> Floats:
@@ -101,7 +100,7 @@ def fixed_point(problem: HeterogeneousQuadratic, gam: float, H: int, w: Floats) 
 def fixed_point_distances(problem: HeterogeneousQuadratic, models: Floats) -> dict[str, float]:
     """Return the bias |mean `models` - x*| ("end") and the RMS of |x0 - `models`| ("way").
 
-    `models` (n, d) is the fixed point from `models`.
+    `models` (n, d) is the result of `fixed_point`.
     """
     initial = ((problem.x0 - models) ** 2).sum(axis=1).mean()
     bias = np.linalg.norm(models.mean(axis=0) - problem.optimum)

@@ -36,6 +36,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from theory import choices
 from theory.dynamics import compressed, delayed
 from theory.dynamics.affine import unrolled
 from theory.dynamics.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
@@ -56,7 +57,7 @@ class Squares(NamedTuple):
 def is_heavy_ball(trial: Trial) -> bool:
     """Whether the trial is synchronous, uncompressed SGD with heavy-ball momentum."""
     exact_average = trial.H == 1 and (trial.topology, trial.compressor) == ("complete", "identity")
-    undelayed = trial.noise == "own" and trial.staleness is None and not trial.delay
+    undelayed = trial.noise == choices.INDEPENDENT and trial.staleness is None and not trial.delay
     return bool(trial.mom and exact_average and undelayed)
 
 
@@ -105,7 +106,10 @@ class Moments:
 def has_exact_moments(trial: Trial) -> bool:
     """Whether exact moments are available for `trial.executed()`."""
     trial = trial.executed()
-    if trial.start == "apart" or trial.gossip in (*CORRECTED_GOSSIP, *COMPRESSED_GOSSIP):
+    if trial.start == choices.DISTINCT_STARTS or trial.gossip in (
+        *CORRECTED_GOSSIP,
+        *COMPRESSED_GOSSIP,
+    ):
         return False
     if trial.ssp_staleness is not None or trial.moving_rate:
         return False
@@ -113,11 +117,13 @@ def has_exact_moments(trial: Trial) -> bool:
     plain = trial.topology not in TIME_VARYING and not (trial.warmup or trial.delay)
     plain = plain and (not trial.mom or is_heavy_ball(trial))
     plain = (
-        plain and (trial.compressor == "identity" or _is_plain_randk(trial)) and trial.rule == "sgd"
+        plain
+        and (trial.compressor == "identity" or _is_plain_randk(trial))
+        and trial.optimizer == "sgd"
     )
     if isinstance(trial.oracle(), LeastSquares):
         uniform = trial.H == 1 and trial.topology == "complete" and trial.staleness is None
-        return plain and uniform and trial.noise == "own"
+        return plain and uniform and trial.noise == choices.INDEPENDENT
     return plain and isinstance(trial.oracle(), Quadratic) and bool(np.all(w == w.T))
 
 
@@ -173,7 +179,9 @@ def _from_squares(squares: Floats, perturbation: Floats, oracle: Quadratic) -> M
 
 def _is_plain_randk(trial: Trial) -> bool:
     """Whether the trial is synchronous random-k SGD without error feedback."""
-    stateless = not trial.feedback and not trial.reference_step and trial.noise == "own"
+    stateless = (
+        not trial.feedback and not trial.reference_step and trial.noise == choices.INDEPENDENT
+    )
     synchronous = trial.topology == "complete" and trial.H == 1 and trial.staleness is None
     return stateless and synchronous and trial.compressor == "randk"
 

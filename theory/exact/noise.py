@@ -1,7 +1,7 @@
 """Exact second moments under multiplicative noise: random masks and sampled least squares.
 
 `random_mask_distances` covers error feedback with random masks on f = |x|^2 / 2 with additive
-gradient noise:
+gradient noise xi_i and residuals e_i:
 
     p_i = gam (x + xi_i) + e_i,   x <- x - (1/n) sum_i m_i p_i,   e_i <- (1 - m_i) p_i
 
@@ -17,8 +17,6 @@ mean of a a', and n independently sampled rows,
 
     M' = M - gam (A M + M A) + gam^2 ((1/n) C + (1 - 1/n) A M A),    m' = m - gam A m,
     C = mean of a a' (a'M a - 2 r a.m + r^2) over the samples.
-
-Notation  xi_i: gradient noise; e_i: residual; k of d: entries sent
 """
 
 from __future__ import annotations
@@ -41,10 +39,8 @@ def random_mask_distances(
         pi_pj = gam**2 * A + 2 * gam * B + D
         x_pi = gam * A + B
         step2 = (q * pi_pi + (n - 1) * q**2 * pi_pj) / n
-        A, B = (
-            A - 2 * q * x_pi + step2,
-            (1 - q) * (x_pi - (n - 1) / n * q * pi_pj),
-        )
+        A = A - 2 * q * x_pi + step2
+        B = (1 - q) * (x_pi - (n - 1) / n * q * pi_pj)
         C, D = (1 - q) * pi_pi, (1 - q) ** 2 * pi_pj
         distance2[t + 1] = A
     return distance2

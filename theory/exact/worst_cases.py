@@ -21,6 +21,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
+from theory import choices
 from theory.catalogue import THEOREMS
 from theory.catalogue.gd import extremal
 from theory.dynamics.decentralized import d2_spectral_radius
@@ -91,7 +92,7 @@ def _huber() -> WorstCase:
 
 def _clipped() -> WorstCase:
     trial = Trial("clipped-gd", "iso", n=1, T=400, gam=0.5, options={"sigma2": 0.0}, seeds=1)
-    trial = replace(trial, rule="clipped", clip=1.0)
+    trial = replace(trial, optimizer="clipped", clip=1.0)
     run = measure(simulate(trial), trial.step_sizes(), trial.oracle())
     ratio = run.alignment.mean() / THEOREMS[trial.theorem].at(**trial.values())
     return WorstCase(trial.theorem, "iso, gam = 0.5, clipping inactive", float(ratio))
@@ -144,7 +145,7 @@ WORST_CASES: dict[str, Callable[[], WorstCase]] = {
     "gossip-consensus": _gossip,
     "delay-stability": _delay,
     "d2-stability": _d2,
-    "qsgd-nonconvex": lambda: _mask("qsgd-nonconvex", "own"),
+    "qsgd-nonconvex": lambda: _mask("qsgd-nonconvex", choices.INDEPENDENT),
     "qsgd-nonconvex-shared": lambda: _mask("qsgd-nonconvex-shared", "shared"),
 }
 """Worst-case constructions for the tight bounds, by theorem name."""

@@ -62,9 +62,8 @@ def derived(
         return False
     if proof._facts.gaps or not matches_statement(theorem, case, proof, bound):
         return False
-    return mutation is not None or not soundness_problems(
-        theorem, proof, bound
-    )  # a mutant fails by algebra
+    # A mutant fails by algebra.
+    return mutation is not None or not soundness_problems(theorem, proof, bound)
 
 
 def matches_statement(theorem: Theorem, case: Case, proof: Proof, bound: sp.Expr) -> bool:

@@ -20,10 +20,7 @@ from theory.proof.rules import ConsensusBound, once_a_round, telescope, unroll_d
 from theory.symbols import L, delta, gam, symbol
 
 F, F_NEXT, F_AFTER_SYNC = Scalar("F"), Scalar("F'"), Scalar("F''")
-F_LOCAL, F_BEFORE_SYNC = (
-    Scalar("F+"),
-    Scalar("F_H"),
-)  # before communication: any step, a round's last
+F_LOCAL, F_BEFORE_SYNC = Scalar("F+"), Scalar("F_H")  # before communication: any step, the last
 NOISE = Vector.stack("xi")
 COMPRESSION_ERRORS = Vector.stack("q")  # compression errors, drawn after the gradient noise
 COMPRESSION_ERROR = COMPRESSION_ERRORS.part("mean")
@@ -92,6 +89,12 @@ def descent(proof: Proof, gradient: Vector, step: Vector, after: Scalar = F_NEXT
     gradient, and s is `step` without its noise.
     """
     claim = proof.axiom("descent", F, after, gradient, step)
+    return mean_noise(proof, drop_noise(proof, claim))
+
+
+def distance_step(proof: Proof, after: Scalar, z: Vector, g: Vector, step: sp.Expr = gam) -> Claim:
+    """E|z - step (g + mean xi)|^2 <= |z - step g|^2 + step^2 sigma2/n; the left side is `after`."""
+    claim = proof.define(after, z - step * (g + NOISE.part("mean")))
     return mean_noise(proof, drop_noise(proof, claim))
 
 

@@ -287,5 +287,4 @@ def root_moduli(delay: int, step: float) -> Floats:
     coefficients = np.zeros(delay + 2)
     coefficients[:2] = 1, -1
     coefficients[-1] += step
-    moduli: Floats = np.sort(np.abs(np.roots(coefficients)))[::-1]
-    return moduli
+    return np.sort(np.abs(np.roots(coefficients)))[::-1]

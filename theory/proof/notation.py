@@ -15,19 +15,19 @@ from theory.proof.forms import ONE, Base, Claim, Form, Inner, Norm, Scalar, Vect
 from theory.proof.setting import Setting
 
 
-def _names(thing: object) -> Iterator[Base | Scalar | sp.Symbol]:
+def _names(item: object) -> Iterator[Base | Scalar | sp.Symbol]:
     parts: tuple[object, ...] = ()
-    match thing:
+    match item:
         case Base() | Scalar():
-            yield thing
+            yield item
         case sp.Expr():
-            yield from thing.free_symbols
+            yield from item.free_symbols
         case Vector() | Form():
-            parts = tuple(term for term in thing.terms.items() if term[1] != 0)
+            parts = tuple(term for term in item.terms.items() if term[1] != 0)
         case Claim() | Inner() | Norm():
-            parts = tuple(vars(thing).values())
+            parts = tuple(vars(item).values())
         case tuple():
-            parts = thing
+            parts = item
     for part in parts:
         yield from _names(part)
 

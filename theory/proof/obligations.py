@@ -19,6 +19,7 @@ from typing import NamedTuple
 import numpy as np
 import sympy as sp
 
+from theory import choices
 from theory._compat import RENAMED_AXIOMS, FormerKeys
 from theory.dynamics.compressed import compress
 from theory.mixing import edges
@@ -256,15 +257,15 @@ def _pairs(w: Witness, gradients: Vector, points: Vector) -> bool:
 
 
 @_condition("smooth_gap_on_average", "{1} is the change of grad f_i from x* to the point of {0}")
-def _from_minimum(w: Witness, gap: Scalar, moved: Vector) -> bool:
+def _from_minimum(w: Witness, gap: Scalar, change: Vector) -> bool:
     r, x = w.run, w.point(gap)
-    return _common(w, x) and w.equal(moved, r.gradients(x) - r.gradients(r.star))
+    return _common(w, x) and w.equal(change, r.gradients(x) - r.gradients(r.star))
 
 
 @_condition("expected_smoothness", "{1} is the change of grad f_j from x* to the point of {0}")
-def _sampled_from_minimum(w: Witness, gap: Scalar, moved: Vector) -> bool:
+def _sampled_from_minimum(w: Witness, gap: Scalar, change: Vector) -> bool:
     r = w.run
-    return w.equal(w.point(gap), r.y) and w.equal(moved, r.sampled - r.stochastic(r.star))
+    return w.equal(w.point(gap), r.y) and w.equal(change, r.sampled - r.stochastic(r.star))
 
 
 # --- Noise and heterogeneity ---
@@ -279,9 +280,8 @@ _quantity("bounded_distance", "x_t - x*", lambda w: w.run.v - w.run.star)
 @_condition("martingale_orthogonal", "{1} is gradient noise, and {0} is fixed before it is drawn")
 def _orthogonal(w: Witness, known: Vector, noise: Vector) -> bool:
     r = w.run
-    if (
-        r.trial.sqrt_schedule is not None
-    ):  # stale views: steps are not numbered in the order of time
+    # Stale views: steps are not numbered in the order of time.
+    if r.trial.sqrt_schedule is not None:
         return w.equal(noise, r.noise) and w.equal(known, r.y - r.star)
     return w.part_of(noise, r.noise) and w.predictable(known, "noise")
 
@@ -355,7 +355,7 @@ def _compression_variance(w: Witness, inputs: Vector, variance: Scalar) -> bool:
     "independent_compression", "{0} is the mean of independent errors, and {1} their variance"
 )
 def _independent_errors(w: Witness, error: Vector, variance: Scalar) -> bool:
-    q, independent = w.run.errors, w.run.trial.masks == "own"
+    q, independent = w.run.errors, w.run.trial.masks == choices.INDEPENDENT
     return independent and w.equal(error.part("mean"), mean(q)) and w.equal(variance, square(q))
 
 
@@ -433,13 +433,13 @@ def _mixed_by_any(w: Witness, before: Vector, after: Vector) -> bool:
 
 
 @_condition("root_upper_bound", "{1} is S applied to {0}")
-def _times_root(w: Witness, u: Vector, moved: Vector) -> bool:
-    return w.equal(moved, w.run.root @ (w(u) + np.zeros(w.run.y.shape)))
+def _times_root(w: Witness, u: Vector, s_u: Vector) -> bool:
+    return w.equal(s_u, w.run.root @ (w(u) + np.zeros(w.run.y.shape)))
 
 
 @_condition("root_lower_bound", "{1} is S applied to {0}, which has mean 0")
-def _deviation_times_root(w: Witness, u: Vector, moved: Vector) -> bool:
-    return w.equal(mean(w(u)), 0) and _times_root(w, u, moved)
+def _deviation_times_root(w: Witness, u: Vector, s_u: Vector) -> bool:
+    return w.equal(mean(w(u)), 0) and _times_root(w, u, s_u)
 
 
 @_condition("symmetric", "{1} and {3} are S applied to {0} and to {2}")
@@ -460,7 +460,7 @@ def _weighted(w: Witness, scaled: Vector, deviations: Vector) -> bool:
 
 
 def _active(w: Witness, part: Callable[[Array], Array], update: Vector) -> bool:
-    return w.run.trial.gossip == "pairs" and w.equal(update, part(w.run.applied))
+    return w.run.trial.gossip == choices.PAIRWISE and w.equal(update, part(w.run.applied))
 
 
 @_condition(
@@ -486,7 +486,7 @@ def _active_deviation(w: Witness, update: Vector, gradients: Vector) -> bool:
 @_condition("random_mixing", "{0} is the deviation before a random pair averages, and {1} after")
 def _pair_averages(w: Witness, before: Vector, after: Vector) -> bool:
     r, unit = w.run, np.eye(w.run.trial.n)
-    if r.trial.gossip != "pairs" or not w.equal(after, deviation(later(r.x))):
+    if r.trial.gossip != choices.PAIRWISE or not w.equal(after, deviation(later(r.x))):
         return False
     pairs = (unit[i] - unit[j] for i, j in edges(r.trial.topology, r.trial.n))
     stepped = w.equal(before, deviation(r.x - r.gam / r.trial.n * r.applied))

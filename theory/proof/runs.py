@@ -17,6 +17,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from theory import choices
 from theory.dynamics.delayed import arrival_schedules
 from theory.dynamics.events import Delays
 from theory.dynamics.graph_constants import (
@@ -192,7 +193,7 @@ class Run:
     @cached_property
     def sampled(self) -> Array:
         """The stochastic gradients of all workers."""
-        return self.stochastic(self.y) if self.trial.gossip == "pairs" else self.applied
+        return self.stochastic(self.y) if self.trial.gossip == choices.PAIRWISE else self.applied
 
     @cached_property
     def noise(self) -> Array:

@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from theory._compat import RENAMED
 from theory.proof.runs import Array, Run, deviation, later, mean, square
 from theory.statement import Assumption
 
@@ -49,6 +50,10 @@ class Setting:
     fields: Mapping[str, Any] = field(default_factory=dict)
     parameters: tuple[str, ...] = ()
     points: tuple[Value, ...] = ()
+
+    def __post_init__(self) -> None:
+        current = RENAMED["theory.empirical.trial:Trial"]
+        vars(self)["fields"] = {current.get(name, name): x for name, x in self.fields.items()}
 
     @property
     def recursion(self) -> tuple[object, ...]:

@@ -39,7 +39,7 @@ _MEASURES: dict[Measure, tuple[tuple[Scope, ...], Callable[[Run], Array]]] = {
     Measure.GRADSQ: (_AVERAGE, lambda r: square(r.gradient(r.v))),
     Measure.GRADSQ_X: (_AVERAGE, lambda r: square(r.gradient(r.x))),
     Measure.GRAD1: (_AVERAGE, lambda r: dot(r.gradient(r.v), np.sign(r.gradient(r.v)))),
-    Measure.CUT: (_AVERAGE, _clipped_measure),
+    Measure.CLIPPED_GRAD: (_AVERAGE, _clipped_measure),
     Measure.GAP: (_AVERAGE, lambda r: r.gap(r.v)),
     Measure.GAP_X: (_AVERAGE, lambda r: r.gap(r.x)),
     Measure.LAST_GAP: (_LAST, lambda r: r.gap(later(r.x))),

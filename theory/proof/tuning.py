@@ -22,7 +22,7 @@ from theory.proof.algebra import is_zero
 from theory.proof.derivation import Refused
 from theory.proof.forms import cancel_factors
 from theory.proof.positivity import Domain
-from theory.symbols import MEANING, R2, T, gam, mu, n, sigma2
+from theory.symbols import MEANING, R2, Delta, L, T, gam, mu, n, sigma2
 from theory.theorem import Theorem, Tuned
 
 
@@ -109,6 +109,26 @@ def tune_power_step(limit: sp.Expr, relax: Relaxation = as_stated) -> Tuner:
     return compute
 
 
+def nonconvex_tuning(
+    limit: sp.Expr, drift: sp.Expr, relax: Relaxation = as_stated, factor: int = 1
+) -> Tuned:
+    """State the tuning of `factor` (2 Delta/(gam T) + gam L sigma2/n + gam^2 drift)."""
+    noise_step = sp.sqrt(2 * Delta * n / (L * T * sigma2))
+    noise_term = 2 * sp.sqrt(2 * L * Delta * sigma2 / (n * T))
+    drift_term = 2 * sp.cbrt(drift) * sp.cbrt(2 * Delta / T) ** 2
+    step = sp.Min(limit, noise_step, sp.cbrt(2 * Delta / (drift * T)))
+    value = factor * (2 * Delta / (limit * T) + noise_term + drift_term)
+    return Tuned(step, value, -sp.S.Half, -sp.S.Half, tune_power_step(limit, relax))
+
+
+def convex_tuning(limit: sp.Expr, drift: sp.Expr) -> Tuned:
+    """State the tuning of R2/(2 gam T) + gam sigma2/(2 n) + gam^2 drift, for gam <= limit."""
+    step = sp.Min(limit, sp.sqrt(R2 * n / (T * sigma2)), sp.cbrt(R2 / (2 * drift * T)))
+    drift_term = 2 * sp.cbrt(drift) * sp.cbrt(R2 / (2 * T)) ** 2
+    value = R2 / (2 * limit * T) + sp.sqrt(R2 * sigma2 / (n * T)) + drift_term
+    return Tuned(step, value, -sp.S.Half, -sp.S.Half, tune_power_step(limit))
+
+
 def tune_largest_step(limit: sp.Expr, substitution: Mapping[sp.Symbol, sp.Expr]) -> Tuner:
     """Choose the largest step size, for a noise-free bound that decreases with gam.
 
@@ -116,10 +136,8 @@ def tune_largest_step(limit: sp.Expr, substitution: Mapping[sp.Symbol, sp.Expr])
     """
 
     def compute(theorem: Theorem) -> tuple[sp.Expr, sp.Expr]:
-        bound, domain = (
-            theorem.expand(theorem.bound),
-            Domain([sp.Le(gam, limit.subs(substitution))]),
-        )
+        bound = theorem.expand(theorem.bound)
+        domain = Domain([sp.Le(gam, limit.subs(substitution))])
         for condition in theorem.conditions:
             if not domain.implies(condition.subs(substitution)):
                 raise Refused(f"gam <= {limit} does not imply {condition}")

@@ -20,6 +20,7 @@ from typing import Any
 import numpy as np
 import sympy as sp
 
+from theory import choices
 from theory.dynamics.simulate import draw, simulate
 from theory.empirical.trial import Trial
 from theory.proof.facts import Facts, Refused, Root, Scope, varies
@@ -94,15 +95,15 @@ class _GenericTrial(Trial):
 def fingerprint(facts: Facts) -> str:
     """Return a hash of all that runs test in a derivation; it is the same in every process."""
 
-    def text(thing: object) -> str:
-        match thing:
+    def text(term: object) -> str:
+        match term:
             case Root():
-                return f"sqrt({text(thing.form)})"
+                return f"sqrt({text(term.form)})"
             case Vector() | Form():
-                return str(sorted(f"{text(sp.sympify(c))} {x!r}" for x, c in thing.terms.items()))
+                return str(sorted(f"{text(sp.sympify(c))} {x!r}" for x, c in term.terms.items()))
             case sp.Expr():
-                return str(facts.expanded(thing))
-        return repr(thing)
+                return str(facts.expanded(term))
+        return repr(term)
 
     conditions = [(one.name, *map(text, one.arguments)) for one in facts.obligations]
     return hashlib.sha256(repr(conditions).encode()).hexdigest()
@@ -112,7 +113,7 @@ def fingerprint(facts: Facts) -> str:
 def runs(setting: Setting, equal: bool, seed: str = "") -> tuple[Run, ...]:
     """Run the recursion with parameters drawn from `seed`; with `equal`, on one objective."""
     rng = random.Random(seed)
-    counts = {name: rng.sample(choices, _RUNS) for name, choices in _COUNTS.items()}
+    counts = {name: rng.sample(allowed, _RUNS) for name, allowed in _COUNTS.items()}
     return tuple(
         _run(setting, equal, {name: drawn[i] for name, drawn in counts.items()}, rng, i > 0)
         for i in range(_RUNS)
@@ -124,10 +125,8 @@ def _run(
 ) -> Run:
     # A symbol that does not affect the run gets an arbitrary value, never a neutral one like H = 1.
     values: dict[str, Any] = {name: rng.uniform(0.3, 0.8) for name in (*MEANING, "growth")}
-    chosen, free = (
-        chosen | {"a": rng.uniform(9, 14), "gam": rng.uniform(0.06, 0.12)},
-        setting.parameters,
-    )
+    chosen = chosen | {"a": rng.uniform(9, 14), "gam": rng.uniform(0.06, 0.12)}
+    free = setting.parameters
     values |= {name: chosen[name] for name in ("n", "gam", *free) if name in chosen}
     if "m" in free:
         values["n"] = 2 ** values["m"]
@@ -143,7 +142,7 @@ def _run(
         field_of_symbol[name]: values[name] for name in free if name in field_of_symbol
     } | dict(setting.fields)
     if asymmetric:  # nothing may rely on a symmetric W or an orthogonal residual
-        if fields.get("topology") == "ring" and fields.get("gossip") != "pairs":
+        if fields.get("topology") == "ring" and fields.get("gossip") != choices.PAIRWISE:
             fields["topology"] = "exponential"
         if fields.get("compressor") == "topk":
             fields["compressor"] = "damped"
@@ -191,34 +190,34 @@ class Witness:
         self.steps = int(run.values["T"])
         self._values: dict[Base | Scalar, Array | None] = {ONE: run.scalar(1)}
 
-    def __call__(self, thing: Vector | Form | Root | Base | Atom | sp.Expr | Array) -> Array:
-        """Return the value of `thing` at every step."""
-        match thing:
+    def __call__(self, term: Vector | Form | Root | Base | Atom | sp.Expr | Array) -> Array:
+        """Return the value of `term` at every step."""
+        match term:
             case np.ndarray():
-                return thing
+                return term
             case int() | float():
-                return self.run.scalar(thing)
+                return self.run.scalar(term)
             case Vector() | Form():
-                terms = (self(sp.sympify(c)) * self(x) for x, c in thing.terms.items() if c != 0)
+                terms = (self(sp.sympify(c)) * self(x) for x, c in term.terms.items() if c != 0)
                 return sum(terms, self.run.scalar(0))
             case Root():
-                return np.asarray(np.sqrt(self(thing.form)))
+                return np.asarray(np.sqrt(self(term.form)))
             case Inner():
-                return dot(self(thing.left), self(thing.right))
+                return dot(self(term.left), self(term.right))
             case Norm():
-                return np.asarray(np.sqrt(square(self(thing.base))))
+                return np.asarray(np.sqrt(square(self(term.base))))
             case Base() | Scalar():
-                if thing not in self._values:
-                    self._values[thing] = None
+                if term not in self._values:
+                    self._values[term] = None
                     try:
-                        self._values[thing] = self._named(thing)
+                        self._values[term] = self._named(term)
                     except Refused:
-                        del self._values[thing]
+                        del self._values[term]
                         raise
-                if (found := self._values[thing]) is None:
-                    raise Refused(f"the definition of {thing} is circular")
+                if (found := self._values[term]) is None:
+                    raise Refused(f"the definition of {term} is circular")
                 return found
-        return self.run.scalar(self._number(self.facts.expanded(thing)))
+        return self.run.scalar(self._number(self.facts.expanded(term)))
 
     def _number(self, e: sp.Expr) -> Any:
         if e.is_Symbol and e == LOCALS.get(e.name):

@@ -28,7 +28,7 @@ from theory.theorem import Theorem
 ONE = sp.Integer(1)
 TARGETS = {  # by Measure.quantity: the column, and whether the theorem averages it over time
     "GRADSQ": ("grad_norm2", True),
-    "CUT": ("grad_norm2", True),
+    "CLIPPED_GRAD": ("grad_norm2", True),
     "GRAD1": ("grad_norm1", True),
     "GAP": ("loss", True),
     "LAST_GAP": ("loss", False),
@@ -84,7 +84,7 @@ def conversion(theorem: Theorem, logged: Collection[str], given: Collection[str]
         )
     column = min(usable, key=lambda x: bool(strong) and x == "loss" and "f_star" not in given)
     lower, upper = (None if x is None or (x.has(mu) and not strong) else x for x in options[column])
-    if theorem.measure.quantity == "CUT":  # clipping makes the quantity smaller
+    if theorem.measure.quantity == "CLIPPED_GRAD":  # clipping makes the quantity smaller
         lower = None
     power = 0.5 if (target, column) == ("grad_norm1", "grad_norm2") else 1.0
     return Conversion(column, target, averaged, lower, upper, power)

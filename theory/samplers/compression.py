@@ -43,8 +43,7 @@ def _masks(*, shared: bool) -> Floats:
         if shared
         else np.array(list(itertools.product(range(ENTRIES), repeat=WORKERS)))
     )
-    factors: Floats = ENTRIES * np.eye(ENTRIES)[kept]
-    return factors
+    return ENTRIES * np.eye(ENTRIES)[kept]
 
 
 def _known_and_error(rng: np.random.Generator) -> Instance:

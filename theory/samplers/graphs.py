@@ -66,8 +66,7 @@ U, SU, V, SV = (Vector.deviation(name) for name in "usvt")
 def _ring(rng: np.random.Generator, most: float) -> Floats:
     """Return a ring matrix (WORKERS, WORKERS) with a random edge weight of at most `most`."""
     eye, weight = np.eye(WORKERS), rng.uniform(0.05, most)
-    w: Floats = (1 - 2 * weight) * eye + weight * (np.roll(eye, 1, 0) + np.roll(eye, -1, 0))
-    return w
+    return (1 - 2 * weight) * eye + weight * (np.roll(eye, 1, 0) + np.roll(eye, -1, 0))
 
 
 def _times(matrix: Floats, stack: Floats) -> Floats:
@@ -181,8 +180,7 @@ GRADIENTS = Vector.of(Base("g", "whole"))
 
 def _single_worker_updates(gradients: Floats) -> Floats:
     """Return the update for each active worker, (n, n, d), from gradients (1, n, d)."""
-    updates: Floats = WORKERS * np.eye(WORKERS)[:, :, None] * gradients
-    return updates
+    return WORKERS * np.eye(WORKERS)[:, :, None] * gradients
 
 
 def _random_worker(rng: np.random.Generator) -> Instance:

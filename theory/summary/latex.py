@@ -50,7 +50,7 @@ MEASURES = {
     "GRADSQ": r"AVG_t E |\nabla f(v_t)|^2",
     "GRADSQ_X": r"AVG_t E |\nabla f(x_t)|^2",
     "GRAD1": r"AVG_t E |\nabla f(v_t)|_1",
-    "CUT": r"AVG_t \min(|\nabla f(v_t)|, c) |\nabla f(v_t)|",
+    "CLIPPED_GRAD": r"AVG_t \min(|\nabla f(v_t)|, c) |\nabla f(v_t)|",
     "GAP": "AVG_t E f(v_t) - f*",
     "GAP_X": "AVG_t E f(x_t) - f*",
     "LAST_GAP": "f(x_T) - f*",

@@ -35,8 +35,7 @@ class LeastSquares(Problem):
     @cached_property
     def hessian(self) -> Floats:
         """The Hessian a'a / m, (d, d)."""
-        hessian: Floats = self.a.T @ self.a / len(self.a)
-        return hessian
+        return self.a.T @ self.a / len(self.a)
 
     @cached_property
     def optimum(self) -> Floats:
@@ -65,8 +64,7 @@ class LeastSquares(Problem):
 
     def gradient(self, v: Floats) -> Floats:
         """Return grad f(v): (..., d) -> (..., d)."""
-        gradient: Floats = (v - self.optimum) @ self.hessian
-        return gradient
+        return (v - self.optimum) @ self.hessian
 
     def gradients(self, y: Floats) -> Floats:
         """Return grad f(y_i), since all workers share the data: (..., n, d) -> (..., n, d)."""

@@ -46,8 +46,7 @@ class Synthetic(Problem):
 
     def gradients(self, y: Floats) -> Floats:
         """Return grad f_i(y_i): (..., n, d) -> (..., n, d)."""
-        gradient: Floats = self.gradient(y) + self.s
-        return gradient
+        return self.gradient(y) + self.s
 
     def draws(self, rng: np.random.Generator, steps: int, workers: int) -> Floats:
         """Return the noise, (steps, workers, d)."""
@@ -136,8 +135,7 @@ class Huber(Synthetic):
 
     def gradient(self, v: Floats) -> Floats:
         """Return grad f(v): (..., d) -> (..., d)."""
-        slope: Floats = self.L * np.clip(v, -self.c, self.c)
-        return slope
+        return self.L * np.clip(v, -self.c, self.c)
 
 
 @dataclass(frozen=True)
@@ -159,5 +157,4 @@ class PseudoHuber(Synthetic):
 
     def gradient(self, v: Floats) -> Floats:
         """Return grad f(v): (..., d) -> (..., d)."""
-        slope: Floats = self.a * v / np.hypot(1, v / self.c)
-        return slope
+        return self.a * v / np.hypot(1, v / self.c)

@@ -45,8 +45,7 @@ class Result:
     @property
     def f_star(self) -> float | None:
         """The minimum of the objective, or None if unknown."""
-        minimum: float | None = self.runs[0].job.run.problem.constants.f_star
-        return minimum
+        return self.runs[0].job.run.problem.constants.f_star
 
     @property
     def rank(self) -> tuple[float, float]:

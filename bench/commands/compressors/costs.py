@@ -26,11 +26,12 @@ from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.oktopk import PERIOD
 
 RANKS = (2, 8, 32, 1024)
+BROADCAST = "told"  # its released key
 PATTERNS: dict[str, Callable[[int], float]] = {
     "summed": lambda n: 2 * (n - 1) / n,
     "gathered": lambda n: n - 1,
     "shared": lambda n: (n - 1) / n,  # all-to-all, or all-gather of one of n parts per rank
-    "told": lambda n: ceil(log2(n)),  # tree broadcast from one rank
+    BROADCAST: lambda n: ceil(log2(n)),  # tree broadcast from one rank
     "merged": lambda n: 2 * ceil(log2(n)),  # tree reduction and broadcast
 }
 """By communication pattern, how often a payload is sent sequentially when n ranks average."""
@@ -83,7 +84,7 @@ class AveragingCost:
 
 SIMULATED_RANKS, MESSAGES = 4, 4
 # The pattern of each collective that a compressor can request; any other is an all-reduce.
-REQUEST_PATTERNS = {Merge: "merged", Gather: "shared", Broadcast: "told", AllToAll: "shared"}
+REQUEST_PATTERNS = {Merge: "merged", Gather: "shared", Broadcast: BROADCAST, AllToAll: "shared"}
 
 
 @dataclass(frozen=True)

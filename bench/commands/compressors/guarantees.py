@@ -102,16 +102,15 @@ def predicted_bytes(compressor: Any, decoded: Any, payload: Any) -> float | None
         return payload_size(compressor, decoded.itemsize)(decoded.size)
     if compressor.name not in DATA_DEPENDENT:
         return None
-    if (
-        compressor.name == "elias"
-    ):  # the formula takes integer levels; the smallest nonzero one is 1
+    # The formula takes integer levels; the smallest nonzero one is 1.
+    if compressor.name == "elias":
         decoded = np.rint(decoded / np.abs(decoded[decoded != 0]).min())
     parameters = formula_parameters(compressor, decoded.itemsize)
     return DATA_DEPENDENT[compressor.name](decoded, decoded.itemsize, **parameters)
 
 
 def entropy(decoded: Any, used: float) -> float | None:
-    """Return a lower bound on the bits per entry needed to encode the vector `round_trip` (b,).
+    """Return a lower bound on the bits per entry needed to encode the vector `decoded` (b,).
 
     The positions of k nonzero entries take log2 C(b, k) bits. Their values take their empirical
     entropy, or their full width if few repeat. Returns None if the actual size, `used` bytes, is

@@ -30,10 +30,8 @@ if TYPE_CHECKING:
 
 
 LIMIT = 1.05  # on the step time, relative to the fastest method
-GRADIENT_SECONDS = (
-    2 * SECONDS,
-    SECONDS / 4,
-)  # compute times; an all-reduce of the model takes SECONDS
+# Compute times; an all-reduce of the model takes SECONDS.
+GRADIENT_SECONDS = (2 * SECONDS, SECONDS / 4)
 KINDS, REPETITIONS = 3, 3
 
 
@@ -44,7 +42,7 @@ def time_advice(
     width = layer_width(group.size, machine)  # the width of a square layer
     layers = [Layer(f"layer {number}", (width, width), 1.0) for number in range(LAYERS)]
     for seconds in GRADIENT_SECONDS:
-        workload = Workload("still", 1, seconds, layers)
+        workload = Workload("constant_gradient", 1, seconds, layers)
         variants = from_root(group, lambda: _candidates(workload, group.size, machine))  # noqa: B023
         model = ConstantGradient(group.size, workload.layout)
         # seconds per step and seconds waited, (repetitions, methods, 2); None except on rank 0

@@ -24,6 +24,7 @@ from bench.harness.sweep import StepSizes, TunedTable
 from bench.harness.timelines.bars import Timeline
 from bench.harness.variants import SEEDS, Entry
 from bench.options import Options
+from bench.output.schema import with_stored_keys
 from bench.perfmodel.cluster import Preset
 
 
@@ -162,7 +163,7 @@ class Report:
             self.options, header, self.network, self.tables, self.verdicts, full_run.outcomes
         ):
             write(out / name, content)
-        write(out / "timelines.json", [asdict(one) for one in timelines])
+        write(out / "timelines.json", [with_stored_keys(asdict(one)) for one in timelines])
         for name in ("plots.json", "cells.json", "laws.json"):
             (out / name).unlink(missing_ok=True)
         if self.cells is not None:

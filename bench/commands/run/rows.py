@@ -140,9 +140,7 @@ class TunedRow:
             same=first.identical,
             best=self.best,
         )
-        fields = asdict(record)
-        stored = {key: fields[name] for name, key in schema.STORED_KEYS.items() if name in fields}
-        return fields | stored | summary(self.checks)
+        return schema.with_stored_keys(asdict(record)) | summary(self.checks)
 
 
 def excess_warning(row: TunedRow) -> str:

@@ -26,7 +26,7 @@ from bench.harness.predict import cost_per_round
 from bench.harness.sweep import TunedTable
 from bench.harness.variants import Entry
 from bench.options import Options
-from bench.output.schema import CurveRecord, Facts
+from bench.output.schema import CurveRecord, Facts, with_stored_keys
 from bench.perfmodel.cluster import Preset
 from mpiddl.runtime.record import Curve
 
@@ -93,8 +93,8 @@ def _curves(table: TunedTable, row: TunedRow, finished: Outcomes) -> Iterator[di
             yield curve_record(row, outcome, outcome.mpi_curve, "mpi")
 
 
-def curve_record(row: TunedRow, outcome: Outcome, curve: Curve, world: str) -> dict[str, Any]:
-    """Return one entry of curves.json; `world` is "simulator" or "mpi"."""
+def curve_record(row: TunedRow, outcome: Outcome, curve: Curve, backend: str) -> dict[str, Any]:
+    """Return one entry of curves.json; `backend` is "simulator" or "mpi"."""
     run, cost = outcome.job.run, cost_per_round(outcome.job.run)
     columns: dict[str, Any] = curve.as_dict()
     _, _, _, step_size, *_ = cast(tuple[Any, ...], outcome.job.key)
@@ -105,14 +105,14 @@ def curve_record(row: TunedRow, outcome: Outcome, curve: Curve, world: str) -> d
         n=run.problem.workers,
         servers=run.variant.architecture.servers,
         seed=run.problem.seed,
-        world=world,
+        backend=backend,
         step_size=None if row.step_size is None else step_size,
         chosen=str(run.variant) == str(row.first.job.run.variant),
         diverged=outcome.diverged,
         **columns,
         bytes_predicted=(cost.bytes * curve["clock"]).tolist() if cost else None,
     )
-    return dict(vars(record))  # asdict would copy every number
+    return with_stored_keys(vars(record))  # asdict would copy every number
 
 
 def _replay(table: TunedTable, row: TunedRow, network: Preset) -> dict[str, Any]:

@@ -75,9 +75,8 @@ PARAMETERS = {
     "agreement": Parameter(0.2, 1.0, "ms", "negotiation time per step, ByteScheduler-A2A"),
     "per_layer": Parameter(1e-3, 1.0, "ms", "negotiation time per layer, ByteScheduler-A2A"),
 }
-PRIOR_MEAN = np.log(
-    [one.initial for one in PARAMETERS.values()]
-)  # prior means of the log parameters
+# Prior means of the log parameters.
+PRIOR_MEAN = np.log([one.initial for one in PARAMETERS.values()])
 PRIOR_STD = np.array([one.log_std for one in PARAMETERS.values()])
 NOISE = 0.03  # expected relative error of a prediction; larger errors are down-weighted
 

@@ -165,7 +165,7 @@ class Method(NamedTuple):
     """A schedule (None for MG-WFBP), whether servers are used, and options for `predict_step`."""
 
     schedule: str | None
-    served: bool = False
+    has_servers: bool = False
     options: Mapping[str, bool] = {}
 
 
@@ -214,7 +214,7 @@ def simulate(workload: Workload, method: str, cluster: ClusterCosts, workers: in
     planned = ETHERNET if cluster.wire > 1e-10 else INFINIBAND
     count = min(planned, key=lambda known: abs(known - workers))
     times = planned[count] if METHODS[method].schedule is None else (0.0, 0.0)
-    transport = cluster.servers(workers) if METHODS[method].served else cluster.ring(workers)
+    transport = cluster.servers(workers) if METHODS[method].has_servers else cluster.ring(workers)
     return _simulated(workload, method, times, transport)
 
 

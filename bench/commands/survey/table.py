@@ -31,9 +31,8 @@ FIELDS = {
 }
 MAX_ROWS, MAX_BYTES = 100_000, 50_000_000
 BASELINE_GPUS = 8  # two hosts
-SAME_NETWORK = (
-    0.03  # relative difference below which two rows count as measured on the same network
-)
+# Relative difference below which two rows count as measured on the same network.
+SAME_NETWORK = 0.03
 Key = tuple[str, str, str, int]  # model, network, method, GPUs
 
 

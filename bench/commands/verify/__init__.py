@@ -36,28 +36,20 @@ SEEDS = 4  # maximum per trial: library runs are slower than the recursions
 def verify(options: Options) -> None:
     """Run all trials and report; collective.
 
-    Raises
-    ------
-    ConfigurationError
-        On all ranks, before the first run, if the theory's file cannot be read, the folder cannot
-        be written, or there are fewer ranks than a trial needs.
-    SystemExit
-        With status 1 on rank 0, if a check fails.
+    Invalid input raises on all ranks before the first run. Rank 0 exits with 1 if a check fails.
     """
     # These imports initialize MPI, which importing a submodule of this package must not do.
     from bench.harness.header import print_header
-    from bench.harness.root import require_writable
+    from bench.harness.root import from_root, require_writable
     from mpiddl.comm.mpi import MPICommunicator
 
-    assert options.theory is not None
-    code = 0
+    path, code = options.theory, 0
+    assert path is not None
     with MPICommunicator() as comm:
         require_writable(comm, options.out)
-        theory, error = _read(options.theory) if comm.rank == 0 else (None, None)
-        from_rank_0 = (_specs(options.only, options.quick), error) if comm.rank == 0 else None
-        specs, error = comm.allgather(from_rank_0)[0]
-        if error is not None:
-            raise ConfigurationError(error)
+        theory: list[dict[str, Any]] = []  # filled on rank 0 only
+        from_root(comm, lambda: theory.extend(_read(path)))
+        specs = from_root(comm, lambda: _specs(options.only, options.quick))
         _validate(specs, options.only, comm.size)
         plan = Plan(specs, _jobs(specs, options.seed))
         validate_jobs(plan.jobs)
@@ -68,7 +60,6 @@ def verify(options: Options) -> None:
         if console is not None:
             from bench.commands.verify.report import report
 
-            assert theory is not None
             console.print(f"evaluating {len(specs)} trials and negative controls")
             outcomes = plan.outcomes(outcomes)
             results, machine = _judge(specs, outcomes), machine | {"stages": runner.seconds}
@@ -90,14 +81,14 @@ def _validate(specs: dict[int, tuple[Spec, int]], only: Sequence[str], size: int
         raise ConfigurationError(f"verify needs {most} ranks, got {size}")
 
 
-def _read(path: Path) -> tuple[list[dict[str, Any]] | None, str | None]:
-    """Read the output of `python -m theory verify --json`; return (entries, error message)."""
+def _read(path: Path) -> list[dict[str, Any]]:
+    """Read the output of `python -m theory verify --json`."""
     try:
         theory = json.loads(path.read_text("utf-8"))
-        return [dict(entry) for entry in theory if entry["name"]], None
+        return [dict(entry) for entry in theory if entry["name"]]
     except (OSError, ValueError, TypeError, KeyError) as error:
         hint = f"write it with: python -m theory verify --json {path}"
-        return None, f"--theory {path} cannot be read ({error}): {hint}"
+        raise ConfigurationError(f"--theory {path} cannot be read ({error}): {hint}") from None
 
 
 def _specs(names: Sequence[str] = (), quick: bool = False) -> dict[int, tuple[Spec, int]]:
@@ -151,7 +142,7 @@ def _compared(outcomes: Outcomes) -> list[str]:
 
 def _judge(specs: dict[int, tuple[Spec, int]], outcomes: Outcomes) -> list[TrialResult]:
     """Evaluate the stages of each theorem on the recorded runs. Call on rank 0."""
-    from theory.empirical.measured import Stage, Trajectory
+    from theory.empirical.measured import Stage
     from theory.empirical.stages import evaluate
     from theory.empirical.suite import TRIALS
     from theory.report import TrialResult
@@ -164,7 +155,7 @@ def _judge(specs: dict[int, tuple[Spec, int]], outcomes: Outcomes) -> list[Trial
             stage = Stage("divergence", diverged, diverged, diverged, limit=0.0)
             results.append(TrialResult(trial, (stage,), exact=None))
             continue
-        run = Trajectory(**vars(arrays(spec, runs)))
+        run = arrays(spec, runs)
         stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed(run))
         results.append(TrialResult(trial, stages, exact=None))
     return results

@@ -29,14 +29,15 @@ from mpiddl.optim.momentum import Momentum
 from mpiddl.optim.rates import Rate
 from mpiddl.optim.sgd import SGD
 from mpiddl.optim.signs import Signs as SignSGD
+from theory import choices
 from theory.dynamics.compressed import OVERSCALE, skewed
 
 
-def rule(spec: Spec, rate: float | Rate) -> OptimizerConfig:
+def optimizer(spec: Spec, rate: float | Rate) -> OptimizerConfig:
     """Return the trial's optimizer with step size `rate`; `spec.mom` is the momentum."""
-    if spec.rule == "signs":
+    if spec.optimizer == "signs":
         return SignSGD(rate)
-    if spec.rule == "clipped":
+    if spec.optimizer == "clipped":
         return Clipped(rate, spec.clip)
     return Momentum(rate, beta=spec.mom) if spec.mom else SGD(rate)
 
@@ -121,7 +122,7 @@ def _compressor(spec: Spec, d: int) -> Compressor:
     fraction = (spec.k - 0.5) / d  # rounded up: exactly k entries
     if spec.compressor == "topk":
         return TopK(fraction)
-    if spec.compressor == "loud":
+    if spec.compressor == choices.AMPLIFIED_TOP_K:
         return AmplifiedTopK(fraction)
     if spec.compressor == "randk":
         return RandK(fraction, "shared" if spec.masks == "shared" else "private")

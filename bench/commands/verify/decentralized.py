@@ -9,15 +9,15 @@ gossip. The trials take only the order of workers from them, and run the library
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
 from bench.commands.verify.spec import Spec
-from bench.harness.jobs import Outcome
-from bench.harness.wrappers import Wrapped
+from bench.harness.jobs import Outcome, stack_traces
+from bench.harness.wrappers import ScaledGradient
 from mpiddl.architecture import Architecture
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.d2 import D2
@@ -31,12 +31,13 @@ from mpiddl.architecture.weights import column_stochastic
 from mpiddl.arrays import Array
 from mpiddl.compression import Channel
 from mpiddl.optim import Optimizers
-from mpiddl.problems import READY, Event, Problem
+from mpiddl.problems import Problem
 from mpiddl.synchronization import Synchronization
+from theory import choices
 from theory.dynamics.events import activation_probabilities
 
 
-class ActiveWorkers(Wrapped):
+class ActiveWorkers(ScaledGradient):
     """A problem whose gradient is multiplied by n on worker `active[step]` and by 0 elsewhere."""
 
     def __init__(self, inner: Problem, active: Array) -> None:
@@ -46,14 +47,6 @@ class ActiveWorkers(Wrapped):
     def batch(self, worker: int, step: int) -> Any:
         """Return the inner batch and the gradient's scale factor."""
         return self.inner.batch(worker, step), self.workers * (self.active[step] == worker)
-
-    def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
-        """Compute the gradient of `inner` and scale it."""
-        inner_batch, factor = batch
-        for event, layer in self.inner.gradient(x, inner_batch, out):
-            if event is READY:
-                out[self.layout.span(layer)] *= factor
-            yield event, layer
 
 
 @dataclass(frozen=True)
@@ -90,8 +83,8 @@ def active_workers(spec: Spec, problem: Problem, seed: int) -> ActiveWorkers:
 
 
 def random_edge_gossip(spec: Spec, seed: int) -> RandomEdgeGossip:
-    """Return the trial's pairwise gossip. The topology "alone" never averages."""
-    isolated = spec.topology == "alone"
+    """Return the trial's pairwise gossip."""
+    isolated = spec.topology == choices.DISCONNECTED
     graph = "ring" if isolated else spec.topology
     return RandomEdgeGossip(graph, rounds=spec.T, seed=seed, isolated=isolated)
 
@@ -119,12 +112,12 @@ def _star(n: int) -> Matrix:
 
 
 UNCHECKED_MATRICES: dict[str, Callable[[int], Matrix]] = {  # by `Spec.topology`
-    "lopsided": _row_stochastic_ring,
-    "alone": np.eye,
+    choices.ROW_STOCHASTIC_RING: _row_stochastic_ring,
+    choices.DISCONNECTED: np.eye,
     "hypercube": lambda n: matrices_of("hypercube", "graph", n)[0],
-    "one_way": _directed_ring,
-    "rows": lambda n: _directed_ring(n).T.copy(),  # not column-stochastic
-    "leaves": _star,
+    choices.PUSH_SUM_RING: _directed_ring,
+    choices.PUSH_SUM_RING_TRANSPOSED: lambda n: _directed_ring(n).T.copy(),
+    choices.PUSH_SUM_STAR: _star,
 }
 
 
@@ -168,7 +161,7 @@ def architecture(spec: Spec, seed: int = 0) -> Architecture:
     """Return the architecture of a synchronous trial. `seed` determines random pairs."""
     if spec.moving_rate:
         return ElasticAveraging(servers=1, beta=spec.moving_rate)
-    if spec.gossip == "pairs":
+    if spec.gossip == choices.PAIRWISE:
         return random_edge_gossip(spec, seed)
     if spec.topology == "complete" and spec.gossip == "atc":
         return AllReduce()
@@ -186,7 +179,7 @@ def architecture(spec: Spec, seed: int = 0) -> Architecture:
         return (UncheckedD2 if unchecked else D2)(graph, gamma, **options)
     if spec.gossip == "tracking":
         return (UncheckedTracking if unchecked else Tracking)(graph, gamma, **options)
-    if spec.gossip == "share":
+    if spec.gossip == choices.PUSH_SUM:
         return (UncheckedPushSum if unchecked else PushSum)(graph, gamma, **options)
     return (UncheckedGossip if unchecked else Gossip)(graph, gamma, order=spec.gossip, **options)
 
@@ -207,28 +200,38 @@ def compresses_models(spec: Spec) -> bool:
     return spec.gossip in ("choco", "dcd")
 
 
-def trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array | None, ...]:
-    """Return y, g, v, e, decompressed and inputs of `theory.empirical.measured.Trajectory`.
+class Recorded(NamedTuple):
+    """The fields of `theory.empirical.measured.Trajectory` that compressed gossip has."""
+
+    y: Array
+    g: Array
+    v: Array
+    e: Array | None
+    decompressed: Array | None
+    inputs: Array
+
+
+def trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> Recorded:
+    """Return the trajectories of compressed gossip.
 
     For CHOCO-SGD, e is the model minus its public estimate after a message. For DCD-PSGD, the
     compression error moves v and is attributed to the last gradient of the round.
     """
-    y, g, decoded, inputs = (
-        np.stack([np.stack([getattr(one, x) for one in run.traces], axis=1) for run in outcomes])
-        for x in ("y", "g", "decompressed", "inputs")
-    )
+    y, g = stack_traces(outcomes, "y"), stack_traces(outcomes, "g")
+    decoded, inputs = stack_traces(outcomes, "decompressed"), stack_traces(outcomes, "inputs")
     final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
     v = np.concatenate((y, final_models[:, None]), axis=1).mean(axis=2)
     v[:, 1:] += spec.mom / (1 - spec.mom) * np.diff(v, axis=1)
-    # With start "apart", step 0 only scatters the workers and is left out.
-    first, round_ends = int(spec.start == "apart"), slice(spec.H - 1, None, spec.H)
+    # With distinct starts, step 0 only scatters the workers and is left out.
+    first, round_ends = int(spec.start == choices.DISTINCT_STARTS), slice(spec.H - 1, None, spec.H)
     scaled_inputs, error = np.zeros_like(g), inputs - decoded
     if spec.gossip == "dcd":
         scaled_inputs[:, round_ends], received = -inputs / spec.gam, g.copy()
         received[:, round_ends] += error / spec.gam
-        return y, g, v, None, received, scaled_inputs
+        return Recorded(y, g, v, e=None, decompressed=received, inputs=scaled_inputs)
     estimates = np.concatenate((y[:, :1], decoded[:, :-1]), axis=1) if spec.reference_step else 0
     scaled_inputs[:, round_ends] = (inputs - estimates) / spec.gam
     e = np.concatenate((np.zeros_like(error[:, :1]), error), axis=1)
     e = e[:, np.arange(y.shape[1] + 1) // spec.H]  # constant within a round
-    return y[:, first:], g[:, first:], v[:, first:], e[:, first:], None, scaled_inputs[:, first:]
+    y, g, v, e, inputs = (array[:, first:] for array in (y, g, v, e, scaled_inputs))
+    return Recorded(y, g, v, e, decompressed=None, inputs=inputs)

@@ -14,8 +14,15 @@ from typing import TYPE_CHECKING, cast
 from bench.commands.verify.caching import with_cached_decoding
 from bench.commands.verify.spec import Spec
 from bench.commands.verify.stacking import separable, stacked, unstacked
-from bench.harness.jobs import Execution, Job, Outcome, Outcomes, digest, timing_dependent
-from bench.harness.runner import JobRunner, RankResult, _quiet, assign_to_ranks, simulate_job
+from bench.harness.jobs import Execution, Job, Outcome, Outcomes
+from bench.harness.runner import (
+    JobRunner,
+    RankResult,
+    _quiet,
+    assign_to_ranks,
+    rank_result,
+    simulate_job,
+)
 from bench.harness.wrappers import with_tracing
 from bench.output.console import Progress
 from mpiddl.comm import Traffic
@@ -144,17 +151,8 @@ def _run_job(job: Job, comm: MPICommunicator, engine: Engine, stretch: float) ->
         run = replace(run, compute=lambda worker, step: stretch * durations(worker, step))
     sent, received = traffic.sent.bytes, traffic.received.bytes
     result = yield from program(run, comm, engine)
-    trace = None if result.diverged else log.trace(comm.rank, result.x)
-    return RankResult(
-        result.curve,
-        result.diverged is not None,
-        traffic.sent.bytes - sent,
-        traffic.received.bytes - received,
-        digest(result.x, trace),
-        trace,
-        result.events if timing_dependent(run) else None,
-        (result.exposed, result.worked),
-    )
+    sent, received = traffic.sent.bytes - sent, traffic.received.bytes - received
+    return rank_result(run, result, log, comm.rank, sent, received)
 
 
 class LoggedProgress(Progress):

@@ -29,6 +29,7 @@ from mpiddl.schedule.whole import Whole
 from mpiddl.synchronization.asp import ASP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
+from theory import choices
 
 
 @dataclass(frozen=True)
@@ -41,8 +42,8 @@ class Isolated(UncheckedGraph, Pairwise):  # type: ignore[misc]
 
 
 def _architecture(spec: Spec) -> Pairwise:
-    if spec.topology == "alone":
-        return Isolated("ring", matrix_name="alone")
+    if spec.topology == choices.DISCONNECTED:
+        return Isolated("ring", matrix_name=choices.DISCONNECTED)
     return Pairwise(spec.topology)
 
 

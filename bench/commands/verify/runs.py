@@ -10,7 +10,7 @@ Shapes are given for S seeds of T steps, with n workers and d parameters.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 
@@ -18,7 +18,7 @@ from bench.commands.verify import components, decentralized, pairwise, server
 from bench.commands.verify.caching import with_cached_noise
 from bench.commands.verify.server import view_trajectories
 from bench.commands.verify.spec import Spec
-from bench.harness.jobs import Outcome
+from bench.harness.jobs import Outcome, stack_traces
 from bench.harness.wrappers import FrozenNoise, PureAveraging, SharedNoise
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.tracking import Tracking
@@ -35,12 +35,14 @@ from mpiddl.synchronization.post_local import PostLocal
 from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
+from theory import choices
+from theory.empirical.measured import Trajectory
 
 
 def build(spec: Spec, seed: int) -> Run:
     """Return the run for a trial and seed. The result is identical on all ranks."""
     objective = with_cached_noise(problem(spec.problem, spec.n, seed, **spec.options))
-    pure_averaging = spec.start == "apart"
+    pure_averaging = spec.start == choices.DISTINCT_STARTS
     if pure_averaging:
         objective = PureAveraging(objective)
     elif spec.noise == "shared":
@@ -57,10 +59,10 @@ def build(spec: Spec, seed: int) -> Run:
     if spec.ssp_staleness is not None:  # T counts the gradients of one worker
         per_gradient = replace(spec, T=spec.n * spec.T, gam=spec.gam / spec.n)
         return server.build(per_gradient, objective, spec.ssp_staleness, seed)
-    if spec.gossip == "pairs":
+    if spec.gossip == choices.PAIRWISE:
         return pairwise.build(spec, objective)
     rate = 1.0 if pure_averaging else _rate(spec, objective)
-    optimizer = components.rule(spec, rate)
+    optimizer = components.optimizer(spec, rate)
     architecture = decentralized.architecture(spec, seed)
     channel = components.channel(spec, objective.layout.size)
     averages_gradients = isinstance(architecture, AllReduce | Tracking) and spec.H == 1
@@ -89,21 +91,7 @@ def _rate(spec: Spec, objective: Problem) -> float | Rate:
     return decreasing(objective.constants.mu or 0.0, spec.step_offset)
 
 
-@dataclass(frozen=True)
-class Arrays:
-    """S recorded runs, with the fields of `theory.empirical.measured.Trajectory`."""
-
-    y: Array  # the points at which gradients were evaluated
-    g: Array  # the stochastic gradients
-    v: Array  # the virtual sequence; see `arrays`
-    e: Array | None = None  # the residuals of error feedback
-    decompressed: Array | None = None
-    delays: Array | None = None
-    misplaced: Array | None = None  # the most steps for which an update is in only one of y, v
-    inputs: Array | None = None
-
-
-def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
+def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Trajectory:
     """Return iterates, gradients, virtual sequence and residuals of runs with different seeds.
 
     The virtual sequence is the mean model (weighted, in push-sum) minus the mean residual, plus the
@@ -112,23 +100,22 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
     """
     if spec.sqrt_schedule is not None:
         y, g, v, misplaced = view_trajectories(spec, outcomes)
-        return Arrays(y, g, v, misplaced=misplaced)
+        return Trajectory(y, g, v, misplaced=misplaced)
     if spec.staleness is not None:
         y, g, decoded, e, x, delays = server.trajectories(outcomes)
         if components.sends_updates(spec):
-            return Arrays(y, g, x - e[:, :, 0], e, delays=delays)
-        return Arrays(y, g, x, decompressed=decoded, delays=delays)
+            return Trajectory(y, g, x - e[:, :, 0], e, delays=delays)
+        return Trajectory(y, g, x, decompressed=decoded, delays=delays)
     if spec.ssp_staleness is not None or spec.moving_rate:
-        return Arrays(*server.round_trajectories(spec, outcomes))
-    if spec.gossip == "pairs":
-        return Arrays(*pairwise.trajectories(spec, outcomes))
+        return Trajectory(*server.round_trajectories(spec, outcomes))
+    if spec.gossip == choices.PAIRWISE:
+        return Trajectory(*pairwise.trajectories(spec, outcomes))
     if decentralized.compresses_models(spec):
-        y, g, v, e, received, inputs = decentralized.trajectories(spec, outcomes)
-        return Arrays(y, g, v, e, received, inputs=inputs)
-    first = 1 if spec.start == "apart" else 0
+        return Trajectory(**decentralized.trajectories(spec, outcomes)._asdict())
+    first = 1 if spec.start == choices.DISTINCT_STARTS else 0
     last = -1 - spec.delay if spec.delay else None
-    y = _stacked([[trace.y for trace in run.traces] for run in outcomes])
-    g = _stacked([[trace.g for trace in run.traces] for run in outcomes])
+    y = stack_traces(outcomes, "y")
+    g = stack_traces(outcomes, "g")
     final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
     models = np.concatenate((y, final_models[:, None]), axis=1)
     v = (models * decentralized.weights(spec, y.shape[1])[:, :, None]).mean(axis=2)
@@ -136,25 +123,29 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Arrays:
         return _compressed(spec, outcomes, y, g, v)
     if spec.mom:
         v[:, 1:] += spec.mom / (1 - spec.mom) * np.diff(v, axis=1)
-    return Arrays(y[:, first:last], g[:, first:last], v[:, first + spec.delay :][:, : spec.T + 1])
+    return Trajectory(
+        y[:, first:last], g[:, first:last], v[:, first + spec.delay :][:, : spec.T + 1]
+    )
 
 
-def _compressed(spec: Spec, outcomes: Sequence[Outcome], y: Array, g: Array, v: Array) -> Arrays:
+def _compressed(
+    spec: Spec, outcomes: Sequence[Outcome], y: Array, g: Array, v: Array
+) -> Trajectory:
     """Return the trajectory of a compressed run, with or without error feedback."""
     last = slice(spec.H - 1, None, spec.H)  # steps that end with a message
     inputs, compression_error = _round_sums(g, spec.H), np.zeros_like(g)
     if components.sends_updates(spec):
-        e = _stacked([[trace.e for trace in run.traces] for run in outcomes])
+        e = stack_traces(outcomes, "e")
         inputs[:, last] += spec.feedback * e[:, :-1] / spec.gam
         e = e[:, np.arange(spec.T + 1) // spec.H]  # the residual is constant within a round
-        return Arrays(y, g, v - e.mean(axis=2), e, inputs=inputs)
-    decoded = _stacked([[trace.decompressed for trace in run.traces] for run in outcomes])
+        return Trajectory(y, g, v - e.mean(axis=2), e, inputs=inputs)
+    decoded = stack_traces(outcomes, "decompressed")
     if spec.H == 1:
-        return Arrays(
+        return Trajectory(
             y, g, v, decompressed=decoded, inputs=components.innovations(spec, g, decoded)
         )
     compression_error[:, last] = decoded / spec.gam - inputs[:, last]
-    return Arrays(y, g, v, decompressed=g + compression_error, inputs=inputs)
+    return Trajectory(y, g, v, decompressed=g + compression_error, inputs=inputs)
 
 
 def _round_sums(g: Array, every: int) -> Array:
@@ -163,8 +154,3 @@ def _round_sums(g: Array, every: int) -> Array:
     sums = np.zeros_like(g)
     sums[:, every - 1 :: every] = g.reshape(seeds, steps // every, every, *rest).sum(axis=2)
     return sums
-
-
-def _stacked(runs: list[list[Array | None]]) -> Array:
-    """Stack the traces of all runs and workers into an array (S, T, n, d)."""
-    return np.stack([np.stack([np.asarray(one) for one in run], axis=1) for run in runs])

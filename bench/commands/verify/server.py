@@ -11,7 +11,7 @@ Shapes are given for S seeds and d parameters.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from math import isfinite
 from typing import Any
 
@@ -19,15 +19,15 @@ import numpy as np
 
 from bench.commands.verify import components
 from bench.commands.verify.spec import Spec
-from bench.harness.jobs import Outcome
-from bench.harness.wrappers import Wrapped
+from bench.harness.jobs import Outcome, stack_traces
+from bench.harness.wrappers import ScaledGradient
 from mpiddl.architecture.parameter_server import ParameterServer
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import FIELDS
 from mpiddl.optim import Optimizers
 from mpiddl.optim.sgd import SGD
-from mpiddl.problems import READY, Event, Problem
+from mpiddl.problems import Problem
 from mpiddl.schedule.whole import Whole
 from mpiddl.synchronization.asp import ASP
 from mpiddl.synchronization.ssp import SSP
@@ -50,9 +50,11 @@ def build(spec: Spec, problem: Problem, staleness: float, seed: int) -> Run:
         raise ConfigurationError(f"{spec.T} steps cannot be divided evenly among {spec.n} workers")
     sync = SSP(int(staleness)) if isfinite(staleness) else ASP()
     durations, rounds = SPEED_MODELS[spec.speeds](spec.n, seed), spec.T // spec.n
-    rule = SGD(spec.n * spec.gam)
+    optimizer = SGD(spec.n * spec.gam)
     optimizers = (
-        Optimizers(rule, SGD(1)) if components.sends_updates(spec) else Optimizers(None, rule)
+        Optimizers(optimizer, SGD(1))
+        if components.sends_updates(spec)
+        else Optimizers(None, optimizer)
     )
     channel = components.channel(spec, problem.layout.size)
     variant = Variant(sync, ParameterServer(servers=1), channel, Whole(), optimizers)
@@ -79,9 +81,7 @@ def trajectories(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
 def _in_order(run: Outcome) -> tuple[Array, ...]:
     assert run.event_log is not None
     *workers, server = run.traces
-    worker, clock, delays = (
-        run.event_log[:, FIELDS.index(x)] for x in ("worker", "clock", "delay")
-    )
+    worker, clock, delay = (run.event_log[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
     y, g = (np.stack([getattr(trace, name) for trace in workers]) for name in ("y", "g"))
     decoded = np.stack(
         [trace.g if trace.decompressed is None else trace.decompressed for trace in workers]
@@ -93,14 +93,13 @@ def _in_order(run: Outcome) -> tuple[Array, ...]:
     ]
     total_residual = np.cumsum(np.stack(residual_changes)[worker, clock], axis=0)
     e = np.vstack((0 * x[:1], total_residual)) / len(workers)  # the server scales each push by 1/n
-    return y[worker, clock], g[worker, clock], decoded[worker, clock], e, x, delays
+    return y[worker, clock], g[worker, clock], decoded[worker, clock], e, x, delay
 
 
 def round_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
     """Return y, g (S, T, n, d) and v (S, T + 1, d) of SSP by rounds, or of EASGD."""
-    return tuple(
-        map(np.stack, zip(*(_round_trajectory(spec, run) for run in outcomes), strict=True))
-    )
+    runs = [_round_trajectory(spec, outcome) for outcome in outcomes]
+    return tuple(np.stack(arrays) for arrays in zip(*runs, strict=True))
 
 
 def _round_trajectory(spec: Spec, run: Outcome) -> tuple[Array, Array, Array]:
@@ -115,7 +114,7 @@ def _round_trajectory(spec: Spec, run: Outcome) -> tuple[Array, Array, Array]:
     return y, g, (totals + centres) / (spec.n + 1)
 
 
-class SqrtSchedule(Wrapped):
+class SqrtSchedule(ScaledGradient):
     """A problem whose gradients are multiplied by first / sqrt(t + 1)."""
 
     def __init__(self, inner: Problem, first: float, workers: int) -> None:
@@ -125,14 +124,6 @@ class SqrtSchedule(Wrapped):
     def batch(self, worker: int, step: int) -> Any:
         """Return the inner batch and the step size of this gradient."""
         return self.inner.batch(worker, step), _step(self.first, step * self.senders + worker)
-
-    def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
-        """Compute the gradient of `inner` and multiply it by the step size."""
-        inner_batch, factor = batch
-        for event, layer in self.inner.gradient(x, inner_batch, out):
-            if event is READY:
-                out[self.layout.span(layer)] *= factor
-            yield event, layer
 
 
 def _step(first: float, t: Any) -> Any:
@@ -147,12 +138,7 @@ def view_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, A
     """
     assert spec.sqrt_schedule is not None
     step_sizes = _step(spec.sqrt_schedule, np.arange(spec.T))[:, None]
-    y, updates = (
-        np.stack(
-            [np.stack([getattr(one, x) for one in run.traces[:-1]], axis=1) for run in outcomes]
-        )
-        for x in ("y", "g")
-    )
+    y, updates = (stack_traces(outcomes, name, slice(spec.n)) for name in ("y", "g"))
     shape = (len(outcomes), spec.T, -1)
     y, updates = y.reshape(shape), updates.reshape(shape)
     v = np.concatenate((y[:, :1], y[:, :1] - np.cumsum(updates, axis=1)), axis=1)

@@ -20,7 +20,7 @@ class Spec:
     step_offset: float | None  # if set, the step size is 1 / (mu (t + step_offset))
     sqrt_schedule: float | None  # if set, the step size is this / sqrt(t + 1)
     mom: float  # momentum
-    rule: str  # the optimizer: sgd, signs or clipped
+    optimizer: str  # sgd, signs or clipped
     clip: float  # the norm to which gradients are clipped
     warmup: int  # synchronous steps before local steps begin
     delay: int  # constant gradient delay, in steps
@@ -30,9 +30,9 @@ class Spec:
     k: int  # entries kept, or QSGD's levels
     feedback: int  # multiple of the residual added to the next message; 1 is error feedback
     reference_step: float  # the reference vector's step size, 0 if there is none
-    masks: str  # random-k masks: "own" for each worker, or "shared"
-    noise: str  # "own" (independent), "shared" by workers, "frozen" over steps, or "skewed"
-    start: str  # "common", or "apart": distinct starting points and no gradients
+    masks: str  # of random-k: independent or shared
+    noise: str  # independent, shared by workers, frozen over steps, or skewed
+    start: str  # common or distinct
     staleness: float | None  # the bound of a parameter server; None without a server
     speeds: str  # the workers' speed profile
     ssp_staleness: int | None = None  # if set, SSP with an objective per worker

@@ -19,12 +19,13 @@ from bench.harness.wrappers import Trace, Wrapped
 from mpiddl.arrays import Array
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Event, Problem
+from theory import choices
 
 
 def separable(spec: Spec) -> bool:
     """Whether no norm or selection couples the coordinates, and all seeds have the same order."""
-    elementwise = spec.compressor in ("identity", "signs") and spec.rule in ("sgd", "signs")
-    return elementwise and spec.ranks == spec.n and spec.gossip != "pairs"
+    elementwise = spec.compressor in ("identity", "signs") and spec.optimizer in ("sgd", "signs")
+    return elementwise and spec.ranks == spec.n and spec.gossip != choices.PAIRWISE
 
 
 class Stacked(Wrapped):

@@ -42,14 +42,14 @@ class Timeline:
 
     schedule: str  # its name
     line: str  # its specification, with parameters
-    world: str  # "simulator" or "mpi"
+    backend: str  # "simulator" or "mpi"
     step: float  # seconds
     exposed: float  # fraction of the time that workers waited for communication
     sizes: list[int]  # entries per layer
     workers: list[list[Bar]]  # in seconds from the start of each worker's first step shown
 
 
-def timeline(name: str, run: Run, world: str, spans: Sequence[Span], exposed: float) -> Timeline:
+def timeline(name: str, run: Run, backend: str, spans: Sequence[Span], exposed: float) -> Timeline:
     """Return the timeline of `run`, given all its `spans`."""
     plan = run.variant.plan(run.problem)
     ordered = sorted(spans, key=lambda span: span.start)
@@ -68,7 +68,7 @@ def timeline(name: str, run: Run, world: str, spans: Sequence[Span], exposed: fl
         for row, step_starts in zip(rows, starts, strict=True)
     ]
     sizes = [*run.problem.layout.sizes]
-    return Timeline(name, str(run.variant.schedule), world, seconds, exposed, sizes, shown)
+    return Timeline(name, str(run.variant.schedule), backend, seconds, exposed, sizes, shown)
 
 
 def _typical_step(starts: Sequence[float]) -> int:

@@ -1,8 +1,7 @@
 """Adapt the library's data sets, random numbers and compressors for `theory.curves`.
 
 That package holds the recursions: independent NumPy implementations of the algorithms, against
-which runs are checked. They advance S runs at once, for k workers and d parameters. A `Link`
-identifies a stream of compressed messages, and a `turn` is a message's sequence number in it.
+which runs are checked. They advance S runs at once, for k workers and d parameters.
 """
 
 from __future__ import annotations
@@ -64,11 +63,11 @@ def objective_of(problem: Any) -> Objective:
     return LinearModel(kind, features, targets, *sampling, problem._penalty.L, x0)
 
 
-def order_of(algorithm: Algorithm, services: Array, rounds: int) -> Order | None:
-    """Return the checked arrival order in the event log `services`; None if synchronous."""
+def order_of(algorithm: Algorithm, event_log: Array, rounds: int) -> Order | None:
+    """Return the checked arrival order in `event_log`; None if synchronous."""
     if not algorithm.asynchronous:
         return None
-    return read_order(algorithm, dict(zip(FIELDS, services.T.copy(), strict=True)), rounds)
+    return read_order(algorithm, dict(zip(FIELDS, event_log.T.copy(), strict=True)), rounds)
 
 
 class GradientFunction:
@@ -112,8 +111,8 @@ class RunDraws(Draws):
         self.seed, self.seeds, self.recorded = seed, [seed], recorded or {}
         self.own: dict[tuple[int, int, int], list[Array]] = {}
 
-    def _stream(self, link: Link, turn: int, *sender: int) -> Any:
-        key = link.bucket, link.number, turn, *sender
+    def _stream(self, link: Link, seq: int, *sender: int) -> Any:
+        key = link.bucket, link.number, seq, *sender
         return generator_for(np, stream(self.seed, Purpose.COMPRESSION, *key))
 
     def batches(self, workers: Array, steps: Array, sizes: Array, batch: int) -> Array:
@@ -121,28 +120,28 @@ class RunDraws(Draws):
         keys = zip(workers.tolist(), steps.tolist(), sizes.tolist(), strict=True)
         return np.array([[_batch(self.seed, *key, batch)] for key in keys])
 
-    def uniform(self, link: Link, senders: Array, turns: Array, size: int) -> Array:
+    def uniform(self, link: Link, senders: Array, seqs: Array, size: int) -> Array:
         """Return the run's uniform random numbers for stochastic rounding."""
-        keys = zip(turns, senders, strict=True)
+        keys = zip(seqs, senders, strict=True)
         return np.array([[self._stream(link, *key).random(size)] for key in keys])
 
-    def mask(self, link: Link, senders: Array | None, turns: Array, size: int, kept: int) -> Array:
+    def mask(self, link: Link, senders: Array | None, seqs: Array, size: int, kept: int) -> Array:
         """Return the run's random masks."""
-        masks = np.zeros((len(turns), 1, size), bool)
-        for k, turn in enumerate(turns):
-            generator = self._stream(link, turn, *(() if senders is None else (senders[k],)))
+        masks = np.zeros((len(seqs), 1, size), bool)
+        for k, seq in enumerate(seqs):
+            generator = self._stream(link, seq, *(() if senders is None else (senders[k],)))
             masks[k, 0, generator.choice(size, kept, replace=False, shuffle=False)] = True
         return masks
 
-    def normal(self, link: Link, turn: int, size: int) -> Array:
+    def normal(self, link: Link, seq: int, size: int) -> Array:
         """Return the run's random initial factors."""
-        return self._stream(link, turn).standard_normal((1, size))
+        return self._stream(link, seq).standard_normal((1, size))
 
-    def inputs(self, link: Link, senders: Array, turns: Array, v: Array) -> Array | None:
+    def inputs(self, link: Link, senders: Array, seqs: Array, v: Array) -> Array | None:
         """Return what the run passed to its compressor, if it was recorded."""
         for sender, one in zip(senders.tolist(), v, strict=True):
             self.own.setdefault((link.bucket, link.number, sender), []).append(one[0])
-        keys = zip(senders, turns, strict=True)
+        keys = zip(senders, seqs, strict=True)
         try:
             return np.array([[self.recorded[link.bucket, link.number, i][t]] for i, t in keys])
         except LookupError:
@@ -172,10 +171,10 @@ class ExternalCompressor:
         """Whether it has a reference implementation."""
         return hasattr(_compressor(self.text), "reference")
 
-    def compress(self, v: Array, link: Link, sender: int, turn: int, seed: int) -> Array:
+    def compress(self, v: Array, link: Link, sender: int, seq: int, seed: int) -> Array:
         """Return C(v) for one message."""
         compressor = _compressor(self.text, link.shapes)
-        key = Key(seed, sender, link.bucket, turn, link.number, self.workers, link.shapes)
+        key = Key(seed, sender, link.bucket, seq, link.number, self.workers, link.shapes)
         if self.independent:
             return compressor.reference(v.copy(), key)
         payload, out = np.empty(compressor.wire(v.size, v.dtype).nbytes, np.uint8), np.empty(v.size)

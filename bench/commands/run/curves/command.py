@@ -68,10 +68,7 @@ def select_rows(
 ) -> tuple[list[tuple[Table, Entry]], list[str]]:
     """Return all rows, and notices about the data and about omitted variants; collective.
 
-    Raises
-    ------
-    ConfigurationError
-        On all ranks, if a file cannot be read or a requested variant cannot run.
+    An unreadable file, or a requested variant that cannot run, raises on all ranks.
     """
     seconds = GRADIENT_SECONDS if options.compute is None else options.compute
     compute_times = stragglers.parse(

@@ -16,7 +16,7 @@ from bench.harness.timelines.bars import Timeline
 from bench.html import NAME, write_report
 from bench.html.checks import unfinished_page
 from bench.output.files import write, write_text
-from bench.output.schema import LawRecord
+from bench.output.schema import LawRecord, with_stored_keys
 from bench.perfmodel.cluster import Preset
 
 
@@ -47,18 +47,18 @@ class Folder:
             self.write_laws([])
         if table.name not in self.machine["run"]["problems"]:
             self._describe(row)
-        if outcome.event_log is not None:  # the event log of an asynchronous run
+        if outcome.event_log is not None:  # an asynchronous run
             recorded = outcome.job.run, outcome.mpi_curve, outcome.event_log
             replay = recordings.to_json(
-                *recorded, self.network, table.pace.model.mean, outcome.arithmetic
+                *recorded, self.network, table.compute_times.model.mean, outcome.arithmetic
             )
             if not isinstance(table.source, str):
                 replay["dataset"] = f"data-{table.source.digest}.npz"
                 table.source.save(path / "replays" / replay["dataset"])
-            replay["stragglers"] = str(table.pace)
+            replay["stragglers"] = str(table.compute_times)
             write(path / "replays" / replay_name(row.plan.entry, table.name), replay, indent=None)
-        for curve, world in ((outcome.curve, "simulator"), (outcome.mpi_curve, "mpi")):
-            self.curves.append(curve_record(row.traffic, outcome, curve, world))
+        for curve, backend in ((outcome.curve, "simulator"), (outcome.mpi_curve, "mpi")):
+            self.curves.append(curve_record(row.traffic, outcome, curve, backend))
         series = [asdict(one) for one in plots(row)]
         self.plots.append({"problem": table.name, "name": row.name, "series": series})
         self.rows.append(row.record)
@@ -77,10 +77,8 @@ class Folder:
 
     def _describe(self, row: CheckedRow) -> None:
         table, run, problem = row.table, self.machine["run"], row.table.problem()
-        run["gradient_seconds"][table.name], run["stragglers"] = (
-            table.pace.model.mean,
-            str(table.pace),
-        )
+        run["gradient_seconds"][table.name] = table.compute_times.model.mean
+        run["stragglers"] = str(table.compute_times)
         run["problems"][table.name] = {
             "d": problem.layout.size,
             "n": problem.workers,
@@ -98,6 +96,6 @@ class Folder:
     ) -> None:
         """Write the claims, the timelines and the full report."""
         write(self.path / "verdicts.json", [verdict.as_dict() for verdict in verdicts])
-        write(self.path / "timelines.json", [asdict(one) for one in timelines])
+        write(self.path / "timelines.json", [with_stored_keys(asdict(one)) for one in timelines])
         write(self.path / "machine.json", {**self.machine, **machine, "finished": True})
         write_report(self.path)

@@ -35,20 +35,20 @@ from mpiddl.event_log import replay_order_of
 from theory.curves.guarantees import Guarantee
 
 
-def _outcome(job: Job, simulation: Execution, real: Execution, replayed: bool) -> Outcome:
+def _outcome(job: Job, simulation: Execution, under_mpi: Execution, replayed: bool) -> Outcome:
     """Compare an MPI run with the simulator; an asynchronous one only if it is `replayed`."""
-    outcome = replace(Outcome.of(job, simulation, real, None), diverged=real.diverged)
-    if real.event_log is None:  # no event log: the arrival order does not matter
+    outcome = replace(Outcome.of(job, simulation, under_mpi, None), diverged=under_mpi.diverged)
+    if under_mpi.event_log is None:  # no event log: the arrival order does not matter
         return outcome
     if not replayed:
         return replace(outcome, identical=None, difference="")
     try:
-        in_logged_order = replace(job.run, replay_order=replay_order_of(real.event_log))
+        in_logged_order = replace(job.run, replay_order=replay_order_of(under_mpi.event_log))
         replay = simulate_job(Job(job.key, in_logged_order, device=job.device))
     except (MpiddlError, LookupError) as error:  # the log of a faulty library: the row fails
         differs = f"its log, which cannot be replayed ({error!r:.80})"
         return replace(outcome, identical=False, difference=differs)
-    return replace(Outcome.of(job, simulation, real, replay), diverged=real.diverged)
+    return replace(Outcome.of(job, simulation, under_mpi, replay), diverged=under_mpi.diverged)
 
 
 class Results:
@@ -78,13 +78,15 @@ class Results:
             plans.append(plan if target is None else replace(plan, target=target.value))
         return plans
 
-    def add(self, table: Table, plan: Plan, study: Study, job: Job, real: Execution) -> Outcome:
+    def add(
+        self, table: Table, plan: Plan, study: Study, job: Job, under_mpi: Execution
+    ) -> Outcome:
         """Judge, save and print a row whose MPI run has ended."""
         bsp = self._baselines[table]
         if not self.rows or self.rows[-1].table is not table:
             self.printer.heading(table, bsp.target)
         outcome = _outcome(
-            job, study.simulated, real, "same_in_both_worlds" in self.options.claim_names
+            job, study.simulated, under_mpi, "same_in_both_worlds" in self.options.claim_names
         )
         guarantee = self._guarantees[table, plan.entry]
         self.rows.append(CheckedRow(table, plan, guarantee, study, outcome, bsp.target, bsp))

@@ -40,42 +40,20 @@ MIN_PARTICLES = 256
 
 @dataclass(frozen=True)
 class Plan:
-    """What rank 0 has decided about a row before anything runs.
-
-    Parameters
-    ----------
-    entry, algorithm
-        The variant and its description.
-    missing : str
-        Why the algorithm cannot be iterated; empty if it can.
-    step : float or None
-        The step size of the MPI run; None takes the best of `grid`.
-    grid, default_grid : tuple of float
-        Step sizes to tune, and those from which the stall test's first step size is tuned.
-    f_star, optimum
-        The minimum (0 if unknown) and the minimizer (None if unknown).
-    experiment : Experiment or None
-        The quantity that the row's theorem bounds, with an admissible step size.
-    target : float
-        The gap to reach, for which the step size is tuned.
-    distance_experiment : Experiment or None
-        As `experiment`, for the strongly convex theorem; None if its bound is vacuous.
-    simulation : Execution or None
-        The simulated run at the first step size, if the choice of theorem needed its arrival order.
-    """
+    """What rank 0 has decided about a row before anything runs."""
 
     entry: Entry
     algorithm: Algorithm
-    missing: str
-    step: float | None
+    missing: str  # why the algorithm cannot be iterated; empty if it can
+    step: float | None  # the step size of the MPI run; None takes the best of `grid`
     grid: tuple[float, ...]
-    default_grid: tuple[float, ...]
-    f_star: float
+    default_grid: tuple[float, ...]  # from which the stall test's first step size is tuned
+    f_star: float  # 0 if unknown
     optimum: Array | None
-    experiment: Experiment | None = None
-    target: float = -np.inf
-    distance_experiment: Experiment | None = None
-    simulation: Execution | None = None
+    experiment: Experiment | None = None  # what the theorem bounds, at an admissible step size
+    target: float = -np.inf  # the gap to reach, for which the step size is tuned
+    distance_experiment: Experiment | None = None  # of the strongly convex theorem, unless vacuous
+    simulation: Execution | None = None  # at the first step size, if needed to choose the theorem
 
 
 def allowance(gaps: Array, tolerance: float) -> Array:
@@ -236,10 +214,8 @@ def add_prediction(result: Study, sampler: Sampler) -> None:
     result.prediction, result.no_prediction = sampler.predict(result.step)
     result.tolerance = TOP_K_TOLERANCE if plan.algorithm.up.compressor == "topk" else TOLERANCE
     if result.prediction is not None and isinstance(model, LinearModel) and result.doubt.any():
-        algorithm, runs = (
-            plan.algorithm.with_step(result.step),
-            max(MIN_PARTICLES, len(result.gaps)),
-        )
+        algorithm = plan.algorithm.with_step(result.step)
+        runs = max(MIN_PARTICLES, len(result.gaps))
         result.particles = sampled_loss(algorithm, model, sampler.points, sampler.order, runs)
         result.particles -= plan.f_star
 
@@ -282,8 +258,8 @@ def _bounded(sampler: Sampler, experiment: Experiment) -> tuple[Measurement, Mea
     plan, model, n = sampler.plan, sampler.objective, sampler.plan.algorithm.n
     assert isinstance(model, LinearModel)
     measured = _measure(sampler, model, experiment, BOUND_STEPS, constants=True)
-    alone = Algorithm(
+    isolated = Algorithm(
         n, plan.algorithm.buckets, "gossip", inner=plan.algorithm.optimizer, matrices=(np.eye(n),)
     )
     sampling = measured.steps, len(measured.samples), sampler.table.seed
-    return measured, measure(alone, model, plan.optimum, experiment, *sampling)
+    return measured, measure(isolated, model, plan.optimum, experiment, *sampling)

@@ -57,13 +57,7 @@ def _build(source: str | Dataset, workers: int, seed: int, **options: Any) -> Pr
 
 
 def problem_options(source: str | Dataset, workers: int, sharding: str | None) -> dict[str, Any]:
-    """Return the sharding and batch size, as far as the problem has these options.
-
-    Raises
-    ------
-    ConfigurationError
-        If `sharding` is given and the problem rejects it.
-    """
+    """Return the sharding and batch size, as far as the problem has these options."""
     plain, shards = _build(source, workers, 0), SHARDINGS[sharding or "sorted"]
     batch = {"batch": BATCH} if linear_loss(plain) else {}
     for options in (shards | batch, shards):
@@ -82,9 +76,9 @@ def problem_options(source: str | Dataset, workers: int, sharding: str | None) -
 class Table:
     """What the rows of one table share. Every rank has an equal copy.
 
-    `ranks` counts workers and servers, `pace` gives the seconds of each gradient, and `steps` the
-    gradients per worker. All rows train on the same batches, with the same gradient times and,
-    unless a variant or --grid sets another, the same `step_size`.
+    `ranks` counts workers and servers, and `steps` the gradients per worker. All rows train on the
+    same batches, with the same compute times and, unless a variant or --grid sets another, the same
+    `step_size`.
     """
 
     source: str | Dataset
@@ -92,7 +86,7 @@ class Table:
     ranks: int
     seed: int
     network: Network
-    pace: Pace
+    compute_times: Pace
     steps: int = 0
     quick: bool = False
     _problems: dict[int, Problem] = field(default_factory=dict, repr=False)
@@ -101,7 +95,7 @@ class Table:
     step_size: float | None = None
 
     def __post_init__(self) -> None:
-        self._seconds = lru_cache(CACHED_DRAWS)(self.pace.__call__)
+        self._seconds = lru_cache(CACHED_DRAWS)(self.compute_times.__call__)
 
     @property
     def name(self) -> str:
@@ -147,10 +141,8 @@ class Table:
 
     def job(self, entry: Entry, step: float, seed: int | None = None) -> Job:
         """Return a row's run at step size `step`, which a variant with an optimizer ignores."""
-        variant, instance = (
-            entry.variant(None if entry.has_optimizer else step),
-            self.problem(entry),
-        )
+        variant = entry.variant(None if entry.has_optimizer else step)
+        instance = self.problem(entry)
         if seed is not None:
             instance = _build(self.source, instance.workers, seed, **self.options)
         rounds = max(1, clocks_of(variant.sync, self.steps))

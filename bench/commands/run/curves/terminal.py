@@ -154,7 +154,7 @@ class Printer:
         shown = {"n", "ms", "recursion", *(row.record["evidence"] for row in rows)}
         shown |= {"gap", "curve error"} if any(row.table.linear for row in rows) else set()
         shown |= {"P", "H, lam, ..."} if self._has_laws else set()
-        times = f"simulated on {network.name}, with gradient times {rows[0].table.pace}"
+        times = f"simulated on {network.name}, with gradient times {rows[0].table.compute_times}"
         legend = LEGEND | {"ms": times}
         lines = (f"{name:13}{text}" for name, text in legend.items() if name in shown)
         self.text("", *lines, *(f"{self._note(note)} {note}" for note in self._notes))

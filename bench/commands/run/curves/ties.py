@@ -23,15 +23,15 @@ from mpiddl.train import Run
 Inputs: TypeAlias = dict[tuple[int, int, int], list[Array]]
 
 
-def compressor_inputs(run: Run, services: Array | None) -> Inputs:
+def compressor_inputs(run: Run, event_log: Array | None) -> Inputs:
     """Replay a run in the simulator; return its compressor's inputs by (bucket, link, sender).
 
-    `services` is the event log of an asynchronous run, whose arrival order the replay follows.
+    The replay of an asynchronous run follows the arrival order in its `event_log`.
     """
     inputs: Inputs = {}
     channel: Any = run.variant.channel
     channel = replace(channel, compressor=_RecordingCompressor(channel.compressor, inputs))
-    arrival_order = None if services is None else replay_order_of(services)
+    arrival_order = None if event_log is None else replay_order_of(event_log)
     simulate_job(
         Job(
             "ties",

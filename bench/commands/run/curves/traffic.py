@@ -17,7 +17,7 @@ def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
     run, sent = outcome.job.run, outcome.sent
     if sent != outcome.received:
         return Check(Status.FAILED, f"{sent:,} bytes were sent and {outcome.received:,} received")
-    round_cost = cost_per_round(run)  # a clock is a communication round
+    round_cost = cost_per_round(run)
     expected = (
         _from_log(outcome, algorithm) if round_cost is None else round_cost.bytes * run.clocks
     )
@@ -36,7 +36,7 @@ def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
 def _from_log(outcome: Outcome, algorithm: Algorithm) -> int | None:
     """Return the bytes of eager all-reduce or backup workers, given the logged exchanges."""
     run, architecture = outcome.job.run, outcome.job.run.variant.architecture
-    if outcome.event_log is None:  # no event log
+    if outcome.event_log is None:
         return None
     # Columns of the log: `place` is the server or rank, and `sender` is meaningful on servers only.
     bucket, place, sender = outcome.event_log.T[:3]

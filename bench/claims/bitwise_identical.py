@@ -21,7 +21,7 @@ from bench.harness.judge import Subject, Verdict, check_equal, undecided
 
 
 @dataclass(frozen=True)
-class SameInBothWorlds:
+class BitwiseIdentical:
     """MPI runs equal their simulations."""
 
     subject: ClassVar[Subject] = Subject(
@@ -55,4 +55,4 @@ class SameInBothWorlds:
         return check_equal(self.subject, len(compared), [same] if compared else [], reason)
 
 
-claims.register("same_in_both_worlds")(SameInBothWorlds())
+claims.register("same_in_both_worlds")(BitwiseIdentical())  # its key in verdicts.json
