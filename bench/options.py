@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from decimal import Decimal
 from math import isfinite, nan
 from pathlib import Path
@@ -60,7 +60,7 @@ class Options:
     sharding: str | None = None
     run_stragglers: str | None = None
     device: str = "cpu"
-    missing: str | None = None  # what to do about the missing values of a data file
+    missing: str | None = field(default=None, kw_only=True)  # for a data file's missing values
 
     @property
     def claim_names(self) -> tuple[str, ...]:

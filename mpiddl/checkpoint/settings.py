@@ -21,7 +21,7 @@ from mpiddl.registry import split_unquoted
 from mpiddl.variant import Variant, default_optimizers
 
 # options of architectures that may have to change with the number of ranks
-SIZED = ("servers", "graph", "collective", "quorum", "backup")
+WORLD_SIZE_OPTIONS = ("servers", "graph", "collective", "quorum", "backup")
 
 
 def settings_of(core: Core) -> dict[str, Any]:
@@ -44,12 +44,12 @@ def settings_of(core: Core) -> dict[str, Any]:
 
 
 def saved_architecture(stored: dict[str, Any], variant: Variant) -> Architecture:
-    """Return the architecture of `variant` with the `SIZED` options of the `stored` settings."""
+    """Return the architecture of `variant` with the `WORLD_SIZE_OPTIONS` that were `stored`."""
     ours: Any = variant.architecture
     with suppress(ConfigurationError, IndexError, TypeError):  # then the variants differ
         text = _parts(stored.get("variant"))[1]
         if text != str(ours) and type(theirs := architectures.parse(text)) is type(ours):
-            names = [field.name for field in fields(ours) if field.name in SIZED]
+            names = [field.name for field in fields(ours) if field.name in WORLD_SIZE_OPTIONS]
             options = {name: getattr(theirs, name) for name in names}
             if theirs.timing_dependent(variant.sync) == variant.timing_dependent:
                 ours = replace(ours, **options)

@@ -65,6 +65,12 @@ def require_available(trainable: Mapping[str, Any], optimizer: Any, exact: bool)
             )
 
 
+def refuse_loading(module: Any, *arguments: object) -> None:
+    """Raise if an open optimizer manages `module`; kept for compatibility, and not used."""
+    if any(id(parameter) in MANAGED for parameter in module.parameters(recurse=False)):
+        raise ConfigurationError("this module is being trained: call close() before loading it")
+
+
 def require_process_group(model: Any, workers: int) -> None:
     """Refuse a SyncBatchNorm that would silently use the statistics of this rank alone."""
     distributed = torch.distributed

@@ -84,7 +84,7 @@ class Reducer:
             if gradient.any():  # zeroing does not always raise the version
                 self.carried.add(layer)
 
-    def check_accumulation(self, layer: int, in_closure: bool) -> None:
+    def check_accumulation(self, layer: int, in_closure: bool = False) -> None:
         """Warn or raise if the last mean was added to or dropped, which the channel cannot know."""
         channel, unused = self.core.variant.channel, self.unused and not in_closure
         if self.means.pop(layer, None) is None:
