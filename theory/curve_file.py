@@ -208,7 +208,11 @@ def _add(log: Log, role: str, run: Run) -> None:
             log.notices.append(f"the column of {role} is not cumulative, and is not used")
             return
         start = 0 if role == "seconds" and values[0] > UNIX_TIME else values[0]
-        values = start + np.r_[0, np.cumsum(np.maximum(rises, 0))]  # a resumed count may restart
+        if (restarts := rises < 0).any():  # as in a resumed run
+            gaps = np.diff(steps)
+            rises[restarts] = gaps[restarts] * rises[~restarts].sum() / gaps[~restarts].sum()
+            log.notices.append(f"the count of {role} restarts; its mean rate bridges the gap")
+        values = start + np.r_[0, np.cumsum(rises)]
     if role == "grad_norm":
         log.notices.append("grad_norm is squared and read as grad_norm2")
         with np.errstate(over="ignore"):

@@ -49,6 +49,15 @@ def test_a_run_that_does_not_get_there(name):
     assert against_baseline(logged(loss=values), BASE)[0].verdict.name == expected
 
 
+def test_a_run_that_is_cut_short_above_the_target_never_holds():
+    falling = 1 + 3 * np.exp(-t / 100)
+    base = logged(loss=falling)
+    for steps in range(200, 700, 20):
+        finding, costs = against_baseline(logged(loss=falling[:steps]), base)
+        assert finding.verdict.name != "HOLDS" or costs.curves[0].y[-1] <= costs.target, steps
+    assert finding.verdict.name == "HOLDS"
+
+
 def test_a_baseline_that_does_not_learn_decides_nothing():
     for values in (loss(1e9), t**0, np.r_[loss(), np.inf]):
         assert against_baseline(BASE, logged(loss=values))[0].verdict.name == "UNDECIDED"

@@ -204,7 +204,7 @@ def test_only_overflows_that_the_run_survives_are_skipped(norms, last_loss, kept
 def test_costs_are_cumulative(read):
     rows = [(step, 1, 1.7e9 + step, step % 200) for step in range(0, 300, 10)]
     columns = read(csv("step,loss,Wall time,bytes", rows)).costs
-    assert (columns["seconds"][0].values[-1], columns["bytes"][0].values[-1]) == (290, 280)
+    assert (columns["seconds"][0].values[-1], columns["bytes"][0].values[-1]) == (290, 290)
     assert "seconds" not in read(csv("step,loss,time", [(k, 1, k % 3) for k in range(30)])).costs
 
 

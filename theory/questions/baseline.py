@@ -128,6 +128,8 @@ class _Pair:
     def on_course(self, steps: float) -> bool:
         """Whether the run is at the target, or nearly so and at a pace to be there by `steps`."""
         t, y = self.run.t, self.run.y
+        if t[-1] < self.base.reaches(self.target):  # a run that was cut short could still stall
+            return bool(y[-1] <= self.target)
         pace = (np.interp(t[-1] / OF_STEPS, t, y) - y[-1]) / math.log(OF_STEPS)
         return bool(y[-1] - pace * np.clip(math.log(steps / t[-1]), 0, math.log(2)) <= self.target)
 

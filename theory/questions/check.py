@@ -40,6 +40,7 @@ MIN_POINTS, MIN_STEPS, MIN_SPAN = 10, 50, 8  # span: last step / first step
 TOLERANCE = 0.15  # on exponents: a factor log T adds 0.14 at T = 1000
 STALLED, PROGRESS = 0.02, 0.1  # relative decreases: none to speak of, and enough to judge
 DEMANDING = 0.1  # a bound or a final level below this share of the start shows real progress
+VARYING_LR = "lr varies, but the bound is for a constant gam, so it is not evaluated"
 
 
 @dataclass
@@ -80,7 +81,8 @@ def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence
     evidence = Evidence(bound, chosen, violated=bound.violated(), notes=notes)
     needed = names(*(x for x in (chosen.lower, chosen.upper) if x is not None))
     needed |= {"f_star"} if chosen.column == "loss" else set()
-    evidence.missing = list(dict.fromkeys([*bound.missing, *sorted(needed - set(values))]))
+    useful = [] if VARYING_LR in notes else bound.missing
+    evidence.missing = list(dict.fromkeys([*useful, *sorted(needed - set(values))]))
 
     f_star, runs = values.get("f_star"), [finite(run) for run in logged[chosen.column]]
     if all(len(run.steps) for run in runs):
@@ -126,7 +128,7 @@ def _bound(theorem: Theorem, given: dict[str, float], log: Log, notes: list[str]
         rates = np.concatenate([run.values for run in log.columns["lr"]])
         if not np.allclose(rates, rates[0], rtol=1e-6, atol=0):
             values.pop("gam", None)
-            notes.append("lr varies, but the bound is for a constant gam, so it is not evaluated")
+            notes.append(VARYING_LR)
         elif "gam" in values and not math.isclose(values["gam"], rates[0], rel_tol=0.01):
             notes.append(f"gam={values['gam']:g} is used, although the logged lr is {rates[0]:g}")
         elif "gam" not in values and 0 < rates[0] < OVERFLOW:
