@@ -5,7 +5,9 @@ from __future__ import annotations
 import gc
 import gzip
 import os
+import re
 from collections.abc import Iterator
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -49,6 +51,18 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if not FULL and (left := omitted(items, config.args)):
         config.hook.pytest_deselected(items=[item for item in items if item in left])
         items[:] = [item for item in items if item not in left]
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--skipped", metavar="FILE", help="list the skipped tests and modules in FILE")
+
+
+def pytest_terminal_summary(terminalreporter, config: pytest.Config) -> None:
+    """Write the ids of what was skipped, without xdist's groups, as arguments for a later run."""
+    if path := config.getoption("--skipped"):
+        reports = terminalreporter.stats.get("skipped", [])
+        ids = sorted({re.sub(r"@[\w.]+$", "", report.nodeid) for report in reports})
+        Path(path).write_text("".join(f"{one}\n" for one in ids), "utf-8")
 
 
 def pytest_collection_finish() -> None:
