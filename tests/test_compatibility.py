@@ -93,7 +93,8 @@ def test_every_released_name_exists_and_accepts_its_parameters(release):
 def test_importing_everything_gives_the_released_names_and_none_of_the_modules_imports():
     names = json.loads((RELEASE.with_name("0.2.0") / "api.json").read_text("utf-8"))["names"]
     for module, released in names.items():
-        if "torch" in module or "gpt2" in module or "peers" in module:
+        optional = "torch" in module or "gpt2" in module or "peers" in module
+        if optional and not (find_spec("torch") and find_spec("transformers")):
             continue
         taken = {}
         exec(f"from {module} import *", taken)

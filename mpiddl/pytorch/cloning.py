@@ -22,6 +22,8 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.batches import leaves
 from mpiddl.pytorch.internals import TENSOR_HOOKS
 
+__all__ = ["TENSOR_HOOKS", "clone", "joined"]
+
 DEPTH, WIDTH = 5, 4096  # of the search for references: levels, and entries of a container
 
 

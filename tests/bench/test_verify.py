@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import dataclass, fields, replace
 
 import numpy as np
@@ -257,12 +258,13 @@ def test_arrays_have_the_shapes_of_the_theory_and_start_without_consensus(simula
 
 def test_an_invalid_theory_file_is_named(tmp_path):
     path = tmp_path / "theory.json"
-    assert str(path) in _read(path)[1]
-    for text in ("", "{}}", "[1]", '[{"no": "name"}]'):
-        path.write_text(text)
-        assert str(path) in _read(path)[1], text
+    for text in (None, "", "{}}", "[1]", '[{"no": "name"}]'):
+        if text is not None:
+            path.write_text(text)
+        with pytest.raises(ConfigurationError, match=re.escape(str(path))):
+            _read(path)
     path.write_text('[{"name": "x"}]')
-    assert _read(path) == ([{"name": "x"}], None)
+    assert _read(path) == [{"name": "x"}]
 
 
 def theory(ok: bool = True) -> dict:

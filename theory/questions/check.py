@@ -36,6 +36,8 @@ from theory.questions.trend import trend
 from theory.questions.verdict import Finding, Verdict
 from theory.theorem import Theorem
 
+__all__ = ["Evidence", "Finding", "Verdict", "check"]
+
 MIN_POINTS, MIN_STEPS, MIN_SPAN = 10, 50, 8  # span: last step / first step
 TOLERANCE = 0.15  # on exponents: a factor log T adds 0.14 at T = 1000
 STALLED, PROGRESS = 0.02, 0.1  # relative decreases: none to speak of, and enough to judge
