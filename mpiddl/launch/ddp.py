@@ -102,7 +102,7 @@ class DDPSession(DistributedOptimizer):
         self._sync = self._expects_pass = True
 
     def _refuse_second_reducer(self) -> list[Any]:
-        """No DDP object has a reducer here, and a new one takes over from this session."""
+        """No DDP object has a reducer here, and a new one replaces this optimizer."""
         return []
 
     def _on_gradient(self, layer: int, parameter: Any) -> None:
