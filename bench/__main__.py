@@ -7,8 +7,6 @@ A serial command does not load MPI, so it works without a library and under any 
 processes were started, the first runs it and the others exit.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from importlib import import_module

@@ -1,7 +1,5 @@
 """The command line. Every rank parses it, so that all ranks raise the same usage error."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable, Sequence

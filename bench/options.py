@@ -1,7 +1,5 @@
 """Parsed command-line options, and validators for their values."""
 
-from __future__ import annotations
-
 import argparse
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The flags and help texts of each command. `bench.options` holds the parsed values."""
 
-from __future__ import annotations
-
 import argparse
 from argparse import ArgumentParser as Parser
 from functools import partial

@@ -1,7 +1,5 @@
 """The command `mpiddl`, also run as `python -m mpiddl`."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

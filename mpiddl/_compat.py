@@ -34,8 +34,6 @@ Keywords
     wrapped, or make the parameters positional-only. A method's row covers its overrides.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from enum import EnumType

@@ -5,8 +5,6 @@ freed memory, and enables MPICH's single-copy transfers where permitted. It also
 is available and that no other package shadows mpiddl's `bench` and `theory`.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import gc

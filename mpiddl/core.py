@@ -15,8 +15,6 @@ under BSP), anchor - x. Methods that wait are generators, so they run under MPI 
 in replica.py, architecture/allreduce.py and means.py, compression/ and comm/collectives/.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from mpiddl._compat import accept_former_names

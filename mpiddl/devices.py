@@ -8,8 +8,6 @@ memory.
 CuPy is imported only when a CuPy array is first seen or a GPU is requested.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator

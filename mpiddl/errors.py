@@ -11,8 +11,6 @@ MpiddlError
 └── Diverged             an update or a model is non-finite; the curve so far is kept
 """
 
-from __future__ import annotations
-
 __all__ = [
     "BufferMismatch",
     "CheckpointError",

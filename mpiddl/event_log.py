@@ -5,8 +5,6 @@ which a server applies updates. Each is logged as an integer `choice`. Passing t
 replay order (`Run.replay_order`) reproduces the run.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Protocol, TypeAlias

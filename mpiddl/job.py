@@ -1,7 +1,5 @@
 """The configuration of a training run and its per-rank result."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cached_property

@@ -3,8 +3,6 @@
 Importing this module loads neither MPI nor NumPy, so it can report that they are missing.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -1,7 +1,5 @@
 """Size limits. They turn a mistyped number into an error before it exhausts the memory."""
 
-from __future__ import annotations
-
 from mpiddl.errors import ConfigurationError
 
 MAX_WORKERS = 1 << 20

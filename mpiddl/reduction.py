@@ -4,8 +4,6 @@ Every call starts with an exchange of digests of its arguments, so that mismatch
 raise on all ranks instead of hanging or mixing unrelated data.
 """
 
-from __future__ import annotations
-
 import sys
 from functools import cache, lru_cache
 from hashlib import blake2b

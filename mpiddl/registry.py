@@ -6,8 +6,6 @@ generic tests discover it there. A component such as ``TopK(0.01)`` prints as ``
 names. A value that contains a separator is written in double quotes.
 """
 
-from __future__ import annotations
-
 import importlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping

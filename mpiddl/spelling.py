@@ -7,8 +7,6 @@ No file is opened, so every rank gets the same result. Paths and the text option
 components keep their spelling. Unknown names are left for the parsers to report.
 """
 
-from __future__ import annotations
-
 import re
 
 from mpiddl.architecture import architectures

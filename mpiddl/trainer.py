@@ -1,7 +1,5 @@
 """Any variant in the user's own loop, on NumPy or CuPy arrays."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Inspect and verify the theorems, and apply them to your own constants and training logs."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

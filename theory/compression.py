@@ -1,7 +1,5 @@
 """The basic compressors as NumPy formulas along the last axis, with random draws as arguments."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

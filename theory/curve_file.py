@@ -3,8 +3,6 @@
 `theory.logs` has the formats and the names of the columns.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Numerical evaluation of SymPy expressions, compiled once and called with symbol values."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any

@@ -3,8 +3,6 @@
 Each section is a sequence of (label, text) lines.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import textwrap

@@ -20,8 +20,6 @@ simple scheduling algorithms", 1974). Hence the order of P3 is optimal.
 10
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import accumulate
 

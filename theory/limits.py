@@ -4,8 +4,6 @@ Each reduction is proved symbolically: EQUALS by an exact zero test, IMPLIED_BY 
 difference of the bounds on the first theorem's domain. ``python -m theory.limits`` lists them.
 """
 
-from __future__ import annotations
-
 import sympy as sp
 
 from theory.catalogue import THEOREMS

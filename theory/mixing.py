@@ -34,8 +34,6 @@ Source  Xiao & Boyd, "Fast linear iterations for distributed averaging", Systems
         symmetries", SIAM J. Optim., 2009.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import reduce
 from math import pi, sin

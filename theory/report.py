@@ -12,8 +12,6 @@ slope             the measured exponent of the error in the steps T or the worke
 worst case        a problem on which the bound is attained
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields, is_dataclass

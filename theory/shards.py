@@ -1,7 +1,5 @@
 """Split a bucket of parameters into the slices (shards) that ranks own in a reduce-scatter."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import prod
 from typing import NamedTuple

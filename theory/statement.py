@@ -8,8 +8,6 @@ Notation  f_i, g_i: worker i's objective and stochastic gradient; X: all models;
           c: clipping threshold, or a worker's count of updates (clock)
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

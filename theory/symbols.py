@@ -13,8 +13,6 @@ v is their mean less any pending updates, and W is the mixing matrix. Push-sum h
 Perron vector phi and the weights w_i.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import sympy as sp

@@ -33,8 +33,6 @@ Ethernet and 0.1 s per gradient, one entry in thirty can be hidden:
 0.033
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 from fractions import Fraction

@@ -5,8 +5,6 @@ and one for the axioms and identities, the basic inequalities that proofs build 
 the mutants (proofs with a deliberate mistake) and the slopes (measured convergence rates).
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

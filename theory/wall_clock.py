@@ -11,8 +11,6 @@ catalogue would dominate the run time of `advise`. tests/theory/test_wall_clock.
 against the catalogue.
 """
 
-from __future__ import annotations
-
 import math
 from math import cbrt, ceil, inf, sqrt
 

@@ -8,8 +8,6 @@ Measured    simulated step time of the recommended method, relative to the best 
 Broken if   a step time is mispredicted by enough to change the recommendation
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cache

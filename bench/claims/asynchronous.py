@@ -10,8 +10,6 @@ Measured    the mean of |x_t|^2 relative to its exact value for the logged arriv
 Broken if   the actual delays differ from the logged ones, or there are no delays
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar

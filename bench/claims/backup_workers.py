@@ -13,8 +13,6 @@ Broken if   the server waits for all workers
 Source      Chen, Pan, Monga, Bengio & Jozefowicz, 2016.  arXiv:1604.00981
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar

@@ -8,8 +8,6 @@ Broken if   one bit differs. If the ranks round differently, as on mixed CPUs, o
             fail; other differences leave the claim undecided
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar

@@ -13,8 +13,6 @@ Broken if   the reference vectors are lost, gamma is wrong, or there are fewer l
 Notation    X: the workers' models, one per row | J X: their mean | delta = 1 / (1 + omega)
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar

@@ -12,8 +12,6 @@ Measured    the mean of |x_t|^2 over the second half of the run, relative to den
 Broken if   fewer entries are sent than claimed
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import product

@@ -13,8 +13,6 @@ Measured    f(xbar) - f* and |xbar - x*|^2 respectively, averaged over steps 32 
 Broken if   the prediction undercounts local steps, or workers average more often than claimed
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache

@@ -13,8 +13,6 @@ Measured    the mean of |x_t|^2 over the second half of the run, where x_t is th
 Broken if   updates are applied later than claimed
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache

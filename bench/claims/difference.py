@@ -9,8 +9,6 @@ Measured    that mean relative to the bound: diff+topk meets it and plain topk s
 Broken if   sender and receiver do not keep the reference vector
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar

@@ -17,8 +17,6 @@ Measured    the mean of |grad f(x_t)|^2 relative to the bound, with and without 
 Broken if   the residual is lost: both runs then violate the bound
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from itertools import product

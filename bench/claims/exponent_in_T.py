@@ -13,8 +13,6 @@ Regime      noise-dominated. gam L is 0.1 at the smallest T (0.05 with error fee
 Broken if   the step size does not scale as prescribed: a constant one gives slope 0
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import product

@@ -8,8 +8,6 @@ Measured    simulated round time / gradient time: 1 up to the predicted density,
 Broken if   communication is exposed where it is predicted to be hidden, or vice versa
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar

@@ -12,8 +12,6 @@ Measured    the mean of that distance where gradients are evaluated, relative to
 Broken if   the graph mixes more slowly than the claimed one
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import product

@@ -10,8 +10,6 @@ Measured    sqrt((1/n) sum |x_i - x*|^2) after the last round, for every zeta2: 
 Broken if   D-PSGD is claimed to reach x*, or the others to stall
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import product

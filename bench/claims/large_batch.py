@@ -9,8 +9,6 @@ Measured    training loss of n workers relative to one worker after equally many
 Broken if   the step size is not scaled: n workers then make 1/n of the progress
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import product

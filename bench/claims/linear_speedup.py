@@ -9,8 +9,6 @@ Regime      noise-dominated: the initial error decays by (1 - gam L)^(2 BURN_IN)
 Broken if   the workers share their noise: the slope is then 0
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

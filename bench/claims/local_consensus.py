@@ -9,8 +9,6 @@ Measured    that mean at the points where gradients are evaluated, relative to t
 Broken if   workers average less often than claimed
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar

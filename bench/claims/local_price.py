@@ -8,8 +8,6 @@ Measured    that mean relative to the bound; and H = 8 must be worse than H = 1 
 Broken if   workers average after every step, so that H has no effect
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import product

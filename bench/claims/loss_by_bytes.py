@@ -11,8 +11,6 @@ Regime      each entry is sent many times. With one entry of 31 per message, 32 
 Broken if   the residual is lost: top-k is then worse than no compression
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cache

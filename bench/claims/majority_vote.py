@@ -10,8 +10,6 @@ Measured    log-log slope against n = 7, 15, 31 of the cost
 Broken if   the workers share their noise: the vote is then no better than one worker's sign
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

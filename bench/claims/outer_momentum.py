@@ -13,8 +13,6 @@ Notation    out: outer step size | A: Hessian
 Source      Wang, Tantia, Ballas & Rabbat, "SlowMo", ICLR 2020.  arXiv:1910.00643
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar

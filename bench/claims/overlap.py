@@ -12,8 +12,6 @@ Measured    lower bound / simulated step time, at most 1; and step time of `plan
 Broken if   the lower bound is overstated, or `planned` uses only layer sizes and not times
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import product

@@ -10,8 +10,6 @@ Broken if   a graph or its weights differ from the claimed ones
 Notation    X: the workers' models, one per row | W: mixing matrix | J: the matrix that averages all
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import reduce

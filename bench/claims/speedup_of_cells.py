@@ -16,8 +16,6 @@ Regime      gam = 0.3 and delays of at most a few rounds; the asynchronous serve
 Broken if   the workers share their noise (the slope is then 0), or do not mix their models
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial

@@ -8,8 +8,6 @@ Measured    the staleness of every pull and the delay of every push, with random
 Broken if   a pull is answered before the updates that it must include
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial

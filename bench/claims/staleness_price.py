@@ -9,8 +9,6 @@ Measured    the mean of |x_t|^2 after a burn-in, relative to its exact value, fo
 Broken if   updates are applied earlier or later than claimed
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import product

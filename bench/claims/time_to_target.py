@@ -14,8 +14,6 @@ Regime      early training. With a persistent straggler SSP leads BSP by at most
 Broken if   the asynchronous variants wait for stragglers, or gossip does not mix
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise, product

@@ -10,8 +10,6 @@ Broken if   the density differs from the claimed one, or independent masks are i
 Notation    c: 1 + omega / n, or 1 + omega with a shared mask
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar

@@ -12,8 +12,6 @@ Measured    simulated time until |x|^2 <= `EPS` at the predicted best value, rel
 Broken if   the prediction assumes that communication is free
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from math import ceil, inf, isfinite

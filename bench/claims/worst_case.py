@@ -7,8 +7,6 @@ Measured    f(x_T) - f* without noise, which equals the bound up to rounding
 Broken if   the step size or the number of steps is wrong
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import sqrt

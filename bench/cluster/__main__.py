@@ -1,7 +1,5 @@
 """Entry point: re-execute in new namespaces, build the cluster there and run the benchmark."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

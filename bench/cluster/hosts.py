@@ -13,8 +13,6 @@ link's bandwidth unused. As with a real NIC, a connection queues at most `QUEUED
 short messages do not wait behind long ones.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Build MPICH and Open MPI command lines that reach the emulated hosts through the agent."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -5,8 +5,6 @@ network and mount namespaces. That process is killed when `unshare` dies, and `u
 parent dies, even by SIGKILL.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The `list` command: the available variants, recipes, problems, claims, networks and theorems."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import asdict
 from pathlib import Path

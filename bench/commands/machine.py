@@ -1,7 +1,5 @@
 """`machine`: measure message, addition and layer times, and derive a schedule from them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

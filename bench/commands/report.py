@@ -1,7 +1,5 @@
 """The command `report DIR`: rebuild report.html from a result folder."""
 
-from __future__ import annotations
-
 from bench.harness.root import communicator
 from bench.options import Options
 

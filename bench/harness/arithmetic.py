@@ -4,8 +4,6 @@ BLAS and NumPy select their kernels by CPU, and the kernels differ in summation 
 multiply-add. Results of such processes agree only up to rounding errors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 from hashlib import sha256

@@ -8,8 +8,6 @@ limit when measured; an exact prediction must match to one grid step.
 H is the number of local steps, s the staleness bound, and sigma2 the gradient variance.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from math import inf

@@ -5,8 +5,6 @@ are SymPy expressions, so only rank 0 imports this module. As in the formulas, t
 and a vector has b entries of w bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from dataclasses import fields
 from fractions import Fraction

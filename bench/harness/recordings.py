@@ -4,8 +4,6 @@ The only timing-dependent input is the order in which updates arrived. It is sto
 log; the rest follows from variant, problem and seed. Numbers are stored without loss.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, replace

@@ -5,8 +5,6 @@ loss; the commands `cells`, `compressors` and `sweep` by the time to a target, t
 byte budget and the final loss.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, partial

@@ -4,8 +4,6 @@ Local SGD sends as much per round as BSP but has fewer rounds, so its savings sh
 of reaching the same loss.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from math import isfinite

@@ -5,8 +5,6 @@
 experiments on consensus, stationary error and heterogeneous curvature.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace

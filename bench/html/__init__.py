@@ -5,8 +5,6 @@ sections from `checks`, `tables`, `curves`, `cells`, `timelines`, `evidence`, `g
 These use `pictures` for Matplotlib plots and `markup` for HTML.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 __all__ = ["NAME", "write_report"]

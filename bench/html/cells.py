@@ -1,7 +1,5 @@
 """The report's twelve cells: four synchronization modes on three architectures."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from math import inf
 

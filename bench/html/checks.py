@@ -1,7 +1,5 @@
 """The details of every row, folded: its curves and each of its checks."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path

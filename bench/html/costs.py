@@ -1,7 +1,5 @@
 """The report's plot of all-reduce time against message size, by collective algorithm."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from bench.html.markup import Markup, element

@@ -4,8 +4,6 @@ There is one row of plots per family, each with BSP in it, and all share their a
 measured line lies on a broad, pale line of its colour, which is its prediction.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import astuple, dataclass, replace

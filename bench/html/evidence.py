@@ -1,7 +1,5 @@
 """The report's plots of laws and claims against theory, and its staleness histograms."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial

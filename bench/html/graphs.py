@@ -3,8 +3,6 @@
 Edges and spectral gaps are computed from the mixing matrices used in training.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import reduce
 from math import cos, pi, sin

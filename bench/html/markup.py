@@ -1,7 +1,5 @@
 """A small HTML builder that escapes everything except `Markup`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from html import escape
 from typing import TypeAlias

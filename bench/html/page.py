@@ -1,7 +1,5 @@
 """The layout of the report: its introduction and the order of its sections."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path

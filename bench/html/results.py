@@ -3,8 +3,6 @@
 A missing or invalid file raises an error that names it.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The report's tables of variants and verdicts. Colour is always accompanied by text."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import compress
 

@@ -3,8 +3,6 @@
 The SVG bars stretch with the page. Labels are HTML, so that they keep their size.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 

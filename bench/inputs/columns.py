@@ -1,7 +1,5 @@
 """From the columns of a table to features: missing values, categories and identifiers; ARFF."""
 
-from __future__ import annotations
-
 import io
 import re
 import unicodedata

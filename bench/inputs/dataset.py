@@ -1,7 +1,5 @@
 """A user's data set, as rank 0 broadcasts it. The file readers are in `datasets`."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass, fields
 from functools import cached_property

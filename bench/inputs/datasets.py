@@ -1,7 +1,5 @@
 """Read a data set from a LIBSVM, CSV/TSV, ARFF or .npz file; the contents tell the format."""
 
-from __future__ import annotations
-
 import io
 import math
 import re

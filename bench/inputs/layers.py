@@ -1,7 +1,5 @@
 """Read a model's list of layers from a table or JSON, for `bench.perfmodel.workload`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress

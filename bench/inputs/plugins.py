@@ -4,8 +4,6 @@ Rank 0 calls `read_source` and broadcasts the text, then every rank calls `load`
 therefore has to exist on rank 0 only.
 """
 
-from __future__ import annotations
-
 import hashlib
 import linecache
 import sys

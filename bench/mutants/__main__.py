@@ -1,7 +1,5 @@
 """Seed bugs in the library, one at a time, and report which check of the bench catches each."""
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

@@ -1,7 +1,5 @@
 """The seeded bugs. A bug that is missed stays here; the remedy is a stronger check."""
 
-from __future__ import annotations
-
 from bench.mutants.commands import default_row, full_row, trials, variant
 from bench.mutants.mutant import Mutant
 

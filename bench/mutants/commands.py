@@ -1,7 +1,5 @@
 """The bench commands that are run on mutants, each restricted to one row or theorem."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Supervision of the MPI jobs: after a crash or a hang, a new job runs the remaining commands."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import shutil

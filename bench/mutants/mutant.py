@@ -1,7 +1,5 @@
 """A seeded bug: one replacement in the source of the library."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import dataclass
 from pathlib import Path

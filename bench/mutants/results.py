@@ -1,7 +1,5 @@
 """What counts as a catch, and the report."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ For each mutant it imports `mpiddl` and `bench` afresh, with the bug applied in 
 run as they do for a user, except that they draw no HTML report.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Result folders and atomic file writes."""
 
-from __future__ import annotations
-
 import json
 import os
 import tempfile

@@ -4,8 +4,6 @@
 `number`, `short` and `compact` write ASCII for terminal columns of decreasing width.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import floor, isfinite, isnan, log10
 from re import sub

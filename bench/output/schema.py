@@ -5,8 +5,6 @@ against them. A field with a default may be missing or null, so that folders wri
 versions still open. Give every new field a default and add it at the end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import MISSING, dataclass, field, fields, is_dataclass
 from types import NoneType, UnionType

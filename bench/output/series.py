@@ -1,7 +1,5 @@
 """Plot data, subsampled so that it can be stored with a verdict or a row."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

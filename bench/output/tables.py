@@ -1,7 +1,5 @@
 """Plain terminal tables. Imported on rank 0 only."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from rich import box

@@ -35,8 +35,6 @@ Source  Al-Fares, Loukissas, Vahdat, "A scalable, commodity data center network 
         halving come from rings of 4 V100 GPUs in the quantitative survey (arXiv:2005.13247).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace

@@ -27,8 +27,6 @@ Compression times are multiples of a memory copy of the vector, measured on one 
 `make compressors`. Error feedback costs two more copies, to add and to update the residual.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace

@@ -10,8 +10,6 @@ tie the token embedding to the decoder: the decoder's time is assigned to its bi
 embedding's gradient is ready last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from math import prod
 from pathlib import Path

@@ -6,8 +6,6 @@ error of the fastest are tied, and the simplest is recommended. The criteria are
 equivalence to plain SGD, no extra machines, stricter synchronization, no compression, all-reduce.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from math import isfinite, log

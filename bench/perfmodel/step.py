@@ -6,8 +6,6 @@ once all its gradients are ready. Transfers may be slower during the backward pa
 buses; a transfer still in flight when that pass ends continues at full speed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from heapq import heappop, heappush

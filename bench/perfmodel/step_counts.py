@@ -7,8 +7,6 @@ vector, not the worst case. Step counts are upper bounds; methods without a theo
 The theorems' symbols are defined in `theory.symbols`.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from math import cos, inf, pi
 

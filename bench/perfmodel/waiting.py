@@ -10,8 +10,6 @@ Compute times t_i(k) are sampled for all workers at once. Worker i finishes step
 Under SSP and gossip, delays build up gradually, so only the second half of the steps is averaged.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 import numpy as np

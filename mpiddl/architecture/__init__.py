@@ -34,8 +34,6 @@ Reading order:
 - Validation: checks.py, replay.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol

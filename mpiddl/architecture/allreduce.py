@@ -26,8 +26,6 @@ Quality Every gradient is delayed by exactly s rounds, so the run is determinist
 Differs from the paper: any s is allowed (it recommends 1), and the last pull drains the pipeline.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, field

@@ -20,8 +20,6 @@ Non-finite pushes always take effect. Sums use rank order. In the event log, sta
 the latest model is read, and delay counts rounds: it is positive for a late push.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from math import nan
 from typing import ClassVar

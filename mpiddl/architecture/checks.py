@@ -1,7 +1,5 @@
 """Compatibility checks between architectures and the other components of a variant."""
 
-from __future__ import annotations
-
 from mpiddl.compression import Channel, Contractive, Unbiased
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError

@@ -17,8 +17,6 @@ gradients, so the step size may vary slowly. Rounding errors accumulate in the m
 `X_t - previous`, so float32 runs stall where gradient tracking (tracking.py) does not.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

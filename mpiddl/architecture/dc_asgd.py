@@ -15,8 +15,6 @@ Differs from the paper: gradients are weighted by 1/n, as in server.py. b_i is t
 decodes it, after any compression.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from math import isfinite
 

@@ -17,8 +17,6 @@ Differs from the paper: W X_t - X_t is stored instead of the neighbours' models,
 C(Z_t) - C(Z_t). Local steps and any inner optimizer are supported.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

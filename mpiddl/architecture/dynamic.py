@@ -16,8 +16,6 @@ decision, per bucket. In the paper, any worker with |x_j - r|^2 > Delta triggers
 which needs no messages until then but averages more often.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import ClassVar

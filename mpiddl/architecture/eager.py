@@ -27,8 +27,6 @@ paper's stragglers continue and accumulate updates. The step size is that of clo
 x) // n. Ranks participate when they poll for messages, between layers.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial

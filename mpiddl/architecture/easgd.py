@@ -16,8 +16,6 @@ optimizer. Under ssp:s, a push is applied when the server replies. Curves evalua
 behind the workers, so even one worker differs from serial SGD.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

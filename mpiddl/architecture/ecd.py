@@ -19,8 +19,6 @@ Differs from the paper: W H_t is stored instead of one estimate per neighbour. L
 inner optimizer are supported.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mpiddl.architecture import ExchangeContext, architectures

@@ -5,8 +5,6 @@ times. Actual sizes are compared, since many depend on the data, and they are su
 buckets, since a small bucket can lose while the model as a whole gains.
 """
 
-from __future__ import annotations
-
 import warnings
 from weakref import WeakKeyDictionary
 

@@ -20,8 +20,6 @@ gives DeepSqueeze; cta sends the models from before the step. Sums use rank orde
 see stale_gossip.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar

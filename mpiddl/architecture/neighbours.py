@@ -1,7 +1,5 @@
 """Base class for decentralized architectures, where ranks communicate along a graph's edges."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from mpiddl.architecture import ServerlessArchitecture

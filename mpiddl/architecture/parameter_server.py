@@ -15,8 +15,6 @@ push. Every bucket is sharded across all servers.
 The servers are in server.py and backup.py, the worker side in worker.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar

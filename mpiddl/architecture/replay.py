@@ -1,7 +1,5 @@
 """Validation of replay orders, the event orders of earlier runs; see `mpiddl.event_log`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from math import inf

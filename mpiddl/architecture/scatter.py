@@ -15,8 +15,6 @@ memory as the workers, but does not apply momentum a second time. The shards are
 co-located parameter server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import accumulate, pairwise
 from math import nan, prod

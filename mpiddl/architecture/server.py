@@ -30,8 +30,6 @@ Differs from the paper: pushes are weighted by 1/n, so n pushes move x as far as
 step size of Lian et al. is gam/n here. The step size schedule is evaluated at round t // n.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from math import inf, nan
 from typing import ClassVar

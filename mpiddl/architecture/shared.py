@@ -16,8 +16,6 @@ Safety  x changes only between the barriers, after all gradients are ready and b
 Differs from the papers: gradients are computed directly in shared memory, with no copy in or out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass
 from typing import ClassVar

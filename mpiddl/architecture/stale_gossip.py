@@ -19,8 +19,6 @@ messages fill its send buffers. A finished worker counts as infinitely far ahead
 model stays in use.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Sequence
 from itertools import pairwise

@@ -13,8 +13,6 @@ Differs from the paper: every push is an update (n-softsync), so tau counts push
 several local steps are weighted the same way.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mpiddl.architecture import ExchangeContext, architectures

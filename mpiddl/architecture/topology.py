@@ -5,8 +5,6 @@ a matrix. It is specified as ``ring`` or ``random_regular:4;seed=1``; its option
 semicolons because commas separate those of the architecture. weights.py states the conditions on W.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

@@ -19,8 +19,6 @@ optimizer may take the step. X and Y are sent as one vector, so magnitude-based 
 scale for both. A round of H steps averages H gradients at the same X.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass
 from typing import ClassVar

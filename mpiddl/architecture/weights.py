@@ -13,8 +13,6 @@ Source  Xiao & Boyd, "Fast linear iterations for distributed averaging", Systems
         symmetries", SIAM J. Optim., 2009.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import reduce
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """The worker side of a parameter server: one client per shard of a bucket."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import ClassVar
 

@@ -4,8 +4,6 @@ A channel is opened anew, and takes from the former workers the mean of their re
 and reference vectors. Both ends compute the same mean, so their references agree.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -6,8 +6,6 @@ use or was added to the format later. A class inherits the entries of its bases.
 either listed here or in its class's `transient`.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Rank 0 holds a `flock` on a file in the folder, which the system releases howeve
 Readers take no lock. Where the file system has no locks, nothing is refused.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import time

@@ -4,8 +4,6 @@ Arrays stay on disk until they are used, and a mean reads them one at a time, so
 grow with the number of ranks that saved.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The settings that a checkpoint must share with the job that loads it."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection

@@ -7,8 +7,6 @@ Cost    The same simulated bytes, messages and time as the message-based algorit
         when both peers are ready; contention with other traffic is ignored.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, TypeAlias

@@ -1,7 +1,5 @@
 """Validation of message buffers, peers and tags, shared by all communicators."""
 
-from __future__ import annotations
-
 from math import inf
 
 from mpiddl.arrays import Array

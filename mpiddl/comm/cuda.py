@@ -1,7 +1,5 @@
 """Query whether the MPI library accepts pointers to CUDA memory."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 

@@ -16,8 +16,6 @@ Delays  With `shuffle`, each transfer gets a random delay between a microsecond 
 Source  Hockney, "The communication challenge for MPP", 1994 (time of a message).
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import defaultdict, deque
 from dataclasses import dataclass

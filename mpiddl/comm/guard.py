@@ -11,8 +11,6 @@ other waits `GRACE` seconds.
 Exit codes: 2 for a ConfigurationError, as for bad usage; 1 for other errors; 130 when interrupted.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

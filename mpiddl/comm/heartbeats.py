@@ -6,8 +6,6 @@ user's code, so they are the ones that hold the others up.
 Cost    no message until a rank stalls; at most one unanswered request per pair of ranks
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ allocated, so a killed job leaves at most an empty file. Unlike MPI, this reserv
 once, so windows.py uses it to test whether a window will fit.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import ExitStack

@@ -5,8 +5,6 @@ plots or measures. These calls therefore start with a non-blocking collective an
 polls.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from math import inf

@@ -3,8 +3,6 @@
 With n = 2^k + r rows, the first 2 r are added in pairs, and the 2^k results in a binary tree.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

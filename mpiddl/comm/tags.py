@@ -6,8 +6,6 @@ Idea    The first `DIRECT` tags of the first 1,193 buckets have MPI tags of thei
 Cost    One more message of 8 bytes, which like MPI's own envelope is not counted as traffic.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Iterator
 from typing import Any

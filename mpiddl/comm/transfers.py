@@ -18,8 +18,6 @@ Direct  Device buffers are passed to MPI, which must be CUDA-aware (cuda.py).
 In both modes the device stream is synchronized here, just before MPI is called.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import deque

@@ -9,8 +9,6 @@ Release Freeing is collective, and would leave arrays dangling. `collect` theref
         when the same ranks close another.
 """
 
-from __future__ import annotations
-
 import gc
 import weakref
 from collections.abc import Callable

@@ -19,8 +19,6 @@ compressors do not see the step size. N is a sum of norms, not the norm of a sum
 compressor that does not count messages, it always uses low compression.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 from math import inf

@@ -13,8 +13,6 @@ d = v, which is exact while the residual is zero. ``adacomp:500*sign`` sends a s
 like the paper, which uses the mean of the bin maxima.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace

@@ -11,8 +11,6 @@ Cost    b w bytes, then the cost of D; the first messages can be summed even if 
 Quality that of D
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -17,8 +17,6 @@ Differs from the paper: systematic sampling with one random number draws exactly
 rather than r in expectation. The u_i v_i' are orthogonal, so the variance is the same.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace

@@ -12,8 +12,6 @@ and is not scaled; values that would round to infinity saturate. The bound exclu
 float32 vectors, which are rounded to multiples of 2^-133. NaN and infinities are preserved.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -15,8 +15,6 @@ have a sign, only those are used. The sign that preserves more of |v|^2 is sent;
 size this is the one with the larger mean.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, ClassVar
 

@@ -15,8 +15,6 @@ result is biased. If the error of D_s can grow with s, as for ``topk:r*sign``, t
 not be minimal.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 from math import sqrt

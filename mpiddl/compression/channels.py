@@ -6,8 +6,6 @@ ef+topk:0.01     ErrorFeedback(TopK(0.01))   the compression error is kept as a 
 A memory is the state kept between messages. The package docstring lists all memories.
 """
 
-from __future__ import annotations
-
 from sys import maxsize
 
 from mpiddl.compression import (

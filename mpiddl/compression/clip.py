@@ -13,8 +13,6 @@ Differs from the paper: s is the root mean square, so a constant vector is not c
 layer, use ``each*clip:2.5*terngrad``, or ``clip:2.5*terngrad:shared`` with the layerwise schedule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass
 from math import inf, sqrt

@@ -20,8 +20,6 @@ per block, which gives the same collision probability 1 / c without hashing. Exa
 requested. The channel keeps the residual as a dense vector, not as a sketch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 

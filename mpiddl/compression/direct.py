@@ -3,8 +3,6 @@
 Paper   send C(v);  the receiver decodes C(v)
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Generator
 from dataclasses import dataclass

@@ -17,8 +17,6 @@ Differs from the paper: only the 2-norm is supported. A zero vector decodes to z
 not finite, no decoded entry is finite.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import sqrt
 from typing import ClassVar

@@ -15,8 +15,6 @@ nonzero levels. All unary prefixes, each with its closing 1, precede all remaini
 decoding can be vectorized.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

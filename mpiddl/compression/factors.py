@@ -16,8 +16,6 @@ Differs from the paper: the factors are computed from the gradient rather than t
 so they also approximate batches of more than r samples, penalty terms and residuals.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace

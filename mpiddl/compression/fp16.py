@@ -13,8 +13,6 @@ the vector's dtype before summation, so the sum over ranks does not overflow eit
 NaN are preserved.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 from typing import Any

@@ -16,8 +16,6 @@ Differs from the paper: the threshold is two-sided, so P(|v_j| > t) = k / b for 
 entry reaches t, the largest one is sent.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from statistics import NormalDist
 

@@ -16,8 +16,6 @@ Differs from the paper: the slices are the rows of a layer's matrix, and the com
 to a single uncentred mean rather than several. Q exists only under a synchronous all-reduce.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass
 from typing import ClassVar

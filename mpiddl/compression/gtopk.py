@@ -17,8 +17,6 @@ not in G return to the residual. The paper discards partial sums that a merge dr
 that ends up in G; here the merging rank keeps them in its residual (`rest`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass
 from typing import Any

@@ -4,8 +4,6 @@ Cost    b w bytes for b entries of w bytes
 Quality exact: unbiased with omega = 0; linear
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass
 from typing import Any, ClassVar

@@ -12,8 +12,6 @@ to step / 2. The range is taken from the data rather than learned. A block with 
 decodes to NaN. The bound excludes ranges below the smallest normal number.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

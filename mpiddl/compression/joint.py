@@ -1,7 +1,5 @@
 """Base classes for global sparsifiers, whose entries are selected jointly by all ranks."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from dataclasses import dataclass
 from typing import Any, ClassVar

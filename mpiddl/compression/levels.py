@@ -1,7 +1,5 @@
 """Base class for quantizers with a fixed number of levels."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, ClassVar
 

@@ -11,8 +11,6 @@ blocks small enough that BLAS does not pack them, and M is read from memory once
 Notation P': the transpose of P
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import cache

@@ -14,8 +14,6 @@ or 2^-1022) round without bias to 0 or the smallest normal number, but the bound
 them. Infinities and NaN use the code of minus zero and decode to NaN.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -18,8 +18,6 @@ Differs from the paper: the local top-k is exact, and the regions are recomputed
 The data is not rebalanced before the all-gather, which would save time but no bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass
 from itertools import pairwise

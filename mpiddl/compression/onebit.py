@@ -15,8 +15,6 @@ the `ef+` channel for the paper's error feedback. Both signed zeros and NaN coun
 If an entry is not finite, both means are NaN.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -15,8 +15,6 @@ Differs from the paper: u is iterated to convergence rather than twice. A vector
 entry decodes to NaN.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, ClassVar
 

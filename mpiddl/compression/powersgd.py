@@ -17,8 +17,6 @@ factors (`send`), which is a different algorithm. To start uncompressed, use
 ``after:100*powersgd:4``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass
 from typing import ClassVar

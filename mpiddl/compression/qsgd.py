@@ -17,8 +17,6 @@ none of its entries decodes to a finite value. The recycled dither keeps each en
 probability but correlates some entries.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import sqrt
 from typing import Any, ClassVar

@@ -14,8 +14,6 @@ Differs from the paper: at most k entries are sent, and the sample is drawn with
 Momentum correction, clipping and warm-up are separate (momentum_correction.py, warmup.py).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from math import ceil
 

@@ -17,8 +17,6 @@ Quality for fixed v_i and on average over the n leaders, sum_i |C(v_i) - v_i|^2 
 Differs from the paper: the channel keeps the residual; the paper's filter is `lp` (low_pass.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass
 from typing import Any

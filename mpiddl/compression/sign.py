@@ -10,8 +10,6 @@ Differs from the paper: sign(0) is +1 and sign(-0) is -1, because one bit cannot
 zero vector has scale 0 and decodes to zeros.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

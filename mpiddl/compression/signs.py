@@ -10,8 +10,6 @@ Differs from the paper: one bit cannot represent zero, so zeros are sent as +1 i
 -1 in odd ones, which avoids drift. A non-finite vector is sent as an empty payload.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import nan
 from typing import Any, NoReturn

@@ -16,8 +16,6 @@ never underestimated. For the paper's key-value encoding of sparse gradients, us
 ``threshold*sketchml``.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, ClassVar
 

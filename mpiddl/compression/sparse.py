@@ -4,8 +4,6 @@
 indices, and `VariableSparsifier` appends a count, for methods that select a variable number.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from functools import lru_cache

@@ -13,8 +13,6 @@ Quality contractive, delta = s (2 - s) / (1 + (b - 1) s^2 / 4), attained where a
 Differs from the paper: nothing; use the ``ef+`` channel for its error accumulation.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, ClassVar
 

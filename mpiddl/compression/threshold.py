@@ -13,8 +13,6 @@ remainder. If no entry reaches t, the largest one is sent, so only a zero vector
 message.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import isfinite
 

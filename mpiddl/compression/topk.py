@@ -15,8 +15,6 @@ Differs from the paper: ties go to the lowest indices. Exactly k entries are sen
 zero. NaN counts as the largest magnitude, so it always propagates.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

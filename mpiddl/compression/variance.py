@@ -21,8 +21,6 @@ feedback. The largest entry is always sent. The paper quantizes to powers of two
 ``ef+variance*natural`` does so with stochastic rounding.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import isfinite
 

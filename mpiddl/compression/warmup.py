@@ -13,8 +13,6 @@ parameter can be warmed up, such as the levels of qsgd, or the block size of int
 stage whose parameter would be out of range is uncompressed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property

@@ -4,8 +4,6 @@ Fields are contiguous, without padding. Only the last field may be shorter than 
 Devices require aligned access, so declare fields with wider dtypes first.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from types import SimpleNamespace
 from typing import Any

@@ -5,8 +5,6 @@ An `AdaptiveWrapper` selects a compressor for each message and records the choic
 derives candidates by scaling the ratio, the levels or the rank.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Generator, Sequence

@@ -5,8 +5,6 @@
 Kill the job and repeat the command: it resumes, and prints the same hash of the final weights.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import os

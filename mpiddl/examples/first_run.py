@@ -3,8 +3,6 @@
 python -m mpiddl.examples.first_run
 """
 
-from __future__ import annotations
-
 import mpiddl
 
 LINES = (

@@ -24,8 +24,6 @@ Cost    k w bytes: the receiver draws the same indices from the key, so they are
 Quality unbiased, omega = b / k - 1
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

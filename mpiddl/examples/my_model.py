@@ -3,8 +3,6 @@
 python -m mpiddl.examples.my_model
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

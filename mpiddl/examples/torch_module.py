@@ -5,8 +5,6 @@ python -m mpiddl.examples.torch_module       after pip install torch
 To use MPI, run the same problem with `mpiddl.run` in a script started by mpirun.
 """
 
-from __future__ import annotations
-
 import torch
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset

@@ -1,7 +1,5 @@
 """Users' text in messages and output, and errors with file, line, cause and remedy."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

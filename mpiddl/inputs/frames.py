@@ -1,7 +1,5 @@
 """Convert sparse matrices and data frames to NumPy arrays, without importing their packages."""
 
-from __future__ import annotations
-
 from math import prod
 from typing import Any
 

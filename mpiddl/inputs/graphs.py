@@ -3,8 +3,6 @@
 Its meaning can depend on the number of ranks; see `mpiddl.architecture.graphs.from_file`.
 """
 
-from __future__ import annotations
-
 import ast
 import io
 import re

@@ -1,7 +1,5 @@
 """Load a file from the local disk or, inside `shared`, use what rank 0 has read."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress

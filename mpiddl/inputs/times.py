@@ -1,7 +1,5 @@
 """Read the backward time of each layer from a list of numbers, a table, JSON or a NumPy array."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The command line, torchrun's environment variables, and the run of the script."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import runpy

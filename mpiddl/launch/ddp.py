@@ -6,8 +6,6 @@ Idea    A DDP object keeps its class and its `forward`, but its reducer is a sta
         exchanges updates where the variant sends them.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterable

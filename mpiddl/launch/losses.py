@@ -4,8 +4,6 @@ A step's loss is the sum over the backward passes that make up its gradient, wit
 scale. So it is the mean over accumulated batches if the script divides by their number.
 """
 
-from __future__ import annotations
-
 from functools import wraps
 from typing import Any
 

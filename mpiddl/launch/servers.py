@@ -4,8 +4,6 @@ For each DDP object, rank 0 sends them the names and shapes of the model's tenso
 model of such tensors, join the workers' session with it, and serve it in a thread of its own.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor

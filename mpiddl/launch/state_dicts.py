@@ -1,7 +1,5 @@
 """Carry the sessions' training state in the state dicts of the script's own optimizers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

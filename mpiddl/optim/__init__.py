@@ -30,8 +30,6 @@ Reading order: options.py (the base class), sgd.py, rates.py, momentum.py, signs
 quasi_global.py, single_worker.py, adam.py, one_bit_adam.py, lars.py, lamb.py.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, ClassVar, Protocol, runtime_checkable

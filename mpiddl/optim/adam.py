@@ -18,8 +18,6 @@ do not change. As in PyTorch, `adam` adds weight_decay x to g, and `adamw` multi
 1 - gam_k weight_decay before the step.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from math import sqrt
 from typing import Any

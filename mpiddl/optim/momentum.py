@@ -17,8 +17,6 @@ Momentum is applied twice only if both optimizers specify it, as in momentum:0.1
 is SlowMo (Wang et al. 2020, arXiv:1910.00643).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

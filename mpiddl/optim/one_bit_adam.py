@@ -23,8 +23,6 @@ throughout the warm-up ignores later gradients. 0/1 Adam may update v in any rou
 first rounds do. Weight decay is an L2 penalty in both phases.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace

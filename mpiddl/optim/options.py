@@ -1,7 +1,5 @@
 """Base class for optimizer configurations: the step size and option validation."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import inf
 from typing import ClassVar

@@ -15,8 +15,6 @@ Differs from the paper: the decay mu of m equals beta. With local steps or a var
 model change is divided by the sum of the step sizes; if that is 0, m is unchanged.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

@@ -8,8 +8,6 @@ Notation
 Cost    one scratch block
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

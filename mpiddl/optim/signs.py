@@ -16,8 +16,6 @@ t, so ties cause no drift. Signum is momentum:1>signs:RATE: workers send the sig
 except where a momentum is lost to rounding when added to x.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace

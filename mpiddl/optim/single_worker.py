@@ -1,7 +1,5 @@
 """Run an inner and outer optimizer pair on a single worker, with one round per step."""
 
-from __future__ import annotations
-
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import Optimizer
 

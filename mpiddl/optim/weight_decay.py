@@ -4,8 +4,6 @@ The optimizer receives g + weight_decay x in place of the gradient g. `adamw` (a
 weights directly instead.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from mpiddl.arrays import Array, namespace

@@ -29,8 +29,6 @@ minimum.py. Linear models: least_squares.py, diabetes.py, logistic.py. Neural ne
 network.py, digits.py, fashion.py, hamlet.py. User data: tabular.py. GPUs: placement.py.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -14,8 +14,6 @@ and `heterogeneity2` accept either dtype and evaluate, in float64, the f defined
 (possibly float32) data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from math import isfinite, nan, sqrt

@@ -3,8 +3,6 @@
 Sources and licences: data/LICENSE-data.md.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Any, NamedTuple
 

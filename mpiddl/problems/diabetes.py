@@ -6,8 +6,6 @@ B. Efron, T. Hastie, I. Johnstone, R. Tibshirani, "Least Angle Regression", Anna
 32(2), 2004; see data/LICENSE-data.md for its source and licence.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -32,8 +32,6 @@ Notation
         zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

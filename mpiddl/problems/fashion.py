@@ -17,8 +17,6 @@ Notation
         zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 """
 
-from __future__ import annotations
-
 import gzip
 import os
 from functools import cache

@@ -18,8 +18,6 @@ Known exactly
   zeta2  = the option `zeta2` for replicated data, else unknown; see `heterogeneity2(x)` at a point
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from math import isfinite

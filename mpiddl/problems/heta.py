@@ -20,8 +20,6 @@ Source  Beznosikov, Horvath, Richtarik & Safaryan, "On biased compression for di
         learning", 2020.  arXiv:2002.12410 (bez)
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, NamedTuple

@@ -26,8 +26,6 @@ Use     local-sgd-convex-iid: in the linear region, local models drift apart as 
         allows
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -20,8 +20,6 @@ Known exactly
 Unknown sigma2: the variance is unbounded; `noise2(x)` evaluates it at a point
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Any
 

@@ -33,8 +33,6 @@ sigma2 is the same. mu and f_star are unknown, since a stationary point need not
 minimum. The theorems only need f(x0) - f_star <= f(0) = log 2, which follows from f >= 0.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from math import sqrt
 from typing import Any, Self

@@ -6,8 +6,6 @@ Along -p, |grad f| decreases at relative rate 1, so a small enough t is always a
 the remaining gradient is rounding error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

@@ -20,8 +20,6 @@ Known exactly
         the gradient variance, computed from the per-sample gradients of all rows
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextvars import copy_context
 from itertools import count

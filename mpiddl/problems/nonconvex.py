@@ -7,8 +7,6 @@ Known exactly
         smooth with L, not convex (mu unknown), unique minimum f(0) = 0, |f_j'| <= 0.3248 L.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -4,8 +4,6 @@ Ridge      (lam/2) |x|^2                     curvature lam everywhere
 Valleys    alpha sum_j x_j^2/(1 + x_j^2)     curvature in [-alpha/2, 2 alpha], see nonconvex.py
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace

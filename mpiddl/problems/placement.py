@@ -1,7 +1,5 @@
 """Train a problem on a GPU."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -9,8 +9,6 @@ Why     under a fixed step size the mean and the covariance of a linear method f
         recursions, so that the expected error is known exactly.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

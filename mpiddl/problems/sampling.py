@@ -13,8 +13,6 @@ is grad f even for unequal shards.
 Notation n w_i: the weight of worker i's shard; 1 for replicated data or equal shards
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Any, NamedTuple
 

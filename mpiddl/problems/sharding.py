@@ -9,8 +9,6 @@ sum f_i = f exactly, so uniform averaging, including gossip, optimizes f. If n >
 empty and their f_i is just the penalty.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

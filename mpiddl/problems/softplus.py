@@ -13,8 +13,6 @@ Why     f' is nonlinear, so noise biases the mean iterate. The number of local s
         affects the loss even with homogeneous workers (local-sgd-convex-iid, local-sgd-sc-iid).
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

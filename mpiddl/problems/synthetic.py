@@ -10,8 +10,6 @@ Known exactly
         workers and steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import sqrt
 from typing import Any

@@ -15,8 +15,6 @@ Softmax   L      = max_i n w_i maxeig(A_i'A_i)/(2 m_i) + lam, because the Hessia
           sigma2 = max_i (n w_i)^2/b 2 mean |(a_k, 1)|^2, because |softmax - onehot|^2 <= 2
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Any
 

@@ -6,8 +6,6 @@
 Reading order: optimizer.py, reducer.py, flat.py and state_dicts.py; problem.py and backward.py.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Classification accuracy for the usual shapes of outputs and targets."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import torch

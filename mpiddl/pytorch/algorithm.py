@@ -4,8 +4,6 @@ The user's optimizer steps outside the training core. Where gradients are averag
 optimizer only delivers the mean. Where updates are exchanged, its inner optimizer does nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, replace
 from inspect import signature

@@ -14,8 +14,6 @@ pass finishes first if it could still use them: under reentrant checkpointing, w
 gradient several times, with the user's gradient hooks, or if it reads a detached parameter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Executor, Future, wait
 from contextlib import nullcontext

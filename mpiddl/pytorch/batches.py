@@ -5,8 +5,6 @@ Any other sampler is iterated, epoch after epoch. Either way a batch is a functi
 worker and the step, so a checkpoint needs no loader position.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterator, Mapping
 from copy import deepcopy

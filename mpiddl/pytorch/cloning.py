@@ -5,8 +5,6 @@ such as the weight under `weight_norm`. It also shares functions, so a hook or a
 the module by a closure or a global variable would still read the original.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from copy import copy, deepcopy

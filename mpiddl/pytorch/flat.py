@@ -1,7 +1,5 @@
 """The correspondence between a model's parameters and mpiddl's flat vectors."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, TypeAlias
 

@@ -1,7 +1,5 @@
 """Inspect the autograd graph of a loss before its backward pass."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache
 from inspect import unwrap

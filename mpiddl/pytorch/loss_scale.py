@@ -4,8 +4,6 @@ A scaler tells an optimizer its scale only in `step`, and only if the gradients 
 before. Compressors and the log need it earlier, so `GradScaler.scale` is wrapped to pass it along.
 """
 
-from __future__ import annotations
-
 from functools import cache, partial, wraps
 from typing import Any
 from weakref import WeakSet

@@ -1,7 +1,5 @@
 """Any variant in the user's own PyTorch loop."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager

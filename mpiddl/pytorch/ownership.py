@@ -1,7 +1,5 @@
 """Which parameters a `DistributedOptimizer` manages, and checks that nothing else does."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Mapping
 from typing import Any

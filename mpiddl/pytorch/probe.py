@@ -5,8 +5,6 @@ Idea    During a probed step, a hook sketches what each backward pass adds to a 
         was averaged in between. Other steps have no hooks.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import chain
 from typing import Any

@@ -11,8 +11,6 @@ statistics are recomputed from the samples for each evaluated model; other buffe
 The forward pass waits for the whole model. See backward.py for the backward pass.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor

@@ -4,8 +4,6 @@
 the optimizer was constructed with another rate, the saved rates are scaled by the same factor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -8,8 +8,6 @@ Idea    A hook moves each finished gradient into the flat vector, and `.grad` be
 Cost    one vector (d,); per pass, one uncounted all-reduce of an integer per parameter
 """
 
-from __future__ import annotations
-
 import warnings
 import weakref
 from functools import partial

@@ -1,7 +1,5 @@
 """Seed the global random generators that modules, data sets and samplers draw from."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager

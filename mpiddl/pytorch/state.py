@@ -1,7 +1,5 @@
 """Convert PyTorch state dicts to and from the plain data of checkpoints, and broadcast them."""
 
-from __future__ import annotations
-
 import io
 from copy import copy
 from typing import Any

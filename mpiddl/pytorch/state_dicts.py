@@ -5,8 +5,6 @@ optimizer or the model, takes effect in the next `backward`, `step` or `save`, w
 stop as for a checkpoint. The order of the two loads therefore does not matter.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from mpiddl.errors import ConfigurationError

@@ -1,7 +1,5 @@
 """Zero-copy views between PyTorch tensors and NumPy or CuPy arrays."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -6,8 +6,6 @@ other weights                               rank 0's become the common model, an
 others' differ by is their next update
 """
 
-from __future__ import annotations
-
 import json
 import warnings
 from bisect import bisect_right

@@ -10,8 +10,6 @@ Reading order: uncompressed.py, scheduled.py, delayed.py, parameter_server.py, d
 compressed.py, sparse.py, error_feedback.py, global_sparse.py, low_rank.py, signs.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mpiddl.registry import Registry

@@ -4,8 +4,6 @@ Variant strings read: synchronization / architecture / compression / schedule / 
 `ef+` adds error feedback, and `diff+` compresses the difference from a reference vector.
 """
 
-from __future__ import annotations
-
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 

@@ -5,8 +5,6 @@ Variant strings read: synchronization / architecture / compression / schedule / 
 is compressed. `down=` is the compression of server replies, and `A*B` wraps B in A.
 """
 
-from __future__ import annotations
-
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 

@@ -3,8 +3,6 @@
 Variant strings read: synchronization / architecture / compression / schedule / optimizer.
 """
 
-from __future__ import annotations
-
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 

@@ -8,8 +8,6 @@ the same updates and differ only in time.
 Variant strings read: synchronization / architecture / compression / schedule / optimizer.
 """
 
-from __future__ import annotations
-
 from mpiddl.recipes import recipes
 from mpiddl.recipes.uncompressed import s_sgd, wfbp
 from mpiddl.variant import Variant

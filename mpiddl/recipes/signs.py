@@ -4,8 +4,6 @@ Variant strings read: synchronization / architecture / compression / schedule / 
 The compressor `sign` also sends a scale; `signs` does not. `down=` compresses server replies.
 """
 
-from __future__ import annotations
-
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 

@@ -4,8 +4,6 @@ Variant strings read: synchronization / architecture / compression / schedule / 
 In the optimizer `A>B`, A takes the local steps and B applies their mean.
 """
 
-from __future__ import annotations
-
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
 

@@ -5,8 +5,6 @@ polls under the same lock as the blocking calls, so one thread at a time is insi
 Background tasks never write the model.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ of the previous record. The checkpoint holds the location of the last. Nothing i
 interrupted save leaves earlier checkpoints valid.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any, TypeAlias
 

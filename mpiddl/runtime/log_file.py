@@ -12,8 +12,6 @@ Idea    The n workers' gradients g_i have independent noise. With u_i = g_i - me
         third holds as far as the differences between the shards persist between probes.
 """
 
-from __future__ import annotations
-
 import os
 import warnings
 import weakref

@@ -10,8 +10,6 @@ workers' models after that round or, for asynchronous workers, at the time when 
 that many rounds on average.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext

@@ -8,8 +8,6 @@ Cost    every PERIOD steps, one pass over the model and two uncounted collective
         layer
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Iterable
 from zlib import crc32

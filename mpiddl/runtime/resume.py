@@ -5,8 +5,6 @@ continued with more rounds. A problem with state of its own provides `state_dict
 `load_state_dict(worker, state)`.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any, NoReturn, Self

@@ -1,7 +1,5 @@
 """Rank 0 reads the graphs and layer times that variants name, and sends them to the other ranks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from typing import Any

@@ -5,8 +5,6 @@ normal exit         Sessions are closed after the other threads have ended, whic
 MPI.Finalize()      Sessions are closed first, which also ends their progress threads.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

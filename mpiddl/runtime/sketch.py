@@ -7,8 +7,6 @@ Quality The error of <u, v> has mean 0 and a standard deviation of about |u| |v|
 Cost    two passes over the vector, in blocks
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from mpiddl.arrays import Array, Purpose, namespace, stream

@@ -1,7 +1,5 @@
 """Storage for model snapshots: the first few megabytes in memory, the rest on disk."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import tempfile

@@ -24,8 +24,6 @@ Reading order: whole.py, layerwise.py, fused.py; sizes.py, partitioned.py; timed
 merged.py, planned.py.
 """
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 from mpiddl.layout import Layout, Plan

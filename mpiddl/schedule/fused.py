@@ -16,8 +16,6 @@ are ready, so its summation order may vary between runs. PyTorch lets a bucket's
 the capacity and uses a smaller first bucket. As in both, MB is 1024 * 1024 bytes.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import pairwise, starmap
 

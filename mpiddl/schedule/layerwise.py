@@ -9,8 +9,6 @@ Notation
 Cost    one exchange per layer and round, overlapped with the backward pass of earlier layers
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mpiddl.layout import Layout, Plan

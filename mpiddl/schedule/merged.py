@@ -25,8 +25,6 @@ the run, not in its first steps. For all-gathered compressed payloads, scaling b
 per byte of the vector gives OMGS-SGD.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import accumulate

@@ -12,8 +12,6 @@ Differs from the paper: P3 has a credit of one chunk. The chunks of a layer have
 mpiddl/replica.py for deadlock avoidance.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -17,8 +17,6 @@ Quality if the given times are accurate, no slower than `whole`, `layerwise` or 
         `merged` also considers. A single message is chosen when it is best
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass

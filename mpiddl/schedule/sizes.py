@@ -1,7 +1,5 @@
 """Parsing of sizes such as 25MB or 1.5 GiB. All units are powers of 1024, as in PyTorch."""
 
-from __future__ import annotations
-
 import re
 
 from mpiddl.errors import ConfigurationError

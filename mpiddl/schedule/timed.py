@@ -5,8 +5,6 @@ They are given in the schedule string or in a file that rank 0 reads. Measured l
 and beta can be reused for every run of the same model on the same machines.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import inf
 

@@ -1,7 +1,5 @@
 """The whole vector in one message, after the backward pass."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mpiddl.layout import Layout, Plan

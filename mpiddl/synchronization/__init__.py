@@ -17,8 +17,6 @@ condition that closes a round.
 Reading order: bsp.py, local.py, post_local.py, growing.py, ssp.py, asp.py.
 """
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 from mpiddl.errors import ConfigurationError

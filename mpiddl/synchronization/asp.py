@@ -10,8 +10,6 @@ Cost    one exchange every H steps, H `period`
 Differs from the paper: follows Downpour SGD, with equal fetch and push intervals.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from math import inf
 from typing import ClassVar

@@ -6,8 +6,6 @@ Notation  t: `clock`, the index of the communication round
 Cost    one exchange per step
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

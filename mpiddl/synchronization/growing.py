@@ -13,8 +13,6 @@ Differs from the paper: the period doubles every E rounds up to H. In the author
 it grows linearly, H_c = (1 + alpha c) H_0.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

@@ -10,8 +10,6 @@ Differs from the paper: workers send the update since the last synchronization i
 which is equivalent with the outer optimizer SGD(1). A run consists of complete rounds.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

@@ -9,8 +9,6 @@ Notation
 Cost    one exchange per step for T' steps, then one every H steps
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

@@ -13,8 +13,6 @@ of clocks <= `clock` - s. A finished worker counts as infinitely far ahead. s = 
 are averaged instead of being applied on arrival.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from mpiddl.errors import ConfigurationError

@@ -121,13 +121,14 @@ def drawn(rng, registry, *given):
     for _ in range(1000):
         options = {}
         for one in parameters:
+            kind = getattr(one.annotation, "__name__", one.annotation)
             if one.default is one.empty or rng.random() < 0.5:
                 if one.name in TEXTS:
                     options[one.name] = rng.choice(TEXTS[one.name])
-                elif one.annotation in ("int", "float", "bool"):
+                elif kind in ("int", "float", "bool"):
                     number = rng.choice([rng.random(), 1e-9, 2.5, 1e20])
                     values = {"int": rng.randint(1, 9), "float": number, "bool": not one.default}
-                    options[one.name] = values[one.annotation]
+                    options[one.name] = values[kind]
         with suppress(ConfigurationError):
             return make(*given, **options)
     raise AssertionError(f"no valid options for {make.name}")

@@ -4,8 +4,6 @@ An axiom is a named inequality that the proof kernel uses without deriving it. E
 condition on its arguments in `theory.proof.obligations`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 

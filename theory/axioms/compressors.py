@@ -4,8 +4,6 @@ q_i = C(p_i) - p_i is the compression error of worker i. Contractive compressors
 `theory.axioms.workers`.
 """
 
-from __future__ import annotations
-
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status

@@ -5,8 +5,6 @@ with t - tau_t <= s < t, during which it is in flight. The number of windows tha
 the concurrency: the number of other gradients in flight at that step.
 """
 
-from __future__ import annotations
-
 import sympy as sp
 
 from theory.axioms.base import Terms, axiom

@@ -4,8 +4,6 @@ For stacks (one vector per worker) each inequality is averaged over workers. Eve
 own point and, unless stated otherwise, its own f_i.
 """
 
-from __future__ import annotations
-
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status

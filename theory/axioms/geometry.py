@@ -1,7 +1,5 @@
 """Elementary inequalities. Those for inner products are proved in `theory.proof.identities`."""
 
-from __future__ import annotations
-
 import sympy as sp
 
 from theory.axioms.base import Terms, axiom

@@ -5,8 +5,6 @@ I, and S maps consensus vectors to zero. Push-sum has the matrix P with stationa
 weights w and the de-biased models z = x / w.
 """
 
-from __future__ import annotations
-
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status

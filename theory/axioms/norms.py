@@ -1,7 +1,5 @@
 """Norm bounds for gradients, stacks (one vector per worker) and time-varying mixing."""
 
-from __future__ import annotations
-
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, inner
 from theory.statement import Assumption, Status

@@ -5,8 +5,6 @@ after all other randomness of the step. So u is an unbiased estimate of g, like 
 keeps one of n blocks and scales it by n.
 """
 
-from __future__ import annotations
-
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import Vector, inner
 from theory.statement import Assumption, Status

@@ -1,7 +1,5 @@
 """Axioms for gradients that are computed at points y_i other than the virtual iterate v."""
 
-from __future__ import annotations
-
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status

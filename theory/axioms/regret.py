@@ -5,8 +5,6 @@ before t. Gradient t is computed at the view y_t, which contains the updates vis
 The difference w_t = y_t - x_t consists of the updates that are in only one of the two.
 """
 
-from __future__ import annotations
-
 import sympy as sp
 
 from theory.axioms.base import Terms, axiom

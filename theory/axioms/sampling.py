@@ -3,8 +3,6 @@
 For vectors that depend on the sample j, <u, v> denotes the mean over samples.
 """
 
-from __future__ import annotations
-
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner
 from theory.statement import Assumption, Status

@@ -1,7 +1,5 @@
 """Axioms for signSGD, majority vote and gradient clipping."""
 
-from __future__ import annotations
-
 import sympy as sp
 
 from theory.axioms.base import Terms, axiom

@@ -5,8 +5,6 @@ follows a recursion with constant coefficients, so it is a sum of modes z^t, whe
 the characteristic polynomial.
 """
 
-from __future__ import annotations
-
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar
 from theory.statement import Assumption, Status

@@ -1,7 +1,5 @@
 """Axioms for gradient noise, heterogeneity, gossip and contractive compressors."""
 
-from __future__ import annotations
-
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, inner
 from theory.statement import Assumption, Status

@@ -23,8 +23,6 @@ Other gossip    `push_sum` (directed graphs), `choco` and `dcd` (compressed), `e
 Other settings  `gd` (by a certificate), `sampling` (finite sums), `signs` (signSGD)
 """
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 from types import ModuleType

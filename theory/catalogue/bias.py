@@ -10,8 +10,6 @@ Each step contracts towards the fixed point X by rho = 1 - gam mu, so runs must 
 end  | |v_T - x*| - |mean X - x*| | <= rho^T |x_0 - X|
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

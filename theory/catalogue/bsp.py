@@ -11,8 +11,6 @@ Notation:
     X':   |z|^2 after the step
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

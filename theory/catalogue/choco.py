@@ -14,8 +14,6 @@ Notation:
     H: in X - H, the public estimates; as a number, the local steps per round
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -9,8 +9,6 @@ This is the nonconvex bound divided by 2 L, with L R2 / 2 for Delta. Each algori
 bound on P from its nonconvex proof.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

@@ -7,8 +7,6 @@ Notation:
     x_H:   the models after H local steps, before gossip
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import sympy as sp

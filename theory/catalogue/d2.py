@@ -15,8 +15,6 @@ Notation:
     g*:   the gradients at x*
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

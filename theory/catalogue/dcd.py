@@ -4,8 +4,6 @@ Notation:
     s, s': the models at the start of this round and of the next
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import sympy as sp

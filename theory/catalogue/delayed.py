@@ -22,8 +22,6 @@ Notation:
     v: the server model, minus the residuals under error feedback
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 

@@ -13,8 +13,6 @@ Notation:
     q:   the compression error
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

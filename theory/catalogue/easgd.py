@@ -6,8 +6,6 @@ gam n / (n + 1). It multiplies the deviations of x_i - c by 1 - gc / n and their
 1 - gc (n + 1) / n. The spectral gap is only gc / n, so the perturbation grows with n^2.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import sympy as sp

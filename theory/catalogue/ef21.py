@@ -14,8 +14,6 @@ Notation:
     A: the average of |grad f(x_t)|^2
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -16,8 +16,6 @@ Notation:
     ebar: the mean residual
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

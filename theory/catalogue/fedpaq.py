@@ -7,8 +7,6 @@ Notation:
     q: the compression error
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import sympy as sp

@@ -11,8 +11,6 @@ Notation:
     g, h: grad f(x)
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

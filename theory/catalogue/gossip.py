@@ -5,8 +5,6 @@ combine-then-adapt (cta). Plain gossip has no gradients, so its per-step inequal
 |X_{t+1} - J X_{t+1}| <= lam |X_t - J X_t|.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -14,8 +14,6 @@ Notation:
     X', D': |zbar|^2 and D after the step
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import sympy as sp

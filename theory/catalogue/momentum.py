@@ -14,8 +14,6 @@ Notation:
     p, r: the gradient and noise parts of the momentum m = p + r
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -19,8 +19,6 @@ Notation:
     A, B, Q: the averages of |h|^2, |m|^2 and |h - m|^2, for the mean exact gradient m
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

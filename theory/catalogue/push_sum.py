@@ -10,8 +10,6 @@ Notation:
     w, z:   the push-sum weights, and the de-biased models x / w
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

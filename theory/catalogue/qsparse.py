@@ -7,8 +7,6 @@ Notation:
     v: the mean model minus the mean residual
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import sympy as sp

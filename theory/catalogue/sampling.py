@@ -9,8 +9,6 @@ Notation:
     z, g: x - x*, and grad f(x)
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import sympy as sp

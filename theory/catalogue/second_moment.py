@@ -18,8 +18,6 @@ Notation:
     v: mean model - mean residual - eta mom (mean momentum buffer)
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -9,8 +9,6 @@ descent  f(x_{t+1}) <= f(x_t) - gam <h, s> + (L1/2) gam^2
 signs    the cost of wrong signs, |h|_1 - <h, s>, is on average at most the floor of the theorem
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

@@ -27,8 +27,6 @@ Notation:
     g, xi:    the stochastic gradient at y_t, and its noise
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -9,8 +9,6 @@ ASP is covered with s the largest lead that occurs. Independent unbiased compres
 too: C(g) is a stochastic gradient with sigma2 + omega G2 and (1 + omega) G2.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

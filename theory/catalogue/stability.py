@@ -15,8 +15,6 @@ Notation:
     m: the mean of the exact gradients
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

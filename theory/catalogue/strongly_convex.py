@@ -18,8 +18,6 @@ Notation:
     X', D': |z|^2 and the consensus error after the step
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from math import inf

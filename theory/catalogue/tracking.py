@@ -9,8 +9,6 @@ Notation:
     X, G, Y: the workers' models, gradients and estimates of the mean gradient
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import sympy as sp

@@ -12,8 +12,6 @@ Notation:
     h, w: grad f(x), and grad f_i(x) - grad f(x)
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import sympy as sp

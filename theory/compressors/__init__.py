@@ -14,8 +14,6 @@ Notation  k: entries kept; s: levels; l1 = sum |x_j|; norm2 = |x|^2; rest = b - 
           kept, dropped: the retained part of |x|^2, and the squared error
 """
 
-from __future__ import annotations
-
 import sympy as sp
 
 from theory.compressors.base import Constant

@@ -6,8 +6,6 @@ E|C(x) - x|^2 <= (1 - delta) |x|^2.
 Notation  b: entries of x; k: entries kept; s: quantization levels
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

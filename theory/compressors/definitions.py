@@ -7,8 +7,6 @@ or with i = None the one that workers share. Inputs must have no zeros or ties, 
 Notation  T: messages; ratio: the fraction of entries kept
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from math import ceil, isqrt

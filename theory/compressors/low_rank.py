@@ -8,8 +8,6 @@ Notation  k: the rank r of the factors; M: the matrix to compress, m1 x m2;
           s_i, u_i: its singular values and left singular vectors
 """
 
-from __future__ import annotations
-
 from math import isqrt
 
 import numpy as np

@@ -6,8 +6,6 @@ C(x) (m, b) and E|C(x) - x|^2 (m,), with exact expectations over all random outc
 Notation  m: test vectors; k: entries kept; s: quantization levels
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from math import isqrt

@@ -3,8 +3,6 @@
 Notation  s: levels or block size; r: a magnitude, relative to the maximum or the norm
 """
 
-from __future__ import annotations
-
 import sympy as sp
 
 from theory.compressors.base import Constant

@@ -7,8 +7,6 @@ Notation  k: entries kept, exactly or on average; s: bin size;
           norm2 = sum_i |x_i|^2, where x_i is the vector of rank i
 """
 
-from __future__ import annotations
-
 import numpy as np
 import sympy as sp
 

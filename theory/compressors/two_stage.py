@@ -8,8 +8,6 @@ Bounds are relative to V^2 = mean_i |v_i|^2, and take the constant of C on the w
 errors and norms add over shards. v is the exact mean, so |v| <= V.
 """
 
-from __future__ import annotations
-
 from math import sqrt
 
 

@@ -17,8 +17,6 @@ Source   Thakur, Rabenseifner, Gropp, "Optimization of collective communication 
          are counted here.
 """
 
-from __future__ import annotations
-
 from theory.cost.double_tree import double_tree_time
 from theory.cost.exchanges import (
     ALLGATHER,

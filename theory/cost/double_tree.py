@@ -14,8 +14,6 @@ Source  Sanders, Speck & Traff, "Two-tree algorithms for full bandwidth broadcas
         scan", 2009.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from math import lcm
 from typing import Any, NamedTuple

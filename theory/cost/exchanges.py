@@ -12,8 +12,6 @@ the selected entries in its `decompressed` value (b,).
 Notation  L = ceil(log2 n); s: servers; e = ceil(b/s), entries of the longest shard
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """`Cost`: the messages, bytes and time of an exchange as formulas, and the symbols they use."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import isqrt
 from typing import Any

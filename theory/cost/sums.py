@@ -19,8 +19,6 @@ Time    The critical path of messages and reductions. With two levels, the longe
         the times of the levels add.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import sympy as sp

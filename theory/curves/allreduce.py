@@ -7,8 +7,6 @@ returns the decompressed values C(u_i) of one `Link`, a stream of messages.
 Notation  s: staleness; outer: the optimizer of the mean; r: the model after the last averaging
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -17,8 +17,6 @@ Notation  v: the vector to send; C: compressor; e: residual; u: momentum; h: ref
           omega: relative variance of C
 """
 
-from __future__ import annotations
-
 from math import isqrt, prod, sqrt
 
 import numpy as np

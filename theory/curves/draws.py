@@ -4,8 +4,6 @@ Each sender numbers its messages in sequence (`seq`). A tie is a message whose c
 on rounding error, as when top-k chooses between two equal magnitudes.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -12,8 +12,6 @@ C is the compressor and G the gradients. The optimizer `outer` is applied to an 
 The order cta (combine, then adapt) mixes first.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 

@@ -6,8 +6,6 @@ are taken and the sequence v <- v - gam mean_i g_i. The theorems bound both from
 the value itself: for the quadratic model of f, or to leading order in gam.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any

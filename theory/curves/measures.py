@@ -7,8 +7,6 @@ algorithm replays; `shown=None` takes all workers' models at the same round.
 The constants gam, sigma2, G2 and zeta2 are those of `theory.symbols`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 

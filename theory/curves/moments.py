@@ -4,8 +4,6 @@ A variable is a slice of consecutive vectors: the server's model, the n workers'
 residuals, or a message in flight. The only operation assigns a sum of linear or `Affine` terms.
 """
 
-from __future__ import annotations
-
 from heapq import heappop, heappush
 from typing import Any
 

@@ -9,8 +9,6 @@ Notation  a_k, y_k: features and target of row k; phi: one row's loss; m: rows; 
           C: outputs; d = p C
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cached_property
 from typing import Protocol

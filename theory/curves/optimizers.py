@@ -1,7 +1,5 @@
 """SGD, momentum, Adam and signSGD in NumPy, as a reference for the library's optimizers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -14,8 +14,6 @@ worker, clock     the worker concerned, and its round
 delay, staleness  how late an update was, and how many rounds a read lacked
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass

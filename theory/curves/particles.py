@@ -4,8 +4,6 @@ Every mean (k, d) becomes S samples (k, S, d), and every covariance is zero. Whe
 disagree with the prediction, the approximation is at fault and not the algorithm under test.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from theory.curves.algorithm import Algorithm, Array

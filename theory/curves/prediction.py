@@ -6,8 +6,6 @@ so mean and covariance follow a closed recursion. This is exact for uncompressed
 `sampled_loss` shows how large the error is elsewhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 import numpy as np

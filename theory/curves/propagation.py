@@ -7,8 +7,6 @@ algorithm are generators that yield while they wait for a message.
 x is a model, u_i the update of worker i, and `rate` the step size of the server or all-reduce.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
 

@@ -6,8 +6,6 @@ the rules. `Draws` supplies the random numbers. An `Order` is the logged arrival
 asynchronous run, and its `shown` is each worker's round at each point of the curve.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 

@@ -9,8 +9,6 @@ Notation  x, x_i: the server's and worker i's model; outer: the server's optimiz
           s: staleness bound; b: backup workers
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

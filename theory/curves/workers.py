@@ -5,8 +5,6 @@ exchanged as a unit, and a link is one stream of its messages. The inner optimiz
 steps; the outer one applies the result of an exchange.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, TypeAlias
 

@@ -1,7 +1,5 @@
 """Affine recursions, solved for all steps at once."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from theory.testbed import Floats

@@ -4,8 +4,6 @@ E|C(v) - v|^2 / |v|^2 is at most omega for an unbiased compressor, and 1 - delta
 one. k is the number of entries kept, or of QSGD's levels.
 """
 
-from __future__ import annotations
-
 from theory.empirical.measured import Trajectory, square
 from theory.testbed import Floats
 

@@ -10,8 +10,6 @@ Here read_t = t - tau_t is the step whose model was read, m the mean of x, K its
 noise xi, and e_t a unit vector. The gradient is taken at y_t = x_{read_t}.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Graph constants of CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum."""
 
-from __future__ import annotations
-
 from math import sqrt
 
 import numpy as np

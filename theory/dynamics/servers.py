@@ -3,8 +3,6 @@
 Both record every worker's point y_i and gradient g_i at its own step t.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -31,8 +31,6 @@ feedback, the error C(p_i) - p_i also moves v and is attributed to the round's l
 It records g = n g_i for worker i and 0 for the others, so the mean model moves by -gam/n mean g.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

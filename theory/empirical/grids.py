@@ -4,8 +4,6 @@ Modules of `theory.catalogue` use them in `RATES`, which `theory.empirical.slope
 the theorem and the step size.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from theory.empirical.trial import Trial

@@ -8,8 +8,6 @@ except at the last step, which carries the whole compression error.
 The virtual sequence is the mean model less any updates still held in residuals or momentum.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

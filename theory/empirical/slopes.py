@@ -14,8 +14,6 @@ The error is the quantity that the theorem bounds, and the tuned step size is th
 recommends for given T and n.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 

@@ -32,8 +32,6 @@ arrays, an oracle and the claimed constants, so they apply to any implementation
 An update is misplaced in a worker's view if exactly one of y and v includes it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

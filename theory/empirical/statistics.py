@@ -4,8 +4,6 @@ A bound counts as violated only if the lower confidence limit of measured / boun
 half of the point estimates of a tight bound do. Intervals use Student's t distribution.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cache
 from typing import Any

@@ -6,8 +6,6 @@ Its fields are the claimed configuration. A negative control keeps the claim but
 stage is "conditions", the theorem itself must reject the parameters.
 """
 
-from __future__ import annotations
-
 from theory.catalogue import families
 from theory.empirical.inequalities import Entry
 from theory.empirical.trial import Trial

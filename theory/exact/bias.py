@@ -23,8 +23,6 @@ For W = J this is local GD with one common model: sum_i (I - M_i) x = sum_i (I -
 u is the unit vector along (1, .., 1), and J is exact averaging.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import sqrt
 

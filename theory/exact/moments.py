@@ -29,8 +29,6 @@ Moments for parameter servers are in `theory.dynamics.delayed`, for least square
 `theory.exact.noise`, and for random-k in `theory.dynamics.compressed`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 

@@ -19,8 +19,6 @@ mean of a a', and n independently sampled rows,
     C = mean of a a' (a'M a - 2 r a.m + r^2) over the samples.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

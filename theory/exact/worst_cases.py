@@ -14,8 +14,6 @@ d2-stability       smallest eigenvalue -1/3, a small step size; 1 in the limit
 gossip-consensus   start at the top singular vector of W - J; 1 at every T
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Logs that are not plain tables: JSON, printed lines, and exports of experiment trackers."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping

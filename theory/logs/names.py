@@ -5,8 +5,6 @@ the gradient's 1-norm, distance2 is |x - x*|^2, consensus the distance of the wo
 their mean, and consensus2 its mean square. seconds and bytes are cumulative.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import lru_cache

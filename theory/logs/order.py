@@ -1,7 +1,5 @@
 """The order of a run's rows, where its steps go back: it was resumed, or its counter restarted."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import numpy as np

@@ -8,8 +8,6 @@ zero polynomial. A root of a product becomes a product of roots, which determine
 to sign, so `same` also compares values at random points.
 """
 
-from __future__ import annotations
-
 import random
 from functools import cache
 from typing import Any

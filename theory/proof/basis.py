@@ -5,8 +5,6 @@ instances, and PROVED if a SymPy check in `theory.proof.identities` backs it. Si
 tested on simulated runs.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -42,8 +42,6 @@ x_t - y_t = -gam (sum g + sum xi + sum q), summed over the window of t (`theory.
 Notation  h = grad f(x_t); g = grad f(y_t); xi: the noise; q: the compression error, if any
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 

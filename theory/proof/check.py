@@ -8,8 +8,6 @@ mutant doubles, drops or negates one term of the bound, or relaxes a step size c
 of 2. In each case the engine must reject the proof or derive a bound other than the stated one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

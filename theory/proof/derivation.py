@@ -9,8 +9,6 @@ A rule also accepts a claim that the kernel has not derived, so that it can be t
 claim is then listed in `Proof.gaps`, and the derivation proves no theorem.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache

@@ -8,8 +8,6 @@ A side condition says what the proof's names must be in the algorithm, such as "
 step".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import Enum
 from functools import cache

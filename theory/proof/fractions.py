@@ -5,8 +5,6 @@ arithmetic is many times faster in its sparse polynomial rings. Denominators are
 of irreducible factors, so common factors are found by division, without a multivariate gcd.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from functools import cache

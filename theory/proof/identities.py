@@ -8,8 +8,6 @@ the noise, and p any positive number. In the pq identities, p is the part of a b
 drift and q the part from noise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import sympy as sp

@@ -8,8 +8,6 @@ Notation  x: the models; v, xbar: the virtual and the mean model; z = x - x*, or
           e: the residual of error feedback
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import sympy as sp

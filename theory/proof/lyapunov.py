@@ -31,8 +31,6 @@ outwards as gam grows, since Re(z'/z) is a positive multiple of (2 tau + 1)(1 - 
 larger step size is unstable, and the limit is exact.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

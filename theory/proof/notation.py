@@ -4,8 +4,6 @@ They form the legend of a printed proof. A meaning comes from the theorem's `Set
 of the proof.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import sympy as sp

@@ -10,8 +10,6 @@ is the value of x at every step of the `theory.proof.runs.Run` r = w.run, and `w
 compares up to rounding.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import permutations
 from typing import NamedTuple

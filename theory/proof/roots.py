@@ -4,8 +4,6 @@ D2 iterates X_{t+1} = W (2 X_t - X_{t-1} - gam (G_t - G_{t-1})) on models X with
 eigenvalue l of the mixing matrix W, the polynomial is z^2 - l (2 - gam L) z + l (1 - gam L).
 """
 
-from __future__ import annotations
-
 import sympy as sp
 
 from theory.proof.algebra import is_zero

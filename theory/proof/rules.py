@@ -11,8 +11,6 @@ one-step inequality are registered as mutation sites. That `after` is the next v
 A window is the steps between reading a model and applying its gradient.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ have a further leading axis j. The run continues beyond T, so that step T - 1 ha
 A window is the steps between reading a model and applying its gradient.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cached_property

@@ -6,8 +6,6 @@ bound that it returns is one that the kernel derived for the theorem's measure.
 A gap is a step that was used without being derived.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import numpy as np

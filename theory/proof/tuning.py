@@ -8,8 +8,6 @@ al. 2020). A bound that is at most ``(1 - gam mu)^T R2 + gam v/mu + ...`` takes 
 where exp(-gam mu T) = 1/K.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping
 from functools import cache

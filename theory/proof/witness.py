@@ -7,8 +7,6 @@ the runs share no parameter value. The values are drawn from a hash of the side 
 proof cannot be fitted to them: changing it changes them. The runs use `simulate`, as trials do.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import random

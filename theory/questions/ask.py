@@ -4,8 +4,6 @@ Constants have the names of `theory.symbols`; `CAUSES` groups them by meaning. T
 is its limit as T grows.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 

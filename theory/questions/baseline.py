@@ -5,8 +5,6 @@ at two levels: near the baseline's final loss, which shows whether the run gets 
 lowest loss that the baseline still passes quickly, which shows how fast it is.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import astuple, dataclass, field
 from operator import truediv

@@ -5,8 +5,6 @@ Constants have the names of `theory.symbols`.
 Notation  H: steps per round
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from functools import cache, cached_property

@@ -8,8 +8,6 @@ The floor is the level that a curve approaches, and the exponent its log-log slo
 them, and `Fit` measures them.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The commands table, page, ask and check. Each imports its modules only when it runs."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -5,8 +5,6 @@ as violated only if a lower confidence limit of measured / bound is above 1 in s
 The limit comes from the seeds or, with a further allowance, from five batches of the window.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

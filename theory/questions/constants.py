@@ -3,8 +3,6 @@
 The names, meanings and ranges are those of `theory.symbols`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Mapping, Sequence

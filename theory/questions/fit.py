@@ -6,8 +6,6 @@ least-squares fit of c + A (1 + t/t0)^p, which includes geometric decay as p -> 
 is the log-log slope of the excess over the floor, in the last decade in which that is measurable.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from itertools import pairwise, product

@@ -1,7 +1,5 @@
 """The results of `ask` and `check` as labelled lines and as JSON."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """The figures of `check`: a curve with its floor, slopes and bound, or beside its baseline."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -9,8 +9,6 @@ column that the theorem bounds directly.
 Notation  S: runs; m: logged steps
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 

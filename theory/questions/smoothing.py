@@ -4,8 +4,6 @@ Each value is the mean over a window of steps whose width is proportional to the
 slower by some factor then gives the same curve, shifted by that factor.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Signs of a broken run that need neither a theorem nor its constants."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The coarse shape of a curve: whether it falls, rises, stays level or freezes."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

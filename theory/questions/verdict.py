@@ -1,7 +1,5 @@
 """The outcome of `check`, against a theorem or a baseline."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import NamedTuple
 

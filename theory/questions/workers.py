@@ -8,8 +8,6 @@ Idea    With a tuned step size, a step of n workers makes the fraction
         one. For a whole run, p is the mean over its steps.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 `SAMPLERS` maps the name of an axiom to a function that draws an `Instance` of it.
 """
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 

@@ -7,8 +7,6 @@ Skewed noise has a two-point distribution, the worst case for a single sign. Sym
 noise is uniform, with the gradient sometimes just below its standard deviation.
 """
 
-from __future__ import annotations
-
 import itertools
 from math import comb
 

@@ -8,8 +8,6 @@ an update is misplaced if the view lacks an earlier or includes a later one. The
 is x_{t+1} = x_t - gam a x_{t-delay}, for curvature a.
 """
 
-from __future__ import annotations
-
 import itertools
 from math import inf
 

@@ -4,8 +4,6 @@ The matrices are W, the push-sum matrix P with Perron vector phi, and S = (I - W
 an eigenvector. For pairwise gossip, the outcomes enumerate all active workers or all edges.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from theory.dynamics.decentralized import d2_spectral_radius

@@ -5,8 +5,6 @@ exact expectation. The functions are quadratics, log-cosh and x^2/(1 + x^2). The
 extreme curvatures, so every constant in an axiom is attained.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """Random instances of the axioms in `theory.axioms.perturbed`."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from theory.proof.forms import Scalar, Vector

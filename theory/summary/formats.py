@@ -4,8 +4,6 @@ A `Row` is one combination of architecture, synchronization and compression. Its
 non-convex cells hold `Result`s, each a theorem with its rate as a sum of monomials.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable, Iterator, Sequence

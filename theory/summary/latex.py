@@ -3,8 +3,6 @@
 A measure or assumption without an entry here is shown as plain text.
 """
 
-from __future__ import annotations
-
 import re
 
 import sympy as sp

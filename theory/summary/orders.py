@@ -10,8 +10,6 @@ MEMORY    1 / (1 - momentum)
 NOISE     the gradients' standard deviation, heterogeneity and size
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable

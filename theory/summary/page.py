@@ -1,7 +1,5 @@
 """The documentation page that states every theorem: `python -m theory page`."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator
 

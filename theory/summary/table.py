@@ -4,8 +4,6 @@ No theorem is listed by name. Its assumptions and symbols say which setting it i
 others it covers as a special case, such as H = 1. A cell shows the most direct result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import product

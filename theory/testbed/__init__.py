@@ -16,8 +16,6 @@ Notation  spectrum: the curvatures a_j; radius = |x0|; c: where the linear tails
           spread: distance of heta's per-worker centres from 0
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

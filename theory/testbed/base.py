@@ -1,7 +1,5 @@
 """The oracle protocol and the base class of the test problems."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeAlias
 

@@ -5,8 +5,6 @@ are generated from a fixed seed per worker; the s_i sum to 0, as in `synthetic`.
 "heta", stands for heterogeneous A.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 

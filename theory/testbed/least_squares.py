@@ -6,8 +6,6 @@ normal with a fixed seed. Every worker samples one of the m rows with replacemen
 Notation  s_j: variance of feature j (`spectrum`)
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 

@@ -7,8 +7,6 @@ Noise          N(0, sigma2/d I), fresh per worker and step, so sigma2 is exact a
 Start          x0 = radius / sqrt(d) * (1, .., 1); the minimum is f* = 0 at x* = 0.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 

@@ -13,8 +13,6 @@ its own collective; `theory.cost` counts that.
 Notation  k: nonzero entries of the decompressed vector (b,); other arguments are options
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import groupby
 from math import isqrt, prod

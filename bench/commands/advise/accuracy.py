@@ -1,7 +1,5 @@
 """The error of the step model on published measurements that it was not fitted to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from bench.commands.survey.fit import fit

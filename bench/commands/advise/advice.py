@@ -1,7 +1,5 @@
 """The recommendation for a model on a cluster, with its supporting analysis."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any

@@ -1,7 +1,5 @@
 """What-if analysis: sensitivity, break-even bandwidth and hardware upgrades."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Console output of `advise`; imported on rank 0 only."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import isinf
 from textwrap import wrap

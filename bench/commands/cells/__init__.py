@@ -4,8 +4,6 @@ runs.py simulates them on a common problem, network and straggler model; results
 table.py and files.py print and save the results.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 Cell = tuple[str, str]

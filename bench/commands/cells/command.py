@@ -1,7 +1,5 @@
 """The `cells` command: compare the twelve cells in simulated time."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from bench.commands.cells.runs import Cells, Setting

@@ -1,7 +1,5 @@
 """The files of `cells --out DIR`: cells.json, cells.svg, and report.html if it already exists."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

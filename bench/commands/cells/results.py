@@ -1,7 +1,5 @@
 """The result of each algorithm, and the best algorithm of each cell; used on rank 0 only."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from math import inf, isfinite

@@ -4,8 +4,6 @@ All algorithms have the same stragglers and the same number of steps per worker.
 ends when its fastest worker has taken that many, so that the slowest does not finish alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Terminal tables of the twelve cells; imported on rank 0 only."""
 
-from __future__ import annotations
-
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text

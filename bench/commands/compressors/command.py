@@ -1,7 +1,5 @@
 """The `compressors` command: train on all ranks, then measure and report on rank 0."""
 
-from __future__ import annotations
-
 from bench.commands.compressors.runs import Runs
 from bench.commands.speed.compressors import typical_specs
 from bench.harness.header import print_header

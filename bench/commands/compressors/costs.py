@@ -6,8 +6,6 @@ decodes n payloads, or averaged by shards if that sends less. Compression saves 
 the saved bytes would take longer than encoding and decoding.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Callable, Generator, Mapping

@@ -5,8 +5,6 @@ Constants are compared with the worst error on adversarial vectors, and sizes wi
 the compressor C is unbiased, and by 1 - delta if it is a contraction.
 """
 
-from __future__ import annotations
-
 from math import lgamma, log, nan
 from typing import Any
 

@@ -4,8 +4,6 @@
 compressors.json and a plot of loss against bytes. `LEGENDS` defines the measured quantities.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path

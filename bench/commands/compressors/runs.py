@@ -5,8 +5,6 @@ four times as many rounds. Contractions run with error feedback, unbiased compre
 without it, and the others (such as signs) with SGD and with sign descent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product

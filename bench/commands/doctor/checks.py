@@ -1,7 +1,5 @@
 """The findings that follow from the facts of a job's ranks."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple

@@ -1,7 +1,5 @@
 """The sequence of `doctor`. Every process of a job runs it, and the first prints."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import time

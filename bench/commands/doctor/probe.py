@@ -4,8 +4,6 @@ MPI_Init may abort or hang under the wrong launcher, so it is called in a child 
 inherits the connection to the launcher.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -5,7 +5,5 @@ hosts.py finds the placement of the ranks, command.py runs the checks, and each 
 check.
 """
 
-from __future__ import annotations
-
 CHECKS = ("bytes", "fixed", "auto", "overlap", "advice", "compression")
 FORMER_CHECKS = {"sums": "fixed", "words": "compression"}  # still accepted by --only

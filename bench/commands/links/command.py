@@ -1,7 +1,5 @@
 """The `links` command: run the measurements, print them and check their limits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from bench.commands.links import CHECKS

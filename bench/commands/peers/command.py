@@ -1,7 +1,5 @@
 """The `peers` command: run the comparison, report the results and check their limits."""
 
-from __future__ import annotations
-
 import platform
 from collections.abc import Iterator
 from typing import Any

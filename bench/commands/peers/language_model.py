@@ -1,7 +1,5 @@
 """The fine-tuning example on distilgpt2, beside DDP: loss, bytes, memory and time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import deepcopy
 from functools import partial

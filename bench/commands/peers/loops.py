@@ -1,7 +1,5 @@
 """One PyTorch training loop, made distributed by DDP or by `DistributedOptimizer`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any, NamedTuple, Self

@@ -4,8 +4,6 @@ Resident memory includes the gaps in the heap, so its growth is also reported fo
 that of the bytes that are allocated between steps.
 """
 
-from __future__ import annotations
-
 import ctypes
 import gc
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 mpiddl's layers compute x W with channels last; PyTorch's compute W x with channels first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, NamedTuple

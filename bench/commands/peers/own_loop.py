@@ -1,7 +1,5 @@
 """The step time of the same PyTorch MLP under DDP and `DistributedOptimizer`, and set-up time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

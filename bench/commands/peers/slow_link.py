@@ -4,8 +4,6 @@ The floor is the same step without communication, followed by a barrier, since s
 also wait for the slower one. The limits apply on two hosts at the bandwidth that each part names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from functools import partial

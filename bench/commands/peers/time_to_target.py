@@ -6,8 +6,6 @@ Where a task has several learning rates, every method takes the one that needs t
 seed that is not timed. Each side's best method has the least median time over the seeds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """GPT-2 models of any size, and the bandwidth of the link that they are trained over."""
 
-from __future__ import annotations
-
 from functools import partial
 from importlib.util import find_spec
 from typing import Any

@@ -1,7 +1,5 @@
 """The results of `run --full` on rank 0: tables, verdicts, exit code and files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import cached_property

@@ -1,7 +1,5 @@
 """A table row: the results of one variant at its chosen step size. Imported on rank 0 only."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from functools import cached_property

@@ -11,8 +11,6 @@ timelines.json   computation and message intervals under every schedule
 replays/*.json   recordings of asynchronous MPI runs, with their event logs
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """The `speed` command: run the benchmarks, report the results and check their limits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import asdict
 from pathlib import Path

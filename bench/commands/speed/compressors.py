@@ -4,8 +4,6 @@ Input vectors rotate so that neither the copy nor the compressor finds its input
 Times are thread CPU times, which exclude time taken by other processes.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Measure the simulator's throughput in messages per second on one core."""
 
-from __future__ import annotations
-
 import time
 
 import numpy as np

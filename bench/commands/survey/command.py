@@ -1,7 +1,5 @@
 """The `survey` command: fit, predict, score and report, all on rank 0."""
 
-from __future__ import annotations
-
 from bench.commands.survey.results import Results, read_measurements
 from bench.harness.header import print_header
 from bench.harness.root import communicator, from_root, require_writable

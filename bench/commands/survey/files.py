@@ -1,7 +1,5 @@
 """Output of `survey --out DIR`: predictions.csv and a scaling plot for each model."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import product
 from pathlib import Path

@@ -10,8 +10,6 @@ for residuals below 1 and linear beyond, so that a few outliers do not dominate.
 the square roots of the diagonal of (J'WJ)^-1, with Jacobian J and weights 1 / sqrt(1 + r_i^2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache

@@ -39,8 +39,6 @@ Paper   for l = L .. 2:  merge layers l and l-1 if l-1 is ready less than a seco
                          message of layer l would start
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache

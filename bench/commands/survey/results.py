@@ -13,8 +13,6 @@ Assumed  Horovod's fusion buffer is 64 MB, and BytePS ran on 8 hosts. Its compre
          predictions subtract the largest possible saving from the measured baseline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property

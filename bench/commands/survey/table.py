@@ -3,8 +3,6 @@
 calibration.csv holds the survey's results for 1, 4 and 8 GPUs; other files use the same format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from functools import cache

@@ -1,7 +1,5 @@
 """The summary of a sweep: accuracy and cost of each case at its selected step size."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from math import inf

@@ -4,8 +4,6 @@ The batch size per worker and the number of epochs are fixed, so twice the worke
 steps. Step sizes are selected by the final training loss; the test set takes no part in that.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cache
 from itertools import product

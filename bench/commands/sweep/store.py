@@ -4,8 +4,6 @@ A file is named by a hash of the run's settings, so a changed command reuses exa
 it has in common with earlier ones.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """The tables of a sweep, in the terminal and as sweep.json and sweep.csv."""
 
-from __future__ import annotations
-
 import csv
 from dataclasses import asdict, fields
 from io import StringIO

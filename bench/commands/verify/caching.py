@@ -3,8 +3,6 @@
 Trials share their seeds, so they draw the same Gaussian noise and the same random-k masks.
 """
 
-from __future__ import annotations
-
 from copy import copy
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Optimizers, noise, compressors and channels of trials, including deliberately faulty ones."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import isclose
 from typing import Any

@@ -7,8 +7,6 @@ isolated workers, a spectrum on which D2 is unstable, or one of the theory's pus
 gossip. The trials take only the order of workers from them, and run the library (pairwise.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple

@@ -6,8 +6,6 @@ pair, and its gradient is taken at the model that it last read. It must still sa
 inequality of the proof. After the T steps, each worker takes one more to reveal its last read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -5,8 +5,6 @@ stages, which must be at most 1, and how many negative controls failed as expect
 imports this module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from math import inf, isnan, nan

@@ -7,8 +7,6 @@ is not doubly stochastic, or a discarded residual.
 Shapes are given for S seeds of T steps, with n workers and d parameters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -9,8 +9,6 @@ of when it arrives. Workers therefore push gam_t g_t, which the server applies u
 Shapes are given for S seeds and d parameters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import isfinite
 from typing import Any

@@ -1,7 +1,5 @@
 """The parameters of a trial, as rank 0 sends them to the other ranks."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

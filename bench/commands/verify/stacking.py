@@ -4,8 +4,6 @@ A trial's model has about ten entries, so a round costs the same if the models o
 seeds are concatenated. Each slice then has bitwise the trajectory that it would have alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import accumulate, pairwise

@@ -5,8 +5,6 @@ time equals transfer time, and transfer time is a small multiple of the total la
 The model is sized to be in that regime on the given network.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -8,8 +8,6 @@ Source  for the exponential graphs: Assran, Loizou, Ballas & Rabbat, "Stochastic
         is provably efficient for decentralized deep training", NeurIPS 2021.  arXiv:2110.13363
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import reduce
 from math import cos, isqrt, pi

@@ -39,8 +39,6 @@ Read naive.py first, then ring.py. blocks.py and trees.py hold shared utilities,
 barrier, and subgroup.py runs a collective on a subset of the ranks.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from inspect import signature
 from typing import Any, Protocol, cast

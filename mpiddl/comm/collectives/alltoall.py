@@ -8,8 +8,6 @@ Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication 
         MPICH", 2005, for long messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import accumulate
 

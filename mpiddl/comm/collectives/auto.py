@@ -14,8 +14,6 @@ Devices A CUDA-aware MPI gets messages. Otherwise the vector is copied to the ho
         Either all ranks or none must pass device arrays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from typing import Any

@@ -6,8 +6,6 @@ Cost    n ceil(log2 n) empty messages; time ceil(log2 n) alpha.
 Source  Hensgen, Finkel & Manber, "Two algorithms for barrier synchronization", 1988.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from mpiddl.comm import Communicator

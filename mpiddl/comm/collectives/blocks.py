@@ -5,8 +5,6 @@ Fold    With n = 2^k + r ranks, the first 2 r form pairs. The odd rank sends its
 Cost    If r > 0: 2 r messages of m bytes; time 2 (alpha + beta m) + gamma m.
 """
 
-from __future__ import annotations
-
 from math import isqrt
 from typing import Any, cast
 

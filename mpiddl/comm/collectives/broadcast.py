@@ -7,8 +7,6 @@ Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication 
         MPICH", 2005.
 """
 
-from __future__ import annotations
-
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.buffers import require_target

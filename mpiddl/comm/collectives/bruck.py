@@ -14,8 +14,6 @@ Source  Bruck, Ho, Kipnis, Upfal & Weathersby, "Efficient algorithms for all-to-
 Differs from the paper: payload sizes may differ, hence the length prefixes.
 """
 
-from __future__ import annotations
-
 from mpiddl.arrays import Array, namespace, on_host
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import allgathers

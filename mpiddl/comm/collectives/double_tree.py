@@ -16,8 +16,6 @@ Source  Sanders, Speck & Traff, "Two-tree algorithms for full bandwidth broadcas
 Differs from the paper: the broadcast starts after the reduction instead of overlapping it.
 """
 
-from __future__ import annotations
-
 from itertools import groupby
 
 from mpiddl.arrays import Array, namespace

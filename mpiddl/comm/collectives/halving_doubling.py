@@ -16,8 +16,6 @@ Source  Rabenseifner, "Optimization of collective reduction operations", 2004; T
         & Gropp, 2005.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from mpiddl.arrays import Array

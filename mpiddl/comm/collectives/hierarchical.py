@@ -18,8 +18,6 @@ Source  Jia et al., "Highly scalable deep learning training system with mixed-pr
 Differs from the paper: all ranks of a node communicate across nodes, not just one leader.
 """
 
-from __future__ import annotations
-
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.buffers import require_target

@@ -9,8 +9,6 @@ Source  Shi et al., "A distributed synchronous SGD algorithm with global top-k s
 Differs from the paper: any number of ranks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mpiddl.arrays import Array, namespace

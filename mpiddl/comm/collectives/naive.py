@@ -7,8 +7,6 @@ Sums    In rank order, independent of the entry's position.
 Source  The plain definition; the baseline that the others are measured against.
 """
 
-from __future__ import annotations
-
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
 from mpiddl.comm.buffers import require_target

@@ -6,8 +6,6 @@ Cost    Depends on the library.
 Source  MPI-3.1, MPI_Iallreduce.
 """
 
-from __future__ import annotations
-
 from typing import Protocol, cast
 
 from mpiddl.arrays import Array

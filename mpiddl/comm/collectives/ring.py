@@ -17,8 +17,6 @@ Source  Patarasuk & Yuan, "Bandwidth optimal all-reduce algorithms for clusters 
         2009; the all-gather is its second half.
 """
 
-from __future__ import annotations
-
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
 from mpiddl.comm.buffers import require_target

@@ -1,7 +1,5 @@
 """Subgroup communicators, for running a collective on a subset of the ranks."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import cast
 

@@ -13,8 +13,6 @@ Source  Mikami et al., "Massively distributed SGD: ImageNet/ResNet-50 training i
         (arXiv:1811.05233).
 """
 
-from __future__ import annotations
-
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.buffers import require_target

@@ -10,8 +10,6 @@ Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication 
         MPICH", 2005, for the trees.
 """
 
-from __future__ import annotations
-
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
 from mpiddl.comm.buffers import require_target

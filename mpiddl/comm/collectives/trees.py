@@ -12,8 +12,6 @@ Source  Sanders, Speck & Traff, "Two-tree algorithms for full bandwidth broadcas
         scan", 2009.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import NamedTuple
 

@@ -16,8 +16,6 @@ Notation
         S: `weights` (b, heads, T, T)
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf, sqrt
 

@@ -10,8 +10,6 @@ Source  K. Chellapilla, S. Puri, P. Simard, "High performance convolutional neur
 Cost    the patches take k^2 times the memory of the input and are kept until the backward pass
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mpiddl.arrays import Array, namespace

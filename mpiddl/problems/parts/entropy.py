@@ -5,8 +5,6 @@
 `z` (k, C) are the logits and `y` (k,) the class labels.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from mpiddl.arrays import Array, namespace

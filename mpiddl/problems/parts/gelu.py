@@ -8,8 +8,6 @@ Backward pass
 Differs from the paper: the tanh approximation is used as the definition, so the gradient is exact.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import pi, sqrt
 

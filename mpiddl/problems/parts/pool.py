@@ -4,8 +4,6 @@ Source  Y. LeCun, L. Bottou, Y. Bengio, P. Haffner, "Gradient-based learning app
         recognition", Proceedings of the IEEE 1998. Unlike max pooling, averaging is smooth
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mpiddl.arrays import Array, namespace

@@ -3,8 +3,6 @@
 Unlike ReLU, it keeps f smooth, as the theorems assume, although L is unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mpiddl.arrays import Array, namespace

@@ -10,8 +10,6 @@ Differs from the paper: positional embeddings are learned, and there is no dropo
 deterministic.
 """
 
-from __future__ import annotations
-
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.base import require_integer
 from mpiddl.problems.parts import Chain, Layer

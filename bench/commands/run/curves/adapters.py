@@ -4,8 +4,6 @@ That package holds the recursions: independent NumPy implementations of the algo
 which runs are checked. They advance S runs at once, for k workers and d parameters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache, lru_cache

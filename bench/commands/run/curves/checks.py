@@ -1,7 +1,5 @@
 """The result of one check, and the verdict that several give."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass
 from enum import Enum

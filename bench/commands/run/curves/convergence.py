@@ -3,8 +3,6 @@
 A `Guarantee` is the theorem that covers the variant; a string in its place says why none does.
 """
 
-from __future__ import annotations
-
 from dataclasses import astuple
 
 import numpy as np

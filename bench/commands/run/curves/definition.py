@@ -5,8 +5,6 @@ the mean that each one receives, must equal the formula in `theory.compressors.d
 same random numbers. The parts of a nested compressor are checked one by one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import fields, replace
 from functools import partial

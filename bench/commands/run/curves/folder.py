@@ -1,7 +1,5 @@
 """The result folder of the default run. It is complete and readable after every row."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path

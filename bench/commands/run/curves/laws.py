@@ -1,7 +1,5 @@
 """Plan the runs of each law, and judge what they measure; rank 0."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cache
 from math import ceil, nan

@@ -3,8 +3,6 @@
 L is the smoothness constant of the loss.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from decimal import ROUND_DOWN, Context

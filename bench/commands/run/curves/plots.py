@@ -3,8 +3,6 @@
 The stall test shows the error against the run length T; a is the offset of a 1 / (t + a) step size.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 The recursion uses the run's random numbers, and the arrival order in its event log.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Rank 0's side of the default run: it plans rows and laws, judges, prints and saves them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace

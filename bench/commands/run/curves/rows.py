@@ -1,7 +1,5 @@
 """A finished row: its checks, its verdict, and its entry in table.json."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from functools import cached_property
 from math import inf, nan

@@ -5,8 +5,6 @@ runs once, for simulated time and for the arrival order of the reference runs. A
 `points` are the rounds at which a curve is evaluated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace

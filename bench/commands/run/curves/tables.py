@@ -1,7 +1,5 @@
 """The tables of the default run: a problem, its variants, and the run of each row."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any

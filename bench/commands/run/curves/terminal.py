@@ -1,7 +1,5 @@
 """The tables of the default run in a terminal: one line per row or law, within 100 columns."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from math import isfinite

@@ -1,7 +1,5 @@
 """Check the bytes of a run against the cost formulas."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from bench.claims.bytes_on_the_wire import traffic_matches

@@ -1,7 +1,5 @@
 """Describe a run's variant as the plain data that the reference recursions take."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 from typing import Any
 
