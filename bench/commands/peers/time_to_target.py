@@ -39,6 +39,11 @@ class Task(NamedTuple):
     hooks: Mapping[str, Method]
     variants: Mapping[str, Method]
 
+    def methods(self) -> dict[str, Method]:
+        """Return DDP, its hooks and the variants, by the names of their rows."""
+        hooks = {f"DDP, {name}": method for name, method in self.hooks.items()}
+        return {"DDP": ddp, **hooks, **self.variants}
+
 
 def _digits(random: Any, rate: float) -> tuple[Workload, Callable[[Any], Any]]:
     """Return the MLP on the digits, enlarged to 28 x 28 pixels, and its loss on all of them."""
@@ -133,8 +138,8 @@ def tuned_rate(comm: MPICommunicator, task: Task, method: Method) -> float:
 
 def _compared(comm: MPICommunicator, task: Task, limits: Any) -> Iterator[Measurement]:
     """Yield each method's results, and the best variant's speedups over DDP and the best hook."""
-    hooks = {f"DDP, {name}": method for name, method in task.hooks.items()}
-    methods: dict[str, Method] = {"DDP": ddp, **hooks, **task.variants}
+    methods = task.methods()
+    hooks = [name for name in methods if name.startswith("DDP, ")]
     rates = {name: tuned_rate(comm, task, method) for name, method in methods.items()}
     ends = [
         [loss_curve(comm, task, methods[name], rates[name], seed, MAX_STEPS)[-1] for name in rates]

@@ -1,0 +1,167 @@
+"""Draw the pictures of training over a slow link, on two emulated hosts. Needs transformers.
+
+python docs/slow_link.py timeline          # one step at 1 Gbit/s, without and with overlap
+python docs/slow_link.py loss out/text.json  # at 100 Mbit/s, from `peers --only text --json`
+"""
+
+import argparse
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from time import perf_counter
+from typing import Any, NamedTuple
+from unittest.mock import patch
+
+from bench.cluster.hosts import build, shape
+from bench.cluster.launch import mpirun_command
+from bench.cluster.namespaces import run_in_namespaces
+
+IMAGES = Path(__file__).with_name("images")
+BANDWIDTH = {"timeline": "1gbit", "loss": "100mbit"}
+SCHEDULES = {
+    "whole": "Without overlap (whole)",
+    "fused:25MB": "With overlap (fused:25MB, the default)",
+    "fused:4MB": "With overlap (fused:4MB)",
+}
+PHASES = {"forward": "#0a6ebd", "backward": "#00875f", "waiting": "#c8321e", "AdamW": "#8a9099"}
+TURNS, STEPS = 7, 320
+
+
+class Step(NamedTuple):
+    """Seconds since the start of a step."""
+
+    ends: list[float]  # of each phase
+    buckets: list[tuple[float, float]]  # from the start of each all-reduce to its end
+
+
+def timed_step(loop: Any) -> Step:
+    """Take one step of `loop`."""
+    from mpiddl.architecture.means import CollectiveRunner
+    from mpiddl.pytorch.reducer import Reducer
+
+    step, began = Step([], []), perf_counter()
+    run, finish = CollectiveRunner.__call__, Reducer.finish
+
+    def mark() -> None:
+        step.ends.append(perf_counter() - began)
+
+    def timed_run(*arguments: Any) -> Iterator[Any]:
+        start = perf_counter() - began
+        result = yield from run(*arguments)
+        step.buckets.append((start, perf_counter() - began))
+        return result
+
+    def timed_finish(*arguments: Any) -> Any:
+        mark()
+        return finish(*arguments)
+
+    with patch.object(CollectiveRunner, "__call__", timed_run):
+        with patch.object(Reducer, "finish", timed_finish):
+            loop.optimizer.zero_grad()
+            loss = loop.loss(loop.module, 0)
+            mark()
+            loss.backward()
+    mark()
+    loop.optimizer.step()
+    mark()
+    return step
+
+
+def timeline(comm: Any) -> Any:
+    """Return the picture of rank 0's median step under each schedule; collective."""
+    from matplotlib.figure import Figure
+
+    from bench.commands.peers.loops import Loop, distributed
+    from bench.commands.peers.memory import keep_freed_memory
+    from bench.commands.peers.slow_link import BSP, WARM_UP, workload
+    from bench.perfmodel.machine import barrier
+
+    keep_freed_memory()
+    steps: dict[str, list[Step]] = {schedule: [] for schedule in SCHEDULES}
+    with ExitStack() as stack:
+        methods = [distributed(f"{BSP} / identity / {schedule}") for schedule in SCHEDULES]
+        loops = [stack.enter_context(Loop(workload(comm.rank), method)) for method in methods]
+        for _ in range(WARM_UP + TURNS):
+            for schedule, loop in zip(SCHEDULES, loops, strict=True):
+                barrier(comm)
+                steps[schedule].append(timed_step(loop))
+
+    figure = Figure(figsize=(9, 4.6), layout="constrained")
+    for axes, schedule in zip(figure.subplots(len(SCHEDULES), sharex=True), SCHEDULES, strict=True):
+        ends, buckets = sorted(steps[schedule][WARM_UP:], key=lambda one: one.ends[-1])[TURNS // 2]
+        for (phase, colour), start, end in zip(PHASES.items(), [0, *ends], ends, strict=False):
+            axes.barh("core", end - start, left=start, color=colour, label=phase)
+        starts, lengths = zip(*((start, end - start) for start, end in buckets), strict=True)
+        options = {"color": "#c06a00", "edgecolor": "white", "alpha": 0.6}
+        axes.barh(["link"] * len(starts), lengths, left=starts, label="bucket in flight", **options)
+        title = f"{SCHEDULES[schedule]}: {ends[-1]:.2f} s, {ends[2] - ends[1]:.2f} s of it waiting"
+        axes.set_title(title, loc="left", fontsize=10)
+        axes.invert_yaxis()
+        axes.spines[["top", "right"]].set_visible(False)
+    axes.set_xlabel("seconds")
+    figure.legend(*axes.get_legend_handles_labels(), loc="outside lower center", ncols=5)
+    return figure
+
+
+def loss(comm: Any, results: Path) -> Any:
+    """Return the picture of seed 0's held-out loss, at the rates in `results`; collective."""
+    from matplotlib.figure import Figure
+
+    from bench.commands.peers.theirs import gloo
+    from bench.commands.peers.time_to_target import HAMLET, loss_curve
+
+    units = {row["what"]: row["unit"] for row in json.loads(results.read_text())["measures"]}
+    figure = Figure(figsize=(10, 3.8), layout="constrained")
+    by_time, by_step = figure.subplots(1, 2, sharey=True)
+    with gloo(comm):
+        for name, method in HAMLET.methods().items():
+            rate = float(units[f"{name}: steps"].split()[-1])
+            curve = loss_curve(comm, HAMLET._replace(target=0), method, rate, 0, STEPS)
+            steps, seconds, losses = curve.T
+            style = "--" if name.startswith("DDP") else "-"
+            by_time.plot(seconds, losses, style, linewidth=1.2)
+            by_step.plot(steps, losses, style, linewidth=1.2, label=name)
+            if comm.rank == 0:
+                print(f"{name}: held-out loss {losses[-1]:.3f} after {STEPS} steps", flush=True)
+    by_time.set(xlabel="seconds", ylabel="held-out loss", xscale="log", ylim=(None, 3.2))
+    by_time.xaxis.set_major_formatter("{x:g}")
+    by_step.set(xlabel="steps")
+    for axes in (by_time, by_step):
+        axes.axhline(HAMLET.target, color="0.6", linewidth=0.8)
+        axes.spines[["top", "right"]].set_visible(False)
+    by_step.legend(loc="center left", bbox_to_anchor=(1, 0.5), frameon=False, fontsize=8)
+    return figure
+
+
+def main() -> int:
+    """Enter new namespaces, build the hosts there, and draw on their ranks."""
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("picture", choices=BANDWIDTH)
+    parser.add_argument("results", type=Path, nargs="?", help="for loss: the output of peers")
+    parser.add_argument("--stage", choices=("hosts", "ranks"), help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.picture == "loss" and not (options.results and options.results.is_file()):
+        parser.error("loss needs the file that `peers --only text --json FILE` wrote")
+    files = [str(options.results.resolve())] if options.results else []
+    again = [sys.executable, str(Path(__file__).resolve()), options.picture, *files, "--stage"]
+    if options.stage is None:
+        return run_in_namespaces([*again, "hosts"])
+    if options.stage == "hosts":
+        build(2)
+        shape(2, BANDWIDTH[options.picture])
+        return subprocess.call(mpirun_command(2, 1, [*again, "ranks"]))
+
+    from mpiddl.comm.mpi import MPICommunicator
+
+    with MPICommunicator() as comm:
+        figure = timeline(comm) if options.picture == "timeline" else loss(comm, options.results)
+        if comm.rank == 0:
+            figure.savefig(IMAGES / f"slow-link-{options.picture}.png", dpi=120)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
