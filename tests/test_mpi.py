@@ -21,6 +21,7 @@ pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Pytho
 PYTORCH = ["tests/mpi/test_pytorch.py", "tests/mpi/test_distributed_optimizer.py"]
 PYTORCH += ["tests/mpi/test_optimizer_log.py", "tests/mpi/test_resize_pytorch.py"]
 PYTORCH += ["tests/mpi/test_state_dicts.py", "tests/mpi/test_optimizer_safeguards.py"]
+PYTORCH += ["tests/mpi/test_time_to_target.py"]
 # `make test` runs every file, most of them on three ranks; `make test-full` all on every number.
 FILES = {
     1: ["tests/mpi/test_communicator.py", "tests/mpi/test_bench.py", "tests/mpi/test_reduction.py"],

@@ -54,8 +54,10 @@ class Reducer:
             self.compresses and "fp16" not in str(core.variant.channel)
         )
         self.scale = 1.0
+        # sums and matrix products propagate an overflow by themselves
+        multiplies = getattr(core.variant.channel.compressor, "name", "") == "powersgd"
         for bucket in core.buckets:
-            bucket.checks_finite = self.compresses  # a plain sum propagates an overflow by itself
+            bucket.checks_finite = self.compresses and not multiplies
 
     def hooks(self) -> list[Any]:
         """Register and return the hooks that compression needs."""

@@ -183,8 +183,9 @@ def test_results_do_not_depend_on_the_loss_scale(comm, channel, clips):
     assert torch.equal(changing, scaled_run(channel, [1.0] * 6, clips))
 
 
-def test_no_part_of_a_skipped_step_returns_through_other_buckets(comm):
-    runs = [scaled_run("ef+topk:0.1", [8.0] * 6, overflow=size) for size in (1, 1000)]
+@pytest.mark.parametrize("channel", ["ef+topk:0.1", "ef+powersgd:1"])
+def test_no_part_of_a_skipped_step_returns_through_other_buckets(comm, channel):
+    runs = [scaled_run(channel, [8.0] * 6, overflow=size) for size in (1, 1000)]
     assert torch.equal(*runs)
 
 

@@ -104,7 +104,8 @@ HAMLET = Task(
         "PowerSGD": distributed("bsp / allreduce:auto / ef+powersgd:4"),
         "DiLoCo, int8": distributed(f"{LOCAL} / int8", "momentum:0.7,beta=0.5,nesterov=yes"),
         "overlapped DiLoCo, int8": distributed(
-            f"ssp:1,period={PERIOD} / allreduce:auto / int8", "momentum:0.5,beta=0.3,nesterov=yes"
+            f"ssp:1,period={PERIOD} / allreduce:auto / int8",
+            "sgd:0.5",  # a mean that is one round late oscillates with momentum or a full step
         ),
     },
 )

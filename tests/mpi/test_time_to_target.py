@@ -1,0 +1,57 @@
+"""The comparisons of `peers` on slow links: speed counts only for a method that trains."""
+
+from functools import partial
+
+import pytest
+from mpi4py import MPI
+
+if MPI.COMM_WORLD.size != 2:
+    pytest.skip("these comparisons run on two ranks", allow_module_level=True)
+torch = pytest.importorskip("torch")
+
+from bench.commands.peers import slow_link, time_to_target  # noqa: E402
+from bench.commands.peers.loops import Workload, distributed  # noqa: E402
+from bench.commands.peers.theirs import gloo  # noqa: E402
+from bench.commands.peers.transformer import link  # noqa: E402
+
+pytestmark = pytest.mark.mpi
+
+
+def regression(random, rate):
+    inputs = torch.eye(2)
+
+    def loss(module, step=0):
+        return (module(inputs) - 3).square().mean()
+
+    return Workload(partial(torch.nn.Linear, 2, 1), partial(torch.optim.SGD, lr=rate), loss), loss
+
+
+def compared(comm, monkeypatch, variant):
+    monkeypatch.setattr(time_to_target, "MAX_STEPS", 16)
+    hooks = {"fp16": time_to_target.FP16}
+    task = time_to_target.Task(regression, 0.01, (1e-4, 0.3), hooks, {"ours": variant})
+    with gloo(comm):
+        return {row.what: row for row in time_to_target._compared(comm, task, (0.0, 0.0))}
+
+
+def test_each_method_gets_the_rate_that_reaches_the_target(comm, monkeypatch):
+    rows = compared(comm, monkeypatch, distributed("local:8"))
+    assert {rows[f"{name}: steps"].unit for name in ("DDP", "DDP, fp16", "ours")} == {"at rate 0.3"}
+    assert all(row.holds for row in rows.values())
+
+
+def test_a_variant_that_does_not_train_meets_no_limit(comm, monkeypatch):
+    rows = compared(comm, monkeypatch, distributed("local:8", "sgd:1e-9"))
+    assert (rows["ours"].unit, rows["ours"].median) == ("seeds missed", 3)
+    assert rows["best variant vs DDP"].median == rows["best variant vs best hook"].median == 0
+
+
+def test_limits_do_not_apply_on_another_link(comm):
+    assert not link(comm, 10**9)[1]
+
+
+def test_every_method_is_timed_beside_the_floor(comm, monkeypatch):
+    monkeypatch.setattr(slow_link, "workload", lambda rank: regression(None, 0.1)[0])
+    monkeypatch.setattr(slow_link, "keep_freed_memory", lambda: None)
+    timings = slow_link._seconds(comm, {"ours": distributed("ssp:1,period=2")}, turns=3, steps=2)
+    assert {name: one.shape for name, one in timings.items()} == {"floor": (3,), "ours": (3,)}
