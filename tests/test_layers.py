@@ -25,6 +25,7 @@ import theory._compat
 ROOT = Path(__file__).resolve().parents[1]
 PACKAGES = ("mpiddl", "theory", "bench")
 FORMER = {*mpiddl._compat.MOVED, *theory._compat.MOVED, *bench._compat.MOVED}
+FORMER_PREFIXES = tuple(f"{former}." for former in FORMER)
 CORE = (
     "mpiddl.arrays",
     "mpiddl.errors",
@@ -139,9 +140,16 @@ def module_of(path: Path) -> str:
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
 
 
+@cache
+def import_nodes(text: str) -> list[ast.AST]:
+    """The nodes of `text` that may import something. Several tests read every source file."""
+    kinds = ast.Import, ast.ImportFrom, ast.Call
+    return [node for node in ast.walk(ast.parse(text)) if isinstance(node, kinds)]
+
+
 def imports(module: str, text: str, known: set[str], package: bool) -> Iterator[tuple[int, str]]:
     """Line and full name of every module that `text` imports, inside functions too."""
-    for node in ast.walk(ast.parse(text)):
+    for node in import_nodes(text):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name) for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -151,7 +159,7 @@ def imports(module: str, text: str, known: set[str], package: bool) -> Iterator[
                 inner = f"{base}.{alias.name}"
                 yield node.lineno, inner if inner in known else base
         elif isinstance(node, ast.Call) and node.args and isinstance(node.args[0], ast.Constant):
-            called = ast.unparse(node.func).rpartition(".")[2]
+            called = getattr(node.func, "attr", None) or getattr(node.func, "id", None)
             if called in ("import_module", "__import__"):
                 yield node.lineno, str(node.args[0].value)
 
@@ -167,7 +175,7 @@ def allowed(module: str, name: str) -> bool:
     """Whether `module` may import `name`."""
     if name.partition(".")[0] in sys.stdlib_module_names:
         return True
-    if any(f"{name}.".startswith(f"{former}.") for former in FORMER):  # mypy cannot follow these
+    if f"{name}.".startswith(FORMER_PREFIXES):  # mypy cannot follow these
         return False
     prefix = max((key for key in RULES if f"{module}.".startswith(f"{key}.")), key=len)
     matching = [rule for rule in RULES[prefix] if fits(rule.removeprefix("!"), name)]
