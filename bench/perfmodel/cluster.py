@@ -49,17 +49,22 @@ from mpiddl.registry import folded, unknown
 
 
 class Fabric(Protocol):
-    """An inter-node topology, described by the congestion factor of its busiest link."""
+    """An inter-node topology, described by the congestion factor of its busiest link.
+
+    By default no link is shared.
+    """
 
     def pairwise_congestion(self, distance: int, nodes: int) -> float:
         """Return the congestion when each node i exchanges data with node i XOR `distance`."""
+        return 1.0
 
     def all_to_all_congestion(self, nodes: int) -> float:
         """Return the congestion under uniform all-to-all traffic."""
+        return 1.0
 
 
 @dataclass(frozen=True)
-class FatTree:
+class FatTree(Fabric):
     """A fat tree whose rack uplinks may be oversubscribed."""
 
     rack: int = 0  # nodes per rack; 0 puts all nodes on one switch
@@ -84,7 +89,7 @@ class FatTree:
 
 
 @dataclass(frozen=True)
-class Torus:
+class Torus(Fabric):
     """A grid with wraparound links and the same side length in all `dimensions`."""
 
     dimensions: int = 2
@@ -115,23 +120,11 @@ class Torus:
 
 
 @dataclass(frozen=True)
-class BCube:
+class BCube(Fabric):
     """A topology in which nodes share a switch if their k-digit addresses differ in one digit."""
 
-    def pairwise_congestion(self, distance: int, nodes: int) -> float:
-        """Return 1: no link is shared."""
-        return 1.0
 
-    def all_to_all_congestion(self, nodes: int) -> float:
-        """Return 1: no link is shared."""
-        return 1.0
-
-
-FABRICS: dict[str, type[FatTree | Torus | BCube]] = {
-    "fat-tree": FatTree,
-    "torus": Torus,
-    "bcube": BCube,
-}
+FABRICS: dict[str, type[Fabric]] = {"fat-tree": FatTree, "torus": Torus, "bcube": BCube}
 
 
 class Bus(NamedTuple):
@@ -239,16 +232,12 @@ class Preset:
 
 
 NETWORKS = {
-    one.name: one
-    for one in (
-        Preset(Network(50e-6, 8e-9, CPU_GAMMA), "1gbe", "1 Gbit/s Ethernet, 50 us latency"),
-        Preset(Network(20e-6, 0.8e-9, CPU_GAMMA), "10gbe", "10 Gbit/s Ethernet, 20 us latency"),
-        Preset(
-            Network(5e-6, 0.08e-9, CPU_GAMMA), "100gbe", "100 Gbit/s Ethernet (RDMA), 5 us latency"
-        ),
-        Preset(
-            Network(1.5e-6, 0.08e-9, CPU_GAMMA), "ib100", "100 Gbit/s InfiniBand, 1.5 us latency"
-        ),
+    name: Preset(Network(alpha, beta, CPU_GAMMA), name, description)
+    for name, alpha, beta, description in (
+        ("1gbe", 50e-6, 8e-9, "1 Gbit/s Ethernet, 50 us latency"),
+        ("10gbe", 20e-6, 0.8e-9, "10 Gbit/s Ethernet, 20 us latency"),
+        ("100gbe", 5e-6, 0.08e-9, "100 Gbit/s Ethernet (RDMA), 5 us latency"),
+        ("ib100", 1.5e-6, 0.08e-9, "100 Gbit/s InfiniBand, 1.5 us latency"),
     )
 }
 

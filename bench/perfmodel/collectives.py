@@ -91,10 +91,8 @@ def _double_tree(cluster: Cluster, ratio: float) -> Seconds:
     def seconds(size: Array) -> Array:
         half = ratio * size / 2
         chunks = np.maximum(1, np.ceil(half / MAX_CHUNK))
-        chunk_bytes = half / chunks
-        return (2 * min(n - 1, 2) * chunks + steps) * (
-            net.alpha + (net.beta + net.gamma / 2) * chunk_bytes
-        )
+        per_chunk = net.alpha + (net.beta + net.gamma / 2) * (half / chunks)
+        return (2 * min(n - 1, 2) * chunks + steps) * per_chunk
 
     return seconds
 
@@ -119,11 +117,7 @@ def allreduce_costs(cluster: Cluster, ratio: float = 1.0) -> dict[str, Seconds]:
             name: one.compressed(ratio) for name, one in inter_node.items()
         }
         return costs | {"double_tree": _double_tree(cluster, ratio)}
-    slow = (
-        cluster.inter_node
-        if cluster.inter_node.beta > cluster.intra_node.beta
-        else cluster.intra_node
-    )
+    slow = max(cluster.intra_node, cluster.inter_node, key=lambda link: link.beta)
     flat_ring = ring_cost(cluster.workers, replace(slow, gamma=cluster.link.gamma))
     two_level: dict[str, Seconds] = {
         f"hierarchical:{group}": intra_node + inter_node["halving_doubling"].compressed(ratio),

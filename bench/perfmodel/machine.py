@@ -144,9 +144,7 @@ def fit_machine(seconds: Mapping[int, Sequence[float]], additions: Sequence[floa
     short, medium, longest = sorted(seconds)
     alpha = reading(seconds[short])
     pairs = zip(seconds[medium], seconds[longest], strict=True)
-    beta = reading(
-        [(longest_time - medium_time) / (longest - medium) for medium_time, longest_time in pairs]
-    )
+    beta = reading([(slower - faster) / (longest - medium) for faster, slower in pairs])
     if not beta.value > 0:
         raise ConfigurationError(
             f"the measured time per byte, {beta} s, is not positive: other load disturbed the "

@@ -30,8 +30,9 @@ Compression times are multiples of a memory copy of the vector, measured on one 
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cached_property, partial
 from math import isqrt
+from operator import mul
 from typing import Any
 
 import numpy as np
@@ -46,7 +47,7 @@ from bench.perfmodel.collectives import (
     intra_node_cost,
     server_cost,
 )
-from bench.perfmodel.step import Costs, Step, predict_step
+from bench.perfmodel.step import Costs, predict_step
 from bench.perfmodel.waiting import asp_step_time, bsp_step_time, gossip_step_time, ssp_step_time
 from bench.perfmodel.workload import ITEMSIZE, Workload
 from mpiddl.arrays import Purpose, stream
@@ -133,7 +134,7 @@ class Exchange:
     busy: Seconds  # the same with computing GPUs
     payloads: int = 1  # that each worker decodes
     servers: int = 0  # dedicated machines
-    # On the ring, of the neighbours that a node waits for; () for all.
+    # The neighbours that a node waits for, as differences of ranks; () for all nodes.
     offsets: tuple[int, ...] = ()
 
 
@@ -146,12 +147,11 @@ def exchanges(cluster: Cluster, compressor: CompressorCost, nbytes: int) -> Iter
     size = np.array(float(nbytes))
     allreduces = [text for text in idle if text.startswith("allreduce")]
     best = {min(allreduces, key=lambda text: float(one[text](size))) for one in (idle, busy)}
-    graphs = {"gossip:ring": (1, nodes - 1), "gossip:exponential": _exponential_offsets(nodes)}
     for text, operation in idle.items():
         kind = text.partition(":")[0]
         if kind == "allreduce" and compressor.summable and text not in best:
             continue
-        offsets = graphs.get(text, ())
+        offsets = _gossip_offsets(nodes).get(text, ())
         payloads = len(offsets) or (1 if compressor.summable or kind != "allreduce" else nodes)
         if text == SCATTER:
             payloads = 2  # one shard from every node, in each of the two phases
@@ -164,10 +164,9 @@ def exchanges(cluster: Cluster, compressor: CompressorCost, nbytes: int) -> Iter
 def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[str, Seconds]:
     intra_node, ratio, nodes = intra_node_cost(cluster), compressor.ratio, cluster.nodes
     if compressor.summable:
-        allreduces = allreduce_costs(cluster, ratio)
         costs = {
             f"allreduce:{name}": _with_second_round(one, compressor)
-            for name, one in allreduces.items()
+            for name, one in allreduce_costs(cluster, ratio).items()
         }
     else:
         gather = "allreduce:reduce=gather" if ratio * nodes > 2 else "allreduce"  # avoids a warning
@@ -184,11 +183,9 @@ def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[st
     if compressor == IDENTITY:
         message = gossip_cost(cluster, 1)
         costs["pairwise:complete"] = intra_node + message + message + message + message
-    return costs | {
-        "gossip:ring": intra_node + gossip_cost(cluster, 2).compressed(ratio),
-        "gossip:exponential": intra_node
-        + gossip_cost(cluster, len(_exponential_offsets(nodes))).compressed(ratio),
-    }
+    for graph, offsets in _gossip_offsets(nodes).items():
+        costs[graph] = intra_node + gossip_cost(cluster, len(offsets)).compressed(ratio)
+    return costs
 
 
 def _scattered(cluster: Cluster) -> AffineCost:
@@ -205,8 +202,10 @@ def _with_second_round(seconds: Seconds, compressor: CompressorCost) -> Seconds:
     return (lambda size: seconds(size) + seconds(0 * size)) if compressor.joint else seconds
 
 
-def _exponential_offsets(nodes: int) -> tuple[int, ...]:
-    return tuple(2**bit for bit in range((nodes - 1).bit_length()))
+def _gossip_offsets(nodes: int) -> dict[str, tuple[int, ...]]:
+    """Return the offsets of a node's neighbours in each gossip graph."""
+    powers = tuple(2**bit for bit in range((nodes - 1).bit_length()))
+    return {"gossip:ring": (1, nodes - 1), "gossip:exponential": powers}
 
 
 Candidate = tuple[str, str]  # architecture name without parameters, and channel
@@ -250,10 +249,9 @@ class Method:
     @property
     def short_name(self) -> str:
         """The variant string without the schedule and the all-reduce algorithm."""
-        architecture = re.sub(r"^allreduce:[^=,]+(,|$)", "allreduce:", self.architecture).rstrip(
-            ":"
-        )
-        return " / ".join((self.sync, architecture, self.channel)).removesuffix(" / identity")
+        architecture = re.sub(r"^allreduce:[^=,]+(,|$)", "allreduce:", self.architecture)
+        parts = self.sync, architecture.rstrip(":"), self.channel
+        return " / ".join(parts).removesuffix(" / identity")
 
     @property
     def scatters(self) -> bool:
@@ -274,120 +272,89 @@ class Method:
         )
 
 
-@dataclass(frozen=True)
-class ScheduledStep:
-    """The predicted BSP step of one exchange under one schedule."""
-
-    exchange: Exchange
-    compressor: CompressorCost
-    schedule: str
-    step: Step
-    encoding: float
-    sending: float
-    decoding: float
-
-
 def methods(setting: Setting, only: Collection[Candidate] | None = None) -> Iterator[Method]:
     """Yield all methods, or `only` those with the given architectures and compressors."""
     workload, cluster = setting.workload, setting.cluster
     for compressor in setting.compressors if cluster.workers > 1 else (IDENTITY,):
         for exchange in exchanges(cluster, compressor, workload.bytes):
             if only is None or (exchange.kind, compressor.text) in only:
-                for scheduled in _scheduled(workload, cluster, exchange, compressor):
-                    yield from _synchronized(scheduled, setting.stragglers, cluster.workers)
+                yield from _methods_of(exchange, compressor, setting)
 
 
-def _scheduled(
-    workload: Workload, cluster: Cluster, exchange: Exchange, compressor: CompressorCost
-) -> Iterator[ScheduledStep]:
-    """Yield the BSP step with a single message, and with optimally merged layers."""
+def _methods_of(
+    exchange: Exchange, compressor: CompressorCost, setting: Setting
+) -> Iterator[Method]:
+    """Yield a method for each schedule and each synchronization mode that `exchange` supports."""
+    workload, cluster = setting.workload, setting.cluster
     copy_seconds_per_byte = cluster.link.gamma / cluster.gpus  # each GPU compresses its own slice
     encode = compressor.encode * copy_seconds_per_byte
     decode = exchange.payloads * compressor.decode * copy_seconds_per_byte
     if exchange.text == SCATTER:
         encode *= 1 + 1 / cluster.nodes  # the mean of the own shard
-    costs = Costs(
-        exchange.operation,
-        exchange.busy,
-        lambda size: encode * size,
-        lambda size: decode * size,
-    )
-    empty_and_full = exchange.busy(np.array([0.0, float(workload.bytes)]))
-    # Seconds per message and per byte.
-    alpha = float(empty_and_full[0])
-    beta = float(empty_and_full[1] - empty_and_full[0]) / workload.bytes
-    plans = {"whole": Plan.of(workload.layout, [range(len(workload.layers))])}
+    costs = Costs(exchange.operation, exchange.busy, partial(mul, encode), partial(mul, decode))
+    encoding, decoding = encode * workload.bytes, decode * workload.bytes
+    for schedule, plan in _plans(workload, exchange):
+        step = predict_step(workload, plan, costs, overlap_forward=True)
+        sending = sum(end - begin for _, (begin, end) in step.messages)
+        times = _step_times(setting, exchange, encoding + decoding, sending, step.exposed)
+        for sync, period, seconds in times:
+            if compressor.joint and sync.startswith(("ssp", "asp")):
+                break
+            architecture = exchange.text
+            if sync == "asp" and exchange.kind == "allreduce":
+                architecture += f"{',' if ':' in architecture else ':'}quorum=solo"
+            yield Method(
+                sync,
+                architecture,
+                exchange.channel,
+                schedule,
+                exchange.kind,
+                compressor,
+                seconds,
+                encoding / period,
+                sending / period,
+                decoding / period,
+                seconds - workload.seconds - encoding / period - decoding / period,
+                exchange.servers,
+            )
+
+
+def _plans(workload: Workload, exchange: Exchange) -> Iterator[tuple[str, Plan]]:
+    """Yield the schedules and their plans: a single message, and optimally merged layers."""
+    yield "whole", Plan.of(workload.layout, [range(len(workload.layers))])
+    empty, full = exchange.busy(np.array([0.0, float(workload.bytes)])).tolist()
+    alpha, beta = empty, (full - empty) / workload.bytes  # seconds per message and per byte
     if beta:
         text = f"merged:{workload.backward.sum():.2g},alpha={alpha:.1e},beta={beta:.1e}"
-        plans[text] = _merged(workload, alpha, beta)
-    for schedule, plan in plans.items():
-        predicted = predict_step(workload, plan, costs, overlap_forward=True)
-        sending = sum(end - begin for _, (begin, end) in predicted.messages)
-        nbytes = workload.bytes
-        yield ScheduledStep(
-            exchange, compressor, schedule, predicted, encode * nbytes, sending, decode * nbytes
-        )
+        buckets = merge(ITEMSIZE * workload.entries, workload.ready, alpha, beta)
+        yield text, Plan.of(workload.layout, buckets)
 
 
-def _merged(workload: Workload, alpha: float, beta: float) -> Plan:
-    layout: Layout = workload.layout
-    return Plan.of(layout, merge(ITEMSIZE * workload.entries, workload.ready, alpha, beta))
-
-
-def _synchronized(scheduled: ScheduledStep, stragglers: Model, workers: int) -> Iterator[Method]:
-    """Yield a method for each synchronization mode that the exchange supports."""
-    kind, offsets = scheduled.exchange.kind, scheduled.exchange.offsets
-    no_waiting, exposed = asp_step_time(stragglers, workers), scheduled.step.exposed
-    coding = scheduled.encoding + scheduled.decoding
+def _step_times(
+    setting: Setting, exchange: Exchange, coding: float, sending: float, exposed: float
+) -> Iterator[tuple[str, int, float]]:
+    """Yield each mode, its period and its step time, given K, M and E; synchronous modes first."""
+    stragglers, workers, kind = setting.stragglers, setting.cluster.workers, exchange.kind
+    no_waiting = asp_step_time(stragglers, workers) + coding
     if kind == "pairwise":
-        yield _method(scheduled, "asp", no_waiting + coding + exposed, 1)
+        yield "asp", 1, no_waiting + exposed
         return
     with_waiting = (
-        gossip_step_time(stragglers, workers, offsets)
-        if offsets
+        gossip_step_time(stragglers, workers, exchange.offsets)
+        if exchange.offsets
         else bsp_step_time(stragglers, workers)
     )
-    yield _method(scheduled, "bsp", with_waiting + coding + exposed, 1)
+    yield "bsp", 1, with_waiting + coding + exposed
     for period in PERIODS:
         seconds = bsp_step_time(stragglers, workers, period) + (coding + exposed) / period
-        yield _method(scheduled, f"local:{period}", seconds, period)
-    if scheduled.compressor.joint:
-        return
-    staleness, sending, servers = STALENESS[kind], scheduled.sending, scheduled.exchange.servers
-    if servers:
-        exposed = max(0.0, exposed - sending / 2 * (1 - 1 / servers))
-    busy = ssp_step_time(stragglers, workers, staleness) + coding
-    yield _method(
-        scheduled, f"ssp:{staleness}", busy + exposed if kind == "ps" else max(busy, sending), 1
-    )
-    busy = no_waiting + coding
+        yield f"local:{period}", period, seconds
+    if exchange.servers:
+        exposed = max(0.0, exposed - sending / 2 * (1 - 1 / exchange.servers))
+    busy = ssp_step_time(stragglers, workers, STALENESS[kind]) + coding
+    yield f"ssp:{STALENESS[kind]}", 1, busy + exposed if kind == "ps" else max(busy, sending)
     asp_seconds = {
-        "allreduce": busy + 2 * sending,
-        "ps": busy + exposed,
-        "gossip": max(busy, sending),
+        "allreduce": no_waiting + 2 * sending,
+        "ps": no_waiting + exposed,
+        "gossip": max(no_waiting, sending),
     }
-    yield _method(scheduled, "asp", asp_seconds[kind], 1)
-
-
-def _method(scheduled: ScheduledStep, sync: str, seconds: float, period: int) -> Method:
-    exchange, workload = scheduled.exchange, scheduled.step.workload
-    architecture = exchange.text
-    if sync == "asp" and exchange.kind == "allreduce":
-        architecture += f"{',' if ':' in architecture else ':'}quorum=solo"
-    encoding, sending, decoding = (
-        one / period for one in (scheduled.encoding, scheduled.sending, scheduled.decoding)
-    )
-    return Method(
-        sync,
-        architecture,
-        exchange.channel,
-        scheduled.schedule,
-        exchange.kind,
-        scheduled.compressor,
-        seconds,
-        encoding,
-        sending,
-        decoding,
-        seconds - workload.seconds - encoding - decoding,
-        exchange.servers,
-    )
+    yield "asp", 1, asp_seconds[kind]

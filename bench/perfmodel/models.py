@@ -15,7 +15,7 @@ from math import prod
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
+from bench.perfmodel.workload import ITEMSIZE, Layer, Workload, read
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import folded, unknown
 
@@ -38,11 +38,17 @@ def memory_bound(name: str, size: int, entries: float, flop: float = 0.0) -> Lay
     return Layer(name, (size,), flop + FLOP_PER_BYTE * ITEMSIZE * entries, flop)
 
 
-def _conv_batch_norm(name: str, out: int, channels: int, kernel: int, side: int) -> Iterator[Layer]:
+def _linear(name: str, shape: tuple[int, ...], uses: float) -> Iterator[Layer]:
+    """Yield a dense or convolutional layer and its bias."""
+    yield weights(name, shape, uses)
+    yield bias(f"{name}.bias", shape[0])
+
+
+def _conv_batch_norm(name: str, shape: tuple[int, ...], side: int) -> Iterator[Layer]:
     """Yield a convolution with `side` x `side` outputs and its batch norm (5 memory passes)."""
-    yield weights(f"{name}.conv", (out, channels, kernel, kernel), side * side)
-    yield memory_bound(f"{name}.scale", out, 5 * out * side * side)
-    yield bias(f"{name}.shift", out)
+    yield weights(f"{name}.conv", shape, side * side)
+    yield memory_bound(f"{name}.scale", shape[0], 5 * shape[0] * side * side)
+    yield bias(f"{name}.shift", shape[0])
 
 
 def resnet(*blocks: int) -> Iterator[Layer]:
@@ -50,20 +56,19 @@ def resnet(*blocks: int) -> Iterator[Layer]:
 
     The first block of a stage downsamples in its 3 x 3 convolution.
     """
-    yield from _conv_batch_norm("stem", 64, 3, 7, 112)
+    yield from _conv_batch_norm("stem", (64, 3, 7, 7), 112)
     channels, input_side = 64, 56
     for stage, count in enumerate(blocks):
         width, side = 64 << stage, 56 >> stage
         for block in range(count):
             name = f"stage{stage + 1}.{block + 1}"
-            yield from _conv_batch_norm(f"{name}.reduce", width, channels, 1, input_side)
-            yield from _conv_batch_norm(f"{name}.middle", width, width, 3, side)
-            yield from _conv_batch_norm(f"{name}.expand", 4 * width, width, 1, side)
+            yield from _conv_batch_norm(f"{name}.reduce", (width, channels, 1, 1), input_side)
+            yield from _conv_batch_norm(f"{name}.middle", (width, width, 3, 3), side)
+            yield from _conv_batch_norm(f"{name}.expand", (4 * width, width, 1, 1), side)
             if block == 0:
-                yield from _conv_batch_norm(f"{name}.shortcut", 4 * width, channels, 1, side)
+                yield from _conv_batch_norm(f"{name}.shortcut", (4 * width, channels, 1, 1), side)
             channels, input_side = 4 * width, side
-    yield weights("classes", (1000, channels), 1)
-    yield bias("classes.bias", 1000)
+    yield from _linear("classes", (1000, channels), 1)
 
 
 def vgg16() -> Iterator[Layer]:
@@ -72,15 +77,12 @@ def vgg16() -> Iterator[Layer]:
     for stage, (width, count) in enumerate(((64, 2), (128, 2), (256, 3), (512, 3), (512, 3))):
         for number in range(count):
             name = f"stage{stage + 1}.{number + 1}"
-            yield weights(name, (width, channels, 3, 3), side * side)
-            yield bias(f"{name}.bias", width)
+            yield from _linear(name, (width, channels, 3, 3), side * side)
             channels = width
         side //= 2
-    for name, out, inner in (("wide", 4096, 512 * 7 * 7), ("narrow", 4096, 4096)):
-        yield weights(name, (out, inner), 1)
-        yield bias(f"{name}.bias", out)
-    yield weights("classes", (1000, 4096), 1)
-    yield bias("classes.bias", 1000)
+    yield from _linear("wide", (4096, 512 * 7 * 7), 1)
+    yield from _linear("narrow", (4096, 4096), 1)
+    yield from _linear("classes", (1000, 4096), 1)
 
 
 Branch = tuple[tuple[int, int], ...]  # output channels and kernel entries of each convolution
@@ -130,12 +132,9 @@ def inception() -> Iterator[Layer]:
             inner = channels
             for depth, (out, kernel) in enumerate(branch, 1):
                 name = f"module{number}{letter}.{depth}"
-                yield weights(f"{name}.conv", (out, inner, kernel), side * side)
-                yield memory_bound(f"{name}.scale", out, 5 * out * side * side)
-                yield bias(f"{name}.shift", out)
+                yield from _conv_batch_norm(name, (out, inner, kernel), side)
                 inner = out
-    yield weights("classes", (1000, 2048), 1)
-    yield bias("classes.bias", 1000)
+    yield from _linear("classes", (1000, 2048), 1)
 
 
 HEAD_DIM = 64  # of an attention head
@@ -150,17 +149,14 @@ def _layer_norm(name: str, width: int, tokens: int) -> Iterator[Layer]:
 def _block(name: str, width: int, tokens: int, fused_qkv: bool = False) -> Iterator[Layer]:
     """Yield a transformer block; `fused_qkv` fuses the query, key and value projections."""
     for part in ("attention",) if fused_qkv else ("query", "key", "value"):
-        out = 3 * width if fused_qkv else width
-        yield weights(f"{name}.{part}", (out, width), tokens)
-        yield bias(f"{name}.{part}.bias", out)
+        yield from _linear(f"{name}.{part}", (3 * width if fused_qkv else width, width), tokens)
     yield weights(f"{name}.output", (width, width), tokens)
     scores = width // HEAD_DIM * tokens**2  # scaled, masked, softmax, dropout: 8 passes
     yield memory_bound(f"{name}.output.bias", width, 8 * scores, 4.0 * tokens**2 * width)
     yield from _layer_norm(f"{name}.attended", width, tokens)
     yield weights(f"{name}.wide", (4 * width, width), tokens)
     yield memory_bound(f"{name}.wide.bias", 4 * width, 4 * 4 * width * tokens)  # GELU: 4 passes
-    yield weights(f"{name}.narrow", (width, 4 * width), tokens)
-    yield bias(f"{name}.narrow.bias", width)
+    yield from _linear(f"{name}.narrow", (width, 4 * width), tokens)
     yield from _layer_norm(f"{name}.end", width, tokens)
 
 
@@ -172,12 +168,9 @@ def bert(blocks: int, width: int, tokens: int = 64, vocabulary: int = 30528) -> 
     yield from _layer_norm("embedded", width, tokens)
     for block in range(blocks):
         yield from _block(f"block{block + 1}", width, tokens)
-    yield weights("pooled", (width, width), 1)
-    yield bias("pooled.bias", width)
-    yield weights("next", (2, width), 1)
-    yield bias("next.bias", 2)
-    yield weights("guess", (width, width), tokens)
-    yield bias("guess.bias", width)
+    yield from _linear("pooled", (width, width), 1)
+    yield from _linear("next", (2, width), 1)
+    yield from _linear("guess", (width, width), tokens)
     yield from _layer_norm("guessed", width, tokens)
     yield memory_bound(
         "decoder.bias", vocabulary, 4 * vocabulary * tokens, 2.0 * vocabulary * width * tokens
@@ -225,8 +218,6 @@ def is_file(text: str) -> bool:
 def workload(text: str) -> Workload:
     """Return the built-in workload named `text`, or read one from the file `text`."""
     if is_file(text):
-        from bench.perfmodel.workload import read  # not needed for built-in models
-
         return read(Path(text))
     text = next((name for name in MODELS if folded(name) == folded(text)), text)
     if text not in MODELS:

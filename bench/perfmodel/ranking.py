@@ -108,12 +108,8 @@ def best_of_kinds(rows: Sequence[Ranked]) -> list[Ranked]:
         kind = sync, method.kind, method.servers > 0, method.compressor == IDENTITY
         fastest.setdefault(kind, row)
 
-    def worth_showing(kind: tuple[str, str, bool, bool]) -> bool:
-        uncompressed = fastest.get((*kind[:3], True))
-        return (
-            kind[3]
-            or uncompressed is None
-            or fastest[kind].seconds * (1 + MODEL_ERROR) < uncompressed.seconds
-        )
+    def worth_showing(kind: tuple[str, str, bool, bool], row: Ranked) -> bool:
+        uncompressed = fastest.get((*kind[:3], True), row)
+        return row is uncompressed or row.seconds * (1 + MODEL_ERROR) < uncompressed.seconds
 
-    return [row for kind, row in fastest.items() if worth_showing(kind)]
+    return [row for kind, row in fastest.items() if worth_showing(kind, row)]

@@ -97,10 +97,9 @@ def transfer_end(begin: float, quick: float, slow: float, backward_end: float) -
     """
     if begin >= backward_end:
         return begin + quick
-    end = begin + slow
-    return (
-        end if end <= backward_end else backward_end + quick * (1 - (backward_end - begin) / slow)
-    )
+    if begin + slow <= backward_end:
+        return begin + slow
+    return backward_end + quick * (1 - (backward_end - begin) / slow)
 
 
 def predict_step(
@@ -174,24 +173,24 @@ class ServerPipeline:
 
     def spans(self, sizes: Array, ready: Array, backward_end: float, order: Array) -> list[Span]:
         """Return the start and end time of each transfer, in FIFO order; `order` is ignored."""
+
+        def cross_bus(bucket: int, begin: float) -> float:
+            seconds = bus_times[bucket]
+            return transfer_end(begin, seconds, (1 + self.contention) * seconds, backward_end)
+
         arrivals, bus_times = ready.tolist(), (self.bus * sizes).tolist()
-        wire_times, slower, count = (self.wire * sizes).tolist(), 1 + self.contention, len(sizes)
+        wire_times, count = (self.wire * sizes).tolist(), len(sizes)
         begins, replied, ends = [0.0] * count, [inf] * (count + 1), [0.0] * count
         now = pushed = pulled = 0.0  # when bus, sender and receiver are free again
         next_push = next_reply = 0
         while next_reply < count:
             if next_push < count and arrivals[next_push] <= replied[next_reply]:
-                begins[next_push] = begin = max(now, arrivals[next_push])
-                now = transfer_end(
-                    begin, bus_times[next_push], slower * bus_times[next_push], backward_end
-                )
+                begins[next_push] = max(now, arrivals[next_push])
+                now = cross_bus(next_push, begins[next_push])
                 pushed = max(pushed, now) + wire_times[next_push]
                 replied[next_push] = pulled = max(pulled, pushed) + wire_times[next_push]
                 next_push += 1
             else:
-                begin = max(now, replied[next_reply])
-                ends[next_reply] = now = transfer_end(
-                    begin, bus_times[next_reply], slower * bus_times[next_reply], backward_end
-                )
+                ends[next_reply] = now = cross_bus(next_reply, max(now, replied[next_reply]))
                 next_reply += 1
         return list(zip(begins, ends, strict=True))

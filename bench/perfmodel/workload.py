@@ -1,14 +1,6 @@
 """A worker's workload: the layers, their sizes, and when each gradient is ready.
 
-A custom workload is a CSV or JSON file that lists the layers in forward order:
-
-    name,shape,flop                       or {"name": "ours", "batch": 32, "seconds": 0.1,
-    stem,64x3x7x7,236027904                   "layers": [{"name": "stem", "shape": [64, 3, 7, 7],
-    head,1000x512,1024000                                 "flop": 236027904}, ..]}
-
-A layer gives either `flop`, its forward operations per sample, or `seconds`, its time per
-iteration. The default is one multiply-add per parameter. JSON may also give the per-worker `batch`
-size and the `seconds` of a whole iteration, which is otherwise estimated from the layers.
+A custom workload is a CSV or JSON list of layers, as described in docs/files.md.
 """
 
 from __future__ import annotations
