@@ -96,8 +96,8 @@ def plot_critical(points: Sequence[Point], label: str = "") -> list[Line]:
     )
     label = f", {label}" if label else ""
     plot_lines = [Line(f"measured{label}", x, value, "measured", low, high)]
-    for name, kind, attribute in (("exact", "theory", "exact"), ("bound", "bound", "bound")):
-        predictions = [getattr(point, attribute) for point in points]
+    for name, kind in (("exact", "theory"), ("bound", "bound")):
+        predictions = [getattr(point, name) for point in points]
         if None not in predictions:
             indices = [point.predicted(one) for point, one in zip(points, predictions, strict=True)]
             y = tuple(float(point.values[at]) for point, at in zip(points, indices, strict=True))

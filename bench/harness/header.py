@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import platform
 import sys
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeAlias
@@ -69,21 +69,22 @@ def _version(package: str) -> str:
         return "missing"
 
 
-def describe_machine(library: str, thread_level: str, places: Sequence[Affinity]) -> dict[str, Any]:
+def describe_machine(
+    library: str, thread_level: str, affinities: Sequence[Affinity]
+) -> dict[str, Any]:
     """Return the header, ready for JSON, given `host_and_cores` of each rank in rank order.
 
     A host's cores are the union of its ranks' affinities, because a launcher may bind each rank to
     one core.
     """
     cores: defaultdict[str, set[int]] = defaultdict(set)
-    ranks: defaultdict[str, int] = defaultdict(int)
-    for host, affinity in places:
+    for host, affinity in affinities:
         cores[host].update(affinity)
-        ranks[host] += 1
+    ranks = Counter(host for host, _ in affinities)
     return {
         "mpi": library,
         "thread_level": thread_level,
-        "ranks": len(places),
+        "ranks": len(affinities),
         "hosts": {host: {"ranks": ranks[host], "cores": len(cores[host])} for host in ranks},
         "oversubscribed": any(ranks[host] > len(cores[host]) for host in ranks),
         "blas_threads": blas_threads(),
@@ -126,9 +127,9 @@ def print_header(comm: MPICommunicator, device: str = "cpu") -> tuple[Any, dict[
     ranks = comm.gather((host_and_cores(), fingerprint()))
     if ranks is None:
         return None, {}
-    places, fingerprints = zip(*ranks, strict=True)
+    affinities, fingerprints = zip(*ranks, strict=True)
     console = open_console()
-    machine = describe_machine(comm.library, comm.thread_level, places)
+    machine = describe_machine(comm.library, comm.thread_level, affinities)
     machine["mixed_arithmetic"] = describe_mismatch(fingerprints)
     if gpus:
         machine["gpus"] = gpus

@@ -131,10 +131,15 @@ def _check_interval(
     return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason, relation)
 
 
-def _ratio(
-    subject: Subject, measured: Any, other: Any, reason: str, min_seeds: int = MIN_SEEDS
-) -> Any:
-    """Return an estimate of E[measured] / E[other], or an UNDECIDED verdict if there is none.
+def _check_ratio(
+    subject: Subject,
+    measured: Any,
+    other: Any,
+    reason: str,
+    limits: tuple[float, float] | None = None,
+    min_seeds: int = MIN_SEEDS,
+) -> Verdict:
+    """Test that E[measured] / E[other] is within `limits` or, without them, equals 1.
 
     `other` may be one number for all seeds.
     """
@@ -144,7 +149,11 @@ def _ratio(
     if seeds < min_seeds or not (estimate.value >= 0 and isfinite(estimate.value)):
         why = f"the ratio is {estimate.value:.3g}, from {seeds} seeds"
         return undecided(subject, f"{reason}: {why}", 1.0)
-    return estimate
+    if limits is None:
+        return _check_interval(subject, 1.0, estimate, reason, Relation.EQUAL)
+    outcome = decide(estimate.low, estimate.high, *limits)
+    numbers = 1.0, estimate.value, estimate.low, estimate.high
+    return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason)
 
 
 def check_bound(
@@ -154,32 +163,20 @@ def check_bound(
 
     With `exact`, the run is deterministic, so one seed suffices.
     """
-    estimate = _ratio(subject, measured, limit, reason, 1 if exact else MIN_SEEDS)
-    if isinstance(estimate, Verdict):
-        return replace(estimate, relation=Relation.AT_MOST)
-    outcome = decide(estimate.low, estimate.high, -inf, 1)
-    numbers = 1.0, estimate.value, estimate.low, estimate.high
-    return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason, Relation.AT_MOST)
+    verdict = _check_ratio(subject, measured, limit, reason, (-inf, 1), 1 if exact else MIN_SEEDS)
+    return replace(verdict, relation=Relation.AT_MOST)
 
 
 def check_attained(subject: Subject, measured: Any, value: Any, reason: str = "") -> Verdict:
     """Test that E[measured] / E[value] = 1, given one value per seed."""
-    estimate = _ratio(subject, measured, value, reason)
-    if isinstance(estimate, Verdict):
-        return estimate
-    return _check_interval(subject, 1.0, estimate, reason, Relation.EQUAL)
+    return _check_ratio(subject, measured, value, reason)
 
 
 def check_close(
     subject: Subject, measured: Any, other: Any, reason: str, tolerance: float
 ) -> Verdict:
     """Test that the whole interval of E[measured] / E[other] is within `tolerance` of 1."""
-    estimate = _ratio(subject, measured, other, reason)
-    if isinstance(estimate, Verdict):
-        return estimate
-    outcome = decide(estimate.low, estimate.high, 1 - tolerance, 1 + tolerance)
-    numbers = 1.0, estimate.value, estimate.low, estimate.high
-    return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason)
+    return _check_ratio(subject, measured, other, reason, (1 - tolerance, 1 + tolerance))
 
 
 def require_control_fails(verdict: Verdict, control: Verdict) -> Verdict:

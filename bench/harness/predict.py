@@ -133,11 +133,9 @@ def _bucket_cost(
         return _gossip_cost(architecture, size_of, b, w, n)
     if isinstance(architecture, ServerArchitecture) and not getattr(architecture, "backup", 0):
         down = _fixed_size(parse_channel(architecture.down).compressor, w, b, shapes)
-        return (
-            None
-            if down is None
-            else compressed_server(architecture.servers or None, n, b, size_of, down)
-        )
+        if down is None:
+            return None
+        return compressed_server(architecture.servers or None, n, b, size_of, down)
     if isinstance(architecture, AllReduce) and architecture.quorum == "all":
         gather = ALLGATHER[architecture.gather]
         if not compressor.linear:

@@ -141,7 +141,9 @@ def load(path: Path) -> Recording:
     curve = _columns(saved.curve, COLUMNS, path, "curve", (int, float, type(None)))
     rows = np.array([event_log[name] for name in FIELDS], dtype=np.int64).T
     try:
-        run, network = _run(saved, rows, path.parent), _network(saved.network)
+        run = _run(saved, rows, path.parent)
+        costs = (float(saved.network[cost]) for cost in ("alpha", "beta", "gamma"))
+        network = Preset(Network(*costs), str(saved.network["name"]))
         return Recording(path.stem, run, rows, curve, network, frozenset(saved.arithmetic))
     except (MpiddlError, TypeError, KeyError) as error:
         raise ConfigurationError(f"{path} describes an invalid run: {error}") from error
@@ -170,20 +172,16 @@ def _run(saved: _Content, event_log: Any, folder: Path) -> Run:
     return run
 
 
-def _network(data: Mapping[str, Any]) -> Preset:
-    costs = (float(data[cost]) for cost in ("alpha", "beta", "gamma"))
-    return Preset(Network(*costs), str(data["name"]))
-
-
 def _columns(
     table: Mapping[str, Any], names: tuple[str, ...], path: Path, what: str, kinds: Any
 ) -> Mapping[str, Any]:
     """Return `table` after checking its column names, column lengths and value types."""
-    if set(table) != set(names) or not all(isinstance(name, list) for name in table.values()):
+    columns = table.values()
+    if set(table) != set(names) or not all(isinstance(column, list) for column in columns):
         raise ConfigurationError(
             f"{path}: {what} has the columns {', '.join(table)}, not {', '.join(names)}: {REMEDY}"
         )
-    mistyped = any(type(one) not in kinds for name in table.values() for one in name)
-    if mistyped or len({len(name) for name in table.values()}) > 1 or not table[names[0]]:
+    mistyped = any(type(one) not in kinds for column in columns for one in column)
+    if mistyped or len({len(column) for column in columns}) > 1 or not table[names[0]]:
         raise ConfigurationError(f"{path}: {what} is not a table of numbers: {REMEDY}")
     return table

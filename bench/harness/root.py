@@ -63,8 +63,7 @@ def from_root(comm: MPICommunicator, function: Callable[[], T]) -> T:
     value, message = comm.allgather(answer)[0]
     if message is not None:
         raise ConfigurationError(message)
-    result: T = value
-    return result
+    return cast(T, value)
 
 
 def require_writable(comm: MPICommunicator, out: Path | None, *, file: bool = False) -> None:

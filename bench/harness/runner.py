@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from hashlib import sha256
-from heapq import heapify, heapreplace
+from heapq import heapreplace
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -83,7 +83,7 @@ def compact_order(
     event_log: Array,
 ) -> Mapping[tuple[int, int], np.ndarray[Any, np.dtype[np.int16]]]:
     """Return the replay order of an event log as compact int16 arrays."""
-    return {place: np.array(order, np.int16) for place, order in replay_order_of(event_log).items()}
+    return {key: np.array(order, np.int16) for key, order in replay_order_of(event_log).items()}
 
 
 def combine_ranks(results: Sequence[RankResult]) -> Execution:
@@ -157,8 +157,7 @@ def estimated_cost(run: Run) -> float:
 def assign_to_ranks(jobs: Sequence[Job], ranks: int) -> list[list[int]]:
     """Assign jobs to ranks deterministically, longest first; return each rank's job indices."""
     assignments: list[list[int]] = [[] for _ in range(ranks)]
-    load = [(0.0, rank) for rank in range(ranks)]
-    heapify(load)
+    load = [(0.0, rank) for rank in range(ranks)]  # a heap
     efforts = [estimated_cost(job.run) for job in jobs]
     for index in sorted(range(len(jobs)), key=lambda index: -efforts[index]):
         rank_load, rank = load[0]
@@ -249,12 +248,10 @@ class JobRunner:
         orders = [
             (job.key, compact_order(result.event_log))
             for job, result in rank_results
-            if timing_dependent(job.run)
-            and result.curve is not None
-            and result.event_log is not None
+            if result.curve is not None and result.event_log is not None
         ]
         replay_orders = {
-            key: {place: workers.tolist() for place, workers in order.items()}
+            key: {queue: workers.tolist() for queue, workers in order.items()}
             for from_rank in self.comm.allgather(orders)
             for key, order in from_rank
         }

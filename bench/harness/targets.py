@@ -7,14 +7,12 @@ of reaching the same loss.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from math import isfinite
-from typing import Any, TypeAlias
 
 import numpy as np
 
 from bench.harness.jobs import Outcome
 from bench.harness.variants import NAMED, Entry
-
-Column: TypeAlias = np.ndarray[Any, np.dtype[np.float64]]
+from mpiddl.arrays import Array
 
 
 @dataclass(frozen=True)
@@ -36,12 +34,11 @@ class TargetCost:
     bytes: float
 
 
-def _mean(outcomes: Sequence[Outcome], column: str) -> Column:
-    means: Column = np.mean([outcome.curve[column] for outcome in outcomes], axis=0)
-    return means
+def _mean(outcomes: Sequence[Outcome], column: str) -> Array:
+    return np.mean([outcome.curve[column] for outcome in outcomes], axis=0)
 
 
-def _gaps(outcomes: Sequence[Outcome]) -> Column:
+def _gaps(outcomes: Sequence[Outcome]) -> Array:
     return _mean(outcomes, "loss") - (outcomes[0].job.run.problem.constants.f_star or 0.0)
 
 
@@ -58,9 +55,7 @@ def common_target(given: float | None, runs: Mapping[Entry, Sequence[Outcome]]) 
     if not finite:
         return None
     baseline = Entry(NAMED["bsp"])
-    entry = (
-        baseline if baseline in finite else min(finite, key=lambda entry: float(finite[entry][-1]))
-    )
+    entry = baseline if baseline in finite else min(finite, key=lambda one: finite[one][-1])
     rounds = runs[entry][0].curve["clock"]
     half = int(np.argmax(rounds >= rounds[-1] / 2))
     meaning = f"the value of {entry.name} at round {rounds[half]:.0f} of {rounds[-1]:.0f}"

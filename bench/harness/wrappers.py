@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 
@@ -162,7 +162,7 @@ class PureAveraging(Wrapped):
             yield event, layer
 
 
-class TracedProblem(Wrapped):
+class _TracedProblem(Wrapped):
     """A problem that logs its gradients and the points at which they are evaluated."""
 
     def __init__(self, inner: Problem, log: Log) -> None:
@@ -190,7 +190,7 @@ class TracedProblem(Wrapped):
 
 
 @dataclass(frozen=True)
-class TracedChannel:
+class _TracedChannel:
     """A channel that logs each message's input, and its residual or decompressed value."""
 
     inner: Channel
@@ -198,12 +198,10 @@ class TracedChannel:
 
     @property
     def compressor(self) -> Compressor:
-        """The channel's compressor."""
         return self.inner.compressor
 
     @property
     def has_residual(self) -> bool:
-        """Whether the channel keeps a residual."""
         return self.inner.has_residual
 
     def __str__(self) -> str:
@@ -211,7 +209,6 @@ class TracedChannel:
 
     @property
     def has_reference(self) -> bool:
-        """Whether sender and receivers keep a reference vector."""
         return self.inner.has_reference
 
     def open(self, like: Array, key: Key, start: Array | None = None) -> ChannelState:
@@ -222,27 +219,26 @@ class TracedChannel:
         def traced_send(v: Array) -> Array:
             payload: Array = send(v)
             log.inputs[sender].append(v.copy())
-            (log.e if has_residual else log.decompressed)[sender].append(
-                (state.residual if has_residual else state.decompressed()).copy()
-            )
+            if has_residual:
+                log.e[sender].append(state.residual.copy())
+            else:
+                log.decompressed[sender].append(state.decompressed().copy())
             return payload
 
         if has_residual or not isinstance(self.compressor, Identity):
             state.send = traced_send
-        opened: ChannelState = state
-        return opened
+        return cast(ChannelState, state)
 
 
 @dataclass(frozen=True)
-class TracedOptimizer:
-    """An optimizer rule that logs the model after every update."""
+class _TracedOptimizer:
+    """An optimizer that logs the model after every update."""
 
     inner: OptimizerConfig
     log: Log = field(compare=False)
 
     @property
     def whole_layers(self) -> bool:
-        """Whether the optimizer requires layers not to be split across buckets."""
         return self.inner.whole_layers
 
     def __str__(self) -> str:
@@ -258,8 +254,7 @@ class TracedOptimizer:
             self.log.v.append(x.copy())
 
         optimizer.apply = traced_apply
-        opened: Optimizer = optimizer
-        return opened
+        return cast(Optimizer, optimizer)
 
 
 def with_tracing(run: Run) -> tuple[Run, Log]:
@@ -268,11 +263,11 @@ def with_tracing(run: Run) -> tuple[Run, Log]:
     Requires a single bucket and at most one server.
     """
     log, optimizers = Log(), run.variant.optimizers
-    variant = replace(run.variant, channel=TracedChannel(run.variant.channel, log))
+    variant = replace(run.variant, channel=_TracedChannel(run.variant.channel, log))
     if run.variant.architecture.servers == 1:
-        outer: Any = TracedOptimizer(optimizers.outer, log)
+        outer: Any = _TracedOptimizer(optimizers.outer, log)
         variant = replace(variant, optimizers=replace(optimizers, outer=outer))
-    return replace(run, variant=variant, problem=TracedProblem(run.problem, log)), log
+    return replace(run, variant=variant, problem=_TracedProblem(run.problem, log)), log
 
 
 class AtMinimum(Wrapped):

@@ -39,9 +39,8 @@ def timelines(comm: MPICommunicator, network: Network) -> list[Timeline]:
     comm.rendezvous()
     with comm.split(int(comm.rank >= WORKERS)) as group:
         if comm.rank < WORKERS:
-            results += (
-                one for each in schedule_runs(SLOW_LINK).items() for one in _measured(*each, group)
-            )
+            for name, run in schedule_runs(SLOW_LINK).items():
+                results += _measured(name, run, group)
     comm.rendezvous()
     return results
 
@@ -50,13 +49,8 @@ def simulated(name: str, run: Run, network: Network) -> Timeline:
     """Return the simulated timeline of `run`."""
     spans: list[Span] = []
     results = World(run.ranks, network, trace=spans).run(partial(program, run))
-    return timeline(
-        name,
-        run,
-        "simulator",
-        spans,
-        exposed_fraction((one.exposed, one.worked) for one in results),
-    )
+    exposed = exposed_fraction((one.exposed, one.worked) for one in results)
+    return timeline(name, run, "simulator", spans, exposed)
 
 
 def _measured(name: str, run: Run, comm: MPICommunicator) -> Iterator[Timeline]:

@@ -57,16 +57,10 @@ def timeline(name: str, run: Run, backend: str, spans: Sequence[Span], exposed: 
     starts = [[span.start for span in row if span.label == "forward 0"] for row in rows]
     first = _typical_step(starts[0])
     seconds = (starts[0][first + STEPS] - starts[0][first]) / STEPS
-    shown = [
-        list(
-            _clipped(
-                [*_compute_bars(row), *_message_bars(row, plan, seconds * MERGE_GAP)],
-                step_starts[first],
-                seconds,
-            )
-        )
-        for row, step_starts in zip(rows, starts, strict=True)
-    ]
+    shown = []
+    for row, step_starts in zip(rows, starts, strict=True):
+        bars = [*_compute_bars(row), *_message_bars(row, plan, seconds * MERGE_GAP)]
+        shown.append(list(_clipped(bars, step_starts[first], seconds)))
     sizes = [*run.problem.layout.sizes]
     return Timeline(name, str(run.variant.schedule), backend, seconds, exposed, sizes, shown)
 
@@ -135,15 +129,17 @@ class TracingCommunicator:
         """Start a send and record it."""
         label, began = f"tag {tag}{self.where}", self.inner.now()
         request: Request = self.inner.isend(buf, dest, tag)
-        return self._track(
-            request, Span("transfer", self.rank, dest, buf.nbytes, label, began, 0.0)
-        )
+        span = Span("transfer", self.rank, dest, buf.nbytes, label, began, 0.0)
+        self._pending.append((request, span))
+        return request
 
     def spend(self, seconds: float, what: str = "computation") -> Request:
         """Start a computation of `seconds` and record it."""
         began = self.inner.now()
         request: Request = self.inner.spend(seconds, what)
-        return self._track(request, Span("computation", self.rank, self.rank, 0, what, began, 0.0))
+        span = Span("computation", self.rank, self.rank, 0, what, began, 0.0)
+        self._pending.append((request, span))
+        return request
 
     def for_bucket(self, index: int) -> TracingCommunicator:
         """Return the traced communicator of bucket `index`."""
@@ -158,10 +154,6 @@ class TracingCommunicator:
         """Like `progress`, but may wait briefly."""
         self.inner.idle()
         self._poll()
-
-    def _track(self, request: Request, span: Span) -> Request:
-        self._pending.append((request, span))
-        return request
 
     def _poll(self) -> None:
         now, still_pending = self.inner.now(), []
