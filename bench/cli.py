@@ -158,8 +158,8 @@ def mode_of(argv: Sequence[str]) -> Mode:
     name = argv[0] if argv and not argv[0].startswith("-") else "run"
     if name not in COMMANDS or {"-h", "--help", "--version"}.intersection(argv):
         return Mode.SERIAL
-    words = [word for argument in argv for word in argument.split("=", 1)]
-    for flag, value in pairwise(words):
+    tokens = [token for argument in argv for token in argument.split("=", 1)]
+    for flag, value in pairwise(tokens):
         if value == MEASURED and len(flag) > 2 and "--network".startswith(flag):
             return Mode.MPI
     return COMMANDS[name].mode

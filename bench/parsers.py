@@ -77,13 +77,11 @@ def _link_checks(text: str) -> tuple[str, ...]:
 
 
 def _worker_counts(text: str) -> tuple[int, ...]:
-    return tuple(
-        sorted({parse_int(1, item.strip(), MAX_SIMULATED_RANKS) for item in text.split(",")})
-    )
+    return tuple(sorted({parse_int(1, item, MAX_SIMULATED_RANKS) for item in _names(text)}))
 
 
 def _shardings(text: str) -> tuple[str, ...]:
-    names = tuple(dict.fromkeys(item.strip() for item in text.split(",")))
+    names = tuple(dict.fromkeys(_names(text)))
     for name in names:
         if name not in SHARDINGS:
             raise argparse.ArgumentTypeError(unknown("sharding", name, SHARDINGS))
@@ -306,10 +304,11 @@ def _add_peers(parser: Parser) -> None:
 def add_survey(parser: Parser) -> None:
     """Add the options of `survey` to `parser`."""
     parser.epilog = "The survey is arXiv:2005.13247; no training is run."
-    add = parser.add_argument
     text = "results to score against, formatted like the bundled calibration.csv (the default)"
-    add("--table", type=Path, metavar="FILE", help=text)
-    add("--out", type=Path, metavar="DIR", help="write predictions.csv and plots to DIR")
+    parser.add_argument("--table", type=Path, metavar="FILE", help=text)
+    parser.add_argument(
+        "--out", type=Path, metavar="DIR", help="write predictions.csv and plots to DIR"
+    )
 
 
 def add_links(parser: Parser) -> None:
@@ -348,12 +347,7 @@ def add_sweep(parser: Parser) -> None:
         help="numbers of workers; default: 4,8,16,32")  # fmt: skip
     add("--sharding", dest="shardings", type=_shardings, default="iid,sorted", metavar="iid,sorted",
         help="random shards, or shards of the data sorted by label; default: both")  # fmt: skip
-    add(
-        "--grid",
-        type=parse_step_sizes,
-        metavar="A,B,..",
-        help="step sizes to try; default: by problem",
-    )
+    _add_grid(parser)
     add("--epochs", type=partial(parse_positive, "a number of epochs"), metavar="E",
         help="passes over the training set, by all workers together; default: 5")  # fmt: skip
     _add_int(

@@ -5,8 +5,8 @@ from math import inf
 
 import numpy as np
 
-from bench.html.curves import MODE_COLOURS
-from bench.html.markup import Markup, element, join
+from bench.html.curves import MODE_COLOURS, positive_values
+from bench.html.markup import Markup, about, element, figure, join
 from bench.html.pictures import Axes, Stroke, legend, panel
 from bench.html.tables import scrolling
 from bench.output.numbers import seconds, size
@@ -21,24 +21,16 @@ ABOUT = (
 
 def section(cells: Sequence[CellRecord], with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
     """Yield the section's id, title and content, if there are cells."""
-    if cells:
-        parts = [
-            element("p", ABOUT, class_="about"),
-            element("p", cells[0].setting, class_="about"),
-            _table(cells),
-        ]
-        if with_plots:
-            figures = (
-                element(
-                    "figure",
-                    element("h4", title.capitalize()),
-                    picture,
-                    element("figcaption", legend(strokes)),
-                )
-                for title, picture, strokes in panels(cells)
-            )
-            parts.append(element("div", *figures, class_="pictures"))
-        yield "cells", "Twelve cells", join(parts)
+    if not cells:
+        return
+    parts = [about(ABOUT), about(cells[0].setting), _table(cells)]
+    if with_plots:
+        figures = (
+            figure(title.capitalize(), picture, legend(strokes))
+            for title, picture, strokes in panels(cells)
+        )
+        parts.append(element("div", *figures, class_="pictures"))
+    yield "cells", "Twelve cells", join(parts)
 
 
 def _table(cells: Sequence[CellRecord]) -> Markup:
@@ -78,38 +70,24 @@ def panels(cells: Sequence[CellRecord]) -> Iterator[tuple[str, Markup, list[Stro
     """Yield each architecture's name, its plot of loss against time, and the plotted lines."""
     colours = {name: MODE_COLOURS[sync] for sync, name in SYNCHRONIZATIONS.items()}
     y_label = "loss" if cells[0].f_star is None else "f - f*"
-    curves = {id(one): _curve(one) for one in cells}
-    flat = np.concatenate([y for _, y in curves.values()])
-    flat = flat[np.isfinite(flat) & (flat > 0)]
-    start = max(float(y[0]) for _, y in curves.values())
-    y_range = (float(flat.min()) / 1.3, start * 1.3) if flat.size else None
-    end_times = [
-        float(x[-1]) for one in cells if one.outcome != "diverged" for x in (curves[id(one)][0],)
-    ]
+    losses = [_curve(one)[1] for one in cells]
+    positive, start = positive_values(losses), max(float(y[0]) for y in losses)
+    y_range = (float(positive.min()) / 1.3, start * 1.3) if positive.size else None
+    converged = [one for one in cells if one.outcome != "diverged"]
+    end_times = [_curve(one)[0][-1] for one in converged]
     axes = Axes(
         "simulated time", y_label, False, y_range is not None, "seconds",
         x_range=(0.0, float(np.quantile(end_times, 0.75)) if end_times else 1.0), y_range=y_range,
     )  # fmt: skip
     for architecture in ARCHITECTURES.values():
-        records = [
-            one for one in cells if one.architecture == architecture and one.outcome != "diverged"
-        ]
+        records = [one for one in converged if one.architecture == architecture]
         ranked = sorted(records, key=lambda one: _or_inf(one.seconds_to_target))
         best = [one for one in ranked if one.best_of_cell]
-        strokes = [
-            Stroke("", *curves[id(one)], "muted", thin=True)
-            for one in records
-            if not one.best_of_cell
-        ]
-        strokes += [
-            Stroke(
-                f"{one.synchronization}: {one.algorithm}",
-                *curves[id(one)],
-                colours[one.synchronization],
-                number=number,
-            )
-            for number, one in enumerate(best, 1)
-        ]
+        others = [one for one in records if not one.best_of_cell]
+        strokes = [Stroke("", *_curve(one), "muted", thin=True) for one in others]
+        for number, one in enumerate(best, 1):
+            label, colour = f"{one.synchronization}: {one.algorithm}", colours[one.synchronization]
+            strokes.append(Stroke(label, *_curve(one), colour, number=number))
         first = best[0].algorithm if best else "none"
         alt = f"{architecture}: {y_label} against simulated time, first at the target: {first}"
         yield architecture, panel(strokes, axes, alt), strokes

@@ -9,7 +9,7 @@ import numpy as np
 
 from bench.html.markup import Markup, element, join
 from bench.html.pictures import Axes, Stroke, legend, panel
-from bench.html.results import Bench
+from bench.html.results import ResultFolder
 from bench.html.tables import badge
 from bench.output.schema import CHECK_LABELS, CheckRecord, RowRecord, Series
 
@@ -20,11 +20,11 @@ MARKS = {"passed": ("✓", "right"), "failed": ("✗", "wrong"), "undecided": ("
 ALWAYS_SHOWN = ("reference", "prediction", "rate", "bound", "distance", "bytes")
 
 
-def sections(bench: Bench, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
+def sections(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
     """Yield the id, title and content of one section per problem."""
-    plots = {(one.problem, one.name): one.series for one in bench.plots if with_plots}
-    for number, problem in enumerate(bench.problems, 1):
-        rows = [row for row in bench.rows if row.problem == problem and row.verdict]
+    plots = {(one.problem, one.name): one.series for one in results.plots if with_plots}
+    for number, problem in enumerate(results.problems, 1):
+        rows = [row for row in results.rows if row.problem == problem and row.verdict]
         rows.sort(key=lambda row: (row.verdict != "FAILS", row.verdict == "HOLDS"))
         if rows:
             figures = (_figure(row, plots.get((problem, row.name), ())) for row in rows)

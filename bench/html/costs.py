@@ -3,7 +3,7 @@
 import numpy as np
 
 from bench.html.markup import Markup, element
-from bench.html.pictures import DASHES, Axes, Stroke, legend, panel
+from bench.html.pictures import Axes, Stroke, legend, line_style, panel
 from bench.output.schema import Network
 from mpiddl.arrays import Array
 from theory.cost import ALLREDUCE
@@ -26,20 +26,12 @@ def costs(ranks: int, network: Network) -> Markup:
     order = fastest + [name for name in times if name not in fastest]
     x, strokes = WIDTH * np.array(LENGTHS, dtype=np.float64), []
     for number, name in enumerate(order, 1):
-        thin = name not in fastest
-        colour = "muted" if thin else COLOURS[(number - 1) % len(COLOURS)]
-        dash = DASHES[(number - 1) // len(COLOURS) % len(DASHES)] if not thin else ""
-        strokes.append(
-            Stroke(
-                name,
-                x,
-                times[name] / table.min(axis=0),
-                colour,
-                dash=dash,
-                number=number,
-                thin=thin,
-            )
-        )
+        ratios = times[name] / table.min(axis=0)
+        if name in fastest:
+            colour, dash = line_style(COLOURS, number - 1)
+            strokes.append(Stroke(name, x, ratios, colour, dash=dash, number=number))
+        else:
+            strokes.append(Stroke(name, x, ratios, "muted", number=number, thin=True))
     axes = Axes("message size", "time relative to the fastest", True, True, "bytes")
     alt = f"All-reduce time against message size: {', '.join(fastest)} are fastest"
     return element(

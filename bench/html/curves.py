@@ -11,9 +11,9 @@ from math import inf, isfinite
 
 import numpy as np
 
-from bench.html.markup import Markup, element, join
+from bench.html.markup import Markup, element, figure, join
 from bench.html.pictures import Axes, Stroke, legend, panel
-from bench.html.results import Bench
+from bench.html.results import ResultFolder
 from bench.output.numbers import scientific
 from bench.output.schema import CurveRecord, RowRecord
 from mpiddl.architecture import architectures
@@ -56,18 +56,21 @@ class Trace:
         return FAMILIES[self.row.synchronization.startswith(("ssp", "asp"))]
 
 
-def gap_name(bench: Bench, problem: str) -> str:
+def gap_name(results: ResultFolder, problem: str) -> str:
     """Return the name of the metric: f - f*, or the loss if f* is unknown."""
-    return "loss" if bench.facts(problem).f_star is None else "f - f*"
+    return "loss" if results.settings(problem).f_star is None else "f - f*"
 
 
-def curves(bench: Bench, problem: str) -> Markup:
+def curves(results: ResultFolder, problem: str) -> Markup:
     """Return the plots of `problem`."""
-    traces = list(read_traces(bench, problem))
+    traces = list(read_traces(results, problem))
     if not traces:
         return element("p", "No curves were written for this problem.", class_="note")
-    y_label = gap_name(bench, problem)
-    x_ranges = {name: _span([trace.x[name] for trace in traces]) for name, *_ in X_AXES}
+    y_label = gap_name(results, problem)
+    x_ranges = {}
+    for name, *_ in X_AXES:
+        x = positive_values([trace.x[name] for trace in traces])
+        x_ranges[name] = (float(x.min()), float(x.max())) if x.size else (0.5, 1.0)
     y_range, bsp = _y_range(traces), [trace for trace in traces if trace.row.name == "bsp"]
     others = [trace for trace in traces if trace.row.name != "bsp"]
     groups = {name: [trace for trace in others if trace.family == name] for name in FAMILIES}
@@ -80,17 +83,17 @@ def curves(bench: Bench, problem: str) -> Markup:
     )
 
 
-def read_traces(bench: Bench, problem: str) -> Iterator[Trace]:
+def read_traces(results: ResultFolder, problem: str) -> Iterator[Trace]:
     """Yield the mean curve of every row, with the simulator's bytes and times if there are any."""
     records: defaultdict[tuple[str, str], list[CurveRecord]] = defaultdict(list)
-    for record in bench.curves:
+    for record in results.curves:
         if record.problem == problem and record.chosen and record.clock:
             records[record.name, record.backend].append(record)
-    plots = {plot.name: plot.series for plot in bench.plots if plot.problem == problem}
-    for row in bench.rows:
+    plots = {plot.name: plot.series for plot in results.plots if plot.problem == problem}
+    for row in results.rows:
         runs = records[row.name, "simulator"] or records[row.name, "mpi"]
         if row.problem == problem and runs:
-            trace = _trace(row, runs, bench.facts(problem).f_star or 0.0)
+            trace = _trace(row, runs, results.settings(problem).f_star or 0.0)
             lines = [line for series in plots.get(row.name, [])[:1] for line in series.lines]
             y = {one.kind: np.array(one.y, float) for one in lines if len(one.y) == len(trace.y)}
             # The reference runs do not describe a library that fails.
@@ -111,17 +114,15 @@ def _trace(row: RowRecord, runs: Sequence[CurveRecord], f_star: float) -> Trace:
     return Trace(row, {name: values.mean(axis=0) for name, values in table.items()}, y, low, high)
 
 
-def _span(values: Sequence[Array]) -> tuple[float, float]:
-    """Return the range of the finite, positive values."""
-    flat = np.concatenate(values)
-    flat = flat[np.isfinite(flat) & (flat > 0)]
-    return (float(flat.min()), float(flat.max())) if flat.size else (0.5, 1.0)
+def positive_values(arrays: Sequence[Array]) -> Array:
+    """Return the finite, positive entries of all `arrays`, which a log axis can show."""
+    flat = np.concatenate(arrays)
+    return flat[np.isfinite(flat) & (flat > 0)]
 
 
 def _y_range(traces: Sequence[Trace]) -> tuple[float, float] | None:
     """Return the shared y range, from below the smallest value to above the initial one."""
-    flat = np.concatenate([trace.y for trace in traces])
-    positive = flat[np.isfinite(flat) & (flat > 0)]
+    positive = positive_values([trace.y for trace in traces])
     starts = [trace.y[0] for trace in traces if isfinite(trace.y[0]) and trace.y[0] > 0]
     if not positive.size or not starts:
         return None
@@ -155,9 +156,5 @@ def _row(
             strokes.append(Stroke(caption, *curve, number=number))
         alt = f"{problem}, {title}: {y_label} against {label}"
         pictures.append(element("div", panel(strokes, axes, alt)))
-    return element(
-        "figure",
-        element("h4", title),
-        element("div", *pictures, class_="pictures"),
-        element("figcaption", legend(strokes, *([f"grey: {len(rest)} more"] if rest else []))),
-    )
+    caption = legend(strokes, *([f"grey: {len(rest)} more"] if rest else []))
+    return figure(title, element("div", *pictures, class_="pictures"), caption)

@@ -6,8 +6,8 @@ from functools import partial
 
 import numpy as np
 
-from bench.html.markup import Markup, Piece, element
-from bench.html.pictures import DASHES, Axes, Stroke, histogram, legend, panel
+from bench.html.markup import Markup, Piece, element, figure, join
+from bench.html.pictures import DASHES, Axes, Stroke, histogram, legend, line_style, panel
 from bench.html.tables import badge
 from bench.output.numbers import interval, plain, symbols
 from bench.output.schema import LawRecord, Line, Replay, Series, VerdictRecord
@@ -58,12 +58,10 @@ def _figure(
     strokes = _strokes(series.lines)
     axes = Axes(symbols(series.x_label), symbols(series.y_label), series.log_x, series.log_y)
     alt = f"{series.title}: {', '.join(stroke.label for stroke in strokes)}; {outcome}"
-    return element(
-        "figure",
-        element("h4", symbols(series.title), " ", badge(outcome), element("small", subtitle)),
-        panel(strokes, axes, alt) if with_plot else None,
-        element("figcaption", legend(strokes) if with_plot else None, *notes),
-    )
+    title = join([symbols(series.title), " ", badge(outcome), element("small", subtitle)])
+    if not with_plot:
+        return figure(title, None, *notes)
+    return figure(title, panel(strokes, axes, alt), legend(strokes), *notes)
 
 
 def _strokes(lines: Sequence[Line]) -> list[Stroke]:
@@ -79,8 +77,8 @@ def _strokes(lines: Sequence[Line]) -> list[Stroke]:
             None if column is None else np.array(column, dtype=np.float64)
             for column in (line.x, line.y, line.low, line.high)
         )
-        plain = measured or line.kind in line.label
-        caption = line.label if plain else f"{line.label} ({line.kind})"
+        kind_is_clear = measured or line.kind in line.label
+        caption = line.label if kind_is_clear else f"{line.label} ({line.kind})"
         shown = number if measured or not many else None
         strokes.append(Stroke(symbols(caption), x, y, colour, low, high, dash, shown))
     return strokes
@@ -89,9 +87,7 @@ def _strokes(lines: Sequence[Line]) -> list[Stroke]:
 def _style(kind: str, index: int) -> tuple[str, str]:
     """Return the colour and dashes of line number `index` of a kind: measured, bound or theory."""
     if kind == "measured":
-        return MEASURED_COLOURS[index % len(MEASURED_COLOURS)], DASHES[
-            index // len(MEASURED_COLOURS) % len(DASHES)
-        ]
+        return line_style(MEASURED_COLOURS, index)
     colour, first = ("red", 0) if kind == "bound" else ("ink", 1)
     return colour, DASHES[1 + (index + first) % (len(DASHES) - 1)]
 
@@ -107,13 +103,10 @@ def _histograms(replay: Replay) -> Markup:
         values = replay.column(column)
         if not values.size:
             continue
-        summary = (
-            f"{column}: mean {plain(float(values.mean()), 3)}, max {plain(float(values.max()))}"
-        )
-        caption.append(summary)
-        alt = f"{replay.variant} on {replay.problem}, {summary}"
-        pictures.append(histogram(values, Axes(label, "frequency, %", whole=True), alt, colour))
-    return element(
-        "figure", element("h4", replay.variant), element("div", *pictures, class_="pair"),
-        element("figcaption", "; ".join(caption) or "no reads were recorded"),
-    )  # fmt: skip
+        mean, largest = float(values.mean()), float(values.max())
+        caption.append(f"{column}: mean {plain(mean, 3)}, max {plain(largest)}")
+        alt = f"{replay.variant} on {replay.problem}, {caption[-1]}"
+        axes = Axes(label, "frequency, %", integer_ticks=True)
+        pictures.append(histogram(values, axes, alt, colour))
+    pair = element("div", *pictures, class_="pair")
+    return figure(replay.variant, pair, "; ".join(caption) or "no reads were recorded")

@@ -22,7 +22,7 @@ RADIUS, DOT = 44.0, 3.4
 
 def graphs(ranks: int | None) -> Markup:
     """Return all topologies, with their spectral gaps on `RANKS` and on `ranks` ranks."""
-    return element("div", *(_figure(name, ranks) for name in PLACES), class_="graphs")
+    return element("div", *(_figure(name, ranks) for name in LAYOUTS), class_="graphs")
 
 
 def gap(matrices: Sequence[Matrix]) -> float:
@@ -41,17 +41,17 @@ def _figure(name: str, ranks: int | None) -> Markup:
     drawn_gap, w = plain(gap(matrices), 3), sum(matrices[1:], matrices[0])
     oneway = " one way" if (w != w.T).any() else ""
     rounds = f" in {len(matrices)} rounds" if len(matrices) > 1 else ""
-    facts = [f"1 - λ = {drawn_gap}{rounds}", f"{edges(matrices[0])} messages{oneway}"]
+    notes = [f"1 - λ = {drawn_gap}{rounds}", f"{edges(matrices[0])} messages{oneway}"]
     if ranks is not None and ranks != RANKS:
         try:
             run_gap = plain(gap(cycle(find(name), ranks)), 3)
         except ConfigurationError:
             run_gap = "none"
-        facts.append(f"on {ranks} ranks: {run_gap}")
+        notes.append(f"on {ranks} ranks: {run_gap}")
     label = f"{name} of {RANKS} ranks, spectral gap {drawn_gap}"
-    lines = (element("span", line) for line in facts)
+    lines = (element("span", line) for line in notes)
     caption = element("figcaption", element("b", name), *lines)
-    return element("figure", _drawing(w, PLACES[name](RANKS), label), caption)
+    return element("figure", _drawing(w, LAYOUTS[name](RANKS), label), caption)
 
 
 def _drawing(w: Matrix, positions: list[Point], label: str) -> Markup:
@@ -75,11 +75,10 @@ def _edge(a: Point, b: Point, positions: list[Point]) -> str:
     (ax, ay), (bx, by) = a, b
     length = ((bx - ax) ** 2 + (by - ay) ** 2) ** 0.5
     through = any(
-        point not in (a, b)
+        (x, y) not in (a, b)
         and abs((bx - ax) * (y - ay) - (by - ay) * (x - ax)) < 0.5 * length
         and (x - ax) * (x - bx) + (y - ay) * (y - by) < 0
-        for point in positions
-        for x, y in (point,)
+        for x, y in positions
     )
     start = f"M{ax:.1f} {ay:.1f}"
     if not through:
@@ -89,14 +88,16 @@ def _edge(a: Point, b: Point, positions: list[Point]) -> str:
     return f"{start}Q{middle[0]:.1f} {middle[1]:.1f} {bx:.1f} {by:.1f}"
 
 
+def _polar(radius: float, angle: float) -> Point:
+    return radius * cos(angle), radius * sin(angle)
+
+
 def _circle(n: int) -> list[Point]:
-    angles = [2 * pi * rank / n - pi / 2 for rank in range(n)]
-    return [(RADIUS * cos(angle), RADIUS * sin(angle)) for angle in angles]
+    return [_polar(RADIUS, 2 * pi * rank / n - pi / 2) for rank in range(n)]
 
 
 def _arc(n: int) -> list[Point]:
-    angles = [2 * pi * (rank / (n - 1) - 0.5) * 0.82 - pi / 2 for rank in range(n)]
-    return [(RADIUS * cos(angle), RADIUS * sin(angle)) for angle in angles]
+    return [_polar(RADIUS, 2 * pi * (rank / (n - 1) - 0.5) * 0.82 - pi / 2) for rank in range(n)]
 
 
 def _wheel(n: int) -> list[Point]:
@@ -112,30 +113,20 @@ def _square(n: int) -> list[Point]:
 def _cube(n: int) -> list[Point]:
     """Project a hypercube onto the plane, with one direction per bit of the rank."""
     bits = (n - 1).bit_length()
-    angles = [pi * (bit + 0.5) / bits for bit in range(bits)]
-    signs = [[1 if rank >> bit & 1 else -1 for bit in range(bits)] for rank in range(n)]
     length = RADIUS * sin(pi / (2 * bits))  # puts the outermost vertices at distance RADIUS
-    return [
-        (
-            length * sum(sign * cos(angle) for sign, angle in zip(vertex, angles, strict=True)),
-            length * sum(sign * sin(angle) for sign, angle in zip(vertex, angles, strict=True)),
-        )
-        for vertex in signs
-    ]
+    directions = [_polar(length, pi * (bit + 0.5) / bits) for bit in range(bits)]
+    signs = [[1 if rank >> bit & 1 else -1 for bit in range(bits)] for rank in range(n)]
+    return [(x, y) for x, y in np.dot(signs, directions).tolist()]
 
 
 def _nodes(n: int) -> list[Point]:
     """Return positions for nodes of four ranks each, arranged in a circle."""
-    ranks = range(n)
-    angles = [2 * pi * (rank // 4 + 0.5) / (n // 4) - pi / 2 for rank in ranks]
-    offsets = [
-        (14 * cos(angle), 14 * sin(angle))
-        for angle in (pi / 2 * (rank % 4 + 0.3) for rank in ranks)
-    ]
-    return [(30 * cos(t) + x, 30 * sin(t) + y) for t, (x, y) in zip(angles, offsets, strict=True)]
+    centres = [_polar(30, 2 * pi * (node + 0.5) / (n // 4) - pi / 2) for node in range(n // 4)]
+    offsets = [_polar(14, pi / 2 * (rank + 0.3)) for rank in range(4)]
+    return [(x + dx, y + dy) for x, y in centres for dx, dy in offsets]
 
 
-PLACES: dict[str, Callable[[int], list[Point]]] = {
+LAYOUTS: dict[str, Callable[[int], list[Point]]] = {
     "path": _arc,
     "ring": _circle,
     "star": _wheel,

@@ -36,3 +36,13 @@ def element(name: str, /, *content: Piece, **attributes: str | float | bool | No
         if value is not True:
             start += f'="{escape(str(value))}"'
     return Markup(f"<{start}>" if name in VOID else f"<{start}>{join(content)}</{name}>")
+
+
+def about(*content: Piece) -> Markup:
+    """Return the paragraph that introduces a section."""
+    return element("p", *content, class_="about")
+
+
+def figure(title: Piece, content: Piece, *caption: Piece) -> Markup:
+    """Return a figure with a title above `content` and a caption below it."""
+    return element("figure", element("h4", title), content, element("figcaption", *caption))

@@ -172,7 +172,7 @@ class Stroke:
 
 @dataclass(frozen=True)
 class Axes:
-    """Axis settings; `x_unit` is a key of `numbers.FORMATS`, and `whole` forces integer ticks."""
+    """Axis settings; `x_unit` is a key of `numbers.FORMATS`."""
 
     x_label: str
     y_label: str
@@ -181,7 +181,12 @@ class Axes:
     x_unit: str = "plain"
     x_range: tuple[float, float] | None = None
     y_range: tuple[float, float] | None = None
-    whole: bool = False
+    integer_ticks: bool = False
+
+
+def line_style(colours: Sequence[str], index: int) -> tuple[str, str]:
+    """Return the colour and dashes of line `index`; the dashes change when `colours` run out."""
+    return colours[index % len(colours)], DASHES[index // len(colours) % len(DASHES)]
 
 
 def can_draw() -> bool:
@@ -233,8 +238,8 @@ def set_ticks(axis: Any, log: bool, unit: str, whole: bool) -> None:
 
 def _finish(ax: Any, axes: Axes) -> None:
     """Set the ticks and widen the left margin to fit their labels."""
-    set_ticks(ax.xaxis, axes.log_x, axes.x_unit, axes.whole)
-    set_ticks(ax.yaxis, axes.log_y, "plain", axes.whole)
+    set_ticks(ax.xaxis, axes.log_x, axes.x_unit, axes.integer_ticks)
+    set_ticks(ax.yaxis, axes.log_y, "plain", axes.integer_ticks)
     box, width = ax.get_position(), ax.figure.bbox.width
     left = box.x0 + max(0.0, 1 - ax.yaxis.get_tightbbox().x0) / width
     ax.set_position((left, box.y0, box.x1 - left, box.height))

@@ -12,10 +12,10 @@ from bench.harness.timelines.bars import Timeline
 from bench.output.schema import (
     CellRecord,
     CurveRecord,
-    Facts,
     LawRecord,
     Machine,
     PlotRecord,
+    ProblemSettings,
     Replay,
     RowRecord,
     VerdictRecord,
@@ -24,11 +24,10 @@ from bench.output.schema import (
 from mpiddl.errors import ConfigurationError
 
 T = TypeVar("T")
-FILES = ("machine.json", "table.json", "curves.json", "verdicts.json")
 
 
 @dataclass(frozen=True)
-class Bench:
+class ResultFolder:
     """The contents of a result folder."""
 
     machine: Machine
@@ -46,27 +45,24 @@ class Bench:
         """The problems in the order of the table."""
         return list(dict.fromkeys(row.problem for row in self.rows))
 
-    def facts(self, problem: str) -> Facts:
+    def settings(self, problem: str) -> ProblemSettings:
         """Return the recorded constants and settings of `problem`."""
-        return self.machine.run.problems.get(problem, Facts())
+        return self.machine.run.problems.get(problem, ProblemSettings())
 
 
-def read(folder: Path) -> Bench:
+def read(folder: Path) -> ResultFolder:
     """Read the results in `folder`."""
-    machine, table, curves, verdicts = (_load(folder / name) for name in FILES)
     replays = sorted((folder / "replays").glob("*.json"))
-    cells, timelines = folder / "cells.json", folder / "timelines.json"
-    plots, laws = folder / "plots.json", folder / "laws.json"
-    return Bench(
-        build(Machine, machine, str(folder / "machine.json")),
-        _all(RowRecord, table, folder / "table.json"),
-        _all(CurveRecord, curves, folder / "curves.json"),
-        _all(VerdictRecord, verdicts, folder / "verdicts.json"),
+    return ResultFolder(
+        build(Machine, _load(folder / "machine.json"), str(folder / "machine.json")),
+        _records(RowRecord, folder / "table.json"),
+        _records(CurveRecord, folder / "curves.json"),
+        _records(VerdictRecord, folder / "verdicts.json"),
         [build(Replay, _load(path), str(path)) for path in replays],
-        _all(CellRecord, _load(cells), cells) if cells.exists() else [],
-        _all(Timeline, _load(timelines), timelines) if timelines.exists() else [],
-        _all(PlotRecord, _load(plots), plots) if plots.exists() else [],
-        _all(LawRecord, _load(laws), laws) if laws.exists() else [],
+        _records(CellRecord, folder / "cells.json", optional=True),
+        _records(Timeline, folder / "timelines.json", optional=True),
+        _records(PlotRecord, folder / "plots.json", optional=True),
+        _records(LawRecord, folder / "laws.json", optional=True),
     )
 
 
@@ -82,7 +78,8 @@ def _load(path: Path) -> Any:
         raise ConfigurationError(f"{path} is not valid JSON ({error}): run bench again") from None
 
 
-def _all(kind: type[T], entries: Any, path: Path) -> list[T]:
+def _records(kind: type[T], path: Path, optional: bool = False) -> list[T]:
+    entries = [] if optional and not path.exists() else _load(path)
     if not isinstance(entries, list):
         raise ConfigurationError(f"{path} is not a JSON list: run bench again")
     return [build(kind, entry, f"{path}, entry {at}") for at, entry in enumerate(entries)]

@@ -1,6 +1,6 @@
 """The report's tables of variants and verdicts. Colour is always accompanied by text."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import compress
 
 from bench.html.markup import Markup, Piece, element
@@ -30,6 +30,12 @@ OUTCOMES = {"HOLDS": "✓", "FAILS": "✗", "UNDECIDED": "?"}
 def scrolling(table: Markup, label: str) -> Markup:
     """Wrap `table` in a container that scrolls on narrow screens."""
     return element("div", table, class_="scroll", tabindex=0, role="region", aria_label=label)
+
+
+def _table(caption: str, heads: Iterable[Markup], rows: Iterable[Markup], style: str) -> Markup:
+    hidden = element("caption", caption, class_="visually-hidden")
+    head = element("thead", element("tr", *heads))
+    return element("table", hidden, head, element("tbody", *rows), class_=style)
 
 
 def badge(outcome: str, evidence: str = "") -> Markup:
@@ -67,13 +73,7 @@ def variants(rows: Sequence[RowRecord], problem: str, gap: str) -> Markup:
         )
         for row, row_cells in zip(rows, cells, strict=True)
     )
-    table = element(
-        "table",
-        element("caption", f"Variants on {problem}", class_="visually-hidden"),
-        element("thead", element("tr", *heads)),
-        element("tbody", *body),
-        class_="variants",
-    )
+    table = _table(f"Variants on {problem}", heads, body, "variants")
     return scrolling(table, f"table of variants on {problem}")
 
 
@@ -103,6 +103,7 @@ def _cells(row: RowRecord) -> list[list[Piece]]:
     if row.gap is not None:
         gap = [scientific(row.gap), _small(interval(row.gap_low, row.gap_high, scientific))]
     stale = row.staleness or {}
+    waiting = {backend: percent(row.exposed.get(backend)) for backend in ("simulator", "mpi")}
     return [
         [badge(row.verdict, row.evidence) if row.verdict else DASH],
         [f"{row.n} + {row.servers}" if row.servers else str(row.n)],
@@ -115,7 +116,7 @@ def _cells(row: RowRecord) -> list[list[Piece]]:
         [size(row.total_bytes), element("small", f"{plain(row.rounds)} rounds")],
         [plain(row.bytes_per_clock and round(row.bytes_per_clock)), element("small", formula)],
         [seconds(row.virtual_seconds)],
-        [percent(row.exposed.get("simulator")), _small(_under_mpi(row))],
+        _with_note(waiting["simulator"], "under MPI", waiting["mpi"]),
         [f"{plain(stale.get('mean'), 2)}, {plain(stale.get('max'))}" if stale else DASH],
         [_mark(row.same, "same", "differs")],
     ]
@@ -136,11 +137,6 @@ def _step(row: RowRecord) -> list[Piece]:
     return [plain(row.step_size, 3), _small(f"tuned {plain(row.tuned_step_size, 3)}{edge}")]
 
 
-def _under_mpi(row: RowRecord) -> str:
-    exposed = row.exposed.get("mpi")
-    return "" if exposed is None else f"under MPI {percent(exposed)}"
-
-
 def verdicts(records: Sequence[VerdictRecord]) -> Markup:
     """Return the table of all claims."""
     names = ("verdict", "claim", "predicted", "measured", "method")
@@ -156,13 +152,7 @@ def verdicts(records: Sequence[VerdictRecord]) -> Markup:
         )
         for one in records
     )
-    table = element(
-        "table",
-        element("caption", "Claims and their verdicts", class_="visually-hidden"),
-        element("thead", element("tr", *heads)),
-        element("tbody", *body),
-        class_="verdicts",
-    )
+    table = _table("Claims and their verdicts", heads, body, "verdicts")
     return scrolling(table, "table of verdicts")
 
 

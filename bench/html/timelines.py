@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from bench.harness.timelines.bars import Bar, Timeline
-from bench.html.markup import Markup, element, join
+from bench.html.markup import Markup, about, element, join
 from bench.output.numbers import percent, seconds
 
 AXIS_WIDTH, ROW_HEIGHT, WORKER_GAP = 1000.0, 14, 6  # in SVG units, pixels, pixels
@@ -29,18 +29,18 @@ MPI_NOTE = (
 def section(timelines: Sequence[Timeline]) -> Iterator[tuple[str, str, Markup]]:
     """Yield the section's id, title and content, if there are timelines."""
     if timelines:
-        about = ABOUT.format(layers=len(timelines[0].sizes))
+        layers = len(timelines[0].sizes)
         quickest = sorted(timelines, key=lambda one: (one.backend != "simulator", one.step))
         order = [one.schedule for one in quickest]
         ranked = sorted(timelines, key=lambda one: order.index(one.schedule))
-        worlds = (
+        backends = (
             element("div", element("h4", title), *_backend(own))
             for backend, title in BACKENDS.items()
             if (own := [one for one in ranked if one.backend == backend])
         )
-        content = element("div", *worlds, class_="timelines")
-        text = element("p", about, " ", MPI_NOTE, class_="about")
-        yield "schedules", "Schedules", join([text, _legend(len(timelines[0].sizes)), content])
+        content = element("div", *backends, class_="timelines")
+        text = about(ABOUT.format(layers=layers), " ", MPI_NOTE)
+        yield "schedules", "Schedules", join([text, _legend(layers), content])
 
 
 def _legend(layers: int) -> Markup:
@@ -69,13 +69,8 @@ def _backend(timelines: Sequence[Timeline]) -> Iterator[Markup]:
             for worker in range(1, len(timeline.workers) + 1)
         )
         names = element("div", *rows, class_="rows", style=LABEL_STYLE, aria_hidden="true")
-        yield element(
-            "figure",
-            caption,
-            names,
-            _drawing(timeline, longest, tick, summary),
-            title=timeline.line,
-        )
+        drawing = _drawing(timeline, longest, tick, summary)
+        yield element("figure", caption, names, drawing, title=timeline.line)
     marks = (
         element("span", seconds(mark * tick), style=f"left:{100 * mark * tick / longest:.1f}%")
         for mark in range(int(0.95 * longest / tick) + 1)  # the last label must fit
@@ -90,7 +85,7 @@ def _end(timeline: Timeline) -> float:
 def _tick(longest: float) -> float:
     """Return a round tick spacing in seconds."""
     unit = 10.0 ** int(f"{longest / TICKS:e}".partition("e")[2])
-    return next(unit * many for many in (1, 2, 5, 10) if unit * many * TICKS >= longest)
+    return next(unit * factor for factor in (1, 2, 5, 10) if unit * factor * TICKS >= longest)
 
 
 def _drawing(timeline: Timeline, longest: float, tick: float, summary: str) -> Markup:
@@ -108,15 +103,10 @@ def _drawing(timeline: Timeline, longest: float, tick: float, summary: str) -> M
                 paths[layer, css_class] = paths.get((layer, css_class), "") + box
         for begin, end in _gaps(bars, _end(timeline)):
             idle += _box(begin * scale, end * scale, top + ROW_HEIGHT / 2 - 1.5, 2)
-    layers = (
-        element(
-            "path",
-            d=path,
-            class_=css_class or None,
-            style=f"fill:{_colour(layer, len(timeline.sizes))}",
-        )
-        for (layer, css_class), path in sorted(paths.items())
-    )
+    layers = []
+    for (layer, css_class), path in sorted(paths.items()):
+        fill = f"fill:{_colour(layer, len(timeline.sizes))}"
+        layers.append(element("path", d=path, class_=css_class or None, style=fill))
     lines = "".join(f"M{mark * tick * scale:.1f} 0v{height}" for mark in range(TICKS + 1))
     return element(
         "svg",

@@ -63,7 +63,7 @@ def complete_rows(table: Table, columns: list[int], notices: list[str]) -> Table
 
 
 def is_text(table: Table, column: int) -> bool:
-    """Whether a column holds words. Numbers with typing errors, units or dates do not count."""
+    """Whether a column holds text. Numbers with typing errors, units or dates do not count."""
     cells = table.cells[:, column].tolist()
     if all(map(is_numeric, cells[:100])):
         return False
@@ -71,9 +71,9 @@ def is_text(table: Table, column: int) -> bool:
     numbers = {
         x for x in present if is_numeric(x) or QUANTITY.fullmatch(x) and not RANGE.fullmatch(x)
     }
-    words = sum(cell in present and cell not in numbers for cell in cells)
-    few = len(numbers) <= MANY and words >= 2 and 10 * words >= len(cells)  # 2, 3, 4, 5more
-    return words > sum(cell in numbers for cell in cells) or few
+    texts = sum(cell in present and cell not in numbers for cell in cells)
+    few = len(numbers) <= MANY and texts >= 2 and 10 * texts >= len(cells)  # 2, 3, 4, 5more
+    return texts > sum(cell in numbers for cell in cells) or few
 
 
 def unused_because(table: Table, column: int) -> str | None:

@@ -33,6 +33,7 @@ MAX_BYTES = 32 * MAX_ENTRIES  # an entry in full precision, with its LIBSVM inde
 FEATURE_NAMES = ("features", "x", "data", "x train", "arr 0")
 LABEL_NAMES = ("labels", "label", "y", "target", "targets", "class", "y train", "arr 1")
 LIBSVM_LINE = re.compile(r"^[ \t]*[^\s,;#%]+([ \t]+(\d+|qid):[^\s,;:]+)+[ \t]*(#.*)?$", re.M)
+LIBSVM_REMEDY = "Write lines like '+1 3:0.5 7:1'"
 
 
 @dataclass
@@ -254,7 +255,7 @@ def _libsvm_entries(path: Path, line: int, tokens: Sequence[str]) -> dict[int, f
             column, number = int(index), float(value)
         except ValueError:
             cause = f"expected INDEX:VALUE, found {quoted(token)}"
-            raise file_error(path, line, cause, "Write lines like '+1 3:0.5 7:1'") from None
+            raise file_error(path, line, cause, LIBSVM_REMEDY) from None
         if column in entries:
             raise file_error(path, line, f"index {column} occurs twice", "Remove one of them")
         entries[column] = number
@@ -271,7 +272,7 @@ def _read_libsvm(path: Path, text: str) -> _Samples:
         label, *tokens = line.partition("#")[0].replace("\u2212", "-").split() or [line]
         if re.search("[:,#]", label):
             cause = f"expected one label at the start of the line, found {quoted(label)}"
-            raise file_error(path, number, cause, "Write lines like '+1 3:0.5 7:1'")
+            raise file_error(path, number, cause, LIBSVM_REMEDY)
         if tokens and tokens[0].startswith("qid:"):
             tokens, notices = tokens[1:], ["query IDs (qid) are not used"]
         entries = _libsvm_entries(path, number, tokens)
@@ -280,7 +281,7 @@ def _read_libsvm(path: Path, text: str) -> _Samples:
         labels.append(label)
         rows.append((np.fromiter(entries, np.int32), np.fromiter(entries.values(), np.float64)))
     if last < first:
-        raise file_error(path, None, "there are no features", "Write lines like '+1 3:0.5 7:1'")
+        raise file_error(path, None, "there are no features", LIBSVM_REMEDY)
     features = np.zeros((len(rows), last - first + 1))
     for row, (indices, values) in zip(features, rows, strict=True):
         row[indices - first] = values

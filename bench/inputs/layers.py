@@ -101,40 +101,40 @@ def read(path: Path) -> LayerList:
     if batch is not None and (batch < 1 or batch % 1):
         raise model.error(f"has a batch of {batch:g}", "Use an integer batch of at least 1")
     name = escaped(str(model.get("name") or path.stem))
-    found = LayerList(name, None if batch is None else int(batch), model.number("seconds"))
+    parsed = LayerList(name, None if batch is None else int(batch), model.number("seconds"))
     # Operation counts yield to a column called seconds, but not to one of its synonyms.
     counted = all(row.get("flop") is not None for row in rows)
-    found.timed = rows[0].get("seconds") is not None
-    if counted and found.timed and field_key(rows[0].values["seconds"][0]) != "seconds":
-        found.timed = False
-    used, unused = ("seconds", "flop") if found.timed else ("flop", "seconds")
+    parsed.timed = rows[0].get("seconds") is not None
+    if counted and parsed.timed and field_key(rows[0].values["seconds"][0]) != "seconds":
+        parsed.timed = False
+    used, unused = ("seconds", "flop") if parsed.timed else ("flop", "seconds")
     for row in rows:
         if row.get("name") is None or row.get("shape") is None:
             raise row.error("has no name or no shape", HELP)
         row.where += f", {quoted(row.get('name'))}"
         shape, work = _shape(row), row.number(used)
-        if (row.get("seconds") is not None) != found.timed and (found.timed or not counted):
-            cause = f"has {'no ' * found.timed}seconds, unlike layer 1"
+        if (row.get("seconds") is not None) != parsed.timed and (parsed.timed or not counted):
+            cause = f"has {'no ' * parsed.timed}seconds, unlike layer 1"
             raise row.error(cause, "Give the time of every layer or of none")
         if row.get(unused) is not None:
             notices.append(f"{quoted(row.values[unused][0])} is not used: the layers give {used}")
         if field_key(str(row.get("name"))) in ("total", "sum"):
             notices.append(f"{row.where}, counts as a layer")
-        found.layers.append(
-            (str(row.get("name")), shape, 2.0 * prod(shape) if work is None else work)
-        )
+        if work is None:
+            work = 2.0 * prod(shape)
+        parsed.layers.append((str(row.get("name")), shape, work))
     estimated = [row for row in rows if row.get(used) is None]
     if estimated and any(used in row.values for row in rows):
         notices.append(
             f"2 operations per parameter are assumed for {len(estimated)} layer(s) without flop, "
             f"from {estimated[0].where}"
         )
-    if sum(prod(shape) for _, shape, _ in found.layers) > MAX_PARAMETERS:
+    if sum(prod(shape) for _, shape, _ in parsed.layers) > MAX_PARAMETERS:
         raise model.error(
             f"exceeds the limit of {MAX_PARAMETERS:.0e} parameters", "Check the shapes"
         )
     notify(path, *dict.fromkeys(notices))
-    return found
+    return parsed
 
 
 def _match(
@@ -142,18 +142,18 @@ def _match(
 ) -> dict[str, int]:
     """Match the fields, and refuse an unknown name that resembles one left at its default."""
     spelled = [re.sub(r"(?i)(?<=time)[\W_]+s\W*$", " sec", name) for name in names]
-    found = match_fields(path, line, spelled, fields)
-    absent = [name for name in RESEMBLES if name in fields and name not in found]
+    positions = match_fields(path, line, spelled, fields)
+    absent = [name for name in RESEMBLES if name in fields and name not in positions]
     if "flop" in fields and len(absent) == 1:  # either one gives a layer's cost
-        return found
-    for name in (name for j, name in enumerate(names) if j not in found.values()):
+        return positions
+    for name in (name for j, name in enumerate(names) if j not in positions.values()):
         key = field_key(name)
         for meant in absent:
             if re.search(RESEMBLES[meant], key) or get_close_matches(key, [meant], cutoff=0.75):
                 units = ", ms or us according to its unit" if meant == "seconds" else ""
                 cause = f"{quoted(name)} is unknown, but may be meant to give {meant}"
                 raise file_error(path, line, cause, f"Rename it to {meant}{units}, or remove it")
-    return found
+    return positions
 
 
 def _table_rows(path: Path, text: str, notices: list[str]) -> list[_Row]:
@@ -182,10 +182,10 @@ def _table_rows(path: Path, text: str, notices: list[str]) -> list[_Row]:
 def _json_rows(path: Path, document: Any, notices: list[str]) -> tuple[_Row, list[_Row]]:
     @cache
     def fields_of(keys: tuple[str, ...], is_model: bool) -> dict[str, str]:
-        found = _match(path, None, keys, MODEL_FIELDS if is_model else LAYER_FIELDS)
-        others = (key for j, key in enumerate(keys) if j not in found.values())
+        positions = _match(path, None, keys, MODEL_FIELDS if is_model else LAYER_FIELDS)
+        others = (key for j, key in enumerate(keys) if j not in positions.values())
         notices.extend(f"the key {quoted(key)} is not used" for key in others)
-        return {name: keys[j] for name, j in found.items()}
+        return {name: keys[j] for name, j in positions.items()}
 
     def row(where: str, given: Any, is_model: bool = False) -> _Row:
         fields = fields_of(tuple(given), is_model) if isinstance(given, dict) else {}

@@ -15,6 +15,7 @@ import signal
 import stat
 import sys
 import time
+from functools import partial
 from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
@@ -82,19 +83,13 @@ def open_console() -> Console:
     """Return a rich console on the terminal of the run, or a plain one on standard output."""
     from rich.console import Console
 
+    console = partial(Console, highlight=False, emoji=False)
     terminal = open_terminal()
     if terminal is None:
         columns = shutil.get_terminal_size((WIDTH, 24)).columns
-        return Console(
-            file=sys.stdout,
-            force_terminal=False,
-            color_system=None,
-            width=columns,
-            highlight=False,
-            emoji=False,
-        )
+        return console(file=sys.stdout, force_terminal=False, color_system=None, width=columns)
     columns = os.get_terminal_size(terminal.fileno()).columns or 80
-    return Console(file=terminal, force_terminal=True, width=columns, highlight=False, emoji=False)
+    return console(file=terminal, force_terminal=True, width=columns)
 
 
 class Progress:

@@ -5,6 +5,7 @@ import os
 import tempfile
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from math import isfinite
 from pathlib import Path
 from typing import Any
@@ -49,12 +50,10 @@ def new_folder(parent: Path) -> Path:
     name, number = time.strftime("%Y%m%d-%H%M%S"), 1
     while True:
         folder = parent / (name if number == 1 else f"{name}-{number}")
-        try:
+        with suppress(FileExistsError):
             folder.mkdir()
-        except FileExistsError:
-            number += 1
-        else:
             return folder
+        number += 1
 
 
 def why_unwritable(folder: Path) -> str | None:

@@ -275,7 +275,7 @@ class Network:
 
 
 @dataclass(frozen=True)
-class Facts:
+class ProblemSettings:
     """The constants and settings of a problem of dimension `d` with `n` workers."""
 
     d: int | None = None
@@ -297,10 +297,10 @@ class Host:
 
 
 @dataclass(frozen=True)
-class RunFacts:
+class RunSettings:
     """The settings of a benchmark run; `gradient_seconds` is keyed by problem."""
 
-    problems: Mapping[str, Facts] = field(default_factory=dict)
+    problems: Mapping[str, ProblemSettings] = field(default_factory=dict)
     gradient_seconds: Mapping[str, float] = field(default_factory=dict)
     network: Network | None = None
     seed: int | None = None
@@ -322,7 +322,7 @@ class Machine:
     numpy: str | None = None
     mpi4py: str | None = None
     processor: str | None = None
-    run: RunFacts = field(default_factory=RunFacts)
+    run: RunSettings = field(default_factory=RunSettings)
     finished: bool = True
     thread_level: str | None = None
     blas_threads: int | None = None

@@ -17,7 +17,7 @@ def line(label: str, x: Any, y: Any, kind: str = "measured") -> Line:
     positions = np.asarray(x, dtype=np.float64)
     keep = _subsample(len(positions))
     values = np.broadcast_to(np.asarray(y, dtype=np.float64), positions.shape)
-    return Line(label, _floats(positions[keep]), _floats(values[keep]), kind)
+    return Line(label, tuple(positions[keep].tolist()), tuple(values[keep].tolist()), kind)
 
 
 def prediction_plot(
@@ -41,13 +41,9 @@ def mean_line(label: str, x: Any, samples: Sequence[Any]) -> Line:
     values, lows, highs = (
         tuple(getattr(one, part) for one in estimates) for part in ("value", "low", "high")
     )
-    return Line(label, _floats(positions[keep]), values, "measured", lows, highs)
+    return Line(label, tuple(positions[keep].tolist()), values, "measured", lows, highs)
 
 
 def _subsample(count: int) -> Any:
     """Return at most `MAX_POINTS` evenly spaced indices, including 0 and `count` - 1."""
     return np.unique(np.linspace(0, count - 1, min(count, MAX_POINTS)).round().astype(np.intp))
-
-
-def _floats(values: Any) -> tuple[float, ...]:
-    return tuple(float(value) for value in values)

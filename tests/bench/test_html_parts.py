@@ -53,9 +53,9 @@ def test_a_non_finite_value_is_a_dash(show):
 def test_every_graph_is_drawn_with_all_its_edges():
     drawn = graphs.graphs(6)
     figures = re.findall(r"<figure>.*?</figure>", drawn)
-    assert len(figures) == len(graphs.PLACES)
-    assert {text.partition(":")[0] for text in graphs.PLACES} == set(topologies)
-    for name, figure in zip(graphs.PLACES, figures, strict=True):
+    assert len(figures) == len(graphs.LAYOUTS)
+    assert {text.partition(":")[0] for text in graphs.LAYOUTS} == set(topologies)
+    for name, figure in zip(graphs.LAYOUTS, figures, strict=True):
         turn = cycle(find(name), graphs.RANKS)
         w = sum(turn)
         linked = np.triu((w + w.T) != 0, 1)
@@ -69,8 +69,8 @@ def test_every_graph_is_drawn_with_all_its_edges():
 
 
 def test_graph_nodes_do_not_overlap_or_leave_the_figure():
-    for name, place in graphs.PLACES.items():
-        points = np.array(place(graphs.RANKS))
+    for name, layout in graphs.LAYOUTS.items():
+        points = np.array(layout(graphs.RANKS))
         apart = np.linalg.norm(points[:, None] - points, axis=2) + 100 * np.eye(len(points))
         assert apart.min() > 2 * graphs.DOT, name
         assert np.abs(points).max() < 54 - graphs.DOT

@@ -24,7 +24,7 @@ from bench.harness.predict import cost_per_round
 from bench.harness.sweep import TunedTable
 from bench.harness.variants import Entry
 from bench.options import Options
-from bench.output.schema import CurveRecord, Facts, with_stored_keys
+from bench.output.schema import CurveRecord, ProblemSettings, with_stored_keys
 from bench.perfmodel.cluster import Preset
 from mpiddl.runtime.record import Curve
 
@@ -66,7 +66,7 @@ def replay_name(entry: Entry, problem: str) -> str:
 
 def _problem(table: TunedTable, rows: Sequence[TunedRow]) -> dict[str, Any]:
     problem, target = table.problem(), rows[0].target if rows else None
-    facts = Facts(
+    facts = ProblemSettings(
         d=problem.layout.size,
         n=problem.workers,
         f_star=problem.constants.f_star,
