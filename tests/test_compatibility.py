@@ -126,10 +126,30 @@ def test_only_compatible_signatures_are_accepted(function, compatible: bool):
     assert accepts(function, "a b= *c=") == compatible
 
 
+HELP = """
+import contextlib, io, json, runpy, sys
+texts = {}
+for command in sys.argv[1:]:
+    module, *arguments = command.split()
+    sys.argv[1:] = [*arguments, "--help"]
+    with contextlib.redirect_stdout(io.StringIO()) as text, contextlib.suppress(SystemExit):
+        runpy.run_module(module, run_name="__main__", alter_sys=True)
+    texts[command] = text.getvalue()
+print(json.dumps(texts))
+"""
+
+
+@pytest.fixture(scope="module")
+def help_texts() -> dict[str, str]:
+    """The --help of every released command, from one process, which imports everything once."""
+    done = python("-c", HELP, *API["flags"] | LATER["flags"])
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
 @pytest.mark.parametrize("command", API["flags"] | LATER["flags"])
-def test_every_released_flag_exists(command: str):
-    text = python("-m", *command.split(), "--help").stdout
-    flags = set(re.findall(r"(?:^ +|, )(--[a-z][\w-]*)", text, re.MULTILINE))
+def test_every_released_flag_exists(help_texts, command: str):
+    flags = set(re.findall(r"(?:^ +|, )(--[a-z][\w-]*)", help_texts[command], re.MULTILINE))
     released = [flag for one in (API, LATER) for flag in one["flags"].get(command, ())]
     assert {*released, "--never-existed"} - flags == {"--never-existed"}
 
