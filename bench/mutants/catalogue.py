@@ -1,687 +1,640 @@
 """The seeded bugs. A bug that is missed stays here; the remedy is a stronger check."""
 
-from bench.mutants.commands import default_row, full_row, trials, variant
+from bench.mutants.commands import Command, default_row, full_row, trials, variant
 from bench.mutants.mutant import Mutant
 
+FOLDERS = {  # by family, where the names differ
+    "memory": "compression",
+    "compressor": "compression",
+    "optimizer": "optim",
+    "collective": "comm/collectives",
+}
+
+
+def _mutant(name: str, bug: str, old: str, new: str, command: Command, file: str = "") -> Mutant:
+    """Return a `Mutant`, by default in the module that is named after its component."""
+    family, component, *_ = name.split("/")
+    file = file or f"{FOLDERS.get(family, family)}/{component}.py"
+    return Mutant(name, bug, file, old, new, command)
+
+
 MUTANTS = (
-    Mutant(
+    _mutant(
         "architecture/allreduce",
         "the sum is divided by n + 1",
-        "architecture/means.py",
         "request /= comm.size",
         "request /= comm.size + 1",
         default_row("bsp"),
+        file="architecture/means.py",
     ),
-    Mutant(
+    _mutant(
         "architecture/allreduce/pipelined",
         "pipelined means are applied without delay",
-        "architecture/allreduce.py",
         "self.in_flight and self.in_flight[0].clock <= at_least",
         "self.in_flight",
         default_row("pipe-1"),
     ),
-    Mutant(
+    _mutant(
         "architecture/allreduce/gather",
         "a rank averages its own update uncompressed",
-        "architecture/means.py",
         "self.decoded[...] = state.decompressed()",
         "self.decoded[...] = v",
         full_row("top-k"),
+        file="architecture/means.py",
     ),
-    Mutant(
+    _mutant(
         "architecture/allreduce/quorum",
         "a late rank contributes its last update again",
-        "architecture/eager.py",
         "(self.zeros, True)",
         "(self.pending if self.pushed else self.zeros, True)",
         default_row("eager-majority"),
+        file="architecture/eager.py",
     ),
-    Mutant(
+    _mutant(
         "architecture/allreduce/scatter",
         "a shard's owner keeps the uncompressed mean",
-        "architecture/scatter.py",
         "self.own[...] = down.decompressed()",
         "self.own[...] = mean",
         default_row("ef-sign-auto", "digits_mlp"),
+        file="architecture/scatter.py",
     ),
-    Mutant(
+    _mutant(
         "architecture/ps",
         "servers are counted as workers in the mean",
-        "architecture/server.py",
         "self.mean /= len(sizes)",
         "self.mean /= self.comm.size",
         default_row("ps-2"),
+        file="architecture/server.py",
     ),
-    Mutant(
+    _mutant(
         "architecture/ps/asynchronous",
         "an asynchronous push is not divided by n",
-        "architecture/server.py",
         "nbytes), n, out=self.mean)",
         "nbytes), 1, out=self.mean)",
         default_row("asp"),
+        file="architecture/server.py",
     ),
-    Mutant(
+    _mutant(
         "architecture/ps/backup",
         "the mean counts the workers that were dropped",
-        "architecture/backup.py",
         "self.mean /= len(self.joined)",
         "self.mean /= len(self.clocks)",
         full_row("ps-2-backup", ranks=8),
+        file="architecture/backup.py",
     ),
-    Mutant(
+    _mutant(
         "architecture/easgd",
         "workers move by beta instead of beta / n",
-        "architecture/easgd.py",
         "local_server, self.alpha(context))",
         "local_server, self.beta)",
         default_row("easgd-4"),
     ),
-    Mutant(
+    _mutant(
         "architecture/dc_asgd",
         "the delay compensation has the wrong sign",
-        "architecture/dc_asgd.py",
         "subtract(self.x, self.sent_to[worker],",
         "subtract(self.sent_to[worker], self.x,",
         variant("asp", "dc_asgd:servers=1"),
     ),
-    Mutant(
+    _mutant(
         "architecture/staleness_aware",
         "the delay is off by one",
-        "architecture/staleness_aware.py",
         "max(1, delay), out",
         "1 + delay, out",
         variant("asp", "staleness_aware:servers=1"),
     ),
-    Mutant(
+    _mutant(
         "architecture/gossip",
         "received models are not mixed in",
-        "architecture/gossip_exchange.py",
         "weights[source], decoded)",
         "weights[source], model)",
         default_row("gossip-ring"),
+        file="architecture/gossip_exchange.py",
     ),
-    Mutant(
+    _mutant(
         "architecture/gossip/gamma",
         "the consensus step size is ignored",
-        "architecture/gossip_exchange.py",
         "= context.comm, gamma",
         "= context.comm, 1.0",
         full_row("choco"),
+        file="architecture/gossip_exchange.py",
     ),
-    Mutant(
+    _mutant(
         "architecture/gossip/stale",
         "a reused buffer keeps an older model",
-        "architecture/stale_gossip.py",
         "namespace(model).empty_like(model)\n            copy[...] = model",
         "model.copy()",
         default_row("stale-gossip-3"),
+        file="architecture/stale_gossip.py",
     ),
-    Mutant(
+    _mutant(
         "architecture/pairwise",
         "only the requester averages",
-        "architecture/pairwise.py",
         "self.model -= self.halves.decompressed()",
         "pass",
         default_row("ad-psgd"),
     ),
-    Mutant(
+    _mutant(
         "architecture/pairwise/weight",
         "partners move a quarter of the way",
-        "architecture/pairwise.py",
         "self.scratch *= 0.5",
         "self.scratch *= 0.25",
         trials("adpsgd-sync"),
     ),
-    Mutant(
+    _mutant(
         "architecture/push_sum",
         "the push-sum weight stays 1",
-        "architecture/push_sum.py",
         "self.weight[...] = self.handle.value[-1:]",
         "pass",
         trials("push-sum"),
     ),
-    Mutant(
+    _mutant(
         "architecture/push_sum/cycle",
         "a time-varying graph keeps its first matrix",
-        "architecture/gossip_exchange.py",
         "at = clock % len(self.rounds)",
         "at = 0",
         default_row("sgp"),
+        file="architecture/gossip_exchange.py",
     ),
-    Mutant(
+    _mutant(
         "architecture/d2",
         "the correction stores the model before the step",
-        "architecture/d2.py",
         "self.previous[...] = bucket.x",
         "self.previous[...] = bucket.anchor",
         full_row("d2"),
     ),
-    Mutant(
+    _mutant(
         "architecture/tracking",
         "the tracker is not mixed",
-        "architecture/tracking.py",
         "self.tracker[...] = self.handle.value[b:]",
         "pass",
         full_row("tracking"),
     ),
-    Mutant(
+    _mutant(
         "architecture/dcd",
         "the update is applied again in the next round",
-        "architecture/dcd.py",
         "xp.add(mixed, bucket.delta,",
         "xp.add(mixed, 0,",
         trials("dcd-psgd"),
     ),
-    Mutant(
+    _mutant(
         "architecture/ecd",
         "the extrapolation index is off by one",
-        "architecture/ecd.py",
         "self.z *= (self.clock + 1) / 2",
         "self.z *= (self.clock + 2) / 2",
         variant(architecture="ecd:ring"),
     ),
-    Mutant(
+    _mutant(
         "architecture/dynamic",
         "the threshold applies to the sum, not the mean",
-        "architecture/dynamic.py",
         "variance[0] / self.comm.size",
         "variance[0]",
         variant(architecture="dynamic:0.05"),
     ),
-    Mutant(
+    _mutant(
         "architecture/shared",
         "the last rank's update is left out",
-        "architecture/shared.py",
         "for other in others:",
         "for other in others[:-1]:",
         variant(architecture="shared"),
     ),
-    Mutant(
+    _mutant(
         "synchronization/bsp",
         "a step does not wait for the last round",
-        "synchronization/bsp.py",
         "return clock",
         "return clock - 1",
         variant("bsp", "allreduce:tree"),  # the default collective crashes on this bug
     ),
-    Mutant(
+    _mutant(
         "synchronization/local",
         "the average arrives one round late",
-        "synchronization/local.py",
         "return clock",
         "return clock - 1",
         variant("local:4", "allreduce:tree"),  # the default collective crashes on this bug
     ),
-    Mutant(
+    _mutant(
         "synchronization/local/steps",
         "a round has one local step too few",
-        "synchronization/__init__.py",
         "return self.period",
         "return max(1, self.period - 1)",
         default_row("local-16"),
+        file="synchronization/__init__.py",
     ),
-    Mutant(
+    _mutant(
         "synchronization/post_local",
         "local steps begin one round late",
-        "synchronization/post_local.py",
         "clock < self.after",
         "clock <= self.after",
         full_row("post-local-4"),
     ),
-    Mutant(
+    _mutant(
         "synchronization/growing",
         "the period grows linearly",
-        "synchronization/growing.py",
         "1 << (clock // self.every)",
         "1 + clock // self.every",
         variant("growing:4,every=2"),
     ),
-    Mutant(
+    _mutant(
         "synchronization/ssp",
         "the staleness bound is one too large",
-        "synchronization/ssp.py",
         "return clock - self.staleness",
         "return clock - self.staleness - 1",
         variant("ssp:1", "allreduce:tree"),  # the default collective crashes on this bug
     ),
-    Mutant(
+    _mutant(
         "synchronization/ssp/strict",
         "the staleness bound is one too small",
-        "synchronization/ssp.py",
         "return clock - self.staleness",
         "return clock - max(0, self.staleness - 1)",
         default_row("ssp-3"),
     ),
-    Mutant(
+    _mutant(
         "synchronization/asp",
         "workers wait for each other",
-        "synchronization/asp.py",
         "return -1",
         "return clock",
         default_row("asp"),
     ),
-    Mutant(
+    _mutant(
         "memory/ef",
         "the residual is discarded",
-        "compression/error_feedback.py",
         "self.residual += v",
         "self.residual[...] = v",
         default_row("ps-2-ef-top-k"),
+        file="compression/error_feedback.py",
     ),
-    Mutant(
+    _mutant(
         "memory/ef/leak",
         "the residual decays by 1 % per round",
-        "compression/error_feedback.py",
         "(inner, like, self.decay)",
         "(inner, like, 0.99 * self.decay)",
         default_row("ps-2-ef-sign"),
+        file="compression/error_feedback.py",
     ),
-    Mutant(
+    _mutant(
         "memory/ef/scale",
         "an unbiased compressor is not scaled to a contraction",
-        "compression/error_feedback.py",
         "contractive=True",
         "contractive=False",
         full_row("ef-rand-k"),
+        file="compression/error_feedback.py",
     ),
-    Mutant(
+    _mutant(
         "memory/efg",
         "the residual holds updates instead of gradients",
-        "compression/error_feedback.py",
         "on_gradients: ClassVar[bool] = True",
         "on_gradients: ClassVar[bool] = False",
         variant(channel="efg+topk:0.3", optimizer="momentum:0.05"),
+        file="compression/error_feedback.py",
     ),
-    Mutant(
+    _mutant(
         "memory/diff",
         "the reference is overwritten by the difference",
-        "compression/difference.py",
         "h += change",
         "h[...] = change",
         full_row("ef21"),
+        file="compression/difference.py",
     ),
-    Mutant(
+    _mutant(
         "memory/diana",
         "the reference moves by the whole message",
-        "compression/diana.py",
         "h += self.step_size * change",
         "h += change",
         trials("diana"),
     ),
-    Mutant(
+    _mutant(
         "memory/lp",
         "the filter's weights are swapped",
-        "compression/low_pass.py",
         "self.residual *= self.beta",
         "self.residual *= 1 - self.beta",
         variant(channel="lp+topk:0.3"),
+        file="compression/low_pass.py",
     ),
-    Mutant(
+    _mutant(
         "memory/mc",
         "the momentum mask is inverted",
-        "compression/momentum_correction.py",
         "decoded == 0",
         "decoded != 0",
         variant(channel="mc:mask=yes+topk:0.3"),
+        file="compression/momentum_correction.py",
     ),
-    Mutant(
+    _mutant(
         "compressor/identity",
         "values pass through float32",
-        "compression/identity.py",
         "view(v.dtype)[...] = v",
         "view(v.dtype)[...] = v.astype('float32')",
         default_row("bsp"),
     ),
-    Mutant(
+    _mutant(
         "compressor/fp16",
         "the decoded exponent is off by one",
-        "compression/fp16.py",
         '.astype("int32") - 15',
         '.astype("int32") - 16',
         full_row("fp16-auto", "digits_mlp"),
     ),
-    Mutant(
+    _mutant(
         "compressor/bf16",
         "values are truncated instead of rounded",
-        "compression/bf16.py",
         "(bits >> 16 & 1) + 0x7FFF",
         "0 * bits",
         variant(channel="bf16"),
     ),
-    Mutant(
+    _mutant(
         "compressor/int8",
         "levels are rounded down",
-        "compression/int8.py",
         "xp.rint(",
         "xp.floor(",
         variant(channel="int8"),
     ),
-    Mutant(
+    _mutant(
         "compressor/natural",
         "all workers round with the same random numbers",
-        "compression/natural.py",
         "key.sender_rng()",
         "key.shared_rng()",
         variant(channel="natural"),
     ),
-    Mutant(
+    _mutant(
         "compressor/qsgd",
         "every message reuses the first one's random numbers",
-        "compression/qsgd.py",
         "key.sender_rng()",
         "key.at(0).sender_rng()",
         default_row("ps-2-qsgd"),
     ),
-    Mutant(
+    _mutant(
         "compressor/elias",
         "long codes are read in the wrong bit order",
-        "compression/elias.py",
         "bits[start + bit]",
         "bits[ends[active] - 1 - bit]",
         variant(channel="elias"),
     ),
-    Mutant(
+    _mutant(
         "compressor/dithering",
         "entries are scaled by the maximum, not the norm",
-        "compression/dithering.py",
         "norm = l2_norm(v)",
         "norm = abs(v).max()",
         variant(channel="dithering"),
     ),
-    Mutant(
+    _mutant(
         "compressor/sketchml",
         "the quantiles are shifted by one group",
-        "compression/sketchml.py",
         "xp.arange(1, groups)",
         "xp.arange(groups - 1)",
         variant(channel="sketchml"),
     ),
-    Mutant(
+    _mutant(
         "compressor/terngrad",
         "the scale is the norm, not the maximum",
-        "compression/terngrad.py",
         "max_abs(v) if v.size else 0",
         "(v @ v) ** 0.5",
         variant(channel="terngrad"),
     ),
-    Mutant(
+    _mutant(
         "compressor/threelc",
         "the rounding threshold is too low",
-        "compression/threelc.py",
         "fields.scale / 2",
         "fields.scale / 3",
         variant(channel="ef+threelc"),
     ),
-    Mutant(
+    _mutant(
         "compressor/onebit",
         "the counts of the two signs are swapped",
-        "compression/onebit.py",
         "(above, v.size - count), (below, count)",
         "(above, count), (below, v.size - count)",
         variant(channel="ef+onebit"),
     ),
-    Mutant(
+    _mutant(
         "compressor/sign",
         "the scale is divided by b - 1",
-        "compression/sign.py",
         "max(v.size, 1)",
         "max(v.size - 1, 1)",
         default_row("ps-2-ef-sign"),
     ),
-    Mutant(
+    _mutant(
         "compressor/signs",
         "negative entries decode to 0",
-        "compression/signs.py",
         "[1.0, -1.0]",
         "[1.0, 0.0]",
         full_row("majority-vote"),
     ),
-    Mutant(
+    _mutant(
         "compressor/topk",
         "entries are selected by value, not magnitude",
-        "compression/topk.py",
         "largest(v, self",
         "largest(v - v.min(), self",
         default_row("ps-2-top-k"),
     ),
-    Mutant(
+    _mutant(
         "compressor/topk/count",
         "k is rounded down",
-        "compression/sparse.py",
         "ceil(fraction * b)",
         "int(fraction * b)",
         default_row("ps-2-ef-top-k"),
+        file="compression/sparse.py",
     ),
-    Mutant(
+    _mutant(
         "compressor/threshold",
         "the threshold applies to the squares",
-        "compression/threshold.py",
         "above(v, min",
         "above(v * v, min",
         variant(channel="ef+threshold:0.05"),
     ),
-    Mutant(
+    _mutant(
         "compressor/sampled",
         "the quantile is taken from the wrong end",
-        "compression/sampled.py",
         "index = m - self.count(m)",
         "index = self.count(m) - 1",
         variant(channel="ef+sampled:0.2,sample=0.5"),
     ),
-    Mutant(
+    _mutant(
         "compressor/gaussiank",
         "the quantile is one-sided",
-        "compression/gaussiank.py",
         "1 - self.ratio / 2",
         "1 - self.ratio",
         variant(channel="ef+gaussiank:0.2"),
     ),
-    Mutant(
+    _mutant(
         "compressor/variance",
         "the variance of a sent entry is not reset",
-        "compression/variance.py",
         "self.squares[indices] = 0",
         "pass",
         variant(channel="ef+variance"),
     ),
-    Mutant(
+    _mutant(
         "compressor/adacomp",
         "the global maximum replaces that of the bin",
-        "compression/adacomp.py",
         "bins.max(axis=1)[:, None]",
         "bins.max()",
         variant(channel="ef+adacomp:5"),
     ),
-    Mutant(
+    _mutant(
         "compressor/binary",
         "the negative side loses its sign",
-        "compression/binary.py",
         "(-mean if down > up else mean)",
         "mean",
         variant(channel="binary:0.2"),
     ),
-    Mutant(
+    _mutant(
         "compressor/randk",
         "the kept entries are not rescaled",
-        "compression/randk.py",
         "values *= self.inverse_probability(out.size)",
         "pass",
         default_row("rand-k"),
     ),
-    Mutant(
+    _mutant(
         "compressor/bernoulli",
         "the scale ignores that a message is never empty",
-        "compression/bernoulli.py",
         "1 / (self.ratio + (1 - self.ratio) ** b / b)",
         "1 / self.ratio",
         variant(channel="bernoulli:0.2"),
     ),
-    Mutant(
+    _mutant(
         "compressor/optimal",
         "probabilities are not rescaled after clipping",
-        "compression/optimal.py",
         "if not 0 < saturated < k:",
         "if saturated >= 0:",
         variant(channel="optimal:0.5"),
     ),
-    Mutant(
+    _mutant(
         "compressor/gtopk",
         "a merge overwrites entries instead of adding",
-        "compression/gtopk.py",
         "theirs)] += others",
         "theirs)] = others",
         variant(channel="ef+gtopk:0.3"),
     ),
-    Mutant(
+    _mutant(
         "compressor/oktopk",
         "entries dropped globally leave the residual",
-        "compression/oktopk.py",
         "xp.where(self.received_vector[indices] != 0, values, 0)",
         "values",
         variant(channel="ef+oktopk:0.3"),
     ),
-    Mutant(
+    _mutant(
         "compressor/scalecom",
         "the leader does not rotate",
-        "compression/scalecom.py",
         "self._next(rank).sequence %",
         "self.key.sequence %",
         full_row("ef-scalecom"),
     ),
-    Mutant(
+    _mutant(
         "compressor/countsketch",
         "estimates omit the random signs",
-        "compression/countsketch.py",
         "sign * counters[row, indices]",
         "counters[row, indices]",
         variant(channel="ef+countsketch:0.1"),
     ),
-    Mutant(
+    _mutant(
         "compressor/powersgd",
         "the warm start is lost",
-        "compression/powersgd.py",
         "if not self.warm:",
         "if self.warm:",
         default_row("power-sgd", "digits_mlp"),
     ),
-    Mutant(
+    _mutant(
         "compressor/factors",
         "P is not orthonormalized",
-        "compression/factors.py",
         "factors.orthonormalize()",
         "pass",
         variant(channel="factors:1"),
     ),
-    Mutant(
+    _mutant(
         "compressor/atomo",
         "sampled components are not reweighted",
-        "compression/atomo.py",
         "others / (r - certain))",
         "values[drawn])",
         variant(channel="atomo:1"),
     ),
-    Mutant(
+    _mutant(
         "compressor/gradiveq",
         "the basis has the smallest singular vectors",
-        "compression/low_rank.py",
         "right[: len(q)]",
         "right[-len(q) :]",
         variant(channel="ef+gradiveq:1"),
+        file="compression/low_rank.py",
     ),
-    Mutant(
+    _mutant(
         "compressor/after",
         "compression begins one message late",
-        "compression/after.py",
         "return 0, self.messages",
         "return 0, self.messages + 1",
         variant(channel="ef+after:4*topk:0.2"),
     ),
-    Mutant(
+    _mutant(
         "compressor/warmup",
         "the stages are in reverse order",
-        "compression/warmup.py",
         "range(self.steps, 0, -1)",
         "range(1, self.steps + 1)",
         variant(channel="ef+warmup:4,steps=2,by=2*topk:0.1"),
     ),
-    Mutant(
+    _mutant(
         "compressor/budget",
         "the squared budget is applied to the norm",
-        "compression/budget.py",
         "sqrt(self.lost)",
         "self.lost",
         variant(channel="ef+budget:0.3*topk:0.1"),
     ),
-    Mutant(
+    _mutant(
         "compressor/accordion",
         "the two compression levels are swapped",
-        "compression/accordion.py",
         "LOW_COMPRESSION if changed else HIGH_COMPRESSION",
         "HIGH_COMPRESSION if changed else LOW_COMPRESSION",
         variant(channel="ef+accordion:by=4*topk:0.1"),
     ),
-    Mutant(
+    _mutant(
         "compressor/each",
         "all layers use the same random numbers",
-        "compression/each.py",
         "key.shard + (index << 32)",
         "key.shard",
         variant(channel="each*qsgd:4"),
     ),
-    Mutant(
+    _mutant(
         "compressor/clip",
         "only positive outliers are clipped",
-        "compression/clip.py",
         "clip(v, -limit, limit)",
         "clip(v, None, limit)",
         variant(channel="clip:1.5*terngrad"),
     ),
-    Mutant(
+    _mutant(
         "optimizer/momentum",
         "the gradient is damped by 1 - beta",
-        "optim/momentum.py",
         "m += g",
         "m += (1 - beta) * g",
         trials("momentum-nonconvex"),
     ),
-    Mutant(
+    _mutant(
         "optimizer/adam",
         "the second moment has no bias correction",
-        "optim/adam.py",
         "out /= correction2",
         "pass",
         variant(optimizer="adam:0.01"),
     ),
-    Mutant(
+    _mutant(
         "collective/tree",
         "the last rank's subtree is added twice",
-        "comm/collectives/tree.py",
         "yield comm.add(x, scratch)",
         "yield comm.add(x, scratch * (1 + (comm.rank + distance == comm.size - 1)))",
         default_row("rand-k"),
     ),
-    Mutant(
+    _mutant(
         "collective/ring",
         "a received block overwrites the local one",
-        "comm/collectives/ring.py",
         "yield comm.add(incoming, buffer)",
         "incoming[...] = buffer",
         variant(architecture="allreduce:ring"),
     ),
-    Mutant(
+    _mutant(
         "loop/batch",
         "the local steps of a round share one batch",
-        "train.py",
         "problem.batch(comm.rank, step)",
         "problem.batch(comm.rank, core.clock)",
         default_row("local-4"),
+        file="train.py",
     ),
-    Mutant(
+    _mutant(
         "loop/sampling",
         "all workers use the same random numbers",
-        "problems/sampling.py",
         "Purpose.SAMPLES, worker, step",
         "Purpose.SAMPLES, 0, step",
         default_row("bsp"),
+        file="problems/sampling.py",
     ),
 )
