@@ -139,10 +139,7 @@ class Architecture(Protocol):
     ) -> None:
         """Raise ConfigurationError if a timing-dependent run cannot replay `replay_order`.
 
-        Parameters
-        ----------
-        replay_order : mapping
-            The ordered choices by (bucket, location).
+        `replay_order` holds the ordered choices by (bucket, location).
         """
 
     def fingerprint(self, size: int) -> str:
@@ -158,7 +155,6 @@ class ServerlessArchitecture(Described):
     servers: ClassVar[int] = 0
     has_servers: ClassVar[bool] = False
     global_mean: ClassVar[bool] = False
-    # whether ranks read each other's updates from shared memory
     shares_memory: ClassVar[bool] = False
 
     def timing_dependent(self, sync: Synchronization) -> bool:

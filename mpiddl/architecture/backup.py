@@ -158,8 +158,7 @@ def require_rounds(
 ) -> None:
     """Raise ConfigurationError unless the servers can process pushes in `replay_order`.
 
-    `replay_order` is the order of the workers by (bucket, server). `places` are the
-    (bucket, server) pairs with a nonempty shard.
+    `locations` are the (bucket, server) pairs with a nonempty shard.
     """
     if not can_be_followed([replay_order.get(place, ()) for place in places], clocks, backups):
         raise ConfigurationError(
@@ -200,10 +199,7 @@ class _DryRunServer:
 
 
 def can_be_followed(orders: Sequence[Sequence[int]], clocks: Sequence[int], backups: int) -> bool:
-    """Return whether every worker finishes if the servers process pushes in these `orders`.
-
-    `orders` holds the order of the workers for each bucket and server.
-    """
+    """Return whether every worker finishes if each server processes pushes in its own order."""
     servers = [_DryRunServer(order, clocks, backups) for order in orders]
     current = [0] * len(clocks)  # the round each worker is pushing
     progressed = True

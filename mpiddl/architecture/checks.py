@@ -86,10 +86,7 @@ def require_stale(architecture: object, sync: Synchronization) -> None:
 
 
 def require_gradients(architecture: object, channel: Channel, optimizers: Optimizers) -> None:
-    """Raise ConfigurationError unless servers receive gradients whose squares are not inflated.
-
-    With an inner optimizer, model updates are sent instead of gradients.
-    """
+    """Raise ConfigurationError unless servers receive gradients whose squares are not inflated."""
     if optimizers.inner is not None:
         raise ConfigurationError(
             f"{architecture} corrects gradients, but with an inner optimizer workers send model "

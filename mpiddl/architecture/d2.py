@@ -49,12 +49,7 @@ class D2(Neighbours):
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
     ) -> None:
-        """Validate the configuration for D2.
-
-        Raises ConfigurationError if W is time-varying, asymmetric or has too small an eigenvalue,
-        `sync` has local steps or staleness, the outer optimizer is not sgd:1, or the channel keeps
-        a residual.
-        """
+        """Require bsp, plain model averaging and a static, symmetric W with large eigenvalues."""
         self.require_synchronous(sync)
         if sync.period > 1:
             raise ConfigurationError(

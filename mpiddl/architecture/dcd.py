@@ -43,12 +43,7 @@ class DCD(Neighbours):
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
     ) -> None:
-        """Validate the configuration for DCD-PSGD.
-
-        Raises ConfigurationError if `sync` allows staleness, the graph is time-varying or does not
-        mix, the outer optimizer is not sgd:1, or the channel keeps a residual or a reference
-        vector.
-        """
+        """Require synchronous rounds, plain model averaging, a static graph and no memory."""
         self.require_synchronous(sync)
         require_models(self, channel, optimizers)
         require_identity_outer(self, optimizers)

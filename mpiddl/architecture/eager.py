@@ -195,8 +195,6 @@ class EagerExchange(Exchange):
     contributed, `clock` the latest of them, and `delay` the rounds since the model for that
     gradient was pulled (-1 without a new update). Each pull logs one at place n + rank, with the
     number of rounds in x as `choice`. A replay order fixes both.
-
-    `quorum` is the number of ranks that must have a pending update.
     """
 
     transient = ("clocks", "round_limits", "event_log", "pending", "zeros")

@@ -127,11 +127,7 @@ class ElasticClient(ShardClient):
 @architectures.register("easgd")
 @dataclass(frozen=True)
 class ElasticAveraging(ServerArchitecture):
-    """Parameter server that holds the centre variable of EASGD.
-
-    `beta` is the moving rate of the centre toward the mean model per round, in (0, 1]. Workers move
-    toward the centre at rate beta/n.
-    """
+    """Parameter server whose centre variable moves toward the mean model by `beta` per round."""
 
     beta: float = 0.9
 

@@ -61,11 +61,7 @@ class Gossip(Neighbours):
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
     ) -> None:
-        """Raise ConfigurationError unless the graph mixes and models can be exchanged.
-
-        An inner optimizer is required. Time-varying graphs and error feedback (ef+) are supported
-        only without staleness; momentum correction is not supported.
-        """
+        """Require a graph that mixes; staleness rules out time-varying ones and error feedback."""
         matrices = self.matrices(size)
         check_mixing(matrices, self.graph)
         if sync.staleness and len(matrices) > 1:

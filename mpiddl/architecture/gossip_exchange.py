@@ -38,8 +38,7 @@ class Round:
 class Mixer:
     """Gossip averaging of one bucket, with receive buffers for vectors like `start` (b,).
 
-    `start` (b,) is the initial reference vector, identical on all ranks. `matrices` (n, n) are used
-    cyclically.
+    `start` is the first reference vector, the same on all ranks. `matrices` are used cyclically.
     """
 
     transient: ClassVar[tuple[str, ...]] = ("recv_buffers", "mixed", "scratch")
@@ -92,7 +91,7 @@ class Mixer:
         self.mixed[...] = 0
 
     def accumulate(self, weight: float, decoded: Array) -> None:
-        """Add the decompressed model `decompressed` (b,) to the weighted sum."""
+        """Add the decompressed model `decoded` (b,) to the weighted sum."""
         self.multiply(decoded, weight, out=self.scratch)
         self.mixed += self.scratch
 

@@ -110,7 +110,7 @@ def require_replayable(replay_order: ReplayOrder, all_partners: Sequence[Any]) -
     `replay_order` gives, by (bucket, rank), the rank itself for a request or read, otherwise the
     rank it replies to. `all_partners` holds each worker's partner in each round.
     """
-    # SHOWN marks the log of model snapshots, which is not a bucket's
+    # SNAPSHOT_LOG marks the log of model snapshots, which is not a bucket's
     remaining = {
         at: [*map(int, reversed(order))]
         for at, order in replay_order.items()
@@ -148,10 +148,7 @@ def require_replayable(replay_order: ReplayOrder, all_partners: Sequence[Any]) -
 
 
 class ReplayGate:
-    """Enforces the replay order of events on one rank and bucket.
-
-    `order` holds the rank of each event, in order; None for arrival order.
-    """
+    """Enforces `order`, the rank of each event on one rank and bucket; None for arrival order."""
 
     def __init__(self, order: Sequence[int] | None) -> None:
         self.order, self.past = order, 0
@@ -181,11 +178,7 @@ REQUEST_TAG, REPLY_TAG = 0, 1  # tags of requests and replies
 
 
 class PairwiseExchange(Exchange):
-    """Pairwise averaging of one bucket on one rank.
-
-    `all_partners` (clocks,) holds each worker's partner in each round; shape (0,) without
-    neighbours.
-    """
+    """Pairwise averaging of one bucket on one rank; see `partners` for `all_partners`."""
 
     transient: ClassVar[tuple[str, ...]] = (
         "event_log",
@@ -314,11 +307,7 @@ class PairwiseExchange(Exchange):
 @architectures.register("pairwise")
 @dataclass(frozen=True)
 class Pairwise(ServerlessArchitecture):
-    """Average with one random neighbour after each round.
-
-    `graph` is a topology name or a path (see `topology.find`); an unknown one raises
-    ConfigurationError. Only its edges are used, not its weights.
-    """
+    """Average with one random neighbour in `graph` after each round; its weights are not used."""
 
     graph: str
 

@@ -40,8 +40,7 @@ class ServerArchitecture(Described):
     """Base class for parameter-server architectures; subclasses choose the server and client.
 
     `servers` is the number of dedicated servers (the last ranks); with 0, every rank is worker and
-    server. `down` is the compression channel of the replies, such as ``diff+topk:0.1``. Raises Conf
-    igurationError if `servers` is not a nonnegative integer, or `down` cannot transmit models.
+    server. `down` is the compression channel of the replies, such as ``diff+topk:0.1``.
     """
 
     servers: int = 0
@@ -135,11 +134,7 @@ class ServerArchitecture(Described):
 @architectures.register("ps")
 @dataclass(frozen=True, kw_only=True)
 class ParameterServer(ServerArchitecture):
-    """Sharded parameter server, optionally with backup workers.
-
-    `backup` is the number b of workers that a round does not wait for, less than the number of
-    workers.
-    """
+    """Sharded parameter server; a round does not wait for the `backup` slowest workers."""
 
     backup: int = 0
 

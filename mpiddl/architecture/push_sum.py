@@ -49,11 +49,9 @@ ROUNDING = 1e-12
 
 
 def check_push_sum_weights(matrices: Sequence[Matrix], name: str) -> None:
-    """Validate mixing matrices for push-sum.
+    """Raise ConfigurationError unless the cycle `matrices` meets the module's conditions.
 
-    `matrices` (n, n) are used cyclically. Entry [i, j] is the fraction that rank j sends to rank i.
-    Raises ConfigurationError if a column does not sum to 1, a self-weight is 0, or the graph is not
-    strongly connected.
+    Entry [i, j] is the fraction that rank j sends to rank i.
     """
     where = f"topology {name} on {len(matrices[0])} ranks"
     for p in matrices:
@@ -174,11 +172,7 @@ class PushSum(Neighbours):
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
     ) -> None:
-        """Validate the configuration for push-sum.
-
-        Raises ConfigurationError if `sync` allows staleness, the matrices fail
-        `check_push_sum_weights`, there is no inner optimizer, or the channel keeps a residual.
-        """
+        """Require synchronous rounds, valid push-sum weights and an exchange of models."""
         self.require_synchronous(sync)
         check_push_sum_weights(self.matrices(size), self.graph)
         require_models(self, channel, optimizers)

@@ -29,9 +29,7 @@ def require_orders(
 ) -> None:
     """Raise ConfigurationError unless the servers can process pushes in `replay_order`.
 
-    `replay_order` is the order of the workers by (bucket, server). `servers` holds the rank of each
-    server by (bucket, server). `at_least` maps a round to the round all workers must have pushed
-    before the server replies.
+    `servers` holds the rank of each (bucket, server); see `can_be_followed` for `at_least`.
     """
     orders = [replay_order.get(place, ()) for place in servers]
     for (place, rank), order in zip(servers.items(), orders, strict=True):

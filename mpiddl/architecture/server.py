@@ -10,9 +10,7 @@ most one.
 `SyncServer` (no staleness) takes one optimizer step per round with the mean update:
 
 Paper   D_i = push of worker i in round t;   x <- outer(x, (1/n_t) sum_i D_i);   reply to all
-Notation
-        n_t: the number of workers still `active` in round t
-        `mean`: the sum of the pushes, then their mean
+Notation n_t: the number of workers still `active` in round t
 
 `AsyncServer` (SSP and ASP) applies pushes one at a time, in arrival or replay order:
 
@@ -46,11 +44,7 @@ from mpiddl.optim.weight_decay import apply_fraction
 
 @dataclass(frozen=True)
 class Shard:
-    """The part of a bucket that one server holds.
-
-    `server` is the index of the server, from 0. `rank` is its rank; the servers are the last ranks.
-    `part` holds the entries, relative to the start of the bucket; never empty.
-    """
+    """The nonempty `part` of a bucket that server number `server` holds, on rank `rank`."""
 
     server: int
     rank: int
@@ -58,12 +52,10 @@ class Shard:
 
 
 def shards(span: slice, servers: int, size: int) -> tuple[Shard, ...]:
-    """Return the shards of the bucket that holds `span` of the flat vector, by server.
+    """Return the shards of the bucket at `span` of the flat vector, among `size` ranks.
 
-    Shards have ceil(b/s) and then floor(b/s) entries, starting at server span.start mod s. If
-    b < s, only b servers get a shard.
-
-    `servers` is the number s of servers, at least 1. `size` is the number of ranks, at least s.
+    With s servers, shards have ceil(b/s) and then floor(b/s) entries, starting at server span.start
+    mod s. If b < s, only b servers get a shard.
     """
     base_size, remainder = divmod(span.stop - span.start, servers)
     found = []
@@ -205,7 +197,7 @@ class SequentialServer(Server):
         self.order = None if replay_order is None else replay_order[self.place]
 
     def process(self, worker: int, push: Request) -> None:
-        """Process a push; finish the request `push_local` once its receive buffer can be reused."""
+        """Process a push; finish the request `push` once its receive buffer can be reused."""
         raise NotImplementedError
 
     def expects(self, worker: int) -> bool:

@@ -96,9 +96,6 @@ def matrices_of(graph: str, weights: str, n: int) -> tuple[Matrix, ...]:
 
     `weights` is "graph" for the topology's own weights. "metropolis" and "fastest" assign new
     weights to its edges, treated as undirected.
-
-    Raises ConfigurationError if the graph does not exist on `n` ranks, or `weights` is unknown or
-    has no closed form.
     """
     require_weights(weights)
     topology = find(graph)

@@ -46,11 +46,7 @@ class Tracking(Neighbours):
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
     ) -> None:
-        """Validate the configuration for gradient tracking.
-
-        Raises ConfigurationError if `sync` allows staleness, the graph does not mix, there is an
-        inner optimizer, or the channel keeps a residual.
-        """
+        """Require synchronous rounds, a graph that mixes, no residual and no inner optimizer."""
         self.require_synchronous(sync)
         check_mixing(self.matrices(size), self.graph)
         channel.compressor.quality(1)  # rejects compressors without an error bound

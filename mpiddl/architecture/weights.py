@@ -93,12 +93,7 @@ ROUNDING = 1e-12
 
 
 def check_mixing(matrices: Sequence[Matrix], name: str) -> None:
-    """Validate mixing matrices for gossip.
-
-    `matrices` (n, n) are used cyclically. Row i holds the averaging weights of rank i. Raises
-    ConfigurationError if a matrix is not doubly stochastic and normal, or the cycle is disconnected
-    or periodic.
-    """
+    """Raise ConfigurationError unless the cycle `matrices` (n, n) meets the module's conditions."""
     where = f"topology {name} on {len(matrices[0])} ranks"
     for w in matrices:
         _check_weights(w, where)

@@ -13,11 +13,7 @@ from mpiddl.replica import Exchange
 
 
 class ShardClient:
-    """A worker's connection to the server of one shard.
-
-    `local_server` is the server if it is co-located on this rank, in which case no messages are
-    sent.
-    """
+    """A worker's connection to the server of one shard; a `local_server` needs no messages."""
 
     may_be_late: ClassVar[bool] = False  # whether a round can close without this worker
     exchanges_models: ClassVar[bool] = False

@@ -51,10 +51,7 @@ class BatchedCollectives:
     def join(
         self, name: str, where: str, tag: int, x: Array, operation: Operation, network: Network
     ) -> None:
-        """Add the rank of `operation` to the oldest matching collective it has not joined.
-
-        Raises ProtocolError if the ranks' vectors differ in size or dtype.
-        """
+        """Add the rank of `operation` to the oldest matching collective it has not joined."""
         rounds, rank = self._open[name, where, tag], operation.rank
         mine = next((one for one in rounds if rank not in one), None)
         if mine is None:

@@ -8,10 +8,7 @@ from mpiddl.errors import BufferMismatch, ProtocolError
 
 
 def require_flat(buf: Array) -> None:
-    """Require a one-dimensional C-contiguous buffer.
-
-    Raises BufferMismatch if `buf` does not meet these requirements.
-    """
+    """Raise BufferMismatch unless `buf` is one-dimensional and C-contiguous."""
     if buf.ndim != 1 or not buf.flags.c_contiguous:
         raise BufferMismatch(
             "a message must be a one-dimensional C-contiguous array, got "
@@ -20,10 +17,7 @@ def require_flat(buf: Array) -> None:
 
 
 def require_target(buf: Array) -> None:
-    """Require a writable, one-dimensional, C-contiguous buffer.
-
-    Raises BufferMismatch if `buf` does not meet these requirements.
-    """
+    """Raise BufferMismatch unless `buf` is writable, one-dimensional and C-contiguous."""
     flags = buf.flags
     if buf.ndim != 1 or not flags.c_contiguous:
         require_flat(buf)

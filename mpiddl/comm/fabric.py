@@ -133,11 +133,7 @@ class Fabric:
         self._receiving: list[Port] = [[] for _ in range(size)]
 
     def post(self, envelope: Envelope, /, operation: Operation, network: Network) -> None:
-        """Match sends and receives that have the same `envelope`, in FIFO order.
-
-        Raises ProtocolError if the two sides have different dtypes. Raises BufferMismatch if the
-        message does not fit into the receiver's buffer.
-        """
+        """Match sends and receives that have the same `envelope`, in FIFO order."""
         if operation.sends:
             time, count = self._turns[envelope[0]]
             operation.turn = (self.now, count + 1 if time == self.now else 0)

@@ -44,10 +44,7 @@ class Fate(IntEnum):
 
 
 def duplicate(comm: MPI.Intracomm) -> MPI.Intracomm:
-    """Return a duplicate of `comm` whose errors raise; collective, waits without spinning.
-
-    Raises ConfigurationError if MPI is not running, this thread may not call it, or `comm` is null.
-    """
+    """Return a duplicate of `comm` whose errors raise; collective, waits without spinning."""
     if not MPI.Is_initialized() or MPI.Is_finalized():
         raise ConfigurationError("MPI is not running: call MPI.Init() before, MPI.Finalize() after")
     if MPI.Query_thread() < MPI.THREAD_SERIALIZED and not MPI.Is_thread_main():

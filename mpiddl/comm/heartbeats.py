@@ -23,16 +23,9 @@ REQUEST = -1.0  # any other message is a reply: the seconds since its sender las
 class Heartbeats:
     """The heartbeats of the ranks of `raw`; construction is collective.
 
-    `computing` returns whether this rank is emulating a computation.
-
-    Attributes
-    ----------
-    hosts : list of str
-        The host name of each rank.
-    last_reply : list of float
-        When each rank last replied, by this rank's monotonic clock.
-    last_progress : float
-        The latest progress that any rank has reported, by the same clock.
+    `computing` returns whether this rank is emulating a computation. `last_reply` is when each rank
+    last replied and `last_progress` the latest progress that any has reported, both by this rank's
+    monotonic clock.
     """
 
     def __init__(self, raw: MPI.Intracomm, computing: Callable[[], bool]) -> None:

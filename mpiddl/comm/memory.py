@@ -31,12 +31,7 @@ def require_host(like: Array) -> None:
 
 
 def mapped(allgather: Callable[[Any], list[Any]], rank: int, rows: int, like: Array) -> Array:
-    """Allocate shared zeros (rows, b) with the dtype of `like` (b,); collective.
-
-    `allgather` all-gathers a Python object into a list indexed by rank. `rows` is the number of
-    rows. `like` (b,) gives the length and dtype of a row. Raises ConfigurationError on all ranks,
-    if any rank cannot access the memory, or `like` is on a device.
-    """
+    """Allocate shared zeros (rows, b) like `like` (b,); collective, also in its errors."""
     require_host(like)
     width = -(-max(like.nbytes, 1) // LINE) * LINE
     memory = _memory(partial(_on_all_ranks, allgather, rows * width), rank, rows * width)

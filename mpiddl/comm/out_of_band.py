@@ -77,20 +77,13 @@ class OutOfBand:
         return objects
 
     def shared(self, like: Array) -> Array:
-        """Allocate shared zeros (n + 1, b) with the dtype of `like` (b,); collective.
-
-        Raises ConfigurationError on all ranks, if they span several machines or shared memory is
-        insufficient.
-        """
+        """Allocate shared zeros (n + 1, b) like `like` (b,); collective, on one machine only."""
         return mapped(self.allgather, self.rank, self.size + 1, like)
 
     def agree(self, what: str, value: object) -> None:
-        """Check that all ranks have an equal `value`; collective.
+        """Raise ConfigurationError on all ranks unless they have an equal `value`; collective.
 
         A dict must have the same keys on all ranks; its first differing entry is reported.
-
-        Raises ConfigurationError on all ranks, if the values differ; lists `what`, the values and
-        their ranks.
         """
         if self._same_repr(value):
             return
@@ -133,10 +126,7 @@ class OutOfBand:
         return bool(everyone[:, 0].all() and (everyone == everyone[0]).all())
 
     def reconcile(self) -> None:
-        """Check that sent and received counts match; collective, with no messages in flight.
-
-        Raises ProtocolError on all ranks, if they differ; lists the pairs of ranks.
-        """
+        """Raise ProtocolError unless sent and received counts match; collective, none in flight."""
         sent, received = np.zeros((2, self.size, 2), dtype=np.int64)
         for table, counts in ((sent, self.traffic.sent_to), (received, self.traffic.received_from)):
             for peer, count in counts.items():

@@ -145,21 +145,10 @@ STEPS_AT_ONCE = 100_000  # more scheduler steps at one instant indicate an endle
 
 
 class World:
-    """The ranks of a simulated run.
+    """The `size` ranks of a simulated run; see `Fabric` for `shuffle` and `trace`.
 
-    Parameters
-    ----------
-    size : int
-        Number of ranks, at least 1.
-    network : Network
-        The cost model; by default 15 us latency, 1 GB/s, and 9 GB/s for additions.
-    shuffle : int or None
-        Seed for random message delays; None disables them.
-    trace : list or None
-        If given, a `Span` is appended for every transfer and computation.
-    batched : bool or None
-        Whether to batch collectives (see batched.py). If None, they are batched when there are more
-        than `MANY` ranks and neither `shuffle` nor `trace` is given.
+    `batched` sets whether to batch collectives (batched.py). If None, they are batched when there
+    are more than `MANY` ranks and neither `shuffle` nor `trace` is given.
     """
 
     def __init__(
@@ -192,14 +181,11 @@ class World:
         return self._fabric.now
 
     def run(self, program: Callable[[SimulatedCommunicator, Engine], Task[T]]) -> list[T]:
-        """Run `program` on every rank until all tasks finish and all messages are delivered.
+        """Run the task that `program` returns on every rank; return the tasks' values, by rank.
 
-        Time and traffic accumulate across runs. A `World` cannot be reused after a failed run.
-
-        `program` is called once per rank with its communicator and engine; returns that rank's
-        task. The result holds the return values of the tasks, by rank. Raises Deadlock if tasks are
-        blocked with no pending event; lists what each one waits for. Raises ProtocolError if a send
-        or receive remains unmatched.
+        Raises Deadlock if tasks are blocked with no pending event, and ProtocolError if a message
+        remains unmatched. Time and traffic accumulate across runs. A `World` cannot be reused after
+        a failed run.
         """
         self._engines = [Engine() for _ in self.communicators]
         handles: list[Handle[T]] = []

@@ -38,10 +38,7 @@ class Windows:
         self._open: list[tuple[MPI.Win, Callable[[], Any]]] = []  # with a weak array reference
 
     def zeros(self, rows: int, entries: int, dtype: Any) -> Array:
-        """Allocate shared zeros (rows, entries) with aligned rows; collective.
-
-        Raises ConfigurationError on all ranks of the machine, if the memory is not available.
-        """
+        """Allocate shared zeros (rows, entries) with aligned rows; collective."""
         self.collect()
         machine = self.machine
         width = -(-max(entries * np.dtype(dtype).itemsize, 1) // LINE) * LINE

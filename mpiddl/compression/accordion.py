@@ -7,8 +7,8 @@ Paper   let N be the input norm over the last T messages and M that over the T b
 Notation
         a: `change`
         T: `messages`
-        N: `l2_norm`
-        M: `before`
+        N: `norm_sum`
+        M: `last_norm_sum`
         high compression: `inner`, as in ``accordion:0.5*topk:0.01``
         low compression: `inner` with its parameter times `by`
 Cost    that of the selected compressor, plus a selector byte; one device read every T messages
@@ -37,19 +37,7 @@ HIGH_COMPRESSION, LOW_COMPRESSION = 0, 1  # indices into `delegates`
 @compressors.register("accordion")
 @dataclass(frozen=True)
 class Accordion(AdaptiveWrapper):
-    """Switch between high and low compression.
-
-    Parameters
-    ----------
-    change : float
-        Relative change a of the norm that marks a critical regime; positive.
-    messages : int
-        Window length T in messages, at least 1.
-    by : float
-        Multiplier of the parameter of `inner` for low compression; positive.
-    inner : Compressor
-        The compressor for high compression. Must have a numeric parameter.
-    """
+    """Switch between high compression, `inner`, and low; the module describes the options."""
 
     change: float = 0.5
     messages: int = 10

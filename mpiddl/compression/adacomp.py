@@ -25,10 +25,7 @@ from mpiddl.errors import ConfigurationError
 @compressors.register("adacomp")
 @dataclass(frozen=True)
 class AdaComp(VariableSparsifier):
-    """Sparsify with a separate threshold for each bin.
-
-    `size` is the number of entries in a bin, at least 1.
-    """
+    """Sparsify with a separate threshold for each bin of `size` entries."""
 
     size: int = 500
 

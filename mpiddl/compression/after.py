@@ -23,11 +23,7 @@ from mpiddl.errors import ConfigurationError
 @compressors.register("after")
 @dataclass(frozen=True)
 class After(StagedWrapper):
-    """Start compressing after a number of messages.
-
-    `messages` is the number of uncompressed messages, at least 0. `inner` is the compressor for all
-    later messages.
-    """
+    """Send the first `messages` messages uncompressed, and the later ones with `inner`."""
 
     messages: int = 100
 

@@ -27,11 +27,7 @@ from mpiddl.errors import ConfigurationError
 @compressors.register("bernoulli")
 @dataclass(frozen=True)
 class Bernoulli(RandK):
-    """Send each entry independently with a fixed probability.
-
-    `ratio` is the probability of keeping an entry, in (0, 1]. Raises ConfigurationError if `ratio`
-    is not in (0, 1], `mask` is unknown, or an inner compressor is given.
-    """
+    """Send each entry independently with probability `ratio`."""
 
     fixed_size: ClassVar[bool] = False
 

@@ -32,10 +32,9 @@ MAX_CANDIDATES = 16  # number of candidates, up to 2^15 times the initial parame
 @compressors.register("budget")
 @dataclass(frozen=True)
 class Budget(AdaptiveWrapper):
-    """Select the strongest compression that meets an error budget.
+    """Select the strongest compression whose squared error is at most `lost` |v|^2.
 
-    `lost` is the maximum squared error a as a fraction of |v|^2, in (0, 1). `inner` is the coarsest
-    candidate. Must have a numeric parameter that increases its accuracy.
+    `inner` is the coarsest candidate; its numeric parameter must increase its accuracy.
     """
 
     lost: float = 0.1

@@ -29,11 +29,7 @@ from mpiddl.registry import is_number
 @compressors.register("clip")
 @dataclass(frozen=True)
 class Clip(CompressorWrapper):
-    """Clip the entries, then compress.
-
-    `width` is the clipping threshold as a multiple of the root mean square, at least 1. `inner` is
-    the compressor for the clipped vector.
-    """
+    """Clip the entries at `width` times their root mean square, then compress with `inner`."""
 
     width: float = 2.5
 

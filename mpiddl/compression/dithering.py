@@ -8,7 +8,6 @@ Notation
         |v|: `norm`, the 2-norm
         s: `levels`
         r: `ratio`
-        level index: `number`
 Cost    one norm of w bytes; 1 sign bit and ceil(log2(s + 1)) level bits per entry, packed
 Quality unbiased; with x = sqrt(b) 2^(1-s), omega = x - 1 if s = 1 or x >= 9/4, attained where all
         magnitudes are equal, else at most 1/8 + 2 x^2 / 9 (the paper's is 1/8 + min(x, x^2));

@@ -37,10 +37,7 @@ from mpiddl.errors import ConfigurationError
 @compressors.register("each")
 @dataclass(frozen=True)
 class Each(CompressorWrapper):
-    """Compress each layer separately.
-
-    `inner` is the compressor for the layers. Must have a fixed payload size.
-    """
+    """Compress each layer separately with `inner`, which must have a fixed payload size."""
 
     shapes: Shapes = field(default=(), init=False)  # layer shapes, if known
 

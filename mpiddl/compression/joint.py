@@ -53,19 +53,19 @@ class GlobalSparsifierState(DirectState):
         self.k = compressor.count(like.size)
 
     def scatter(self, indices: Array, values: Array) -> Array:
-        """Return a dense vector (b,) with `values` at the indices `indices`."""
+        """Return a dense vector (b,) with `values` at `indices`."""
         self.received_vector[...] = 0
         self.received_vector[indices] = values
         return self.received_vector
 
     def record_sent(self, indices: Array, values: Array) -> None:
-        """Record `values` at the indices `indices`, both (k,), as this rank's contribution."""
+        """Record `values` at `indices`, both (k,), as this rank's contribution."""
         self.used = self.capacity
         self.payload[...] = pack_sparse(indices, values, self.sent_vector.size)
 
 
 def pack_sparse(indices: Array, values: Array, b: int, /) -> Array:
-    """Return a payload of `values` (k,) followed by their sorted indices `indices` below `b`."""
+    """Return a payload of `values` (k,) followed by their sorted `indices` below `b`."""
     end = values.nbytes
     payload = namespace(values).empty(end + coding.nbytes(b, indices.size), "uint8")
     payload[:end] = values.view("uint8")

@@ -10,11 +10,7 @@ from mpiddl.errors import ConfigurationError
 
 @dataclass(frozen=True)
 class LevelQuantizer(BaseCompressor):
-    """A quantizer that sends a norm, plus a sign and a level for each entry.
-
-    `levels` is the number s of nonzero levels, in 1 .. `max_levels`; m bits hold up to 2^m - 1
-    levels.
-    """
+    """A quantizer that sends a norm and, for each entry, a sign and 0 or one of `levels` levels."""
 
     levels: int = 7
 

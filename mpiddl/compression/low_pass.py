@@ -27,10 +27,7 @@ from mpiddl.registry import is_number
 @memories.register("lp")
 @dataclass(frozen=True)
 class LowPass(Memory):
-    """A channel whose sender keeps a moving average of the compression error.
-
-    `beta` is the weight of the new error in the moving average, in (0, 1].
-    """
+    """A channel whose sender keeps a moving average of the error; new errors weigh `beta`."""
 
     beta: float = 0.1
     has_residual: ClassVar[bool] = True

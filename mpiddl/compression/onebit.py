@@ -3,9 +3,6 @@
 Source  Seide, Fu, Droppo, Li & Yu, "1-bit stochastic gradient descent and its application to
         data-parallel distributed training of speech DNNs", Interspeech 2014
 Paper   C(v)_j = mean of all v_i >= 0 if v_j >= 0, else mean of all v_i < 0
-Notation
-        v_j < 0: `minus`
-        `means`: that of the entries >= 0, then that of the others
 Cost    2 w bytes and ceil(b / 8): the bits are packed, eight to a byte
 Quality contractive, delta = 1 / b, attained by a single positive entry;
         |C(v)|^2 = P^2 / p + Q^2 / q, where P and Q are the sums of the p non-negative and the q
@@ -32,7 +29,7 @@ class OneBit(BaseCompressor):
     """Quantize each entry to the mean of the entries with the same sign."""
 
     def wire(self, b: int, dtype: Any) -> Wire:
-        """Return the wire format: two means, then the bits (1 is below zero)."""
+        """Return the wire format: the means of the entries >= 0 and < 0, then the signs."""
         return Wire(means=(dtype, 2), bits=("uint8", -(-b // 8)))
 
     def quality(self, b: int) -> Contractive:

@@ -29,11 +29,7 @@ from mpiddl.errors import ConfigurationError
 @compressors.register("randk")
 @dataclass(frozen=True)
 class RandK(Sparsifier, WithValueCompressor):
-    """Send random entries.
-
-    With the `mask` "private", each sender samples its own indices; with "shared", all use the same
-    indices.
-    """
+    """Send random entries: each sender's own, or with the `mask` "shared" the same for all."""
 
     mask: str = "private"
 

@@ -5,7 +5,7 @@ Paper   t = the (ratio m)-th largest |v_j| of m random entries j;   C(v)_j = v_j
         0;   if more than k entries pass, keep the k largest
 Notation
         k = ceil(ratio b), at least 1
-        m = ceil(sample b) `m`
+        m = ceil(sample b)
         t: `threshold`
 Cost    a 4-byte count, at most k values (w bytes each, or encoded by `inner`) and their indices
 Quality contractive, delta >= 1 / b, times that of one value in `inner`: the sample may hold the
@@ -28,11 +28,7 @@ from mpiddl.registry import is_number
 @compressors.register("sampled")
 @dataclass(frozen=True)
 class Sampled(Sparsifier, VariableSparsifier):
-    """Send the entries above a sampled estimate of the top-k threshold.
-
-    `ratio` is the maximum fraction of the entries to send; see `Sparsifier`. `sample` is the
-    fraction of the entries to sample, in (0, 1].
-    """
+    """Send at most `ratio` of the entries, above a threshold estimated from `sample` of them."""
 
     sample: float = field(default=0.01, kw_only=True)
 

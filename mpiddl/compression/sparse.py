@@ -26,11 +26,7 @@ SAMPLE = 2**14  # approximate sample size for estimating the top-k threshold
 
 @dataclass(frozen=True)
 class Sparsifier(BaseCompressor):
-    """Base class for compressors that send a fraction of the entries.
-
-    `ratio` is the fraction of the entries to send, in (0, 1]. A non-empty vector sends at least
-    one.
-    """
+    """Base class for compressors that send the fraction `ratio` of the entries, at least one."""
 
     ratio: float = 0.01
 
@@ -118,11 +114,9 @@ def _magnitude(v: Array) -> Array:
 
 @dataclass(frozen=True)
 class WithValueCompressor(BaseCompressor):
-    """Base class for sparsifiers that can compress the selected values further.
+    """Base class for sparsifiers whose values `inner` can compress, as in ``topk:0.01*qsgd:4``.
 
-    `inner` is the compressor for the values, as in
-    ``topk:0.01*qsgd:4``. When entries are selected by magnitude, an unbiased `inner` is scaled to
-    be contractive.
+    When entries are selected by magnitude, an unbiased `inner` is scaled to be contractive.
     """
 
     inner: Compressor | None = field(default=None, kw_only=True)

@@ -67,10 +67,7 @@ class SharedScaleState(DirectState):
 @compressors.register("terngrad")
 @dataclass(frozen=True)
 class TernGrad(BaseCompressor):
-    """Send ternary digits.
-
-    The `scale` "own" uses the sender's largest magnitude; "shared" uses the largest over all ranks.
-    """
+    """Send ternary digits; `scale` is the sender's "own" largest magnitude, or "shared" by all."""
 
     scale: str = "own"
 

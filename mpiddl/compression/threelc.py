@@ -33,10 +33,7 @@ RUNS = 255 - LONGEST  # a run of length n is coded as RUNS + n
 @compressors.register("threelc")
 @dataclass(frozen=True)
 class ThreeLC(BaseCompressor):
-    """Deterministic ternary quantization with run-length coding.
-
-    `sparsity` is the factor s, in [1, 2).
-    """
+    """Deterministic ternary quantization with run-length coding."""
 
     sparsity: float = 1.0
 

@@ -28,10 +28,7 @@ from mpiddl.registry import is_number
 @compressors.register("threshold")
 @dataclass(frozen=True)
 class Threshold(VariableSparsifier):
-    """Send the entries of magnitude at least `least`.
-
-    `least` is the threshold t, at least 0.
-    """
+    """Send the entries of magnitude at least `least`."""
 
     least: float = 0.0
 

@@ -39,10 +39,7 @@ SQUARES_DECAY = 0.999  # decay of the sum of squares of an unsent entry
 @compressors.register("variance")
 @dataclass(frozen=True)
 class Variance(VariableSparsifier):
-    """Send the entries with a high signal-to-noise ratio.
-
-    `times` is the threshold alpha on r_j^2 / s_j, at least 1.
-    """
+    """Send the entries whose signal-to-noise ratio r_j^2 / s_j exceeds `times`."""
 
     times: float = 1.5
 

@@ -28,19 +28,7 @@ from mpiddl.registry import is_number
 @compressors.register("warmup")
 @dataclass(frozen=True)
 class Warmup(StagedWrapper):
-    """Compress the first messages less.
-
-    Parameters
-    ----------
-    messages : int
-        Messages per stage, at least 1.
-    steps : int
-        Number of warm-up stages, at least 1.
-    by : float
-        Divisor of the parameter from one stage to the next; positive.
-    inner : Compressor
-        Compressor after the warm-up. Must have a numeric parameter.
-    """
+    """Compress the first messages less than `inner` does; the module describes the options."""
 
     messages: int = 100
     steps: int = 4

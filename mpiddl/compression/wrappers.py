@@ -32,10 +32,7 @@ from mpiddl.registry import is_number
 
 @dataclass(frozen=True)
 class CompressorWrapper(BaseCompressor):
-    """A compressor that delegates to compressors derived from `inner`.
-
-    `inner` is the wrapped compressor, written after a star in the variant string.
-    """
+    """A compressor that delegates to ones derived from `inner`, as in ``wrapper*inner``."""
 
     inner: Compressor = field(default=Identity(), kw_only=True)
 
@@ -115,18 +112,10 @@ def scale_parameter(compressor: Compressor, times: float) -> Compressor:
 
 
 class StagedState:
-    """State of a `StagedWrapper` wrapper. Stages open on demand and close after all senders leave.
+    """State of a `StagedWrapper`. Stages open on demand and close after all senders leave.
 
-    Parameters
-    ----------
-    begins : sequence of int
-        Index of the first message of each stage, ascending from 0.
-    begin : callable
-        Returns the channel state for a stage index.
-    capacity : int
-        Maximum payload size over all stages, in bytes.
-    key : Key
-        Identifies the sender; messages are counted from `key.sequence`.
+    `begins` holds the index of the first message of each stage, counted from `key.sequence`, and
+    `begin` returns the channel state of a stage. `capacity` is the largest payload of any stage.
     """
 
     def __init__(

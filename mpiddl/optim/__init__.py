@@ -24,7 +24,8 @@ under BSP) send model updates: the given optimizer is the inner one, and an oute
 average unchanged. The outer optimizer gets a mean over the workers and steps of a round, so their
 numbers do not scale it. `quasi_global` and `one_bit_adam` act as both, with shared state.
 
-Invalid options raise ConfigurationError.
+In formulas, g is the gradient `direction` and gam_t the step size `rate` at time t. Invalid options
+raise ConfigurationError.
 
 Reading order: options.py (the base class), sgd.py, rates.py, momentum.py, signs.py, clipped.py,
 quasi_global.py, single_worker.py, adam.py, one_bit_adam.py, lars.py, lamb.py.

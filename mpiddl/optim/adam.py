@@ -6,10 +6,8 @@ Source  Kingma & Ba, "Adam: a method for stochastic optimization", ICLR 2015, Al
 Paper   m <- beta1 m + (1 - beta1) g;   v <- beta2 v + (1 - beta2) g^2
         x <- x - gam_k (m / (1 - beta1^k)) / (sqrt(v / (1 - beta2^k)) + eps)      k = 1, 2, ..
 Notation
-        g: `direction`, the gradient
         m, v: the first and second moments, of b entries
         k: `count`, the updates so far
-        gam_k: `rate`, the step size at time t
 Cost    m, v and one scratch vector (b,)
 Quality invariant to the scale of the gradients, apart from eps
 Differs from the paper: the bias correction uses k, the number of updates by this optimizer; the

@@ -4,9 +4,7 @@ Source  Pascanu, Mikolov & Bengio, "On the difficulty of training recurrent neur
         2013, Algorithm 1.  arXiv:1211.5063
 Paper   if |g| > c:  g <- c g / |g|;         x <- x - gam_t g
 Notation
-        g: `direction`, the gradient
         c: `norm`
-        gam_t: `rate`, the step size at time t
         |g|: over all entries of the model
 Cost    one scratch vector (b,)
 Quality the step norm is at most gam_t c; for |g| <= c the step is bitwise identical to SGD
@@ -29,10 +27,7 @@ from mpiddl.optim.weight_decay import WeightDecay
 @optimizers.register("clipped")
 @dataclass(frozen=True)
 class Clipped(WeightDecay):
-    """SGD with a maximum gradient norm.
-
-    `norm` is the maximum norm c, at least 1e-30.
-    """
+    """SGD with the gradient's norm clipped to `norm`."""
 
     norm: float = 1.0
 

@@ -8,8 +8,6 @@ Notation
         w: a layer of `x`
         m, v, k: Adam's first and second moments, and the number of updates
         |w| / |r + decay w|: the trust ratio, as in lars.py
-        gam_t: `rate`, the step size at time t
-        `trust.weights`, `trust.updates`: the per-layer norms of w and of r + decay w
 Cost    m, v and two scratch vectors (b,); two numbers a layer
 Quality the step of a layer is proportional to its norm (apart from eps, with decay 0)
 Differs from the paper: phi, which may bound |w|, is the identity, as in its experiments. The ratio
@@ -31,11 +29,7 @@ from mpiddl.optim.weight_decay import WeightDecay
 @optimizers.register("lamb")
 @dataclass(frozen=True)
 class LAMB(Adaptive, WeightDecay):
-    """Adam with a step size for each layer.
-
-    `rate`, `beta1`, `beta2` and `eps` are as in Adam; `eps` is 1e-6 unless given. `decay` is the
-    weight decay, at least 0; applied before the trust ratio is computed.
-    """
+    """Adam with a step size for each layer; the weight `decay` precedes the trust ratio."""
 
     eps: float = 1e-6
     decay: float = 0.0

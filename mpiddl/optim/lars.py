@@ -6,10 +6,8 @@ Paper   for each layer w:   lam = |w| / (|g| + decay |w|)
         v <- beta v + gam_t lam (g + decay w);   w <- w - v
 Notation
         w: a layer of `x`
-        g: `direction`, the gradient
         v: the momentum buffer, of b entries
         lam: the trust ratio
-        gam_t: `rate`, the step size at time t
 Cost    v and two scratch vectors (b,); two numbers a layer
 Quality invariant to the scale of g (with decay 0)
 Differs from the paper: the trust coefficient eta (0.001 in the paper) is folded into the step size,
@@ -28,10 +26,7 @@ from mpiddl.optim.weight_decay import WeightDecay
 
 
 class Trust:
-    """Layer-wise norms and trust ratios of LARS and LAMB, for vectors like `like` (b,).
-
-    Raises ValueError if `layers` do not cover the vector.
-    """
+    """Layer-wise norms and trust ratios of LARS and LAMB, for vectors like `like` (b,)."""
 
     def __init__(self, like: Array, layers: tuple[slice, ...]) -> None:
         if sum(layer.stop - layer.start for layer in layers) != like.size:
@@ -64,11 +59,7 @@ class Trust:
 @optimizers.register("lars")
 @dataclass(frozen=True)
 class LARS(WeightDecay):
-    """Momentum with a step size for each layer.
-
-    `rate` is the step size gam, the paper's eta times gamma_0. `beta` is the momentum factor, in
-    [0, 1). `decay` is the weight decay, at least 0; applied before the trust ratio is computed.
-    """
+    """Momentum with a step size for each layer; the weight `decay` precedes the trust ratio."""
 
     beta: float = 0.9
     decay: float = 0.0

@@ -4,11 +4,7 @@ Source  Polyak, "Some methods of speeding up the convergence of iteration method
         Math. Math. Phys., 1964;  nesterov=yes: Sutskever et al., "On the importance of
         initialization and momentum in deep learning", ICML 2013
 Paper   m <- beta m + g;   x <- x - gam_t m        nesterov:  x <- x - gam_t (g + beta m)
-Notation
-        g: `direction`, the gradient
-        gam_t: `rate`, the step size at time t
-        m: the momentum buffer, of b entries
-        beta: the momentum factor
+Notation m: the momentum buffer, of b entries
 Cost    m and one scratch vector (b,)
 Quality the effective step size is gam / (1 - beta)
 Differs from the paper: Polyak's momentum x_t - x_{t-1} includes gam; the two forms agree for a
@@ -30,11 +26,7 @@ from mpiddl.optim.weight_decay import WeightDecay
 @optimizers.register("momentum")
 @dataclass(frozen=True)
 class Momentum(WeightDecay):
-    """SGD with a momentum buffer.
-
-    `beta` is the momentum factor, in [0, 1). `nesterov` sets whether to step along g + beta m
-    instead of m; ``nesterov=yes`` in a variant string.
-    """
+    """SGD with the momentum factor `beta`; with `nesterov`, it steps along g + beta m."""
 
     beta: float = 0.9
     nesterov: bool = False

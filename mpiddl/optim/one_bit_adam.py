@@ -36,11 +36,7 @@ from mpiddl.optim.weight_decay import WeightDecay
 @optimizers.register("one_bit_adam")
 @dataclass(frozen=True)
 class OneBitAdam(Adaptive, WeightDecay):
-    """Adam with v frozen after `warmup` rounds. Acts as both inner and outer optimizer.
-
-    Raises ConfigurationError if `warmup` is not a positive integer, or another option is out of
-    range.
-    """
+    """Adam with v frozen after `warmup` rounds. Acts as both inner and outer optimizer."""
 
     warmup: int = 100
 

@@ -27,11 +27,7 @@ from mpiddl.optim.weight_decay import WeightDecay
 @optimizers.register("quasi_global")
 @dataclass(frozen=True)
 class QuasiGlobal(WeightDecay):
-    """SGD with quasi-global momentum. Acts as both inner and outer optimizer.
-
-    `rate` is the step size gam of the local steps. `beta` is the weight of m in each step, and its
-    decay per round, in [0, 1).
-    """
+    """SGD with quasi-global momentum. Acts as both inner and outer optimizer."""
 
     beta: float = 0.9
 

@@ -123,10 +123,7 @@ class Cosine(Described):
 
 @dataclass(frozen=True)
 class Rate:
-    """gam_t = base * product of the factors at t. `str` returns a string that `parse` accepts.
-
-    `base` is the base step size; positive and finite.
-    """
+    """gam_t = base * product of the factors at t. `str` returns a string that `parse` accepts."""
 
     base: float
     factors: tuple[Factor, ...] = ()
@@ -140,11 +137,7 @@ class Rate:
 
     @classmethod
     def parse(cls, text: str) -> Rate:
-        """Parse a string such as ``0.1@sqrt``.
-
-        Raises ConfigurationError if the base is not a positive number, or a factor is unknown or
-        invalid.
-        """
+        """Parse a string such as ``0.1@sqrt``."""
         base, *rest = text.split("@")
         number: object = base
         for kind in (float, int):  # an int prints as it was written
@@ -163,10 +156,7 @@ class Rate:
 
 
 def as_rate(value: object) -> float | Rate:
-    """Convert a number, string or Rate to a Rate, or to a number if it has no factors.
-
-    Raises ConfigurationError if `value` is not a valid step size.
-    """
+    """Convert a number, string or Rate to a Rate, or to a number if it has no factors."""
     if isinstance(value, str):
         rate = Rate.parse(value)
     else:
@@ -180,11 +170,9 @@ def rate_at(rate: float | Rate, t: int) -> float:
 
 
 def decreasing(mu: float, a: float) -> Rate:
-    """Return gam_t = 1 / (mu (t + a)), which averages the noise on strongly convex problems.
+    """Return gam_t = 1 / (mu (t + a)), which averages the noise on mu-strongly convex problems.
 
-    `mu` is the strong convexity, above 0. `a` is the offset, above 0; the theorem
-    `bsp-sc-decreasing` requires a >= (L/mu + 1) / 2. Raises ConfigurationError if `mu` or `a` is
-    not positive.
+    The theorem `bsp-sc-decreasing` requires a >= (L/mu + 1) / 2.
     """
     if not (mu > 0 and a > 0):
         raise ConfigurationError(f"decreasing steps require mu > 0 and a > 0, got {mu} and {a}")

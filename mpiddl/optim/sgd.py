@@ -2,9 +2,6 @@
 
 Source  Robbins & Monro, "A stochastic approximation method", Ann. Math. Stat., 1951.
 Paper   x <- x - gam_t g
-Notation
-        g: `direction`, the gradient
-        gam_t: `rate`, the step size at time t
 Cost    one scratch block
 """
 

@@ -5,9 +5,7 @@ Source  Bernstein, Wang, Azizzadenesheli & Anandkumar, "signSGD: compressed opti
         Azizzadenesheli & Anandkumar, "signSGD with majority vote is communication efficient and
         fault tolerant", ICLR 2019.  arXiv:1810.05291
 Paper   x <- x - gam_t sign(g);        the vote: x <- x - gam_t sign(sum_i sign(g_i))
-Notation
-        `direction`: the gradient g, or the mean of the workers' signs
-        gam_t: `rate`, the step size at time t
+Notation `direction`: the gradient g, or the mean of the workers' signs
 Cost    one scratch vector (b,)
 Quality invariant to the scale of the gradient. All entries move by gam_t, so `down=diff+sign`
         encodes the server's reply in one bit per entry

@@ -6,9 +6,6 @@ Source  Sergeev & Del Balso, "Horovod: fast and easy distributed deep learning i
 Paper   for layer l = L .. 1, as the backward pass makes them ready:
             if l does not fit into the open bucket:  close it, open the next
             put l into the open bucket
-Notation
-        l: `layer`
-        bucket capacity: `size`, as in 25MB
 Cost    one exchange per bucket and round: less latency than layerwise, and all buckets except that
         of the first layers overlap the backward pass
 Differs from the paper: the plan is computed once, from sizes alone. Horovod fuses whichever tensors
@@ -28,10 +25,7 @@ from mpiddl.schedule.sizes import in_bytes
 @schedules.register("fused")
 @dataclass(frozen=True)
 class Fused(Described):
-    """Buckets of whole layers, of at most `size` unless one layer alone is larger.
-
-    `size` is a positive number followed by B, KB, MB or GB (powers of 1024), such as "25MB".
-    """
+    """Buckets of whole layers, of at most `size`, such as "25MB", unless one layer is larger."""
 
     size: str
 

@@ -3,9 +3,6 @@
 Source  Zhang et al., "Poseidon: an efficient communication architecture for distributed deep
         learning on GPU clusters", USENIX ATC 2017.  arXiv:1706.03292
 Paper   for layer l = L .. 1:  g_l <- backward(l);  send g_l without waiting
-Notation
-        l: `layer`, one of L
-        g_l: its gradient
 Cost    one exchange per layer and round, overlapped with the backward pass of earlier layers
 """
 

@@ -5,7 +5,6 @@ Source  Jayarajan et al., "Priority-based parameter propagation for distributed 
         distributed DNN training acceleration" (ByteScheduler), SOSP 2019
 Paper   split each layer into chunks of at most `size`; send the ready chunk of the earliest layer
         while at most `credit` is in flight;  the next forward pass waits layer by layer
-Notation  `size`, `credit`: numbers of bytes, written as in 4MB
 Cost    one exchange per chunk and round. Chunks in flight cannot be preempted, so a small credit
         lets early layers start sooner, while a large one hides latency
 Differs from the paper: P3 has a credit of one chunk. The chunks of a layer have equal sizes. See

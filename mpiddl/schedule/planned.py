@@ -4,14 +4,10 @@ Idea    A step is modelled from the start of a backward pass to the end of the n
         Exchanges are sequential and cost `alpha` plus `beta` per byte, and a layer's forward pass
         waits for its exchange. Merging pays the least latency, but all exchanges must complete
         before the forward pass. Chunks pay more, but later layers can arrive while earlier ones
-        compute. The faster plan is chosen, or the merged one in a tie
+        compute. The faster plan is chosen, or the merged one in a tie. A layer's forward pass is
+        taken to last half as long as its backward pass
 Credit  `CREDIT_CHUNKS`. One chunk, as in P3, lets early layers start sooner and is slightly
         faster if links never idle, but a rank then sends nothing while it processes received data
-Notation
-        alpha, beta: seconds per exchange and per byte
-        credit: the limit on the bytes in flight
-        `seconds`: each layer's backward time; its forward pass takes half as long
-        `ready`: the time at which each layer's gradient is complete
 Cost    a few predictions of some milliseconds each, once before the run
 Quality if the given times are accurate, no slower than `whole`, `layerwise` or `fused`, whose plans
         `merged` also considers. A single message is chosen when it is best

@@ -42,11 +42,7 @@ class Timed(Described):
                 )
 
     def seconds(self, layout: Layout) -> Array:
-        """Return how long the backward pass takes in each layer, (L,) in seconds.
-
-        Raises ConfigurationError if the file cannot be read, or does not have a number for each
-        layer.
-        """
+        """Return how long the backward pass takes in each layer, (L,) in seconds."""
         count = len(layout.names)
         if not isinstance(self.backward, str):
             return np.full(count, self.backward / count)

@@ -115,10 +115,7 @@ def ends(pace: Pace, workers: int, steps: Sequence[int]) -> tuple[int, ...]:
 @stragglers.register("constant")
 @dataclass(frozen=True)
 class Constant(Described):
-    """All gradients take the same time.
-
-    `mean` is the time S in seconds, at least 0.
-    """
+    """All gradients take `mean` seconds."""
 
     mean: float
 
@@ -137,11 +134,7 @@ class Constant(Described):
 @stragglers.register("intermittent")
 @dataclass(frozen=True)
 class Intermittent(Described):
-    """A gradient takes S seconds or, with probability `chance`, `factor` times as long.
-
-    `mean` is the time S in seconds of most gradients, at least 0. `chance` is the probability of a
-    slow gradient, in [0, 1]. `factor` is the slowdown factor, at least 1.
-    """
+    """A gradient takes `mean` seconds or, with probability `chance`, `factor` times as long."""
 
     mean: float
     chance: float = 0.1
@@ -166,11 +159,7 @@ class Intermittent(Described):
 @stragglers.register("lognormal")
 @dataclass(frozen=True)
 class LogNormal(Described):
-    """Times are log-normal with mean S: exp(N(log S - sigma^2 / 2, sigma^2)).
-
-    `mean` is the time S in seconds, at least 0. `sigma` is the standard deviation of the logarithm,
-    at least 0.
-    """
+    """Times are log-normal: exp(N(log `mean` - sigma^2 / 2, sigma^2)) seconds."""
 
     mean: float
     sigma: float = 0.5
@@ -193,11 +182,7 @@ class LogNormal(Described):
 @stragglers.register("slow")
 @dataclass(frozen=True)
 class Slow(Described):
-    """One worker takes `factor` times as long as the others.
-
-    `mean` is the gradient time S of the other workers in seconds, at least 0. `worker` is the index
-    of the slow worker. `factor` is the slowdown factor, at least 1.
-    """
+    """Gradients take `mean` seconds, but those of `worker` take `factor` times as long."""
 
     mean: float
     worker: int = 0

@@ -20,10 +20,7 @@ from mpiddl.synchronization import FixedPeriod, require_steps, synchronizations
 @synchronizations.register("asp")
 @dataclass(frozen=True)
 class ASP(FixedPeriod):
-    """Unbounded staleness: a pull waits for no other worker.
-
-    `period` is the number H of steps per round, at least 1.
-    """
+    """Unbounded staleness: after its `period` steps, a worker's pull waits for no other worker."""
 
     period: int = field(default=1, kw_only=True)
 

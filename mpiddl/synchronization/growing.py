@@ -24,11 +24,7 @@ from mpiddl.synchronization import require_steps, synchronizations
 @synchronizations.register("growing")
 @dataclass(frozen=True)
 class Growing(Described):
-    """Synchronous rounds of 1, 2, 4, ... steps, up to `period`.
-
-    `period` is the maximum number H of steps per round, a power of two. `every` is the number E of
-    rounds after which the period doubles, at least 1.
-    """
+    """Synchronous rounds of 1, 2, 4, ... steps, doubling after `every` rounds up to `period`."""
 
     period: int
     every: int = field(kw_only=True)

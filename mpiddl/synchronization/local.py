@@ -19,10 +19,7 @@ from mpiddl.synchronization import FixedPeriod, require_steps, synchronizations
 @synchronizations.register("local")
 @dataclass(frozen=True)
 class Local(FixedPeriod):
-    """Synchronous rounds of `period` local steps.
-
-    `period` is the number H of local steps, at least 1; H = 1 is BSP.
-    """
+    """Synchronous rounds of `period` local steps; a period of 1 is BSP."""
 
     period: int
 

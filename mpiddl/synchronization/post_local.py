@@ -20,11 +20,7 @@ from mpiddl.synchronization import require_steps, synchronizations
 @synchronizations.register("post_local")
 @dataclass(frozen=True)
 class PostLocal(Described):
-    """Synchronous rounds of one step at first, then of `period` steps.
-
-    `period` is the number H of steps per round in the second phase, at least 1. `after` is the
-    number T' of initial single-step rounds, at least 0.
-    """
+    """Synchronous rounds: `after` rounds of one step, then rounds of `period` steps."""
 
     period: int
     after: int = field(kw_only=True)

@@ -22,11 +22,7 @@ from mpiddl.synchronization import FixedPeriod, require_steps, synchronizations
 @synchronizations.register("ssp")
 @dataclass(frozen=True)
 class SSP(FixedPeriod):
-    """Bounded staleness: a pull waits for all updates that are at least `staleness` rounds old.
-
-    `staleness` is the staleness bound s in rounds, at least 0. `period` is the number H of steps
-    per round, at least 1.
-    """
+    """Rounds of `period` steps; a pull waits for all updates at least `staleness` rounds old."""
 
     staleness: int
     period: int = field(default=1, kw_only=True)

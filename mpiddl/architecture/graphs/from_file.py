@@ -40,11 +40,7 @@ class FromFile:
         return self.path
 
     def matrix(self, n: int) -> Matrix:
-        """Return W (n, n).
-
-        Raises ConfigurationError if the file cannot be read, or does not describe a graph of `n`
-        ranks.
-        """
+        """Return W (n, n), or raise ConfigurationError if the file holds no graph of `n` ranks."""
         from mpiddl.inputs.graphs import read_graph  # the registry imports this module in any case
 
         return _matrix(load(read_graph, self.path), n).copy()

@@ -41,12 +41,7 @@ from mpiddl.registry import Described, is_number
 @topologies.register("directed_random")
 @dataclass(frozen=True)
 class DirectedRandom(Described):
-    """A directed ring plus random directed edges; column-stochastic, so for `push_sum` only.
-
-    `chance` is the probability of each edge outside the ring, in [0, 1]. `seed` is the random seed,
-    nonnegative. Raises ConfigurationError if `chance` is outside [0, 1], or `seed` is not an
-    integer of at least 0.
-    """
+    """A directed ring plus each other edge with probability `chance`; for `push_sum` only."""
 
     chance: float
     seed: int = field(default=0, kw_only=True)
@@ -74,11 +69,7 @@ ATTEMPTS = 50
 @topologies.register("erdos_renyi")
 @dataclass(frozen=True)
 class ErdosRenyi(Described):
-    """Erdos-Renyi graph with Metropolis weights.
-
-    `chance` is the edge probability P, in (0, 1]. `seed` is the random seed, nonnegative. Raises
-    ConfigurationError if `chance` is outside (0, 1], or `seed` is not an integer of at least 0.
-    """
+    """Erdos-Renyi graph with edge probability `chance` and Metropolis weights."""
 
     chance: float
     seed: int = field(default=0, kw_only=True)
@@ -92,10 +83,7 @@ class ErdosRenyi(Described):
             )
 
     def matrix(self, n: int) -> Matrix:
-        """Return W (n, n).
-
-        Raises ConfigurationError if none of `ATTEMPTS` samples is connected.
-        """
+        """Return W (n, n) of the first connected sample."""
         for attempt in range(ATTEMPTS):
             rng = stream(self.seed, Purpose.GRAPH, n, attempt)
             upper = np.triu(rng.random((n, n)) < self.chance, 1)
@@ -111,11 +99,7 @@ class ErdosRenyi(Described):
 @topologies.register("random_regular")
 @dataclass(frozen=True)
 class RandomRegular(Described):
-    """Random regular graph with weights 1/(degree + 1).
-
-    `degree` is the number D of neighbours per rank, at least 1. `seed` is the random seed,
-    nonnegative.
-    """
+    """Random graph with `degree` neighbours per rank and weights 1/(degree + 1)."""
 
     degree: int
     seed: int = field(default=0, kw_only=True)
@@ -129,10 +113,7 @@ class RandomRegular(Described):
             )
 
     def matrix(self, n: int) -> Matrix:
-        """Return W (n, n); a single rank has no neighbours.
-
-        Raises ConfigurationError if no connected regular graph of this degree exists on `n` ranks.
-        """
+        """Return W (n, n); a single rank has no neighbours."""
         if n == 1:
             return np.eye(1)
         if not _possible(n, self.degree):

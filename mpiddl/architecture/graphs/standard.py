@@ -75,10 +75,7 @@ class Hypercube(Described):
     """
 
     def matrix(self, n: int) -> Matrix:
-        """Return W (n, n).
-
-        Raises ConfigurationError if `n` is not a power of two.
-        """
+        """Return W (n, n); `n` must be a power of two."""
         m = n.bit_length() - 1
         if n != 1 << m:
             raise ConfigurationError(
@@ -168,13 +165,10 @@ class Torus(Described):
 class TwoLevel(Described):
     """Complete graphs within nodes and rings between them, with Metropolis weights.
 
-    A node is G consecutive ranks, as MPI places them on hosts. Each rank is linked to the G - 1
-    others in its node and to the same local rank in the previous and next node, so most weights are
-    1/(G + 2). If the last node is smaller, some rings are open. One node gives `complete`, and
-    G = 1 gives `ring`.
-
-    `group` is the number G of ranks per node, at least 1. Raises ConfigurationError if `group` is
-    not an integer of at least 1.
+    A node is G = `group` consecutive ranks, as MPI places them on hosts. Each rank is linked to the
+    G - 1 others in its node and to the same local rank in the previous and next node, so most
+    weights are 1/(G + 2). If the last node is smaller, some rings are open. One node gives
+    `complete`, and G = 1 gives `ring`.
     """
 
     group: int
