@@ -201,13 +201,13 @@ def _step(job: Run, core: Core) -> Task[None]:
         if event is NEED:
             yield from core.pull(layer)
             if forward and forward[layer]:
-                yield comm.spend(forward[layer], f"forward {layer}")
+                yield comm.emulate_compute(forward[layer], f"forward {layer}")
                 forward[layer] = 0.0  # NEED may be yielded again for this layer
             if core.buckets.all[-1].pulled < core.clock - 1:
                 yield None  # progress the transfers of later layers
             continue
         if backward and backward[layer]:
-            yield comm.spend(backward[layer], f"backward {layer}")
+            yield comm.emulate_compute(backward[layer], f"backward {layer}")
         core.ready(layer)
         pull_follows = core.rounds_started > core.clock and len(core.buckets.all) == 1
         if not pull_follows or core.sync.staleness or len(core.engine.alive) > 1:

@@ -34,6 +34,7 @@ CORE = (
     "mpiddl.layout",
     "mpiddl.limits",
     "mpiddl.registry",
+    "mpiddl.validation",
 )
 BACKENDS = ("!mpiddl.comm.mpi", "!mpiddl.comm.guard", "!mpiddl.comm.simulated")
 TRANSPORT = ("mpiddl.comm.*", *BACKENDS, *CORE, "numpy")
@@ -46,6 +47,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl.inputs": ("mpiddl.errors", "mpiddl.inputs.*", "numpy", "scipy", "networkx"),
     "mpiddl.layout": ("mpiddl.errors", "mpiddl.limits"),
     "mpiddl.limits": ("mpiddl.errors",),
+    "mpiddl.validation": ("mpiddl.errors", "mpiddl.registry"),
     "mpiddl.devices": ("mpiddl.errors", "numpy", "cupy", "cupyx"),
     "mpiddl.kernels": ("mpiddl.devices", "numpy"),
     "mpiddl.arrays": ("mpiddl.errors", "mpiddl.devices", "mpiddl.kernels", "numpy"),

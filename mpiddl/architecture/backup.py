@@ -132,12 +132,10 @@ class BackupServer(SequentialServer):
             self._reply(worker, row, push, True)
         self.record_shard(sum(min(self.round, end) for end in self.clocks))
 
-    def _reply(self, worker: int, row: list[int], push: Request, taken: bool) -> None:
+    def _reply(self, worker: int, row: list[int], push: Request, accepted: bool) -> None:
         self.reached[worker] = self.round - 1
-        header, (state, payload) = (
-            (self.round - 1, int(taken)),
-            self.encode_model(self.states[worker]),
-        )
+        header = self.round - 1, int(accepted)
+        state, payload = self.encode_model(self.states[worker])
         if worker == self.comm.rank:
             self.local_header = header
         else:
@@ -152,7 +150,7 @@ class BackupServer(SequentialServer):
 
 def require_rounds(
     replay_order: ReplayOrder,
-    places: Iterable[tuple[int, int]],
+    locations: Iterable[tuple[int, int]],
     clocks: Sequence[int],
     backups: int,
 ) -> None:
@@ -160,7 +158,8 @@ def require_rounds(
 
     `locations` are the (bucket, server) pairs with a nonempty shard.
     """
-    if not can_be_followed([replay_order.get(place, ()) for place in places], clocks, backups):
+    orders = [replay_order.get(location, ()) for location in locations]
+    if not can_be_followed(orders, clocks, backups):
         raise ConfigurationError(
             f"the replay order is not valid for {backups} backup workers and round counts "
             f"{tuple(clocks)}: {REMEDY}"
@@ -171,13 +170,13 @@ class _DryRunServer:
     """Dry run of one server: the open round, its workers, and the last reply to each worker."""
 
     def __init__(self, order: Sequence[int], clocks: Sequence[int], backups: int) -> None:
-        # left: the workers whose pushes remain, the next one last
-        self.left, self.clocks, self.backups = list(reversed(order)), clocks, backups
+        self.remaining = list(reversed(order))  # the next worker is last
+        self.clocks, self.backups = clocks, backups
         self.round, self.reached, self.joined = 0, [-1] * len(clocks), set[int]()
 
     def next_of(self, current: Sequence[int]) -> int:
         """Return the next worker if it has pushed, else -1; `current` is each worker's round."""
-        worker = self.left[-1] if self.left else -1
+        worker = self.remaining[-1] if self.remaining else -1
         if not 0 <= worker < len(current) or current[worker] >= self.clocks[worker]:
             return -1
         waits = self.reached[worker] == current[worker] - 1 and worker not in self.joined
@@ -185,7 +184,7 @@ class _DryRunServer:
 
     def process(self, worker: int) -> None:
         """Process the next push, which is from `worker`."""
-        self.left.pop()
+        self.remaining.pop()
         answered = {worker}
         if self.reached[worker] + 1 == self.round:
             self.joined.add(worker)
@@ -214,4 +213,4 @@ def can_be_followed(orders: Sequence[Sequence[int]], clocks: Sequence[int], back
             if clock < clocks[worker] and reached >= clock:
                 current[worker], progressed = reached + 1, True
     ended = all(clock >= end for clock, end in zip(current, clocks, strict=True))
-    return ended and not any(server.left for server in servers)
+    return ended and not any(server.remaining for server in servers)

@@ -18,7 +18,6 @@ gradients, so the step size may vary slowly. Rounding errors accumulate in the m
 """
 
 from dataclasses import dataclass
-from typing import ClassVar
 
 import numpy as np
 
@@ -34,7 +33,7 @@ from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-LEAST = -1 / 3 + 0.02  # smallest eigenvalue of W allowed; -1/3 is only marginally stable
+MIN_EIGENVALUE = -1 / 3 + 0.02  # of W; -1/3 is only marginally stable
 
 
 @architectures.register("d2")
@@ -43,8 +42,6 @@ class D2(Neighbours):
     """Gossip with a correction from the previous step; `gamma` = 1 uses W unchanged."""
 
     gamma: float = 0.5
-
-    sends_gradients: ClassVar[bool] = False
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
@@ -60,19 +57,17 @@ class D2(Neighbours):
         require_identity_outer(self, optimizers)
         w = self.matrix(size)
         check_mixing([w], self.graph)
-        self._check_eigenvalues(w)
-
-    def _check_eigenvalues(self, w: Array) -> None:
         if np.abs(w - w.T).max() > 1e-12:
             raise ConfigurationError(
                 f"{self} requires W = W^T, but {self.graph} is directed: add weights=metropolis, "
                 "which makes it undirected"
             )
-        least = 1 - self.gamma + self.gamma * float(np.linalg.eigvalsh(w)[0])
-        if least < LEAST:
+        smallest = 1 - self.gamma + self.gamma * float(np.linalg.eigvalsh(w)[0])
+        if smallest < MIN_EIGENVALUE:
             raise ConfigurationError(
-                f"{self} needs eigenvalues above -1/3 (with a margin, {LEAST:.4f}), but on "
-                f"{len(w)} ranks the smallest is {least:.4f}: use gamma=0.5, which works for any W"
+                f"{self} needs eigenvalues above -1/3 (with a margin, {MIN_EIGENVALUE:.4f}), but "
+                f"on {len(w)} ranks the smallest is {smallest:.4f}: use gamma=0.5, which works "
+                "for any W"
             )
 
     def open(self, context: ExchangeContext) -> Exchange:

@@ -30,6 +30,7 @@ from mpiddl.optim import Optimizers
 from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.registry import is_number
 from mpiddl.synchronization import Synchronization
+from mpiddl.validation import check_interval
 
 
 @architectures.register("dc_asgd")
@@ -50,11 +51,8 @@ class DelayCompensated(ServerArchitecture):
             raise ConfigurationError(
                 f"dc_asgd requires a finite lam of at least 0, got {self.lam!r}: use dc_asgd:0.04"
             )
-        if not is_number(self.decay) or not 0 <= self.decay < 1:
-            raise ConfigurationError(
-                f"dc_asgd requires a decay in [0, 1), got {self.decay!r}: use "
-                f"dc_asgd:{self.lam},decay=0.95"
-            )
+        example = f"dc_asgd:{self.lam},decay=0.95"
+        check_interval(self.decay, "[0, 1)", "dc_asgd requires a decay", example)
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int

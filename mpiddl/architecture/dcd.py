@@ -18,7 +18,6 @@ C(Z_t) - C(Z_t). Local steps and any inner optimizer are supported.
 """
 
 from dataclasses import dataclass
-from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_identity_outer, require_models
@@ -37,8 +36,6 @@ from mpiddl.synchronization import Synchronization
 @dataclass(frozen=True)
 class DCD(Neighbours):
     """Compress the change due to mixing and the local step, then send and apply it."""
-
-    sends_gradients: ClassVar[bool] = False
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int

@@ -66,12 +66,8 @@ class GlobalModel:
     transient: ClassVar[tuple[str, ...]] = ("clocks",)
 
     def __init__(self, bucket: BucketState, clocks: Sequence[int], until: int | None) -> None:
-        self.x, self.outer, self.clocks, self.until = (
-            bucket.anchor.copy(),
-            bucket.outer,
-            clocks,
-            until,
-        )
+        self.x, self.outer = bucket.anchor.copy(), bucket.outer
+        self.clocks, self.until = clocks, until
         self.counts: Sequence[int] = [0] * len(clocks)
         self.slowest: float = 0  # updates in x of the slowest unfinished worker; inf if none
         self.rounds = 0
@@ -91,13 +87,8 @@ class GlobalModel:
             self._apply(*self.queued.popleft())
 
     def _apply(self, mean: Array, counts: Sequence[int]) -> None:
-        apply_fraction(
-            self.outer,
-            self.x,
-            mean,
-            sum(self.counts) // len(self.clocks),
-            (sum(counts) - sum(self.counts)) / len(self.clocks),
-        )
+        n, applied = len(self.clocks), sum(self.counts)
+        apply_fraction(self.outer, self.x, mean, applied // n, (sum(counts) - applied) / n)
         self.counts, self.rounds = counts, self.rounds + 1
         self.slowest = slowest(counts, self.clocks)
 
@@ -200,35 +191,25 @@ class EagerExchange(Exchange):
     transient = ("clocks", "round_limits", "event_log", "pending", "zeros")
 
     def __init__(self, context: ExchangeContext, means: Means, quorum: int) -> None:
-        bucket, comm, engine, recorder = (
-            context.bucket,
-            context.comm,
-            context.engine,
-            context.recorder,
-        )
-        self.bucket, self.me, self.means, self.event_log = (
-            bucket,
-            comm.rank,
-            means,
-            recorder.event_log,
-        )
+        bucket, comm, recorder = context.bucket, context.comm, context.recorder
+        self.bucket, self.me, self.means = bucket, comm.rank, means
+        self.event_log = recorder.event_log
         self.clocks, self.staleness, replay_order = recorder.clocks, context.sync.staleness, None
-        index, places = bucket.index, range(comm.size)
-        # (bucket, place) in the event log of this rank's contributions, and of its pulls
-        self.push_place, self.pull_place = (index, self.me), (index, comm.size + self.me)
+        # where the event log has this rank's contributions, and its pulls
+        self.push_location = bucket.index, self.me
+        self.pull_location = bucket.index, comm.size + self.me
         self.due: list[int] | None = None  # during replay: the number of rounds in x at each pull
         if recorder.replay_order is not None:
-            replay_order = list(
-                zip(*(recorder.replay_order[index, place] for place in places), strict=True)
-            )
-            self.due = [int(number) for number in recorder.replay_order[self.pull_place]]
+            by_rank = (recorder.replay_order[bucket.index, rank] for rank in range(comm.size))
+            replay_order = list(zip(*by_rank, strict=True))
+            self.due = [int(number) for number in recorder.replay_order[self.pull_location]]
         self.pending, self.pending_finite = bucket.x.copy(), True
         self.zeros = namespace(bucket.x).zeros_like(bucket.x)  # sent when no update is pending
         self.pushed = self.sent = self.read = 0  # updates pushed and contributed; rounds in x
         self.round_limits = limits = context.round_limits
         self.global_model = GlobalModel(bucket, limits, self.due[0] if self.due else None)
-        self.starter = RoundStarter(comm, engine, limits, quorum, replay_order)
-        self.rounds = engine.start(self._participate(), "rounds of the all-reduce")
+        self.starter = RoundStarter(comm, context.engine, limits, quorum, replay_order)
+        self.rounds = context.engine.start(self._participate(), "rounds of the all-reduce")
 
     def push(self, clock: int, finite: bool) -> None:
         """Store the update for the next round and notify rank 0."""
@@ -239,11 +220,11 @@ class EagerExchange(Exchange):
         while self.starter.counts != list(self.clocks):
             counts = yield from self.starter.next()
             number, new = counts[self.me], counts[self.me] > self.sent
-            mean = self.means.encode(
-                *((self.pending, self.pending_finite) if new else (self.zeros, True))
-            )
+            update, finite = (self.pending, self.pending_finite) if new else (self.zeros, True)
+            mean = self.means.encode(update, finite)
             delay = self.starter.rounds - 1 - self.read if new else -1
-            self.event_log.record(*self.push_place, number, self.me, number - 1, delay, mean.nbytes)
+            event = number, self.me, number - 1, delay, mean.nbytes
+            self.event_log.record(*self.push_location, *event)
             yield from mean.communicate()
             self.sent = number
             self.global_model.put((yield from mean.decode()), counts)
@@ -261,7 +242,7 @@ class EagerExchange(Exchange):
         if missing > self.staleness:
             raise ProtocolError(f"staleness {missing} exceeds the bound {self.staleness}")
         self.read = self.global_model.rounds
-        row = self.event_log.record(*self.pull_place, self.read, self.me, self.pushed - 1, -1)
+        row = self.event_log.record(*self.pull_location, self.read, self.me, self.pushed - 1, -1)
         self.event_log.record_reply(row, missing, 0)
         self._apply()
         if self.due is not None and self.pushed < len(self.due):

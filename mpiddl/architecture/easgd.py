@@ -26,11 +26,10 @@ from mpiddl.architecture.server import AsyncServer, Server, Shard, SyncServer
 from mpiddl.architecture.worker import ShardClient
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Channel, ChannelState
-from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizers
 from mpiddl.optim.weight_decay import apply_fraction
-from mpiddl.registry import is_number
 from mpiddl.synchronization import Synchronization
+from mpiddl.validation import check_interval
 
 
 class _ElasticTerm:
@@ -88,13 +87,8 @@ class ElasticAsyncServer(AsyncServer):
         state, payload = self.encode_model(self.states[worker])
         self.mean[...] = 0
         self.mean -= self.elastic_term.between(self.worker_models[worker], state.decompressed())
-        apply_fraction(
-            self.outer,
-            self.x,
-            self.mean,
-            (self.pushes - 1) // len(self.clocks),
-            1 / len(self.clocks),
-        )
+        n = len(self.clocks)
+        apply_fraction(self.outer, self.x, self.mean, (self.pushes - 1) // n, 1 / n)
         self.send_reply(worker, row, missing, state, payload)
 
 
@@ -135,10 +129,7 @@ class ElasticAveraging(ServerArchitecture):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if not is_number(self.beta) or not 0 < self.beta <= 1:
-            raise ConfigurationError(
-                f"easgd requires beta in (0, 1], got {self.beta!r}: use easgd:0.9"
-            )
+        check_interval(self.beta, "(0, 1]", "easgd requires beta", "easgd:0.9")
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int

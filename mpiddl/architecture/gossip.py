@@ -22,7 +22,6 @@ see stale_gossip.py.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_models
@@ -47,8 +46,6 @@ class Gossip(Neighbours):
     """
 
     order: str = "atc"
-
-    sends_gradients: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
         super().__post_init__()

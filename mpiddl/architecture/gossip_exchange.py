@@ -64,10 +64,8 @@ class Mixer:
         A non-finite model bypasses the channel's state. The result is valid until the next call.
         """
         at = clock % len(self.rounds)
-        state, neighbours = (
-            self.states[at] if finite else self.states[at].compressor_state,
-            self.rounds[at],
-        )
+        state = self.states[at] if finite else self.states[at].compressor_state
+        neighbours = self.rounds[at]
         payload = state.send(model)
         sends = [self.comm.isend(payload, dest) for dest in neighbours.dests]
         receives = {
@@ -80,9 +78,8 @@ class Mixer:
             if source == self.comm.rank:
                 decoded = state.decompressed()
             else:
-                decoded = state.receive(
-                    source, self.recv_buffers[source][: receives[source].nbytes]
-                )
+                received = self.recv_buffers[source][: receives[source].nbytes]
+                decoded = state.receive(source, received)
             self.accumulate(neighbours.weights[source], decoded)
         return self.combine(state, model)
 

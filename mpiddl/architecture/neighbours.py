@@ -1,13 +1,14 @@
 """Base class for decentralized architectures, where ranks communicate along a graph's edges."""
 
 from dataclasses import dataclass, field
+from typing import ClassVar
 
 from mpiddl.architecture import ServerlessArchitecture
 from mpiddl.architecture.topology import Matrix, find, matrices_of, require_weights
 from mpiddl.architecture.weights import digest
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import is_number
 from mpiddl.synchronization import Synchronization
+from mpiddl.validation import check_interval
 
 
 @dataclass(frozen=True)
@@ -24,13 +25,12 @@ class Neighbours(ServerlessArchitecture):
     gamma: float = 1.0
     weights: str = field(default="graph", kw_only=True)
 
+    sends_gradients: ClassVar[bool] = False
+
     def __post_init__(self) -> None:
         find(str(self.graph))  # raises for an unknown name
-        if not is_number(self.gamma) or not 0 < self.gamma <= 1:
-            raise ConfigurationError(
-                f"{self.name} requires gamma in (0, 1], got {self.gamma!r}: use "
-                f"{self.name}:{self.graph},gamma=0.2"
-            )
+        example = f"{self.name}:{self.graph},gamma=0.2"
+        check_interval(self.gamma, "(0, 1]", f"{self.name} requires gamma", example)
         require_weights(self.weights)
 
     def matrices(self, n: int) -> tuple[Matrix, ...]:

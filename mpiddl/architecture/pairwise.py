@@ -119,27 +119,27 @@ def require_replayable(replay_order: ReplayOrder, all_partners: Sequence[Any]) -
     own = dict.fromkeys(remaining, 0)  # requests and reads so far
     replies = dict.fromkeys(remaining, 0)  # replies received so far
     buckets = defaultdict(list)
-    for place in remaining:
-        buckets[place[1]].append(place)
+    for location in remaining:
+        buckets[location[1]].append(location)
 
-    def can_be_next(place: tuple[int, int], who: int) -> bool:
-        """Return whether the event of rank `who` can be next at `place`."""
-        bucket, rank = place
+    def can_be_next(location: tuple[int, int], who: int) -> bool:
+        """Return whether the event of rank `who` can be next at `location`."""
+        bucket, rank = location
         if who != rank:
             requester, count = (bucket, who), replies.get((bucket, who), 0)
             requests = (own.get(requester, 0) + 1) // 2
             return bool(count < requests and all_partners[who][count] == rank)
-        if own[place] % 2:
-            return not all_partners[rank].size or replies[place] == (own[place] + 1) // 2
-        return all(own[other] >= own[place] for other in buckets[rank])
+        if own[location] % 2:
+            return not all_partners[rank].size or replies[location] == (own[location] + 1) // 2
+        return all(own[other] >= own[location] for other in buckets[rank])
 
     progressed = True
     while progressed:
         progressed = False
-        for place, events in remaining.items():
-            while events and can_be_next(place, events[-1]):
+        for location, events in remaining.items():
+            while events and can_be_next(location, events[-1]):
                 who, progressed = events.pop(), True
-                (own if who == place[1] else replies)[place[0], who] += 1
+                (own if who == location[1] else replies)[location[0], who] += 1
     if any(remaining.values()):
         raise ConfigurationError(
             "the replay order would deadlock, or pairs ranks that this seed does not pair: "
@@ -151,7 +151,7 @@ class ReplayGate:
     """Enforces `order`, the rank of each event on one rank and bucket; None for arrival order."""
 
     def __init__(self, order: Sequence[int] | None) -> None:
-        self.order, self.past = order, 0
+        self.order, self.position = order, 0
         self.waiting: dict[int, Request] = {}
 
     def turn(self, who: int) -> Request:
@@ -164,12 +164,12 @@ class ReplayGate:
 
     def advance(self) -> None:
         """End the current event and release the next."""
-        self.past += 1
+        self.position += 1
         self._release()
 
     def _release(self) -> None:
-        if self.order is not None and self.past < len(self.order):
-            turn = self.waiting.pop(int(self.order[self.past]), None)
+        if self.order is not None and self.position < len(self.order):
+            turn = self.waiting.pop(int(self.order[self.position]), None)
             if turn is not None:
                 turn.finish()
 
@@ -191,27 +191,17 @@ class PairwiseExchange(Exchange):
 
     def __init__(self, context: ExchangeContext, all_partners: Sequence[Array]) -> None:
         bucket, self.comm, self.me = context.bucket, context.comm, context.comm.rank
-        self.bucket, self.engine, self.event_log = (
-            bucket,
-            context.engine,
-            context.recorder.event_log,
-        )
-        self.place, replay_order = (bucket.index, self.me), context.recorder.replay_order
-        self.gate = ReplayGate(None if replay_order is None else replay_order[self.place])
+        self.bucket, self.engine = bucket, context.engine
+        self.event_log, self.clocks = context.recorder.event_log, context.recorder.clocks
+        self.location, replay_order = (bucket.index, self.me), context.recorder.replay_order
+        self.gate = ReplayGate(None if replay_order is None else replay_order[self.location])
         self.xp = xp = namespace(bucket.x)
         # x_i, and a scratch vector
         self.model, self.scratch = bucket.x.copy(), xp.empty_like(bucket.x)
-        # channel states of the requests (models) and of the replies (half differences)
-        self.models, self.halves = (
-            context.open_channel(bucket.x),
-            context.open_channel(bucket.x, shard=1),
-        )
+        self.models = context.open_channel(bucket.x)  # for requests
+        self.halves = context.open_channel(bucket.x, shard=1)  # for replies: half differences
         self.recv_buffer = xp.empty(self.models.capacity, xp.uint8)
-        self.partners, self.own_partners, self.clocks = (
-            all_partners,
-            all_partners[self.me],
-            context.recorder.clocks,
-        )
+        self.partners, self.own_partners = all_partners, all_partners[self.me]
         # by requester: all requests before this round are answered
         self.answered_until = [0] * len(all_partners)
         self.clock = -1  # the last round applied to the model
@@ -244,12 +234,10 @@ class PairwiseExchange(Exchange):
     def _next_request(self, requester: int) -> int:
         """Return the next round in which `requester` chooses this rank, or its number of rounds."""
         chosen, end = self.partners[requester], self.clocks[requester]
-        while (
-            self.answered_until[requester] < end
-            and chosen[self.answered_until[requester]] != self.me
-        ):
-            self.answered_until[requester] += 1
-        return self.answered_until[requester]
+        answered = self.answered_until
+        while answered[requester] < end and chosen[answered[requester]] != self.me:
+            answered[requester] += 1
+        return answered[requester]
 
     def _reply(self, requester: int) -> Task[None]:
         buffer = self.xp.empty_like(self.recv_buffer)
@@ -278,11 +266,9 @@ class PairwiseExchange(Exchange):
         """Wait for the reply and apply the averaged model through the outer optimizer."""
         yield self.handle
         yield self.gate.turn(self.me)
-        bucket, partner = (
-            self.bucket,
-            self.own_partners[self.clock] if self.own_partners.size else self.me,
-        )
+        bucket, partner = self.bucket, self.me
         if self.own_partners.size:
+            partner = self.own_partners[self.clock]
             self.model += self.halves.receive(partner, self.recv_buffer[: self.handle.value])
         self.xp.subtract(bucket.anchor, self.model, out=self.scratch)
         bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
@@ -292,7 +278,7 @@ class PairwiseExchange(Exchange):
         self.gate.advance()
 
     def _log(self, choice: int, worker: int, clock: int, delay: int, nbytes: int = 0) -> list[int]:
-        return self.event_log.record(*self.place, choice, worker, clock, delay, nbytes)
+        return self.event_log.record(*self.location, choice, worker, clock, delay, nbytes)
 
     def restart(self) -> None:
         """Set the model that partners average with to the anchor."""
@@ -360,7 +346,7 @@ class Pairwise(ServerlessArchitecture):
         """Check the order's workers and round counts; `open` checks it against the seed."""
         buckets = range(len(spans))
         own = {(bucket, rank): 2 * end for bucket in buckets for rank, end in enumerate(clocks)}
-        found = {place: Counter(choices)[place[1]] for place, choices in replay_order.items()}
+        found = {at: Counter(choices)[at[1]] for at, choices in replay_order.items()}
         if found != own:
             raise ConfigurationError(
                 f"the replay order does not match the round counts {tuple(clocks)}: {REMEDY}"

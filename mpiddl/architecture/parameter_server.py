@@ -33,6 +33,7 @@ from mpiddl.optim import Optimizers
 from mpiddl.registry import Described
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
+from mpiddl.validation import check_integer
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,12 +53,8 @@ class ServerArchitecture(Described):
     sends_gradients: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
-        if type(self.servers) is not int or self.servers < 0:
-            raise ConfigurationError(
-                f"{self.name} requires servers to be an integer of at least 0, got "
-                f"{self.servers!r}: use servers=2, or omit it to make every rank both worker and "
-                "server"
-            )
+        example = "servers=2, or omit it to make every rank both worker and server"
+        check_integer(self.servers, 0, f"{self.name} requires servers to be an integer", example)
         require_downlink(str(self.down))
 
     def check(
@@ -88,9 +85,9 @@ class ServerArchitecture(Described):
         sync: Synchronization,
     ) -> None:
         """Check that the servers can process pushes in the order of the replay order."""
-        require_orders(replay_order, self.places(spans, size), clocks, sync.required_round)
+        require_orders(replay_order, self.locations(spans, size), clocks, sync.required_round)
 
-    def places(self, spans: Sequence[slice], size: int) -> dict[tuple[int, int], int]:
+    def locations(self, spans: Sequence[slice], size: int) -> dict[tuple[int, int], int]:
         """Return the rank of each server with a nonempty shard, by (bucket, server)."""
         return {
             (bucket, one.server): one.rank
@@ -140,11 +137,8 @@ class ParameterServer(ServerArchitecture):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if type(self.backup) is not int or self.backup < 0:
-            raise ConfigurationError(
-                "ps requires the number of backup workers to be an integer of at least 0, got "
-                f"{self.backup!r}: use ps:backup=1, or omit it to wait for all workers"
-            )
+        what = "ps requires the number of backup workers to be an integer"
+        check_integer(self.backup, 0, what, "ps:backup=1, or omit it to wait for all workers")
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
@@ -182,7 +176,7 @@ class ParameterServer(ServerArchitecture):
     ) -> None:
         """Check that the servers can process pushes in the order of the replay order."""
         if self.backup:
-            require_rounds(replay_order, self.places(spans, size), clocks, self.backup)
+            require_rounds(replay_order, self.locations(spans, size), clocks, self.backup)
         else:
             super().check_replay(replay_order, spans, size, clocks, sync)
 

@@ -28,7 +28,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar, cast
+from typing import cast
 
 import numpy as np
 
@@ -37,6 +37,7 @@ from mpiddl.architecture.checks import require_models
 from mpiddl.architecture.gossip_exchange import Mixer
 from mpiddl.architecture.neighbours import Neighbours
 from mpiddl.architecture.topology import Matrix
+from mpiddl.architecture.weights import require_nonnegative
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm.engine import Handle, Wait
 from mpiddl.compression import Channel, ChannelState, Compressor, Key, open_state, restart_state
@@ -68,12 +69,7 @@ def check_push_sum_weights(matrices: Sequence[Matrix], name: str) -> None:
 
 
 def _check_weights(p: Matrix, where: str) -> None:
-    if not (p >= 0).all():
-        i, j = np.argwhere(~(p >= 0))[0]
-        raise ConfigurationError(
-            f"{where} has the weight {p[i, j]:.6g} in row {i}, column {j}: weights must be at "
-            "least 0"
-        )
+    require_nonnegative(p, where)
     wrong = np.flatnonzero(np.abs(p.sum(axis=0) - 1) > ROUNDING)
     if wrong.size:
         only_rows = bool((np.abs(p.sum(axis=1) - 1) <= ROUNDING).all())
@@ -166,8 +162,6 @@ class WeightedState:
 @dataclass(frozen=True)
 class PushSum(Neighbours):
     """Distribute the model and the push-sum weight among the out-neighbours."""
-
-    sends_gradients: ClassVar[bool] = False
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int

@@ -12,12 +12,13 @@ REMEDY = "record it from a run with the same variant, workers and number of roun
 
 def require_choices(replay_order: ReplayOrder, expected: Mapping[tuple[int, int], int]) -> None:
     """Raise ConfigurationError unless each (bucket, location) has `expected` entries."""
-    for place in sorted({*replay_order, *expected}):
-        found, due = len(replay_order.get(place, ())), expected.get(place, 0)
+    for bucket, location in sorted({*replay_order, *expected}):
+        found = len(replay_order.get((bucket, location), ()))
+        due = expected.get((bucket, location), 0)
         if found != due:
             raise ConfigurationError(
-                f"the replay order has {found} entries for location {place[1]} of bucket "
-                f"{place[0]}, but this run needs {due}: {REMEDY}"
+                f"the replay order has {found} entries for location {location} of bucket "
+                f"{bucket}, but this run needs {due}: {REMEDY}"
             )
 
 
@@ -31,11 +32,11 @@ def require_orders(
 
     `servers` holds the rank of each (bucket, server); see `can_be_followed` for `at_least`.
     """
-    orders = [replay_order.get(place, ()) for place in servers]
-    for (place, rank), order in zip(servers.items(), orders, strict=True):
+    orders = [replay_order.get(location, ()) for location in servers]
+    for ((bucket, server), rank), order in zip(servers.items(), orders, strict=True):
         if Counter(order) != Counter(dict(enumerate(clocks))):
             raise ConfigurationError(
-                f"the replay order of bucket {place[0]} on server {place[1]} (rank {rank}) does "
+                f"the replay order of bucket {bucket} on server {server} (rank {rank}) does "
                 f"not match the round counts {tuple(clocks)}: {REMEDY}"
             )
     if not can_be_followed(orders, clocks, at_least):
@@ -60,9 +61,8 @@ def can_be_followed(
             while order and counts[order[-1]] < sent[order[-1]]:
                 counts[order.pop()] += 1
                 progressed = True
-            slowest.append(
-                min((c for c, end in zip(counts, clocks, strict=True) if c < end), default=inf)
-            )
+            unfinished = (count for count, end in zip(counts, clocks, strict=True) if count < end)
+            slowest.append(min(unfinished, default=inf))
         for worker, end in enumerate(clocks):
             due = at_least(sent[worker] - 1)
             processed = (counts[worker] == sent[worker] for counts in received)

@@ -104,7 +104,7 @@ class Server:
         self.context, self.shard, self.down, self.comm = context, shard, down, context.comm
         bucket, part = context.bucket, shard.part
         self.recorder, self.clocks = context.recorder, context.recorder.clocks
-        self.place = bucket.index, shard.server
+        self.location = bucket.index, shard.server
         self.x, start = bucket.anchor[part].copy(), bucket.span.start
         self.span = slice(start + part.start, start + part.stop)
         xp = namespace(self.x)
@@ -155,7 +155,7 @@ class Server:
     def record_push(self, worker: int, clock: int, delay: int, nbytes: int) -> list[int]:
         """Count and log a push; return its row in the event log."""
         self.pushes += 1
-        return self.recorder.event_log.record(*self.place, worker, worker, clock, delay, nbytes)
+        return self.recorder.event_log.record(*self.location, worker, worker, clock, delay, nbytes)
 
     def encode_model(self, state: ChannelState) -> tuple[ChannelState, Array]:
         """Encode x, or a stateless NaN if non-finite; return the state used and the payload."""
@@ -194,7 +194,7 @@ class SequentialServer(Server):
         self.states = [self.open_downlink() for _ in self.clocks]
         self.pending: dict[int, Request] = {}  # pending pushes, in arrival order
         replay_order = context.recorder.replay_order
-        self.order = None if replay_order is None else replay_order[self.place]
+        self.order = None if replay_order is None else replay_order[self.location]
 
     def process(self, worker: int, push: Request) -> None:
         """Process a push; finish the request `push` once its receive buffer can be reused."""

@@ -54,7 +54,7 @@ class ReceivedModels:
         self.kept = {-1: (start.copy(), 0)}  # (model, message size) by round
         self.spare: list[Array] = []  # buffers to reuse
         self.order = None if choices is None else deque(map(int, choices))
-        self.left = Counter(self.order or ())  # remaining uses of each model
+        self.uses_left = Counter(self.order or ())  # by round
         self.due, self.request = -1, Request(done=True)  # the awaited round, and its request
 
     def put(self, clock: int, model: Array, nbytes: int) -> None:
@@ -62,7 +62,7 @@ class ReceivedModels:
         if self.order is None:
             self._drop(self.newest)
         self.newest = clock
-        if self.order is None or self.left[clock]:
+        if self.order is None or self.uses_left[clock]:
             copy = self.spare.pop() if self.spare else namespace(model).empty_like(model)
             copy[...] = model
             self.kept[clock] = copy, nbytes
@@ -86,8 +86,8 @@ class ReceivedModels:
         clock = self.order.popleft() if self.order else self.newest
         model, nbytes = self.kept[clock]
         if self.order is not None:
-            self.left[clock] -= 1
-            if not self.left[clock]:
+            self.uses_left[clock] -= 1
+            if not self.uses_left[clock]:
                 self._drop(clock)
         return clock, model, nbytes
 
@@ -112,11 +112,11 @@ class StaleGossipExchange(GossipExchange):
         super().__init__(context, [w], gamma, adapt_later)
         self.comm, self.recorder = context.comm, context.recorder
         self.round_limits = context.round_limits
-        self.place = context.bucket.index, context.comm.rank
+        self.location = context.bucket.index, context.comm.rank
         self.staleness = context.sync.staleness
         self.neighbours = self.mixer.rounds[0]
         sources, replay_order = sorted(self.neighbours.sources), context.recorder.replay_order
-        choices = None if replay_order is None else list(replay_order.get(self.place, ()))
+        choices = None if replay_order is None else list(replay_order.get(self.location, ()))
         self.received = {
             source: ReceivedModels(source, self.bucket.x, choices and choices[at :: len(sources)])
             for at, source in enumerate(sources)
@@ -203,7 +203,7 @@ class StaleGossipExchange(GossipExchange):
         missing = max(0, min(self.clock, last) - clock)
         if missing > self.staleness:
             raise ProtocolError(f"staleness {missing} of rank {source} exceeds {self.staleness}")
-        row = self.recorder.event_log.record(*self.place, clock, source, self.clock, -1, nbytes)
+        row = self.recorder.event_log.record(*self.location, clock, source, self.clock, -1, nbytes)
         self.recorder.event_log.record_reply(row, missing, 0)
         return model
 
@@ -226,27 +226,28 @@ def require_versions(
     """
     sources = [sorted(Round.of(w, rank).sources) for rank in range(len(clocks))]
     counts = [end * len(peers) for end, peers in zip(clocks, sources, strict=True)]
-    places = [(bucket, rank) for bucket in range(buckets) for rank in range(len(clocks))]
-    require_choices(replay_order, {place: counts[place[1]] for place in places if counts[place[1]]})
+    expected = {(bucket, rank): n for bucket in range(buckets) for rank, n in enumerate(counts)}
+    require_choices(replay_order, expected)
     needed: list[dict[int, list[list[int]]]] = [{} for _ in clocks]  # by source, then bucket
-    for bucket, rank in places:
+    for bucket, rank in expected:
         choices = list(replay_order.get((bucket, rank), ()))
         for at, source in enumerate(sources[rank]):
             versions = [int(version) for version in choices[at :: len(sources[rank])]]
-            _check_versions((bucket, rank), source, versions, clocks, at_least)
+            _check_versions(bucket, rank, source, versions, clocks, at_least)
             needed[rank].setdefault(source, []).append(versions)
     if not _can_be_followed(needed, clocks):
         raise ConfigurationError(f"the replay order would deadlock: {REMEDY}")
 
 
 def _check_versions(
-    place: tuple[int, int],
+    bucket: int,
+    rank: int,
     source: int,
     versions: Sequence[int],
     clocks: Sequence[int],
     at_least: Callable[[int], int],
 ) -> None:
-    last, end = clocks[source] - 1, clocks[place[1]]
+    last, end = clocks[source] - 1, clocks[rank]
     due = [*map(at_least, range(end - 1)), end - 1]  # the last pull waits for everything
     fits = all(
         min(least, last) <= version <= last and version >= -1
@@ -254,7 +255,7 @@ def _check_versions(
     )
     if not fits or any(later < earlier for earlier, later in pairwise(versions)):
         raise ConfigurationError(
-            f"the replay order of bucket {place[0]} makes rank {place[1]} mix models of rank "
+            f"the replay order of bucket {bucket} makes rank {rank} mix models of rank "
             f"{source} that are too stale or unavailable: {REMEDY}"
         )
 

@@ -96,7 +96,7 @@ def check_mixing(matrices: Sequence[Matrix], name: str) -> None:
     """Raise ConfigurationError unless the cycle `matrices` (n, n) meets the module's conditions."""
     where = f"topology {name} on {len(matrices[0])} ranks"
     for w in matrices:
-        _check_weights(w, where)
+        _require_doubly_stochastic(w, where)
         if np.abs(w @ w.T - w.T @ w).max() > ROUNDING:
             raise ConfigurationError(
                 f"{where} has weights that are neither symmetric nor normal (W W^T is not W^T W): "
@@ -117,13 +117,18 @@ def check_mixing(matrices: Sequence[Matrix], name: str) -> None:
         )
 
 
-def _check_weights(w: Matrix, where: str) -> None:
+def require_nonnegative(w: Matrix, where: str) -> None:
+    """Raise ConfigurationError if `w`, described by `where`, has a negative or NaN weight."""
     if not (w >= 0).all():
         i, j = np.argwhere(~(w >= 0))[0]
         raise ConfigurationError(
             f"{where} has the weight {w[i, j]:.6g} in row {i}, column {j}: weights must be at "
             "least 0"
         )
+
+
+def _require_doubly_stochastic(w: Matrix, where: str) -> None:
+    require_nonnegative(w, where)
     for axis, sums in (("row", w.sum(axis=1)), ("column", w.sum(axis=0))):
         wrong = np.flatnonzero(np.abs(sums - 1) > ROUNDING)
         if wrong.size:
@@ -141,9 +146,8 @@ def components(w: Array) -> list[list[int]]:
         piece, frontier = set(), {min(unvisited)}
         while frontier:
             piece |= frontier
-            touched = (w[sorted(frontier)] != 0).any(axis=0) | (w[:, sorted(frontier)] != 0).any(
-                axis=1
-            )
+            ranks = sorted(frontier)
+            touched = (w[ranks] != 0).any(axis=0) | (w[:, ranks] != 0).any(axis=1)
             frontier = set(np.flatnonzero(touched).tolist()) - piece
         pieces.append(sorted(piece))
         unvisited -= piece

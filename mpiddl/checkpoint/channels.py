@@ -102,9 +102,9 @@ def _copy_adaptive(state: Any, saved: list[Any]) -> None:
                 ours, theirs = getattr(state, name).all_q, getattr(saved[0], name).all_q.read()
                 if ours.shape == theirs.shape:  # else a new stage begins
                     write(ours, theirs)
-        for name in ("squares", "left", "index", "count", "length", "before"):
-            if name in vars(state) and name in saved[0]:
-                value = mean([one[name] for one in saved])
+        for name in ("squares", "unsent", "index", "count", "norm_sum", "last_norm_sum"):
+            if name in vars(state) and hasattr(saved[0], name):
+                value = mean([getattr(one, name) for one in saved])
                 if np.ndim(value):
                     write(getattr(state, name), value)
                 else:

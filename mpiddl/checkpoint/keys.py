@@ -27,7 +27,7 @@ KEYS = {
     ),
     "architecture.eager:EagerExchange": (
         "agreed=global_model calls=starter due known=pending_finite lane=bucket me means pushed "
-        "read reads=pull_place rounds says=push_place sent staleness"
+        "read reads=pull_location rounds says=push_location sent staleness"
     ),
     "architecture.easgd:ElasticAsyncServer": "spring=elastic_term told_by=worker_models",
     "architecture.easgd:ElasticClient": "spring=elastic_term",
@@ -42,10 +42,10 @@ KEYS = {
     "architecture.means:Means": (
         "allgather allreduce answer=run_collective begun=means_started depth line=state sharded"
     ),
-    "architecture.pairwise:ReplayGate": "order past waiting",
+    "architecture.pairwise:ReplayGate": "order past=position waiting",
     "architecture.pairwise:PairwiseExchange": (
         "answers=reply_tasks clock engine gate halves handle? lane=bucket me met=replies_sent "
-        "met_when_read=replies_at_read model models place served=answered_until"
+        "met_when_read=replies_at_read model models place=location served=answered_until"
     ),
     "architecture.push_sum:WeightedState": (
         "capacity direct=compressor_state heard=received_vector inner meant=sent_vector payload "
@@ -57,15 +57,17 @@ KEYS = {
     "architecture.scatter:ShardedChannel": "down reduced up",
     "architecture.server:AsyncServer": "divide heard_of=push_counts read slowest waiting",
     "architecture.server:Server": (
-        "answered=local_replied? down outer place shard span station=context taken=pushes tasks "
-        "up x"
+        "answered=local_replied? down outer place=location shard span station=context "
+        "taken=pushes tasks up x"
     ),
     "architecture.server:SyncServer": "replies round spoken=local_push?",
     "architecture.server:SequentialServer": "come=pending lines=states order",
     "architecture.shared:_Exchange": "blocks lane=bucket",
-    "architecture.stale_gossip:ReceivedModels": "due kept left newest order request source",
+    "architecture.stale_gossip:ReceivedModels": (
+        "due kept left=uses_left newest order request source"
+    ),
     "architecture.stale_gossip:StaleGossipExchange": (
-        "heard=received line=state? listeners place staleness turn=neighbours"
+        "heard=received line=state? listeners place=location staleness turn=neighbours"
     ),
     "architecture.staleness_aware:_Server": "",
     "architecture.tracking:_Exchange": (
@@ -73,7 +75,7 @@ KEYS = {
     ),
     "architecture.worker:ServerExchange": "early=pulls_early ends=clients servers",
     "architecture.worker:ShardClient": "answer=reply down rank up",
-    "compression.accordion:_State": "accordion before count index length",
+    "compression.accordion:_State": "accordion before=last_norm_sum count index length=norm_sum",
     "compression.clip:_State": "clip direct=compressor_state inner",
     "compression.countsketch:_State": "columns rows shifts signs",
     "compression.diana:DianaState": "share=step_size",
@@ -88,7 +90,7 @@ KEYS = {
         "at_once=single_phase capacity decay direct=compressor_state memory=residual"
     ),
     "compression.gradiveq:_State": "all=was_dense every mine=local ours=averaged",
-    "compression.gtopk:_State": "rest?",
+    "compression.gtopk:_State": "rest=dropped?",
     "compression.identity:_State": "",
     "compression.joint:GlobalSparsifierState": "k",
     "compression.low_pass:LowPassState": "beta last",
@@ -98,11 +100,11 @@ KEYS = {
     "compression.momentum_correction:MomentumCorrectionState": (
         "most=clip_norm pull=velocity rule=config"
     ),
-    "compression.oktopk:_State": "least? regions?",
+    "compression.oktopk:_State": "least=threshold? regions?",
     "compression.powersgd:_State": "fresh mine=local ours=averaged warm",
     "compression.scalecom:_State": "",
     "compression.terngrad:SharedScaleState": "word=quantizer",
-    "compression.variance:_State": "left sparsifier squares",
+    "compression.variance:_State": "left=unsent sparsifier squares",
     "compression.wrappers:StagedState": (
         "begin begins capacity direct=compressor_state last lines=states speaker=sender sums "
         "turns=message_counts"
@@ -116,7 +118,7 @@ KEYS = {
     "optim.momentum:_Momentum": "m rule=config step",
     "optim.one_bit_adam:_Inner": "shared",
     "optim.one_bit_adam:_Outer": "shared",
-    "optim.one_bit_adam:_Shared": "inverse moments rate_sum rule=config size",
+    "optim.one_bit_adam:_Shared": "inverse moments rate_sum rule=config size=denominator",
     "optim.quasi_global:_Inner": "shared",
     "optim.quasi_global:_Outer": "shared",
     "optim.quasi_global:_Shared": "m rate_sum rule=config",

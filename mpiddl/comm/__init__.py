@@ -36,7 +36,7 @@ class Traffic:
 
     `sent_to` and `received_from` are the counts per peer, used to reconcile senders with receivers.
     `staged_bytes` counts copies between device and host, and `computed` the seconds emulated by
-    `Communicator.spend`.
+    `Communicator.emulate_compute`.
 
     `shared_bytes` is the part of `sent` that went through shared memory instead of messages.
     `native_bytes` is the size of the vectors given to MPI's own all-reduce, whose messages are not
@@ -134,7 +134,7 @@ class Communicator(Protocol):
     def add(self, target: Any, other: Any) -> Request:
         """Add `other` to `target` in place; the simulator charges gamma seconds per byte."""
 
-    def spend(self, seconds: float, what: str = "computation") -> Request:
+    def emulate_compute(self, seconds: float, what: str = "computation") -> Request:
         """Emulate `seconds` of computation, in simulated time or with a timer under MPI."""
 
     def now(self) -> float:

@@ -62,7 +62,7 @@ class BatchedCollectives:
             parts = [mine[rank] for rank in range(self._size)]
             if len({(part.x.dtype, part.x.size) for part in parts}) > 1:
                 raise ProtocolError(f"{operation.label}: the vectors differ in size or dtype")
-            for part, end in zip(parts, MAKERS[name](parts, network), strict=True):
+            for part, end in zip(parts, ALGORITHMS[name](parts, network), strict=True):
                 self._fabric.schedule(float(end), part.operation)
 
 
@@ -77,9 +77,8 @@ class _Clock:
         """Send `sizes` entries from `sources` to `dests`; return the arrival times."""
         start = np.maximum(self.now[sources], self.now[dests])
         nbytes = sizes * self.itemsize
-        for source, dest, size in zip(
-            sources.tolist(), dests.tolist(), nbytes.tolist(), strict=True
-        ):
+        messages = zip(sources.tolist(), dests.tolist(), nbytes.tolist(), strict=True)
+        for source, dest, size in messages:
             _count(self.parts[source].operation, self.parts[dest].operation, size)
         arrived: Times = start + (self.network.alpha + self.network.beta * nbytes)
         return arrived
@@ -149,7 +148,7 @@ def _swap(clock: _Clock, ranks: Sizes, peers: Sizes, sizes: Sizes) -> None:
     clock.now[ranks] = np.maximum(arrived[ranks], arrived[peers])
 
 
-MAKERS: dict[str, Callable[[list[Joined], Network], Iterable[float]]] = {
+ALGORITHMS: dict[str, Callable[[list[Joined], Network], Iterable[float]]] = {
     "naive": _naive,
     "halving_doubling": _halving_doubling,
 }

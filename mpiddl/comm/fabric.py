@@ -179,10 +179,8 @@ class Fabric:
         until = self.now + seconds
         self.schedule(until, computation)
         if self.trace is not None:
-            rank = computation.rank
-            self.trace.append(
-                Span("computation", rank, rank, 0, computation.label, self.now, until)
-            )
+            rank, label = computation.rank, computation.label
+            self.trace.append(Span("computation", rank, rank, 0, label, self.now, until))
 
     def process_next(self) -> tuple[int, ...]:
         """Process the next event; return the affected ranks, or () if there are no events."""

@@ -29,7 +29,7 @@ from mpiddl.launcher import ArgumentParser, error_message, exit_code, library_na
 
 __all__ = ["ArgumentParser", "check_launcher", "duplicate", "guard"]
 
-HEARD = 0.3  # seconds for the launcher to forward output
+OUTPUT_DELAY = 0.3  # seconds for the launcher to forward output
 GRACE = 2.0  # seconds that a failed rank waits for the others
 
 
@@ -58,7 +58,7 @@ def duplicate(comm: MPI.Intracomm) -> MPI.Intracomm:
             "create a new one, or call only from member ranks"
         )
     copy, request = comm.Idup()
-    wait_with_backoff(request)  # poll with backoff
+    wait_with_backoff(request)
     copy.Set_errhandler(MPI.ERRORS_RETURN)
     return copy
 
@@ -168,4 +168,4 @@ def _report(error: BaseException | None, where: str) -> None:
     sys.stdout.flush()
     if text:
         print(text, file=sys.stderr, flush=True)
-        time.sleep(HEARD)  # an abort may kill the launcher's pipes before it has read them
+        time.sleep(OUTPUT_DELAY)  # an abort may kill the launcher's pipes before it has read them

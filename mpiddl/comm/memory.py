@@ -33,23 +33,16 @@ def require_host(like: Array) -> None:
 def mapped(allgather: Callable[[Any], list[Any]], rank: int, rows: int, like: Array) -> Array:
     """Allocate shared zeros (rows, b) like `like` (b,); collective, also in its errors."""
     require_host(like)
-    width = -(-max(like.nbytes, 1) // LINE) * LINE
-    memory = _memory(partial(_on_all_ranks, allgather, rows * width), rank, rows * width)
-    return np.frombuffer(memory, like.dtype).reshape(rows, -1)[:, : like.size]
-
-
-def _memory(on_all: Callable[[Callable[[], Any]], list[Any]], rank: int, nbytes: int) -> mmap:
+    nbytes = rows * (-(-max(like.nbytes, 1) // LINE) * LINE)
+    on_all = partial(_on_all_ranks, allgather, nbytes)
     with ExitStack() as stack:
         with ExitStack() as named:
-            path = on_all(lambda: _create_file(named) if rank == 0 else "")[0]
+            create = partial(NamedTemporaryFile, prefix="mpiddl-", dir=FOLDER)
+            path = on_all(lambda: named.enter_context(create()).name if rank == 0 else "")[0]
             file = on_all(lambda: stack.enter_context(open(path, "r+b")).fileno())[rank]
         on_all(lambda: os.posix_fallocate(file, 0, nbytes) if rank == 0 else None)
-        return mmap(file, nbytes)
-
-
-def _create_file(stack: ExitStack) -> str:
-    """Return the path of an empty file."""
-    return stack.enter_context(NamedTemporaryFile(prefix="mpiddl-", dir=FOLDER)).name
+        memory = mmap(file, nbytes)
+    return np.frombuffer(memory, like.dtype).reshape(rows, -1)[:, : like.size]
 
 
 def _on_all_ranks(

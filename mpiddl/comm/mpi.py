@@ -309,7 +309,7 @@ class MPICommunicator(OutOfBand):
         (np if device is None else device.namespace).add(target, other, out=target)
         return DONE
 
-    def spend(self, seconds: float, what: str = "computation") -> Request:
+    def emulate_compute(self, seconds: float, what: str = "computation") -> Request:
         """Return a request that completes after `seconds`, or immediately if not positive."""
         self.traffic.computed += max(0.0, seconds)  # NaN counts as 0
         return self._transfers.timer(seconds, what) if seconds > 0 else DONE

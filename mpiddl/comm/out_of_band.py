@@ -20,19 +20,19 @@ from mpiddl.errors import ConfigurationError, ProtocolError
 
 SHORT = 512  # bytes of text that ranks compare in one call
 EAGER = 2000  # polls without sleeping, where latency matters
-NAP = 0.002  # maximum polling interval in seconds, early in a wait
-DOZE = 0.05  # maximum interval after waiting 20 times this long; many pollers would occupy a core
+MAX_EARLY_INTERVAL = 0.002  # seconds between polls, early in a wait
+MAX_INTERVAL = 0.05  # after waiting 20 times this long; many pollers would occupy a core
 
 
 def wait_with_backoff(request: Any, limit: float = inf) -> bool:
     """Poll an MPI request with backoff for up to `limit` seconds; return whether it completed."""
-    began, interval = time.monotonic(), NAP / 64
+    began, interval = time.monotonic(), MAX_EARLY_INTERVAL / 64
     while not request.Test():
         waited = time.monotonic() - began
         if waited > limit:
             return False
         time.sleep(interval)
-        interval = min(2 * interval, max(NAP, min(waited / 20, DOZE)))
+        interval = min(2 * interval, max(MAX_EARLY_INTERVAL, min(waited / 20, MAX_INTERVAL)))
     return True
 
 

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Request, Traffic
-from mpiddl.comm.batched import MAKERS, BatchedCollectives
+from mpiddl.comm.batched import ALGORITHMS, BatchedCollectives
 from mpiddl.comm.buffers import require_flat, require_peer, require_target
 from mpiddl.comm.engine import Engine, Handle, Task
 from mpiddl.comm.fabric import DEFAULT, FREE, Fabric, Network, Operation, Span
@@ -85,7 +85,7 @@ class SimulatedCommunicator:
 
     def join_batched(self, name: str, x: Array, tag: int) -> Request | None:
         """Join the batched collective `name` with x (b,); return None if it is not batched."""
-        if not self._batched or name not in MAKERS:
+        if not self._batched or name not in ALGORITHMS:
             return None
         require_target(x)
         label = f"{name} of all ranks, tag {tag}{self._where}"
@@ -99,10 +99,10 @@ class SimulatedCommunicator:
         target += other
         return self._pass(self.network.gamma * target.nbytes, "addition")
 
-    def spend(self, seconds: float, what: str = "computation") -> Request:
+    def emulate_compute(self, seconds: float, what: str = "computation") -> Request:
         """Emulate `seconds` of computation; ProtocolError unless finite and nonnegative."""
         if not 0 <= seconds < float("inf"):
-            raise ProtocolError(f"compute time must be finite and at least 0: spend({seconds})")
+            raise ProtocolError(f"compute time must be finite and at least 0, got {seconds}")
         self.traffic.computed += seconds
         return self._pass(seconds, what)
 

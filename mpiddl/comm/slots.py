@@ -90,9 +90,8 @@ class Slots:
 
     def _replicated_views(self, x: Array) -> Any:
         n, row = self.size, self.index
-        sets = (
-            self._short.reshape(2, 2, -1).view(x.dtype)[..., : n * x.size].reshape(2, 2, n, x.size)
-        )
+        flat = self._short.reshape(2, 2, -1).view(x.dtype)
+        sets = flat[..., : n * x.size].reshape(2, 2, n, x.size)
         if reverse := n.bit_count() == 1:
             row = int(f"{row:0{n.bit_length() - 1}b}"[::-1], 2)
         return [(table[row], results, *self._sum.levels(table, reverse)) for table, results in sets]
@@ -112,12 +111,8 @@ class Slots:
         slots, result = self._slots.view(x.dtype), self._result.view(x.dtype)[: x.size]
         owners = min(self.size, -(-2 * self.size * x.nbytes // BLOCK))  # as few as fit the cache
         shard = _shard(x, self.index, owners)
-        return (
-            slots[self.index, : x.size],
-            result[shard],
-            result,
-            *self._sum.levels(slots[:, shard]),
-        )
+        mine = slots[self.index, : x.size]
+        return mine, result[shard], result, *self._sum.levels(slots[:, shard])
 
     def _paired(self, x: Array, out: Array, divisor: int) -> Steps:
         step, add = self._chunk_bytes // x.itemsize, np.add
@@ -140,9 +135,8 @@ class Slots:
 
     def _paired_views(self, x: Array) -> Any:
         n, me, count = self.size, self.index, self._pairs
-        slots = (
-            self._slots.reshape(-1)[: count * self._chunk_bytes].reshape(count, -1).view(x.dtype)
-        )
+        used = self._slots.reshape(-1)[: count * self._chunk_bytes]
+        slots = used.reshape(count, -1).view(x.dtype)
         if me < 2 * (n - count):  # the pairs of `RowSum`
             slot, first, second = slots[me // 2], _shard(x, ~me & 1, 2), _shard(x, me & 1, 2)
         else:

@@ -68,8 +68,18 @@ class RowSum:
         """Write the sum of `table` (n, b) over `divisor` to `out` (b,), which may be a row."""
         if self._rows == 1:
             np.divide(table[0], divisor, out=out)
-        else:
-            self._by_block(table, out, divisor)
+            return
+        scratch, step, add = self._scratch.view(out.dtype), BLOCK // out.itemsize, np.add
+        rows, (*inner, last) = list(table), self._additions
+        for start in range(0, out.size, step):
+            part = slice(start, start + step)
+            block = out[part]
+            operands = [row[part] for row in rows]
+            operands.extend(scratch[:, : block.size])
+            for left, right, target in inner:
+                add(operands[left], operands[right], operands[target])
+            add(operands[last[0]], operands[last[1]], block)
+            divide(block, divisor)
 
     def levels(self, table: Array, bit_reversed: bool = False) -> tuple[list[Any], Array, Array]:
         """Plan the sum of `table` (n > 1, b), of at most `BLOCK` bytes, with one call per level.
@@ -95,16 +105,3 @@ class RowSum:
             additions.append((left, right, sums))
             table = sums
         return additions, table[0], table[1]
-
-    def _by_block(self, table: Array, out: Array, divisor: int) -> None:
-        scratch, step, add = self._scratch.view(out.dtype), BLOCK // out.itemsize, np.add
-        rows, (*inner, last) = list(table), self._additions
-        for start in range(0, out.size, step):
-            part = slice(start, start + step)
-            block = out[part]
-            operands = [row[part] for row in rows]
-            operands.extend(scratch[:, : block.size])
-            for left, right, target in inner:
-                add(operands[left], operands[right], operands[target])
-            add(operands[last[0]], operands[last[1]], block)
-            divide(block, divisor)

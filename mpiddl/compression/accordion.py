@@ -76,23 +76,19 @@ class _State(DirectState):
     def __init__(self, compressor: Accordion, like: Array, key: Key, factor: float) -> None:
         super().__init__(compressor, like, key, factor)
         self.accordion, self.index, self.count = compressor, LOW_COMPRESSION, 0
-        self.length: Any = 0.0
-        self.before = 0.0
+        self.norm_sum: Any = 0.0
+        self.last_norm_sum = 0.0
 
     def send(self, v: Array) -> Array:
         """Encode `v` (b,) with this window's compressor; return the payload, uint8 (used,)."""
-        self.used = self.accordion.encode_with(
-            self.index, v, self.payload, self._next(self.key.sender)
-        )
+        key = self._next(self.key.sender)
+        self.used = self.accordion.encode_with(self.index, v, self.payload, key)
         self.count += 1
         if v.size:
-            self.length = self.length + l2_norm(v)
+            self.norm_sum = self.norm_sum + l2_norm(v)
             if self.count % self.accordion.messages == 0:
-                now = float(on_host(self.length.reshape(1))[0])
-                changed = abs(self.before - now) > self.accordion.change * self.before
-                self.index, self.before, self.length = (
-                    LOW_COMPRESSION if changed else HIGH_COMPRESSION,
-                    now,
-                    0.0,
-                )
+                before, now = self.last_norm_sum, float(on_host(self.norm_sum.reshape(1))[0])
+                changed = abs(before - now) > self.accordion.change * before
+                self.index = LOW_COMPRESSION if changed else HIGH_COMPRESSION
+                self.last_norm_sum, self.norm_sum = now, 0.0
         return self.payload[: self.used]

@@ -19,7 +19,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Contractive, Key, compressors
 from mpiddl.compression.coding import padded_rows
 from mpiddl.compression.sparse import VariableSparsifier
-from mpiddl.errors import ConfigurationError
+from mpiddl.validation import check_integer
 
 
 @compressors.register("adacomp")
@@ -30,11 +30,7 @@ class AdaComp(VariableSparsifier):
     size: int = 500
 
     def __post_init__(self) -> None:
-        if type(self.size) is not int or self.size < 1:
-            raise ConfigurationError(
-                f"adacomp requires an integer bin size of at least 1, got {self.size!r}: use "
-                "adacomp:500"
-            )
+        check_integer(self.size, 1, "adacomp requires an integer bin size", "adacomp:500")
 
     def quality(self, b: int) -> Contractive:
         """Return the infimum of delta over all vectors."""

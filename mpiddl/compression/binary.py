@@ -62,9 +62,8 @@ class Binary(Sparsifier):
         """Set `out` (b,) to the mean at the selected indices and to zero elsewhere."""
         mean = payload[: out.itemsize].view(out.dtype)
         out[...] = 0 * mean
-        out[coding.read_indices(payload[out.itemsize : -COUNT], out.size, read_count(payload))] = (
-            mean
-        )
+        indices = coding.read_indices(payload[out.itemsize : -COUNT], out.size, read_count(payload))
+        out[indices] = mean
 
     def _largest_positive(self, v: Array) -> tuple[Array, Array]:
         """Return the indices and the mean of the k largest positive entries of `v` (b,)."""

@@ -23,8 +23,7 @@ from mpiddl.arrays import Array, l2_norm, namespace, on_host
 from mpiddl.compression import Compressor, Contractive, Key, compressors
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_parameter
-from mpiddl.errors import ConfigurationError
-from mpiddl.registry import is_number
+from mpiddl.validation import check_interval
 
 MAX_CANDIDATES = 16  # number of candidates, up to 2^15 times the initial parameter
 
@@ -40,11 +39,8 @@ class Budget(AdaptiveWrapper):
     lost: float = 0.1
 
     def __post_init__(self) -> None:
-        if not is_number(self.lost) or not 0 < self.lost < 1:
-            raise ConfigurationError(
-                f"budget requires a relative squared error in (0, 1), got {self.lost!r}: use "
-                f"budget:0.1*{self.inner}"
-            )
+        example = f"budget:0.1*{self.inner}"
+        check_interval(self.lost, "(0, 1)", "budget requires a relative squared error", example)
         require_number(self.inner, "budget")
 
     @cached_property

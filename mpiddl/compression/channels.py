@@ -24,13 +24,8 @@ from mpiddl.compression.sparse import WithValueCompressor
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import split_unquoted
 
-MEMORY_MODULES = (
-    diana,
-    difference,
-    error_feedback,
-    low_pass,
-    momentum_correction,
-)  # avoids a package scan
+# imported here, so that the registry need not scan the package
+MEMORY_MODULES = diana, difference, error_feedback, low_pass, momentum_correction
 
 
 def split_channel(text: str) -> tuple[str, str, str]:
@@ -53,9 +48,7 @@ def parse_channel(text: str) -> Channel:
     while nested is not None:
         if needs_bound:
             nested.quality(maxsize)  # raises if there is no error bound for long vectors
-        needs_bound, nested = (
-            bool(plus) or isinstance(nested, WithValueCompressor),
-            getattr(nested, "inner", None),
-        )
+        needs_bound = bool(plus) or isinstance(nested, WithValueCompressor)
+        nested = getattr(nested, "inner", None)
     channel: Channel = memories.parse(prefix, compressor) if plus else Direct(compressor)
     return channel

@@ -15,6 +15,7 @@ layer, use ``each*clip:2.5*terngrad``, or ``clip:2.5*terngrad:shared`` with the 
 
 from collections.abc import Generator
 from dataclasses import dataclass
+from functools import cached_property
 from math import inf, sqrt
 from typing import Any, cast
 
@@ -55,7 +56,7 @@ class Clip(CompressorWrapper):
         """Whether averaging the messages takes a single exchange."""
         return self.inner.single_phase
 
-    @property
+    @cached_property
     def delegates(self) -> tuple[Compressor, ...]:
         """The compressor that one rank applies to the clipped vector."""
         return (self.inner.standalone,)

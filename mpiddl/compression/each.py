@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from math import prod
 from typing import Any, ClassVar
 
@@ -30,7 +31,7 @@ from mpiddl.compression import (
     compressors,
 )
 from mpiddl.compression.wire import Wire
-from mpiddl.compression.wrappers import CompressorWrapper
+from mpiddl.compression.wrappers import PAYLOAD_FIELD, CompressorWrapper
 from mpiddl.errors import ConfigurationError
 
 
@@ -51,7 +52,7 @@ class Each(CompressorWrapper):
                 "varies: use, for example, each*sign"
             )
 
-    @property
+    @cached_property
     def delegates(self) -> tuple[Compressor, ...]:
         """The compressor that one rank applies to each layer."""
         return (self.inner.standalone,)
@@ -69,9 +70,8 @@ class Each(CompressorWrapper):
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: the concatenated payloads of the layers."""
         (compressor,) = self.delegates
-        return Wire(
-            said=("uint8", sum(compressor.wire(size, dtype).nbytes for size in self.sizes(b)))
-        )
+        nbytes = sum(compressor.wire(size, dtype).nbytes for size in self.sizes(b))
+        return Wire(**{PAYLOAD_FIELD: ("uint8", nbytes)})
 
     def quality(self, b: int) -> Unbiased | Contractive:
         """Return the error bound of the worst layer."""
@@ -96,8 +96,7 @@ class Each(CompressorWrapper):
         start = begin = 0
         for index, size in enumerate(self.sizes(v.size)):
             end = begin + self.delegates[0].wire(size, v.dtype).nbytes
-            layer_key = type(key)._make(
-                (*key[:4], key.shard + (index << 32), key.senders, (), key.depth)
-            )
+            shard = key.shard + (index << 32)
+            layer_key = type(key)._make((*key[:4], shard, key.senders, (), key.depth))
             yield v[start : start + size], payload[begin:end], layer_key
             start, begin = start + size, end

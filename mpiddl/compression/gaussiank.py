@@ -46,7 +46,7 @@ class GaussianK(Sparsifier, VariableSparsifier):
         with np.errstate(invalid="ignore"):  # v may contain infinities
             scaled = v / xp.where(top > 0, top, 1).astype(v.dtype)  # keeps the squares finite
             threshold = top * (abs(xp.mean(scaled)) + quantile * xp.std(scaled))
-        found = above(v, threshold)  # the indices where |v| >= threshold
+        found = above(v, threshold)
         for _ in range(MAX_ADJUSTMENTS):
             if 2 * k <= 3 * found.size <= 4 * k:
                 break

@@ -25,7 +25,7 @@ from mpiddl.compression import ChannelState, Key, compressors
 from mpiddl.compression.direct import DirectState
 from mpiddl.compression.factors import Factors
 from mpiddl.compression.low_rank import LowRankFactors
-from mpiddl.errors import ConfigurationError
+from mpiddl.validation import check_integer
 
 
 @compressors.register("gradiveq")
@@ -45,11 +45,8 @@ class GradiVeQ(Factors):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if type(self.every) is not int or self.every < 1:
-            raise ConfigurationError(
-                f"gradiveq requires an integer refitting period of at least 1, got {self.every!r}: "
-                f"use gradiveq:{self.rank},every=50"
-            )
+        example = f"gradiveq:{self.rank},every=50"
+        check_integer(self.every, 1, "gradiveq requires an integer refitting period", example)
 
     @property
     def standalone(self) -> Factors:

@@ -14,7 +14,7 @@ Quality the result is the mean of the ranks' contributions. No delta holds for a
         typical near a minimum with heterogeneous data, where scalecom.py works better
 Differs from the paper: any number of ranks is supported. As in the paper, local entries that are
 not in G return to the residual. The paper discards partial sums that a merge dropped at an index
-that ends up in G; here the merging rank keeps them in its residual (`rest`).
+that ends up in G; here the merging rank keeps them in its residual (`dropped`).
 """
 
 from collections.abc import Generator
@@ -44,29 +44,22 @@ class GTopK(GlobalSparsifier):
 
 
 class _State(GlobalSparsifierState):
-    """The channel state of one bucket on one rank."""
-
     def average(self, v: Array) -> Generator[Any, Any, Array]:
         """Merge the top-k vectors of all ranks and record this rank's contribution."""
         b, dtype = v.size, v.dtype
-        self.rest = namespace(v).zeros_like(v)
+        self.dropped = namespace(v).zeros_like(v)
         payload = self.send(v).copy()
-        # an all-reduce with `_join` as operator
         merged = yield Merge(payload, self.capacity, self._join)
-        (indices, values), (chosen, sums) = (
-            unpack_sparse(payload, b, dtype),
-            unpack_sparse(merged, b, dtype),
-        )
-        self.record_sent(chosen, self.scatter(indices, values)[chosen] - self.rest[chosen])
+        indices, values = unpack_sparse(payload, b, dtype)
+        chosen, sums = unpack_sparse(merged, b, dtype)
+        self.record_sent(chosen, self.scatter(indices, values)[chosen] - self.dropped[chosen])
         return self.scatter(chosen, sums / self.key.senders)
 
     def _join(self, one: Array, other: Array) -> Array:
-        """Return the top-k payload of the sum of two payloads; add dropped entries to `rest`."""
-        b, dtype, xp = self.rest.size, self.rest.dtype, namespace(one)
-        (mine, values), (theirs, others) = (
-            unpack_sparse(one, b, dtype),
-            unpack_sparse(other, b, dtype),
-        )
+        """Return the top-k payload of the sum of two payloads; the rest goes to `dropped`."""
+        b, dtype, xp = self.dropped.size, self.dropped.dtype, namespace(one)
+        mine, values = unpack_sparse(one, b, dtype)
+        theirs, others = unpack_sparse(other, b, dtype)
         indices = xp.unique(xp.concatenate((mine, theirs)))
         sums = xp.zeros(indices.size, dtype)
         sums[xp.searchsorted(indices, mine)] = values
@@ -74,5 +67,5 @@ class _State(GlobalSparsifierState):
         kept = largest(sums, self.k)
         payload = pack_sparse(indices[kept], sums[kept], b)
         sums[kept] = 0
-        self.rest[indices] += sums
+        self.dropped[indices] += sums
         return payload

@@ -20,8 +20,7 @@ from mpiddl.arrays import Array
 from mpiddl.compression import ChannelState, Key, Memory, memories
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.error_feedback import ErrorFeedbackState
-from mpiddl.errors import ConfigurationError
-from mpiddl.registry import is_number
+from mpiddl.validation import check_interval
 
 
 @memories.register("lp")
@@ -33,16 +32,12 @@ class LowPass(Memory):
     has_residual: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
-        if not is_number(self.beta) or not 0 < self.beta <= 1:
-            raise ConfigurationError(
-                f"lp requires beta in (0, 1], got {self.beta!r}: use lp:0.1+{self.compressor}"
-            )
+        check_interval(self.beta, "(0, 1]", "lp requires beta", f"lp:0.1+{self.compressor}")
 
     def open(self, like: Array, key: Key, start: Array | None = None) -> LowPassState:
         """Return the state for vectors like `like` (b,), with a zero residual."""
-        return LowPassState(
-            open_compressor(self.compressor, like, key, contractive=True), like, self.beta
-        )
+        inner = open_compressor(self.compressor, like, key, contractive=True)
+        return LowPassState(inner, like, self.beta)
 
 
 class LowPassState(ErrorFeedbackState):

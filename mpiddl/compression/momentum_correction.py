@@ -31,6 +31,7 @@ from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
+from mpiddl.validation import check_interval
 
 
 @memories.register("mc")
@@ -52,11 +53,8 @@ class MomentumCorrection(Memory):
     momentum: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
-        if not is_number(self.beta) or not 0 <= self.beta < 1:
-            raise ConfigurationError(
-                f"mc requires a momentum factor in [0, 1), got {self.beta!r}: use "
-                f"mc:0.9+{self.compressor}"
-            )
+        example = f"mc:0.9+{self.compressor}"
+        check_interval(self.beta, "[0, 1)", "mc requires a momentum factor", example)
         if not isinstance(self.mask, bool):
             raise ConfigurationError(f"mc requires mask=yes or mask=no, got {self.mask!r}")
         if not is_number(self.clip) or not self.clip > 0:
@@ -77,11 +75,8 @@ class MomentumCorrectionState(ErrorFeedbackState):
         self, inner: ChannelState, like: Array, config: MomentumCorrection, clip_norm: float
     ) -> None:
         super().__init__(inner, like)
-        self.config, self.clip_norm, self.velocity = (
-            config,
-            clip_norm,
-            namespace(like).zeros_like(like),
-        )
+        self.config, self.clip_norm = config, clip_norm
+        self.velocity = namespace(like).zeros_like(like)
 
     def _add(self, v: Array) -> None:
         xp = namespace(v)

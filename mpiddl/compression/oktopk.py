@@ -8,7 +8,7 @@ Notation
         v_i: `v`, the vector of rank i, of b entries
         G_i: `values` at `indices`
         S_j: `sums`
-        theta: `least`, the k-th largest sum
+        theta: `threshold`, the k-th largest sum
         `regions`: index ranges that split G_i evenly, on average over the ranks
 Cost    an all-to-all of k entries per rank and an all-gather of about k: a rank receives about
         2 k (n-1) / n entries, nearly independent of n. Every 32 messages, also an all-reduce of
@@ -60,14 +60,13 @@ class _State(GlobalSparsifierState):
             ends = on_host((yield self._region_boundaries(indices))).astype(int).tolist()
             self.regions = list(pairwise([0, *ends, v.size]))
         parts = self._split_by_region(indices, values)
-        sums = self._sum_region(
-            (yield AllToAll(xp.concatenate(parts), capacity, [len(each) for each in parts]))
-        )
+        own_region = yield AllToAll(xp.concatenate(parts), capacity, [len(each) for each in parts])
+        sums = self._sum_region(own_region)
         if refresh:
             candidates = abs(sums[largest(sums, min(self.k, sums.size))]).view("uint8")
             gathered = yield Gather(candidates, self.k * v.itemsize)
-            self.least = xp.sort(xp.concatenate(gathered).view(v.dtype))[-self.k :][:1]
-        large = xp.flatnonzero(~(abs(sums) < self.least) & (sums != 0))  # NaN is selected too
+            self.threshold = xp.sort(xp.concatenate(gathered).view(v.dtype))[-self.k :][:1]
+        large = xp.flatnonzero(~(abs(sums) < self.threshold) & (sums != 0))  # NaN is selected too
         gathered = yield Gather(pack_sparse(large, sums[large], sums.size), capacity)
         self.received_vector[...] = 0
         for (start, end), payload in zip(self.regions, gathered, strict=True):
@@ -86,11 +85,10 @@ class _State(GlobalSparsifierState):
         """Split this rank's entries into one payload per region."""
         starts = namespace(indices).asarray([start for start, _ in self.regions])
         cuts = on_host(namespace(indices).searchsorted(indices, starts)).tolist()
+        spans = pairwise([*cuts, indices.size])
         return [
             pack_sparse(indices[i:j] - start, values[i:j], end - start)
-            for (i, j), (start, end) in zip(
-                pairwise([*cuts, indices.size]), self.regions, strict=True
-            )
+            for (i, j), (start, end) in zip(spans, self.regions, strict=True)
         ]
 
     def _sum_region(self, payloads: list[Array]) -> Array:

@@ -56,16 +56,15 @@ class RandK(Sparsifier, WithValueCompressor):
 
     def quality(self, b: int) -> Unbiased | Contractive:
         """Return omega = b / k - 1, combined with the bound of `inner` if there is one."""
-        values, rarity = self.values.quality(self.count(b)), self.inverse_probability(b)
+        values, scale = self.values.quality(self.count(b)), self.inverse_probability(b)
         if isinstance(values, Contractive):
-            return Contractive(values.delta / rarity)
-        return Unbiased((1 + values.omega) * rarity - 1, independent=self.mask == "private")
+            return Contractive(values.delta / scale)
+        return Unbiased((1 + values.omega) * scale - 1, independent=self.mask == "private")
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write the drawn entries of `v` (b,)."""
-        return self.values.encode(
-            v[self.drawn(v, key)] + nan_unless_finite(v), payload, key.nested()
-        )
+        values = v[self.drawn(v, key)] + nan_unless_finite(v)
+        return self.values.encode(values, payload, key.nested())
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into `out` (b,), scaled if unbiased; the other entries become 0."""

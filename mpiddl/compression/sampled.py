@@ -21,8 +21,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Key, compressors
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, above, largest
-from mpiddl.errors import ConfigurationError
-from mpiddl.registry import is_number
+from mpiddl.validation import check_interval
 
 
 @compressors.register("sampled")
@@ -34,11 +33,8 @@ class Sampled(Sparsifier, VariableSparsifier):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if not is_number(self.sample) or not 0 < self.sample <= 1:
-            raise ConfigurationError(
-                f"sampled requires a sample fraction in (0, 1], got {self.sample!r}: use "
-                f"sampled:{self.ratio},sample=0.01 to sample 1% of the entries"
-            )
+        example = f"sampled:{self.ratio},sample=0.01 to sample 1% of the entries"
+        check_interval(self.sample, "(0, 1]", "sampled requires a sample fraction", example)
 
     def select(self, v: Array, key: Key) -> Array:
         """Return the indices of at most k entries of `v` (b,) that reach the threshold."""

@@ -86,11 +86,8 @@ def largest(v: Array, k: int) -> Array:
     magnitude = _magnitude(v[chosen])
     # Partitioning is very slow with many zeros, which remain only if nothing was filtered out.
     candidates = magnitude[magnitude > 0] if chosen.size == v.size else magnitude
-    threshold = (
-        xp.partition(candidates, candidates.size - k)[candidates.size - k]
-        if candidates.size >= k
-        else 0
-    )
+    surplus = candidates.size - k
+    threshold = xp.partition(candidates, surplus)[surplus] if surplus >= 0 else 0
     kept = magnitude > threshold
     ties = xp.flatnonzero(magnitude == threshold)
     kept[ties[: k - xp.flatnonzero(kept).size]] = True

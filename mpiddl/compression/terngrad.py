@@ -120,9 +120,8 @@ class TernGrad(BaseCompressor):
             fields.scale[...] = scale
             numbers = namespace(v).empty(v.size, "uint8")
             generator = generator_for(namespace(v), key.sender_rng())
-            round_stochastically(
-                v, scale, 1, DITHERS["exact"](generator, v.size, v.dtype, 1), numbers
-            )
+            draws = DITHERS["exact"](generator, v.size, v.dtype, 1)
+            round_stochastically(v, scale, 1, draws, numbers)
             numbers -= numbers > 2  # the inverse of a scale may be rounded up
             write_trits(numbers, fields.digits)
         return wire.nbytes

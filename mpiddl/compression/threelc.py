@@ -22,8 +22,7 @@ from mpiddl.arrays import Array, max_abs, namespace
 from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
 from mpiddl.compression.coding import DIGITS, read_trits, write_trits
 from mpiddl.compression.wire import Wire
-from mpiddl.errors import ConfigurationError
-from mpiddl.registry import is_number
+from mpiddl.validation import check_interval
 
 ZEROS = 121  # the byte of five zeros
 LONGEST = 14  # longest run that one byte encodes
@@ -40,11 +39,8 @@ class ThreeLC(BaseCompressor):
     fixed_size: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
-        if not is_number(self.sparsity) or not 1 <= self.sparsity < 2:
-            raise ConfigurationError(
-                f"threelc requires a sparsity multiplier in [1, 2), got {self.sparsity!r}: use "
-                "threelc:1.75 for high sparsity"
-            )
+        example = "threelc:1.75 for high sparsity"
+        check_interval(self.sparsity, "[1, 2)", "threelc requires a sparsity multiplier", example)
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: the scale, then the digits."""

@@ -6,11 +6,10 @@ Paper   r <- r + g;   s <- s + g^2;   where r_j^2 > alpha s_j send r_j, then r_j
         elsewhere s_j <- zeta s_j
 Notation
         r: `v` (b,), the input
-        g: `v - left`
+        g: `v - unsent`, where `unsent` is what the last message left of its input
         s: `squares`
         alpha: `times`
         zeta: `SQUARES_DECAY`
-        `left`: the part of the last input that was not sent
 Cost    a 4-byte count, the values (w bytes each, or encoded by `inner`) and their indices
 Quality contractive, delta >= 1 / b, attained by equal magnitudes in the first message. With
         `inner`, 1 / b^2 times its delta for one value, because selected entries may be small and
@@ -69,19 +68,19 @@ class _State(DirectState):
     def __init__(self, compressor: Variance, like: Array, key: Key) -> None:
         super().__init__(compressor, like, key)
         self.sparsifier = compressor
-        self.squares, self.left = (namespace(like).zeros_like(like) for _ in range(2))
+        self.squares, self.unsent = (namespace(like).zeros_like(like) for _ in range(2))
 
     def send(self, v: Array) -> Array:
         """Encode the significant entries of `v` (b,); return the payload, uint8 (used,)."""
         xp, key = namespace(v), self._next(self.key.sender)
         with np.errstate(over="ignore", invalid="ignore"):
-            square = (v - self.left) ** 2
+            square = (v - self.unsent) ** 2
             self.squares += xp.where(xp.isfinite(square), square, 0)
             selected = ~(v * v <= self.sparsifier.times * self.squares)
             selected[self.sparsifier.select(v, key)] = True
             indices = xp.flatnonzero(selected)
             self.used = self.sparsifier.encode_counted(v, indices, self.payload, key)
-            self.left[...] = v - self.decompressed()
+            self.unsent[...] = v - self.decompressed()
         self.squares *= SQUARES_DECAY
         self.squares[indices] = 0
         return self.payload[: self.used]

@@ -23,6 +23,7 @@ from mpiddl.compression.topk import TopK
 from mpiddl.compression.wrappers import StagedWrapper, require_number, scale_parameter
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
+from mpiddl.validation import check_integer
 
 
 @compressors.register("warmup")
@@ -37,11 +38,8 @@ class Warmup(StagedWrapper):
 
     def __post_init__(self) -> None:
         for name in ("messages", "steps"):
-            if type(getattr(self, name)) is not int or getattr(self, name) < 1:
-                raise ConfigurationError(
-                    f"warmup requires an integer number of {name} of at least 1, got "
-                    f"{getattr(self, name)!r}: use warmup:100,steps=4*{self.inner}"
-                )
+            what = f"warmup requires an integer number of {name}"
+            check_integer(getattr(self, name), 1, what, f"warmup:100,steps=4*{self.inner}")
         if not is_number(self.by) or not 0 < self.by < inf:
             raise ConfigurationError(
                 f"warmup requires a finite, positive factor, got by={self.by!r}: use by=4"

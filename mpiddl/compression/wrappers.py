@@ -29,6 +29,9 @@ from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
+# These keys are fixed, because programs can read them through `Wire.fields` and `Wire.views`.
+PAYLOAD_FIELD, SELECTOR_FIELD = "said", "word"
+
 
 @dataclass(frozen=True)
 class CompressorWrapper(BaseCompressor):
@@ -54,9 +57,8 @@ class CompressorWrapper(BaseCompressor):
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return a wire format large enough for any of the compressors."""
-        return Wire(
-            said=("uint8", max(compressor.wire(b, dtype).nbytes for compressor in self.delegates))
-        )
+        nbytes = max(compressor.wire(b, dtype).nbytes for compressor in self.delegates)
+        return Wire(**{PAYLOAD_FIELD: ("uint8", nbytes)})
 
     def quality(self, b: int) -> Unbiased | Contractive:
         """Return the error bound of `inner`; the derived compressors are at least as accurate."""
@@ -71,12 +73,12 @@ class AdaptiveWrapper(CompressorWrapper):
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: the inner payload, then the selector byte."""
-        return Wire(**super().wire(b, dtype).fields, word=("uint8", 1))
+        return Wire(**super().wire(b, dtype).fields, **{SELECTOR_FIELD: ("uint8", 1)})
 
-    def encode_with(self, place: int, v: Array, payload: Array, key: Key) -> int:
-        """Encode `v` (b,) with the compressor at index `place`; return the bytes used."""
-        used = self.delegates[place].encode(v, payload, key)
-        payload[used] = place
+    def encode_with(self, index: int, v: Array, payload: Array, key: Key) -> int:
+        """Encode `v` (b,) with the compressor at `index`; return the bytes used."""
+        used = self.delegates[index].encode(v, payload, key)
+        payload[used] = index
         return used + 1
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
@@ -105,10 +107,10 @@ def scale_parameter(compressor: Compressor, times: float) -> Compressor:
     number = getattr(compressor, name)
     product = Fraction(str(number)) * Fraction(str(times))  # exact decimals: 4 x 0.07 is 0.28
     try:
-        finer: Compressor = replace(compressor, **{name: type(number)(product)})  # type: ignore[type-var]
+        scaled: Compressor = replace(compressor, **{name: type(number)(product)})  # type: ignore[type-var]
     except ConfigurationError:
         return Identity()
-    return finer
+    return scaled
 
 
 class StagedState:

@@ -11,7 +11,7 @@ Paper   T_w rounds of Adam on the uncompressed mean gradient.  Then v is frozen,
 Notation
         T_w: `warmup`
         m, v: Adam's first and second moments, in `moments`
-        sqrt(v) + eps: `size`
+        sqrt(v) + eps: `denominator`
         sum gam: `rate_sum`
         C, e: the channel's compressor and residual
 Cost    m, v, the denominator, its reciprocal and a scratch vector (b,)
@@ -62,7 +62,7 @@ class _Shared:
     def __init__(self, config: OneBitAdam, like: Array) -> None:
         xp = namespace(like)
         self.config, self.moments, self.rate_sum = config, Moments(config, like), 0.0
-        self.size, self.inverse, self.scratch = (xp.empty_like(like) for _ in range(3))
+        self.denominator, self.inverse, self.scratch = (xp.empty_like(like) for _ in range(3))
 
     @property
     def warm(self) -> bool:
@@ -71,11 +71,11 @@ class _Shared:
 
     def freeze(self) -> None:
         """Freeze the denominator sqrt(v) + eps at its current value."""
-        xp, config, v = namespace(self.size), self.config, self.moments.v
-        xp.sqrt(v, out=self.size)
-        self.size /= (1 - config.beta2**self.moments.count) ** 0.5
-        self.size += config.eps
-        self.inverse[...] = (v > 0) / self.size
+        xp, config, v = namespace(self.denominator), self.config, self.moments.v
+        xp.sqrt(v, out=self.denominator)
+        self.denominator /= (1 - config.beta2**self.moments.count) ** 0.5
+        self.denominator += config.eps
+        self.inverse[...] = (v > 0) / self.denominator
 
 
 class _Inner:
@@ -110,6 +110,6 @@ class _Outer:
             return
         x -= direction
         if shared.rate_sum:
-            namespace(x).multiply(direction, shared.size, out=moments.m)
+            namespace(x).multiply(direction, shared.denominator, out=moments.m)
             moments.m /= shared.rate_sum
             shared.rate_sum = 0.0

@@ -28,6 +28,7 @@ from typing import Any, Protocol
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described, Registry, is_number
+from mpiddl.validation import check_integer
 
 
 class Factor(Protocol):
@@ -40,12 +41,13 @@ class Factor(Protocol):
 factors: Registry[Any] = Registry("mpiddl.optim", "step-size factor")
 
 
-def _check_length(factor: Described, length: object) -> None:
-    if type(length) is not int or length < 1:
-        raise ConfigurationError(
-            f"{factor.name} requires an integer number of steps of at least 1, got {length!r}: use "
-            f"{factor.name}:20"
-        )
+@dataclass(frozen=True)
+class _FactorWithLength(Described):
+    length: int  # in steps
+
+    def __post_init__(self) -> None:
+        what = f"{self.name} requires an integer number of steps"
+        check_integer(self.length, 1, what, f"{self.name}:20")
 
 
 @factors.register("sqrt")
@@ -78,13 +80,8 @@ class Decay(Described):
 
 @factors.register("step")
 @dataclass(frozen=True)
-class Step(Described):
+class Step(_FactorWithLength):
     """Divide the step size by 10 every `length` steps."""
-
-    length: int
-
-    def __post_init__(self) -> None:
-        _check_length(self, self.length)
 
     def at(self, t: int) -> float:
         """Return the factor at time `t`."""
@@ -93,13 +90,8 @@ class Step(Described):
 
 @factors.register("warmup")
 @dataclass(frozen=True)
-class Warmup(Described):
+class Warmup(_FactorWithLength):
     """Increase linearly from 1 / length to 1, which is reached at t = length - 1."""
-
-    length: int
-
-    def __post_init__(self) -> None:
-        _check_length(self, self.length)
 
     def at(self, t: int) -> float:
         """Return the factor at time `t`."""
@@ -108,13 +100,8 @@ class Warmup(Described):
 
 @factors.register("cosine")
 @dataclass(frozen=True)
-class Cosine(Described):
+class Cosine(_FactorWithLength):
     """Half a cosine from 1 at t = 0 to 0 at t = length, and 0 from then on."""
-
-    length: int
-
-    def __post_init__(self) -> None:
-        _check_length(self, self.length)
 
     def at(self, t: int) -> float:
         """Return the factor at time `t`."""

@@ -44,9 +44,8 @@ class _SGD:
             self.step(self.xp, x, direction, self.scratch, rate)
             return
         for part in block_slices_of(x):
-            self.step(
-                self.xp, x[part], direction[part], self.scratch[: part.stop - part.start], rate
-            )
+            scratch = self.scratch[: part.stop - part.start]
+            self.step(self.xp, x[part], direction[part], scratch, rate)
 
 
 @fused  # one kernel on a GPU

@@ -192,9 +192,8 @@ def _probe(samples: Any, indices: list[Any]) -> list[list[Any]]:
                 fields.setdefault(field, []).append(leaf)
                 image = hasattr(leaf, "__array_interface__")
                 sparse = isinstance(leaf, torch.Tensor) and leaf.layout != torch.strided
-                nbytes += getattr(
-                    np.asarray(leaf) if image else None if sparse else leaf, "nbytes", 128
-                )
+                sized = np.asarray(leaf) if image else None if sparse else leaf
+                nbytes += getattr(sized, "nbytes", 128)
             if nbytes > PROBED_BYTES:
                 break
     return [*fields.values()]

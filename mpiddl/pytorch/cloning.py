@@ -68,9 +68,8 @@ def clone(module: Any, loss: Any) -> tuple[Any, Any]:
         attributes = vars(part)
         for table in (attributes, *attributes.values()):
             if isinstance(table, dict | list):
-                for key, value in [
-                    *(table.items() if isinstance(table, dict) else enumerate(table))
-                ]:
+                entries = table.items() if isinstance(table, dict) else enumerate(table)
+                for key, value in list(entries):
                     if isinstance(value, FunctionType | partial):
                         table[key] = redirect(value)
     return copied["module"], redirect(loss)

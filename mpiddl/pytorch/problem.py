@@ -214,11 +214,8 @@ class TorchProblem(Sampled):
             )
         for part in copy.both.modules():
             names = vars(part).pop(MODES, ())
-            if (
-                names
-                and trainable_parameters(part)
-                and not any(one.training for one in part.modules())
-            ):
+            modes = (one.training for one in part.modules())
+            if names and trainable_parameters(part) and not any(modes):
                 for name, one in part.named_modules():
                     one.training = name in names
         restore(copy.both, state)
@@ -238,8 +235,8 @@ class TorchProblem(Sampled):
         batch = self._loader.collate_fn(fetch(self._loader.dataset, rows.tolist()))
         return batch if self._loss is None else pair(batch)
 
-    def _mean(self, module: Any, rows: Array, loss: Any = None) -> Any:
-        return _forward(module, self._loss if loss is None else loss, self._fetch(rows))
+    def _batch_loss(self, copy: Copy, rows: Array) -> Any:
+        return _forward(copy.module, copy.loss, self._fetch(rows))
 
     # State besides x; the training loop calls these methods between steps
 
@@ -318,7 +315,7 @@ class TorchProblem(Sampled):
             copy = self._copy_at(self._start, self.state_dict(0))
             copy.both.eval()
             try:
-                self._mean(copy.module, self._indices[: self._loader.batch_size - 1], copy.loss)
+                self._batch_loss(copy, self._indices[: self._loader.batch_size - 1])
             except (RuntimeError, ValueError, IndexError, AssertionError):
                 return True
             finally:
@@ -397,10 +394,7 @@ class TorchProblem(Sampled):
     def _losses(self, copy: Copy, batches: list[Array]) -> list[float]:
         """Return the weighted loss of each of the `batches`."""
         return _without_graph(
-            lambda: [
-                self._mean(copy.module, rows, copy.loss).item() * self._weight(rows)
-                for rows in batches
-            ]
+            lambda: [self._batch_loss(copy, rows).item() * self._weight(rows) for rows in batches]
         )
 
     def loss(self, x: Array) -> float:
@@ -421,7 +415,7 @@ class TorchProblem(Sampled):
         with self._evaluating(values, owned=True) as copy:
             copy.bind(values, g)
             for rows in batches:
-                loss = self._mean(copy.module, rows, copy.loss)
+                loss = self._batch_loss(copy, rows)
                 differentiate(loss * (self._weight(rows) * batch.scale))
             copy.collect()
         for span in block_slices(out.size):  # in ascending order, no unread entry is overwritten
@@ -557,11 +551,8 @@ def _check_module(module: Any, loss: Any) -> None:
         if wrong:
             raise ConfigurationError(why)
     for name, one in both.named_modules():
-        if (
-            isinstance(one, nn.Embedding | nn.EmbeddingBag)
-            and one.max_norm
-            and trainable_parameters(one)
-        ):
+        renormalizes = isinstance(one, nn.Embedding | nn.EmbeddingBag) and one.max_norm
+        if renormalizes and trainable_parameters(one):
             raise ConfigurationError(
                 f"{name} has max_norm, which modifies its weight in place, differently on each "
                 "worker: omit max_norm and apply torch.renorm to the embeddings in forward"

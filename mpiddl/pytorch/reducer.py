@@ -48,9 +48,9 @@ class Reducer:
         self.means: dict[int, tuple[Any, int]] = {}  # by layer: the last `.grad`, and its version
         self.carried: set[int] = set()  # the layers whose `.grad` still holds that mean
         self.unused = False  # whether no step has followed the last mean
-        self.remembers = not isinstance(core.variant.channel, Direct)
+        self.stateful = not isinstance(core.variant.channel, Direct)
         # a plain cast to half precision needs the loss scale, as the backward pass does
-        self.unscales = self.remembers or (
+        self.unscales = self.stateful or (
             self.compresses and "fp16" not in str(core.variant.channel)
         )
         self.scale = 1.0
@@ -91,7 +91,7 @@ class Reducer:
             return
         self.unused = False
         if layer not in self.carried:
-            if unused and self.remembers:
+            if unused and self.stateful:
                 warnings.warn(
                     f"an averaged gradient was not followed by step(). If it was dropped, as in a "
                     f"GAN, part of it returns through the state of {channel}: run that backward() "
@@ -102,7 +102,7 @@ class Reducer:
         self.means.clear()
         cause = f"backward() added to an averaged gradient, which {channel} would process again"
         remedy = "run all but the last backward() of a step under no_sync(), and call zero_grad()"
-        if self.remembers and not getattr(channel, "on_gradients", False):
+        if self.stateful and not getattr(channel, "on_gradients", False):
             raise ConfigurationError(f"{cause}, corrupting its state: {remedy}")
         warnings.warn(f"{cause}, with more traffic and error: {remedy}", stacklevel=1)
 

@@ -14,11 +14,8 @@ from mpiddl.arrays import Purpose, stream
 def seeded(seed: int, *key: int) -> Iterator[None]:
     """Seed the generators of PyTorch, NumPy and `random`, and restore their states on exit."""
     generator, legacy = torch.default_generator, np.random.mtrand._rand
-    of_torch, of_numpy, of_python = (
-        generator.get_state(),
-        legacy.get_state(False),
-        random.getstate(),
-    )
+    of_torch, of_python = generator.get_state(), random.getstate()
+    of_numpy = legacy.get_state(False)
     if of_numpy["bit_generator"] == "MT19937":  # set_state reads a list much faster than an array
         of_numpy["state"]["key"] = of_numpy["state"]["key"].tolist()
     value = int(stream(seed, Purpose.NOISE, *key).integers(2**63))

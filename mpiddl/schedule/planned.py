@@ -40,15 +40,13 @@ class Planned(Timed):
         """Return the best candidate plan."""
         return _best(self, layout, itemsize, tuple(self.seconds(layout).tolist()))
 
-    def tried(self, layout: Layout, itemsize: int) -> Iterator[Plan]:
+    def candidates(self, layout: Layout, itemsize: int) -> Iterator[Plan]:
         """Yield the candidates: the merged plan and one partitioned plan per chunk size."""
         yield Merged(self.backward, self.alpha, self.beta).plan(layout, itemsize)
         for halvings in range(HALVINGS + 1):
             size = max(itemsize, max(layout.sizes) * itemsize >> halvings)
-            if (
-                sum(-(-entries // (size // itemsize)) or 1 for entries in layout.sizes)
-                > MAX_BUCKETS
-            ):
+            chunks = sum(-(-entries // (size // itemsize)) or 1 for entries in layout.sizes)
+            if chunks > MAX_BUCKETS:
                 return
             yield Partitioned(f"{size}B", f"{CREDIT_CHUNKS * size}B").plan(layout, itemsize)
 
@@ -92,6 +90,5 @@ class Planned(Timed):
 @lru_cache(maxsize=8)
 def _best(schedule: Planned, layout: Layout, itemsize: int, _: tuple[float, ...]) -> Plan:
     """Return the best plan; the layer times are in the cache key because their file may change."""
-    return min(
-        schedule.tried(layout, itemsize), key=lambda plan: schedule.step(plan, layout, itemsize)
-    )
+    candidates = schedule.candidates(layout, itemsize)
+    return min(candidates, key=lambda plan: schedule.step(plan, layout, itemsize))

@@ -19,8 +19,8 @@ Reading order: bsp.py, local.py, post_local.py, growing.py, ssp.py, asp.py.
 
 from typing import Any, Protocol
 
-from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described, Registry
+from mpiddl.validation import check_integer
 
 __all__ = ["FixedPeriod", "Synchronization", "clocks_of", "require_steps", "synchronizations"]
 
@@ -68,11 +68,8 @@ class FixedPeriod(Described):
 
 def require_steps(text: str, steps: object) -> None:
     """Raise ConfigurationError unless `steps` is a positive integer; `text` is a valid example."""
-    if type(steps) is not int or steps < 1:
-        raise ConfigurationError(
-            f"the number of steps per round must be an integer of at least 1, got {steps!r}: use "
-            f"{text}, or 1 for one step"
-        )
+    what = "the number of steps per round must be an integer"
+    check_integer(steps, 1, what, f"{text}, or 1 for one step")
 
 
 def clocks_of(sync: Synchronization, steps: int) -> int:

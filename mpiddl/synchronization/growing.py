@@ -19,6 +19,7 @@ from typing import ClassVar
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described
 from mpiddl.synchronization import require_steps, synchronizations
+from mpiddl.validation import check_integer
 
 
 @synchronizations.register("growing")
@@ -38,11 +39,8 @@ class Growing(Described):
                 f"the maximum period must be a power of two, got {self.period}: use "
                 f"growing:{1 << self.period.bit_length()},every={self.every}"
             )
-        if type(self.every) is not int or self.every < 1:
-            raise ConfigurationError(
-                "the number of rounds between doublings must be an integer of at least 1, got "
-                f"{self.every!r}: use growing:{self.period},every=20"
-            )
+        what = "the number of rounds between doublings must be an integer"
+        check_integer(self.every, 1, what, f"growing:{self.period},every=20")
 
     def steps(self, clock: int) -> int:
         """Return 2^(clock // every), at most `period`."""

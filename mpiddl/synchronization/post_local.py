@@ -12,9 +12,9 @@ Cost    one exchange per step for T' steps, then one every H steps
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described
 from mpiddl.synchronization import require_steps, synchronizations
+from mpiddl.validation import check_integer
 
 
 @synchronizations.register("post_local")
@@ -29,11 +29,8 @@ class PostLocal(Described):
 
     def __post_init__(self) -> None:
         require_steps(f"post_local:4,after={self.after}", self.period)
-        if type(self.after) is not int or self.after < 0:
-            raise ConfigurationError(
-                "post-local SGD requires after to be an integer of at least 0, got "
-                f"{self.after!r}: use post_local:{self.period},after=100"
-            )
+        what = "post-local SGD requires after to be an integer"
+        check_integer(self.after, 0, what, f"post_local:{self.period},after=100")
 
     def steps(self, clock: int) -> int:
         """Return 1 for the first `after` rounds, then `period`."""

@@ -15,8 +15,8 @@ are averaged instead of being applied on arrival.
 
 from dataclasses import dataclass, field
 
-from mpiddl.errors import ConfigurationError
 from mpiddl.synchronization import FixedPeriod, require_steps, synchronizations
+from mpiddl.validation import check_integer
 
 
 @synchronizations.register("ssp")
@@ -29,11 +29,8 @@ class SSP(FixedPeriod):
 
     def __post_init__(self) -> None:
         require_steps(f"ssp:{self.staleness},period=4", self.period)
-        if type(self.staleness) is not int or self.staleness < 0:
-            raise ConfigurationError(
-                f"ssp requires an integer staleness of at least 0, got {self.staleness!r}: use "
-                "ssp:4, or asp for no limit"
-            )
+        example = "ssp:4, or asp for no limit"
+        check_integer(self.staleness, 0, "ssp requires an integer staleness", example)
 
     def required_round(self, clock: int) -> int:
         """Return `clock` - `staleness`."""

@@ -64,7 +64,7 @@ def test_buckets_in_any_order_give_exact_sums_and_counts(placed):
         random = np.random.default_rng(comm.rank)
         for i in random.permutation(len(xs)).tolist():
             engine.start(auto.allreduce(comm.for_bucket(i // 2), xs[i], i % 2))
-            yield comm.spend(random.uniform(-1e-3, 1e-3))
+            yield comm.emulate_compute(random.uniform(-1e-3, 1e-3))
 
     engine.run(program())
     for i, x in enumerate(xs):

@@ -130,7 +130,7 @@ def test_broadcast_merge_and_alltoall_of_payloads_of_any_size(comm):
 def test_the_barrier_waits_for_a_late_rank(comm):
     def program(late):
         if comm.rank == late:
-            yield comm.spend(0.05)
+            yield comm.emulate_compute(0.05)
         entered = time.monotonic()  # one clock for all ranks of a host
         yield from barrier(comm)
         return entered, time.monotonic()

@@ -271,15 +271,15 @@ def test_a_waiting_rank_yields_the_core(comm, run, monkeypatch):
         wait_for_all()
 
 
-def test_spend_waits_for_the_given_time(comm, run):
+def test_emulated_computation_waits_for_the_given_time(comm, run):
     def task():
         start = comm.now()
-        yield [comm.spend(0.05), comm.spend(0.02)]
+        yield [comm.emulate_compute(0.05), comm.emulate_compute(0.02)]
         return comm.now() - start
 
     assert run(task()) >= 0.05
-    assert comm.spend(0).done
-    assert comm.spend(-1.0).done
+    assert comm.emulate_compute(0).done
+    assert comm.emulate_compute(-1.0).done
 
 
 def test_add_is_in_place_and_completes_immediately(comm):

@@ -190,7 +190,7 @@ def test_no_part_of_a_skipped_step_returns_through_other_buckets(comm, channel):
 
 
 @pytest.mark.parametrize(("channel", "reported"), [("ef+sign", 1), ("diff+sign", 1), ("sign", 0)])
-def test_a_dropped_gradient_is_reported_if_the_channel_remembers_it(comm, channel, reported):
+def test_a_dropped_gradient_is_reported_by_a_stateful_channel(comm, channel, reported):
     with distributed(model := network(), f"bsp / allreduce:auto / {channel}") as opt:
         with opt.no_sync():  # the remedy
             loss_of(model).backward()

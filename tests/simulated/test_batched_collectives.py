@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from mpiddl.arrays import Purpose, stream
-from mpiddl.comm.batched import MAKERS
+from mpiddl.comm.batched import ALGORITHMS
 from mpiddl.comm.collectives import collective
 from mpiddl.comm.simulated import MANY, Network, World
 from mpiddl.errors import Deadlock, ProtocolError
@@ -29,7 +29,7 @@ def summed(world, name, b, dtype, late):
         ends = []
         for turn in range(3):
             x = random.standard_normal(b).astype(dtype)
-            yield comm.spend(float(random.uniform(0, 1e-3)) * late)
+            yield comm.emulate_compute(float(random.uniform(0, 1e-3)) * late)
             yield from collective(name)(comm.for_bucket(1), x, turn)
             ends.append((comm.now(), x))
         return ends
@@ -38,7 +38,7 @@ def summed(world, name, b, dtype, late):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("name", MAKERS)
+@pytest.mark.parametrize("name", ALGORITHMS)
 @pytest.mark.parametrize("size", [1, 2, 3, 5, 6, 8, 16, 33])
 @pytest.mark.parametrize(("b", "dtype"), [(0, "f8"), (3, "f4"), (40, "f8"), (1001, "f4")])
 @pytest.mark.parametrize("late", [0.0, 1.0])

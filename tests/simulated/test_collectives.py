@@ -537,7 +537,7 @@ def test_barrier_waits_for_all_ranks(n):
     for late in range(n):
 
         def program(comm, engine, late=late):
-            yield comm.spend(1.0 if comm.rank == late else 0.0)
+            yield comm.emulate_compute(1.0 if comm.rank == late else 0.0)
             yield from barrier(comm)
             return comm.now()
 

@@ -107,7 +107,7 @@ def test_entries_dropped_by_merges_must_enter_the_residual(monkeypatch):
 
     def join_without_residual(self, one, other):
         payload = join(self, one, other)
-        self.rest[...] = 0
+        self.dropped[...] = 0
         return payload
 
     monkeypatch.setattr(GTopKLine, "_join", join_without_residual)

@@ -81,7 +81,7 @@ def train(variant, workers, plan, folder, gradient, shuffle=None, layout=LAYOUT,
             for _ in range(action):
                 g = gradient(on_host(replica.x), comm.rank, workers, loop.steps)
                 replica.g[...] = xp.asarray(g + np.zeros(layout.size))
-                yield comm.spend(1e-3)
+                yield comm.emulate_compute(1e-3)
                 yield from core.take_step()
                 loop.steps += 1
         if core.is_worker:

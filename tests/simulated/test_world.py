@@ -27,7 +27,7 @@ def run(programs, network=UNIT):
 
 def sender(dest, count, *, after=0.0, tag=0, times=1):
     def program(comm, engine):
-        yield comm.spend(after)
+        yield comm.emulate_compute(after)
         for _ in range(times):
             yield comm.isend(entries(count, comm.rank), dest, tag)
         return comm.now()
@@ -37,7 +37,7 @@ def sender(dest, count, *, after=0.0, tag=0, times=1):
 
 def receiver(source, count, *, after=0.0, tag=0, times=1):
     def program(comm, engine):
-        yield comm.spend(after)
+        yield comm.emulate_compute(after)
         for _ in range(times):
             yield comm.irecv(entries(count), source, tag)
         return comm.now()
@@ -99,7 +99,7 @@ def test_additions_and_computations_take_their_time():
         x, y = entries(4, 1.0), entries(4, 2.0)
         yield comm.add(x, y)
         assert comm.now() == 2.0
-        yield comm.spend(1.5)
+        yield comm.emulate_compute(1.5)
         return x
 
     (x,), world = run([program])
@@ -109,7 +109,7 @@ def test_additions_and_computations_take_their_time():
 
 def test_tasks_of_a_rank_do_not_compete_for_its_processor():
     def busy(comm):
-        yield comm.spend(2.0)
+        yield comm.emulate_compute(2.0)
 
     def program(comm, engine):
         yield [engine.start(busy(comm), str(i)) for i in range(3)]
@@ -119,7 +119,7 @@ def test_tasks_of_a_rank_do_not_compete_for_its_processor():
 
 def test_zero_duration_request_completes_immediately():
     def program(comm, engine):
-        assert comm.spend(0.0).done
+        assert comm.emulate_compute(0.0).done
         assert comm.add(entries(0), entries(0)).done
         return
         yield
@@ -187,7 +187,7 @@ def test_send_buffer_is_in_use_until_completion():
     def receive(comm, engine):
         buf = entries(1)
         yield comm.irecv(buf, 0)
-        yield comm.spend(1.0)
+        yield comm.emulate_compute(1.0)
         return buf[0]
 
     assert run([early_writer, receive])[0][1] == 2.0
@@ -260,7 +260,7 @@ def test_invalid_peer_or_tag_is_rejected(peer, tag):
 @pytest.mark.parametrize("seconds", [-1.0, float("nan"), float("inf")])
 def test_negative_or_non_finite_duration_is_rejected(seconds):
     with pytest.raises(ProtocolError, match="finite"):
-        World(1).communicators[0].spend(seconds)
+        World(1).communicators[0].emulate_compute(seconds)
 
 
 def test_invalid_worlds_are_rejected():
@@ -388,7 +388,7 @@ def test_deadlock_lists_finished_ranks_buckets_and_unmatched_sends():
         yield
 
     def receive(comm, engine):
-        yield [comm.spend(2.0), comm.for_bucket(4).irecv(entries(1), 0, tag=2)]
+        yield [comm.emulate_compute(2.0), comm.for_bucket(4).irecv(entries(1), 0, tag=2)]
 
     with pytest.raises(Deadlock) as caught:
         run([send, receive])
@@ -427,7 +427,7 @@ def test_sends_need_not_be_waited_for():
 @pytest.mark.parametrize("delay", [0.0, 1.0])
 def test_exception_names_its_rank(delay):
     def fail(comm, engine):
-        yield comm.spend(delay)
+        yield comm.emulate_compute(delay)
         raise ValueError("oops")
 
     def wait(comm, engine):
@@ -452,10 +452,10 @@ def test_yielding_runs_other_tasks_without_advancing_time():
 
     def other(comm):
         order.append("other")
-        yield comm.spend(0.0)
+        yield comm.emulate_compute(0.0)
 
     def program(comm, engine):
-        yield comm.spend(1.0)
+        yield comm.emulate_compute(1.0)
         engine.start(other(comm), "other")
         yield None
         order.append(comm.now())

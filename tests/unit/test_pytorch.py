@@ -143,7 +143,8 @@ def test_shared_frozen_unused_and_sparse_parameters():
     assert np.array_equal(run_step(one, worker=1, step=3)[0], out)  # whatever torch drew before
     assert not np.array_equal(run_step(one, worker=1, step=4)[0], out)
     with one._seeded(1, 3):
-        one._mean(module, one.batch(1, 3)[2].rows).backward()
+        inputs, targets = one._fetch(one.batch(1, 3)[2].rows)
+        one._loss(module(inputs), targets).backward()
     found = [p.grad for p in module.parameters() if p.requires_grad]
     assert found[0] is None
     assert not out[one.layout.span(0)].any()

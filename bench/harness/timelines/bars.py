@@ -133,10 +133,10 @@ class TracingCommunicator:
         self._pending.append((request, span))
         return request
 
-    def spend(self, seconds: float, what: str = "computation") -> Request:
+    def emulate_compute(self, seconds: float, what: str = "computation") -> Request:
         """Start a computation of `seconds` and record it."""
         began = self.inner.now()
-        request: Request = self.inner.spend(seconds, what)
+        request: Request = self.inner.emulate_compute(seconds, what)
         span = Span("computation", self.rank, self.rank, 0, what, began, 0.0)
         self._pending.append((request, span))
         return request

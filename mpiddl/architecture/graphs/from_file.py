@@ -107,9 +107,8 @@ def _edge_rows(graph: GraphFile, n: int) -> dict[tuple[int, int], int]:
     """Return the row of each (sender, receiver); an undirected edge has both directions."""
     endpoints = graph.values[:, :2]
     first = int((endpoints == n).any() and not (endpoints == 0).any())
-    for row in np.flatnonzero(
-        ~np.isin(endpoints, np.arange(first, first + n)).all(axis=1)
-    ).tolist():
+    in_range = np.isin(endpoints, np.arange(first, first + n)).all(axis=1)
+    for row in np.flatnonzero(~in_range).tolist():
         numbered = f"the {n} ranks are numbered {first} .. {first + n - 1}"
         cause = f"{_edge(graph, row)} is out of range: {numbered}"
         raise graph.error(row, cause, "Start one rank for each node, or correct the edge")

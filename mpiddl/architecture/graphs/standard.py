@@ -17,6 +17,7 @@ import numpy as np
 from mpiddl.architecture.topology import Matrix, equal_weights, metropolis, topologies
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Described
+from mpiddl.validation import check_integer
 
 
 @topologies.register("ring")
@@ -174,11 +175,8 @@ class TwoLevel(Described):
     group: int
 
     def __post_init__(self) -> None:
-        if type(self.group) is not int or self.group < 1:
-            raise ConfigurationError(
-                "the number of ranks per node must be an integer of at least 1, got "
-                f"{self.group!r}: use two_level:4"
-            )
+        what = "the number of ranks per node must be an integer"
+        check_integer(self.group, 1, what, "two_level:4")
 
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n)."""

@@ -1,0 +1,18 @@
+"""Checks of numeric options. Their errors state `what` is required and give an `example`."""
+
+from mpiddl.errors import ConfigurationError
+from mpiddl.registry import is_number
+
+
+def check_integer(value: object, least: int, what: str, example: str) -> None:
+    """Raise ConfigurationError unless `value` is an int, not a bool, of at least `least`."""
+    if type(value) is not int or value < least:
+        raise ConfigurationError(f"{what} of at least {least}, got {value!r}: use {example}")
+
+
+def check_interval(value: float, interval: str, what: str, example: str) -> None:
+    """Raise ConfigurationError unless `value` is a number in an `interval` such as "(0, 1]"."""
+    low, high = map(float, interval[1:-1].split(","))
+    closed_ends = [low] * interval.startswith("[") + [high] * interval.endswith("]")
+    if not is_number(value) or not (low < value < high or value in closed_ends):
+        raise ConfigurationError(f"{what} in {interval}, got {value!r}: use {example}")
