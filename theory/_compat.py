@@ -280,7 +280,10 @@ MOVED: Table = {
 
 RENAMED: Renames = {
     "theory.axioms": {"lengths": "norms"},
-    "theory.catalogue.local_sgd": {"parting": "consensus_step"},
+    "theory.catalogue.local_sgd": {
+        "parting": "consensus_error_step",
+        "D_NEXT": "theory.proof.lemmas:D_NEXT",
+    },
     "theory.catalogue.local_sgd:mean_gap": {"spread": "consensus"},
     "theory.catalogue.second_moment": {
         "bounded_entry": "bounded_gradient_entry",

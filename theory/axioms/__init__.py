@@ -17,7 +17,6 @@ from theory.axioms import (
     neighbours,
     norms,  # noqa: F401 - registers its axioms
     pairwise,
-    perturbed,  # noqa: F401 - registers its axioms
     regret,
     sampling,
     signs,

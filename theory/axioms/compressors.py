@@ -5,7 +5,7 @@ q_i = C(p_i) - p_i is the compression error of worker i. Contractive compressors
 """
 
 from theory.axioms.base import Terms, axiom
-from theory.proof.forms import Form, Scalar, Vector, inner
+from theory.proof.forms import Form, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
 from theory.symbols import n, omega
 
@@ -19,7 +19,7 @@ def compression_orthogonal(known: Vector, error: Vector) -> Terms:
 @axiom(Status.SAMPLED, "assumption on omega", Assumption.UNBIASED_COMPRESSION)
 def compression_variance(inputs: Vector, variance: Scalar) -> Terms:
     """The relative compression variance is bounded: E|C(p) - p|^2 <= omega |p|^2."""
-    return {"input": omega * inner(inputs, inputs), "error": Form.of(variance, -1)}
+    return {"input": omega * norm2(inputs), "error": Form.of(variance, -1)}
 
 
 @axiom(
@@ -31,7 +31,7 @@ def compression_variance(inputs: Vector, variance: Scalar) -> Terms:
 def independent_compression(error: Vector, variance: Scalar) -> Terms:
     """Independent errors average out: E|mean_i q_i|^2 = (1/n) (1/n) sum_i E|q_i|^2."""
     mean = error.part("mean")
-    return {"mean": inner(mean, mean), "workers": Form.of(variance, -1 / n)}
+    return {"mean": norm2(mean), "workers": Form.of(variance, -1 / n)}
 
 
 @axiom(
@@ -40,4 +40,4 @@ def independent_compression(error: Vector, variance: Scalar) -> Terms:
 def shared_mask(error: Vector, variance: Scalar) -> Terms:
     """A shared mask commutes with averaging: E|mean_i q_i|^2 = E|C(pbar) - pbar|^2."""
     mean = error.part("mean")
-    return {"mean": inner(mean, mean), "one": Form.of(variance, -1)}
+    return {"mean": norm2(mean), "one": Form.of(variance, -1)}

@@ -8,7 +8,7 @@ the concurrency: the number of other gradients in flight at that step.
 import sympy as sp
 
 from theory.axioms.base import Terms, axiom
-from theory.proof.forms import ONE, Form, Scalar, Vector, inner
+from theory.proof.forms import ONE, Form, Scalar, Vector, norm2
 from theory.statement import Assumption, Status
 from theory.symbols import Pw, s, sigma2, tauavg, tauC, taumax
 
@@ -19,13 +19,13 @@ HO = "after Ho et al. 2013: bounded staleness limits the pushes between a read a
 @axiom(Status.SAMPLED, "Cauchy-Schwarz")
 def cauchy_schwarz(total: Vector, squares: Scalar, max_delay: sp.Expr) -> Terms:
     """For at most m vectors, |sum_{s in W_t} u_s|^2 <= m sum_{s in W_t} |u_s|^2."""
-    return {"squares": Form.of(squares, max_delay), "sum": -1 * inner(total, total)}
+    return {"squares": Form.of(squares, max_delay), "sum": -norm2(total)}
 
 
 @axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True)
 def exchange_window_sums(squares: Scalar, each: Vector, concurrency: sp.Expr) -> Terms:
     """If every step is in at most m windows, avg_t sum_{s in W_t} |u_s|^2 <= m avg_t |u_t|^2."""
-    return {"each": concurrency * inner(each, each), "squares": Form.of(squares, -1)}
+    return {"each": concurrency * norm2(each), "squares": Form.of(squares, -1)}
 
 
 @axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True)
@@ -42,7 +42,7 @@ def delay_by_concurrency(delay: Scalar, concurrency: Scalar) -> Terms:
 )
 def orthogonal_sum(total: Vector, squares: Scalar) -> Terms:
     """Noise of different steps is orthogonal: E|sum_{s in W_t} xi_s|^2 = sum_s E|xi_s|^2."""
-    return {"sum": inner(total, total), "squares": Form.of(squares, -1)}
+    return {"sum": norm2(total), "squares": Form.of(squares, -1)}
 
 
 @axiom(Status.ASSUMED, "assumption on sigma2", Assumption.VARIANCE, Assumption.IDENTICAL_OBJECTIVES)
@@ -85,3 +85,15 @@ def ssp_max_delay(delay: Scalar) -> Terms:
 def ssp_concurrency(concurrency: Scalar) -> Terms:
     """Each of the other workers has at most one gradient in flight."""
     return {"workers": Form.of(ONE, Pw - 1), "concurrency": Form.of(concurrency, -1)}
+
+
+@axiom(Status.ASSUMED, "assumption on s", Assumption.LEAD)
+def largest_lead(rounds: Scalar) -> Terms:
+    """At most s earlier rounds are incomplete in the model that a worker reads."""
+    return {"s": Form.of(ONE, s), "rounds": Form.of(rounds, -1)}
+
+
+@axiom(Status.SAMPLED, "Jensen's inequality in every entry")
+def masked_mean(stack: Vector, masked: Vector) -> Terms:
+    """If m_i is the mean over k of the u_k with entries scaled by 0 or +-1, then |m| <= |u|."""
+    return {"stack": norm2(stack), "masked": -norm2(masked)}

@@ -5,7 +5,7 @@ own point and, unless stated otherwise, its own f_i.
 """
 
 from theory.axioms.base import Terms, axiom
-from theory.proof.forms import Form, Scalar, Vector, inner
+from theory.proof.forms import Form, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
 from theory.symbols import L, Ltil, mu
 
@@ -19,7 +19,7 @@ def descent(f_x: Scalar, f_y: Scalar, gradient: Vector, step: Vector) -> Terms:
         "f(x)": Form.of(f_x),
         "f(y)": Form.of(f_y, -1),
         "slope": inner(gradient, step),
-        "curvature": L / 2 * inner(step, step),
+        "curvature": L / 2 * norm2(step),
     }
 
 
@@ -29,7 +29,7 @@ def convex_lower(f_x: Scalar, f_y: Scalar, gradient: Vector, step: Vector) -> Te
     return {
         "f(x)": Form.of(f_x, -1),
         "f(y)": Form.of(f_y),
-        "slope": -1 * inner(gradient, step),
+        "slope": -inner(gradient, step),
     }
 
 
@@ -39,14 +39,14 @@ def strong_convex_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
     return {
         "gap": Form.of(gap, -1),
         "slope": inner(gradient, offset),
-        "curvature": -mu / 2 * inner(offset, offset),
+        "curvature": -mu / 2 * norm2(offset),
     }
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX)
 def quadratic_growth(gap: Scalar, offset: Vector) -> Terms:
     """For mu-strongly convex f, f(x) - f* >= (mu/2)|x - x*|^2."""
-    return {"gap": Form.of(gap), "curvature": -mu / 2 * inner(offset, offset)}
+    return {"gap": Form.of(gap), "curvature": -mu / 2 * norm2(offset)}
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH)
@@ -55,7 +55,7 @@ def convex_smooth_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
     return {
         "gap": Form.of(gap, -1),
         "slope": inner(gradient, offset),
-        "gradient": -1 / (2 * L) * inner(gradient, gradient),
+        "gradient": -1 / (2 * L) * norm2(gradient),
     }
 
 
@@ -72,8 +72,8 @@ def interpolation(
     return {
         "f(x)": Form.of(f_x, -1),
         "f(y)": Form.of(f_y),
-        "slope": -1 * inner(gradient, step),
-        "gradients": -1 / (2 * L) * inner(difference, difference),
+        "slope": -inner(gradient, step),
+        "gradients": -1 / (2 * L) * norm2(difference),
     }
 
 
@@ -86,16 +86,13 @@ def cocoercive_pairs(gradients: Vector, points: Vector) -> Terms:
     This is co-coercivity averaged over pairs of workers:
     <grad f(x) - grad f(y), x - y> >= |grad f(x) - grad f(y)|^2 / L.
     """
-    return {
-        "slope": inner(gradients, points),
-        "gradients": -1 / L * inner(gradients, gradients),
-    }
+    return {"slope": inner(gradients, points), "gradients": -1 / L * norm2(gradients)}
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.EACH_CONVEX)
 def smooth_gap_on_average(gap: Scalar, gradient_change: Vector) -> Terms:
     """For convex L-smooth f_i, (1/n) sum_i |grad f_i(x) - grad f_i(x*)|^2 <= 2 L (f(x) - f*)."""
-    return {"gap": Form.of(gap, 2 * L), "gradients": -1 * inner(gradient_change, gradient_change)}
+    return {"gap": Form.of(gap, 2 * L), "gradients": -norm2(gradient_change)}
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX, Assumption.SMOOTH)
@@ -106,27 +103,38 @@ def strongly_cocoercive(gradients: Vector, points: Vector) -> Terms:
     """
     return {
         "slope": (mu + L) * inner(gradients, points),
-        "points": -mu * L * inner(points, points),
-        "gradients": -1 * inner(gradients, gradients),
+        "points": -mu * L * norm2(points),
+        "gradients": -norm2(gradients),
     }
 
 
 @axiom(Status.SAMPLED, "definition of L-smooth", Assumption.SMOOTH)
 def smooth(gradients: Vector, points: Vector) -> Terms:
     """For L-smooth f, |grad f(x) - grad f(y)|^2 <= L^2 |x - y|^2."""
-    return {"points": L**2 * inner(points, points), "gradients": -1 * inner(gradients, gradients)}
+    return {"points": L**2 * norm2(points), "gradients": -norm2(gradients)}
 
 
 @axiom(Status.SAMPLED, "assumption on Ltil", Assumption.SMOOTH_ON_AVERAGE)
 def smooth_on_average(gradients: Vector, points: Vector) -> Terms:
     """On average over workers |grad f_i(x) - grad f_i(y)|^2 <= Ltil^2 |x - y|^2."""
-    return {
-        "points": Ltil**2 * inner(points, points),
-        "gradients": -1 * inner(gradients, gradients),
-    }
+    return {"points": Ltil**2 * norm2(points), "gradients": -norm2(gradients)}
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX)
 def expansive_gradient(gradients: Vector, points: Vector) -> Terms:
     """For mu-strongly convex f, |grad f(x) - grad f(y)|^2 >= mu^2 |x - y|^2."""
-    return {"points": -(mu**2) * inner(points, points), "gradients": inner(gradients, gradients)}
+    return {"points": -(mu**2) * norm2(points), "gradients": norm2(gradients)}
+
+
+@axiom(Status.SAMPLED, "descent lemma and interpolation inequality", Assumption.EACH_CONVEX)
+def three_point(gap: Scalar, gradient: Vector, offset: Vector, errors: Vector) -> Terms:
+    """For g = mean_i grad f_i(y_i), f(v) - f* <= <g, v - x*> + (L/2)|y - v|^2 - |g|^2 / (2 L).
+
+    Each f_i is bounded from above at v and from below at x*, both by its expansion at y_i.
+    """
+    return {
+        "gap": Form.of(gap, -1),
+        "slope": inner(gradient, offset),
+        "curvature": L / 2 * norm2(errors),
+        "gradient": -1 / (2 * L) * norm2(gradient),
+    }

@@ -3,35 +3,27 @@
 import sympy as sp
 
 from theory.axioms.base import Terms, axiom
-from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, inner
+from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, norm2
 from theory.statement import Status
 
 
 @axiom(Status.PROVED, "squares are non-negative")
 def square(u: Vector) -> Terms:
     """|u|^2 >= 0."""
-    return {"square": inner(u, u)}
+    return {"square": norm2(u)}
 
 
 @axiom(Status.PROVED, "mean and deviation are orthogonal", equality=True)
 def pythagoras(u: Vector, total: Scalar) -> Terms:
     """(1/n) sum_i |u_i|^2 = |ubar|^2 + (1/n) sum_i |u_i - ubar|^2."""
     mean, deviation = u.part("mean"), u.part("deviation")
-    return {
-        "total": Form.of(total),
-        "mean": -1 * inner(mean, mean),
-        "deviation": -1 * inner(deviation, deviation),
-    }
+    return {"total": Form.of(total), "mean": -norm2(mean), "deviation": -norm2(deviation)}
 
 
 @axiom(Status.PROVED, "expanding |sqrt(s) u - v / sqrt(s)|^2 >= 0")
 def young(u: Vector, v: Vector, s: sp.Expr) -> Terms:
     """|u + v|^2 <= (1 + s)|u|^2 + (1 + 1/s)|v|^2 for s > 0."""
-    return {
-        "first": (1 + s) * inner(u, u),
-        "second": (1 + 1 / s) * inner(v, v),
-        "sum": -1 * inner(u + v, u + v),
-    }
+    return {"first": (1 + s) * norm2(u), "second": (1 + 1 / s) * norm2(v), "sum": -norm2(u + v)}
 
 
 @axiom(Status.PROVED, "Young's inequality at the optimal s")

@@ -6,7 +6,7 @@ weights w and the de-biased models z = x / w.
 """
 
 from theory.axioms.base import Terms, axiom
-from theory.proof.forms import ONE, Form, Scalar, Vector, inner
+from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
 from theory.symbols import bW, lam, skew, zs
 
@@ -14,31 +14,31 @@ from theory.symbols import bW, lam, skew, zs
 @axiom(Status.ASSUMED, "assumption on zs", Assumption.HETEROGENEITY_AT_MINIMUM)
 def heterogeneity_at_minimum(gradients: Vector) -> Terms:
     """Heterogeneity at the minimizer is bounded: (1/n) sum_i |grad f_i(x*)|^2 <= zs."""
-    return {"zs": Form.of(ONE, zs), "gradients": -1 * inner(gradients, gradients)}
+    return {"zs": Form.of(ONE, zs), "gradients": -norm2(gradients)}
 
 
 @axiom(Status.SAMPLED, "Birkhoff-von Neumann theorem", Assumption.MIXING)
 def nonexpansive_mixing(before: Vector, after: Vector) -> Terms:
     """A doubly stochastic W is non-expansive: |W u| <= |u|."""
-    return {"before": inner(before, before), "after": -1 * inner(after, after)}
+    return {"before": norm2(before), "after": -norm2(after)}
 
 
 @axiom(Status.SAMPLED, "assumption on bW", Assumption.GOSSIP_UPDATE_NORM)
 def gossip_update(deviation: Vector, update: Vector) -> Terms:
     """A gossip update is bounded by the consensus distance: |W u - u| <= bW |u - ubar|."""
-    return {"deviation": bW**2 * inner(deviation, deviation), "update": -1 * inner(update, update)}
+    return {"deviation": bW**2 * norm2(deviation), "update": -norm2(update)}
 
 
 @axiom(Status.SAMPLED, "S is symmetric", Assumption.PSD_MIXING, equality=True)
 def symmetric(u: Vector, s_u: Vector, v: Vector, s_v: Vector) -> Terms:
     """<S u, v> = <u, S v>."""
-    return {"one": inner(s_u, v), "other": -1 * inner(u, s_v)}
+    return {"one": inner(s_u, v), "other": -inner(u, s_v)}
 
 
 @axiom(Status.SAMPLED, "eigenvalues of W are in [0, 1]", Assumption.PSD_MIXING)
 def root_upper_bound(u: Vector, s_u: Vector) -> Terms:
     """S^2 = I - W <= I: |S u| <= |u|."""
-    return {"before": inner(u, u), "after": -1 * inner(s_u, s_u)}
+    return {"before": norm2(u), "after": -norm2(s_u)}
 
 
 @axiom(
@@ -49,7 +49,7 @@ def root_upper_bound(u: Vector, s_u: Vector) -> Terms:
 )
 def root_lower_bound(u: Vector, s_u: Vector) -> Terms:
     """S^2 = I - W >= 1 - lam on deviations: |S u|^2 >= (1 - lam)|u|^2."""
-    return {"before": -(1 - lam) * inner(u, u), "after": inner(s_u, s_u)}
+    return {"before": -(1 - lam) * norm2(u), "after": norm2(s_u)}
 
 
 @axiom(
@@ -67,19 +67,16 @@ def d2_stable_modes(growth: Scalar) -> Terms:
 @axiom(Status.SAMPLED, "assumption on lam for the push-sum matrix", Assumption.COLUMN_STOCHASTIC)
 def push_sum_contraction(before: Vector, after: Vector) -> Terms:
     """P contracts zero-sum vectors: sum_i (P u)_i^2 / phi_i <= lam^2 sum_i u_i^2 / phi_i."""
-    return {"before": lam**2 * inner(before, before), "after": -1 * inner(after, after)}
+    return {"before": lam**2 * norm2(before), "after": -norm2(after)}
 
 
 @axiom(Status.SAMPLED, "minimum of w_i^2 / phi_i, normalized to 1", Assumption.PUSH_SUM_WEIGHTS)
 def min_weight(scaled: Vector, deviation: Vector) -> Terms:
     """sum_i |z_i - xbar|^2 <= sum_i w_i^2/phi_i |z_i - xbar|^2."""
-    return {"scaled": inner(scaled, scaled), "deviation": -1 * inner(deviation, deviation)}
+    return {"scaled": norm2(scaled), "deviation": -norm2(deviation)}
 
 
 @axiom(Status.SAMPLED, "maximum of w_i^2 / phi_i", Assumption.PUSH_SUM_WEIGHTS)
 def max_weight(scaled: Vector, deviation: Vector) -> Terms:
     """sum_i w_i^2/phi_i |z_i - xbar|^2 <= skew^2 sum_i |z_i - xbar|^2."""
-    return {
-        "scaled": -1 * inner(scaled, scaled),
-        "deviation": skew**2 * inner(deviation, deviation),
-    }
+    return {"scaled": -norm2(scaled), "deviation": skew**2 * norm2(deviation)}

@@ -10,7 +10,7 @@ import sympy as sp
 from theory.axioms.base import Terms, axiom
 from theory.axioms.delays import SUMMATION_ORDER
 from theory.axioms.functions import NESTEROV
-from theory.proof.forms import ONE, Form, Scalar, Vector, inner
+from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
 from theory.symbols import G2, Fd, Pw, T, s
 
@@ -24,13 +24,13 @@ def convex_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
 @axiom(Status.ASSUMED, "assumption on Fd", Assumption.BOUNDED_DISTANCE)
 def bounded_distance(offset: Vector) -> Terms:
     """The iterates stay near x*: (1/2) E|x_t - x*|^2 <= Fd^2."""
-    return {"Fd": Form.of(ONE, 2 * Fd**2), "distance": -1 * inner(offset, offset)}
+    return {"Fd": Form.of(ONE, 2 * Fd**2), "distance": -norm2(offset)}
 
 
 @axiom(Status.SAMPLED, "Cauchy-Schwarz for every update", Assumption.SECOND_MOMENT)
 def view_error(gradient: Vector, misplaced: Vector, steps: Scalar) -> Terms:
     """If w_t consists of updates of norm gam_u |g_u|, then E<g_t, w_t> <= G2 sum_u gam_u."""
-    return {"steps": Form.of(steps, G2), "product": -1 * inner(gradient, misplaced)}
+    return {"steps": Form.of(steps, G2), "product": -inner(gradient, misplaced)}
 
 
 @axiom(Status.SAMPLED, "only views of clocks c - s .. c + s can differ", Assumption.STALE_VIEWS)

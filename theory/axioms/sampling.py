@@ -4,7 +4,7 @@ For vectors that depend on the sample j, <u, v> denotes the mean over samples.
 """
 
 from theory.axioms.base import Terms, axiom
-from theory.proof.forms import ONE, Form, Scalar, Vector, inner
+from theory.proof.forms import ONE, Form, Scalar, Vector, norm2
 from theory.statement import Assumption, Status
 from theory.symbols import Lmax, ss
 
@@ -16,23 +16,16 @@ GOWER = "Gower et al. 2019, SGD: general analysis and improved rates, section 3"
 )
 def sampling_variance(gradients: Vector, mean: Vector, variance: Scalar) -> Terms:
     """(1/n) sum_i E|xi_i|^2 = (1/m) sum_j |grad f_j(x)|^2 - |grad f(x)|^2."""
-    return {
-        "total": Form.of(variance, -1),
-        "gradients": inner(gradients, gradients),
-        "mean": -1 * inner(mean, mean),
-    }
+    return {"total": Form.of(variance, -1), "gradients": norm2(gradients), "mean": -norm2(mean)}
 
 
 @axiom(Status.SAMPLED, GOWER, Assumption.SMOOTH_LOSSES)
 def expected_smoothness(gap: Scalar, gradient_change: Vector) -> Terms:
     """(1/m) sum_j |grad f_j(x) - grad f_j(x*)|^2 <= 2 Lmax (f(x) - f*)."""
-    return {
-        "gap": Form.of(gap, 2 * Lmax),
-        "gradients": -1 * inner(gradient_change, gradient_change),
-    }
+    return {"gap": Form.of(gap, 2 * Lmax), "gradients": -norm2(gradient_change)}
 
 
 @axiom(Status.ASSUMED, "definition of ss", Assumption.NOISE_AT_MINIMUM)
 def noise_at_minimum(gradients: Vector) -> Terms:
     """(1/m) sum_j |grad f_j(x*)|^2 <= ss."""
-    return {"ss": Form.of(ONE, ss), "gradients": -1 * inner(gradients, gradients)}
+    return {"ss": Form.of(ONE, ss), "gradients": -norm2(gradients)}

@@ -3,7 +3,7 @@
 import sympy as sp
 
 from theory.axioms.base import Terms, axiom
-from theory.proof.forms import ONE, Form, Scalar, Vector, inner
+from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
 from theory.symbols import L1, gam, n, s1
 
@@ -24,7 +24,7 @@ def sign_decomposition(l1_norm: Scalar, gradient: Vector, signs: Vector, wrong: 
     """|g|_1 = <g, s> + 2 w, where w is the sum of the |g_j| whose signs s_j are wrong."""
     return {
         "1-norm": Form.of(l1_norm),
-        "product": -1 * inner(gradient, signs),
+        "product": -inner(gradient, signs),
         "wrong": Form.of(wrong, -2),
     }
 
@@ -57,4 +57,4 @@ def vote(wrong: Scalar) -> Terms:
 @axiom(Status.SAMPLED, "a clipped gradient k is c g with 0 <= c <= 1")
 def clipping(gradient: Vector, clipped: Vector) -> Terms:
     """The clipped gradient k satisfies |k|^2 <= <g, k>."""
-    return {"product": inner(gradient, clipped), "clipped": -1 * inner(clipped, clipped)}
+    return {"product": inner(gradient, clipped), "clipped": -norm2(clipped)}

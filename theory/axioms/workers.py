@@ -1,7 +1,7 @@
 """Axioms for gradient noise, heterogeneity, gossip and contractive compressors."""
 
 from theory.axioms.base import Terms, axiom
-from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, inner
+from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
 from theory.symbols import delta, lam, n, sigma2, zeta2
 
@@ -18,7 +18,7 @@ def martingale_orthogonal(known: Vector, noise: Vector) -> Terms:
 def independent(noise: Vector, variance: Scalar) -> Terms:
     """Averaging divides the variance by n: E|mean_i xi_i|^2 = (1/n) (1/n) sum_i E|xi_i|^2."""
     mean = noise.part("mean")
-    return {"mean": inner(mean, mean), "workers": Form.of(variance, -1 / n)}
+    return {"mean": norm2(mean), "workers": Form.of(variance, -1 / n)}
 
 
 @axiom(Status.ASSUMED, "assumption on sigma2", Assumption.VARIANCE)
@@ -30,7 +30,7 @@ def bounded_variance(variance: Scalar) -> Terms:
 @axiom(Status.ASSUMED, "assumption on zeta2", Assumption.HETEROGENEITY)
 def heterogeneity(deviation: Vector) -> Terms:
     """Heterogeneity is bounded: (1/n) sum_i |grad f_i(x) - grad f(x)|^2 <= zeta2."""
-    return {"zeta2": Form.of(ONE, zeta2), "deviation": -1 * inner(deviation, deviation)}
+    return {"zeta2": Form.of(ONE, zeta2), "deviation": -norm2(deviation)}
 
 
 @axiom(Status.ASSUMED, "identical objectives", Assumption.IDENTICAL_OBJECTIVES, equality=True)
@@ -43,10 +43,10 @@ def identical_objectives(deviation: Vector) -> Terms:
 @axiom(Status.SAMPLED, "W doubly stochastic with ||W - J||_2 = lam", Assumption.MIXING)
 def mixing(before: Vector, after: Vector) -> Terms:
     """Gossip contracts deviations: sum_i |(W u)_i - ubar|^2 <= lam^2 sum_i |u_i - ubar|^2."""
-    return {"before": lam**2 * inner(before, before), "after": -1 * inner(after, after)}
+    return {"before": lam**2 * norm2(before), "after": -norm2(after)}
 
 
 @axiom(Status.SAMPLED, "assumption on delta", Assumption.CONTRACTION)
 def contraction(before: Vector, error: Vector) -> Terms:
     """The compressor is contractive: E|p - C(p)|^2 <= (1 - delta)|p|^2."""
-    return {"before": (1 - delta) * inner(before, before), "error": -1 * inner(error, error)}
+    return {"before": (1 - delta) * norm2(before), "error": -norm2(error)}

@@ -28,7 +28,7 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured
 from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.proof import bounds
-from theory.proof.bounds import norm, whole_stack
+from theory.proof.bounds import ZERO, norm, whole_stack
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.rules import (
@@ -118,7 +118,6 @@ GOSSIP_GD = Setting(NAMES, points=(_gossip_fixed_point,)).extended(
 
 # --- Theorems and proofs ---
 
-ZERO = sp.Integer(0)
 HETEROGENEITY = sp.sqrt(zs)  # norm of the workers' gradients at the minimizer
 # The average of |y_k - x*| over k < H, for local steps y_k that start from x*.
 MEAN_DRIFT = gam * HETEROGENEITY / (1 - rho) * (1 - (1 - rho**H) / (H * (1 - rho)))
@@ -131,20 +130,15 @@ def local(proof: Proof) -> sp.Expr:
     the mean q of y - x* changes only through u = grad f_i(y_k) - g*.
     """
     y, u, p, star = (whole_stack(name) for name in ("y", "u", "p", "g*"))
-    step = bounds.triangle_inequality(
-        proof,
-        whole_stack("y'"),
-        p - gam * star,
-        bounds.gradient_contraction(proof, y, u, p),
-        bounds.gradients_at_minimum(proof, star),
-    )
-    y_bound = unroll(proof, step, norm(y), norm(whole_stack("y'")), ZERO, steps=k)
+    y_next = whole_stack("y'")
+    parts = bounds.gradient_contraction(proof, y, u, p), bounds.gradients_at_minimum(proof, star)
+    step = bounds.triangle_inequality(proof, y_next, p - gam * star, *parts)
+    y_bound = unroll(proof, step, norm(y), norm(y_next), ZERO, steps=k)
     mean, _ = round_average(proof, norm(y), y_bound, MEAN_DRIFT)
 
     q, after, ubar = Vector.mean("q"), Vector.mean("q'"), Vector.mean("u")
-    drift = bounds.triangle_inequality(
-        proof, after, q - gam * ubar, bounds.lipschitz_gradient(proof, u, y, ubar)
-    )
+    u_bound = bounds.lipschitz_gradient(proof, u, y, ubar)
+    drift = bounds.triangle_inequality(proof, after, q - gam * ubar, u_bound)
     drift = proof.substitute(drift, mean, norm(y))
     first, last = Vector.mean("q_0"), Vector.mean("q_H")
     drift = add_over_round(proof, drift, norm(q), norm(after), norm(last), norm(first))
@@ -153,12 +147,9 @@ def local(proof: Proof) -> sp.Expr:
 
     z, w, p, end = map(whole_stack, ("z", "w", "z'", "z_H"))
     s, s_next, end_mean = map(Vector.mean, ("s", "s'", "z_H"))
-    contracted = contract_over_round(
-        proof, bounds.gradient_contraction(proof, z, w, p), norm(z), norm(p), norm(end), norm(s)
-    )
-    contracted = proof.substitute(
-        proof.root(proof.axiom("projection", end, end_mean)), contracted, norm(end)
-    )
+    step = bounds.gradient_contraction(proof, z, w, p)
+    contracted = contract_over_round(proof, step, norm(z), norm(p), norm(end), norm(s))
+    contracted = bounds.project(proof, end, end_mean, contracted)
     round_contraction(proof)
     claim = bounds.triangle_inequality(proof, s_next, end_mean + last, contracted, drift_bound)
     return proof.expand(unroll(proof, claim, norm(s), norm(s_next), sp.sqrt(R2), steps=T / H)) ** 2
@@ -172,34 +163,26 @@ def gossip(proof: Proof) -> sp.Expr:
     """
     c, unmixed, star = map(Vector.deviation, ("c", "a", "g*"))
     claim = proof.root(proof.axiom("mixing", unmixed, c))
-    to_star = proof.substitute(
-        proof.root(proof.axiom("projection", whole_stack("g*"), star)),
-        bounds.gradients_at_minimum(proof, whole_stack("g*")),
-        norm(whole_stack("g*")),
-    )
-    claim = proof.substitute(
-        claim, bounds.triangle_inequality(proof, unmixed, c - gam * star, to_star), norm(unmixed)
-    )
+    stack = whole_stack("g*")
+    projection = proof.root(proof.axiom("projection", stack, star))
+    to_star = proof.substitute(projection, bounds.gradients_at_minimum(proof, stack), norm(stack))
+    step = bounds.triangle_inequality(proof, unmixed, c - gam * star, to_star)
+    claim = proof.substitute(claim, step, norm(unmixed))
     c_bound = proof.isolate(claim, norm(c))
     c_claim = proof.bounded(norm(c), c_bound, "c is the fixed point")
 
     z, g, p, u, before, after = (whole_stack(x) for x in ("z", "g", "p", "u", "y", "z'"))
     changed = proof.substitute(bounds.lipschitz_gradient(proof, u, c), c_claim, norm(c))
-    step = bounds.triangle_inequality(
-        proof, before, p - gam * u, bounds.gradient_contraction(proof, z, g, p), changed
-    )
-    claim = proof.substitute(
-        proof.root(proof.axiom("nonexpansive_mixing", before, after)), step, norm(before)
-    )
+    contracted = bounds.gradient_contraction(proof, z, g, p)
+    step = bounds.triangle_inequality(proof, before, p - gam * u, contracted, changed)
+    mixing = proof.root(proof.axiom("nonexpansive_mixing", before, after))
+    claim = proof.substitute(mixing, step, norm(before))
     first, z0, mean = whole_stack("z_start"), whole_stack("z0"), Vector.mean("z'")
-    start = bounds.triangle_inequality(
-        proof, first, z0 - c, bounds.known_norm(proof, z0, sp.sqrt(R2)), c_claim
-    )
+    z0_norm = bounds.known_norm(proof, z0, sp.sqrt(R2))
+    start = bounds.triangle_inequality(proof, first, z0 - c, z0_norm, c_claim)
     final = unroll(proof, claim, norm(z), norm(after), proof.isolate(start, norm(first)))
     z_bound = proof.bounded(norm(after), final, "after T steps")
-    claim = proof.substitute(
-        proof.root(proof.axiom("projection", after, mean)), z_bound, norm(after)
-    )
+    claim = bounds.project(proof, after, mean, z_bound)
     return proof.expand(proof.isolate(claim, norm(mean))) ** 2
 
 
@@ -219,9 +202,6 @@ YUAN = Source(
     "On the convergence of decentralized gradient descent",
     "arXiv:1310.7063; adapted: adapt-then-combine order, by a contraction argument",
 )
-WITHOUT_NOISE = frozenset(
-    {Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, Assumption.HETEROGENEITY_AT_MINIMUM}
-)
 
 THEOREMS = (
     Theorem(
@@ -230,7 +210,7 @@ THEOREMS = (
         measure=Measure.DIST,
         statement="x_i <- x_i - gam grad f_i(x_i), without noise; every H steps x_i <- mean_j "
         "x_j. The f_i may differ. The asymptotic bias is about gam (H - 1)/2 (L/mu) sqrt(zs).",
-        assumes=WITHOUT_NOISE,
+        assumes=bounds.FIXED_POINT_ASSUMPTIONS,
         conditions=(gam * (mu + L) <= 2, sp.Eq(sp.Mod(T, H), 0)),
         bound=(rho**T * sp.sqrt(R2) + (1 - rho**T) * LOCAL_BIAS) ** 2,
         where={rho: 1 - gam * mu},
@@ -244,7 +224,7 @@ THEOREMS = (
         measure=Measure.DIST,
         statement="X <- W (X - gam G(X)), without noise. The f_i may differ. The asymptotic bias "
         "is at most gam lam/(1 - lam) (L/mu) sqrt(zs).",
-        assumes=WITHOUT_NOISE | {Assumption.MIXING},
+        assumes=bounds.FIXED_POINT_ASSUMPTIONS | {Assumption.MIXING},
         conditions=(gam * (mu + L) <= 2,),
         bound=(rho**T * (sp.sqrt(R2) + GOSSIP_OFFSET) + (1 - rho**T) * L / mu * GOSSIP_OFFSET) ** 2,
         where={rho: 1 - gam * mu},
@@ -280,7 +260,7 @@ ENTRIES = {
 NO_AVERAGING = Control("workers never average", "end", {"H": 192})
 RARE_AVERAGING = Control("H = 64 instead of 4", "end", {"H": 64})
 DOUBLE_PERIOD = Control("H = 8 instead of 4", "end", {"H": 8})
-LOPSIDED = Control(
+ROW_STOCHASTIC = Control(
     "W is row- but not column-stochastic", "identity", {"topology": choices.ROW_STOCHASTIC_RING}
 )
 DISCONNECTED = Control("workers never communicate", "end", {"topology": choices.DISCONNECTED})
@@ -297,6 +277,6 @@ def trials() -> list[Trial]:
         *with_controls(local, NO_AVERAGING, RARE_AVERAGING, DOUBLE_PERIOD, faults.NOISY_GRADIENTS),
         *controls_of(local, faults.STEP_TOO_LARGE, gam=1.5),
         replace(local, options={**NOISELESS_SPECTRUM, "zeta2": 1.0}, H=16),
-        *with_controls(ring, LOPSIDED, DISCONNECTED, faults.NOISY_GRADIENTS),
+        *with_controls(ring, ROW_STOCHASTIC, DISCONNECTED, faults.NOISY_GRADIENTS),
         *with_controls(replace(ring, topology="torus", n=8), RING),
     ]

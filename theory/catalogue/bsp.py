@@ -27,23 +27,20 @@ from theory.empirical.inequalities import (
 )
 from theory.empirical.measured import Measured
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
-from theory.proof import lemmas
+from theory.proof import lemmas, tuning
+from theory.proof.bounds import UNIT, ZERO
 from theory.proof.derivation import Proof
-from theory.proof.forms import Scalar, Vector, inner
-from theory.proof.lemmas import NOISE, F, sq
+from theory.proof.forms import Vector
+from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
 from theory.proof.rules import telescope, unroll, unroll_weighted
 from theory.proof.setting import SGD
-from theory.proof.tuning import ERROR_REDUCTION, enlarge, relax_to, tune_log_step, tune_power_step
-from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
+from theory.statement import Assumption, Measure, Source
 from theory.symbols import R2, Delta, L, T, a, gam, mu, n, rho, sigma2, t
 from theory.testbed import Floats
 from theory.theorem import Case, Limit, Theorem, Tuned
 
 # --- Theorems and proofs ---
 
-HALF = sp.Rational(1, 2)
-
-X_NEXT = Scalar("X'")
 z, g = Vector.mean("z"), Vector.mean("g")
 
 
@@ -72,8 +69,7 @@ def decreasing(proof: Proof) -> sp.Expr:
 def convex(proof: Proof) -> sp.Expr:
     """Telescope the squared distance to the minimizer; <g, z> bounds the optimality gap."""
     claim = lemmas.distance_step(proof, X_NEXT, z, g)
-    (cross,) = inner(z, g).terms
-    claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", F, g, z), cross)
+    claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", F, g, z), cross(z, g))
     claim = proof.absorb(claim, sq(g), at={gam: 1 / L})
     return proof.isolate(telescope(proof, claim, sq(z), X_NEXT, R2), F)
 
@@ -110,18 +106,12 @@ THEOREMS = (
         source=GHADIMI_LAN,
         measure=Measure.GRADSQ_X,
         statement="x <- x - gam (1/n) sum_i g_i(x), by parameter server or all-reduce.",
-        assumes=frozenset({Assumption.SMOOTH}) | INDEPENDENT_NOISE,
+        assumes=lemmas.SMOOTH_SGD,
         conditions=(gam * L < 2,),
         bound=(2 * Delta / (gam * T) + gam * L * sigma2 / n) / (2 - gam * L),
         derive=nonconvex,
         setting=SGD,
-        tuned=Tuned(
-            step=sp.Min(1 / L, sp.sqrt(2 * Delta * n / (L * T * sigma2))),
-            value=2 * L * Delta / T + 2 * sp.sqrt(2 * L * Delta * sigma2 / (n * T)),
-            rate_T=-HALF,
-            rate_n=-HALF,
-            compute=tune_power_step(1 / L, enlarge((1 / (2 - gam * L), sp.Integer(1)))),
-        ),
+        tuned=tuning.nonconvex_tuning(1 / L, ZERO, tuning.enlarge((1 / (2 - gam * L), UNIT))),
         limits=(Limit("bsp-nonconvex", SPEED_UP, target={n: 1}),),
         attained=True,
     ),
@@ -130,20 +120,13 @@ THEOREMS = (
         source=BOTTOU,
         measure=Measure.DIST,
         statement="x <- x - gam (1/n) sum_i g_i(x), by parameter server or all-reduce.",
-        assumes=frozenset({Assumption.SMOOTH, Assumption.STRONGLY_CONVEX}) | INDEPENDENT_NOISE,
+        assumes=lemmas.SMOOTH_SGD | {Assumption.STRONGLY_CONVEX},
         conditions=(gam * L < 2,),
         bound=rho ** (2 * T) * R2 + gam**2 * sigma2 / n * (1 - rho ** (2 * T)) / (1 - rho**2),
         where={rho: sp.Max(sp.Abs(1 - gam * mu), sp.Abs(1 - gam * L))},
         derive=strongly_convex,
         setting=SGD,
-        tuned=Tuned(
-            step=sp.log(ERROR_REDUCTION) / (mu * T),
-            value=sigma2 * (1 + sp.log(ERROR_REDUCTION)) / (n * mu**2 * T),
-            rate_T=sp.Integer(-1),
-            rate_n=sp.Integer(-1),
-            compute=tune_log_step(1 / L, relax_to(TEXTBOOK)),
-            assuming=(ERROR_REDUCTION >= 1, sp.log(ERROR_REDUCTION) * L <= mu * T),
-        ),
+        tuned=tuning.strongly_convex_tuning(L, ZERO, tuning.relax_to(TEXTBOOK)),
         limits=(Limit("bsp-sc-const", SPEED_UP, target={n: 1}),),
         cases=(SMALL_STEP, LARGE_STEP),
         attained=True,
@@ -153,7 +136,7 @@ THEOREMS = (
         source=BOTTOU,
         measure=Measure.DIST,
         statement="x <- x - gam_t (1/n) sum_i g_i(x) with gam_t = 1/(mu (t + a)).",
-        assumes=frozenset({Assumption.SMOOTH, Assumption.STRONGLY_CONVEX}) | INDEPENDENT_NOISE,
+        assumes=lemmas.SMOOTH_SGD | {Assumption.STRONGLY_CONVEX},
         conditions=(a >= (L / mu + 1) / 2,),
         bound=((a - 1) ** 2 * R2 + T * sigma2 / (n * mu**2)) / (T + a - 1) ** 2,
         derive=decreasing,
@@ -176,18 +159,12 @@ THEOREMS = (
         source=NEMIROVSKI,
         measure=Measure.GAP,
         statement="x <- x - gam (1/n) sum_i g_i(x), by parameter server or all-reduce.",
-        assumes=frozenset({Assumption.SMOOTH, Assumption.CONVEX}) | INDEPENDENT_NOISE,
+        assumes=lemmas.SMOOTH_SGD | {Assumption.CONVEX},
         conditions=(gam * L <= 1,),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n),
         derive=convex,
         setting=SGD,
-        tuned=Tuned(
-            step=sp.Min(1 / L, sp.sqrt(R2 * n / (T * sigma2))),
-            value=L * R2 / (2 * T) + sp.sqrt(R2 * sigma2 / (n * T)),
-            rate_T=-HALF,
-            rate_n=-HALF,
-            compute=tune_power_step(1 / L),
-        ),
+        tuned=tuning.convex_tuning(1 / L, ZERO),
         limits=(Limit("bsp-convex", SPEED_UP, target={n: 1}),),
         attained=True,
     ),

@@ -29,9 +29,10 @@ from theory.empirical.inequalities import Entry, Values
 from theory.empirical.measured import Measured
 from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, controls_of, with_controls
 from theory.proof import bounds
-from theory.proof.bounds import Mechanisms, norm, whole_stack
+from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Form, Scalar, Vector
+from theory.proof.forms import Claim, Form, Vector
+from theory.proof.lemmas import V_NEXT, V
 from theory.proof.lyapunov import CoupledNorms, coupled_contraction, coupled_fixed_point
 from theory.proof.rules import transfer, unroll
 from theory.proof.runs import later
@@ -70,35 +71,26 @@ EXCHANGE = GOSSIP.extended(
 
 # --- Theorems and proofs ---
 
-ZERO, UNIT = sp.Integer(0), sp.Integer(1)
-
-V, V_NEXT = Scalar("V"), Scalar("V'")
-
 
 def exchange(proof: Proof) -> CoupledNorms:
     """Bound the consensus error x~ and the estimation error p = X - H after one exchange.
 
     With the compression error e = p - C(p), X' = X + gc (W - I)(X - e) and X' - H' = e + X' - X.
     """
-    x = Vector.deviation("x")
-    x_next = Vector.deviation("x'")
-    p = whole_stack("p")
-    p_next = whole_stack("p'")
-    e, mixed, e_dev = whole_stack("e"), Vector.deviation("W x"), Vector.deviation("e")
+    x, x_next, mixed, e_dev = map(Vector.deviation, ("x", "x'", "W x", "e"))
+    p, p_next, e = map(whole_stack, ("p", "p'", "e"))
     x_update, e_update = whole_stack("(W - I) x"), whole_stack("(W - I) e")
     e_claim = proof.root(proof.axiom("contraction", p, e))
 
     x_bound = proof.axiom("minkowski", x_next, (1 - gc) * x + gc * mixed - gc * e_update)
     x_bound = proof.substitute(x_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
     p_claim = proof.axiom("minkowski", p_next, e + gc * x_update - gc * e_update)
-    p_claim = proof.substitute(
-        p_claim, proof.root(proof.axiom("gossip_update", x, x_update)), norm(x_update)
-    )
+    x_update_bound = proof.root(proof.axiom("gossip_update", x, x_update))
+    p_claim = proof.substitute(p_claim, x_update_bound, norm(x_update))
     claims = []
     for claim in (x_bound, p_claim):
-        claim = proof.substitute(
-            claim, proof.root(proof.axiom("gossip_update", e_dev, e_update)), norm(e_update)
-        )
+        e_update_bound = proof.root(proof.axiom("gossip_update", e_dev, e_update))
+        claim = proof.substitute(claim, e_update_bound, norm(e_update))
         projection = proof.root(proof.axiom("projection", e, e_dev))
         claim = proof.substitute(claim, projection, norm(e_dev))
         claims.append(proof.substitute(claim, e_claim, norm(e)))
@@ -163,6 +155,7 @@ KOLOSKOVA_2020 = Source(
     "arXiv:1907.09356; here with local steps, by Minkowski's inequality",
 )
 ASSUMPTIONS = frozenset({Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM, Assumption.CONTRACTION})
+PLAIN_GOSSIP = {delta: UNIT, gc: UNIT}
 
 THEOREMS = (
     Theorem(
@@ -176,7 +169,7 @@ THEOREMS = (
         where={r: R},
         derive=consensus,
         setting=EXCHANGE.extended(start=choices.DISTINCT_STARTS),
-        limits=(Limit("gossip-consensus", {delta: UNIT, gc: UNIT}),),
+        limits=(Limit("gossip-consensus", PLAIN_GOSSIP),),
     ),
     Theorem(
         name="choco-sgd",
@@ -194,14 +187,8 @@ THEOREMS = (
         perturbation=gam**2 * G2 * bounds.mean_square_radius(R0),
         tuned=bounds.tuned_step(bounds.mean_square_radius(H * DRIFT_PER_STEP)),
         limits=(
-            Limit(
-                "composition-G", {delta: UNIT, gc: UNIT}, target={delta: UNIT, mom: ZERO, tau: ZERO}
-            ),
-            Limit(
-                "bsp-nonconvex",
-                {delta: UNIT, gc: UNIT, lam: ZERO, H: UNIT},
-                Kind.IMPLIED_BY,
-            ),
+            Limit("composition-G", PLAIN_GOSSIP, target={delta: UNIT, mom: ZERO, tau: ZERO}),
+            Limit("bsp-nonconvex", {**PLAIN_GOSSIP, lam: ZERO, H: UNIT}, Kind.IMPLIED_BY),
         ),
     ),
 )
@@ -224,9 +211,9 @@ def _bound_values(values: Values, steps: float) -> Values:
 def _lyapunov_factor(measured: Measured, values: Values) -> tuple[Floats, float]:
     """Return the largest one-step contraction factor per seed, above the rounding level."""
     p_next = np.sqrt(1 - values["delta"]) * _estimate_error(measured)
-    lengths = np.sqrt(measured.perturbation + p_next)
-    before, after = lengths[:, :-1], lengths[:, 1:]
-    significant = before > measured.tolerance * lengths[:, :1]
+    norms = np.sqrt(measured.perturbation + p_next)
+    before, after = norms[:, :-1], norms[:, 1:]
+    significant = before > measured.tolerance * norms[:, :1]
     factors = np.divide(after, before, out=np.zeros_like(after), where=significant)
     return factors.max(axis=1), catalogue.THEOREMS["choco"].at(**_bound_values(values, 1))
 

@@ -16,32 +16,22 @@ from typing import Any
 import sympy as sp
 
 from theory.catalogue import choco, delayed, second_moment
-from theory.empirical.faults import (
-    LONGER_ROUNDS,
-    NO_AVERAGING,
-    RESIDUAL_DROPPED,
-    SHARED_NOISE,
-    STEP_TOO_LARGE,
-)
+from theory.empirical import faults
 from theory.empirical.grids import Rates
 from theory.empirical.inequalities import Entry, Values, average_gap, time_average
 from theory.empirical.measured import Measured
-from theory.empirical.trial import Trial, with_controls
+from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof import lemmas
-from theory.proof.bounds import Mechanisms, perturbation_radius, whole_stack
+from theory.proof.bounds import UNIT, ZERO, Mechanisms, perturbation_radius, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import F, sq
+from theory.proof.forms import Claim, Vector
+from theory.proof.lemmas import X_NEXT, F, cross, sq
 from theory.proof.rules import round_average_square, telescope
 from theory.proof.setting import SGD
 from theory.statement import Assumption, Measure
-from theory.symbols import symbol
+from theory.symbols import G2, R0, R2, Delta, H, L, delta, gam, gc, lam, mom, n, tau
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
-
-n, H, gam, L, Delta, R2, G2, R0 = map(symbol, ("n", "H", "gam", "L", "Delta", "R2", "G2", "R0"))
-lam, delta, tau, mom, gc = map(symbol, ("lam", "delta", "tau", "mom", "gc"))
-ZERO, ONE = sp.S.Zero, sp.S.One
 
 NAMES = {"gy": SGD.names["g"]}
 
@@ -50,10 +40,10 @@ NAMES = {"gy": SGD.names["g"]}
 
 def _lemma(proof: Proof, step: sp.Expr, perturbation: Claim) -> sp.Expr:
     """Bound the average gap at v, given a bound on the average of |r|^2, r = y - v."""
-    z, g, r, after = Vector.mean("zv"), Vector.mean("gy"), whole_stack("r"), Scalar("X'")
-    claim = lemmas.distance_step(proof, after, z, g, step)
-    claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), *inner(g, z).terms)
-    claim = telescope(proof, proof.absorb(claim, sq(g), at={step: 1 / L}), sq(z), after, R2)
+    z, g, r = Vector.mean("zv"), Vector.mean("gy"), whole_stack("r")
+    claim = lemmas.distance_step(proof, X_NEXT, z, g, step)
+    claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), cross(g, z))
+    claim = telescope(proof, proof.absorb(claim, sq(g), at={step: 1 / L}), sq(z), X_NEXT, R2)
     return proof.expand(proof.isolate(proof.substitute(claim, perturbation, sq(r)), F))
 
 
@@ -79,7 +69,7 @@ def compressed_gossip(proof: Proof) -> sp.Expr:
 
 def server(proof: Proof) -> sp.Expr:
     """Bound |y - v| by the residuals and the change of v during the delay; n = 1."""
-    return _lemma(proof, gam, delayed.feedback_perturbation(proof)).subs(n, ONE)
+    return _lemma(proof, gam, delayed.feedback_perturbation(proof)).subs(n, UNIT)
 
 
 def counterpart(
@@ -112,14 +102,14 @@ def _scaled(bound: sp.Expr) -> sp.Expr:
     return sp.Add(*(term.xreplace({Delta: L * R2 / 2}) / (2 * L) for term in bound.args))
 
 
-_SYNCHRONOUS = {H: ONE, lam: ZERO, delta: ONE, tau: ZERO, mom: ZERO, gc: ONE}
+_SYNCHRONOUS = {H: UNIT, lam: ZERO, delta: UNIT, tau: ZERO, mom: ZERO, gc: UNIT}
 _BY_NAME = {x.name: x for family in (choco, delayed, second_moment) for x in family.THEOREMS}
 THEOREMS = tuple(
     counterpart(_BY_NAME[nonconvex], name, derive, Limit("bsp-convex", _SYNCHRONOUS, target=target))
     for nonconvex, name, derive, target in (
         ("composition-G", "composition-convex", composition, {}),
         ("choco-sgd", "choco-convex", compressed_gossip, {}),
-        ("asgd-feedback", "asgd-feedback-convex", server, {n: ONE}),
+        ("asgd-feedback", "asgd-feedback-convex", server, {n: UNIT}),
     )
 )
 
@@ -158,19 +148,16 @@ def trials() -> list[Trial]:
         sparse, theorem="choco-convex", T=128, gossip="choco", reference_step=1.0, feedback=0
     )
     gossip = replace(gossip, options={**FLAT, "spectrum": (0.1,) * 10}, k=9)
+    gossip = replace(gossip, topology=choco.tuned_topology("complete", 9))
     server_trial = replace(sparse, theorem="asgd-feedback-convex", options={}, H=1, staleness=1)
     return [
-        *with_controls(replace(local, mom=0.5), NO_AVERAGING, SHARED_NOISE),
-        *with_controls(replace(local, mom=0.5), STEP_TOO_LARGE, gam=1.5)[1:],
+        *with_controls(replace(local, mom=0.5), faults.NO_AVERAGING, faults.SHARED_NOISE),
+        *controls_of(replace(local, mom=0.5), faults.STEP_TOO_LARGE, gam=1.5),
         replace(local, topology="ring", mom=0.5),
         replace(local, H=1, delay=2),
-        *with_controls(sparse, RESIDUAL_DROPPED),
-        *with_controls(
-            replace(gossip, topology=choco.tuned_topology("complete", 9)),
-            LONGER_ROUNDS,
-            SHARED_NOISE,
-        ),
-        *with_controls(server_trial, RESIDUAL_DROPPED),
+        *with_controls(sparse, faults.RESIDUAL_DROPPED),
+        *with_controls(gossip, faults.LONGER_ROUNDS, faults.SHARED_NOISE),
+        *with_controls(server_trial, faults.RESIDUAL_DROPPED),
     ]
 
 

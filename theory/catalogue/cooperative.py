@@ -12,18 +12,18 @@ from dataclasses import replace
 import sympy as sp
 
 from theory.catalogue import local_sgd
-from theory.catalogue.local_sgd import D_NEXT, consensus_step, mean_gap, z_dev
+from theory.catalogue.local_sgd import consensus_error_step, mean_gap, z_dev
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_ISO, T_GRID, Rates
 from theory.empirical.inequalities import perturbation_bound
 from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
-from theory.proof.lemmas import sq
+from theory.proof.lemmas import D_NEXT, sq
 from theory.proof.rules import add_over_round, round_average_linear, unroll
 from theory.proof.setting import GOSSIP
 from theory.proof.tuning import convex_tuning
-from theory.statement import INDEPENDENT_NOISE, Assumption, Measure
+from theory.statement import Assumption, Measure
 from theory.symbols import R2, H, L, T, gam, k, lam, n, sigma2
 from theory.theorem import Limit, Theorem
 
@@ -32,7 +32,7 @@ from theory.theorem import Limit, Theorem
 
 def convex_iid(proof: Proof) -> sp.Expr:
     """Follow local-sgd-convex-iid, starting each round at the consensus error left by gossip."""
-    step, mixed = consensus_step(proof), Vector.deviation("s'")
+    step, mixed = consensus_error_step(proof), Vector.deviation("s'")
     first, last = Vector.deviation("s"), Vector.deviation("x_H")
     whole_round = add_over_round(proof, step, sq(z_dev), D_NEXT, sq(last), sq(first))
     claim = proof.substitute(proof.axiom("mixing", last, mixed), whole_round, sq(last))
@@ -61,15 +61,7 @@ THEOREMS = (
         measure=Measure.GAP,
         statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- sum_j W_ij x_j. Common initial "
         "model.",
-        assumes=frozenset(
-            {
-                Assumption.SMOOTH,
-                Assumption.CONVEX,
-                Assumption.IDENTICAL_OBJECTIVES,
-                Assumption.MIXING,
-            }
-        )
-        | INDEPENDENT_NOISE,
+        assumes=local_sgd.CONVEX_IID | {Assumption.MIXING},
         conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * DRIFT,
         derive=convex_iid,

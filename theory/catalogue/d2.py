@@ -42,10 +42,10 @@ from theory.empirical.trial import (
 )
 from theory.proof import bounds, lemmas
 from theory.proof.algebra import is_zero
-from theory.proof.bounds import whole_stack
+from theory.proof.bounds import UNIT, ZERO, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Atom, Claim, Inner, Scalar, Vector
-from theory.proof.lemmas import NOISE, sq
+from theory.proof.forms import ONE, Atom, Claim, Scalar, Vector
+from theory.proof.lemmas import NOISE, V_NEXT, V, cross, sq
 from theory.proof.roots import stability_margins
 from theory.proof.rules import unroll
 from theory.proof.runs import Array, Run, later
@@ -95,9 +95,6 @@ SETTING = NOISELESS.extended(
 
 # --- Theorems and proofs ---
 
-ZERO, MINUS_ONE = sp.Integer(0), sp.Integer(-1)
-V, V_NEXT = Scalar("V"), Scalar("V'")
-
 
 def d2(proof: Proof) -> sp.Expr:
     """Show that V = |z|^2 + |y|^2 contracts, where z = X - x* and S y is the correction to gam G.
@@ -110,26 +107,19 @@ def d2(proof: Proof) -> sp.Expr:
     q = z - gam * (g + NOISE) - s_y
     z_next = q - ss_q
     after = proof.define(V_NEXT, z_next.part("mean"), z_next.part("deviation"), y + s_q)
-    cross = proof.axiom("symmetric", s_q, ss_q, q, s_q)
-    claim = proof.substitute(after, cross, _product(z, ss_q))
+    claim = proof.substitute(after, proof.axiom("symmetric", s_q, ss_q, q, s_q), cross(z, ss_q))
     claim = proof.substitute(claim, proof.axiom("root_upper_bound", s_q, ss_q), sq(ss_q))
-    claim = proof.substitute(claim, proof.axiom("symmetric", y, s_y, q, s_q), _product(y, s_q))
+    claim = proof.substitute(claim, proof.axiom("symmetric", y, s_y, q, s_q), cross(y, s_q))
     claim = lemmas.stack_noise(proof, lemmas.drop_noise(proof, claim))
     claim = proof.substitute(claim, proof.axiom("root_lower_bound", y, s_y), sq(s_y))
 
     cocoercive = proof.axiom("strongly_cocoercive", g, z)
-    claim = proof.substitute(claim, cocoercive, _product(z.part("mean"), g.part("mean")))
+    claim = proof.substitute(claim, cocoercive, cross(z, g))
     claim = proof.substitute(claim, proof.axiom("expansive_gradient", g, z), sq(g.part("mean")))
-    expected: dict[Atom, sp.Expr] = {sq(y): lam, ONE: gam**2 * sigma2, V_NEXT: MINUS_ONE}
+    expected: dict[Atom, sp.Expr] = {sq(y): lam, ONE: gam**2 * sigma2, V_NEXT: -UNIT}
     expected |= {sq(z.part(part)): (1 - gam * mu) ** 2 for part in ("mean", "deviation")}
     bounds.expect_form(proof, claim, expected)
     return _unroll_lyapunov(proof, claim, z, y)
-
-
-def _product(u: Vector, v: Vector) -> Inner:
-    """Return the first nonzero term of <u, v>; eliminating it also eliminates the others."""
-    first = next((a, b) for a in u.terms for b in v.terms if a.part == b.part)
-    return Inner(*sorted(first))
 
 
 def _unroll_lyapunov(proof: Proof, claim: Claim, z: Vector, y: Vector) -> sp.Expr:
@@ -185,17 +175,8 @@ THEOREMS = (
         measure=Measure.DIST_X,
         statement="X_1 = W (X_0 - gam G_0), X_{t+1} = W (2 X_t - X_{t-1} - gam (G_t - G_{t-1})). "
         "Common initial model. The f_i may differ; the effect of zs vanishes as T grows.",
-        assumes=frozenset(
-            {
-                *(
-                    Assumption.SMOOTH,
-                    Assumption.STRONGLY_CONVEX,
-                    Assumption.HETEROGENEITY_AT_MINIMUM,
-                ),
-                *(Assumption.MIXING, Assumption.PSD_MIXING),
-                *(Assumption.UNBIASED, Assumption.VARIANCE),
-            }
-        ),
+        assumes=bounds.FIXED_POINT_ASSUMPTIONS
+        | {Assumption.MIXING, Assumption.PSD_MIXING, Assumption.UNBIASED, Assumption.VARIANCE},
         conditions=(gam * (mu + L) <= 2, sp.Eq(neg, 0, evaluate=False)),
         bound=r**T * (R2 + gam**2 * zs / (1 - lam)) + gam**2 * sigma2 * (1 - r**T) / (1 - r),
         where={r: sp.Max((1 - gam * mu) ** 2, lam)},

@@ -8,15 +8,15 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.catalogue.fedpaq import compressed_entry
+from theory.catalogue.fedpaq import COMMUNICATION_MUTANTS, communication_cost, compressed_entry
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_LOCAL_QSGD, SHORT_T_GRID, Rates
 from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import Mechanisms, norm, whole_stack
+from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Inner, Scalar, Vector
-from theory.proof.lemmas import COMPRESSION_ERROR, sq
+from theory.proof.forms import Claim, Vector
+from theory.proof.lemmas import D_NEXT, Q_VARIANCE, cross, sq
 from theory.proof.lyapunov import add_in_quadrature
 from theory.proof.rules import unroll
 from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NAMES, QSGD, Meaning
@@ -41,7 +41,6 @@ SETTING = GOSSIP.extended(
 
 # --- Theorems and proofs ---
 
-ZERO, UNIT = sp.Integer(0), sp.Integer(1)
 STEP_NORM = gam * sp.sqrt(G2)  # bound on the norm of one step
 
 
@@ -50,61 +49,43 @@ def exchange(proof: Proof, moved: Claim) -> tuple[Claim, Claim]:
 
     With the local update d and the compression error q, p = W s - s - d and s' = W s - d + q.
     """
-    x, mixed, y, d_dev = (Vector.deviation(one) for one in ("s", "W s", "y", "d_H"))
-    after = Vector.deviation("s'")
-    z = whole_stack("p")
-    x_update = whole_stack("(W - I) s")
-    q = Vector.stack("q")
+    x, after, mixed, y, d_dev = map(Vector.deviation, ("s", "s'", "W s", "y", "d_H"))
+    p, d, x_update = map(whole_stack, ("p", "d_H", "(W - I) s"))
     y_bound = proof.axiom("minkowski", y, mixed - d_dev)
     y_bound = proof.substitute(y_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
-    y_bound = bounds.substitute_projection(proof, y_bound, d_dev, whole_stack("d_H"), moved)
-    z_bound = proof.axiom("minkowski", z, x_update - whole_stack("d_H"))
-    z_bound = proof.substitute(
-        z_bound, proof.root(proof.axiom("gossip_update", x, x_update)), norm(x_update)
-    )
-    z_bound = proof.substitute(z_bound, moved, norm(whole_stack("d_H")))
+    y_bound = bounds.substitute_projection(proof, y_bound, d_dev, d, moved)
+    p_bound = proof.axiom("minkowski", p, x_update - d)
+    update_bound = proof.root(proof.axiom("gossip_update", x, x_update))
+    p_bound = proof.substitute(p_bound, update_bound, norm(x_update))
+    p_bound = proof.substitute(p_bound, moved, norm(d))
 
-    total, variance, q_dev = Scalar("D'"), Scalar("Var q"), q.part("deviation")
-    claim = proof.define(total, y + q_dev)
-    claim = proof.substitute(claim, proof.define(total, after), total)
-    cross = Inner(*sorted((*y.terms, *q_dev.terms)))
-    claim = proof.substitute(claim, proof.axiom("compression_orthogonal", y, q_dev), cross)
-    claim = proof.substitute(claim, proof.axiom("pythagoras", q, variance), sq(q_dev))
+    q, q_dev = Vector.stack("q"), Vector.deviation("q")
+    claim = proof.define(D_NEXT, y + q_dev)
+    claim = proof.substitute(claim, proof.define(D_NEXT, after), D_NEXT)
+    orthogonal = proof.axiom("compression_orthogonal", y, q_dev)
+    claim = proof.substitute(claim, orthogonal, cross(y, q_dev))
+    claim = proof.substitute(claim, proof.axiom("pythagoras", q, Q_VARIANCE), sq(q_dev))
     claim = proof.absorb(claim, sq(q.part("mean")))
-    claim = proof.substitute(claim, proof.axiom("compression_variance", z, variance), variance)
-    return add_in_quadrature(proof, claim, norm(after), norm(x), y_bound, z_bound), z_bound
+    claim = proof.substitute(claim, proof.axiom("compression_variance", p, Q_VARIANCE), Q_VARIANCE)
+    return add_in_quadrature(proof, claim, norm(after), norm(x), y_bound, p_bound), p_bound
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at the mean model, where compression variance is divided by n."""
     g, g_bound = bounds.gradient_bound(proof)
     d, d_bound = bounds.round_update(proof, gam * g, g_bound)
-    claim, z_bound = exchange(proof, proof.bounded(norm(d), d_bound, "within a round"))
+    claim, p_bound = exchange(proof, proof.bounded(norm(d), d_bound, "within a round"))
     x, after = Vector.deviation("s"), Vector.deviation("s'")
     x_bound = unroll(proof, claim, norm(x), norm(after), ZERO, forever=True)
 
-    h, variance, z = Vector.mean("h_H"), Scalar("Var q"), whole_stack("p")
-    increase = proof.axiom(
-        "descent", lemmas.F_BEFORE_SYNC, lemmas.F_AFTER_SYNC, h, COMPRESSION_ERROR
-    )
-    increase = lemmas.drop_compression_error(proof, increase)
-    increase = proof.substitute(
-        increase,
-        proof.axiom("independent_compression", COMPRESSION_ERROR, variance),
-        sq(COMPRESSION_ERROR),
-    )
-    increase = proof.substitute(
-        increase, proof.axiom("compression_variance", z, variance), variance
-    )
-    upper = proof.substitute(
-        z_bound, proof.abbreviate_bound(R0, norm(x), x_bound, STEP_NORM), norm(x)
-    )
-    size = proof.isolate(upper, norm(z)) ** 2
-    increase = proof.substitute(increase, proof.bounded(sq(z), size, "for all t"), sq(z))
+    p, cost = whole_stack("p"), communication_cost(proof)
+    cost = proof.substitute(cost, proof.axiom("compression_variance", p, Q_VARIANCE), Q_VARIANCE)
+    radius = proof.abbreviate_bound(R0, norm(x), x_bound, STEP_NORM)
+    size = proof.isolate(proof.substitute(p_bound, radius, norm(x)), norm(p)) ** 2
+    cost = proof.substitute(cost, proof.bounded(sq(p), size, "for all t"), sq(p))
 
-    return bounds.descent_with_bounded_gradients(
-        proof, Mechanisms(consensus_distance=R0 * STEP_NORM), R0, exchange=increase
-    )
+    mechanisms = Mechanisms(consensus_distance=R0 * STEP_NORM)
+    return bounds.descent_with_bounded_gradients(proof, mechanisms, R0, exchange=cost)
 
 
 TANG = Source(
@@ -132,10 +113,8 @@ THEOREMS = (
         "holds the models after the previous round. Common initial model. C is unbiased and "
         "independent across workers. The f_i may differ. v = mean x.",
         assumes=bounds.BOUNDED_GRADIENTS
-        | {
-            *(Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM),
-            *(Assumption.UNBIASED_COMPRESSION, Assumption.INDEPENDENT_COMPRESSION),
-        },
+        | lemmas.INDEPENDENT_COMPRESSORS
+        | {Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM},
         conditions=(gam * L <= 1, lam**2 + omega * bW**2 < 1, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(gam, noise(R0))
         + gam**2 * L**2 * G2 * bounds.mean_square_radius(R0),
@@ -153,10 +132,7 @@ THEOREMS = (
             ),
             Limit("bsp-nonconvex", {omega: ZERO, lam: ZERO, H: UNIT}, Kind.IMPLIED_BY),
         ),
-        equivalent_mutants={
-            f"descent#1.slope {kind}": "the compression error is orthogonal to the gradient"
-            for kind in ("doubled", "dropped", "negated")
-        }
+        equivalent_mutants=COMMUNICATION_MUTANTS
         | {
             f"pythagoras#1.mean {kind}": "the term is dropped regardless of its coefficient"
             for kind in ("doubled", "dropped")

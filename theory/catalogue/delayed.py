@@ -23,6 +23,7 @@ Notation:
 """
 
 from dataclasses import replace
+from functools import partial
 from math import inf
 
 import numpy as np
@@ -38,7 +39,7 @@ from theory.empirical.inequalities import Entry, Values, standard_entry, time_av
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import norm, whole_stack
+from theory.proof.bounds import UNIT, ZERO, norm, whole_stack
 from theory.proof.derivation import Proof, Refused
 from theory.proof.forms import Claim, Scalar, Vector
 from theory.proof.lemmas import sq
@@ -142,13 +143,8 @@ MAX_DELAY, CONCURRENCY = Scalar("max tau"), Scalar("concurrency")
 def _delayed(proof: Proof, *, compressed: bool) -> sp.Expr:
     max_delay = proof.isolate(proof.axiom("max_delay", MAX_DELAY), MAX_DELAY)
     concurrency = proof.isolate(proof.axiom("max_concurrency", CONCURRENCY), CONCURRENCY)
-    return bounds.descent_with_delays(
-        proof,
-        max_delay,
-        concurrency,
-        lambda: proof.axiom("mean_delay", bounds.DELAY),
-        compressed=compressed,
-    )
+    mean = partial(proof.axiom, "mean_delay", bounds.DELAY)
+    return bounds.descent_with_delays(proof, max_delay, concurrency, mean, compressed=compressed)
 
 
 def asynchronous(proof: Proof) -> sp.Expr:
@@ -168,9 +164,8 @@ def stale(proof: Proof) -> sp.Expr:
     concurrency = proof.isolate(others, CONCURRENCY)
 
     def mean() -> Claim:
-        return proof.substitute(
-            proof.axiom("delay_by_concurrency", bounds.DELAY, CONCURRENCY), others, CONCURRENCY
-        )
+        by_concurrency = proof.axiom("delay_by_concurrency", bounds.DELAY, CONCURRENCY)
+        return proof.substitute(by_concurrency, others, CONCURRENCY)
 
     return bounds.descent_with_delays(proof, max_delay, concurrency, mean)
 
@@ -208,14 +203,14 @@ HO = Source(
     "the paper bounds the regret; here asgd-nonconvex with the delays that SSP permits",
 )
 
-ZERO, ONE = sp.Integer(0), sp.Integer(1)
 EFFECTIVE_DELAY = sp.sqrt(taumax * tauC)
 COMPRESSED_DELAY = sp.sqrt((taumax + omega) * tauC)
 SSP_DELAY = (Pw - 1) * sp.sqrt(2 * s + 1)
+NO_DELAY = {taumax: ZERO, tauC: ZERO, tauavg: ZERO}
 INITIAL_TERM = 2 * Delta / (gam * T)
 
 
-def _tuned(mean: sp.Expr, typical: sp.Expr, larger: sp.Expr = ONE) -> Tuned:
+def _tuned(mean: sp.Expr, typical: sp.Expr, larger: sp.Expr = UNIT) -> Tuned:
     """Tune the step size so that the noise, of variance `larger` sigma2, dominates the delays."""
     limit, noise = 1 / (L * (larger + 2 * typical)), larger * sigma2
     return Tuned(
@@ -243,14 +238,7 @@ DELAY_THEOREMS = (
         derive=asynchronous,
         setting=SERVER,
         tuned=_tuned(tauavg, EFFECTIVE_DELAY),
-        limits=(
-            Limit(
-                "bsp-nonconvex",
-                {taumax: ZERO, tauC: ZERO, tauavg: ZERO},
-                Kind.IMPLIED_BY,
-                target={n: ONE},
-            ),
-        ),
+        limits=(Limit("bsp-nonconvex", NO_DELAY, Kind.IMPLIED_BY, target={n: UNIT}),),
     ),
     Theorem(
         name="asgd-quant",
@@ -266,12 +254,7 @@ DELAY_THEOREMS = (
         tuned=_tuned(tauavg, COMPRESSED_DELAY, 1 + omega),
         limits=(
             Limit("asgd-nonconvex", {omega: ZERO}),
-            Limit(
-                "qsgd-nonconvex",
-                {taumax: ZERO, tauC: ZERO, tauavg: ZERO},
-                Kind.IMPLIED_BY,
-                target={n: ONE, zeta2: ZERO},
-            ),
+            Limit("qsgd-nonconvex", NO_DELAY, Kind.IMPLIED_BY, target={n: UNIT, zeta2: ZERO}),
         ),
     ),
     Theorem(
@@ -292,7 +275,7 @@ DELAY_THEOREMS = (
                 {},
                 target={taumax: (2 * s + 1) * (Pw - 1), tauC: Pw - 1, tauavg: Pw - 1},
             ),
-            Limit("bsp-nonconvex", {Pw: ONE}, Kind.IMPLIED_BY, target={n: ONE}),
+            Limit("bsp-nonconvex", {Pw: UNIT}, Kind.IMPLIED_BY, target={n: UNIT}),
         ),
     ),
 )
@@ -311,9 +294,8 @@ def feedback_perturbation(proof: Proof) -> Claim:
     e_bound = unroll(proof, claim, norm(e), norm(error), ZERO, forever=True)
 
     w, total, e_j = Vector.mean("w"), Vector.mean("E"), whole_stack("e_j")
-    residuals = bounds.sum_of_terms(
-        proof, "E", e_j, transfer(proof, norm(error), e_bound, norm(e_j)), Pw
-    )
+    each = transfer(proof, norm(error), e_bound, norm(e_j))
+    residuals = bounds.sum_of_terms(proof, "E", e_j, each, Pw)
     claim = proof.substitute(proof.axiom("minkowski", r, total - w), residuals, norm(total))
     claim = proof.substitute(claim, bounds.delay_drift(proof, gam, g_bound), norm(w))
     radius = proof.isolate(claim, norm(r))
@@ -324,7 +306,7 @@ def feedback_perturbation(proof: Proof) -> Claim:
 def with_feedback(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v, with the perturbation of `feedback_perturbation`."""
     r = whole_stack("r")
-    return lemmas.perturbed_descent(proof, feedback_perturbation(proof), sq(r)).subs(n, ONE)
+    return lemmas.perturbed_descent(proof, feedback_perturbation(proof), sq(r)).subs(n, UNIT)
 
 
 STICH = replace(
@@ -352,8 +334,8 @@ FEEDBACK_THEOREMS = (
         perturbation=gam**2 * G2 * RADIUS**2,
         tuned=replace(bounds.tuned_step(RADIUS**2, noise=UNAVERAGED_VARIANCE), rate_n=ZERO),
         limits=(
-            Limit("composition-G", {Pw: ONE}, target={lam: ZERO, mom: ZERO, H: ONE, n: ONE}),
-            Limit("bsp-nonconvex", {delta: ONE, tau: ZERO}, Kind.IMPLIED_BY, target={n: ONE}),
+            Limit("composition-G", {Pw: UNIT}, target={lam: ZERO, mom: ZERO, H: UNIT, n: UNIT}),
+            Limit("bsp-nonconvex", {delta: UNIT, tau: ZERO}, Kind.IMPLIED_BY, target={n: UNIT}),
         ),
     ),
 )

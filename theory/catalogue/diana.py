@@ -25,19 +25,19 @@ from theory.empirical.inequalities import Values, final_distance2, standard_entr
 from theory.empirical.measured import Measured
 from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import whole_stack
+from theory.proof.bounds import UNIT, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import COMPRESSION_ERROR, COMPRESSION_ERRORS, NOISE, F, sq
+from theory.proof.forms import Claim, Scalar, Vector
+from theory.proof.lemmas import NOISE, Q_VARIANCE, V_NEXT, X_NEXT, F, V, cross, sq
 from theory.proof.lyapunov import potential
 from theory.proof.rules import unroll
 from theory.proof.runs import Array, Run
 from theory.proof.setting import QSGD, SGD, Meaning
-from theory.proof.tuning import error_reduction, relax_to, tune_log_step
+from theory.proof.tuning import relax_to, strongly_convex_tuning
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import R2, L, T, gam, mu, n, omega, sigma2, zs
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Limit, Theorem
 
 # --- Notation of the proofs ---
 
@@ -64,12 +64,10 @@ SETTING = SGD.extended(
 
 # --- Theorems and proofs ---
 
-Q_VARIANCE = Scalar("Var q")
-X_NEXT = Scalar("X'")
-SHIFT_ERROR = Scalar("D")
-SHIFT_ERROR_NEXT = Scalar("D'")
+SHIFT_ERROR, SHIFT_ERROR_NEXT = Scalar("D"), Scalar("D'")
 z, u, d = Vector.mean("z"), Vector.stack("u"), Vector.stack("d")
-SHIFT_STEP, ONE = 1 / (1 + omega), sp.Integer(1)
+q = lemmas.COMPRESSION_ERRORS
+SHIFT_STEP = 1 / (1 + omega)
 
 
 def _compression_error(proof: Proof, claim: Claim) -> Claim:
@@ -78,48 +76,28 @@ def _compression_error(proof: Proof, claim: Claim) -> Claim:
     return proof.substitute(claim, lemmas.stack_noise(proof, upper), Q_VARIANCE)
 
 
-def _shift_error(proof: Proof, claim: Claim) -> Claim:
-    """Substitute D = (1/n) sum_i |d_i|^2."""
-    total = proof.define(SHIFT_ERROR, d.part("mean"), d.part("deviation"))
-    return proof.substitute(claim, total, sq(d.part("mean")))
-
-
 def _model_step(proof: Proof) -> Claim:
     """Bound |z|^2 after a step along the mean gradient plus noise and compression error."""
-    claim = proof.define(
-        X_NEXT, z - gam * (u.part("mean") + NOISE.part("mean") + COMPRESSION_ERROR)
-    )
-    claim = lemmas.mean_noise(
-        proof, lemmas.drop_noise(proof, lemmas.drop_compression_error(proof, claim))
-    )
-    claim = proof.substitute(
-        claim,
-        proof.axiom("independent_compression", COMPRESSION_ERROR, Q_VARIANCE),
-        sq(COMPRESSION_ERROR),
-    )
-    claim = _compression_error(proof, claim)
-    (cross,) = inner(u.part("mean"), d.part("mean")).terms
-    return _shift_error(proof, proof.substitute(claim, proof.axiom("young", u, -d, ONE), cross))
+    claim = proof.define(X_NEXT, z - gam * (u + NOISE + q).part("mean"))
+    claim = lemmas.mean_noise(proof, lemmas.drop_random_terms(proof, claim))
+    claim = _compression_error(proof, lemmas.mean_compression_error(proof, claim))
+    claim = proof.substitute(claim, proof.axiom("young", u, -d, UNIT), cross(u, d))
+    return lemmas.name_square(proof, claim, SHIFT_ERROR, d)
 
 
 def _shift_step(proof: Proof) -> Claim:
     """Bound the shift update: D' <= (1 - a) D + a (|u|^2 + sigma2), a = 1 / (1 + omega)."""
-    error = d + SHIFT_STEP * (u - d + NOISE + COMPRESSION_ERRORS)
+    error = d + SHIFT_STEP * (u - d + NOISE + q)
     claim = proof.define(SHIFT_ERROR_NEXT, error.part("mean"), error.part("deviation"))
-    claim = lemmas.stack_noise(
-        proof, lemmas.drop_noise(proof, lemmas.drop_compression_error(proof, claim))
-    )
-    claim = proof.substitute(
-        claim, proof.axiom("pythagoras", COMPRESSION_ERRORS, Q_VARIANCE), sq(COMPRESSION_ERROR)
-    )
-    return _shift_error(proof, _compression_error(proof, claim))
+    claim = lemmas.stack_noise(proof, lemmas.drop_random_terms(proof, claim))
+    claim = proof.substitute(claim, proof.axiom("pythagoras", q, Q_VARIANCE), sq(q.part("mean")))
+    return lemmas.name_square(proof, _compression_error(proof, claim), SHIFT_ERROR, d)
 
 
 def _absorb_gradients(proof: Proof, claim: Claim) -> Claim:
     """Contract |z|^2 by strong convexity, and absorb the |u_i|^2 into the gap f(x) - f*."""
     ubar, rest = u.part("mean"), sq(u.part("deviation"))
-    (cross,) = inner(ubar, z).terms
-    claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, ubar, z), cross)
+    claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, ubar, z), cross(ubar, z))
     gap = proof.axiom("smooth_gap_on_average", F, u)
     claim = proof.substitute(claim, gap, rest)
     claim = proof.substitute(claim, proof.absorb(gap, rest), sq(ubar))
@@ -131,9 +109,9 @@ def strongly_convex(proof: Proof) -> sp.Expr:
 
     z = x - x*, u_i = grad f_i(x) - grad f_i(x*); the mean of all grad f_i(x*) is 0.
     """
-    V, V_NEXT, weight = Scalar("V"), Scalar("V'"), 4 * gam**2 * omega * (1 + omega) / n
-    before = potential(proof, V, {sq(z): ONE, SHIFT_ERROR: weight})
-    after = potential(proof, V_NEXT, {X_NEXT: ONE, SHIFT_ERROR_NEXT: weight})
+    weight = 4 * gam**2 * omega * (1 + omega) / n
+    before = potential(proof, V, {sq(z): UNIT, SHIFT_ERROR: weight})
+    after = potential(proof, V_NEXT, {X_NEXT: UNIT, SHIFT_ERROR_NEXT: weight})
     claim = proof.substitute(after, _model_step(proof), X_NEXT)
     claim = _absorb_gradients(proof, proof.substitute(claim, _shift_step(proof), SHIFT_ERROR_NEXT))
     claim = proof.substitute(claim, before, sq(z))
@@ -153,7 +131,7 @@ MISHCHENKO = Source(
 
 VARIANCE = (1 + 5 * omega) * sigma2  # variance including compression
 INITIAL_SHIFT_TERM = 4 * gam**2 * omega * (1 + omega) * zs / n
-K = error_reduction(VARIANCE)
+RELAXED_BOUND = (1 - gam * mu) ** T * R2 + INITIAL_SHIFT_TERM + gam * VARIANCE / (n * mu)
 MAX_STEP = 1 / (6 * L * (1 + omega))  # a sufficient step size limit
 
 THEOREMS = (
@@ -164,32 +142,15 @@ THEOREMS = (
         statement="q_i = C(g_i(x) - h_i); x <- x - gam mean_i (h_i + q_i); h_i <- h_i + q_i / (1 "
         "+ omega). Initially h_i = 0. C is unbiased; the f_i may differ arbitrarily. 6 gam L (1 "
         "+ omega) <= 1 is sufficient.",
-        assumes=frozenset(
-            {
-                Assumption.EACH_CONVEX,
-                Assumption.STRONGLY_CONVEX,
-                Assumption.UNBIASED_COMPRESSION,
-                Assumption.INDEPENDENT_COMPRESSION,
-                Assumption.HETEROGENEITY_AT_MINIMUM,
-            }
-        )
-        | INDEPENDENT_NOISE,
+        assumes=INDEPENDENT_NOISE
+        | lemmas.INDEPENDENT_COMPRESSORS
+        | {Assumption.EACH_CONVEX, Assumption.STRONGLY_CONVEX, Assumption.HETEROGENEITY_AT_MINIMUM},
         conditions=(gam * L * (1 + 6 * omega / n) <= 1, 2 * gam * mu * (1 + omega) <= 1),
         bound=(1 - gam * mu) ** T * (R2 + INITIAL_SHIFT_TERM) + gam * VARIANCE / (n * mu),
         derive=strongly_convex,
         setting=SETTING,
-        tuned=Tuned(
-            step=sp.log(K) / (mu * T),
-            value=VARIANCE * (1 + sp.log(K)) / (n * mu**2 * T)
-            + 4 * omega * (1 + omega) * zs * sp.log(K) ** 2 / (n * mu**2 * T**2),
-            rate_T=sp.Integer(-1),
-            rate_n=sp.Integer(-1),
-            compute=tune_log_step(
-                MAX_STEP,
-                relax_to((1 - gam * mu) ** T * R2 + INITIAL_SHIFT_TERM + gam * VARIANCE / (n * mu)),
-                VARIANCE,
-            ),
-            assuming=(K >= 1, sp.log(K) <= MAX_STEP * mu * T),
+        tuned=strongly_convex_tuning(
+            UNIT, INITIAL_SHIFT_TERM / gam**2, relax_to(RELAXED_BOUND), VARIANCE, scale=MAX_STEP
         ),
         limits=(Limit("bsp-sc-const", {omega: sp.Integer(0)}, Kind.IMPLIED_BY),),
     ),
@@ -210,9 +171,8 @@ def _shift_bound(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The shifts approach the gradients at x*, up to noise and the gradient change from x* to x."""
     messages, fraction = measured.compression, 1 / (1 + values["omega"])
     forcing = time_average(messages.gradient_offset2) + values["sigma2"]
-    return fraction * time_average(messages.reference_error2), values["zs"] / values[
-        "T"
-    ] + fraction * forcing
+    left = fraction * time_average(messages.reference_error2)
+    return left, values["zs"] / values["T"] + fraction * forcing
 
 
 ENTRIES = {

@@ -11,22 +11,12 @@ from dataclasses import replace
 import sympy as sp
 
 from theory.catalogue.second_moment import HETEROGENEOUS, bounded_gradient_entry
-from theory.empirical.faults import NO_AVERAGING, SHARED_NOISE, STEP_TOO_LARGE
+from theory.empirical import faults
 from theory.empirical.grids import RATE_NONCONVEX, Rates
 from theory.empirical.inequalities import Values, constant_steps, summed_descent
-from theory.empirical.trial import Control, Trial, with_controls
-from theory.proof import lemmas
-from theory.proof.bounds import (
-    BOUNDED_GRADIENTS,
-    H_DIVIDES_T,
-    gradient_bound,
-    leading_terms,
-    mean_square_radius,
-    norm,
-    triangle_inequality,
-    tuned_step,
-    whole_stack,
-)
+from theory.empirical.trial import Control, Trial, controls_of, with_controls
+from theory.proof import bounds, lemmas
+from theory.proof.bounds import mean_square_radius, norm, whole_stack
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Form, Vector
 from theory.proof.lemmas import sq
@@ -34,10 +24,8 @@ from theory.proof.rules import add_over_round, round_average_square, unroll
 from theory.proof.runs import Array, Run, later, mean
 from theory.proof.setting import SGD, STOCHASTIC_NAMES, Meaning
 from theory.statement import Kind, Measure, Source
-from theory.symbols import symbol
+from theory.symbols import G2, H, L, gam, gc, k, n, rho
 from theory.theorem import Limit, Theorem
-
-n, H, k, gam, L, G2, gc, rho = map(symbol, ("n", "H", "k", "gam", "L", "G2", "gc", "rho"))
 
 
 def _centre(run: Run) -> Array:
@@ -62,17 +50,16 @@ def _scaled(proof: Proof, name: str, of: str, deviations: sp.Expr, mean_factor: 
     """Return |name|^2 <= deviations^2 |of|^2, where `name` scales the two parts of `of`."""
     deviation, average = Vector.deviation(of), Vector.mean(of)
     claim = proof.identify(whole_stack(name), deviations * deviation + mean_factor * average)
-    claim = proof.substitute(
-        claim, proof.identify(whole_stack(of), deviation + average), sq(deviation)
-    )
+    split = proof.identify(whole_stack(of), deviation + average)
+    claim = proof.substitute(claim, split, sq(deviation))
     return proof.absorb(claim, sq(average))
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Bound the distance from the centre, which exceeds that from v; apply the descent lemma."""
-    (g, g_bound), length = gradient_bound(proof), gam * sp.sqrt(G2)
+    (g, g_bound), length = bounds.gradient_bound(proof), gam * sp.sqrt(G2)
     z, after, first, last, mixed, r = map(whole_stack, ("z", "z'", "z_0", "z_H", "z_1", "r"))
-    one_step = triangle_inequality(proof, after, z - gam * g, g_bound)
+    one_step = bounds.triangle_inequality(proof, after, z - gam * g, g_bound)
     exchange = _scaled(proof, "z_1", "z_H", 1 - gc / n, 1 - gc / n - gc)
     proof.abbreviate(rho, 1 - gc / n, rho < 1)
     exchange = proof.restate(exchange, Form({sq(last): rho**2, sq(mixed): sp.S.NegativeOne}))
@@ -83,13 +70,11 @@ def nonconvex(proof: Proof) -> sp.Expr:
     claim = proof.root(_scaled(proof, "r", "z", sp.S.One, 1 / (n + 1)))
     claim = proof.substitute(claim, proof.bounded(norm(z), distance, "in a round"), norm(z))
     radius = proof.isolate(claim, norm(r))
-    claim, average = round_average_square(
-        proof, sq(r), radius, length * H * rho / (1 - rho), length
-    )
+    start_radius = length * H * rho / (1 - rho)
+    claim, average = round_average_square(proof, sq(r), radius, start_radius, length)
     proof.perturbation = proof.expand(average)
-    return proof.expand(
-        lemmas.perturbed_descent(proof, claim, sq(r), lambda gradient: -STEP * gradient)
-    )
+    bound = lemmas.perturbed_descent(proof, claim, sq(r), lambda gradient: -STEP * gradient)
+    return proof.expand(bound)
 
 
 THEOREMS = (
@@ -105,13 +90,13 @@ THEOREMS = (
         statement="x_i <- x_i - gam g_i(x_i); every H steps e_i = (gc / n)(x_i - c), x_i <- x_i - "
         "e_i, c <- c + sum_i e_i. Common initial model and centre c. The f_i may differ. v = (c + "
         "sum_i x_i) / (n + 1); the bound is not on the centre.",
-        assumes=BOUNDED_GRADIENTS,
-        conditions=(gam * L * n <= n + 1, gc * (n + 2) <= 2 * n, H_DIVIDES_T),
-        bound=leading_terms(STEP) + gam**2 * L**2 * G2 * mean_square_radius(START_RADIUS),
+        assumes=bounds.BOUNDED_GRADIENTS,
+        conditions=(gam * L * n <= n + 1, gc * (n + 2) <= 2 * n, bounds.H_DIVIDES_T),
+        bound=bounds.leading_terms(STEP) + gam**2 * L**2 * G2 * mean_square_radius(START_RADIUS),
         derive=nonconvex,
         setting=SGD.extended("H", "gc", names=NAMES, moving_rate=True),
         perturbation=gam**2 * G2 * mean_square_radius(START_RADIUS),
-        tuned=tuned_step((gam / STEP) ** 2 * mean_square_radius(START_RADIUS), gam / STEP),
+        tuned=bounds.tuned_step((gam / STEP) ** 2 * mean_square_radius(START_RADIUS), gam / STEP),
         limits=(Limit("bsp-nonconvex", {H: sp.S.One}, Kind.IMPLIED_BY, target={gam: STEP}),),
     ),
 )
@@ -124,17 +109,10 @@ def _of_mean(values: Values) -> Values:
     return {**values, "gam": values["gam"] * values["n"] / (values["n"] + 1)}
 
 
-_PLAIN = bounded_gradient_entry("easgd")
-ENTRIES = {
-    "easgd": replace(
-        _PLAIN,
-        stages={
-            **_PLAIN.stages,
-            "descent": lambda run, values: summed_descent(run, _of_mean(values)),
-        },
-        step_sizes=lambda values: constant_steps(_of_mean(values)),
-    )
-}
+_ENTRY = bounded_gradient_entry("easgd").with_stages(
+    descent=lambda measured, values: summed_descent(measured, _of_mean(values))
+)
+ENTRIES = {"easgd": replace(_ENTRY, step_sizes=lambda values: constant_steps(_of_mean(values)))}
 
 # --- Trials and rates ---
 
@@ -147,8 +125,8 @@ def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     base = Trial("easgd", "nc", n=4, T=200, gam=0.01, options=HETEROGENEOUS, H=2, moving_rate=0.6)
     return [
-        *with_controls(base, NO_AVERAGING, SHARED_NOISE, WEAK_COUPLING),
-        *with_controls(base, STEP_TOO_LARGE, gam=1.5)[1:],
+        *with_controls(base, faults.NO_AVERAGING, faults.SHARED_NOISE, WEAK_COUPLING),
+        *controls_of(base, faults.STEP_TOO_LARGE, gam=1.5),
         replace(base, n=2, H=1),
     ]
 

@@ -25,9 +25,10 @@ from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, Rates
 from theory.empirical.inequalities import Values, mean_decompressed, standard_entry, time_average
 from theory.empirical.measured import Measured
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, controls_of, with_controls
+from theory.proof import lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import Scalar, Vector, inner
-from theory.proof.lemmas import F_NEXT, F, sq
+from theory.proof.forms import Scalar, Vector
+from theory.proof.lemmas import F_NEXT, V_NEXT, F, V, cross, sq
 from theory.proof.lyapunov import lyapunov_step, potential
 from theory.proof.rules import telescope
 from theory.proof.runs import later
@@ -70,8 +71,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     mean_error, G, G_next = Scalar("|s-h|^2"), Scalar("G"), Scalar("G'")
 
     f_claim = proof.axiom("descent", F, F_NEXT, h, -gam * s)
-    (cross,) = inner(h, s).terms
-    f_claim = proof.substitute(f_claim, proof.define(mean_error, s - h), cross)
+    f_claim = proof.substitute(f_claim, proof.define(mean_error, s - h), cross(h, s))
     f_claim = proof.substitute(f_claim, proof.define(mean_error, d.part("mean")), mean_error)
     total = proof.define(G, d.part("mean"), d.part("deviation"))
     f_claim = proof.substitute(f_claim, total, sq(d.part("mean")))
@@ -79,16 +79,13 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
     error = Vector.stack("d'")
     g_claim = proof.axiom("contraction", d - u, error)
-    after = proof.define(G_next, error.part("mean"), error.part("deviation"))
-    g_claim = proof.substitute(g_claim, after, sq(error.part("mean")))
-    (cross,) = inner(d.part("mean"), u.part("mean")).terms
-    g_claim = proof.substitute(g_claim, proof.axiom("young", d, -u, 1 / DECAY - 1), cross)
+    g_claim = lemmas.name_square(proof, g_claim, G_next, error)
+    g_claim = proof.substitute(g_claim, proof.axiom("young", d, -u, 1 / DECAY - 1), cross(d, u))
     g_claim = proof.substitute(g_claim, total, sq(d.part("mean")))
     change = proof.axiom("smooth_on_average", u, gam * s)
     g_claim = proof.substitute(g_claim, change, sq(u.part("mean")))
 
     weight = gam / (2 * (1 - DECAY))
-    V, V_NEXT = Scalar("V"), Scalar("V'")
     before = potential(proof, V, {F: sp.Integer(1), G: weight})
     then = potential(proof, V_NEXT, {F_NEXT: sp.Integer(1), G_next: weight})
     claim = lyapunov_step(proof, before, then, F, (f_claim, F_NEXT), (g_claim, G_next))

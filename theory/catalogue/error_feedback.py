@@ -38,22 +38,16 @@ from theory.empirical.measured import Measured
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import NOISE, F, sq
+from theory.proof.forms import Claim, Scalar, Vector
+from theory.proof.lemmas import NOISE, V_NEXT, X_NEXT, F, V, cross, sq
 from theory.proof.lyapunov import lyapunov_step, potential
 from theory.proof.rules import telescope, unroll
 from theory.proof.setting import NAMES, NAMES_AT_X, SGD, TOP_K, Meaning, gap_at
-from theory.proof.tuning import (
-    ERROR_REDUCTION,
-    convex_tuning,
-    enlarge,
-    nonconvex_tuning,
-    tune_log_step,
-)
-from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
+from theory.proof.tuning import convex_tuning, enlarge, nonconvex_tuning, strongly_convex_tuning
+from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import R2, Delta, L, T, delta, gam, mu, n, sigma2, zeta2
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Limit, Theorem
 
 # --- Notation of the proofs ---
 
@@ -73,25 +67,26 @@ CONVEX_FEEDBACK = FEEDBACK.extended(
 
 # --- Theorems and proofs ---
 
+RESIDUAL, RESIDUAL_NEXT = Scalar("E"), Scalar("E'")
+z, h, e, ebar = Vector.mean("z"), Vector.mean("h"), Vector.stack("e"), Vector.mean("e")
+
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v = x - mean e, whose update does not involve the compressor."""
-    h, e, u, residual = Vector.mean("h"), Vector.stack("e"), Vector.mean("u"), Scalar("E")
-    ebar, sent = e.part("mean"), Vector.mean("C(p)")
-    residuals = lemmas.average_residual(proof, h, e, residual)
+    u, sent = Vector.mean("u"), Vector.mean("C(p)")
+    residuals = lemmas.average_residual(proof, h, e, RESIDUAL)
 
     p = ebar + gam * (h + NOISE.part("mean"))
     x_step, ebar_step = -sent, p - sent - ebar
     claim = lemmas.descent(proof, gradient=h - u, step=x_step - ebar_step)
-    (cross,) = inner(h, u).terms
-    claim = proof.substitute(claim, proof.axiom("square", h - u), cross)
+    claim = proof.substitute(claim, proof.axiom("square", h - u), cross(h, u))
     claim = proof.substitute(claim, proof.axiom("smooth", u, ebar), sq(u))
     claim = _mean_residual(proof, claim)
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
-    bound = proof.isolate(proof.substitute(claim, residuals, residual), sq(h))
+    bound = proof.isolate(proof.substitute(claim, residuals, RESIDUAL), sq(h))
 
     reached = proof.bounded(sq(h), bound, "the bound derived above")
-    proof.perturbation = proof.isolate(proof.substitute(residuals, reached, sq(h)), residual)
+    proof.perturbation = proof.isolate(proof.substitute(residuals, reached, sq(h)), RESIDUAL)
     return bound
 
 
@@ -112,15 +107,18 @@ BOUND = (2 * Delta / (gam * T) + gam * L * sigma2 / n + gam**2 * L**2 * RESIDUAL
 
 AT_MOST_DOUBLED = enlarge((1 / (1 - gam * L - GRADIENT_TERM), sp.Integer(2)))
 
+STATEMENT = (
+    "p_i = gam g_i(x) + e_i; e_i <- p_i - C(p_i); x <- x - mean_i C(p_i). Initially e_i = 0."
+)
+ASSUMES = lemmas.SMOOTH_SGD | {Assumption.HETEROGENEITY, Assumption.CONTRACTION}
+
 NONCONVEX_THEOREMS = (
     Theorem(
         name="ef-sgd-nonconvex",
         source=KARIMIREDDY,
         measure=Measure.GRADSQ_X,
-        statement="p_i = gam g_i(x) + e_i; e_i <- p_i - C(p_i); x <- x - mean_i C(p_i). Initially "
-        "e_i = 0.",
-        assumes=frozenset({Assumption.SMOOTH, Assumption.HETEROGENEITY, Assumption.CONTRACTION})
-        | INDEPENDENT_NOISE,
+        statement=STATEMENT,
+        assumes=ASSUMES,
         conditions=(gam * L + GRADIENT_TERM < 1,),
         bound=BOUND,
         derive=nonconvex,
@@ -132,33 +130,25 @@ NONCONVEX_THEOREMS = (
 )
 
 
-RESIDUAL, RESIDUAL_NEXT, X_NEXT = Scalar("E"), Scalar("E'"), Scalar("X'")
-z, h, e = Vector.mean("z"), Vector.mean("h"), Vector.stack("e")
-ebar = e.part("mean")
-
-
 def _virtual_step(proof: Proof) -> Claim:
     """Bound |z|^2, z = v - x*, after one step of the virtual iterate.
 
     Convexity is applied at x, where x - x* = z + ebar.
     """
     claim = lemmas.distance_step(proof, X_NEXT, z, h)
-    (cross,) = inner(z, h).terms
-    return proof.substitute(claim, proof.axiom("convex_smooth_gap", F, h, z + ebar), cross)
+    return proof.substitute(claim, proof.axiom("convex_smooth_gap", F, h, z + ebar), cross(z, h))
 
 
 def _mean_residual(proof: Proof, claim: Claim) -> Claim:
     """|mean e|^2 is at most E = (1/n) sum_i |e_i|^2."""
-    total = proof.define(RESIDUAL, ebar, e.part("deviation"))
-    return proof.absorb(proof.substitute(claim, total, sq(ebar)), sq(e.part("deviation")))
+    return proof.absorb(lemmas.name_square(proof, claim, RESIDUAL, e), sq(e.part("deviation")))
 
 
 def convex(proof: Proof) -> sp.Expr:
     """Telescope the squared distance; |grad f(x)|^2 absorbs the residual term."""
     residuals = lemmas.average_residual(proof, h, e, RESIDUAL)
     claim = _virtual_step(proof)
-    (cross,) = inner(h, ebar).terms
-    claim = proof.substitute(claim, proof.axiom("square", h - 2 * L * ebar), cross)
+    claim = proof.substitute(claim, proof.axiom("square", h - 2 * L * ebar), cross(h, ebar))
     claim = telescope(proof, _mean_residual(proof, claim), sq(z), X_NEXT, R2)
     claim = proof.substitute(claim, residuals, RESIDUAL)
     # The condition holds with equality at this step size.
@@ -178,7 +168,6 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     residuals = lemmas.residual_step(proof, h, e, RESIDUAL, RESIDUAL_NEXT)
 
     c = 4 * gam * L / delta
-    V, V_NEXT = Scalar("V"), Scalar("V'")
     before = potential(proof, V, {sq(z): sp.Integer(1), RESIDUAL: c})
     after = potential(proof, V_NEXT, {X_NEXT: sp.Integer(1), RESIDUAL_NEXT: c})
     claim = lyapunov_step(proof, before, after, sq(z), (claim, X_NEXT), (residuals, RESIDUAL_NEXT))
@@ -199,28 +188,15 @@ STICH = Source(
 
 # Residual term in the step size conditions.
 GRADIENT_TERM_CONVEX = gam**2 * L**2 * (1 - delta) / delta**2
-STATEMENT = (
-    "p_i = gam g_i(x) + e_i; e_i <- p_i - C(p_i); x <- x - mean_i C(p_i). Initially e_i = 0. "
-)
-ASSUMES = (
-    frozenset(
-        {
-            Assumption.SMOOTH,
-            Assumption.CONVEX,
-            Assumption.HETEROGENEITY,
-            Assumption.CONTRACTION,
-        }
-    )
-    | INDEPENDENT_NOISE
-)
+DRIFT_STRONGLY_CONVEX = 4 * (L / mu) * (1 - delta) * (sigma2 / delta + 2 * zeta2 / delta**2)
 
 CONVEX_THEOREMS = (
     Theorem(
         name="ef-sgd-convex",
         source=STICH,
         measure=Measure.GAP_X,
-        statement=STATEMENT + "4 gam L <= delta is sufficient.",
-        assumes=ASSUMES,
+        statement=STATEMENT + " 4 gam L <= delta is sufficient.",
+        assumes=ASSUMES | {Assumption.CONVEX},
         conditions=(2 * gam * L + 16 * GRADIENT_TERM_CONVEX <= 1,),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * L * RESIDUAL_TERM,
         derive=convex,
@@ -232,28 +208,13 @@ CONVEX_THEOREMS = (
         name="ef-sgd-sc",
         source=STICH,
         measure=Measure.DIST,
-        statement=STATEMENT + "v = x - mean_i e_i. 4 gam L <= delta is sufficient.",
-        assumes=ASSUMES | {Assumption.STRONGLY_CONVEX},
+        statement=STATEMENT + " v = x - mean_i e_i. 4 gam L <= delta is sufficient.",
+        assumes=ASSUMES | {Assumption.CONVEX, Assumption.STRONGLY_CONVEX},
         conditions=(gam * L + 8 * GRADIENT_TERM_CONVEX <= 1, 4 * gam * mu <= delta),
-        bound=(1 - gam * mu) ** T * R2
-        + gam * sigma2 / (n * mu)
-        + 4 * gam**2 * (L / mu) * (1 - delta) * (sigma2 / delta + 2 * zeta2 / delta**2),
+        bound=(1 - gam * mu) ** T * R2 + gam * sigma2 / (n * mu) + gam**2 * DRIFT_STRONGLY_CONVEX,
         derive=strongly_convex,
         setting=CONVEX_FEEDBACK,
-        tuned=Tuned(
-            step=sp.log(ERROR_REDUCTION) / (mu * T),
-            value=sigma2 * (1 + sp.log(ERROR_REDUCTION)) / (n * mu**2 * T)
-            + 4
-            * L
-            * (1 - delta)
-            * (sigma2 / delta + 2 * zeta2 / delta**2)
-            * sp.log(ERROR_REDUCTION) ** 2
-            / (mu**3 * T**2),
-            rate_T=sp.Integer(-1),
-            rate_n=sp.Integer(-1),
-            compute=tune_log_step(delta / (4 * L)),
-            assuming=(ERROR_REDUCTION >= 1, 4 * sp.log(ERROR_REDUCTION) * L <= delta * mu * T),
-        ),
+        tuned=strongly_convex_tuning(4 * L, DRIFT_STRONGLY_CONVEX, scale=delta),
         limits=(Limit("bsp-sc-const", {delta: 1}, Kind.IMPLIED_BY),),
     ),
 )
@@ -324,11 +285,6 @@ def trials() -> list[Trial]:
     het = replace(top, options={"zeta2": 0.5}, gam=0.05)
     sign = replace(top, problem="iso", compressor="sign", k=0, gam=0.02)
     high_dimensional = replace(top, options={"d": 100}, k=50)
-    broken = (
-        *controls_of(high_dimensional, faults.FROZEN_NOISE),
-        *with_controls(sign, faults.RESIDUAL_DROPPED),
-    )
-    measured_delta = replace(top, empirical_delta=True)
     return [
         *with_controls(
             top,
@@ -337,9 +293,10 @@ def trials() -> list[Trial]:
             faults.TOP_1,
             faults.SHARED_NOISE,
         ),
-        measured_delta,
+        replace(top, empirical_delta=True),
         het,
-        *broken,
+        *controls_of(high_dimensional, faults.FROZEN_NOISE),
+        *with_controls(sign, faults.RESIDUAL_DROPPED),
         *_convex_trials(),
     ]
 

@@ -1,10 +1,7 @@
 """Convergence of FedPAQ: local SGD with unbiased compression of the updates and no error feedback.
 
-The per-step inequalities combine those of `second_moment` and `unbiased`. The compression error of
-a round counts as additional noise in its last step.
-
-Notation:
-    q: the compression error
+The per-step inequalities combine those of `second_moment` and `unbiased`. The compression error q
+of a round counts as additional noise in its last step.
 """
 
 from dataclasses import replace
@@ -20,38 +17,40 @@ from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, controls_of, with_
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import Mechanisms
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector
-from theory.proof.lemmas import COMPRESSION_ERROR, sq
+from theory.proof.forms import Claim, Vector
+from theory.proof.lemmas import COMPRESSION_ERROR, Q_VARIANCE, sq
 from theory.proof.setting import LOCAL_UPDATE_NAMES, QSGD, SGD
-from theory.statement import Assumption, Kind, Measure, Source
+from theory.statement import Kind, Measure, Source
 from theory.symbols import G2, H, L, gam, n, omega, sigma2, zeta2
 from theory.theorem import Limit, Theorem
 
 # --- Theorems and proofs ---
 
 
-def _exchange(proof: Proof) -> Claim:
-    """Bound the increase of f(v) in a round's communication by (L/2) E|mean q|^2.
+def communication_cost(proof: Proof) -> Claim:
+    """Bound the increase of f(v) in a round's communication by (L/2) Var q / n.
 
     The linear term vanishes: q has zero mean given h, the gradient at v before communication.
     """
-    h, variance = Vector.mean("h_H"), Scalar("Var q")
+    h = Vector.mean("h_H")
     claim = proof.axiom("descent", lemmas.F_BEFORE_SYNC, lemmas.F_AFTER_SYNC, h, COMPRESSION_ERROR)
-    claim = lemmas.drop_compression_error(proof, claim)
-    claim = proof.substitute(
-        claim,
-        proof.axiom("independent_compression", COMPRESSION_ERROR, variance),
-        sq(COMPRESSION_ERROR),
-    )
-    g, g_bound = bounds.gradient_bound(proof)
-    d, d_bound = bounds.round_update(proof, gam * g, g_bound)
-    claim = proof.substitute(claim, proof.axiom("compression_variance", d, variance), variance)
-    return proof.substitute(claim, proof.bounded(sq(d), d_bound**2, "within a round"), sq(d))
+    return lemmas.mean_compression_error(proof, lemmas.drop_compression_error(proof, claim))
+
+
+COMMUNICATION_MUTANTS = {
+    f"descent#1.slope {kind}": "the compression error is orthogonal to the gradient"
+    for kind in ("doubled", "dropped", "negated")
+}
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Follow the local SGD proof, adding compression noise to the mean model once per round."""
-    return bounds.descent_with_bounded_gradients(proof, Mechanisms(), exchange=_exchange(proof))
+    claim = communication_cost(proof)
+    g, g_bound = bounds.gradient_bound(proof)
+    d, d_bound = bounds.round_update(proof, gam * g, g_bound)
+    claim = proof.substitute(claim, proof.axiom("compression_variance", d, Q_VARIANCE), Q_VARIANCE)
+    claim = proof.substitute(claim, proof.bounded(sq(d), d_bound**2, "within a round"), sq(d))
+    return bounds.descent_with_bounded_gradients(proof, Mechanisms(), exchange=claim)
 
 
 REISIZADEH = Source(
@@ -73,8 +72,7 @@ THEOREMS = (
         statement="x_i <- x_i - gam g_i(x_i); every H steps all x_i <- s - mean_j C(s - x_j), "
         "where s is the model after the previous round. Common initial model. C is unbiased and "
         "independent across workers. The f_i may differ. v = mean x.",
-        assumes=bounds.BOUNDED_GRADIENTS
-        | {Assumption.UNBIASED_COMPRESSION, Assumption.INDEPENDENT_COMPRESSION},
+        assumes=bounds.BOUNDED_GRADIENTS | lemmas.INDEPENDENT_COMPRESSORS,
         conditions=(gam * L <= 1, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(gam, VARIANCE) + L**2 * CONSENSUS_ERROR,
         derive=nonconvex,
@@ -90,10 +88,7 @@ THEOREMS = (
                 (gam * L * (1 + omega / n) <= 1, G2 >= sigma2 + zeta2),
             ),
         ),
-        equivalent_mutants={
-            f"descent#1.slope {kind}": "the compression error is orthogonal to the gradient"
-            for kind in ("doubled", "dropped", "negated")
-        },
+        equivalent_mutants=COMMUNICATION_MUTANTS,
     ),
 )
 

@@ -28,8 +28,8 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured, Trajectory
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import F_NEXT, F, sq
+from theory.proof.forms import Claim, Scalar, Vector
+from theory.proof.lemmas import F_NEXT, V_NEXT, F, V, cross, sq
 from theory.proof.lyapunov import certificate, potential
 from theory.proof.rules import at_last_step, telescope, unroll
 from theory.proof.runs import later
@@ -49,8 +49,6 @@ NOISELESS = Setting(NAMES).extended(
 )
 
 # --- Theorems and proofs ---
-
-V, V_NEXT = Scalar("V"), Scalar("V'")
 
 
 def _potential(proof: Proof, name: Scalar, s: sp.Expr, z: Vector, gap: Scalar, g: Vector) -> Claim:
@@ -85,8 +83,9 @@ def convex_last(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, at_last_step(proof, after), V_NEXT)
     completed = proof.axiom("square", z_next - (gam * T + 1 / L) * g_next)
     claim = proof.substitute(claim, completed, sq(z_next))
-    (cross,) = inner(z_next, g_next).terms
-    claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", F_NEXT, g_next, z_next), cross)
+    claim = proof.substitute(
+        claim, proof.axiom("convex_smooth_gap", F_NEXT, g_next, z_next), cross(z_next, g_next)
+    )
     return proof.isolate(claim, F_NEXT)
 
 
@@ -95,8 +94,7 @@ def clipped(proof: Proof) -> sp.Expr:
     h, k = Vector.mean("h"), Vector.mean("k")
     claim = proof.axiom("descent", F, F_NEXT, h, -gam * k)
     claim = proof.substitute(claim, proof.axiom("clipping", h, k), sq(k))
-    (cross,) = inner(h, k).terms
-    return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), cross)
+    return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), cross(h, k))
 
 
 KOLOSKOVA = Source(

@@ -23,13 +23,14 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import lemmas
+from theory.proof.bounds import leading_terms, norm
 from theory.proof.derivation import Proof
-from theory.proof.forms import Norm, Vector
+from theory.proof.forms import Vector
 from theory.proof.rules import unroll
 from theory.proof.setting import GOSSIP
 from theory.proof.tuning import enlarge, nonconvex_tuning
-from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
-from theory.symbols import C0, Delta, H, L, T, gam, lam, n, r, sigma2, zeta2
+from theory.statement import Assumption, Kind, Measure, Source
+from theory.symbols import C0, H, L, T, gam, lam, n, r, sigma2, zeta2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
@@ -40,7 +41,7 @@ def contraction(proof: Proof) -> sp.Expr:
     """Unroll the norm of the deviation."""
     x, mixed = Vector.deviation("x"), Vector.deviation("x'")
     claim = proof.root(proof.axiom("mixing", x, mixed))
-    return unroll(proof, claim, Norm(*x.terms), Norm(*mixed.terms), C0)
+    return unroll(proof, claim, norm(x), norm(mixed), C0)
 
 
 def nonconvex_atc(proof: Proof) -> sp.Expr:
@@ -91,8 +92,6 @@ DRIFT = (
 FACTOR_CTA = lam + gam * L
 DRIFT_CTA = DRIFT / lam**2
 
-LEADING = 2 * Delta / (gam * T) + gam * L * sigma2 / n
-
 THEOREMS = (
     Theorem(
         name="gossip-consensus",
@@ -112,10 +111,9 @@ THEOREMS = (
         source=LIAN,
         measure=Measure.GRADSQ,
         statement="X <- W (X - gam G(X)): gradient step, then gossip. Common initial model.",
-        assumes=frozenset({Assumption.SMOOTH, Assumption.HETEROGENEITY, Assumption.MIXING})
-        | INDEPENDENT_NOISE,
+        assumes=lemmas.SMOOTH_SGD | {Assumption.HETEROGENEITY, Assumption.MIXING},
         conditions=(gam * L <= 1, lam * (1 + gam * L) < 1),
-        bound=LEADING + L**2 * CONSENSUS_ERROR,
+        bound=leading_terms(gam) + L**2 * CONSENSUS_ERROR,
         where={r: FACTOR},
         derive=nonconvex_atc,
         setting=GOSSIP,
@@ -133,10 +131,9 @@ THEOREMS = (
         measure=Measure.GRADSQ,
         statement="X <- W X - gam G(X): simultaneous gossip and gradient step. Common initial "
         "model.",
-        assumes=frozenset({Assumption.SMOOTH, Assumption.HETEROGENEITY, Assumption.MIXING})
-        | INDEPENDENT_NOISE,
+        assumes=lemmas.SMOOTH_SGD | {Assumption.HETEROGENEITY, Assumption.MIXING},
         conditions=(lam + gam * L < 1,),
-        bound=LEADING + L**2 * CONSENSUS_ERROR_CTA,
+        bound=leading_terms(gam) + L**2 * CONSENSUS_ERROR_CTA,
         where={r: FACTOR_CTA},
         derive=nonconvex_cta,
         setting=GOSSIP.extended(gossip="cta"),

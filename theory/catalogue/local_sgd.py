@@ -30,23 +30,18 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
 from theory.proof import lemmas
+from theory.proof.bounds import H_DIVIDES_T, leading_terms
 from theory.proof.derivation import Proof, Refused
-from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import NOISE, F, sq
+from theory.proof.forms import Claim, Scalar, Vector
+from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
 from theory.proof.positivity import Domain
 from theory.proof.rules import round_average, telescope, unroll
 from theory.proof.setting import SGD
-from theory.proof.tuning import (
-    ERROR_REDUCTION,
-    convex_tuning,
-    enlarge,
-    nonconvex_tuning,
-    tune_log_step,
-)
-from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
-from theory.symbols import R2, Delta, H, L, T, gam, k, mu, n, sigma2, zeta2
+from theory.proof.tuning import convex_tuning, enlarge, nonconvex_tuning, strongly_convex_tuning
+from theory.statement import Assumption, Kind, Measure, Source
+from theory.symbols import R2, H, L, T, gam, k, mu, n, sigma2, zeta2
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Limit, Theorem
 
 # --- Theorems and proofs ---
 
@@ -65,7 +60,6 @@ CONSENSUS_ERROR_IID = (
     * ((GROWTH ** (2 * H) - 1) / (GROWTH**2 - 1) - H)
     / (H * (GROWTH**2 - 1))
 )
-BSP = 2 * Delta / (gam * T) + gam * L * sigma2 / n
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
@@ -118,16 +112,17 @@ WANG_JOSHI = Source(
     "communication-efficient SGD algorithms",
     "arXiv:1808.07576; explicit constants by the pq-lemma",
 )
+STATEMENT = "x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial model."
+
 NONCONVEX_THEOREMS = (
     Theorem(
         name="local-sgd-nonconvex",
         source=KOLOSKOVA,
         measure=Measure.GRADSQ,
-        statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial "
-        "model. Vacuous for gam L H > 3.",
-        assumes=frozenset({Assumption.SMOOTH, Assumption.HETEROGENEITY}) | INDEPENDENT_NOISE,
-        conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
-        bound=BSP + L**2 * CONSENSUS_ERROR,
+        statement=f"{STATEMENT} Vacuous for gam L H > 3.",
+        assumes=lemmas.SMOOTH_SGD | {Assumption.HETEROGENEITY},
+        conditions=(gam * L <= 1, H_DIVIDES_T),
+        bound=leading_terms(gam) + L**2 * CONSENSUS_ERROR,
         derive=nonconvex,
         setting=SGD.extended("H"),
         perturbation=CONSENSUS_ERROR,
@@ -142,11 +137,10 @@ NONCONVEX_THEOREMS = (
         name="local-sgd-nonconvex-iid",
         source=WANG_JOSHI,
         measure=Measure.GRADSQ,
-        statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial "
-        "model.",
-        assumes=frozenset({Assumption.SMOOTH, Assumption.IDENTICAL_OBJECTIVES}) | INDEPENDENT_NOISE,
-        conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
-        bound=BSP + L**2 * CONSENSUS_ERROR_IID,
+        statement=STATEMENT,
+        assumes=lemmas.SMOOTH_SGD | {Assumption.IDENTICAL_OBJECTIVES},
+        conditions=(gam * L <= 1, H_DIVIDES_T),
+        bound=leading_terms(gam) + L**2 * CONSENSUS_ERROR_IID,
         derive=nonconvex_iid,
         setting=SGD.extended("H"),
         perturbation=CONSENSUS_ERROR_IID,
@@ -162,39 +156,37 @@ NONCONVEX_THEOREMS = (
 )
 
 
-X_NEXT, D_NEXT = Scalar("X'"), Scalar("D'")
-
 z, g = Vector.stack("z"), Vector.stack("g")
 zbar, z_dev = z.part("mean"), z.part("deviation")
 gbar, g_dev = g.part("mean"), g.part("deviation")
 
 
-def consensus_step(proof: Proof) -> Claim:
+def consensus_error_step(proof: Proof) -> Claim:
     """Bound the consensus error D after one local step; only the noise increases it."""
-    consensus = proof.define(D_NEXT, z_dev - gam * (g_dev + NOISE.part("deviation")))
+    consensus = proof.define(lemmas.D_NEXT, z_dev - gam * (g_dev + NOISE.part("deviation")))
     consensus = lemmas.deviation_noise(proof, lemmas.drop_noise(proof, consensus))
     return lemmas.nonexpansive(proof, consensus, z_dev, g_dev)
 
 
 def _consensus_after(proof: Proof, steps: sp.Expr) -> sp.Expr:
     """Bound D after `steps` local steps of a round."""
-    return unroll(proof, consensus_step(proof), sq(z_dev), D_NEXT, sp.Integer(0), steps=steps)
+    return unroll(
+        proof, consensus_error_step(proof), sq(z_dev), lemmas.D_NEXT, sp.Integer(0), steps=steps
+    )
 
 
 def convex_iid(proof: Proof) -> sp.Expr:
     """Follow the proof of bsp-convex at xbar."""
-    consensus, proof.perturbation = round_average(
-        proof, sq(z_dev), _consensus_after(proof, k), CONSENSUS_ERROR_CONVEX
-    )
+    bound = _consensus_after(proof, k)
+    consensus, proof.perturbation = round_average(proof, sq(z_dev), bound, CONSENSUS_ERROR_CONVEX)
     return mean_gap(proof, consensus)
 
 
 def mean_gap(proof: Proof, consensus: Claim) -> sp.Expr:
     """Bound the average of f(xbar) - f*; computing gradients at the x_i adds (L/2) D."""
     claim = lemmas.distance_step(proof, X_NEXT, zbar, gbar)
-    (cross,) = inner(zbar, gbar).terms
     gaps = Scalar("mean_i f(x_i) - f*")
-    claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", gaps, g, z), cross)
+    claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", gaps, g, z), cross(zbar, gbar))
     claim = proof.substitute(claim, proof.axiom("descent", gaps, F, g, -z_dev), gaps)
     claim = proof.absorb(claim, sq(gbar), at={gam: 1 / L})
     claim = proof.absorb(claim, sq(g_dev))
@@ -208,9 +200,8 @@ def strongly_convex_iid(proof: Proof) -> sp.Expr:
 
     gaps, lowest = Scalar("mean_i f(x_i) - f*"), Scalar("f(y) - f*")
     claim = lemmas.distance_step(proof, X_NEXT, zbar, gbar)
-    (cross,) = inner(zbar, gbar).terms
     curved = proof.absorb(proof.axiom("strong_convex_gap", gaps, g, z), sq(z_dev))
-    claim = proof.substitute(claim, curved, cross)
+    claim = proof.substitute(claim, curved, cross(zbar, gbar))
     claim = proof.substitute(claim, proof.axiom("descent", gaps, F, g, -z_dev), gaps)
     # f* <= f(y), y = xbar - gbar / L, gives |gbar|^2 <= 2 L (f(xbar) - f*) + L^2 D.
     below = proof.axiom("descent", gaps, lowest, g, -z_dev - 1 / L * gbar)
@@ -224,6 +215,8 @@ def strongly_convex_iid(proof: Proof) -> sp.Expr:
 
 CONSENSUS_ERROR_CONVEX = gam**2 * sigma2 * (1 - 1 / n) * (H - 1) / 2
 DRIFT_CONVEX = L * sigma2 * (1 - 1 / n) * (H - 1) / 4  # coefficient of gam^2 in the bound
+DRIFT_STRONGLY_CONVEX = (L / mu) * sigma2 * (H - 1) * (1 - 1 / n)
+CONVEX_IID = lemmas.SMOOTH_SGD | {Assumption.CONVEX, Assumption.IDENTICAL_OBJECTIVES}
 
 KHALED = Source(
     "Khaled, Mishchenko, Richtarik",
@@ -237,11 +230,9 @@ CONVEX_THEOREMS = (
         name="local-sgd-convex-iid",
         source=KHALED,
         measure=Measure.GAP,
-        statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial "
-        "model.",
-        assumes=frozenset({Assumption.SMOOTH, Assumption.CONVEX, Assumption.IDENTICAL_OBJECTIVES})
-        | INDEPENDENT_NOISE,
-        conditions=(gam * L <= 1, sp.Eq(sp.Mod(T, H), 0)),
+        statement=STATEMENT,
+        assumes=CONVEX_IID,
+        conditions=(gam * L <= 1, H_DIVIDES_T),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * DRIFT_CONVEX,
         derive=convex_iid,
         setting=SGD.extended("H"),
@@ -256,37 +247,16 @@ CONVEX_THEOREMS = (
         name="local-sgd-sc-iid",
         source=KHALED,
         measure=Measure.DIST,
-        statement="x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial "
-        "model.",
-        assumes=frozenset(
-            {
-                Assumption.SMOOTH,
-                Assumption.CONVEX,
-                Assumption.STRONGLY_CONVEX,
-                Assumption.IDENTICAL_OBJECTIVES,
-            }
-        )
-        | INDEPENDENT_NOISE,
+        statement=STATEMENT,
+        assumes=CONVEX_IID | {Assumption.STRONGLY_CONVEX},
         conditions=(gam * L <= 1,),
         bound=(1 - gam * mu) ** T * R2
         + gam * sigma2 / (n * mu)
-        + gam**2 * (L / mu) * (1 + gam * L) * sigma2 * (H - 1) * (1 - 1 / n),
+        + gam**2 * (1 + gam * L) * DRIFT_STRONGLY_CONVEX,
         derive=strongly_convex_iid,
         setting=SGD.extended("H"),
-        tuned=Tuned(
-            step=sp.log(ERROR_REDUCTION) / (mu * T),
-            value=sigma2 * (1 + sp.log(ERROR_REDUCTION)) / (n * mu**2 * T)
-            + 2
-            * L
-            * sigma2
-            * (H - 1)
-            * (1 - 1 / n)
-            * sp.log(ERROR_REDUCTION) ** 2
-            / (mu**3 * T**2),
-            rate_T=sp.Integer(-1),
-            rate_n=sp.Integer(-1),
-            compute=tune_log_step(1 / L, enlarge((1 + gam * L, sp.Integer(2)))),
-            assuming=(ERROR_REDUCTION >= 1, sp.log(ERROR_REDUCTION) * L <= mu * T),
+        tuned=strongly_convex_tuning(
+            L, 2 * DRIFT_STRONGLY_CONVEX, enlarge((GROWTH, sp.Integer(2)))
         ),
         limits=(
             Limit("bsp-sc-const", {H: 1}, Kind.IMPLIED_BY),

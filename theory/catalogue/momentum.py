@@ -32,14 +32,15 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import lemmas
+from theory.proof.bounds import ETA, ZERO, Mechanisms, virtual_step
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector, cancel_factors, inner
-from theory.proof.lemmas import NOISE, F, sq
+from theory.proof.forms import Claim, Scalar, Vector
+from theory.proof.lemmas import NOISE, F, cross, sq
 from theory.proof.rules import telescope, unroll
 from theory.proof.setting import SGD, Meaning
 from theory.proof.tuning import relax_to, tune_power_step
-from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
-from theory.symbols import Delta, L, T, eta, gam, mom, n, sigma2
+from theory.statement import Kind, Measure, Source
+from theory.symbols import Delta, L, T, eta, mom, n, sigma2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
 
@@ -57,8 +58,6 @@ SETTING = SGD.extended(
 
 # --- Theorems and proofs ---
 
-HALF, ZERO = sp.Rational(1, 2), sp.Integer(0)
-ETA = gam / (1 - mom)
 # In the descent inequality, |g|^2 keeps the weight 1 - STEP_COST.
 STEP_COST = eta * L + 2 * eta**2 * L**2 * mom**2 / (1 - mom) ** 2
 
@@ -66,21 +65,11 @@ g, p, r = Vector.mean("g"), Vector.mean("p"), Vector.mean("r")
 XI = NOISE.part("mean")
 
 
-def _virtual_step(gradient: Vector) -> Vector:
-    """Return the change of v = x - eta mom m in one step: -eta times the gradient."""
-    m = Vector.mean("m")
-    after = mom * m + gradient
-    moved = -(1 - mom) * eta * after - eta * mom * (after - m)
-    terms = {base: cancel_factors(c) for base, c in moved.terms.items()}
-    return Vector({base: c for base, c in terms.items() if c != 0})
-
-
 def _gradients(proof: Proof) -> Claim:
     """On average |p|^2 <= |g|^2 / (1 - mom)^2, p' = mom p + g."""
     after = Scalar("|p'|^2")
     claim = proof.define(after, mom * p + g)
-    (cross,) = inner(p, g).terms
-    claim = proof.substitute(claim, proof.axiom("young", mom * p, g, (1 - mom) / mom), cross)
+    claim = proof.substitute(claim, proof.axiom("young", mom * p, g, (1 - mom) / mom), cross(p, g))
     return telescope(proof, claim, sq(p), after, ZERO)
 
 
@@ -96,12 +85,10 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v; the term -(1 - eta L)|g|^2 absorbs the distance to x."""
     proof.abbreviate(eta, ETA, STEP_COST < 1)
     h = Vector.mean("h")
-    claim = lemmas.descent(proof, gradient=h, step=_virtual_step(g + XI))
-    (cross,) = inner(h, g).terms
-    claim = proof.substitute(claim, proof.axiom("smooth", h - g, eta * mom * (p + r)), cross)
+    claim = lemmas.descent(proof, h, virtual_step(proof, Mechanisms(momentum=True), eta, g + XI))
+    claim = proof.substitute(claim, proof.axiom("smooth", h - g, eta * mom * (p + r)), cross(h, g))
     claim = proof.absorb(claim, sq(h))
-    (cross,) = inner(p, r).terms
-    claim = proof.substitute(claim, proof.axiom("young", p, r, sp.Integer(1)), cross)
+    claim = proof.substitute(claim, proof.axiom("young", p, r, sp.Integer(1)), cross(p, r))
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
     r_bound = proof.bounded(sq(r), _noise(proof), "for all t")
     claim = proof.substitute(claim, r_bound, sq(r))
@@ -128,7 +115,7 @@ THEOREMS = (
         measure=Measure.GRADSQ_X,
         statement="m <- mom m + (1/n) sum_i g_i(x); x <- x - gam m; m = 0 at the start. v = x - "
         "eta mom m. The f_i may differ.",
-        assumes=frozenset({Assumption.SMOOTH}) | INDEPENDENT_NOISE,
+        assumes=lemmas.SMOOTH_SGD,
         conditions=(STEP_COST.subs(eta, ETA) < 1,),
         bound=(2 * Delta / (eta * T) + eta * L * sigma2 / n + MOMENTUM_NOISE) / (1 - STEP_COST),
         where={eta: ETA},
@@ -137,8 +124,8 @@ THEOREMS = (
         tuned=Tuned(
             step=sp.Min(MAX_STEP, (1 - mom) * sp.sqrt(4 * Delta * n / (3 * L * T * sigma2))),
             value=8 * L * Delta / ((1 - mom) * T) + 4 * sp.sqrt(3 * L * Delta * sigma2 / (n * T)),
-            rate_T=-HALF,
-            rate_n=-HALF,
+            rate_T=-sp.S.Half,
+            rate_n=-sp.S.Half,
             compute=tune_power_step(MAX_STEP, relax_to(RELAXED_BOUND)),
         ),
         limits=(Limit("bsp-nonconvex", {mom: ZERO}, Kind.IMPLIED_BY),),

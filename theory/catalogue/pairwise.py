@@ -40,8 +40,8 @@ from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.bounds import norm, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import Scalar, Vector, inner
-from theory.proof.lemmas import F_NEXT, NOISE, F, drop_noise, sq
+from theory.proof.forms import Vector
+from theory.proof.lemmas import D_NEXT, F_NEXT, NOISE, F, cross, drop_noise, sq
 from theory.proof.rules import ConsensusBound, telescope, unroll_drift_and_noise
 from theory.proof.setting import GOSSIP, NAMES, STOCHASTIC_NAMES, Meaning
 from theory.proof.tuning import tune_power_step
@@ -73,22 +73,18 @@ def _consensus(proof: Proof) -> ConsensusBound:
     y, g, u, after = (Vector.deviation(one) for one in ("y", "g", "u", "x'"))
     g_bound = proof.axiom("second_moment", GRADIENTS)
     y_bound = proof.axiom("minkowski", y, z - STEP * g)
-    y_bound = proof.substitute(
-        y_bound, proof.root(proof.axiom("projection", GRADIENTS, g)), norm(g)
-    )
+    projection = proof.root(proof.axiom("projection", GRADIENTS, g))
+    y_bound = proof.substitute(y_bound, projection, norm(g))
     y_bound = proof.substitute(y_bound, proof.root(g_bound), norm(GRADIENTS))
 
-    consensus = Scalar("D'")
     claim = proof.axiom("random_mixing", z - STEP * u, after)
-    claim = proof.substitute(claim, proof.define(consensus, after), sq(after))
-    (cross,) = inner(z, u).terms
-    claim = proof.substitute(claim, proof.axiom("active_unbiased", z, u, g), cross)
-    (cross,) = inner(z, g).terms
-    claim = proof.substitute(claim, proof.identify(y, z - STEP * g), cross)
+    claim = proof.substitute(claim, proof.define(D_NEXT, after), sq(after))
+    claim = proof.substitute(claim, proof.axiom("active_unbiased", z, u, g), cross(z, u))
+    claim = proof.substitute(claim, proof.identify(y, z - STEP * g), cross(z, g))
     claim = proof.substitute(claim, proof.axiom("active_deviation", u, GRADIENTS), sq(u))
     claim = proof.absorb(claim, sq(g))
     claim = proof.substitute(claim, g_bound, sq(GRADIENTS))
-    return unroll_drift_and_noise(proof, y_bound, claim, sq(z), consensus, forever=True)
+    return unroll_drift_and_noise(proof, y_bound, claim, sq(z), D_NEXT, forever=True)
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
@@ -99,15 +95,11 @@ def nonconvex(proof: Proof) -> sp.Expr:
     h, d, u = Vector.mean("h"), Vector.stack("d"), Vector.mean("u")
     dbar = d.part("mean")
     claim = proof.axiom("descent", F, F_NEXT, h, -STEP * u)
-    (cross,) = inner(h, u).terms
-    claim = proof.substitute(
-        claim, proof.axiom("active_unbiased", h, u, h + dbar + NOISE.part("mean")), cross
-    )
-    claim = drop_noise(proof, claim)
+    unbiased = proof.axiom("active_unbiased", h, u, h + dbar + NOISE.part("mean"))
+    claim = drop_noise(proof, proof.substitute(claim, unbiased, cross(h, u)))
     claim = proof.substitute(claim, proof.axiom("active_mean", u, GRADIENTS), sq(u))
     claim = proof.substitute(claim, proof.axiom("second_moment", GRADIENTS), sq(GRADIENTS))
-    (cross,) = inner(h, dbar).terms
-    claim = proof.substitute(claim, proof.axiom("square", h + dbar), cross)
+    claim = proof.substitute(claim, proof.axiom("square", h + dbar), cross(h, dbar))
     lipschitz = proof.absorb(proof.axiom("smooth", d, z), sq(d.part("deviation")))
     claim = proof.substitute(claim, lipschitz, sq(dbar))
     claim = telescope(proof, claim, F, F_NEXT, Delta)

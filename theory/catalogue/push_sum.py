@@ -63,17 +63,12 @@ def consensus(proof: Proof) -> sp.Expr:
     """Show that s = (x - w xbar)/sqrt(phi) contracts, then use z - xbar = s sqrt(phi)/w."""
     s, mixed, s0, z, first = map(whole_stack, ("s", "s'", "s0", "z'", "z0"))
     claim = proof.root(proof.axiom("push_sum_contraction", s, mixed))
-    begin = proof.substitute(
-        proof.root(proof.axiom("max_weight", s0, first)),
-        bounds.known_norm(proof, first, C0),
-        norm(first),
-    )
+    largest = proof.root(proof.axiom("max_weight", s0, first))
+    begin = proof.substitute(largest, bounds.known_norm(proof, first, C0), norm(first))
     distance = unroll(proof, claim, norm(s), norm(mixed), proof.isolate(begin, norm(s0)))
     s_bound = proof.bounded(norm(mixed), distance, "after T steps")
-    z_bound = proof.substitute(
-        proof.root(proof.axiom("min_weight", mixed, z)), s_bound, norm(mixed)
-    )
-    return proof.isolate(z_bound, norm(z))
+    smallest = proof.root(proof.axiom("min_weight", mixed, z))
+    return proof.isolate(proof.substitute(smallest, s_bound, norm(mixed)), norm(z))
 
 
 KEMPE = Source(
@@ -110,9 +105,8 @@ def _consensus_ratio(measured: Measured, values: Values) -> tuple[Floats, float]
     distance, start = np.sqrt(measured.perturbation), np.sqrt(measured.perturbation[:, :1])
     bound = values["skew"] * values["lam"] ** np.arange(distance.shape[1])
     bound = np.maximum(bound, measured.tolerance) * start
-    return np.divide(distance, bound, out=np.zeros_like(distance), where=distance > 0).max(
-        axis=1
-    ), 1.0
+    ratios = np.divide(distance, bound, out=np.zeros_like(distance), where=distance > 0)
+    return ratios.max(axis=1), 1.0
 
 
 ENTRIES = {

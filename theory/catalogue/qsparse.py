@@ -2,9 +2,6 @@
 
 The per-step inequalities are those of `second_moment` plus the contraction of the compressor. The
 trials use either the worst-case delta or the delta measured in the run.
-
-Notation:
-    v: the mean model minus the mean residual
 """
 
 from dataclasses import replace
@@ -17,7 +14,7 @@ from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_LOCAL_TOPK, T_GRID, Rates
 from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, controls_of, with_controls
 from theory.proof import bounds
-from theory.proof.bounds import Mechanisms
+from theory.proof.bounds import UNIT, ZERO, Mechanisms
 from theory.proof.derivation import Proof
 from theory.proof.setting import LOCAL_UPDATE_NAMES, SGD, TOP_K
 from theory.statement import Assumption, Kind, Measure, Source
@@ -26,7 +23,6 @@ from theory.theorem import Limit, Theorem
 
 # --- Theorems and proofs ---
 
-ZERO, UNIT = sp.Integer(0), sp.Integer(1)
 RESIDUAL = H * bounds.RESIDUAL_FACTOR  # bound on the residual, in units of gam sqrt(G2)
 
 

@@ -19,17 +19,17 @@ from theory.empirical.inequalities import Values, final_distance2, standard_entr
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof import lemmas
-from theory.proof.bounds import whole_stack
+from theory.proof.bounds import UNIT, ZERO, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import Scalar, Vector, inner
-from theory.proof.lemmas import NOISE, F, sq
+from theory.proof.forms import Claim, Scalar, Vector
+from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
 from theory.proof.rules import unroll
 from theory.proof.setting import SGD, Meaning
-from theory.proof.tuning import error_reduction, tune_log_step
+from theory.proof.tuning import strongly_convex_tuning
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import R2, L, Lmax, T, gam, mu, n, sigma2, ss
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Limit, Theorem
 
 # --- Notation of the proofs ---
 
@@ -50,34 +50,39 @@ SETTING = SGD.extended(
 
 # Expected smoothness of the mean of n sampled gradients: 2 Lmax for n = 1, L for large n.
 BATCH_SMOOTHNESS = L * (1 - 1 / n) + 2 * Lmax / n
-K = error_reduction(2 * ss)
 
 
-def strongly_convex(proof: Proof) -> sp.Expr:
-    """Bound the variance at x by twice the variance at x* plus a multiple of f(x) - f*."""
-    z, g, after, total = Vector.mean("z"), Vector.mean("g"), Scalar("X'"), Scalar("noise")
-    claim = proof.define(after, z - gam * (g + NOISE.part("mean")))
-    claim = lemmas.drop_noise(proof, claim)
-    averaged = proof.axiom("independent", NOISE, total)
-    claim = proof.substitute(claim, averaged, sq(NOISE.part("mean")))
-
-    change, at_minimum = whole_stack("change"), whole_stack("at_minimum")
-    claim = proof.substitute(
-        claim, proof.axiom("sampling_variance", change + at_minimum, g, total), total
-    )
-    (cross,) = inner(change, at_minimum).terms
-    claim = proof.substitute(claim, proof.axiom("young", change, at_minimum, sp.Integer(1)), cross)
-    claim = proof.substitute(claim, proof.axiom("expected_smoothness", F, change), sq(change))
-    claim = proof.substitute(claim, proof.axiom("noise_at_minimum", at_minimum), sq(at_minimum))
-
+def contract_by_gap(proof: Proof, claim: Claim, z: Vector, g: Vector, limit: sp.Expr) -> sp.Expr:
+    """Absorb |g|^2 in `claim` into the gap f(x) - f*, for gam <= `limit`, and unroll |z|^2."""
     # f* <= f(y), y = x - g / L, gives |g|^2 <= 2 L (f(x) - f*).
     lowest = Scalar("f(y) - f*")
     below = proof.absorb(proof.axiom("descent", F, lowest, g, -1 / L * g), lowest)
     claim = proof.substitute(claim, below, sq(g))
-    (cross,) = inner(z, g).terms
-    claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, g, z), cross)
-    claim = proof.absorb(claim, F, at={gam: 1 / BATCH_SMOOTHNESS})
-    return unroll(proof, claim, sq(z), after, R2, forever=True)
+    claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, g, z), cross(z, g))
+    return unroll(proof, proof.absorb(claim, F, at={gam: limit}), sq(z), X_NEXT, R2, forever=True)
+
+
+GAP_MUTANTS = {
+    f"descent#1.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
+    for kind in ("doubled", "dropped")
+}
+
+
+def strongly_convex(proof: Proof) -> sp.Expr:
+    """Bound the variance at x by twice the variance at x* plus a multiple of f(x) - f*."""
+    z, g, total = Vector.mean("z"), Vector.mean("g"), Scalar("noise")
+    claim = lemmas.drop_noise(proof, proof.define(X_NEXT, z - gam * (g + NOISE.part("mean"))))
+    averaged = proof.axiom("independent", NOISE, total)
+    claim = proof.substitute(claim, averaged, sq(NOISE.part("mean")))
+
+    change, at_minimum = whole_stack("change"), whole_stack("at_minimum")
+    variance = proof.axiom("sampling_variance", change + at_minimum, g, total)
+    claim = proof.substitute(claim, variance, total)
+    young = proof.axiom("young", change, at_minimum, UNIT)
+    claim = proof.substitute(claim, young, cross(change, at_minimum))
+    claim = proof.substitute(claim, proof.axiom("expected_smoothness", F, change), sq(change))
+    claim = proof.substitute(claim, proof.axiom("noise_at_minimum", at_minimum), sq(at_minimum))
+    return contract_by_gap(proof, claim, z, g, 1 / BATCH_SMOOTHNESS)
 
 
 GOWER = Source(
@@ -109,19 +114,9 @@ THEOREMS = (
         bound=(1 - gam * mu) ** T * R2 + 2 * gam * ss / (n * mu),
         derive=strongly_convex,
         setting=SETTING,
-        tuned=Tuned(
-            step=sp.log(K) / (mu * T),
-            value=2 * ss * (1 + sp.log(K)) / (n * mu**2 * T),
-            rate_T=sp.Integer(-1),
-            rate_n=sp.Integer(-1),
-            compute=tune_log_step(1 / BATCH_SMOOTHNESS, noise=2 * ss),
-            assuming=(K >= 1, sp.log(K) * BATCH_SMOOTHNESS <= mu * T),
-        ),
+        tuned=strongly_convex_tuning(BATCH_SMOOTHNESS, ZERO, noise=2 * ss),
         limits=(Limit("bsp-sc-const", {}, Kind.IMPLIED_BY, target={sigma2: 2 * ss}),),
-        equivalent_mutants={
-            f"descent#1.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
-            for kind in ("doubled", "dropped")
-        },
+        equivalent_mutants=GAP_MUTANTS,
     ),
 )
 

@@ -13,9 +13,6 @@ delays         the maximum delay, if recorded, is at most tau
 contraction    the residual, if recorded, satisfies |p - C(p)|^2 <= (1 - delta) |p|^2
 
 Heterogeneity dominates in the trials (zeta2 = 25), so |g|^2 is close to G2 everywhere.
-
-Notation:
-    v: mean model - mean residual - eta mom (mean momentum buffer)
 """
 
 from dataclasses import replace
@@ -32,7 +29,7 @@ from theory.empirical.inequalities import Entry, Values, bounded_second_moment, 
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import Mechanisms, norm, whole_stack
+from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, whole_stack
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.lemmas import sq
@@ -109,8 +106,6 @@ ONE_PEER = SGD.extended(
 
 # --- Theorems and proofs ---
 
-ZERO, UNIT = sp.Integer(0), sp.Integer(1)
-
 
 def local(proof: Proof) -> sp.Expr:
     """Bound the drift after k local steps by k gam sqrt(G2)."""
@@ -136,16 +131,7 @@ def composition(proof: Proof) -> sp.Expr:
 CONSENSUS_ERROR = gam**2 * G2 * bounds.mean_square_radius(ZERO)
 LOCAL_FRACTION = (T - Tp) / T  # fraction of steps in the local phase
 MOMENTUM_OFFSET = mom / (1 - mom)  # momentum offset, in units of eta sqrt(G2)
-START_RADIUS = (
-    H
-    * (
-        bounds.RESIDUAL_FACTOR
-        + bounds.GOSSIP_FACTOR
-        + 2 * bounds.RESIDUAL_FACTOR * bounds.GOSSIP_FACTOR
-    )
-    + MOMENTUM_OFFSET
-    + tau
-)
+START_RADIUS = bounds.EXCHANGE_RADIUS + MOMENTUM_OFFSET + tau
 
 YU_YANG_ZHU = Source(
     "Yu, Yang, Zhu",
@@ -273,9 +259,8 @@ def one_peer_radius(proof: Proof) -> sp.Expr:
     _, g_bound = bounds.gradient_bound(proof)
     z, y, mixed, g_dev = (Vector.deviation(name) for name in ("a_j", "y", "a_j'", "g_j"))
     claim = proof.root(proof.axiom("nonexpansive_deviation", y, mixed))
-    moved = bounds.substitute_projection(
-        proof, proof.axiom("minkowski", y, z - gam * g_dev), g_dev, whole_stack("g_j"), g_bound
-    )
+    moved = proof.axiom("minkowski", y, z - gam * g_dev)
+    moved = bounds.substitute_projection(proof, moved, g_dev, whole_stack("g_j"), g_bound)
     claim = proof.substitute(claim, moved, norm(y))
     added = unroll(proof, claim, norm(z), norm(mixed), sp.Integer(0), steps=m - 1)
 

@@ -30,8 +30,8 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured, Trajectory
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.derivation import Proof
-from theory.proof.forms import Scalar, Vector, inner
-from theory.proof.lemmas import F_NEXT, F
+from theory.proof.forms import Scalar, Vector
+from theory.proof.lemmas import F_NEXT, F, cross
 from theory.proof.rules import telescope
 from theory.proof.runs import dot, later
 from theory.proof.setting import SGD, Meaning
@@ -67,9 +67,8 @@ h, s = Vector.mean("h"), Vector.mean("s")
 def _signs(proof: Proof, cost: str) -> sp.Expr:
     """Telescope f, which decreases by gam |h|_1 minus the cost of wrong signs."""
     claim = proof.axiom("descent_by_entry", F, F_NEXT, h, s)
-    (cross,) = inner(h, s).terms
     split = proof.axiom("sign_decomposition", L1_NORM, h, s, WRONG_SIGNS)
-    claim = proof.substitute(claim, split, cross)
+    claim = proof.substitute(claim, split, cross(h, s))
     claim = proof.substitute(claim, proof.axiom(cost, WRONG_SIGNS), WRONG_SIGNS)
     return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), L1_NORM)
 
@@ -97,6 +96,9 @@ MAJORITY = Source(
     "arXiv:1810.05291; here with sqrt(3) in place of 2 in the error floor",
 )
 
+ASSUMPTIONS = frozenset(
+    {Assumption.SMOOTH_BY_ENTRY, Assumption.INDEPENDENT, Assumption.VARIANCE_BY_ENTRY}
+)
 NOISELESS_BOUND = Delta / (gam * T) + gam * L1 / 2
 
 THEOREMS = (
@@ -105,14 +107,7 @@ THEOREMS = (
         source=SIGN_SGD,
         measure=Measure.GRAD1,
         statement="x <- x - gam sign((1/n) sum_i g_i(x)), coordinate-wise.",
-        assumes=frozenset(
-            {
-                Assumption.SMOOTH_BY_ENTRY,
-                Assumption.UNBIASED,
-                Assumption.INDEPENDENT,
-                Assumption.VARIANCE_BY_ENTRY,
-            }
-        ),
+        assumes=ASSUMPTIONS | {Assumption.UNBIASED},
         conditions=(),
         bound=NOISELESS_BOUND + s1 / sp.sqrt(n),
         derive=sign_of_mean,
@@ -126,15 +121,7 @@ THEOREMS = (
         measure=Measure.GRAD1,
         statement="x <- x - gam sign(sum_i sign(g_i(x))), coordinate-wise: one bit per coordinate "
         "in each direction.",
-        assumes=frozenset(
-            {
-                Assumption.SMOOTH_BY_ENTRY,
-                Assumption.IDENTICAL_OBJECTIVES,
-                Assumption.INDEPENDENT,
-                Assumption.SYMMETRIC_NOISE,
-                Assumption.VARIANCE_BY_ENTRY,
-            }
-        ),
+        assumes=ASSUMPTIONS | {Assumption.IDENTICAL_OBJECTIVES, Assumption.SYMMETRIC_NOISE},
         conditions=(),
         bound=NOISELESS_BOUND + sp.sqrt(3) * s1 / sp.sqrt(n),
         derive=majority,

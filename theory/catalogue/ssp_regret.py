@@ -44,8 +44,8 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Claim, Form, Scalar, Vector, inner
-from theory.proof.lemmas import NOISE, F, sq
+from theory.proof.forms import ONE, Claim, Form, Scalar, Vector
+from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
 from theory.proof.rules import abel_sum
 from theory.proof.setting import SGD, STOCHASTIC_NAMES, Meaning, gap_at
 from theory.statement import Assumption, Kind, Measure, Source
@@ -83,9 +83,7 @@ N, M = (s + 1) * Pw, (2 * s + 1) * (Pw - 1)
 FIRST_STEP = Fd / sp.sqrt(2 * G2 * N)
 STEP = FIRST_STEP / sp.sqrt(t + 1)
 
-X_NEXT, STEP_SUM, VIEW_COUNT, STEP_SIZE = (
-    Scalar(x) for x in ("X'", "sum gam_u", "affected views", "step")
-)
+STEP_SUM, VIEW_COUNT, STEP_SIZE = map(Scalar, ("sum gam_u", "affected views", "step"))
 
 
 def regret(proof: Proof) -> sp.Expr:
@@ -93,23 +91,17 @@ def regret(proof: Proof) -> sp.Expr:
     z, w, g = (Vector.mean(x) for x in "zwg")
     xi = NOISE.part("mean")
     claim = proof.axiom("convex_gap", F, g - xi, z + w)
-    (first, _) = inner(z + w, xi).terms
-    claim = proof.substitute(claim, proof.axiom("martingale_orthogonal", z + w, xi), first)
-    (cross,) = inner(z, g).terms
-    claim = proof.substitute(claim, proof.define(X_NEXT, z - STEP * g), cross)
+    claim = proof.substitute(claim, proof.axiom("martingale_orthogonal", z + w, xi), cross(w, xi))
+    claim = proof.substitute(claim, proof.define(X_NEXT, z - STEP * g), cross(z, g))
     claim = proof.substitute(claim, proof.axiom("second_moment", g), sq(g))
-    (cross,) = inner(w, g).terms
-    claim = proof.substitute(claim, proof.axiom("view_error", g, w, STEP_SUM), cross)
+    claim = proof.substitute(claim, proof.axiom("view_error", g, w, STEP_SUM), cross(w, g))
     upper = proof.isolate(proof.axiom("bounded_distance", z), sq(z))
     claim = abel_sum(proof, claim, sq(z), X_NEXT, upper, (STEP_SIZE, STEP))
     times = proof.isolate(proof.axiom("misplaced_views", VIEW_COUNT), VIEW_COUNT)
-    claim = proof.substitute(
-        claim, proof.axiom("exchange_view_sums", STEP_SUM, STEP_SIZE, times), STEP_SUM
-    )
-    claim = proof.substitute(
-        claim, proof.axiom("mean_sqrt_schedule", STEP_SIZE, FIRST_STEP), STEP_SIZE
-    )
-    return proof.isolate(claim, F)
+    reordered = proof.axiom("exchange_view_sums", STEP_SUM, STEP_SIZE, times)
+    claim = proof.substitute(claim, reordered, STEP_SUM)
+    mean_step = proof.axiom("mean_sqrt_schedule", STEP_SIZE, FIRST_STEP)
+    return proof.isolate(proof.substitute(claim, mean_step, STEP_SIZE), F)
 
 
 def published(proof: Proof) -> sp.Expr:

@@ -18,35 +18,24 @@ import sympy as sp
 from theory.catalogue import convex
 from theory.catalogue.delayed import HO
 from theory.catalogue.second_moment import bounded_gradient_entry
-from theory.empirical.faults import SHARED_NOISE, STEP_TOO_LARGE
+from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_NONCONVEX, Rates
 from theory.empirical.inequalities import Values, time_average
 from theory.empirical.measured import Measured
-from theory.empirical.trial import Control, Trial, with_controls
-from theory.proof import lemmas
-from theory.proof.bounds import (
-    BOUNDED_GRADIENTS,
-    DELAY,
-    gradient_bound,
-    leading_terms,
-    norm,
-    triangle_inequality,
-    whole_stack,
-)
+from theory.empirical.trial import Control, Trial, controls_of, with_controls
+from theory.proof import bounds, lemmas
+from theory.proof.bounds import DELAY, norm, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Claim, Scalar, Vector, inner
-from theory.proof.lemmas import F_NEXT, NOISE, F, sq
+from theory.proof.forms import ONE, Claim, Scalar, Vector
+from theory.proof.lemmas import F_NEXT, NOISE, X_NEXT, F, cross, sq
 from theory.proof.rules import sum_over_delay, telescope, transfer, unroll
 from theory.proof.runs import Array, Run, mean, square
 from theory.proof.setting import DELAY_NAMES, SGD, STOCHASTIC_NAMES, Meaning, partial_sums
-from theory.proof.tuning import tune_power_step
+from theory.proof.tuning import nonconvex_tuning
 from theory.statement import Assumption, Kind, Measure
-from theory.symbols import symbol
+from theory.symbols import G2, R2, Delta, L, gam, n, s, sigma2
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
-
-n, T, s, gam, L = map(symbol, ("n", "T", "s", "gam", "L"))
-Delta, R2, sigma2, G2 = map(symbol, ("Delta", "R2", "sigma2", "G2"))
+from theory.theorem import Limit, Theorem
 
 # --- Notation of the proofs ---
 
@@ -89,16 +78,17 @@ SETTING = replace(SGD.extended("s", names=NAMES), points=(_old, _middle))
 # --- Theorems and proofs ---
 
 g, xi, r = Vector.mean("gy"), NOISE.part("mean"), whole_stack("r")
-LEAD, X_NEXT = Scalar("max tau"), Scalar("X'")
+LEAD = Scalar("max tau")
 
 
 def _perturbation(proof: Proof, lead: sp.Expr) -> Claim:
     """Bound |y - v|^2 by adding up the 2 s + 1 rounds in which the two can differ."""
-    (stack, stack_bound), g_j, d_j = gradient_bound(proof), whole_stack("g_j"), whole_stack("d_j")
+    stack, stack_bound = bounds.gradient_bound(proof)
+    g_j, d_j = whole_stack("g_j"), whole_stack("d_j")
     each = transfer(proof, norm(stack), proof.isolate(stack_bound, norm(stack)), norm(g_j))
     masked = proof.root(proof.axiom("masked_mean", g_j, d_j))
     partial, after = whole_stack("r_j"), whole_stack("r_j'")
-    claim = triangle_inequality(proof, after, partial - gam * d_j, masked, each)
+    claim = bounds.triangle_inequality(proof, after, partial - gam * d_j, masked, each)
     radius = unroll(proof, claim, norm(partial), norm(after), sp.S.Zero, steps=2 * lead + 1)
     transfer(proof, norm(after), radius, norm(r))
     proof.perturbation = radius**2
@@ -116,14 +106,14 @@ def _bound_noise(
     gradients, noise = Vector.mean("sum gy"), Vector.mean("sum xi")
     gradient_squares, noise_squares = Scalar("sum|gy|^2"), Scalar("sum|xi|^2")
     lead = proof.isolate(proof.axiom("largest_lead", LEAD), LEAD)
-    claim = proof.substitute(claim, proof.axiom("young", g, xi, sp.S.One), *inner(g, xi).terms)
+    claim = proof.substitute(claim, proof.axiom("young", g, xi, sp.S.One), cross(g, xi))
     for end, start, total, weight in (
         (now, middle, gradients, 1 / (2 * L * scale * gam**2 * s**2)),
         (middle, old, noise, 1 / (scale * gam * sp.sqrt(s))),
     ):
         young = proof.axiom("young", start - end, xi, weight)
-        claim = proof.substitute(claim, young, *inner(end, xi).terms)
-        claim = proof.substitute(claim, change(start - end, total), *inner(start, end).terms)
+        claim = proof.substitute(claim, young, cross(end, xi))
+        claim = proof.substitute(claim, change(start - end, total), cross(start, end))
     claim = lemmas.drop_noise(proof, claim)
     each = lemmas.mean_noise(proof, proof.define(Scalar("Var"), xi))
     for fact, atom in (
@@ -142,7 +132,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v."""
     h, u = Vector.mean("h"), whole_stack("u")
     claim = proof.axiom("descent", F, F_NEXT, h, -gam * (g + xi))
-    claim = proof.substitute(claim, proof.axiom("projection", u, g - h), *inner(g, h).terms)
+    claim = proof.substitute(claim, proof.axiom("projection", u, g - h), cross(g, h))
     claim = proof.substitute(claim, proof.axiom("smooth", u, r), sq(u))
     claim = _bound_noise(proof, claim, "h", L, lambda a, b: proof.axiom("smooth", a, gam * b))
     return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), sq(h))
@@ -152,7 +142,7 @@ def convex_gap(proof: Proof) -> sp.Expr:
     """Expand |v - x*|^2, and bound the gap by the three-point inequality."""
     z = Vector.mean("zv")
     claim = proof.define(X_NEXT, z - gam * (g + xi))
-    claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), *inner(g, z).terms)
+    claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), cross(g, z))
     claim = _bound_noise(proof, claim, "zv", sp.S.One, lambda a, b: proof.identify(b, 1 / gam * a))
     return proof.isolate(telescope(proof, claim, sq(z), X_NEXT, R2), F)
 
@@ -167,26 +157,13 @@ NONCONVEX = Theorem(
     statement="For round t, worker i reads y_i = x_0 - (gam / n) (the gradients applied so far) "
     "and sends g_i(y_i). Each entry may have a server and an arrival order of its own. The f_i may "
     "differ. v_{t+1} = v_t - gam mean_i g_i, with the gradients of round t.",
-    assumes=BOUNDED_GRADIENTS | {Assumption.LEAD},
+    assumes=bounds.BOUNDED_GRADIENTS | {Assumption.LEAD},
     conditions=(4 * gam * L <= 1,),
-    bound=leading_terms(gam, VARIANCE) + gam**2 * DRIFT,
+    bound=bounds.leading_terms(gam, VARIANCE) + gam**2 * DRIFT,
     derive=nonconvex,
     setting=SETTING,
     perturbation=gam**2 * G2 * (2 * s + 1) ** 2,
-    tuned=Tuned(
-        step=sp.Min(
-            1 / (4 * L),
-            sp.sqrt(2 * Delta * n / (L * T * VARIANCE)),
-            sp.cbrt(2 * Delta / (DRIFT * T)),
-            evaluate=False,
-        ),
-        value=8 * Delta * L / T
-        + 2 * sp.sqrt(2 * L * Delta * VARIANCE / (n * T))
-        + 2 * sp.cbrt(DRIFT) * sp.cbrt(2 * Delta / T) ** 2,
-        rate_T=-sp.S.Half,
-        rate_n=-sp.S.Half,
-        compute=tune_power_step(1 / (4 * L)),
-    ),
+    tuned=nonconvex_tuning(1 / (4 * L), DRIFT, noise=VARIANCE),
     limits=(Limit("bsp-nonconvex", {s: sp.S.Zero}, Kind.IMPLIED_BY),),
 )
 _SYNCHRONOUS = Limit("bsp-convex", {s: sp.S.Zero}, Kind.IMPLIED_BY)
@@ -208,9 +185,8 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     return time_average(measured.gradient2), right
 
 
-_PLAIN = bounded_gradient_entry("ssp-shards")
 ENTRIES = {
-    "ssp-shards": replace(_PLAIN, stages={**_PLAIN.stages, "descent": _descent}),
+    "ssp-shards": bounded_gradient_entry("ssp-shards").with_stages(descent=_descent),
     "ssp-shards-convex": convex.entry(bounded_gradient_entry("ssp-shards-convex"), _inflated),
 }
 
@@ -227,10 +203,10 @@ def trials() -> list[Trial]:
     base = Trial("ssp-shards", "nc", n=4, T=64, gam=0.02, options=options, ssp_staleness=1, seeds=8)
     flat = replace(base, theorem="ssp-shards-convex", problem="pseudo_huber", options=convex.FLAT)
     return [
-        *with_controls(replace(base, ssp_staleness=3), SHARED_NOISE),
-        *with_controls(base, STEP_TOO_LARGE, gam=0.3)[1:],
+        *with_controls(replace(base, ssp_staleness=3), faults.SHARED_NOISE),
+        *controls_of(base, faults.STEP_TOO_LARGE, gam=0.3),
         *with_controls(replace(base, n=2, speeds="slow"), UNBOUNDED_LEAD),
-        *with_controls(replace(flat, ssp_staleness=3), SHARED_NOISE),
+        *with_controls(replace(flat, ssp_staleness=3), faults.SHARED_NOISE),
         *with_controls(replace(flat, n=2, speeds="slow"), UNBOUNDED_LEAD),
     ]
 

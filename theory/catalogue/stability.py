@@ -34,6 +34,7 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.algebra import is_zero
+from theory.proof.bounds import ZERO
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar
 from theory.proof.lyapunov import root_moduli, stability_limit
@@ -66,7 +67,6 @@ SETTING = Setting(NAMES).extended(
 
 # --- Theorems and proofs ---
 
-ZERO = sp.Integer(0)
 INSIDE_AT_SMALL_STEP = Scalar("inside at small gam")
 INSIDE = Scalar("inside")
 GROWTH = Scalar("growth")
@@ -80,11 +80,8 @@ def stable(proof: Proof) -> sp.Expr:
     if not isinstance(stated, sp.Lt) or not is_zero(slack - (limit - gam) * L):
         proof.refuse(f"{stated} is not gam < {limit}")
     every = proof.known(INSIDE_AT_SMALL_STEP, tau + 1)
-    claim = proof.substitute(
-        proof.axiom("constant_root_count", INSIDE_AT_SMALL_STEP, INSIDE),
-        every,
-        INSIDE_AT_SMALL_STEP,
-    )
+    constant = proof.axiom("constant_root_count", INSIDE_AT_SMALL_STEP, INSIDE)
+    claim = proof.substitute(constant, every, INSIDE_AT_SMALL_STEP)
     if not is_zero(proof.isolate(claim, INSIDE) - tau - 1):
         proof.refuse("not all roots are inside the unit circle")
     return proof.isolate(proof.axiom("stable_roots", GROWTH), GROWTH)

@@ -9,7 +9,7 @@ Each algorithm contributes its bound on P. Unbiased compression has P = 0 and a 
 Runs are checked for this inequality with the measured P and compression error.
 
 A strongly convex function has no bounded gradient on the whole space, so G2 is an assumption about
-the run. The trials claim a value, and their stage `bounds.gradient_bound` checks it.
+the run. The trials claim a value, and their stage `second_moment` checks it.
 
 Notation:
     y_i:    the point at which worker i computes its gradient
@@ -25,9 +25,8 @@ from typing import Any
 
 import sympy as sp
 
-from theory.catalogue import second_moment, unbiased
+from theory.catalogue import local_sgd, sampling, second_moment, unbiased
 from theory.catalogue.error_feedback import STICH, contraction
-from theory.catalogue.local_sgd import KOLOSKOVA
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_RANDK, T_GRID, Rates
 from theory.empirical.inequalities import (
@@ -41,14 +40,14 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import Mechanisms, norm, whole_stack
+from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, whole_stack
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector, inner
-from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, F, sq
+from theory.proof.forms import Claim, Vector
+from theory.proof.lemmas import COMPRESSION_ERROR, D_NEXT, NOISE, X_NEXT, cross, sq
 from theory.proof.rules import round_maximum, unroll, unroll_drift_and_noise
 from theory.proof.setting import DELAY_DRIFT_NAMES, GOSSIP, SGD
-from theory.proof.tuning import error_reduction, tune_log_step
-from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
+from theory.proof.tuning import strongly_convex_tuning
+from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import (
     G2,
     R2,
@@ -68,32 +67,21 @@ from theory.symbols import (
     zeta2,
 )
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Limit, Theorem
 
 # --- Theorems and proofs ---
 
-ZERO, UNIT = sp.Integer(0), sp.Integer(1)
-X_NEXT, D_NEXT = Scalar("X'"), Scalar("D'")
 z, h, u = Vector.mean("zv"), Vector.mean("h"), whole_stack("u")
 # |y - v| at the start of a round / (gam sqrt(G2)).
-START_RADIUS = (
-    H
-    * (
-        bounds.RESIDUAL_FACTOR
-        + bounds.GOSSIP_FACTOR
-        + 2 * bounds.RESIDUAL_FACTOR * bounds.GOSSIP_FACTOR
-    )
-    + tau
-)
+START_RADIUS = bounds.EXCHANGE_RADIUS + tau
 
 
 def _distance(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
     """Bound |v_T - x*|^2, given |offset|^2 <= bound at every step for offset = +-(y - v)."""
     ubar, proof.perturbation = Vector.mean("u"), bound
     claim = lemmas.distance_step(proof, X_NEXT, z, h + ubar)
-    (cross,) = inner(z, ubar).terms
     young = proof.axiom("young", z - gam * h, -gam * ubar, gam * mu / (1 - gam * mu))
-    claim = lemmas.gradient_step(proof, proof.substitute(claim, young, cross), z, h)
+    claim = lemmas.gradient_step(proof, proof.substitute(claim, young, cross(z, ubar)), z, h)
     claim = proof.substitute(claim, proof.axiom("projection", u, ubar), sq(ubar))
     claim = proof.substitute(claim, proof.axiom("smooth", u, offset), sq(u))
     claim = proof.substitute(claim, proof.bounded(sq(offset), bound, "for all t"), sq(offset))
@@ -103,13 +91,11 @@ def _distance(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
 def _heterogeneous(proof: Proof, *, gossip: bool) -> sp.Expr:
     """Bound the consensus error, which a gradient step on a convex f_i does not increase."""
     x, mixed, y, w, p = map(Vector.deviation, ("x", "x'", "y", "w", "p"))
-    contracted = proof.relax(
-        bounds.gradient_contraction(proof, x, u, whole_stack("p")), norm(x), 1 / rho
-    )
+    contracted = bounds.gradient_contraction(proof, x, u, whole_stack("p"))
+    contracted = proof.relax(contracted, norm(x), 1 / rho)
     part = proof.root(proof.axiom("projection", whole_stack("p"), p))
-    y_bound = bounds.triangle_inequality(
-        proof, y, p - gam * w, part, contracted, proof.root(proof.axiom("heterogeneity", w))
-    )
+    w_bound = proof.root(proof.axiom("heterogeneity", w))
+    y_bound = bounds.triangle_inequality(proof, y, p - gam * w, part, contracted, w_bound)
     noisy = y - gam * NOISE.part("deviation")
     claim = proof.axiom("mixing", noisy, mixed) if gossip else proof.define(D_NEXT, noisy)
     claim = lemmas.deviation_noise(proof, lemmas.drop_noise(proof, claim))
@@ -132,13 +118,11 @@ def decentralized(proof: Proof) -> sp.Expr:
 
 def composition(proof: Proof) -> sp.Expr:
     """Add the distances from v that each mechanism causes, then contract that of v to x*."""
-    r, bound = bounds.perturbation_radius(
-        proof, Mechanisms(gossip=True, feedback=True, delay=True), gam
-    )
+    mechanisms = Mechanisms(gossip=True, feedback=True, delay=True)
+    r, bound = bounds.perturbation_radius(proof, mechanisms, gam)
     step_norm = gam * sp.sqrt(G2)
-    return _distance(
-        proof, r, round_maximum(proof, norm(r), bound, step_norm * START_RADIUS, step_norm) ** 2
-    )
+    radius = round_maximum(proof, norm(r), bound, step_norm * START_RADIUS, step_norm)
+    return _distance(proof, r, radius**2)
 
 
 def one_peer(proof: Proof) -> sp.Expr:
@@ -149,22 +133,14 @@ def one_peer(proof: Proof) -> sp.Expr:
 def asynchronous(proof: Proof) -> sp.Expr:
     """Bound the change of the model during a delay, then contract its distance to x*; n = 1."""
     w, (_, g_bound) = Vector.mean("w"), bounds.gradient_bound(proof)
-    return _distance(
-        proof, w, proof.isolate(bounds.delay_drift(proof, gam, g_bound), norm(w)) ** 2
-    ).subs(n, 1)
+    drift = proof.isolate(bounds.delay_drift(proof, gam, g_bound), norm(w))
+    return _distance(proof, w, drift**2).subs(n, 1)
 
 
 def _compressed(proof: Proof, variance: Callable[[Proof, Claim], Claim], limit: sp.Expr) -> sp.Expr:
     claim = proof.define(X_NEXT, z - gam * (h + NOISE.part("mean") + COMPRESSION_ERROR))
-    claim = lemmas.mean_noise(
-        proof, lemmas.drop_noise(proof, lemmas.drop_compression_error(proof, claim))
-    )
-    claim = variance(proof, claim)
-    lowest, (cross,) = Scalar("f(y) - f*"), inner(z, h).terms
-    below = proof.absorb(proof.axiom("descent", F, lowest, h, -1 / L * h), lowest)
-    claim = proof.substitute(claim, below, sq(h))
-    claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, h, z), cross)
-    return unroll(proof, proof.absorb(claim, F, at={gam: limit}), sq(z), X_NEXT, R2, forever=True)
+    claim = lemmas.mean_noise(proof, lemmas.drop_random_terms(proof, claim))
+    return sampling.contract_by_gap(proof, variance(proof, claim), z, h, limit)
 
 
 def independent(proof: Proof) -> sp.Expr:
@@ -189,7 +165,7 @@ def _theorem(
     **fields: Any,
 ) -> Theorem:
     """Return the theorem for P = gam^2 `radius2`, the variance `noise` and gam `curvature` <= 1."""
-    log, number = sp.log(error_reduction(noise)), source.reference.partition(";")[0]
+    number = source.reference.partition(";")[0]
     return Theorem(
         name=name,
         source=replace(
@@ -197,18 +173,11 @@ def _theorem(
         ),
         measure=Measure.DIST,
         statement=statement,
-        assumes=INDEPENDENT_NOISE | {Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, *assumes},
+        assumes=lemmas.SMOOTH_SGD | {Assumption.STRONGLY_CONVEX, *assumes},
         conditions=(gam * curvature <= 1, *conditions),
         bound=(1 - gam * mu) ** T * R2 + gam * noise / (n * mu) + (gam * L / mu) ** 2 * radius2,
         perturbation=None if radius2 == 0 else gam**2 * radius2,
-        tuned=Tuned(
-            step=log / (mu * T),
-            value=noise * (1 + log) / (n * mu**2 * T) + L**2 * radius2 * log**2 / (mu**4 * T**2),
-            rate_T=-UNIT,
-            rate_n=ZERO if noise.has(n) else -UNIT,
-            compute=tune_log_step(1 / curvature, noise=noise),
-            assuming=(error_reduction(noise) >= 1, log * curvature <= mu * T),
-        ),
+        tuned=strongly_convex_tuning(curvature, (L / mu) ** 2 * radius2, noise=noise),
         **fields,
     )
 
@@ -219,19 +188,14 @@ def _synchronous(
     return (Limit("bsp-sc-const", at, Kind.IMPLIED_BY, target=target),)
 
 
-_ONLY_THE_SIGN = {
-    f"descent#1.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
-    for kind in ("doubled", "dropped")
-}
 _INDEPENDENT, _SHARED = unbiased.THEOREMS
 (_ONE_PEER,) = second_moment.ONE_PEER_THEOREMS
 
 THEOREMS = (
     _theorem(
         "local-sgd-sc",
-        KOLOSKOVA,
-        "x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j. Common initial model. The f_i "
-        "may differ.",
+        local_sgd.KOLOSKOVA,
+        f"{local_sgd.STATEMENT} The f_i may differ.",
         Assumption.HETEROGENEITY,
         radius2=((H - 1) * sp.sqrt(zeta2) + sp.sqrt((H - 1) * sigma2 * (1 - 1 / n))) ** 2,
         derive=local,
@@ -240,7 +204,7 @@ THEOREMS = (
     ),
     _theorem(
         "dpsgd-sc-atc",
-        KOLOSKOVA,
+        local_sgd.KOLOSKOVA,
         "X <- W (X - gam G(X)): gradient step, then gossip. Common initial model.",
         Assumption.HETEROGENEITY,
         Assumption.MIXING,
@@ -252,7 +216,7 @@ THEOREMS = (
     ),
     _theorem(
         "composition-sc",
-        KOLOSKOVA,
+        local_sgd.KOLOSKOVA,
         "x_i <- x_i - gam g_i(y_i), y_i = x_i delayed by tau steps; every H steps p_i = s_i - x_i "
         "+ e_i, x_i <- sum_j W_ij (s_j - C(p_j)), e_i <- p_i - C(p_i), s_i <- x_i. Common initial "
         "model, e_i = 0. The f_i may differ. v = mean x - mean e.",
@@ -302,7 +266,7 @@ THEOREMS = (
         derive=independent,
         setting=unbiased.INDEPENDENT_MASKS,
         limits=_synchronous({omega: ZERO}),
-        equivalent_mutants=_ONLY_THE_SIGN,
+        equivalent_mutants=sampling.GAP_MUTANTS,
     ),
     _theorem(
         "qsgd-sc-shared",
@@ -314,7 +278,7 @@ THEOREMS = (
         derive=shared,
         setting=unbiased.SHARED_MASK,
         limits=_synchronous({omega: ZERO}),
-        equivalent_mutants=_ONLY_THE_SIGN,
+        equivalent_mutants=sampling.GAP_MUTANTS,
     ),
 )
 

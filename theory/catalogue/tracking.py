@@ -27,9 +27,10 @@ from theory.empirical.measured import Measured
 from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.evaluation import CompiledExpression
 from theory.proof import bounds
-from theory.proof.bounds import norm, whole_stack
+from theory.proof.bounds import UNIT, norm, whole_stack
 from theory.proof.derivation import Proof
 from theory.proof.forms import Atom, Claim, Form, Scalar, Vector
+from theory.proof.lemmas import V_NEXT, V
 from theory.proof.lyapunov import lyapunov_step, potential
 from theory.proof.rules import unroll
 from theory.proof.runs import Array, Run, later
@@ -65,8 +66,6 @@ SETTING = Setting(NAMES).extended(
 
 # --- Theorems and proofs ---
 
-MINUS_ONE = sp.Integer(-1)
-V, V_NEXT = Scalar("V"), Scalar("V'")
 CONSENSUS_WEIGHT = 2 * mu / (L * (1 - lam))
 TRACKING_WEIGHT = mu / (2 * L**2)
 
@@ -80,34 +79,31 @@ def tracking(proof: Proof) -> sp.Expr:
     z, h, p, after = (Vector.mean(name) for name in ("z", "h", "p", "z'"))
     x, y, u, ubar = Vector.deviation("x"), Vector.deviation("y"), whole_stack("u"), Vector.mean("u")
     u_bound = bounds.lipschitz_gradient(proof, u, x, ubar)
-    z_bound = bounds.triangle_inequality(
-        proof, after, p - gam * ubar, bounds.gradient_contraction(proof, z, h, p), u_bound
-    )
-    bounds.expect_form(proof, z_bound, {norm(z): rho, norm(x): gam * L, norm(after): MINUS_ONE})
+    contracted = bounds.gradient_contraction(proof, z, h, p)
+    z_bound = bounds.triangle_inequality(proof, after, p - gam * ubar, contracted, u_bound)
+    bounds.expect_form(proof, z_bound, {norm(z): rho, norm(x): gam * L, norm(after): -UNIT})
 
     moved, x_next = Vector.deviation("a"), Vector.deviation("x'")
     x_bound = proof.root(proof.axiom("mixing", moved, x_next))
-    x_bound = proof.substitute(
-        x_bound, bounds.triangle_inequality(proof, moved, x - gam * y), norm(moved)
-    )
-    bounds.expect_form(proof, x_bound, {norm(x): lam, norm(y): lam * gam, norm(x_next): MINUS_ONE})
+    moved_bound = bounds.triangle_inequality(proof, moved, x - gam * y)
+    x_bound = proof.substitute(x_bound, moved_bound, norm(moved))
+    bounds.expect_form(proof, x_bound, {norm(x): lam, norm(y): lam * gam, norm(x_next): -UNIT})
 
     j, jump, update = whole_stack("j"), Vector.deviation("j"), whole_stack("d")
     update_bound = bounds.triangle_inequality(
         proof, update, x_next - x - gam * h - gam * ubar, x_bound, u_bound
     )
     update_bound = proof.substitute(update_bound, proof.root(proof.axiom("smooth", h, z)), norm(h))
-    j_bound = proof.substitute(
-        bounds.lipschitz_gradient(proof, j, update, jump), update_bound, norm(update)
-    )
+    j_bound = bounds.lipschitz_gradient(proof, j, update, jump)
+    j_bound = proof.substitute(j_bound, update_bound, norm(update))
     mixed, y_next = Vector.deviation("W y"), Vector.deviation("y'")
     y_bound = proof.root(proof.axiom("mixing", y, mixed))
     y_bound = bounds.triangle_inequality(proof, y_next, mixed + jump, y_bound, j_bound)
-    expected: dict[Atom, sp.Expr] = {norm(y_next): MINUS_ONE}
-    expected |= {
+    expected: dict[Atom, sp.Expr] = {
         norm(z): gam * L**2,
         norm(x): L * (1 + lam + gam * L),
         norm(y): lam * (1 + gam * L),
+        norm(y_next): -UNIT,
     }
     bounds.expect_form(proof, y_bound, expected)
     return _unroll_lyapunov(proof, (z_bound, x_bound, y_bound), (z, x, y), (after, x_next, y_next))
@@ -137,19 +133,10 @@ def _unroll_lyapunov(
 
 def _initial_value(proof: Proof) -> sp.Expr:
     """Bound V at the common initial model, where |y~| <= L |x_0 - x*| + sqrt(zs)."""
-    g = whole_stack("g0")
+    g, w, star, z0 = map(whole_stack, ("g0", "w", "g*", "z0"))
     dev = Vector.deviation("g0")
-    w = whole_stack("w")
-    star = whole_stack("g*")
-    z0 = whole_stack("z0")
-    first = bounds.triangle_inequality(
-        proof,
-        g,
-        w + star,
-        bounds.lipschitz_gradient(proof, w, z0),
-        bounds.gradients_at_minimum(proof, star),
-    )
-    first = proof.substitute(proof.root(proof.axiom("projection", g, dev)), first, norm(g))
+    parts = bounds.lipschitz_gradient(proof, w, z0), bounds.gradients_at_minimum(proof, star)
+    first = bounds.project(proof, g, dev, bounds.triangle_inequality(proof, g, w + star, *parts))
     initial = Scalar("V0")
     named = potential(proof, initial, {norm(z0): sp.Integer(1), norm(dev): TRACKING_WEIGHT})
     first = proof.substitute(named, first, norm(dev))
@@ -171,12 +158,7 @@ THEOREMS = (
         statement="Y_0 = G_0, X_{t+1} = W (X_t - gam Y_t), Y_{t+1} = W Y_t + G_{t+1} - G_t, "
         "without noise. Common initial model. The f_i may differ: mean Y = mean G, and the "
         "effect of zs vanishes as T grows.",
-        assumes=frozenset(
-            {
-                *(Assumption.SMOOTH, Assumption.STRONGLY_CONVEX),
-                *(Assumption.MIXING, Assumption.HETEROGENEITY_AT_MINIMUM),
-            }
-        ),
+        assumes=bounds.FIXED_POINT_ASSUMPTIONS | {Assumption.MIXING},
         conditions=(4 * gam * L**2 <= mu * (1 - lam) ** 2,),
         bound=(1 - gam * mu / 2) ** (2 * T)
         * (sp.sqrt(R2) + TRACKING_WEIGHT * (L * sp.sqrt(R2) + sp.sqrt(zs))) ** 2,

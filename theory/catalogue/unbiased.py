@@ -32,13 +32,13 @@ from theory.empirical.measured import Measured
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector
-from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, F, sq
+from theory.proof.forms import Claim, Vector
+from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, Q_VARIANCE, F, sq
 from theory.proof.rules import telescope
 from theory.proof.runs import mean, square
 from theory.proof.setting import QSGD, SGD, Meaning
-from theory.proof.tuning import enlarge, tune_power_step
-from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
+from theory.proof.tuning import enlarge, nonconvex_tuning
+from theory.statement import Assumption, Measure, Source
 from theory.symbols import Delta, L, T, gam, n, omega, sigma2, zeta2
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem, Tuned
@@ -58,19 +58,14 @@ SHARED_MASK = INDEPENDENT_MASKS.extended(
 
 # --- Theorems and proofs ---
 
-HALF = sp.Rational(1, 2)
-
 h, w = Vector.mean("h"), Vector.deviation("w")
-Q_VARIANCE = Scalar("Var q")
 
 
 def _descent(proof: Proof) -> Claim:
     """Apply the descent lemma to the compressed gradients; the error has zero conditional mean."""
-    claim = proof.axiom(
-        "descent", F, lemmas.F_NEXT, h, -gam * (h + NOISE.part("mean") + COMPRESSION_ERROR)
-    )
-    claim = lemmas.drop_compression_error(proof, claim)
-    return lemmas.mean_noise(proof, lemmas.drop_noise(proof, claim))
+    step = -gam * (h + NOISE.part("mean") + COMPRESSION_ERROR)
+    claim = proof.axiom("descent", F, lemmas.F_NEXT, h, step)
+    return lemmas.mean_noise(proof, lemmas.drop_random_terms(proof, claim))
 
 
 def _bound(proof: Proof, claim: Claim) -> sp.Expr:
@@ -79,11 +74,7 @@ def _bound(proof: Proof, claim: Claim) -> sp.Expr:
 
 def independent_errors(proof: Proof, claim: Claim) -> Claim:
     """Bound each compression variance by omega |g_i|^2; averaging divides it by n."""
-    claim = proof.substitute(
-        claim,
-        proof.axiom("independent_compression", COMPRESSION_ERROR, Q_VARIANCE),
-        sq(COMPRESSION_ERROR),
-    )
+    claim = lemmas.mean_compression_error(proof, claim)
     upper = proof.axiom("compression_variance", h + w + NOISE, Q_VARIANCE)
     upper = lemmas.stack_noise(proof, lemmas.drop_noise(proof, upper))
     upper = proof.substitute(upper, proof.axiom("heterogeneity", w), sq(w))
@@ -97,9 +88,8 @@ def independent(proof: Proof) -> sp.Expr:
 
 def shared_errors(proof: Proof, claim: Claim) -> Claim:
     """With a shared mask, the mean of the messages equals the compressed mean gradient."""
-    claim = proof.substitute(
-        claim, proof.axiom("shared_mask", COMPRESSION_ERROR, Q_VARIANCE), sq(COMPRESSION_ERROR)
-    )
+    commutes = proof.axiom("shared_mask", COMPRESSION_ERROR, Q_VARIANCE)
+    claim = proof.substitute(claim, commutes, sq(COMPRESSION_ERROR))
     upper = proof.axiom("compression_variance", h + NOISE.part("mean"), Q_VARIANCE)
     upper = lemmas.mean_noise(proof, lemmas.drop_noise(proof, upper))
     return proof.substitute(claim, upper, Q_VARIANCE)
@@ -129,14 +119,8 @@ SHARED_VARIANCE = (1 + omega) * sigma2
 
 def _tuned(curvature: sp.Expr, noise: sp.Expr) -> Tuned:
     """Return the tuned step size for (2 Delta/(gam T) + gam L noise/n)/(2 - gam curvature)."""
-    limit = 1 / curvature
-    return Tuned(
-        step=sp.Min(limit, sp.sqrt(2 * Delta * n / (L * T * noise))),
-        value=2 * curvature * Delta / T + 2 * sp.sqrt(2 * L * Delta * noise / (n * T)),
-        rate_T=-HALF,
-        rate_n=-HALF,
-        compute=tune_power_step(limit, enlarge((1 / (2 - gam * curvature), sp.Integer(1)))),
-    )
+    relax = enlarge((1 / (2 - gam * curvature), sp.S.One))
+    return nonconvex_tuning(1 / curvature, sp.S.Zero, relax, noise=noise)
 
 
 THEOREMS = (
@@ -146,15 +130,7 @@ THEOREMS = (
         measure=Measure.GRADSQ_X,
         statement="x <- x - gam (1/n) sum_i C(g_i(x)); C is unbiased and independent across "
         "workers, such as stochastic rounding or random-k scaled by d/k.",
-        assumes=frozenset(
-            {
-                Assumption.SMOOTH,
-                Assumption.HETEROGENEITY,
-                Assumption.UNBIASED_COMPRESSION,
-                Assumption.INDEPENDENT_COMPRESSION,
-            }
-        )
-        | INDEPENDENT_NOISE,
+        assumes=lemmas.SMOOTH_SGD | lemmas.INDEPENDENT_COMPRESSORS | {Assumption.HETEROGENEITY},
         conditions=(gam * L * (1 + omega / n) < 2,),
         bound=(2 * Delta / (gam * T) + gam * L * INDEPENDENT_VARIANCE / n)
         / (2 - gam * L * (1 + omega / n)),
@@ -173,10 +149,7 @@ THEOREMS = (
         measure=Measure.GRADSQ_X,
         statement="x <- x - gam (1/n) sum_i C(g_i(x)); C is random-k scaled by d/k, with one mask "
         "shared by all workers. More workers do not average out the compression error.",
-        assumes=frozenset(
-            {Assumption.SMOOTH, Assumption.UNBIASED_COMPRESSION, Assumption.SHARED_MASK}
-        )
-        | INDEPENDENT_NOISE,
+        assumes=lemmas.SMOOTH_SGD | {Assumption.UNBIASED_COMPRESSION, Assumption.SHARED_MASK},
         conditions=(gam * L * (1 + omega) < 2,),
         bound=(2 * Delta / (gam * T) + gam * L * SHARED_VARIANCE / n) / (2 - gam * L * (1 + omega)),
         derive=shared,
@@ -196,10 +169,8 @@ THEOREMS = (
 
 def independent_compression(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """Independent compression: averaging divides the compression variance by n."""
-    messages = measured.compression
-    return time_average(messages.mean_error2), values["omega"] / values["n"] * time_average(
-        messages.input2
-    )
+    messages, factor = measured.compression, values["omega"] / values["n"]
+    return time_average(messages.mean_error2), factor * time_average(messages.input2)
 
 
 def _shared_mask(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -216,9 +187,8 @@ def unbiased_compression(measured: Measured, values: Values) -> tuple[Floats, Fl
 def quantized_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The perturbed descent lemma, with the compression error as additional noise."""
     left, right = summed_descent(measured, values)
-    return left, right + values["gam"] * values["L"] * time_average(
-        measured.compression.mean_error2
-    )
+    error = time_average(measured.compression.mean_error2)
+    return left, right + values["gam"] * values["L"] * error
 
 
 def with_compression(entry: Entry, variance: StageCheck = independent_compression) -> Entry:

@@ -168,10 +168,8 @@ def _numeric(e: sp.Expr, seed: int | None) -> Any:
     if e in GENERATORS:
         return _numeric(sp.Pow(*GENERATORS[e]), seed)
     if e.is_Symbol:
-        return _numeric(
-            sp.Rational(_REFERENCE.get(e.name, "1/2")) if seed is None else _random_value(e, seed),
-            seed,
-        )
+        reference = sp.Rational(_REFERENCE.get(e.name, "1/2"))
+        return _numeric(reference if seed is None else _random_value(e, seed), seed)
     if isinstance(e, sp.Sum):
         ((index, *ends),) = e.limits
         low, high = (int(_numeric(end, seed)) for end in ends)

@@ -43,26 +43,15 @@ Notation  h = grad f(x_t); g = grad f(y_t); xi: the noise; q: the compression er
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import sympy as sp
 
 from theory.proof import lemmas
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
-from theory.proof.forms import (
-    ONE,
-    Atom,
-    Base,
-    Claim,
-    Form,
-    Norm,
-    Scalar,
-    Vector,
-    cancel_factors,
-    inner,
-)
-from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, F, sq
+from theory.proof.forms import ONE, Atom, Base, Claim, Form, Norm, Scalar, Vector, cancel_factors
+from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, Q_VARIANCE, F, cross, sq
 from theory.proof.rules import (
     add_over_round,
     average_after_warmup,
@@ -72,8 +61,8 @@ from theory.proof.rules import (
     transfer,
     unroll,
 )
-from theory.proof.tuning import Relaxation, as_stated, tune_power_step
-from theory.statement import INDEPENDENT_NOISE, Assumption
+from theory.proof.tuning import Relaxation, as_stated, nonconvex_tuning, tune_power_step
+from theory.statement import Assumption
 from theory.symbols import (
     G2,
     Delta,
@@ -97,8 +86,10 @@ from theory.theorem import Tuned
 ETA = gam / (1 - mom)
 RESIDUAL_FACTOR = sp.sqrt(1 - delta) / (1 - sp.sqrt(1 - delta))
 GOSSIP_FACTOR = lam / (1 - lam)
+# The part of |y - v| that error feedback and gossip cause, in units of eta sqrt(G2).
+EXCHANGE_RADIUS = H * (RESIDUAL_FACTOR + GOSSIP_FACTOR + 2 * RESIDUAL_FACTOR * GOSSIP_FACTOR)
 
-ZERO = sp.Integer(0)
+ZERO, UNIT = sp.Integer(0), sp.Integer(1)
 
 
 def whole_stack(name: str) -> Vector:
@@ -118,6 +109,12 @@ def gradient_bound(proof: Proof) -> tuple[Vector, Claim]:
     return g, proof.root(proof.axiom("second_moment", g))
 
 
+def project(proof: Proof, stack: Vector, part: Vector, stack_bound: Claim) -> Claim:
+    """Apply a bound on the norm of `stack` to `part`, its mean or deviation."""
+    projection = proof.root(proof.axiom("projection", stack, part))
+    return proof.substitute(projection, stack_bound, norm(stack))
+
+
 def substitute_projection(
     proof: Proof, claim: Claim, of: Vector, stack: Vector, stack_bound: Claim
 ) -> Claim:
@@ -128,9 +125,8 @@ def substitute_projection(
     claim = proof.substitute(claim, proof.root(proof.axiom("projection", stack, of)), norm(of))
     bounded_atom = next((atom for atom in stack_bound.form.terms if atom != ONE), norm(stack))
     if bounded_atom != norm(stack):
-        stack_bound = transfer(
-            proof, bounded_atom, proof.isolate(stack_bound, bounded_atom), norm(stack)
-        )
+        upper = proof.isolate(stack_bound, bounded_atom)
+        stack_bound = transfer(proof, bounded_atom, upper, norm(stack))
     return proof.substitute(claim, stack_bound, norm(stack))
 
 
@@ -288,9 +284,10 @@ def _simplified(vector: Vector) -> Vector:
     return Vector({b: cancel_factors(c) for b, c in vector.terms.items() if cancel_factors(c) != 0})
 
 
-HALF, UNIT = sp.Rational(1, 2), sp.Integer(1)
-
-BOUNDED_GRADIENTS = frozenset({Assumption.SMOOTH, Assumption.SECOND_MOMENT}) | INDEPENDENT_NOISE
+BOUNDED_GRADIENTS = lemmas.SMOOTH_SGD | {Assumption.SECOND_MOMENT}
+FIXED_POINT_ASSUMPTIONS = frozenset(
+    {Assumption.SMOOTH, Assumption.STRONGLY_CONVEX, Assumption.HETEROGENEITY_AT_MINIMUM}
+)
 H_DIVIDES_T = sp.Eq(sp.Mod(T, H), 0)
 
 
@@ -311,20 +308,9 @@ def tuned_step(
     noise: sp.Expr = sigma2,
 ) -> Tuned:
     """Return the tuned step size, times `scale`, for a given `mean_square_radius`."""
-    drift = L**2 * G2 * radius2
-    return Tuned(
-        step=sp.Min(
-            scale / L,
-            scale * sp.sqrt(2 * Delta * n / (L * T * noise)),
-            scale * sp.cbrt(2 * Delta / (drift * T)),
-        ),
-        value=2 * Delta * L / T
-        + 2 * sp.sqrt(2 * L * Delta * noise / (n * T))
-        + 2 * sp.cbrt(drift) * sp.cbrt(2 * Delta / T) ** 2,
-        rate_T=-HALF,
-        rate_n=-HALF,
-        compute=tune_power_step(scale / L, relax),
-    )
+    plain = nonconvex_tuning(1 / L, L**2 * G2 * radius2, noise=noise)
+    step = sp.Min(*(scale * candidate for candidate in plain.step.args), evaluate=False)
+    return replace(plain, step=step, compute=tune_power_step(scale / L, relax))
 
 
 def descent_with_bounded_gradients(
@@ -386,10 +372,7 @@ def triangle_inequality(proof: Proof, after: Vector, parts: Vector, *bounds: Cla
 def lipschitz_gradient(proof: Proof, u: Vector, z: Vector, of: Vector | None = None) -> Claim:
     """Return |u| <= L |z| for a gradient difference u, or for its mean or deviation `of`."""
     claim = proof.root(proof.axiom("smooth", u, z))
-    if of is None:
-        return claim
-    projection = proof.root(proof.axiom("projection", u, of))
-    return proof.substitute(projection, claim, norm(u))
+    return claim if of is None else project(proof, u, of, claim)
 
 
 def expect_form(proof: Proof, claim: Claim, form: Mapping[Atom, sp.Expr]) -> Claim:
@@ -416,15 +399,12 @@ DELAY = Scalar("tau_t")
 
 def _bound_noise(proof: Proof, claim: Claim, g: Vector, compressed: bool) -> Claim:
     """Bound the noise |xi|^2 of a message g + xi and, if `compressed`, its error |q|^2."""
-    xi, noise, error_variance = NOISE.part("mean"), Scalar("noise"), Scalar("Var q")
+    xi, noise = NOISE.part("mean"), Scalar("noise")
     if compressed:
-        claim = proof.substitute(
-            claim, proof.define(error_variance, COMPRESSION_ERROR), sq(COMPRESSION_ERROR)
-        )
-        upper = lemmas.drop_noise(
-            proof, proof.axiom("compression_variance", g + xi, error_variance)
-        )
-        claim = proof.substitute(claim, upper, error_variance)
+        definition = proof.define(Q_VARIANCE, COMPRESSION_ERROR)
+        claim = proof.substitute(claim, definition, sq(COMPRESSION_ERROR))
+        upper = lemmas.drop_noise(proof, proof.axiom("compression_variance", g + xi, Q_VARIANCE))
+        claim = proof.substitute(claim, upper, Q_VARIANCE)
     claim = proof.substitute(claim, proof.define(noise, xi), sq(xi))
     return proof.substitute(claim, proof.axiom("summed_variance", noise, ONE), noise)
 
@@ -435,16 +415,14 @@ def _bound_window(
     """Bound |sum g + sum e|^2, e = xi + q, by Young's inequality; `squares_sum` is sum |g|^2."""
     gradients, noise, noise_squares = Vector.mean("sum g"), Vector.mean("sum e"), Scalar("sum|e|^2")
     g, e = Vector.mean("g"), NOISE.part("mean") + (COMPRESSION_ERROR if compressed else Vector({}))
-    (cross,) = inner(gradients, noise).terms
-    claim = proof.substitute(claim, proof.axiom("young", gradients, noise, sp.Integer(1)), cross)
-    claim = proof.substitute(
-        claim, proof.axiom("cauchy_schwarz", gradients, squares_sum, max_delay), sq(gradients)
-    )
+    young = proof.axiom("young", gradients, noise, UNIT)
+    claim = proof.substitute(claim, young, cross(gradients, noise))
+    cauchy_schwarz = proof.axiom("cauchy_schwarz", gradients, squares_sum, max_delay)
+    claim = proof.substitute(claim, cauchy_schwarz, sq(gradients))
     claim = proof.substitute(claim, proof.axiom("orthogonal_sum", noise, noise_squares), sq(noise))
     error = Scalar("Var e")
-    each = _bound_noise(
-        proof, lemmas.drop_compression_error(proof, proof.define(error, e)), g, compressed
-    )
+    each = lemmas.drop_compression_error(proof, proof.define(error, e))
+    each = _bound_noise(proof, each, g, compressed)
     total = sum_over_delay(proof, each, {error: noise_squares, sq(g): squares_sum, ONE: DELAY})
     return proof.substitute(claim, total, noise_squares)
 
@@ -462,26 +440,16 @@ def descent_with_delays(
     squares_sum = Scalar("sum|g|^2")
     message = g + xi + (COMPRESSION_ERROR if compressed else Vector({}))
     claim = proof.axiom("descent", F, lemmas.F_NEXT, h, -gam * message)
-    claim = lemmas.drop_noise(proof, lemmas.drop_compression_error(proof, claim))
-    claim = _bound_noise(proof, claim, g, compressed)
-    (cross,) = inner(h, g).terms
+    claim = _bound_noise(proof, lemmas.drop_random_terms(proof, claim), g, compressed)
     since_read = Vector.mean("sum g") + Vector.mean("sum e")
-    claim = proof.substitute(claim, proof.axiom("smooth", h - g, gam * since_read), cross)
+    claim = proof.substitute(claim, proof.axiom("smooth", h - g, gam * since_read), cross(h, g))
     claim = _bound_window(proof, claim, max_delay, squares_sum, compressed)
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
-    claim = proof.substitute(
-        claim, proof.axiom("exchange_window_sums", squares_sum, g, concurrency), squares_sum
-    )
+    reordered = proof.axiom("exchange_window_sums", squares_sum, g, concurrency)
+    claim = proof.substitute(claim, reordered, squares_sum)
     claim = proof.substitute(claim, mean(), DELAY)
-    variance = omega if compressed else sp.Integer(0)
-    claim = proof.absorb(
-        claim,
-        sq(g),
-        at={L: _critical_smoothness(1 + variance, concurrency * (max_delay + variance))},
-    )
-    return proof.isolate(claim, sq(h))
-
-
-def _critical_smoothness(once: sp.Expr, product: sp.Expr) -> sp.Expr:
-    """Return the L for which gam L once + 2 gam^2 L^2 product = 1."""
-    return (sp.sqrt(once**2 + 8 * product) - once) / (4 * product * gam)
+    variance = omega if compressed else ZERO
+    linear, quadratic = 1 + variance, concurrency * (max_delay + variance)
+    # At this L, the condition gam L linear + 2 gam^2 L^2 quadratic <= 1 holds with equality.
+    critical = (sp.sqrt(linear**2 + 8 * quadratic) - linear) / (4 * quadratic * gam)
+    return proof.isolate(proof.absorb(claim, sq(g), at={L: critical}), sq(h))

@@ -68,11 +68,8 @@ def matches_statement(theorem: Theorem, case: Case, proof: Proof, bound: sp.Expr
     """Return whether the derived bound and perturbation equal the stated ones."""
     if (proof.perturbation is None) != (theorem.perturbation is None):
         return False
-    if not same(bound, _stated(theorem, case, theorem.bound)):
-        return False
-    if theorem.perturbation is None or proof.perturbation is None:
-        return True
-    return same(proof.perturbation, _stated(theorem, case, theorem.perturbation))
+    pairs = (bound, theorem.bound), (proof.perturbation, theorem.perturbation)
+    return all(same(x, _stated(theorem, case, stated)) for x, stated in pairs if x is not None)
 
 
 def all_mutants(theorem: Theorem) -> Iterator[Mutant]:
@@ -119,9 +116,8 @@ def statement_mutants(bound: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
 
 def _summand_mutants(expression: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
     """Yield copies of `expression`, each with one argument of one Add changed."""
-    rebuild = expression.func
-    for i, part in enumerate(expression.args):
-        rest = expression.args
+    rebuild, rest = expression.func, expression.args
+    for i, part in enumerate(rest):
         if not isinstance(part, sp.Expr):
             continue
         if isinstance(expression, sp.Add):
@@ -210,11 +206,8 @@ def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Proof], bool]:
         sound = sound and not unsound
         setting = setting_of(theorem)
         used = proof.used | (setting.assumes if setting else set())
-        mismatched = sorted(x.name for x in used ^ theorem.assumes)
-        if mismatched:
-            problems.append(
-                f"used but not assumed, or assumed but not used: {', '.join(mismatched)}"
-            )
+        if mismatched := ", ".join(sorted(x.name for x in used ^ theorem.assumes)):
+            problems.append(f"used but not assumed, or assumed but not used: {mismatched}")
     if not equal:
         problems.append("the derived bound differs from the stated bound")
     return proofs, equal and sound

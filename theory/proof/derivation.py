@@ -35,12 +35,12 @@ from theory.proof.forms import (
 )
 from theory.proof.positivity import Domain
 from theory.statement import Assumption, Status, Step
-from theory.symbols import symbol
+from theory.symbols import R0, eta, kappa, r, rho, theta
 
 __all__ = ["Mutation", "Proof", "Refused"]
 
 
-_ABBREVIATIONS = {symbol(x) for x in ("eta", "rho", "r", "R0", "theta", "kappa")}
+_ABBREVIATIONS = {eta, rho, r, R0, theta, kappa}
 
 
 @dataclass(frozen=True)
@@ -108,6 +108,12 @@ class Proof:
         """Raise `Refused`."""
         raise Refused(why)
 
+    def require_nonnegative(self, *values: sp.Expr) -> None:
+        """Refuse unless all `values` are proved to be non-negative."""
+        for value in values:
+            if not self.domain.nonnegative(value):
+                self.refuse(f"{value} may be negative")
+
     # --- bookkeeping ------------------------------------------------------------------------------
 
     def visit(self, name: str) -> str:
@@ -120,7 +126,9 @@ class Proof:
         self.sites[label] = ("skipped",)
         return self._mutation == Mutation(label, "skipped")
 
-    def mutated(self, label: str, terms: Mapping[str, Form], kinds: Iterable[str]) -> list[Form]:
+    def mutated(
+        self, label: str, terms: Mapping[str, Form], kinds: Iterable[str] = Mutation.FACTORS
+    ) -> list[Form]:
         """Register the terms of `label` as mutation sites and return them, mutated if selected."""
         forms = []
         for name, form in terms.items():
@@ -131,11 +139,15 @@ class Proof:
             forms.append(form)
         return forms
 
+    def coefficients(self, label: str, values: Mapping[str, sp.Expr]) -> list[sp.Expr]:
+        """Like `mutated`, for numbers."""
+        terms = {name: Form.of(ONE, value) for name, value in values.items()}
+        return [form[ONE] for form in self.mutated(label, terms)]
+
     def one_step(self, label: str, claim: Claim) -> Claim:
         """Register the coefficients of a one-step inequality as mutation sites."""
         terms = {str(atom): Form.of(atom, c) for atom, c in claim.form.terms.items()}
-        kinds = ("doubled", "dropped", "negated")
-        changed = Claim(Form.total(self.mutated(label, terms, kinds)))
+        changed = Claim(Form.total(self.mutated(label, terms)))
         return self._facts.alias(changed, self._facts.line(claim))
 
     def record(self, claim: Claim, because: str, status: Status = Status.PROVED) -> Claim:
@@ -158,7 +170,7 @@ class Proof:
         terms = _instance(axiom, arguments, self.domain)
         # Doubling c q >= 0 gives an equivalent claim, as does doubling or negating c q = 0.
         single_term = ("dropped",) if axiom.equality else ("dropped", "negated")
-        kinds = single_term if len(terms) == 1 else ("doubled", "dropped", "negated")
+        kinds = single_term if len(terms) == 1 else Mutation.FACTORS
         claim = Claim(_total(*self.mutated(self.visit(name), terms, kinds)), axiom.equality)
         scope = Scope.AVERAGE if axiom.averaged else Scope.ALWAYS
         facts.add(claim, name, scope=scope, status=axiom.status)

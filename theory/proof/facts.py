@@ -19,9 +19,7 @@ from theory.proof.algebra import is_zero
 from theory.proof.forms import ONE, Atom, Base, Claim, Form, Inner, Norm, Scalar, Vector
 from theory.proof.positivity import Domain
 from theory.statement import Status
-from theory.symbols import symbol
-
-_INDICES = {symbol("t"), symbol("k")}
+from theory.symbols import k, t
 
 
 class Refused(Exception):
@@ -81,7 +79,7 @@ def at_most(atom: Atom, bound: sp.Expr) -> Claim:
 @cache
 def varies(expression: sp.Expr) -> bool:
     """Return whether `expression` depends on the step index t or k."""
-    return bool(sp.sympify(expression).free_symbols & _INDICES)
+    return bool(sp.sympify(expression).free_symbols & {t, k})
 
 
 class Facts:

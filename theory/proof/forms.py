@@ -16,7 +16,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cache, cached_property
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
 import sympy as sp
 from sympy.printing.str import StrPrinter
@@ -87,13 +87,14 @@ class Scalar:
 
 Atom = Inner | Norm | Scalar
 ONE = Scalar("1")
+_Term = TypeVar("_Term")
 
 
 @dataclass(frozen=True)
-class Vector:
-    """A formal sum of base vectors with sympy coefficients."""
+class _Combination(Generic[_Term]):
+    """An immutable, hashable mapping from terms to their coefficients."""
 
-    terms: Mapping[Base, sp.Expr]
+    terms: Mapping[_Term, sp.Expr]
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "terms", MappingProxyType(dict(self.terms)))
@@ -107,6 +108,10 @@ class Vector:
     @cached_property
     def _hash(self) -> int:
         return hash(frozenset(self.terms.items()))
+
+
+class Vector(_Combination[Base]):
+    """A formal sum of base vectors with sympy coefficients."""
 
     @classmethod
     def of(cls, base: Base) -> Vector:
@@ -149,24 +154,8 @@ class Vector:
         return _sum_text((c, base) for base, c in self.terms.items() if c != 0)
 
 
-@dataclass(frozen=True)
-class Form:
+class Form(_Combination[Atom]):
     """A linear combination of atoms."""
-
-    terms: Mapping[Atom, sp.Expr]
-
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "terms", MappingProxyType(dict(self.terms)))
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return type(self), (dict(self.terms),)
-
-    def __hash__(self) -> int:
-        return self._hash
-
-    @cached_property
-    def _hash(self) -> int:
-        return hash(frozenset(self.terms.items()))
 
     @classmethod
     def of(cls, atom: Atom, coefficient: sp.Expr | int = 1) -> Form:
@@ -191,8 +180,11 @@ class Form:
     def __add__(self, other: Form) -> Form:
         return Form.total((self, other))
 
+    def __neg__(self) -> Form:
+        return -1 * self
+
     def __sub__(self, other: Form) -> Form:
-        return Form.total((self, -1 * other))
+        return Form.total((self, -other))
 
     def __rmul__(self, factor: sp.Expr | int) -> Form:
         return Form({a: factor * c for a, c in self.terms.items()} if factor != 0 else {})
@@ -217,9 +209,8 @@ def _term_text(coefficient: sp.Expr, atom: Atom | Base) -> str:
     named = f"({atom})" if " - " in str(atom) else str(atom)
     if coefficient == -1:
         return f"-{named}"
-    return (
-        f"({_text(coefficient)}) {named}" if coefficient.is_Add else f"{_text(coefficient)} {named}"
-    )
+    text = _text(coefficient)
+    return f"({text}) {named}" if coefficient.is_Add else f"{text} {named}"
 
 
 @cache
@@ -297,3 +288,8 @@ def inner(u: Vector, v: Vector) -> Form:
         if {a.part, b.part} != {"mean", "deviation"} and x * y != 0
     ]
     return Form.total(products)
+
+
+def norm2(u: Vector) -> Form:
+    """Return |u|^2 as a form."""
+    return inner(u, u)

@@ -53,11 +53,8 @@ def _factored(p: PolyElement) -> tuple[int, Counter[PolyElement]]:
     constant, factors = _irreducible(terms, len(used)) if used else (int(p.LC), [])
     for factor, power in factors:
         sparse_terms = ((dict(zip(used, m, strict=True)), c) for m, c in factor.items())
-        found[
-            ring.from_dict(
-                {tuple(m.get(i, 0) for i in range(ring.ngens)): c for m, c in sparse_terms}
-            )
-        ] += power
+        dense = {tuple(m.get(i, 0) for i in range(ring.ngens)): c for m, c in sparse_terms}
+        found[ring.from_dict(dense)] += power
     if abs(constant) > 1:
         found[ring(abs(constant))] += 1
     return 1 if constant > 0 else -1, found
@@ -139,9 +136,8 @@ class Fractions:
                 bottom = bottom + factors if e.is_Mul else bottom | factors
         if e.is_Mul:
             return prod(top for top, _ in parts), bottom
-        return sum(
-            top * self._product(bottom - factors) if bottom else top for top, factors in parts
-        ), bottom
+        tops = (top * self._product(bottom - factors) if bottom else top for top, factors in parts)
+        return sum(tops), bottom
 
     def _reduced(self, p: PolyElement) -> PolyElement:
         for root, (base, q) in self._roots.items():

@@ -19,44 +19,11 @@ from theory.proof.algebra import is_zero
 from theory.proof.forms import Form, Vector, inner
 from theory.proof.positivity import Domain
 from theory.proof.rules import geometric
-from theory.symbols import H, L, gam, k, lam, symbol
+from theory.symbols import H, L, gam, k, lam, tau
 
-d, h, p = sp.symbols("d h p", positive=True)
+a, b, d, h, p, q, r, s = sp.symbols("a b d h p q r s", positive=True)
 # Proves signs for all values of the symbols, with no further condition.
 EVERYWHERE = Domain()
-
-
-def wrong_sign() -> bool:
-    """Zero-mean noise x flips the sign of h at an expected cost of h P(x <= -h) <= d/2.
-
-    The parabola (d - x)^2 / (4 d) is non-negative and has mean d/2. At x = -h - p it exceeds h by
-    at least (d - h)^2 / (4 d).
-    """
-    x = sp.Symbol("x")
-    parabola = (d - x) ** 2 / (4 * d)
-    mean = sp.expand(parabola).subs(x**2, d**2).subs(x, 0)
-    above = sp.expand(parabola.subs(x, -h - p) - h - (d - h) ** 2 / (4 * d))
-    return is_zero(mean - d / 2) and EVERYWHERE.nonnegative(above)
-
-
-def vote() -> bool:
-    """For d = 1, a majority of n signs is wrong with a probability P with h P <= sqrt(3/n)/2.
-
-    Each sign is correct with probability 1/2 + e. By Cantelli's inequality at most half are correct
-    with probability P <= q / (q + n e^2) <= sqrt(q/n)/(2 e), where q = 1/4 - e^2. Gauss's
-    inequality gives e >= h/sqrt(12) for h^2 <= 4/3 and e >= 1/2 - 2/(9 h^2) otherwise. In both
-    cases h^2 q/e^2 <= 3.
-    """
-    z, e, h2 = sp.symbols("z e h2", positive=True)  # z = sqrt(n/q) e
-    margin = (1 - z) ** 2 / (2 * z * (1 + z**2))
-    cost = h2 * (sp.Rational(1, 4) - e**2) / e**2
-    near = cost.subs(e, sp.sqrt(h2 / 12))
-    far = cost.subs(e, sp.Rational(1, 2) - 2 / (9 * h2)).subs(h2, sp.Rational(4, 3) + p)
-    exact = is_zero(1 / (2 * z) - 1 / (1 + z**2) - margin) and is_zero(3 - h2 - near)
-    return exact and EVERYWHERE.nonnegative(3 - far)
-
-
-r, a, b, q, s = sp.symbols("r a b q s", positive=True)
 
 IDENTITIES: dict[str, Callable[[], bool]] = {}
 
@@ -102,11 +69,8 @@ def pq_closed_form() -> bool:
 @_identity
 def pq_limit() -> bool:
     """For r < 1 the closed forms stay below a/(1 - r) and b^2/(1 - r^2)."""
-    rate = lam
-    domain = Domain([rate < 1])
-    return all(
-        domain.nonnegative((1 - geometric(x, k) * (1 - x)) / (1 - x)) for x in (rate, rate**2)
-    )
+    domain = Domain([lam < 1])
+    return all(domain.nonnegative((1 - geometric(x, k) * (1 - x)) / (1 - x)) for x in (lam, lam**2))
 
 
 @_identity
@@ -188,7 +152,7 @@ def delay_threshold() -> bool:
 
     z - 1 = 2 i sin(v) exp(i v), so z^tau (z - 1) = 2 i sin(v) exp(i (2 tau + 1) v) must be -gam L.
     """
-    tau, v = symbol("tau"), sp.pi / (2 * (2 * symbol("tau") + 1))
+    v = sp.pi / (2 * (2 * tau + 1))
     z, half = sp.exp(2 * sp.I * v), 2 * sp.I * sp.sin(v) * sp.exp(sp.I * v)
     chord = is_zero(sp.expand((z - 1 - half).rewrite(sp.exp)))
     turn = sp.exp(sp.I * sp.simplify((2 * tau + 1) * v))
@@ -217,9 +181,8 @@ def minkowski() -> bool:
     u, v = Vector.mean("u"), Vector.mean("v")
     right = AXIOMS["young"].claim(u, v, b / a).form + inner(u + v, u + v)
     (uu,), (vv,) = inner(u, u).terms, inner(v, v).terms
-    return set(right.terms) == {uu, vv} and is_zero(
-        right[uu] * a**2 + right[vv] * b**2 - (a + b) ** 2
-    )
+    difference = right[uu] * a**2 + right[vv] * b**2 - (a + b) ** 2
+    return set(right.terms) == {uu, vv} and is_zero(difference)
 
 
 @_identity
@@ -231,5 +194,33 @@ def pythagoras() -> bool:
     return _vanishes(form) and not inner(mean, rest).terms
 
 
-_identity(wrong_sign)
-_identity(vote)
+@_identity
+def wrong_sign() -> bool:
+    """Zero-mean noise x flips the sign of h at an expected cost of h P(x <= -h) <= d/2.
+
+    The parabola (d - x)^2 / (4 d) is non-negative and has mean d/2. At x = -h - p it exceeds h by
+    at least (d - h)^2 / (4 d).
+    """
+    x = sp.Symbol("x")
+    parabola = (d - x) ** 2 / (4 * d)
+    mean = sp.expand(parabola).subs(x**2, d**2).subs(x, 0)
+    above = sp.expand(parabola.subs(x, -h - p) - h - (d - h) ** 2 / (4 * d))
+    return is_zero(mean - d / 2) and EVERYWHERE.nonnegative(above)
+
+
+@_identity
+def vote() -> bool:
+    """For d = 1, a majority of n signs is wrong with a probability P with h P <= sqrt(3/n)/2.
+
+    Each sign is correct with probability 1/2 + e. By Cantelli's inequality at most half are correct
+    with probability P <= q / (q + n e^2) <= sqrt(q/n)/(2 e), where q = 1/4 - e^2. Gauss's
+    inequality gives e >= h/sqrt(12) for h^2 <= 4/3 and e >= 1/2 - 2/(9 h^2) otherwise. In both
+    cases h^2 q/e^2 <= 3.
+    """
+    z, e, h2 = sp.symbols("z e h2", positive=True)  # z = sqrt(n/q) e
+    margin = (1 - z) ** 2 / (2 * z * (1 + z**2))
+    cost = h2 * (sp.Rational(1, 4) - e**2) / e**2
+    near = cost.subs(e, sp.sqrt(h2 / 12))
+    far = cost.subs(e, sp.Rational(1, 2) - 2 / (9 * h2)).subs(h2, sp.Rational(4, 3) + p)
+    exact = is_zero(1 / (2 * z) - 1 / (1 + z**2) - margin) and is_zero(3 - h2 - near)
+    return exact and EVERYWHERE.nonnegative(3 - far)

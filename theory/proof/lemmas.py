@@ -13,22 +13,42 @@ from collections.abc import Callable
 import sympy as sp
 
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Inner, Norm, Scalar, Vector, inner
+from theory.proof.forms import Claim, Inner, Norm, Scalar, Vector
 from theory.proof.rules import ConsensusBound, once_a_round, telescope, unroll_drift_and_noise
-from theory.symbols import L, delta, gam, symbol
+from theory.statement import INDEPENDENT_NOISE, Assumption
+from theory.symbols import Delta, L, delta, gam
 
 F, F_NEXT, F_AFTER_SYNC = Scalar("F"), Scalar("F'"), Scalar("F''")
 F_LOCAL, F_BEFORE_SYNC = Scalar("F+"), Scalar("F_H")  # before communication: any step, the last
 NOISE = Vector.stack("xi")
 COMPRESSION_ERRORS = Vector.stack("q")  # compression errors, drawn after the gradient noise
 COMPRESSION_ERROR = COMPRESSION_ERRORS.part("mean")
-_VARIANCE = Scalar("noise")
+Q_VARIANCE, _VARIANCE = Scalar("Var q"), Scalar("noise")
+X_NEXT, D_NEXT = Scalar("X'"), Scalar("D'")  # |v - x*|^2 and the consensus error after a step
+V, V_NEXT = Scalar("V"), Scalar("V'")  # a Lyapunov function before and after a step
+
+SMOOTH_SGD = INDEPENDENT_NOISE | {Assumption.SMOOTH}  # what `descent` assumes
+INDEPENDENT_COMPRESSORS = frozenset(
+    {Assumption.UNBIASED_COMPRESSION, Assumption.INDEPENDENT_COMPRESSION}
+)
 
 
 def sq(vector: Vector) -> Inner:
     """Return the atom |u|^2 of a base vector u."""
     (base,) = vector.terms
     return Inner(base, base)
+
+
+def cross(u: Vector, v: Vector) -> Inner:
+    """Return the first atom of <u, v>, by which that product is eliminated from a claim."""
+    pairs = ((a, b) for a in u.terms for b in v.terms if {a.part, b.part} != {"mean", "deviation"})
+    return Inner(*sorted(next(pairs)))
+
+
+def name_square(proof: Proof, claim: Claim, name: Scalar, stack: Vector) -> Claim:
+    """Define `name` as (1/n) sum_i |u_i|^2 for the stack u, and eliminate |ubar|^2 from `claim`."""
+    definition = proof.define(name, stack.part("mean"), stack.part("deviation"))
+    return proof.substitute(claim, definition, sq(stack.part("mean")))
 
 
 def drop_noise(proof: Proof, claim: Claim) -> Claim:
@@ -47,16 +67,24 @@ def drop_noise(proof: Proof, claim: Claim) -> Claim:
 def drop_compression_error(proof: Proof, claim: Claim) -> Claim:
     """Remove the inner products of the compression error with vectors fixed before compression."""
     for atom in claim.form.terms:
-        if isinstance(atom, Inner) and not atom.nonnegative:
-            known, error = sorted(
-                (atom.left, atom.right), key=lambda base: base in COMPRESSION_ERRORS.terms
-            )
-            if error in COMPRESSION_ERRORS.terms:
-                orthogonal = proof.axiom(
-                    "compression_orthogonal", Vector.of(known), Vector.of(error)
-                )
-                claim = proof.substitute(claim, orthogonal, atom)
+        if not isinstance(atom, Inner) or atom.nonnegative:
+            continue
+        known, error = sorted((atom.left, atom.right), key=lambda b: b in COMPRESSION_ERRORS.terms)
+        if error in COMPRESSION_ERRORS.terms:
+            orthogonal = proof.axiom("compression_orthogonal", Vector.of(known), Vector.of(error))
+            claim = proof.substitute(claim, orthogonal, atom)
     return claim
+
+
+def drop_random_terms(proof: Proof, claim: Claim) -> Claim:
+    """Remove the inner products with the compression error, then those with the noise."""
+    return drop_noise(proof, drop_compression_error(proof, claim))
+
+
+def mean_compression_error(proof: Proof, claim: Claim) -> Claim:
+    """E|mean_i q_i|^2 = Var q / n for independent compression errors."""
+    averaged = proof.axiom("independent_compression", COMPRESSION_ERROR, Q_VARIANCE)
+    return proof.substitute(claim, averaged, sq(COMPRESSION_ERROR))
 
 
 def mean_noise(proof: Proof, claim: Claim) -> Claim:
@@ -81,7 +109,7 @@ def deviation_noise(proof: Proof, claim: Claim) -> Claim:
 
 
 def descent(proof: Proof, gradient: Vector, step: Vector, after: Scalar = F_NEXT) -> Claim:
-    """Return the descent lemma F' <= F + <slope, s> + (L/2)|s|^2 + gam^2 (L/2) sigma2/n.
+    """Return the descent lemma F' <= F + <gradient, s> + (L/2)|s|^2 + gam^2 (L/2) sigma2/n.
 
     `gradient` is the gradient at the current point, `step` is -gam times the mean stochastic
     gradient, and s is `step` without its noise.
@@ -104,17 +132,16 @@ def gradient_step(proof: Proof, claim: Claim, z: Vector, g: Vector) -> Claim:
     from above otherwise.
     """
     cocoercive = proof.axiom("strongly_cocoercive", g, z)
-    claim = proof.substitute(claim, cocoercive, Inner(*sorted((*g.terms, *z.terms))))
+    claim = proof.substitute(claim, cocoercive, cross(g, z))
     small = proof.domain.nonnegative(-claim.form[sq(g)])
-    return proof.substitute(
-        claim, proof.axiom("expansive_gradient" if small else "smooth", g, z), sq(g)
-    )
+    bound = proof.axiom("expansive_gradient" if small else "smooth", g, z)
+    return proof.substitute(claim, bound, sq(g))
 
 
 def nonexpansive(proof: Proof, claim: Claim, z: Vector, g: Vector) -> Claim:
     """|z - gam g|^2 <= |z|^2 over deviations, for gam <= 2/L and identical convex functions."""
     cocoercive = proof.axiom("cocoercive_pairs", g, z)
-    claim = proof.substitute(claim, cocoercive, Inner(*sorted((*g.terms, *z.terms))))
+    claim = proof.substitute(claim, cocoercive, cross(g, z))
     return proof.absorb(claim, sq(g), at={gam: 2 / L})
 
 
@@ -131,12 +158,9 @@ def drift(proof: Proof, y: Vector, z: Vector, *, iid: bool, mixed: Vector | None
         contraction = proof.root(proof.axiom("mixing", z, mixed))
         claim = proof.substitute(claim, contraction, Norm(*mixed.terms))
     claim = proof.substitute(claim, proof.root(lipschitz), Norm(*u.part("deviation").terms))
-    heterogeneity = (
-        proof.axiom("identical_objectives", w)
-        if iid
-        else proof.root(proof.axiom("heterogeneity", w))
-    )
-    return proof.substitute(claim, heterogeneity, Norm(*w.terms))
+    if iid:
+        return proof.substitute(claim, proof.axiom("identical_objectives", w), Norm(*w.terms))
+    return proof.substitute(claim, proof.root(proof.axiom("heterogeneity", w)), Norm(*w.terms))
 
 
 def consensus(
@@ -147,17 +171,17 @@ def consensus(
     Without gossip the bound holds at step k of a round that starts at D = 0. With gossip after each
     step, or before it if `first`, it holds for all t.
     """
-    y, z, after = Vector.deviation("y"), Vector.deviation("z"), Scalar("D'")
+    y, z = Vector.deviation("y"), Vector.deviation("z")
     mixed = Vector.deviation("W z" if first else "x'")
     roots = drift(proof, y, z, iid=iid, mixed=mixed if first else None)
     noisy = y - gam * NOISE.part("deviation")
     if gossip and not first:
         claim = proof.axiom("mixing", noisy, mixed)
-        claim = proof.substitute(claim, proof.define(after, mixed), sq(mixed))
+        claim = proof.substitute(claim, proof.define(D_NEXT, mixed), sq(mixed))
     else:
-        claim = proof.define(after, noisy)
+        claim = proof.define(D_NEXT, noisy)
     claim = deviation_noise(proof, drop_noise(proof, claim))
-    return sq(z), unroll_drift_and_noise(proof, roots, claim, sq(z), after, forever=gossip)
+    return sq(z), unroll_drift_and_noise(proof, roots, claim, sq(z), D_NEXT, forever=gossip)
 
 
 def perturbed_descent(
@@ -178,13 +202,12 @@ def perturbed_descent(
     gradient = h + ubar + NOISE.part("mean")
     update = step(gradient) if step else -gam * gradient
     claim = descent(proof, h, update, F_NEXT if exchange is None else F_LOCAL)
-    (cross,) = inner(h, ubar).terms
-    claim = proof.substitute(claim, proof.axiom("square", h + ubar), cross)
+    claim = proof.substitute(claim, proof.axiom("square", h + ubar), cross(h, ubar))
     lipschitz = proof.absorb(proof.axiom("smooth", u, z), sq(u.part("deviation")))
     claim = proof.substitute(claim, lipschitz, sq(ubar))
     if exchange is not None:
         claim = once_a_round(proof, claim, exchange, F_BEFORE_SYNC, F_AFTER_SYNC, (F_LOCAL, F_NEXT))
-    claim = telescope(proof, claim, F, F_NEXT, symbol("Delta"))
+    claim = telescope(proof, claim, F, F_NEXT, Delta)
     return proof.isolate(proof.substitute(claim, bound, distance2), sq(h))
 
 
@@ -196,16 +219,13 @@ def residual_step(proof: Proof, h: Vector, e: Vector, residual: Scalar, after: S
     w, error = Vector.deviation("w"), Vector.stack("e'")
     g, s = h + w, delta / (2 * (1 - delta))
     claim = proof.axiom("contraction", e + gam * (g + NOISE), error)
-    definition = proof.define(after, error.part("mean"), error.part("deviation"))
-    claim = proof.substitute(claim, definition, sq(error.part("mean")))
+    claim = name_square(proof, claim, after, error)
     claim = stack_noise(proof, drop_noise(proof, claim))
-    (cross,) = inner(e, h).terms
-    claim = proof.substitute(claim, proof.axiom("young", e, gam * g, s), cross)
+    claim = proof.substitute(claim, proof.axiom("young", e, gam * g, s), cross(e, h))
     for atom in (sq(h), sq(w)):
         claim = proof.relax(claim, atom, 2 / (2 - delta))
     claim = proof.substitute(claim, proof.axiom("heterogeneity", w), sq(w))
-    named = proof.define(residual, e.part("mean"), e.part("deviation"))
-    return proof.substitute(claim, named, sq(e.part("mean")))
+    return name_square(proof, claim, residual, e)
 
 
 def average_residual(proof: Proof, h: Vector, e: Vector, residual: Scalar) -> Claim:

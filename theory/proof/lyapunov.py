@@ -61,11 +61,9 @@ Parts = Mapping[str, tuple[sp.Expr, Claim]]
 def certificate(proof: Proof, goal: Form, parts: Parts) -> Claim:
     """Prove ``goal >= 0`` as the sum of non-negative multiplier times inequality over `parts`."""
     label = proof.visit("certificate")
-    stated = {name: Form.of(ONE, multiplier) for name, (multiplier, _) in parts.items()}
-    forms = proof.mutated(label, stated, ("doubled", "dropped", "negated"))
+    multipliers = proof.coefficients(label, {name: m for name, (m, _) in parts.items()})
     total = Form({})
-    for (name, (_, claim)), form in zip(parts.items(), forms, strict=True):
-        multiplier = form[ONE]
+    for (name, (_, claim)), multiplier in zip(parts.items(), multipliers, strict=True):
         if not claim.equality and not proof.domain.nonnegative(multiplier):
             proof.refuse(f"the multiplier {multiplier} of {name} may be negative")
         total += multiplier * claim.form
@@ -145,8 +143,7 @@ def coupled_fixed_point(
 ) -> tuple[sp.Expr, sp.Expr]:
     """Bound both norms for all t, if they start at 0 and grow by `added` before each step."""
     m = pair.matrix(proof, proof.visit("coupled fixed point"))
-    if not proof.domain.nonnegative(added):
-        proof.refuse(f"{added} may be negative")
+    proof.require_nonnegative(added)
     facts, label = proof._facts, "fixed point of the coupled recursion"
     (a, b), (c, d) = m.tolist()
     determinant = (1 - a) * (1 - d) - b * c
@@ -195,8 +192,7 @@ def potential(proof: Proof, name: Scalar, weights: Weights) -> Claim:
     """Define the Lyapunov function V = `name` as sum_j c_j q_j; c_j >= 0, so V bounds its parts."""
     label = proof.visit(f"potential {name}")
     terms = {str(atom): Form.of(atom, c) for atom, c in weights.items()}
-    forms = proof.mutated(label, terms, ("doubled", "dropped", "negated"))
-    total = Form.total(forms)
+    total = Form.total(proof.mutated(label, terms))
     for atom, c in total.terms.items():
         if not (atom.nonnegative and proof.domain.nonnegative(c)):
             proof.refuse(f"the weight {c} of {atom} may be negative")
@@ -220,17 +216,11 @@ def lyapunov_step(
     return proof.substitute(claim, before, first)
 
 
-KINDS = ("doubled", "dropped", "negated")
-
-
 def stability_limit(proof: Proof) -> sp.Expr:
     """Return the smallest step size at which a root for curvature L reaches the unit circle."""
     label = proof.visit("modes")
     terms = {"next": sp.Integer(1), "now": sp.Integer(-1), "delayed": gam * L}
-    c_next, c_now, c_delayed = (
-        form[ONE]
-        for form in proof.mutated(label, {x: Form.of(ONE, c) for x, c in terms.items()}, KINDS)
-    )
+    c_next, c_now, c_delayed = proof.coefficients(label, terms)
     if not is_zero(c_next + c_now) or not Domain().nonnegative(c_next, strict=True):
         proof.refuse("z = 1 is not a root at step size 0")
     if not Domain().nonnegative(c_delayed, strict=True):
@@ -249,16 +239,8 @@ def stability_limit(proof: Proof) -> sp.Expr:
 def _angle(proof: Proof) -> sp.Expr:
     """Return the smallest phi > 0 at which z - 1 and -z^(-tau) have the same argument."""
     label = proof.visit("angle")
-    terms = {
-        "chord": sp.Rational(1, 2),
-        "delayed": tau,
-        "right angle": sp.pi / 2,
-        "minus pi": -sp.pi,
-    }
-    chord, delay, right_angle, minus_pi = (
-        form[ONE]
-        for form in proof.mutated(label, {x: Form.of(ONE, c) for x, c in terms.items()}, KINDS)
-    )
+    terms = {"chord": sp.S.Half, "delayed": tau, "right angle": sp.pi / 2, "minus pi": -sp.pi}
+    chord, delay, right_angle, minus_pi = proof.coefficients(label, terms)
     angle = sp.factor(-(right_angle + minus_pi) / (chord + delay))
     reason = "compare arguments in z - 1 = -gam L z^(-tau), for a root z = exp(i phi)"
     proof._facts.add(f"({chord + delay}) phi + {right_angle} = pi", label, reason)

@@ -48,16 +48,11 @@ def definitions(proof: Proof, setting: Setting) -> dict[str, str]:
         if x.name in setting.names:
             found[x.name] = setting.names[x.name].text
         elif x in facts.definitions:
-            first = next(
-                one
-                for one in facts.obligations
-                if one.arguments[:1] == (x,) and one.name == "definition"
-            )
+            defining = (one for one in facts.obligations if one.name == "definition")
+            step = next(one.line for one in defining if one.arguments[0] == x)
             value = facts.definitions[x]
             short = isinstance(x, Base) or not isinstance(value, Form)
-            found[str(x)] = (
-                f"{value}, from step {first.line}" if short else f"defined in step {first.line}"
-            )
+            found[str(x)] = f"{value}, from step {step}" if short else f"defined in step {step}"
         elif not (isinstance(x, Base) and x._replace(part="whole") in facts.definitions):
             found[str(x)] = "arbitrary"
     return found | {f"{x} (number)": str(value) for x, value in facts.abbreviations.items()}

@@ -113,9 +113,8 @@ def _round_ends(w: Witness, before: Atom, after: Atom, first: Atom, last: Atom) 
 
 def _among(values: Array, known: Array) -> bool:
     """Return whether each of `values` is 0 or one of `known`."""
-    return bool(
-        (np.abs(values.reshape(-1, 1) - np.append(known, 0)) <= TOLERANCE).any(axis=1).all()
-    )
+    distances = np.abs(values.reshape(-1, 1) - np.append(known, 0))
+    return bool((distances <= TOLERANCE).any(axis=1).all())
 
 
 @_condition("earlier_value", "{0} is 0 or an earlier value of {1}")
@@ -310,12 +309,8 @@ def _vanishes(w: Witness, vector: Vector) -> bool:
 
 @_condition("sampling_variance", "{0} is the sampled gradient, {1} its mean and {2} its variance")
 def _sampling_variance(w: Witness, gradients: Vector, exact: Vector, total: Scalar) -> bool:
-    r = w.run
-    return (
-        w.equal(gradients, r.sampled)
-        and w.equal(exact, r.exact)
-        and w.equal(total, square(r.noise))
-    )
+    is_variance = w.equal(total, square(w.run.noise))
+    return w.equal(gradients, w.run.sampled) and w.equal(exact, w.run.exact) and is_variance
 
 
 @_condition("projection", "{1} is the mean or the deviation of {0}")
@@ -343,9 +338,9 @@ def _error_orthogonal(w: Witness, known: Vector, error: Vector) -> bool:
 @_condition("compression_variance", "{1} is the variance of compressing {0}")
 def _compression_variance(w: Witness, inputs: Vector, variance: Scalar) -> bool:
     r = w.run
-    pairs = [(r.inputs, r.errors)] + [(mean(r.inputs), mean(r.errors))] * (
-        r.trial.masks == "shared"
-    )
+    pairs = [(r.inputs, r.errors)]
+    if r.trial.masks == "shared":
+        pairs.append((mean(r.inputs), mean(r.errors)))
     return any(w.equal(inputs, p) and w.equal(variance, square(q)) for p, q in pairs)
 
 
@@ -531,18 +526,15 @@ def _noise_sum(w: Witness, total: Vector, squares: Scalar) -> bool:
     "exchange_window_sums", "{0} sums |{1}|^2 since the read, and the concurrency is at most {2}"
 )
 def _window_squares(w: Witness, squares: Scalar, each: Vector, times: sp.Expr) -> bool:
-    r = w.run
-    return w.equal(squares, r.window_sum(square(w(each)))) and _at_most(
-        w, r.scalar(r.concurrency), times
-    )
+    is_sum = w.equal(squares, w.run.window_sum(square(w(each))))
+    return is_sum and _at_most(w, w.run.scalar(w.run.concurrency), times)
 
 
 def _misplaced(w: Witness) -> Array:
     """Return whether update u is misplaced in view t; NaN if the recursion has no views."""
-    r = w.run
-    return (
-        np.full((r.trial.T,) * 2, np.nan) if r.trial.sqrt_schedule is None else np.abs(r.misplaced)
-    )
+    if w.run.trial.sqrt_schedule is None:
+        return np.full((w.run.trial.T,) * 2, np.nan)
+    return np.asarray(np.abs(w.run.misplaced))
 
 
 def _most_misplaced(w: Witness) -> Array:
@@ -566,9 +558,8 @@ def _view_error(w: Witness, gradient: Vector, misplaced: Vector, steps: Scalar) 
 
 @_condition("exchange_view_sums", "{0} sums {1} over misplaced updates, each in at most {2} views")
 def _misplaced_steps(w: Witness, steps: Scalar, step: Scalar, times: sp.Expr) -> bool:
-    return w.equal(steps, np.tensordot(_misplaced(w), w(step), 1)) and _at_most(
-        w, _most_misplaced(w), times
-    )
+    is_sum = w.equal(steps, np.tensordot(_misplaced(w), w(step), 1))
+    return is_sum and _at_most(w, _most_misplaced(w), times)
 
 
 @_condition("mean_sqrt_schedule", "{0} is {1} / sqrt(t + 1)")

@@ -8,10 +8,9 @@ import sympy as sp
 
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Form
+from theory.proof.forms import cancel_factors
 from theory.symbols import L, gam, neg
 
-KINDS = ("doubled", "dropped", "negated")
 z, eigenvalue, b, c0, w = sp.symbols("z l b c0 w")
 
 
@@ -36,8 +35,7 @@ def stability_margins(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
     label, step = proof.visit("modes"), gam * L
     terms = {"next": z**2, "now": -2 * eigenvalue * z, "gradient": eigenvalue * step * z}
     terms |= {"before": eigenvalue, "previous gradient": -eigenvalue * step}
-    parts = proof.mutated(label, {x: Form.of(ONE, e) for x, e in terms.items()}, KINDS)
-    polynomial = Form.total(parts)[ONE]
+    polynomial = cancel_factors(sp.Add(*proof.coefficients(label, terms)))
     if not is_zero(polynomial.subs(eigenvalue, 1) - (z - 1) * (z - 1 + step)):
         proof.refuse("the mean does not follow gradient descent")
     if not jury_criterion():

@@ -20,7 +20,7 @@ from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
 from theory.proof.facts import Line, Scope, varies
 from theory.proof.forms import ONE, Atom, Claim, Form, Inner, Norm, Scalar, cancel_factors
-from theory.symbols import H, T, k, symbol, t
+from theory.symbols import H, T, k, rho, t
 
 
 def geometric(r: sp.Expr, steps: sp.Expr) -> sp.Expr:
@@ -94,8 +94,7 @@ def unroll(
     first = _start(proof, label, start)
     if not proof.domain.nonnegative(r):
         proof.refuse(f"the factor {r} may be negative")
-    if not proof.domain.nonnegative(c):
-        proof.refuse(f"{c} may be negative")
+    proof.require_nonnegative(c)
     if is_zero(r - 1):
         bound, forever = first + steps * c, False
     elif any(proof.domain.nonnegative(1 - x, strict=True) for x in (r, r**2)):  # r >= 0
@@ -103,9 +102,8 @@ def unroll(
     else:
         proof.refuse(f"the factor {r} is not proved to be below 1")
     proof._facts.identities.append("geometric_sum")
-    return _unrolled(
-        proof, label, line, (before, after), start, bound, None if forever and start == 0 else steps
-    )
+    count = None if forever and start == 0 else steps
+    return _unrolled(proof, label, line, (before, after), start, bound, count)
 
 
 def _unrolled(
@@ -215,9 +213,7 @@ def unroll_drift_and_noise(
     c2, b2 = _recursion(proof, f"{label} squares", squares, square_y, after)
     c = sp.sqrt(c2)
     q, a = c * roots.form[norm_z], c * roots.form[ONE]
-    for value in (c2, q, a, b2):
-        if not proof.domain.nonnegative(value):
-            proof.refuse(f"{value} may be negative")
+    proof.require_nonnegative(c2, q, a, b2)
     if forever:
         if not any(proof.domain.nonnegative(1 - x, strict=True) for x in (q, q**2)):  # q >= 0
             proof.refuse(f"the factor {q} is not proved to be below 1")
@@ -226,9 +222,7 @@ def unroll_drift_and_noise(
         growth = ConsensusBound(a * geometric(q, steps), sp.sqrt(b2 * geometric(q**2, steps)))
     proof._facts.identities += ["pq_lemma", "pq_closed_form", *["pq_limit"] * forever]
     count = None if forever else steps
-    _unrolled(
-        proof, label, lines[0], (before, after), sp.Integer(0), growth.squared, count, lines[1]
-    )
+    _unrolled(proof, label, lines[0], (before, after), sp.S.Zero, growth.squared, count, lines[1])
     return growth
 
 
@@ -278,11 +272,8 @@ def abel_sum(
     """
     facts, label = proof._facts, proof.visit("add up")
     uses = facts.line(claim, Scope.ALWAYS), facts.bounding(before, maximum, Scope.ALWAYS)
-    if (
-        varies(facts.expand_bounds(maximum))
-        or not after.nonnegative
-        or sp.Tuple(*claim.form.terms.values()).has(k)
-    ):
+    depends_on_k = sp.Tuple(*claim.form.terms.values()).has(k)
+    if varies(facts.expand_bounds(maximum)) or not after.nonnegative or depends_on_k:
         proof.refuse(
             f"{after} may be negative, or {maximum} or a coefficient may vary within a round"
         )
@@ -344,7 +335,6 @@ def _whole_round(proof: Proof, label: str, line: Line, form: Form, *atoms: Atom)
 
 def round_contraction(proof: Proof) -> sp.Expr:
     """Return rho^H and add rho^H < 1 to the domain, given 0 <= rho < 1."""
-    rho = symbol("rho")
     if not proof.domain.nonnegative(1 - rho, strict=True):
         proof.refuse("rho may be 1")
     proof._facts.domain = proof.domain.also(rho**H < 1)
@@ -370,8 +360,7 @@ def once_a_round(
     cost = exchange.form[ONE]
     if dict(exchange.form.without(ONE).terms) != {after: 1, last: -1}:
         proof.refuse(f"not of the form {last} <= {after} + c: {exchange}")
-    if not proof.domain.nonnegative(cost):
-        proof.refuse(f"{cost} may be negative")
+    proof.require_nonnegative(cost)
     local, final = step or (after, after)
     result = Claim(claim.form + Form.of(local) - Form.of(final) + Form.of(ONE, cost / H))
     proof._facts.add(result, label, "add {}, the latter once in H steps", uses, Scope.AVERAGE)
@@ -426,8 +415,7 @@ def round_maximum(
 ) -> sp.Expr:
     """Return the maximum over k < H of `bound`, which is proved to be start + k slope."""
     _require_linear_in_k(proof, bound, start, slope)
-    if not proof.domain.nonnegative(slope):
-        proof.refuse(f"{slope} may be negative")
+    proof.require_nonnegative(slope)
     line, maximum = _in_round(proof, atom, bound), start + (H - 1) * slope
     return proof._facts.bound(atom, maximum, "largest", "k < H in {}", [line], Scope.ALWAYS)
 

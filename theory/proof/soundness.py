@@ -1,9 +1,7 @@
 """Whether a finished derivation proves its theorem.
 
-It does if it has no gaps, its side conditions hold on runs of the theorem's recursion, and the
-bound that it returns is one that the kernel derived for the theorem's measure.
-
-A gap is a step that was used without being derived.
+It does if every step that it uses is derived, its side conditions hold on runs of the theorem's
+recursion, and the bound that it returns is one that the kernel derived for the theorem's measure.
 """
 
 from collections.abc import Callable, Iterator
@@ -77,18 +75,15 @@ def soundness_problems(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[s
     found = [f"step {line.number} is not derived: {line.claim}" for line in proof._facts.gaps]
     setting = setting_of(theorem)
     if setting is None:
-        return [
-            *found,
-            "the theorem names no recursion: set Theorem.setting (theory.proof.setting)",
-        ]
+        found.append("the theorem names no recursion: set Theorem.setting (theory.proof.setting)")
+        return found
     stated = [x.setting for x in catalogue.THEOREMS.values() if x.statement == theorem.statement]
     if stated and not any(x and x.recursion == setting.recursion for x in stated):
         found.append("the setting's recursion is not the one that the statement describes")
     if any(map(varies, (bound, *proof.domain.conditions))):
         found.append("the bound or a condition depends on the step index t or k")
-    for run in runs(
-        setting, Assumption.IDENTICAL_OBJECTIVES in theorem.assumes, fingerprint(proof._facts)
-    ):
+    identical = Assumption.IDENTICAL_OBJECTIVES in theorem.assumes
+    for run in runs(setting, identical, fingerprint(proof._facts)):
         found += _on_run(theorem, proof, bound, Witness(setting, proof._facts, run))
     return list(dict.fromkeys(found))
 
@@ -125,10 +120,7 @@ def _concluded(w: Witness, value: Array, bound: sp.Expr, scopes: tuple[Scope, ..
             continue
         for derived, line in reversed(known):
             expanded = w.facts.expanded(derived).subs(single)
-            if (
-                line.scope in scopes
-                and not varies(expanded)
-                and (expanded == bound or same(expanded, bound))
-            ):
+            applies = line.scope in scopes and not varies(expanded)
+            if applies and (expanded == bound or same(expanded, bound)):
                 return True
     return False

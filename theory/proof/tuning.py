@@ -108,29 +108,60 @@ def tune_power_step(limit: sp.Expr, relax: Relaxation = as_stated) -> Tuner:
 
 
 def nonconvex_tuning(
-    limit: sp.Expr, drift: sp.Expr, relax: Relaxation = as_stated, factor: int = 1
+    limit: sp.Expr,
+    drift: sp.Expr,
+    relax: Relaxation = as_stated,
+    factor: int = 1,
+    noise: sp.Expr = sigma2,
 ) -> Tuned:
-    """State the tuning of `factor` (2 Delta/(gam T) + gam L sigma2/n + gam^2 drift)."""
-    noise_step = sp.sqrt(2 * Delta * n / (L * T * sigma2))
-    noise_term = 2 * sp.sqrt(2 * L * Delta * sigma2 / (n * T))
+    """State the tuning of `factor` (2 Delta/(gam T) + gam L noise/n + gam^2 drift)."""
+    steps = [limit, sp.sqrt(2 * Delta * n / (L * T * noise))]
+    if drift != 0:
+        steps.append(sp.cbrt(2 * Delta / (drift * T)))
+    noise_term = 2 * sp.sqrt(2 * L * Delta * noise / (n * T))
     drift_term = 2 * sp.cbrt(drift) * sp.cbrt(2 * Delta / T) ** 2
-    step = sp.Min(limit, noise_step, sp.cbrt(2 * Delta / (drift * T)))
     value = factor * (2 * Delta / (limit * T) + noise_term + drift_term)
+    step = sp.Min(*steps, evaluate=False)
     return Tuned(step, value, -sp.S.Half, -sp.S.Half, tune_power_step(limit, relax))
 
 
 def convex_tuning(limit: sp.Expr, drift: sp.Expr) -> Tuned:
     """State the tuning of R2/(2 gam T) + gam sigma2/(2 n) + gam^2 drift, for gam <= limit."""
-    step = sp.Min(limit, sp.sqrt(R2 * n / (T * sigma2)), sp.cbrt(R2 / (2 * drift * T)))
+    steps = [limit, sp.sqrt(R2 * n / (T * sigma2))]
+    if drift != 0:
+        steps.append(sp.cbrt(R2 / (2 * drift * T)))
     drift_term = 2 * sp.cbrt(drift) * sp.cbrt(R2 / (2 * T)) ** 2
     value = R2 / (2 * limit * T) + sp.sqrt(R2 * sigma2 / (n * T)) + drift_term
+    step = sp.Min(*steps, evaluate=False)
     return Tuned(step, value, -sp.S.Half, -sp.S.Half, tune_power_step(limit))
+
+
+def strongly_convex_tuning(
+    curvature: sp.Expr,
+    drift: sp.Expr,
+    relax: Relaxation = as_stated,
+    noise: sp.Expr = sigma2,
+    scale: sp.Expr = sp.S.One,
+) -> Tuned:
+    """State the tuning of (1 - gam mu)^T R2 + gam noise/(n mu) + gam^2 drift.
+
+    The step size condition is gam `curvature` <= `scale`.
+    """
+    log = sp.log(error_reduction(noise))
+    return Tuned(
+        step=log / (mu * T),
+        value=noise * (1 + log) / (n * mu**2 * T) + drift * log**2 / (mu**2 * T**2),
+        rate_T=sp.Integer(-1),
+        rate_n=sp.Integer(0 if noise.has(n) else -1),
+        compute=tune_log_step(scale / curvature, relax, noise),
+        assuming=(error_reduction(noise) >= 1, log * curvature <= scale * mu * T),
+    )
 
 
 def tune_largest_step(limit: sp.Expr, substitution: Mapping[sp.Symbol, sp.Expr]) -> Tuner:
     """Choose the largest step size, for a noise-free bound that decreases with gam.
 
-    The substitution `substitution` removes square roots from the inequalities to be proved.
+    `substitution` removes square roots from the inequalities to be proved.
     """
 
     def compute(theorem: Theorem) -> tuple[sp.Expr, sp.Expr]:

@@ -136,9 +136,8 @@ def _run(
         "a": "step_offset",
         "s": "ssp_staleness",
     }
-    fields = {
-        field_of_symbol[name]: values[name] for name in free if name in field_of_symbol
-    } | dict(setting.fields)
+    fields = {field_of_symbol[name]: values[name] for name in free if name in field_of_symbol}
+    fields.update(setting.fields)
     if asymmetric:  # nothing may rely on a symmetric W or an orthogonal residual
         if fields.get("topology") == "ring" and fields.get("gossip") != choices.PAIRWISE:
             fields["topology"] = "exponential"
@@ -250,11 +249,9 @@ class Witness:
             if value.shape[-2:] != (1, 1) or (value < -TOLERANCE).any():
                 raise Refused(f"{name} is not a non-negative number")
             return value
-        return (
-            value
-            if name.part == "whole"
-            else {"mean": mean, "deviation": deviation}[name.part](value)
-        )
+        if name.part == "whole":
+            return value
+        return mean(value) if name.part == "mean" else deviation(value)
 
     def equal(self, left: Any, right: Any, where: Array | bool = True) -> bool:
         """Return whether two things agree at all steps t < T, or at those in the mask `where`."""

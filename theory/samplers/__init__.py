@@ -27,10 +27,10 @@ from theory.samplers.instances import (
     differences,
     from_minimum,
     interpolated,
+    mean_square,
     points,
     two_points,
 )
-from theory.samplers.perturbed import PERTURBED_SAMPLERS
 
 __all__ = ["SAMPLERS", "sample"]
 
@@ -63,22 +63,7 @@ def _known_and_noise(rng: np.random.Generator) -> Instance:
 
 def _mean_of_noise(rng: np.random.Generator) -> Instance:
     noise = _noise(rng)
-    total = float((noise**2).sum(axis=2).mean())
-    return Instance((x, TOTAL), {"x": noise}, {TOTAL: total}, {"n": WORKERS})
-
-
-def _gossip(rng: np.random.Generator) -> Instance:
-    """A ring with a random self-weight, sometimes applied to its slowest mode."""
-    eye = np.eye(WORKERS)
-    weight = rng.uniform(0.1, 0.45)
-    matrix = (1 - 2 * weight) * eye + weight * (np.roll(eye, 1, 0) + np.roll(eye, -1, 0))
-    left, values, _ = np.linalg.svd(matrix - 1 / WORKERS)
-    before = points(rng)
-    if rng.random() < 0.5:
-        before = np.broadcast_to(left[:, :1], (1, WORKERS, ENTRIES))
-    after = np.einsum("ij,mjd->mid", matrix, before)
-    arguments = (Vector.deviation("x"), Vector.deviation("y"))
-    return Instance(arguments, {"x": before, "y": after}, {}, {"lam": float(values[0])})
+    return Instance((x, TOTAL), {"x": noise}, {TOTAL: mean_square(noise)}, {"n": WORKERS})
 
 
 def _top_one(rng: np.random.Generator) -> Instance:
@@ -103,7 +88,7 @@ def _squares(rng: np.random.Generator) -> Instance:
 
 def _pythagoras(rng: np.random.Generator) -> Instance:
     stack = points(rng)
-    return Instance((x, TOTAL), {"x": stack}, {TOTAL: float((stack**2).sum(axis=2).mean())})
+    return Instance((x, TOTAL), {"x": stack}, {TOTAL: mean_square(stack)})
 
 
 def _young(rng: np.random.Generator) -> Instance:
@@ -146,7 +131,6 @@ SAMPLERS |= {
     "expansive_gradient": differences(STRONG_CONVEXITY),
     "martingale_orthogonal": _known_and_noise,
     "independent": _mean_of_noise,
-    "mixing": _gossip,
     "contraction": _top_one,
     "square": _squares,
     "pythagoras": _pythagoras,
@@ -159,7 +143,6 @@ SAMPLERS |= {
     **NORM_SAMPLERS,
     **NEIGHBOUR_SAMPLERS,
     **PAIRWISE_SAMPLERS,
-    **PERTURBED_SAMPLERS,
     **SIGN_SAMPLERS,
     **STABILITY_SAMPLERS,
     **VIEW_SAMPLERS,

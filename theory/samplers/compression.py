@@ -21,11 +21,13 @@ from theory.samplers.instances import (
     Floats,
     Instance,
     Sampler,
+    mean_square,
     points,
 )
 
 x, y = Vector.stack("x"), Vector.stack("y")
-ERROR_VARIANCE = Scalar("variance")
+x_mean, y_mean = Vector.mean("x"), Vector.mean("y")
+VARIANCE, GAP = Scalar("variance"), Scalar("gap")
 
 
 def _inputs(rng: np.random.Generator) -> Floats:
@@ -53,32 +55,28 @@ def _known_and_error(rng: np.random.Generator) -> Instance:
 
 def _relative_variance(rng: np.random.Generator) -> Instance:
     inputs = _inputs(rng)
-    variance = float((((_masks(shared=True) - 1) * inputs) ** 2).sum(axis=2).mean())
-    return Instance(
-        (x, ERROR_VARIANCE), {"x": inputs}, {ERROR_VARIANCE: variance}, {"omega": ENTRIES - 1}
-    )
+    variance = mean_square((_masks(shared=True) - 1) * inputs)
+    return Instance((x, VARIANCE), {"x": inputs}, {VARIANCE: variance}, {"omega": ENTRIES - 1})
 
 
 def _independent_masks(rng: np.random.Generator) -> Instance:
     error = (_masks(shared=False) - 1) * _inputs(rng)
-    variance = float((error**2).sum(axis=2).mean())
-    return Instance((x, ERROR_VARIANCE), {"x": error}, {ERROR_VARIANCE: variance}, {"n": WORKERS})
+    return Instance((x, VARIANCE), {"x": error}, {VARIANCE: mean_square(error)}, {"n": WORKERS})
 
 
 def _shared_mask(rng: np.random.Generator) -> Instance:
     inputs, masks = _inputs(rng), _masks(shared=True)
     mean = (masks[:, 0] - 1) * inputs.mean(axis=1)
     variance = float((mean**2).sum(axis=1).mean())
-    return Instance((x, ERROR_VARIANCE), {"x": (masks - 1) * inputs}, {ERROR_VARIANCE: variance})
+    return Instance((x, VARIANCE), {"x": (masks - 1) * inputs}, {VARIANCE: variance})
 
 
 def _on_average(rng: np.random.Generator) -> Instance:
     """A different quadratic per worker, all evaluated at the same two points."""
     curvatures = SMOOTHNESS * rng.random((1, WORKERS, 1))
     offset = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, ENTRIES))
-    arguments = (y, Vector.mean("x"))
     average = float(np.sqrt((curvatures**2).mean()))
-    return Instance(arguments, {"x": offset, "y": curvatures * offset}, {}, {"Ltil": average})
+    return Instance((y, x_mean), {"x": offset, "y": curvatures * offset}, {}, {"Ltil": average})
 
 
 def _gap(rng: np.random.Generator) -> Instance:
@@ -86,8 +84,7 @@ def _gap(rng: np.random.Generator) -> Instance:
     curvatures = SMOOTHNESS * rng.choice([rng.random((1, WORKERS, 1)), np.ones((1, WORKERS, 1))])
     offset = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, ENTRIES))
     gap = float((curvatures / 2 * offset**2).sum(axis=2).mean())
-    arguments = (Scalar("gap"), y)
-    return Instance(arguments, {"y": curvatures * offset}, {Scalar("gap"): gap}, {"L": SMOOTHNESS})
+    return Instance((GAP, y), {"y": curvatures * offset}, {GAP: gap}, {"L": SMOOTHNESS})
 
 
 COMPRESSOR_SAMPLERS: dict[str, Sampler] = {
@@ -102,22 +99,18 @@ COMPRESSOR_SAMPLERS: dict[str, Sampler] = {
 
 SAMPLES = 6  # terms f_j of a finite sum
 
-x_mean, y_mean = Vector.mean("x"), Vector.mean("y")
-TOTAL, GAP = Scalar("total"), Scalar("gap")
-
 
 def _sample_gradients(rng: np.random.Generator) -> Instance:
     """Per-sample gradients, shared by all workers, and their variance."""
     gradients = rng.normal(size=(SAMPLES, 1, ENTRIES)) + rng.normal(size=ENTRIES)
     mean = gradients.mean(axis=0, keepdims=True)
-    variance = float(((gradients - mean) ** 2).sum(axis=2).mean())
     stacks = {"x": gradients, "y": np.broadcast_to(mean, gradients.shape)}
-    return Instance((x_mean, y_mean, TOTAL), stacks, {TOTAL: variance})
+    return Instance((x_mean, y_mean, VARIANCE), stacks, {VARIANCE: mean_square(gradients - mean)})
 
 
 def _losses(rng: np.random.Generator) -> Instance:
     """f_j = 1/2 sum_k a_jk x_k^2 + b_jk x_k, a_jk in [0, Lmax], sum_j b_jk = 0, so x* = 0."""
-    here: Floats = points(rng)[:, :1]
+    here = points(rng)[:, :1]
     curvatures = rng.choice([0.0, 0.5, 1.0], size=(SAMPLES, 1, ENTRIES)) * SMOOTHNESS
     if rng.random() < 0.5:
         curvatures = np.round(curvatures / SMOOTHNESS) * SMOOTHNESS  # only extreme curvatures

@@ -1,6 +1,6 @@
 """Random instances of the axioms on delays, stability of delayed recursions, and stale views.
 
-Stacks have one worker, because the server applies one gradient per step. For axioms about averages
+Stacks have one worker where the server applies one gradient per step. For axioms about averages
 over t, the outcomes are the steps.
 
 A window is the steps between a worker's read and its push. A view is the model that a worker sees;
@@ -24,10 +24,19 @@ from theory.dynamics.events import (
 )
 from theory.proof.forms import Scalar, Vector
 from theory.proof.lyapunov import root_moduli
-from theory.samplers.instances import ENTRIES, Floats, Instance, Sampler, from_minimum
+from theory.samplers.instances import (
+    ENTRIES,
+    SMOOTHNESS,
+    WORKERS,
+    Floats,
+    Instance,
+    Sampler,
+    from_minimum,
+    points,
+)
 
 x = Vector.mean("x")
-SUM_OF_SQUARES, COUNT = Scalar("within"), Scalar("count")
+SUM_OF_SQUARES, COUNT = Scalar("squares"), Scalar("count")
 STEPS = 40
 
 
@@ -153,7 +162,7 @@ STABILITY_SAMPLERS: dict[str, Sampler] = {
 }
 
 
-STEP_SUM, STEP = Scalar("length"), Scalar("step")
+STEP_SUM, STEP = Scalar("step sum"), Scalar("step")
 g, w = Vector.mean("g"), Vector.mean("w")
 
 
@@ -213,10 +222,31 @@ def _sqrt_steps(rng: np.random.Generator) -> Instance:
     return Instance((STEP, 1), {}, {STEP: mean}, {"T": steps})
 
 
+def _three_points(rng: np.random.Generator) -> Instance:
+    """f_i = <a_i, phi(x)> + <b_i, x> with phi = x^2 / 2 or log cosh x; the b_i sum to 0."""
+    a = SMOOTHNESS * rng.choice([0, 0.3, 1], size=(WORKERS, ENTRIES)) ** rng.integers(2)
+    v, y, b = points(rng)[:, :1], points(rng), points(rng)
+    phi, slope = (v**2 / 2, y) if rng.random() < 0.5 else (np.log(np.cosh(v)), np.tanh(y))
+    gap, stacks = Scalar("gap"), {"g": a * slope + b - b.mean(axis=1), "z": v + 0 * y, "r": y - v}
+    arguments = (gap, Vector.mean("g"), Vector.mean("z"), Vector.stack("r"))
+    return Instance(arguments, stacks, {gap: float((a * phi).sum()) / WORKERS}, {"L": SMOOTHNESS})
+
+
+def _masked(rng: np.random.Generator) -> Instance:
+    """Random masks; sometimes full ones on equal vectors."""
+    u, masks = points(rng), rng.integers(-1, 2, size=(WORKERS, WORKERS, ENTRIES))
+    if rng.random() < 0.5:
+        u[:], masks[:] = u[:, :1], 1
+    stacks = {"u": u, "m": (masks * u).mean(axis=1)[None]}
+    return Instance((Vector.stack("u"), Vector.stack("m")), stacks)
+
+
 VIEW_SAMPLERS: dict[str, Sampler] = {
     "convex_gap": from_minimum(0.0),
     "view_error": _view_error,
     "misplaced_views": _views,
     "exchange_view_sums": _view_sums,
     "mean_sqrt_schedule": _sqrt_steps,
+    "three_point": _three_points,
+    "masked_mean": _masked,
 }

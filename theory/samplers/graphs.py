@@ -4,13 +4,15 @@ The matrices are W, the push-sum matrix P with Perron vector phi, and S = (I - W
 an eigenvector. For pairwise gossip, the outcomes enumerate all active workers or all edges.
 """
 
+from collections.abc import Callable
+
 import numpy as np
 
 from theory.dynamics.decentralized import d2_spectral_radius
 from theory.dynamics.graph_constants import contraction, perron
 from theory.mixing import cycle, edges, measured_nu
 from theory.proof.bounds import whole_stack
-from theory.proof.forms import Base, Scalar, Vector
+from theory.proof.forms import Scalar, Vector
 from theory.samplers.instances import ENTRIES, WORKERS, Floats, Instance, Sampler, points
 
 MEAN, DEVIATION, AFTER = Vector.mean("x"), Vector.deviation("x"), Vector.deviation("y")
@@ -31,7 +33,7 @@ def _one_peer_rounds(mixings: int, rng: np.random.Generator) -> tuple[Floats, Fl
     before, first = points(rng), int(rng.integers(len(matrices)))
     after = before
     for index in range(first, first + mixings):
-        after = np.einsum("ij,mjd->mid", matrices[index % len(matrices)], after)
+        after = matrices[index % len(matrices)] @ after
     return before, after
 
 
@@ -61,15 +63,21 @@ GROWTH = Scalar("growth")  # the largest modulus of D2's characteristic roots
 U, SU, V, SV = (Vector.deviation(name) for name in "usvt")
 
 
-def _ring(rng: np.random.Generator, most: float) -> Floats:
-    """Return a ring matrix (WORKERS, WORKERS) with a random edge weight of at most `most`."""
-    eye, weight = np.eye(WORKERS), rng.uniform(0.05, most)
+def _ring(rng: np.random.Generator, high: float, low: float = 0.05) -> Floats:
+    """Return a ring matrix (WORKERS, WORKERS) with a random edge weight in [low, high]."""
+    eye, weight = np.eye(WORKERS), rng.uniform(low, high)
     return (1 - 2 * weight) * eye + weight * (np.roll(eye, 1, 0) + np.roll(eye, -1, 0))
 
 
-def _times(matrix: Floats, stack: Floats) -> Floats:
-    product: Floats = np.einsum("ij,mjd->mid", matrix, stack)
-    return product
+def _gossip(rng: np.random.Generator) -> Instance:
+    """A ring with a random self-weight, sometimes applied to its slowest mode."""
+    matrix = _ring(rng, 0.45, low=0.1)
+    left, values, _ = np.linalg.svd(matrix - 1 / WORKERS)
+    before = points(rng)
+    if rng.random() < 0.5:
+        before = np.broadcast_to(left[:, :1], (1, WORKERS, ENTRIES))
+    stacks = {"x": before, "y": matrix @ before}
+    return Instance((DEVIATION, AFTER), stacks, {}, {"lam": float(values[0])})
 
 
 def _root(rng: np.random.Generator) -> tuple[Floats, Floats, float]:
@@ -90,23 +98,23 @@ def _stack(rng: np.random.Generator, mode: Floats) -> Floats:
 def _symmetric(rng: np.random.Generator) -> Instance:
     root, _, _ = _root(rng)
     u, v = points(rng), points(rng)
-    stacks = {"u": u, "s": _times(root, u), "v": v, "t": _times(root, v)}
+    stacks = {"u": u, "s": root @ u, "v": v, "t": root @ v}
     return Instance((U, SU, V, SV), stacks)
 
 
 def _times_root(rng: np.random.Generator) -> Instance:
     root, mode, lam = _root(rng)
     u = _stack(rng, mode)
-    return Instance((U, SU), {"u": u, "s": _times(root, u)}, {}, {"lam": lam})
+    return Instance((U, SU), {"u": u, "s": root @ u}, {}, {"lam": lam})
 
 
 def _gossip_update(rng: np.random.Generator) -> Instance:
     """A random stack, or the ring's fastest mode, which maximizes |(W - I) u|."""
     w = _ring(rng, 0.45)
     u = _stack(rng, np.array([1.0, -1, 1, -1])[:, None])
-    farthest = float(np.linalg.norm(w - np.eye(WORKERS), 2))
-    stacks = {"u": u, "s": _times(w, u) - u}
-    return Instance((U, whole_stack("s")), stacks, {}, {"bW": farthest})
+    laplacian_norm = float(np.linalg.norm(w - np.eye(WORKERS), 2))
+    stacks = {"u": u, "s": w @ u - u}
+    return Instance((U, whole_stack("s")), stacks, {}, {"bW": laplacian_norm})
 
 
 def _attained(rng: np.random.Generator) -> Instance:
@@ -123,7 +131,7 @@ def _doubly_stochastic(rng: np.random.Generator) -> Instance:
     before = points(rng)
     if rng.random() < 0.5:
         before = np.broadcast_to(before[:, :1], before.shape)
-    after = _times(_ring(rng, 0.5), before)
+    after = _ring(rng, 0.5) @ before
     return Instance((whole_stack("u"), whole_stack("s")), {"u": before, "s": after})
 
 
@@ -146,7 +154,7 @@ def _push_sum(rng: np.random.Generator) -> Instance:
         centred = (p - phi[:, None]) / scaled * scaled.T
         mode = np.linalg.svd(centred)[2][0][:, None] * scaled
         before = np.broadcast_to(mode, (1, WORKERS, ENTRIES))
-    stacks = {"u": before / scaled, "s": _times(p, before) / scaled}
+    stacks = {"u": before / scaled, "s": p @ before / scaled}
     arguments = (whole_stack("u"), whole_stack("s"))
     return Instance(arguments, stacks, {}, {"lam": contraction(p)})
 
@@ -161,6 +169,7 @@ def _weights(rng: np.random.Generator) -> Instance:
 
 
 NEIGHBOUR_SAMPLERS: dict[str, Sampler] = {
+    "mixing": _gossip,
     "nonexpansive_mixing": _doubly_stochastic,
     "gossip_update": _gossip_update,
     "symmetric": _symmetric,
@@ -171,9 +180,6 @@ NEIGHBOUR_SAMPLERS: dict[str, Sampler] = {
     "min_weight": _weights,
     "max_weight": _weights,
 }
-
-
-GRADIENTS = Vector.of(Base("g", "whole"))
 
 
 def _single_worker_updates(gradients: Floats) -> Floats:
@@ -190,11 +196,11 @@ def _random_worker(rng: np.random.Generator) -> Instance:
     return Instance((build("x"), build("u"), build("g")), every)
 
 
-def _part(build: object) -> Sampler:
+def _active_worker(part: Callable[[str], Vector]) -> Sampler:
     def draw(rng: np.random.Generator) -> Instance:
         gradients = points(rng)
         stacks = {"u": _single_worker_updates(gradients), "g": gradients}
-        return Instance((build("u"), GRADIENTS), stacks, {}, {"n": WORKERS})  # type: ignore[operator]
+        return Instance((part("u"), whole_stack("g")), stacks, {}, {"n": WORKERS})
 
     return draw
 
@@ -209,14 +215,13 @@ def _pairwise_average(rng: np.random.Generator) -> Instance:
     after = np.repeat(before, len(pairs), axis=0)
     for outcome, pair in zip(after, pairs, strict=True):
         outcome[pair] = outcome[pair].mean(axis=0)
-    arguments = (Vector.deviation("x"), Vector.deviation("y"))
     nu = measured_nu(pairs, WORKERS)
-    return Instance(arguments, {"x": before, "y": after}, {}, {"nu": nu})
+    return Instance((DEVIATION, AFTER), {"x": before, "y": after}, {}, {"nu": nu})
 
 
 PAIRWISE_SAMPLERS: dict[str, Sampler] = {
     "active_unbiased": _random_worker,
-    "active_mean": _part(Vector.mean),
-    "active_deviation": _part(Vector.deviation),
+    "active_mean": _active_worker(Vector.mean),
+    "active_deviation": _active_worker(Vector.deviation),
     "random_mixing": _pairwise_average,
 }

@@ -6,7 +6,7 @@ extreme curvatures, so every constant in an axiom is attained.
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
@@ -27,7 +27,7 @@ F_X, F_Y = Scalar("f(x)"), Scalar("f(y)")
 
 @dataclass
 class Instance:
-    """The arguments of an axiom and values for its vectors, scalars and symbols (`symbols`)."""
+    """The arguments of an axiom and values for its vectors, scalars and symbols."""
 
     arguments: tuple[Any, ...]
     stacks: Mapping[str, Floats] = field(default_factory=dict)
@@ -78,9 +78,8 @@ def _separable(
 
     def log_cosh(points: Floats) -> tuple[float, Floats]:
         values = (top - min_curvature) * np.log(np.cosh(points)) + min_curvature * points**2 / 2
-        return float(values.sum(axis=2).mean()), (top - min_curvature) * np.tanh(
-            points
-        ) + min_curvature * points
+        gradients = (top - min_curvature) * np.tanh(points) + min_curvature * points
+        return float(values.sum(axis=2).mean()), gradients
 
     def nonconvex(points: Floats) -> tuple[float, Floats]:
         values = top / 2 * points**2 / (1 + points**2)
@@ -91,6 +90,11 @@ def _separable(
     return log_cosh if min_curvature >= 0 else nonconvex
 
 
+def mean_square(stack: Floats) -> float:
+    """Return the squared norm, averaged over outcomes and workers."""
+    return float((stack**2).sum(axis=2).mean())
+
+
 def points(rng: np.random.Generator) -> Floats:
     """Return a random point per worker, (1, WORKERS, ENTRIES), at one of three scales."""
     return rng.normal(size=(1, WORKERS, ENTRIES)) * float(rng.choice([0.01, 1.0, 3.0]))
@@ -98,18 +102,7 @@ def points(rng: np.random.Generator) -> Floats:
 
 def two_points(min_curvature: float) -> Sampler:
     """Instances (f(x), f(y), grad f(x), y - x)."""
-
-    def draw(rng: np.random.Generator) -> Instance:
-        function, x, y = _separable(rng, min_curvature), points(rng), points(rng)
-        (at_x, gradient), (at_y, _) = function(x), function(y)
-        return Instance(
-            (F_X, F_Y, g, z),
-            {"g": gradient, "z": y - x},
-            {F_X: at_x, F_Y: at_y},
-            SYMBOL_VALUES,
-        )
-
-    return draw
+    return lambda rng: replace(interpolated(min_curvature)(rng), arguments=(F_X, F_Y, g, z))
 
 
 def interpolated(min_curvature: float) -> Sampler:
@@ -118,12 +111,8 @@ def interpolated(min_curvature: float) -> Sampler:
     def draw(rng: np.random.Generator) -> Instance:
         function, x, y = _separable(rng, min_curvature), points(rng), points(rng)
         (at_x, gradient), (at_y, gradient_y) = function(x), function(y)
-        return Instance(
-            (F_X, F_Y, g, Vector.stack("h"), z),
-            {"g": gradient, "h": gradient_y, "z": y - x},
-            {F_X: at_x, F_Y: at_y},
-            SYMBOL_VALUES,
-        )
+        stacks, values = {"g": gradient, "h": gradient_y, "z": y - x}, {F_X: at_x, F_Y: at_y}
+        return Instance((F_X, F_Y, g, Vector.stack("h"), z), stacks, values, SYMBOL_VALUES)
 
     return draw
 
