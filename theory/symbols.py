@@ -3,7 +3,7 @@
 The names are ASCII because ``gamma``, ``beta``, ``zeta``, ``S``, ``N``, ``E``, ``I``, ``O`` and
 ``Q`` already mean something in sympy. All symbols are positive, so that sympy may pull them out of
 roots; a limit such as ``sigma2 = 0`` is taken by substitution. `LOCALS` makes ``sympify`` read a
-formula in these symbols.
+formula in these symbols. Formulas, reports and keywords use the short name in quotes.
 
 Units: steps are counts, vectors are in units of x, f in units of f. So gam is x^2/f, L and mu are
 f/x^2, sigma2, zeta2 and G2 are (f/x)^2.
@@ -46,22 +46,22 @@ Lmax = _define("Lmax", "smoothness of every sample's loss")
 kappa = _define("kappa", "L / mu")
 Delta = _define("Delta", "f(x_0) - inf f")
 R2 = _define("R2", "||x_0 - x*||^2")
-Fd = _define("Fd", "(1/2) E||x_t - x*||^2 <= Fd^2 for all t")
+distance_bound = _define("Fd", "(1/2) E||x_t - x*||^2 <= Fd^2 for all t")
 sigma2 = _define(
     "sigma2", "bound on E||g_i - grad f_i||^2, per worker and step, summed over entries"
 )
 s1 = _define("s1", "bound on the sum over coordinates of a worker's noise standard deviations")
-ss = _define("ss", "(1/m) sum_j ||grad f_j(x*)||^2 over the m samples' losses f_j")
+sigma2_star = _define("ss", "(1/m) sum_j ||grad f_j(x*)||^2 over the m samples' losses f_j")
 zeta2 = _define("zeta2", "bound on (1/n) sum_i ||grad f_i - grad f||^2")
-zs = _define("zs", "(1/n) sum_i ||grad f_i(x*)||^2: heterogeneity at the minimum")
+zeta2_star = _define("zs", "(1/n) sum_i ||grad f_i(x*)||^2: heterogeneity at the minimum")
 G2 = _define("G2", "bound on (1/n) sum_i E||g_i||^2, noise included")
 G0 = _define(
     "G0", "(1/n) sum_i ||h_i - grad f_i(x_0)||^2, h_i the initial gradient estimate of worker i"
 )
 lam = _define("lam", "||W - J||_2, J = 11'/n; the spectral gap is 1 - lam")
 nu = _define("nu", "||E W'W - J||_2 where W is drawn at random")
-bW = _define("bW", "||I - W||_2")
-gc = _define("gc", "consensus step size of compressed gossip, or EASGD's moving rate")
+laplacian_norm = _define("bW", "||I - W||_2")
+consensus_step = _define("gc", "consensus step size of compressed gossip, or EASGD's moving rate")
 neg = _define("neg", "max(0, -smallest eigenvalue of W)")
 skew = _define("skew", "sqrt(max / min) of w_i^2 / phi_i; 1 if P is doubly stochastic")
 omega = _define("omega", "unbiased compressor: E||Q(x) - x||^2 <= omega ||x||^2")
@@ -72,7 +72,7 @@ tau = _define("tau", "delay: number of server updates between a worker's read an
 taumax = _define("taumax", "largest delay")
 tauC = _define("tauC", "maximum number of gradients in flight, excluding the one being applied")
 tauavg = _define("tauavg", "mean delay")
-Pw = _count("Pw", "number of workers of an asynchronous parameter server")
+workers = _count("Pw", "number of workers of an asynchronous parameter server")
 s = _define("s", "staleness threshold, or levels of a quantizer")
 a = _define("a", "shift of the decreasing step gam_t = 1 / (mu (t + a))")
 C0 = _define("C0", "||X_0 - J X_0||_F")
@@ -105,11 +105,11 @@ def _at_least(low: int, *symbols: sp.Symbol) -> dict[str, tuple[sp.Rel, ...]]:
 
 # The range of each symbol. Theorems add their own conditions.
 RANGE: dict[str, tuple[sp.Rel, ...]] = {
-    **_at_least(1, n, T, H, Pw, skew),
-    **_at_least(0, Delta, R2, Fd, L1, sigma2, s1, ss, zeta2, zs, G2, G0),
-    **_at_least(0, omega, bW, neg, m, C0, B0, s, tau, taumax, tauC),
+    **_at_least(1, n, T, H, workers, skew),
+    **_at_least(0, Delta, R2, distance_bound, L1, sigma2, s1, sigma2_star, zeta2, zeta2_star, G2),
+    **_at_least(0, G0, omega, laplacian_norm, neg, m, C0, B0, s, tau, taumax, tauC),
     **{x.name: (sp.Gt(x, 0, evaluate=False),) for x in (gam, L, Ltil)},
-    **{x.name: (sp.Gt(x, 0, evaluate=False), sp.Le(x, 1)) for x in (gc, delta)},
+    **{x.name: (sp.Gt(x, 0, evaluate=False), sp.Le(x, 1)) for x in (consensus_step, delta)},
     **{x.name: (sp.Ge(x, 0, evaluate=False), sp.Lt(x, 1)) for x in (lam, nu, mom)},
     "mu": (sp.Gt(mu, 0, evaluate=False), sp.Le(mu, L)),
     "Lmax": (sp.Ge(Lmax, L),),

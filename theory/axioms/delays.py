@@ -10,7 +10,7 @@ import sympy as sp
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, norm2
 from theory.statement import Assumption, Status
-from theory.symbols import Pw, s, sigma2, tauavg, tauC, taumax
+from theory.symbols import s, sigma2, tauavg, tauC, taumax, workers
 
 SUMMATION_ORDER = "exchanging the order of summation"
 HO = "after Ho et al. 2013: bounded staleness limits the pushes between a read and a push"
@@ -78,13 +78,13 @@ def ssp_max_delay(delay: Scalar) -> Terms:
     2 s + 1 clocks c - s, .., c + s in between. The identity `gate_delays` checks this on all
     schedules of small instances.
     """
-    return {"staleness": Form.of(ONE, (2 * s + 1) * (Pw - 1)), "delay": Form.of(delay, -1)}
+    return {"staleness": Form.of(ONE, (2 * s + 1) * (workers - 1)), "delay": Form.of(delay, -1)}
 
 
 @axiom(Status.SAMPLED, "a worker reads again only after its push", Assumption.BOUNDED_STALENESS)
 def ssp_concurrency(concurrency: Scalar) -> Terms:
     """Each of the other workers has at most one gradient in flight."""
-    return {"workers": Form.of(ONE, Pw - 1), "concurrency": Form.of(concurrency, -1)}
+    return {"workers": Form.of(ONE, workers - 1), "concurrency": Form.of(concurrency, -1)}
 
 
 @axiom(Status.ASSUMED, "assumption on s", Assumption.LEAD)

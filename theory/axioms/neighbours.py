@@ -8,13 +8,13 @@ weights w and the de-biased models z = x / w.
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
-from theory.symbols import bW, lam, skew, zs
+from theory.symbols import lam, laplacian_norm, skew, zeta2_star
 
 
 @axiom(Status.ASSUMED, "assumption on zs", Assumption.HETEROGENEITY_AT_MINIMUM)
 def heterogeneity_at_minimum(gradients: Vector) -> Terms:
     """Heterogeneity at the minimizer is bounded: (1/n) sum_i |grad f_i(x*)|^2 <= zs."""
-    return {"zs": Form.of(ONE, zs), "gradients": -norm2(gradients)}
+    return {"zs": Form.of(ONE, zeta2_star), "gradients": -norm2(gradients)}
 
 
 @axiom(Status.SAMPLED, "Birkhoff-von Neumann theorem", Assumption.MIXING)
@@ -26,7 +26,7 @@ def nonexpansive_mixing(before: Vector, after: Vector) -> Terms:
 @axiom(Status.SAMPLED, "assumption on bW", Assumption.GOSSIP_UPDATE_NORM)
 def gossip_update(deviation: Vector, update: Vector) -> Terms:
     """A gossip update is bounded by the consensus distance: |W u - u| <= bW |u - ubar|."""
-    return {"deviation": bW**2 * norm2(deviation), "update": -norm2(update)}
+    return {"deviation": laplacian_norm**2 * norm2(deviation), "update": -norm2(update)}
 
 
 @axiom(Status.SAMPLED, "S is symmetric", Assumption.PSD_MIXING, equality=True)

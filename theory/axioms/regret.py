@@ -12,7 +12,7 @@ from theory.axioms.delays import SUMMATION_ORDER
 from theory.axioms.functions import NESTEROV
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
-from theory.symbols import G2, Fd, Pw, T, s
+from theory.symbols import G2, T, distance_bound, s, workers
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX)
@@ -24,7 +24,7 @@ def convex_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
 @axiom(Status.ASSUMED, "assumption on Fd", Assumption.BOUNDED_DISTANCE)
 def bounded_distance(offset: Vector) -> Terms:
     """The iterates stay near x*: (1/2) E|x_t - x*|^2 <= Fd^2."""
-    return {"Fd": Form.of(ONE, 2 * Fd**2), "distance": -norm2(offset)}
+    return {"Fd": Form.of(ONE, 2 * distance_bound**2), "distance": -norm2(offset)}
 
 
 @axiom(Status.SAMPLED, "Cauchy-Schwarz for every update", Assumption.SECOND_MOMENT)
@@ -40,7 +40,7 @@ def misplaced_views(count: Scalar) -> Terms:
     A view at clock c' contains all clocks < c' - s and none > c' + s. An update of clock c can
     therefore affect only the 2 s + 1 views at clocks c - s, .., c + s of each other worker.
     """
-    return {"views": Form.of(ONE, (2 * s + 1) * (Pw - 1)), "count": Form.of(count, -1)}
+    return {"views": Form.of(ONE, (2 * s + 1) * (workers - 1)), "count": Form.of(count, -1)}
 
 
 @axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True)

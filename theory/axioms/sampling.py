@@ -6,7 +6,7 @@ For vectors that depend on the sample j, <u, v> denotes the mean over samples.
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, norm2
 from theory.statement import Assumption, Status
-from theory.symbols import Lmax, ss
+from theory.symbols import Lmax, sigma2_star
 
 GOWER = "Gower et al. 2019, SGD: general analysis and improved rates, section 3"
 
@@ -28,4 +28,4 @@ def expected_smoothness(gap: Scalar, gradient_change: Vector) -> Terms:
 @axiom(Status.ASSUMED, "definition of ss", Assumption.NOISE_AT_MINIMUM)
 def noise_at_minimum(gradients: Vector) -> Terms:
     """(1/m) sum_j |grad f_j(x*)|^2 <= ss."""
-    return {"ss": Form.of(ONE, ss), "gradients": -norm2(gradients)}
+    return {"ss": Form.of(ONE, sigma2_star), "gradients": -norm2(gradients)}

@@ -41,7 +41,7 @@ from theory.proof.rules import (
 from theory.proof.runs import Array, Run, later
 from theory.proof.setting import NAMES, Meaning, Setting
 from theory.statement import Assumption, Measure, Source
-from theory.symbols import R2, H, L, T, gam, k, lam, mu, rho, sigma2, zs
+from theory.symbols import R2, H, L, T, gam, k, lam, mu, rho, sigma2, zeta2_star
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
@@ -118,7 +118,7 @@ GOSSIP_GD = Setting(NAMES, points=(_gossip_fixed_point,)).extended(
 
 # --- Theorems and proofs ---
 
-HETEROGENEITY = sp.sqrt(zs)  # norm of the workers' gradients at the minimizer
+HETEROGENEITY = sp.sqrt(zeta2_star)  # norm of the workers' gradients at the minimizer
 # The average of |y_k - x*| over k < H, for local steps y_k that start from x*.
 MEAN_DRIFT = gam * HETEROGENEITY / (1 - rho) * (1 - (1 - rho**H) / (H * (1 - rho)))
 

@@ -38,7 +38,23 @@ from theory.proof.rules import transfer, unroll
 from theory.proof.runs import later
 from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NAMES, TOP_K, Meaning
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import B0, C0, G2, R0, H, L, T, bW, delta, gam, gc, lam, mom, r, tau
+from theory.symbols import (
+    B0,
+    C0,
+    G2,
+    R0,
+    H,
+    L,
+    T,
+    consensus_step,
+    delta,
+    gam,
+    lam,
+    laplacian_norm,
+    mom,
+    r,
+    tau,
+)
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
@@ -82,9 +98,10 @@ def exchange(proof: Proof) -> CoupledNorms:
     x_update, e_update = whole_stack("(W - I) x"), whole_stack("(W - I) e")
     e_claim = proof.root(proof.axiom("contraction", p, e))
 
-    x_bound = proof.axiom("minkowski", x_next, (1 - gc) * x + gc * mixed - gc * e_update)
+    parts = (1 - consensus_step) * x + consensus_step * (mixed - e_update)
+    x_bound = proof.axiom("minkowski", x_next, parts)
     x_bound = proof.substitute(x_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
-    p_claim = proof.axiom("minkowski", p_next, e + gc * x_update - gc * e_update)
+    p_claim = proof.axiom("minkowski", p_next, e + consensus_step * (x_update - e_update))
     x_update_bound = proof.root(proof.axiom("gossip_update", x, x_update))
     p_claim = proof.substitute(p_claim, x_update_bound, norm(x_update))
     claims = []
@@ -126,18 +143,23 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
 
 RELATIVE_ERROR = sp.sqrt(1 - delta)
-# The two inequalities of `exchange` form a 2x2 matrix: its diagonal, and its largest eigenvalue R.
-CONSENSUS_FACTOR, ESTIMATE_FACTOR = 1 - gc * (1 - lam), RELATIVE_ERROR * (1 + gc * bW)
+UPDATE_NORM = consensus_step * laplacian_norm  # of gc (W - I)
+# The two inequalities of `exchange` form a 2x2 matrix: its diagonal, the product of its other two
+# entries, and its largest eigenvalue R.
+CONSENSUS_FACTOR = 1 - consensus_step * (1 - lam)
+ESTIMATE_FACTOR = RELATIVE_ERROR * (1 + UPDATE_NORM)
+COUPLING = UPDATE_NORM**2 * RELATIVE_ERROR
 R = (CONSENSUS_FACTOR + ESTIMATE_FACTOR) / 2 + sp.sqrt(
-    ((CONSENSUS_FACTOR - ESTIMATE_FACTOR) / 2) ** 2 + gc**2 * bW**2 * RELATIVE_ERROR
+    ((CONSENSUS_FACTOR - ESTIMATE_FACTOR) / 2) ** 2 + COUPLING
 )
-CONTRACTS = gc * RELATIVE_ERROR * bW * (1 - lam + bW) < (1 - lam) * (1 - RELATIVE_ERROR)
+CONTRACTS = sp.Lt(
+    UPDATE_NORM * RELATIVE_ERROR * (1 - lam + laplacian_norm), (1 - lam) * (1 - RELATIVE_ERROR)
+)
 
-# det(I - matrix)
-DETERMINANT = (1 - CONSENSUS_FACTOR) * (1 - ESTIMATE_FACTOR) - gc**2 * bW**2 * RELATIVE_ERROR
+DETERMINANT = (1 - CONSENSUS_FACTOR) * (1 - ESTIMATE_FACTOR) - COUPLING  # det(I - matrix)
 # The consensus distance after an exchange per local step, in units of gam sqrt(G2).
 DRIFT_PER_STEP = (
-    CONSENSUS_FACTOR * (1 - ESTIMATE_FACTOR) + gc * bW * RELATIVE_ERROR * (1 + gc * bW)
+    CONSENSUS_FACTOR * (1 - ESTIMATE_FACTOR) + UPDATE_NORM * ESTIMATE_FACTOR
 ) / DETERMINANT
 
 KOLOSKOVA = Source(
@@ -155,7 +177,7 @@ KOLOSKOVA_2020 = Source(
     "arXiv:1907.09356; here with local steps, by Minkowski's inequality",
 )
 ASSUMPTIONS = frozenset({Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM, Assumption.CONTRACTION})
-PLAIN_GOSSIP = {delta: UNIT, gc: UNIT}
+PLAIN_GOSSIP = {delta: UNIT, consensus_step: UNIT}
 
 THEOREMS = (
     Theorem(

@@ -29,7 +29,7 @@ from theory.proof.lemmas import X_NEXT, F, cross, sq
 from theory.proof.rules import round_average_square, telescope
 from theory.proof.setting import SGD
 from theory.statement import Assumption, Measure
-from theory.symbols import G2, R0, R2, Delta, H, L, delta, gam, gc, lam, mom, n, tau
+from theory.symbols import G2, R0, R2, Delta, H, L, consensus_step, delta, gam, lam, mom, n, tau
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
@@ -102,7 +102,7 @@ def _scaled(bound: sp.Expr) -> sp.Expr:
     return sp.Add(*(term.xreplace({Delta: L * R2 / 2}) / (2 * L) for term in bound.args))
 
 
-_SYNCHRONOUS = {H: UNIT, lam: ZERO, delta: UNIT, tau: ZERO, mom: ZERO, gc: UNIT}
+_SYNCHRONOUS = {H: UNIT, lam: ZERO, delta: UNIT, tau: ZERO, mom: ZERO, consensus_step: UNIT}
 _BY_NAME = {x.name: x for family in (choco, delayed, second_moment) for x in family.THEOREMS}
 THEOREMS = tuple(
     counterpart(_BY_NAME[nonconvex], name, derive, Limit("bsp-convex", _SYNCHRONOUS, target=target))

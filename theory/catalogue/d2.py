@@ -1,7 +1,7 @@
 """Convergence of D2: decentralized SGD with a correction for the bias from heterogeneous data.
 
-The Lyapunov function is E|x_i - x*|^2 plus the squared norm of the correction. The heterogeneity zs
-enters only its initial value, so its effect vanishes for large T, with or without noise. The
+The Lyapunov function is E|x_i - x*|^2 plus the squared norm of the correction. The heterogeneity at
+x* enters only its initial value, so its effect vanishes for large T, with or without noise. The
 theorem d2 requires a positive semidefinite mixing matrix, such as (I + W)/2; d2-stability gives the
 lower limit on the eigenvalues.
 
@@ -51,7 +51,7 @@ from theory.proof.rules import unroll
 from theory.proof.runs import Array, Run, later
 from theory.proof.setting import NAMES, Meaning, Setting
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import R2, L, T, gam, lam, mu, n, neg, r, sigma2, tau, zs
+from theory.symbols import R2, L, T, gam, lam, mu, n, neg, r, sigma2, tau, zeta2_star
 from theory.testbed import Floats
 from theory.theorem import Case, Limit, Theorem
 
@@ -164,7 +164,7 @@ TANG_STABILITY = replace(
     reference="arXiv:1803.07068, which assumes this condition on W; here shown to be necessary and "
     "sufficient",
 )
-ONE_MODEL = {lam: ZERO, neg: ZERO, zs: ZERO}
+ONE_MODEL = {lam: ZERO, neg: ZERO, zeta2_star: ZERO}
 FAST_MIXING = Case("lam <= (1 - gam mu)^2", (lam <= (1 - gam * mu) ** 2,), {r: (1 - gam * mu) ** 2})
 SLOW_MIXING = Case("lam > (1 - gam mu)^2", (lam > (1 - gam * mu) ** 2,), {r: lam})
 
@@ -178,7 +178,8 @@ THEOREMS = (
         assumes=bounds.FIXED_POINT_ASSUMPTIONS
         | {Assumption.MIXING, Assumption.PSD_MIXING, Assumption.UNBIASED, Assumption.VARIANCE},
         conditions=(gam * (mu + L) <= 2, sp.Eq(neg, 0, evaluate=False)),
-        bound=r**T * (R2 + gam**2 * zs / (1 - lam)) + gam**2 * sigma2 * (1 - r**T) / (1 - r),
+        bound=r**T * (R2 + gam**2 * zeta2_star / (1 - lam))
+        + gam**2 * sigma2 * (1 - r**T) / (1 - r),
         where={r: sp.Max((1 - gam * mu) ** 2, lam)},
         derive=d2,
         setting=SETTING,

@@ -21,7 +21,7 @@ from theory.proof.lyapunov import add_in_quadrature
 from theory.proof.rules import unroll
 from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NAMES, QSGD, Meaning
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import G2, R0, H, L, bW, delta, gam, lam, mom, omega, sigma2, tau
+from theory.symbols import G2, R0, H, L, delta, gam, lam, laplacian_norm, mom, omega, sigma2, tau
 from theory.theorem import Limit, Theorem
 
 # --- Notation of the proofs ---
@@ -96,12 +96,12 @@ TANG = Source(
     "gradients",
 )
 
-START_RADIUS = H * sp.sqrt(1 + omega) / (1 - sp.sqrt(lam**2 + omega * bW**2))
+START_RADIUS = H * sp.sqrt(1 + omega) / (1 - sp.sqrt(lam**2 + omega * laplacian_norm**2))
 
 
 def noise(start: sp.Expr) -> sp.Expr:
     """Return the variance per worker and step, including the compression error."""
-    return sigma2 + omega * G2 * (bW * start + H) ** 2 / H
+    return sigma2 + omega * G2 * (laplacian_norm * start + H) ** 2 / H
 
 
 THEOREMS = (
@@ -115,7 +115,7 @@ THEOREMS = (
         assumes=bounds.BOUNDED_GRADIENTS
         | lemmas.INDEPENDENT_COMPRESSORS
         | {Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM},
-        conditions=(gam * L <= 1, lam**2 + omega * bW**2 < 1, bounds.H_DIVIDES_T),
+        conditions=(gam * L <= 1, lam**2 + omega * laplacian_norm**2 < 1, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(gam, noise(R0))
         + gam**2 * L**2 * G2 * bounds.mean_square_radius(R0),
         where={R0: START_RADIUS},

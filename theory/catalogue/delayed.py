@@ -62,7 +62,6 @@ from theory.symbols import (
     Delta,
     H,
     L,
-    Pw,
     T,
     delta,
     gam,
@@ -76,6 +75,7 @@ from theory.symbols import (
     tauavg,
     tauC,
     taumax,
+    workers,
     zeta2,
 )
 from theory.testbed import Floats
@@ -205,8 +205,9 @@ HO = Source(
 
 EFFECTIVE_DELAY = sp.sqrt(taumax * tauC)
 COMPRESSED_DELAY = sp.sqrt((taumax + omega) * tauC)
-SSP_DELAY = (Pw - 1) * sp.sqrt(2 * s + 1)
+EFFECTIVE_SSP_DELAY = (workers - 1) * sp.sqrt(2 * s + 1)
 NO_DELAY = {taumax: ZERO, tauC: ZERO, tauavg: ZERO}
+SSP_DELAYS = {taumax: (2 * s + 1) * (workers - 1), tauC: workers - 1, tauavg: workers - 1}
 INITIAL_TERM = 2 * Delta / (gam * T)
 
 
@@ -264,18 +265,14 @@ DELAY_THEOREMS = (
         statement=f"{ONE_BY_ONE}; each of the Pw workers waits if it is more than s clocks ahead "
         "of the slowest.",
         assumes=ASSUMPTIONS | {Assumption.BOUNDED_STALENESS},
-        conditions=(gam * L + 2 * gam**2 * L**2 * (2 * s + 1) * (Pw - 1) ** 2 <= 1,),
-        bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * (Pw - 1),
+        conditions=(gam * L + 2 * gam**2 * L**2 * (2 * s + 1) * (workers - 1) ** 2 <= 1,),
+        bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * (workers - 1),
         derive=stale,
         setting=SERVER,
-        tuned=_tuned(Pw - 1, SSP_DELAY),
+        tuned=_tuned(workers - 1, EFFECTIVE_SSP_DELAY),
         limits=(
-            Limit(
-                "asgd-nonconvex",
-                {},
-                target={taumax: (2 * s + 1) * (Pw - 1), tauC: Pw - 1, tauavg: Pw - 1},
-            ),
-            Limit("bsp-nonconvex", {Pw: UNIT}, Kind.IMPLIED_BY, target={n: UNIT}),
+            Limit("asgd-nonconvex", {}, target=SSP_DELAYS),
+            Limit("bsp-nonconvex", {workers: UNIT}, Kind.IMPLIED_BY, target={n: UNIT}),
         ),
     ),
 )
@@ -295,7 +292,7 @@ def feedback_perturbation(proof: Proof) -> Claim:
 
     w, total, e_j = Vector.mean("w"), Vector.mean("E"), whole_stack("e_j")
     each = transfer(proof, norm(error), e_bound, norm(e_j))
-    residuals = bounds.sum_of_terms(proof, "E", e_j, each, Pw)
+    residuals = bounds.sum_of_terms(proof, "E", e_j, each, workers)
     claim = proof.substitute(proof.axiom("minkowski", r, total - w), residuals, norm(total))
     claim = proof.substitute(claim, bounds.delay_drift(proof, gam, g_bound), norm(w))
     radius = proof.isolate(claim, norm(r))
@@ -314,7 +311,7 @@ STICH = replace(
     reference="arXiv:1909.05350; here for bounded gradients, with one residual per worker",
 )
 
-RADIUS = Pw * bounds.RESIDUAL_FACTOR + tau  # bound on |y - v|, in units of gam sqrt(G2)
+RADIUS = workers * bounds.RESIDUAL_FACTOR + tau  # bound on |y - v|, in units of gam sqrt(G2)
 UNAVERAGED_VARIANCE = n * sigma2  # cancels the factor 1/n, since gradients are not averaged
 
 FEEDBACK_THEOREMS = (
@@ -334,7 +331,9 @@ FEEDBACK_THEOREMS = (
         perturbation=gam**2 * G2 * RADIUS**2,
         tuned=replace(bounds.tuned_step(RADIUS**2, noise=UNAVERAGED_VARIANCE), rate_n=ZERO),
         limits=(
-            Limit("composition-G", {Pw: UNIT}, target={lam: ZERO, mom: ZERO, H: UNIT, n: UNIT}),
+            Limit(
+                "composition-G", {workers: UNIT}, target={lam: ZERO, mom: ZERO, H: UNIT, n: UNIT}
+            ),
             Limit("bsp-nonconvex", {delta: UNIT, tau: ZERO}, Kind.IMPLIED_BY, target={n: UNIT}),
         ),
     ),

@@ -35,7 +35,7 @@ from theory.proof.runs import Array, Run
 from theory.proof.setting import QSGD, SGD, Meaning
 from theory.proof.tuning import relax_to, strongly_convex_tuning
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
-from theory.symbols import R2, L, T, gam, mu, n, omega, sigma2, zs
+from theory.symbols import R2, L, T, gam, mu, n, omega, sigma2, zeta2_star
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
@@ -130,7 +130,7 @@ MISHCHENKO = Source(
 )
 
 VARIANCE = (1 + 5 * omega) * sigma2  # variance including compression
-INITIAL_SHIFT_TERM = 4 * gam**2 * omega * (1 + omega) * zs / n
+INITIAL_SHIFT_TERM = 4 * gam**2 * omega * (1 + omega) * zeta2_star / n
 RELAXED_BOUND = (1 - gam * mu) ** T * R2 + INITIAL_SHIFT_TERM + gam * VARIANCE / (n * mu)
 MAX_STEP = 1 / (6 * L * (1 + omega))  # a sufficient step size limit
 

@@ -24,7 +24,8 @@ from theory.proof.rules import add_over_round, round_average_square, unroll
 from theory.proof.runs import Array, Run, later, mean
 from theory.proof.setting import SGD, STOCHASTIC_NAMES, Meaning
 from theory.statement import Kind, Measure, Source
-from theory.symbols import G2, H, L, gam, gc, k, n, rho
+from theory.symbols import G2, H, L, gam, k, n, rho
+from theory.symbols import consensus_step as moving_rate
 from theory.theorem import Limit, Theorem
 
 
@@ -43,7 +44,7 @@ NAMES = STOCHASTIC_NAMES | {
 # --- Theorem and proof ---
 
 STEP = gam * n / (n + 1)
-START_RADIUS = H * (n / gc - 1)
+START_RADIUS = H * (n / moving_rate - 1)
 
 
 def _scaled(proof: Proof, name: str, of: str, deviations: sp.Expr, mean_factor: sp.Expr) -> Claim:
@@ -60,8 +61,8 @@ def nonconvex(proof: Proof) -> sp.Expr:
     (g, g_bound), length = bounds.gradient_bound(proof), gam * sp.sqrt(G2)
     z, after, first, last, mixed, r = map(whole_stack, ("z", "z'", "z_0", "z_H", "z_1", "r"))
     one_step = bounds.triangle_inequality(proof, after, z - gam * g, g_bound)
-    exchange = _scaled(proof, "z_1", "z_H", 1 - gc / n, 1 - gc / n - gc)
-    proof.abbreviate(rho, 1 - gc / n, rho < 1)
+    exchange = _scaled(proof, "z_1", "z_H", 1 - moving_rate / n, 1 - moving_rate / n - moving_rate)
+    proof.abbreviate(rho, 1 - moving_rate / n, rho < 1)
     exchange = proof.restate(exchange, Form({sq(last): rho**2, sq(mixed): sp.S.NegativeOne}))
     one_round = add_over_round(proof, one_step, norm(z), norm(after), norm(last), norm(first))
     claim = proof.substitute(proof.root(exchange), one_round, norm(last))
@@ -91,7 +92,7 @@ THEOREMS = (
         "e_i, c <- c + sum_i e_i. Common initial model and centre c. The f_i may differ. v = (c + "
         "sum_i x_i) / (n + 1); the bound is not on the centre.",
         assumes=bounds.BOUNDED_GRADIENTS,
-        conditions=(gam * L * n <= n + 1, gc * (n + 2) <= 2 * n, bounds.H_DIVIDES_T),
+        conditions=(gam * L * n <= n + 1, moving_rate * (n + 2) <= 2 * n, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(STEP) + gam**2 * L**2 * G2 * mean_square_radius(START_RADIUS),
         derive=nonconvex,
         setting=SGD.extended("H", "gc", names=NAMES, moving_rate=True),

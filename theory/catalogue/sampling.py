@@ -27,7 +27,7 @@ from theory.proof.rules import unroll
 from theory.proof.setting import SGD, Meaning
 from theory.proof.tuning import strongly_convex_tuning
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import R2, L, Lmax, T, gam, mu, n, sigma2, ss
+from theory.symbols import R2, L, Lmax, T, gam, mu, n, sigma2, sigma2_star
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
@@ -111,11 +111,11 @@ THEOREMS = (
             }
         ),
         conditions=(gam * BATCH_SMOOTHNESS <= 1,),
-        bound=(1 - gam * mu) ** T * R2 + 2 * gam * ss / (n * mu),
+        bound=(1 - gam * mu) ** T * R2 + 2 * gam * sigma2_star / (n * mu),
         derive=strongly_convex,
         setting=SETTING,
-        tuned=strongly_convex_tuning(BATCH_SMOOTHNESS, ZERO, noise=2 * ss),
-        limits=(Limit("bsp-sc-const", {}, Kind.IMPLIED_BY, target={sigma2: 2 * ss}),),
+        tuned=strongly_convex_tuning(BATCH_SMOOTHNESS, ZERO, noise=2 * sigma2_star),
+        limits=(Limit("bsp-sc-const", {}, Kind.IMPLIED_BY, target={sigma2: 2 * sigma2_star}),),
         equivalent_mutants=GAP_MUTANTS,
     ),
 )

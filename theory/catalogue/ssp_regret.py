@@ -43,13 +43,14 @@ from theory.empirical.inequalities import (
 )
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
+from theory.proof.bounds import UNIT, ZERO
 from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Claim, Form, Scalar, Vector
 from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
 from theory.proof.rules import abel_sum
 from theory.proof.setting import SGD, STOCHASTIC_NAMES, Meaning, gap_at
 from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import G2, R2, Fd, L, Pw, T, gam, n, s, sigma2, t
+from theory.symbols import G2, R2, L, T, distance_bound, gam, n, s, sigma2, t, workers
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
@@ -79,8 +80,8 @@ SETTING = SGD.extended(
 
 # --- Theorems and proofs ---
 
-N, M = (s + 1) * Pw, (2 * s + 1) * (Pw - 1)
-FIRST_STEP = Fd / sp.sqrt(2 * G2 * N)
+N, M = (s + 1) * workers, (2 * s + 1) * (workers - 1)
+FIRST_STEP = distance_bound / sp.sqrt(2 * G2 * N)
 STEP = FIRST_STEP / sp.sqrt(t + 1)
 
 STEP_SUM, VIEW_COUNT, STEP_SIZE = map(Scalar, ("sum gam_u", "affected views", "step"))
@@ -139,17 +140,17 @@ THEOREMS = (
         statement=STATEMENT,
         assumes=ASSUMED,
         conditions=(),
-        bound=Fd * sp.sqrt(G2) * (2 * N + 1 + 2 * M) / sp.sqrt(2 * N * T),
+        bound=distance_bound * sp.sqrt(G2) * (2 * N + 1 + 2 * M) / sp.sqrt(2 * N * T),
         derive=regret,
         setting=SETTING,
         # For one worker and R2 = 2 Fd^2, a constant step size equal to the last one does better.
         limits=(
             Limit(
                 "bsp-convex",
-                {s: sp.Integer(0), Pw: sp.Integer(1), Fd: gam * sp.sqrt(2 * G2 * T)},
+                {s: ZERO, workers: UNIT, distance_bound: gam * sp.sqrt(2 * G2 * T)},
                 Kind.IMPLIED_BY,
                 (gam * L <= 1,),
-                target={n: sp.Integer(1), R2: 4 * gam**2 * G2 * T, sigma2: G2},
+                target={n: UNIT, R2: 4 * gam**2 * G2 * T, sigma2: G2},
             ),
         ),
     ),
@@ -160,7 +161,7 @@ THEOREMS = (
         statement=STATEMENT,
         assumes=ASSUMED,
         conditions=(),
-        bound=4 * Fd * sp.sqrt(2 * G2 * N / T),
+        bound=4 * distance_bound * sp.sqrt(2 * G2 * N / T),
         derive=published,
         setting=SETTING,
         limits=(Limit("ssp-regret", {}, Kind.IMPLIED_BY),),

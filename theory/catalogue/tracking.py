@@ -1,6 +1,6 @@
 """Convergence of gradient tracking: workers estimate the mean gradient and step along it.
 
-The heterogeneity zs enters only the initial value of the Lyapunov function V, so its effect
+The heterogeneity at x* enters only the initial value of the Lyapunov function V, so its effect
 vanishes for large T. The per-step inequality, without noise:
 
 perturbation  |x~| is at most V divided by its weight in V; V contracts by 1 - gam mu/2 per step
@@ -36,7 +36,7 @@ from theory.proof.rules import unroll
 from theory.proof.runs import Array, Run, later
 from theory.proof.setting import NAMES, Meaning, Setting
 from theory.statement import Assumption, Measure, Source
-from theory.symbols import R2, L, T, gam, lam, mu, rho, zs
+from theory.symbols import R2, L, T, gam, lam, mu, rho, zeta2_star
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
 
@@ -150,6 +150,9 @@ NEDIC = Source(
     "Achieving geometric convergence for distributed optimization over time-varying graphs",
     "arXiv:1607.03218; adapted: adapt-then-combine order, by a Lyapunov function of norms",
 )
+# The bound is invariant under doubling the objectives and halving the step size.
+RESCALED = {gam: gam / 2, L: 2 * L, mu: 2 * mu, zeta2_star: 4 * zeta2_star}
+
 THEOREMS = (
     Theorem(
         name="gradient-tracking",
@@ -161,13 +164,10 @@ THEOREMS = (
         assumes=bounds.FIXED_POINT_ASSUMPTIONS | {Assumption.MIXING},
         conditions=(4 * gam * L**2 <= mu * (1 - lam) ** 2,),
         bound=(1 - gam * mu / 2) ** (2 * T)
-        * (sp.sqrt(R2) + TRACKING_WEIGHT * (L * sp.sqrt(R2) + sp.sqrt(zs))) ** 2,
+        * (sp.sqrt(R2) + TRACKING_WEIGHT * (L * sp.sqrt(R2) + sp.sqrt(zeta2_star))) ** 2,
         derive=tracking,
         setting=SETTING,
-        # The bound is invariant under doubling the objectives and halving the step size.
-        limits=(
-            Limit("gradient-tracking", {gam: gam / 2, L: 2 * L, mu: 2 * mu, zs: 4 * zs}, target={}),
-        ),
+        limits=(Limit("gradient-tracking", RESCALED, target={}),),
     ),
 )
 
