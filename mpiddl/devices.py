@@ -58,10 +58,7 @@ class Device(Protocol):
 
 
 class Cuda:
-    """One NVIDIA GPU, through CuPy.
-
-    `index` is the index of the GPU among those visible to this process.
-    """
+    """One NVIDIA GPU, through CuPy; `index` counts those visible to this process."""
 
     def __init__(self, index: int) -> None:
         self._cupy = _import_cupy()
@@ -162,10 +159,7 @@ def register(kind: type, find: Callable[[Any], Device]) -> None:
 
 @cache
 def cuda(index: int = 0) -> Cuda:
-    """Return GPU number `index`.
-
-    Raises ConfigurationError if CuPy is not installed or does not load.
-    """
+    """Return GPU number `index`; ConfigurationError if CuPy is not installed or does not load."""
     return _GPUS.setdefault(index, Cuda(index))
 
 
@@ -188,8 +182,7 @@ def _summary(error: BaseException) -> str:
 def gpu_count() -> int:
     """Return the number of GPUs that CUDA_VISIBLE_DEVICES leaves to this process.
 
-    Raises ConfigurationError if there is no CuPy, no driver or no GPU; the message is one line with
-    the remedy.
+    Raises ConfigurationError if there is no CuPy, no driver or no GPU.
     """
     cupy, count = _import_cupy(), 0
     try:
@@ -264,6 +257,16 @@ def device_of(x: Any) -> Device | None:
     if hasattr(x, "__cuda_array_interface__"):
         return _cupy_device(x)
     raise BufferMismatch(f"expected a NumPy or CuPy array, got {type(x).__name__}")
+
+
+def is_array(value: object) -> bool:
+    """Return whether `value` is a NumPy array or a device array."""
+    try:
+        return hasattr(value, "dtype") and (
+            device_of(value) is not None or isinstance(value, np.ndarray)
+        )
+    except BufferMismatch:
+        return False
 
 
 def _cupy_device(x: Any) -> Device:

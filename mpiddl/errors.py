@@ -1,27 +1,4 @@
-"""Exception hierarchy of mpiddl.
-
-MpiddlError
-├── ConfigurationError   incompatible components or an invalid option; gives cause and remedy
-│   └── CheckpointError  a checkpoint cannot be written, is damaged or belongs to another run
-├── BufferMismatch       a buffer has the wrong shape, dtype, layout or device
-├── ProtocolError        a protocol violation: a bug in mpiddl, please report it
-├── PeerFailed           another rank left training with an exception
-├── Timeout              a rank waited longer than the configured timeout
-├── Deadlock             all simulated ranks are blocked; lists their pending operations
-└── Diverged             an update or a model is non-finite; the curve so far is kept
-"""
-
-__all__ = [
-    "BufferMismatch",
-    "CheckpointError",
-    "ConfigurationError",
-    "Deadlock",
-    "Diverged",
-    "MpiddlError",
-    "PeerFailed",
-    "ProtocolError",
-    "Timeout",
-]
+"""The exceptions of mpiddl."""
 
 
 class MpiddlError(Exception):
@@ -29,7 +6,7 @@ class MpiddlError(Exception):
 
 
 class ConfigurationError(MpiddlError):
-    """The configuration is invalid; raised on all ranks before the first message."""
+    """The configuration is invalid; raised on all ranks before the first message, with a remedy."""
 
 
 class BufferMismatch(MpiddlError, TypeError):
@@ -37,7 +14,7 @@ class BufferMismatch(MpiddlError, TypeError):
 
 
 class ProtocolError(MpiddlError):
-    """A message or state violates the communication protocol."""
+    """A message or state violates the communication protocol: a bug in mpiddl, please report it."""
 
 
 class CheckpointError(ConfigurationError):
@@ -53,7 +30,7 @@ class Timeout(MpiddlError, TimeoutError):
 
 
 class Deadlock(MpiddlError):
-    """Simulated ranks are blocked and none can make progress."""
+    """Simulated ranks are blocked and none can make progress; lists their pending operations."""
 
 
 class Diverged(MpiddlError):

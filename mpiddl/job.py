@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from hashlib import sha256
+from itertools import chain
 from math import inf
 from numbers import Integral
 from typing import NamedTuple
@@ -22,7 +23,7 @@ from mpiddl.runtime.agreement import comparable
 from mpiddl.runtime.record import Curve, due_clocks
 from mpiddl.variant import Variant
 
-MADE = ", which requires identical files and packages on every host"  # error message suffix
+FROM_FILES = ", which requires identical files and packages on every host"  # error message suffix
 
 
 class Progress(NamedTuple):
@@ -86,8 +87,8 @@ class Run:
         Additional seconds per gradient (simulated, or real under MPI): a number, or a function of
         worker and step such as a `mpiddl.stragglers.Pace`.
     replay_order : mapping or None
-        Replay order: the event order of an earlier run, from `mpiddl.event_log.replay_order_of`. If
-        None, events are processed in arrival order.
+        The event order of an earlier run, from `mpiddl.event_log.replay_order_of`. If None, events
+        are processed in arrival order.
     ends : tuple of int or None
         Number of rounds per worker, at most `clocks`, if some workers finish early. Requires a
         parameter server or a timing-dependent variant.
@@ -196,13 +197,11 @@ class Run:
             raise ConfigurationError(
                 f"{variant} is deterministic, so it takes no replay order: omit replay_order"
             )
-        odd = {
-            one for order in replay_order.values() for one in order if not isinstance(one, Integral)
-        }
-        if odd:
-            raise ConfigurationError(
-                f"replay order entries must be integers, got {odd.pop()!r}: {REMEDY}"
-            )
+        for choice in chain.from_iterable(replay_order.values()):
+            if not isinstance(choice, Integral):
+                raise ConfigurationError(
+                    f"replay order entries must be integers, got {choice!r}: {REMEDY}"
+                )
         spans = [bucket.span for bucket in self.plan.buckets]
         own = {at: choices for at, choices in replay_order.items() if at[0] != SNAPSHOT_LOG}
         variant.architecture.check_replay(own, spans, self.ranks, self.all_clocks, variant.sync)
@@ -261,8 +260,8 @@ class Run:
                 (name, comparable(value)) for name, value in problem.options.items()
             ),
             "the layers": f"{len(layout.names)} of {layout.size} {dtype}, {_digest(layout.shapes)}",
-            f"the plan{MADE}": f"{len(ends)} buckets, {_digest(ends)}",
-            f"the graph{MADE}": self.variant.architecture.fingerprint(self.ranks),
+            f"the plan{FROM_FILES}": f"{len(ends)} buckets, {_digest(ends)}",
+            f"the graph{FROM_FILES}": self.variant.architecture.fingerprint(self.ranks),
             "the clocks": self.all_clocks,
             "the snapshots": self.every if self.curve else "none",
             "the replay order": hash(

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from itertools import accumulate
 from math import prod
+from typing import Any
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.limits import MAX_LAYERS, require_at_most
@@ -62,6 +63,10 @@ class Layout:
     def span(self, layer: int) -> slice:
         """Return the slice of the flat vector that holds `layer`."""
         return slice(*self._bounds[layer : layer + 2])
+
+    def views(self, x: Any) -> list[Any]:
+        """Return the layers of the flat vector `x` (d,), as views in their shapes."""
+        return [x[self.span(layer)].reshape(shape) for layer, shape in enumerate(self.shapes)]
 
     def _near(self, span: slice) -> range:
         """Return the layers from the first to the last that can intersect `span`."""

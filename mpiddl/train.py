@@ -152,9 +152,8 @@ def work(
 ) -> Task[tuple[int | None, bool]]:
     """Train; return the first round with a non-finite value (or None) and whether it was received.
 
-    From that round on, this rank skips gradients and sends NaN, so the regular messages propagate
-    the divergence and no rank hangs. A non-finite final model is attributed to the round after the
-    last. The final pull waits for all updates.
+    A non-finite final model is attributed to the round after the last. The final pull waits for all
+    updates.
     """
     comm, x, problem = core.comm, core.replica.x, job.problem
     first, clocks = core.clock, job.all_clocks[comm.rank]

@@ -79,10 +79,8 @@ class Trainer(Session):
         plan = self._plan(self.variant, layout, x0, seed)
         self._driver.wait(self._broadcast(x0), "the broadcast of the parameters")
         replica = replica_for(self.variant, x0, self._comm)
-        self._params, self._gradients = (
-            {name: v[layout.span(k)].reshape(layout.shapes[k]) for k, name in enumerate(named)}
-            for v in (replica.x, replica.g)
-        )
+        self._params = dict(zip(named, layout.views(replica.x), strict=True))
+        self._gradients = dict(zip(named, layout.views(replica.g), strict=True))
         pull_overwrites = self.variant.architecture.has_servers or self.variant.timing_dependent
         if pull_overwrites and replica.x is replica.anchor and isinstance(x0, np.ndarray):
             for array in self._params.values():
@@ -160,8 +158,7 @@ class Trainer(Session):
         super()._release()
         self._gradients, x, layout = {}, self._core.replica.x, self._core.layout
         if x is not shared:
-            for k, name in enumerate(self._params):
-                self._params[name] = x[layout.span(k)].reshape(layout.shapes[k])
+            self._params = dict(zip(self._params, layout.views(x), strict=True))
             self._user_params.update(self._params)
 
     def _settings(self) -> dict[str, Any]:

@@ -55,11 +55,8 @@ def check_warmup(
             f"several steps per round: use post_local:{sync.period},after={clocks}"
         )
     compressor = channel.compressor
-    if (
-        isinstance(compressor, Identity)
-        or isinstance(compressor, After)
-        and compressor.messages == clocks
-    ):
+    uncompressed_first = isinstance(compressor, After) and compressor.messages == clocks
+    if isinstance(compressor, Identity) or uncompressed_first:
         return
     later = compressor.inner if isinstance(compressor, After) else compressor
     wanted = str(channel).replace(str(compressor), f"after:{clocks}*{later}")
@@ -71,7 +68,7 @@ def check_warmup(
 
 GRAMMAR = "SYNCHRONIZATION / ARCHITECTURE / CHANNEL / SCHEDULE / OPTIMIZER"
 EXAMPLE = "bsp / allreduce / ef+topk:0.01 / whole / sgd:0.1"
-DEFAULTS = (*DEFAULT_PARTS[:4], "sgd:0.1")
+DEFAULTS = (*DEFAULT_PARTS, "sgd:0.1")
 
 
 @dataclass(frozen=True)
@@ -135,13 +132,7 @@ class Variant:
         return self.architecture.timing_dependent(self.sync)
 
     def check(self, problem: Any, size: int) -> None:
-        """Validate the variant without communicating; all ranks raise the same error.
-
-        Raises
-        ------
-        ConfigurationError
-            If two components are incompatible; the message names both and a remedy.
-        """
+        """Raise ConfigurationError if two components are incompatible; sends no message."""
         apply_patches()
         workers = size - self.architecture.servers
         if workers < 1:
@@ -209,7 +200,7 @@ class Variant:
                     f"{self.channel} and {optimizer} both apply momentum: use sgd:RATE as the "
                     f"optimizer, or ef+{self.channel.compressor} as the channel"
                 )
-            if getattr(optimizer, "whole_layers", False) and self._cuts(problem):
+            if getattr(optimizer, "whole_layers", False) and self._splits_a_layer(problem):
                 raise ConfigurationError(
                     f"{optimizer} requires whole layers, but {self.schedule} splits them: use "
                     "whole, layerwise, fused or merged"
@@ -225,7 +216,7 @@ class Variant:
             )
         require_tags(getattr(self.architecture, "collective", ""))
 
-    def _cuts(self, problem: Any) -> bool:
+    def _splits_a_layer(self, problem: Any) -> bool:
         """Whether a bucket ends inside a layer."""
         layout = problem.layout
         ends = {layout.span(layer).stop for layer in range(len(layout.names))}

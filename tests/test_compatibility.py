@@ -37,8 +37,12 @@ from mpiddl import stragglers
 from mpiddl.architecture import architectures
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError
+from mpiddl.problems.logistic import Logistic
 from mpiddl.problems.parts import Chain, finished
+from mpiddl.problems.parts.masked import MaskedPrediction
 from mpiddl.problems.parts.tanh import Tanh
+from mpiddl.problems.penalty import NonconvexPenalty
+from mpiddl.runtime.agreement import digests
 from tests.launcher import ROOT, environment
 
 RELEASE = Path(__file__).parent / "released" / "0.1.0"
@@ -305,3 +309,30 @@ def test_a_layer_may_override_either_pair_of_methods(names: tuple[str, str]):
     assert finished(model.behind([], kept, np.ones_like(x), [])) == pytest.approx(
         2 / np.cosh(2 * x) ** 2
     )
+
+
+@pytest.mark.parametrize(
+    ("name", "part", "recorded", "renamed"),
+    [
+        ("logistic_nonconvex", "the penalty", "334153e05f4bb567", NonconvexPenalty),
+        ("hamlet_encoder", "the model", "1ebde71cbd1ee5b7", MaskedPrediction),
+    ],
+)
+def test_a_renamed_class_keeps_the_hash_in_checkpoints(monkeypatch, name, part, recorded, renamed):
+    problem = mpiddl.problem(name, workers=3, seed=0)
+    assert digests(problem)[part] == recorded
+    monkeypatch.delattr(renamed, "stored_name")
+    assert digests(problem)[part] != recorded
+
+
+def test_a_problem_and_a_penalty_may_define_their_gradients_as_slopes():
+    class Penalty:
+        def slope(self, x):
+            return 3 * x
+
+    class Flat(Logistic):
+        def _slope(self, v, x, scale, out):
+            out[...] = 1
+
+    problem = Flat(np.ones((4, 2)), 1, 0, penalty=Penalty())
+    assert problem.full_gradient(np.array([1.0, 2.0])).tolist() == [4, 7]

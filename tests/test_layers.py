@@ -71,7 +71,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "mpiddl.compression": (*CORE, "mpiddl._compat", "numpy", "mpiddl.compression.*"),
     "mpiddl.schedule": (*CORE, "numpy", "mpiddl.schedule.*"),
     "mpiddl.optim": (*CORE, "numpy", "mpiddl.optim.*"),
-    "mpiddl.problems": (*CORE, "numpy", "mpiddl.devices", "mpiddl.problems.*"),
+    "mpiddl.problems": (*CORE, "mpiddl._compat", "numpy", "mpiddl.devices", "mpiddl.problems.*"),
     "mpiddl.stragglers": (*CORE, "numpy", "mpiddl.stragglers.*"),
     "mpiddl.event_log": TRANSPORT,
     "mpiddl.replica": (*TRANSPORT, "mpiddl.optim"),

@@ -14,26 +14,26 @@ from mpiddl.architecture.scatter import ShardedChannel
 from mpiddl.architecture.server import shards
 from mpiddl.arrays import namespace
 from mpiddl.checkpoint.keys import keys_of
-from mpiddl.checkpoint.saved import Parts, Saved, cut, mean, refuse, write
+from mpiddl.checkpoint.saved import Parts, Saved, copy_into, mean, refuse_resize, reshard
 from mpiddl.compression.wrappers import StagedState
 
-WHOLE = slice(0, 0)  # a default for calls without saved state
+NO_ENTRIES = slice(0, 0)
 
 
 def restart(
-    state: Any, messages: int, saved: Parts = (), part: slice = WHOLE, scale: float = 1.0
+    state: Any, messages: int, saved: Parts = (), part: slice = NO_ENTRIES, scale: float = 1.0
 ) -> Any:
     """Return the new channel `state`, set to continue after `messages` messages of every sender.
 
     It takes the entries `part` of the `saved` states, with residuals multiplied by `scale`.
     """
     if not keys_of(state.__class__).complete:
-        refuse(state)
+        refuse_resize(state)
     for name in ("residual", "velocity"):
         if saved and hasattr(state, name):
-            write(getattr(state, name), scale * cut(saved, part, name))
+            copy_into(getattr(state, name), scale * reshard(saved, part, name))
     if saved and hasattr(state, "references"):
-        write(state.start, cut(saved, part, "own_reference"))
+        copy_into(state.start, reshard(saved, part, "own_reference"))
         state.own_reference[...] = state.start
     if isinstance(state, StagedState):
         state.sums = messages - state.message_counts[state.sender]
@@ -89,7 +89,7 @@ def restart_means(means: Means, context: ExchangeContext, saved: list[Saved]) ->
         for shard in before:  # an owner sent on one of its states; the others' residuals are zero
             residuals = (down.residual.read() for down in saved[shard.rank].sharded.down)
             size = shard.part.stop - shard.part.start
-            write(owners[shard.part], sum(one for one in residuals if one.size == size))
+            copy_into(owners[shard.part], sum(one for one in residuals if one.size == size))
         for part, state in senders:
             state.residual += owners[part]
 
@@ -101,12 +101,12 @@ def _copy_adaptive(state: Any, saved: list[Any]) -> None:
             for name in ("local", "averaged"):
                 ours, theirs = getattr(state, name).all_q, getattr(saved[0], name).all_q.read()
                 if ours.shape == theirs.shape:  # else a new stage begins
-                    write(ours, theirs)
+                    copy_into(ours, theirs)
         for name in ("squares", "unsent", "index", "count", "norm_sum", "last_norm_sum"):
             if name in vars(state) and hasattr(saved[0], name):
                 value = mean([getattr(one, name) for one in saved])
                 if np.ndim(value):
-                    write(getattr(state, name), value)
+                    copy_into(getattr(state, name), value)
                 else:
                     setattr(state, name, np.asarray(value).item())
         state, saved = _wrapped(state), [_wrapped(one) for one in saved]

@@ -31,7 +31,7 @@ from mpiddl.errors import CheckpointError, ConfigurationError
 VERSION = 1
 MANIFEST, MODEL, PREFIX = "mpiddl-checkpoint.json", "model.npz", "mpiddl-state-"
 UNFINISHED = "unfinished"
-RESTORE = "restore it from a copy; mpiddl.load_model(folder) reads the model alone"
+REMEDY = "restore it from a copy; mpiddl.load_model(folder) reads the model alone"
 
 
 class Damaged(CheckpointError):
@@ -68,7 +68,7 @@ class Folder:
 
     def completed(self) -> list[int]:
         """Return the numbers of the state directories whose saves were committed."""
-        names = {serial: _names(self.directory(serial)) for serial in self.serials()}
+        names = {serial: _listdir(self.directory(serial)) for serial in self.serials()}
         return [serial for serial, found in names.items() if found and UNFINISHED not in found]
 
     def begin(self, continues: bool = False) -> int:
@@ -101,7 +101,7 @@ class Folder:
             file.flush()
             os.fsync(file.fileno())
         with open(directory / name, "rb") as written:
-            return {name: _describe(written)}
+            return {name: _size_and_hash(written)}
 
     def commit(self, serial: int, settings: dict[str, Any], files: Any, keep: int = 1) -> None:
         """Make save number `serial` the checkpoint, then remove all but the newest `keep`."""
@@ -130,13 +130,13 @@ class Folder:
         manifests = []
         for serial in reversed(self.completed()):
             with suppress(CheckpointError):
-                if serial < before and MANIFEST in _names(self.directory(serial)):
+                if serial < before and MANIFEST in _listdir(self.directory(serial)):
                     manifests.append(Folder(self.directory(serial)).manifest())
         return manifests
 
     def _without_manifest(self) -> str:
         return (
-            f"{self.path} holds the state of a checkpoint, but {MANIFEST} is missing: {RESTORE}. "
+            f"{self.path} holds the state of a checkpoint, but {MANIFEST} is missing: {REMEDY}. "
             "To start anew, remove the folder"
         )
 
@@ -161,7 +161,7 @@ class Folder:
                 if not isinstance(manifest[key], kind):
                     raise KeyError(key)
         except (ValueError, KeyError, TypeError) as error:
-            raise Damaged(f"{path} is truncated or damaged ({error}): {RESTORE}") from None
+            raise Damaged(f"{path} is truncated or damaged ({error}): {REMEDY}") from None
         return manifest
 
     def open(self, manifest: dict[str, Any], name: str) -> BinaryIO:
@@ -170,7 +170,7 @@ class Folder:
         with suppress(FileNotFoundError, IsADirectoryError):
             if _visible(path) and isinstance(manifest["files"].get(name), dict):
                 return open(path, "rb")
-        raise Damaged(f"{path} is missing: {RESTORE}")
+        raise Damaged(f"{path} is missing: {REMEDY}")
 
     def verified(self, manifest: dict[str, Any], name: str) -> Path:
         """Return the path of the file `name`, after checking its size and checksum."""
@@ -181,14 +181,14 @@ class Folder:
 
 def verify(manifest: dict[str, Any], file: BinaryIO) -> None:
     """Raise CheckpointError unless `file` has the size and checksum that `manifest` lists."""
-    found, expected = _describe(file), manifest["files"][Path(file.name).name]
+    found, expected = _size_and_hash(file), manifest["files"][Path(file.name).name]
     if found["bytes"] != expected.get("bytes"):
         raise Damaged(
             f"{file.name} is truncated or damaged, with {found['bytes']} bytes instead of "
-            f"{expected.get('bytes')}: {RESTORE}"
+            f"{expected.get('bytes')}: {REMEDY}"
         )
     if found != expected:
-        raise Damaged(f"{file.name} is damaged, as its checksum differs: {RESTORE}")
+        raise Damaged(f"{file.name} is damaged, as its checksum differs: {REMEDY}")
 
 
 def has_checkpoint(folder: str | os.PathLike[str]) -> bool:
@@ -237,11 +237,11 @@ def load_model(folder: str | os.PathLike[str]) -> dict[str, Array]:
 
 def report_fallback(cause: str, directory: Path) -> None:
     """Tell the user that the earlier checkpoint in `directory` is loaded, and why."""
-    cause = cause.partition(f": {RESTORE}")[0]
+    cause = cause.partition(f": {REMEDY}")[0]
     print(f"mpiddl: {cause}; loading the earlier {directory}", file=sys.stderr, flush=True)
 
 
-def _names(directory: Path) -> list[str]:
+def _listdir(directory: Path) -> list[str]:
     with suppress(OSError):
         return os.listdir(directory)
     return []
@@ -251,11 +251,11 @@ def _visible(path: Path) -> bool:
     """Return whether `path` exists. NFS caches a failed lookup until the parent is listed."""
     if not path.exists():
         for parent in reversed(path.parents):
-            _names(parent)
+            _listdir(parent)
     return path.exists()
 
 
-def _describe(file: BinaryIO) -> dict[str, Any]:
+def _size_and_hash(file: BinaryIO) -> dict[str, Any]:
     digest = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[call-overload]
     size = file.tell()
     file.seek(0)
@@ -273,9 +273,6 @@ def _write_json(path: Path, value: object) -> None:
 def _sync(directory: Path) -> None:
     """Make the entries of `directory` durable, where the file system supports it."""
     descriptor = os.open(directory, os.O_RDONLY)
-    try:
+    with suppress(OSError):
         os.fsync(descriptor)
-    except OSError:
-        pass
-    finally:
-        os.close(descriptor)
+    os.close(descriptor)

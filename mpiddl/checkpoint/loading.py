@@ -99,15 +99,15 @@ class _Checkpoint:
                 undo.extend([owner.snapshot(), lambda: self._resume(restore_core(core.state()))])
             self._restore()
 
-        yield from on_all(comm, _reported(self._prepare, comm.rank))
+        yield from on_all(comm, _with_checkpoint_errors(self._prepare, comm.rank))
         try:
-            yield from on_all(comm, _reported(apply, comm.rank))
+            yield from on_all(comm, _with_checkpoint_errors(apply, comm.rank))
         except CheckpointError:
             yield from on_all(comm, lambda: [step() for step in undo] and None)
             raise
         if self.resizes and comm.rank == 0:
-            before = _ranks(self.workers, self.architecture.servers)
-            now = _ranks(core.workers, comm.size - core.workers)
+            before = _describe_ranks(self.workers, self.architecture.servers)
+            now = _describe_ranks(core.workers, comm.size - core.workers)
             print(f"mpiddl: resumed a checkpoint of {before} on {now}", file=sys.stderr, flush=True)
 
     @property
@@ -124,9 +124,9 @@ class _Checkpoint:
             tree = json.loads(archive["tree"].tobytes())
             trees.append((tree, lambda index, archive=archive: archive[str(index)]))
         if self.resizes:
-            from mpiddl.checkpoint.resize import Former  # lazy import: it needs most architectures
+            from mpiddl.checkpoint.resize import SavedJob  # lazy: it imports most architectures
 
-            self.former = Former(self.architecture, trees)
+            self.former = SavedJob(self.architecture, trees)
             self.state = self.former.owner_state(core.comm.rank) if core.is_worker else None
         else:
             self.tree, read = trees[0]
@@ -159,12 +159,12 @@ class _Checkpoint:
             bucket.exchange.limits_changed()
 
 
-def _ranks(workers: int, servers: int) -> str:
+def _describe_ranks(workers: int, servers: int) -> str:
     counts = (workers, "worker"), (servers, "dedicated server")
     return " and ".join(f"{count} {name}{'s' * (count > 1)}" for count, name in counts if count)
 
 
-def _reported(stage: Callable[[], None], rank: int) -> Callable[[], None]:
+def _with_checkpoint_errors(stage: Callable[[], None], rank: int) -> Callable[[], None]:
     """Return `stage` with any error of the user's objects as a CheckpointError."""
 
     def run() -> None:

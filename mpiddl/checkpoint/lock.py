@@ -13,8 +13,8 @@ from pathlib import Path
 from mpiddl.errors import CheckpointError
 
 LOCK = "mpiddl-lock"
-PATIENCE = 1.0  # seconds for which the holder may still be exiting
-MOST = 64  # locks per process: a job that saves to ever new folders releases the oldest
+GRACE_PERIOD = 1.0  # seconds for which the holder may still be exiting
+MAX_LOCKS = 64  # locks per process: a job that saves to ever new folders releases the oldest
 
 _held: dict[str, int] = {}  # descriptors by folder, the most recently used last
 
@@ -27,7 +27,7 @@ def lock(folder: str) -> None:
             _held[folder] = _held.pop(folder)
             return
     unlock(folder)
-    if len(_held) >= MOST:
+    if len(_held) >= MAX_LOCKS:
         unlock(next(iter(_held)))
     with suppress(OSError):  # no locks here, or no permission, which saving reports
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -44,7 +44,7 @@ def lock(folder: str) -> None:
 
 
 def _acquire(descriptor: int) -> bool:
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + GRACE_PERIOD
     while True:
         with suppress(BlockingIOError):
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -30,31 +30,33 @@ from mpiddl.architecture.server import open_downlink, open_uplink, shards
 from mpiddl.arrays import Array, block_slices, namespace
 from mpiddl.checkpoint.channels import restart, restart_means
 from mpiddl.checkpoint.keys import keys_of
-from mpiddl.checkpoint.saved import Parts, Reader, Saved, cut, mean, refuse, write
+from mpiddl.checkpoint.saved import (
+    LazyDecoder,
+    Parts,
+    Saved,
+    copy_into,
+    mean,
+    refuse_resize,
+    reshard,
+)
 from mpiddl.compression.channels import parse_channel
 from mpiddl.core import Core
 
 
-class Former:
+class SavedJob:
     """The job that saved, from its architecture and each rank's tree and reader of arrays.
 
-    Attributes
-    ----------
-    owners, cores : list of dict
-        Each rank's state of the `Session` and of the core.
-    active : list of int
-        The workers that had not closed.
-    furthest : int
-        The active worker with the most steps, from whose position all continue.
+    `owners` and `cores` hold each rank's state of the `Session` and of the core. `active` lists the
+    workers that had not closed; all continue from the position of the `furthest` of them.
     """
 
     def __init__(self, architecture: Any, trees: list[tuple[Any, Callable[[int], Array]]]) -> None:
         self.architecture, self.workers = architecture, len(trees) - architecture.servers
         self.owners, self.cores = [], []
         for tree, read in trees:
-            reader = Reader(read, np.zeros(0))
-            self.owners.append(reader.decode(tree["owner"]))
-            self.cores.append(reader.decode(tree["core"]))
+            decoder = LazyDecoder(read, np.zeros(0))
+            self.owners.append(decoder.decode(tree["owner"]))
+            self.cores.append(decoder.decode(tree["core"]))
         self.active = [rank for rank in range(self.workers) if not self.owners[rank]["closed"]]
         self.furthest = max(self.active, key=lambda rank: self.owners[rank]["steps"])
 
@@ -85,15 +87,15 @@ class Former:
         if core.is_worker:
             core.resume({"position": (clock, local_step)})
             if "anchor" in workers[0]:
-                write(core.replica.anchor, mean([one["anchor"] for one in workers]))
+                copy_into(core.replica.anchor, mean([one["anchor"] for one in workers]))
             elif "accumulated" in workers[0] and local_step:
                 sums = [one["accumulated"] if one["position"][1] else None for one in workers]
-                write(core.replica.delta, scale * mean(sums))
+                copy_into(core.replica.delta, scale * mean(sums))
         for bucket in core.buckets:
             if core.is_worker:
                 bucket.skip(clock - 1)
             if buckets:
-                _Bucket(core.context(bucket), self, clock, scale).resize(core)
+                _BucketResizer(core.context(bucket), self, clock, scale).resize(core)
 
     def _scale(self, core: Core) -> float:
         """Return the factor for what workers have yet to send; 1 if updates have the weight 1/n.
@@ -108,7 +110,7 @@ class Former:
         return float(self.workers * after / (before * core.workers))
 
 
-def assign(optimizer: Any, saved: Any) -> None:
+def load_optimizer(optimizer: Any, saved: Any) -> None:
     """Set the state of `optimizer`; refuse a plugin that has any but constants."""
     keys = keys_of(optimizer.__class__)
     if type(optimizer).__module__.startswith("mpiddl.") and hasattr(optimizer, "load_state_dict"):
@@ -116,33 +118,33 @@ def assign(optimizer: Any, saved: Any) -> None:
     elif keys.complete:
         for name, key in keys.by_attribute.items():
             if isinstance(value := saved.get(key), Saved):
-                assign(getattr(optimizer, name), value)
+                load_optimizer(getattr(optimizer, name), value)
             elif isinstance(value, np.ndarray):
-                write(getattr(optimizer, name), value)
+                copy_into(getattr(optimizer, name), value)
             elif isinstance(value, int | float):
                 setattr(optimizer, name, value)
-    elif saved and (not isinstance(saved, Saved) or not _holds(optimizer, saved)):
-        refuse(optimizer)
+    elif saved and (not isinstance(saved, Saved) or not _is_constant(optimizer, saved)):
+        refuse_resize(optimizer)
 
 
-def _holds(optimizer: Any, saved: Saved) -> bool:
+def _is_constant(optimizer: Any, saved: Saved) -> bool:
     """Return whether `saved` has only plain values, which `optimizer` has too."""
     plain = all(isinstance(one, int | float | str | None) for one in saved.values())
     return plain and all(getattr(optimizer, key, None) == one for key, one in saved.items())
 
 
-class _Bucket:
+class _BucketResizer:
     """One bucket on one rank, and what the former ranks had saved for it.
 
     `exchanges` holds the saved exchange of every former rank, and `old` those of the workers.
     """
 
-    def __init__(self, context: ExchangeContext, former: Former, clock: int, scale: float) -> None:
-        self.context, self.former, self.clock, self.scale = context, former, clock, scale
+    def __init__(self, context: ExchangeContext, job: SavedJob, clock: int, scale: float) -> None:
+        self.context, self.former, self.clock, self.scale = context, job, clock, scale
         self.bucket, self.whole = context.bucket, slice(0, context.bucket.x.size)
-        self.saved = [one["buckets"][self.bucket.index] for one in former.cores]
+        self.saved = [one["buckets"][self.bucket.index] for one in job.cores]
         self.exchanges = [_unwrapped(one.exchange) for one in self.saved]
-        self.old = self.exchanges[: former.workers]
+        self.old = self.exchanges[: job.workers]
 
     def resize(self, core: Core) -> None:
         """Restore the optimizers and the exchange."""
@@ -150,12 +152,12 @@ class _Bucket:
         exchange = _unwrapped(bucket.exchange)
         rule = RULES.get(type(exchange).__module__.removeprefix("mpiddl.architecture."))
         if rule is None:
-            refuse(exchange)
+            refuse_resize(exchange)
         sharded = architecture.has_servers or architecture.shares_memory
         for name in ("inner",) if sharded else ("inner", "outer"):
             if core.is_worker:
                 states = [one.get(name) for one in self.saved[: len(self.old)]]
-                assign(getattr(bucket, name), mean(states))
+                load_optimizer(getattr(bucket, name), mean(states))
         rule(self, exchange, architecture)
 
     def mean(self, name: str) -> Array:
@@ -166,7 +168,7 @@ class _Bucket:
         """Replace the anchor by the host array `anchor`, and keep the progress within the round."""
         bucket = self.bucket
         progress = bucket.x - bucket.anchor
-        write(bucket.anchor, anchor)
+        copy_into(bucket.anchor, anchor)
         bucket.x[...] = bucket.anchor + scale * progress
 
     def allreduce(self, exchange: Any, architecture: Any) -> None:
@@ -204,32 +206,32 @@ class _Bucket:
         parts = [(part, [self.old[r].blocks[i][2]]) for r, i, part in blocks(len(self.old))]
         for rank, index, part in blocks(self.context.comm.size):
             if rank == self.context.comm.rank:
-                assign(exchange.blocks[index][2], cut(parts, part))
+                load_optimizer(exchange.blocks[index][2], reshard(parts, part))
 
     def servers(self, exchange: Any, architecture: Any) -> None:
         """Workers start from the servers' model, which includes every push."""
         context, bucket, clock = self.context, self.bucket, self.clock
         before = self.former.architecture.shards(bucket.span, len(self.saved))
-        held: Parts = [(one.part, self.exchanges[one.rank].servers) for one in before]
+        old_servers: Parts = [(one.part, self.exchanges[one.rank].servers) for one in before]
         by_rank = [{client.rank: client for client in one.clients} for one in self.old]
         clients = [(one.part, [each[one.rank] for each in by_rank]) for one in before]
         uplinks = [(part, [client.up for client in some]) for part, some in clients]
         if exchange.clients:
-            self._start_from(cut(held, self.whole, "x"), architecture.sends_gradients)
+            self._start_from(reshard(old_servers, self.whole, "x"), architecture.sends_gradients)
         after = {one.rank: one for one in architecture.shards(bucket.span, context.comm.size)}
         down = parse_channel(architecture.down)
         for client in exchange.clients:
             shard = after[client.rank]
             if not keys_of(client.__class__).complete:
-                refuse(client)
+                refuse_resize(client)
             up = open_uplink(context, shard, client.x, client.exchanges_models)
             client.up = client.last_state = restart(up, clock, uplinks, shard.part, self.scale)
             client.down = restart(open_downlink(context, shard, down, client.anchor), clock)
             if client.may_be_late:
-                write(client.late, self.scale * cut(clients, shard.part, "late"))
+                copy_into(client.late, self.scale * reshard(clients, shard.part, "late"))
                 client.round = clock - 1
         for server in exchange.servers:
-            self._server(server, held, uplinks if context.channel.has_reference else ())
+            self._server(server, old_servers, uplinks if context.channel.has_reference else ())
 
     def _start_from(self, model: Array, sends_gradients: bool) -> None:
         if sends_gradients:
@@ -237,16 +239,16 @@ class _Bucket:
             return
         # Under EASGD, n workers and the centre c agree on c + n / (n + 1) (mean x - c) in the end.
         n, m, bucket = len(self.old), len(self.context.round_limits), self.bucket
-        write(bucket.anchor, model)
+        copy_into(bucket.anchor, model)
         bucket.x[...] = bucket.anchor + n * (m + 1) / ((n + 1) * m) * (bucket.x - bucket.anchor)
 
-    def _server(self, server: Any, held: Parts, uplinks: Parts) -> None:
+    def _server(self, server: Any, old_servers: Parts, uplinks: Parts) -> None:
         if not keys_of(server.__class__).complete:
-            refuse(server)
+            refuse_resize(server)
         part, clock, n = server.shard.part, self.clock, len(server.clocks)
-        write(server.x, cut(held, part, "x"))
-        if "outer" in held[0][1][0]:
-            assign(server.outer, cut(held, part, "outer"))
+        copy_into(server.x, reshard(old_servers, part, "x"))
+        if "outer" in old_servers[0][1][0]:
+            load_optimizer(server.outer, reshard(old_servers, part, "outer"))
         up = open_uplink(self.context, server.shard, server.x, server.exchanges_models)
         server.up, server.pushes = restart(up, clock, uplinks, part), clock * n
         if hasattr(server, "states"):
@@ -260,7 +262,7 @@ class _Bucket:
         if hasattr(server, "reached"):  # backup workers
             server.reached = [clock - 1] * n
         if hasattr(server, "sent_to"):  # DC-ASGD
-            write(server.square, cut(held, part, "square"))
+            copy_into(server.square, reshard(old_servers, part, "square"))
             server.sent_to = [server.x.copy() for _ in range(n)]
 
     def _mixer(self, mixer: Any, start: Array, context: ExchangeContext) -> None:
@@ -269,11 +271,9 @@ class _Bucket:
         for index in range(period):
             states = [one.mixer.states[index % len(one.mixer.states)] for one in self.old]
             saved = [(self.whole, states)] if context.channel.has_residual else []
-            state, sent = (
-                context.open_channel(start, start, index),
-                range(index, self.clock, period),
-            )
-            mixer.states[index] = restart(state, len(sent), saved, self.whole)
+            state = context.open_channel(start, start, index)
+            sent = len(range(index, self.clock, period))
+            mixer.states[index] = restart(state, sent, saved, self.whole)
         mixer.state = mixer.states[0]
 
     def gossip(self, exchange: Any, architecture: Any) -> None:
@@ -299,14 +299,14 @@ class _Bucket:
 
     def tracking(self, exchange: Any, architecture: Any) -> None:
         """The mean tracker stays the mean of the previous gradients."""
-        write(exchange.previous, self.mean("previous"))
-        write(exchange.tracker, self.mean("tracker"))
+        copy_into(exchange.previous, self.mean("previous"))
+        copy_into(exchange.tracker, self.mean("tracker"))
         exchange.model[...] = self.bucket.anchor
         self._mixer(exchange.mixer, exchange.message, self.context)
 
     def pairwise(self, exchange: Any, architecture: Any) -> None:
         """Requests of all earlier rounds count as answered."""
-        write(exchange.model, self.mean("model"))
+        copy_into(exchange.model, self.mean("model"))
         exchange.models = restart(self.context.open_channel(exchange.model), 0)
         exchange.halves = restart(self.context.open_channel(exchange.model, shard=1), 0)
         exchange.answered_until = [self.clock] * len(exchange.answered_until)
@@ -318,13 +318,13 @@ def _unwrapped(exchange: Any) -> Any:
     return getattr(exchange, "exchange", exchange)
 
 
-RULES: dict[str, Callable[[_Bucket, Any, Any], None]] = {  # by the module of the exchange
-    **dict.fromkeys(("allreduce", "dynamic"), _Bucket.allreduce),
-    **dict.fromkeys(("gossip_exchange", "stale_gossip", "d2", "dcd", "ecd"), _Bucket.gossip),
-    "eager": _Bucket.eager,
-    "pairwise": _Bucket.pairwise,
-    "push_sum": _Bucket.push_sum,
-    "shared": _Bucket.shared,
-    "tracking": _Bucket.tracking,
-    "worker": _Bucket.servers,
+RULES: dict[str, Callable[[_BucketResizer, Any, Any], None]] = {  # by the module of the exchange
+    **dict.fromkeys(("allreduce", "dynamic"), _BucketResizer.allreduce),
+    **dict.fromkeys(("gossip_exchange", "stale_gossip", "d2", "dcd", "ecd"), _BucketResizer.gossip),
+    "eager": _BucketResizer.eager,
+    "pairwise": _BucketResizer.pairwise,
+    "push_sum": _BucketResizer.push_sum,
+    "shared": _BucketResizer.shared,
+    "tracking": _BucketResizer.tracking,
+    "worker": _BucketResizer.servers,
 }

@@ -1,4 +1,4 @@
-"""Read the saved state of other ranks, average it over workers, and cut it into other shards.
+"""Read the saved state of other ranks, average it over workers, and divide it into other shards.
 
 Arrays stay on disk until they are used, and a mean reads them one at a time, so memory does not
 grow with the number of ranks that saved.
@@ -21,7 +21,7 @@ GENERATORS = ("generator", "random_state", "random")
 
 
 @dataclass(frozen=True)
-class Stored:
+class LazyArray:
     """An array on disk."""
 
     read: Callable[[], Array]
@@ -41,8 +41,8 @@ Parts = Sequence[tuple[slice, Sequence[Any]]]
 """Slices that cover a bucket, each with the state that every former worker had for it."""
 
 
-class Reader(Decoder):
-    """Decodes a tree without live objects, into `Saved` objects and `Stored` arrays."""
+class LazyDecoder(Decoder):
+    """Decodes a tree without live objects, into `Saved` objects and `LazyArray`s."""
 
     def decode(self, node: Any, current: Any = None, owner: Any = None) -> Any:
         """Return the value of `node`."""
@@ -59,7 +59,7 @@ class Reader(Decoder):
         elif kind == "stateful":
             value = self.decode(content)
         else:
-            value = Stored(partial(self._read, content))
+            value = LazyArray(partial(self._read, content))
         self._restored[number] = value
         return value
 
@@ -71,7 +71,7 @@ def mean(values: Sequence[Any]) -> Any:
     """
     present = [one for one in values if one is not None]
     first = present[0] if present else None
-    if isinstance(first, Stored):
+    if isinstance(first, LazyArray):
         return _mean_array(present, len(values))
     if isinstance(first, dict) and "coalesced" in first and len(values) > 1:
         return _mean_sparse(present, len(values))
@@ -85,7 +85,7 @@ def mean(values: Sequence[Any]) -> Any:
     return first
 
 
-def _mean_array(arrays: Sequence[Stored], count: int) -> Array:
+def _mean_array(arrays: Sequence[LazyArray], count: int) -> Array:
     """Sum the differences from the first array, so that the mean of equal ones is exact."""
     first = arrays[0].read()
     if first.dtype.kind not in "fc" or count == 1:
@@ -115,7 +115,7 @@ def _mean_sparse(tensors: Sequence[dict[str, Any]], count: int) -> dict[str, Any
     return {key: entries, "coalesced": False}
 
 
-def cut(parts: Parts, part: slice, name: str | None = None) -> Any:
+def reshard(parts: Parts, part: slice, name: str | None = None) -> Any:
     """Return the workers' mean state for the entries `part`, or only its attribute `name`."""
     pieces = [
         (span, mean([getattr(one, name) for one in states] if name else states))
@@ -137,12 +137,12 @@ def _join(pieces: Sequence[tuple[slice, Any]], part: slice) -> Any:
     return first
 
 
-def write(target: Array, values: Array) -> None:
+def copy_into(target: Array, values: Array) -> None:
     """Copy the host array `values` into `target`, which may be on a device."""
     target[...] = namespace(target).asarray(values)
 
 
-def refuse(state: object) -> NoReturn:
+def refuse_resize(state: object) -> NoReturn:
     """Raise CheckpointError for the plugin whose `state` has no rule."""
     raise CheckpointError(
         f"mpiddl has no rule for dividing the state of {type(state).__module__}."

@@ -30,8 +30,8 @@ from mpiddl.arrays import Array, namespace, on_host
 from mpiddl.checkpoint.keys import keys_of
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Engine
-from mpiddl.devices import device_of
-from mpiddl.errors import BufferMismatch, CheckpointError
+from mpiddl.devices import is_array
+from mpiddl.errors import CheckpointError
 
 KEEP = ["keep", None]  # the node of a value that is not saved
 CONFIGURATION = (Request, Engine, ModuleType, type, partial, slice, range, np.dtype, np.ufunc)
@@ -43,15 +43,6 @@ SEQUENCES: dict[str, Any] = {
     "frozenset": frozenset,
 }
 MAPPINGS: dict[str, Any] = {"counter": Counter, "ordered": OrderedDict, "dict": dict}
-
-
-def _is_array(value: object) -> bool:
-    try:
-        return hasattr(value, "dtype") and (
-            device_of(value) is not None or isinstance(value, np.ndarray)
-        )
-    except BufferMismatch:
-        return False
 
 
 def _is_configuration(value: object) -> bool:
@@ -141,7 +132,7 @@ class Encoder:
         return len(self.arrays) - 1
 
     def _mutable(self, value: Any, path: str, objects: bool) -> tuple[str, Any]:
-        if _is_array(value):
+        if is_array(value):
             return "array" if isinstance(value, np.ndarray) else "device", self._store(value, path)
         if isinstance(value, np.random.Generator):
             return "generator", self.encode(value.bit_generator.state, path, False)
@@ -239,13 +230,13 @@ class Decoder:
 
     def _object(self, nodes: Mapping[str, Any], target: Any) -> None:
         for name, value in _attributes(target).items():
-            if name not in nodes and _is_array(value):
+            if name not in nodes and is_array(value):
                 delattr(target, name)  # created lazily, after the checkpoint
         for name, node in nodes.items():
             setattr(target, name, self.decode(node, getattr(target, name, None), target))
 
     def _array(self, stored: Array, current: Any, on_device: bool) -> Array:
-        if _is_array(current) and (current.shape, current.dtype) == (stored.shape, stored.dtype):
+        if is_array(current) and (current.shape, current.dtype) == (stored.shape, stored.dtype):
             if not isinstance(current, np.ndarray) or current.flags.writeable:
                 current[...] = namespace(current).asarray(stored)
                 return current

@@ -13,7 +13,7 @@ import mpiddl
 from mpiddl.problems.digits import digits_rows
 from mpiddl.pytorch import TorchProblem
 
-LINES = (
+VARIANTS = (
     "bsp / allreduce / identity / layerwise / sgd:1",
     "local:4 / gossip:ring / identity / whole / sgd:1",
     "ssp:2 / ps / ef+topk:0.05 / whole / sgd:0.1",
@@ -32,14 +32,14 @@ def main() -> None:
         *(nn.Flatten(), nn.Linear(128, 10)),
     )
     print(f"{'loss':>8} {'accuracy':>8} {'bytes':>9}   variant")
-    for line in LINES:
-        variant = mpiddl.Variant.parse(line)
+    for text in VARIANTS:
+        variant = mpiddl.Variant.parse(text)
         problem = TorchProblem(module, nn.CrossEntropyLoss(), training, 4, held_out=held_out)
         clocks = 40 // variant.sync.period
         curve = mpiddl.simulate(mpiddl.Run(variant, problem, clocks, every=clocks))[0].curve
         assert curve is not None  # rank 0 records the curve
         loss, accuracy, nbytes = (curve[name][-1] for name in ("loss", "accuracy", "bytes"))
-        print(f"{loss:8.4f} {accuracy:8.1%} {nbytes:9.0f}   {line}")
+        print(f"{loss:8.4f} {accuracy:8.1%} {nbytes:9.0f}   {text}")
 
 
 if __name__ == "__main__":

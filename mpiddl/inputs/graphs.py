@@ -27,25 +27,17 @@ MAX_ENTRIES = 4096**2
 MAX_EDGES = 1_000_000
 MAX_DOCUMENT = 20_000_000  # bytes of XML, GML or JSON, whose parsers need many times as much memory
 SAMPLE = 10_000  # weights from which the printed precision is detected
-EDGE_FIELDS = {
-    "source": ("src", "from", "fromnodeid", "sender", "u", "i", "node1", "row"),
-    "target": (
-        "dst",
-        "dest",
-        "destination",
-        "to",
-        "tonodeid",
-        "receiver",
-        "v",
-        "j",
-        "node2",
-        "col",
-    ),
+SOURCES = ("src", "from", "fromnodeid", "sender", "u", "i", "node1", "row")
+TARGETS = ("dst", "dest", "destination", "to", "tonodeid", "receiver", "v", "j", "node2", "col")
+EDGE_FIELDS = {  # with their synonyms
+    "source": SOURCES,
+    "target": TARGETS,
     "weight": ("weights", "w", "value"),
     "type": (),  # Gephi writes Directed or Undirected
 }
 NETWORKX = {".graphml": "graphml", ".gml": "gml", ".gexf": "gexf", ".net": "pajek"}
 RANK = re.compile(r"n?\d{1,9}")  # igraph writes n0, n1, ...
+DECIMAL = re.compile(r"\+?(\d+\.?\d*|\.\d+)([eE][-+]?\d{1,3})?")
 ARROW = re.compile(r"(\s*-?\d+)\s*(-?>|--|<->)\s*(-?\d.*)")
 
 
@@ -55,8 +47,6 @@ class GraphFile:
 
     Parameters
     ----------
-    path : Path
-        The file, for messages.
     values : float64 (m, k)
         A matrix, or rows of source, target and optionally weight.
     kind : {"matrix", "edges", None}
@@ -112,10 +102,7 @@ def read_graph(path: Path, data: bytes) -> GraphFile:
 def _precision(cells: Iterable[object]) -> tuple[int, int]:
     """Return the most decimal places and significant digits among printed numbers."""
     texts = {str(cell).replace(",", ".") for cell in islice(cells, SAMPLE)}
-    plain = (
-        text for text in texts if re.fullmatch(r"\+?(\d+\.?\d*|\.\d+)([eE][-+]?\d{1,3})?", text)
-    )
-    numbers = [Decimal(text).as_tuple() for text in plain]
+    numbers = [Decimal(text).as_tuple() for text in texts if DECIMAL.fullmatch(text)]
     decimals = max((-int(number.exponent) for number in numbers), default=0)
     return decimals, max((len(number.digits) for number in numbers), default=0)
 
@@ -279,7 +266,7 @@ def _from_table(table: Table) -> GraphFile:
     path, (rows, width) = table.path, table.cells.shape
     columns = [j for j in range(width) if (table.cells[:, j] != "").any()]
     header = [table.header[j] for j in columns] if table.header else []
-    if {"source", *EDGE_FIELDS["source"]} & {*map(field_key, header[:8])}:
+    if {"source", *SOURCES} & {*map(field_key, header[:8])}:
         named = match_fields(path, table.header_line, table.header, EDGE_FIELDS)
         if "source" in named and "target" in named:
             return _named_edges(table, named)

@@ -176,8 +176,6 @@ class Table:
         The line on which each row starts.
     notices : tuple of str
         What was skipped or assumed.
-    header_line : int or None
-        The line of the header.
     """
 
     path: Path
@@ -399,21 +397,17 @@ def parse_table(
     separator: str | None = None,
     numeric_header: bool = True,
 ) -> Table:
-    """Split the text of a file into a table.
+    """Split the text of a file into a table; the `separator` is detected unless it is given.
 
     Raises ConfigurationError if there is no data or too much, or a row has surplus cells. Short
     rows are padded with empty cells, which `Table.texts` and `Table.numbers` report as missing.
 
     Parameters
     ----------
-    text : str
-        Its contents, from `read_text`.
     max_rows, max_cells : int
         Size limits, checked before the cells are allocated.
     names : collection of str
         Expected column names; they identify a header whose other names are numbers.
-    separator : str, optional
-        The separator, if the caller knows it.
     numeric_header : bool
         Whether a first row 0, 1, ... can be a header, as pandas writes by default.
     """

@@ -70,7 +70,7 @@ def main(argv: Sequence[str]) -> int:
         machine: Any = world.Split_type(MPI.COMM_TYPE_SHARED)
         if machine.size > 1:  # as torchrun does; PyTorch reads it on import
             os.environ.setdefault("OMP_NUM_THREADS", "1")
-        from mpiddl.launch import ddp, losses, patches, servers
+        from mpiddl.launch import ddp, patches, servers
 
         settings = ddp.Settings(options.variant or DEFAULT, options.outer, options.seed)
         if options.log is not None:  # the script may change the directory
@@ -83,8 +83,6 @@ def main(argv: Sequence[str]) -> int:
         _set_environment(cluster.workers)
         training = ddp.Training(settings, cluster.open)
         patches.install(cluster.workers, training)
-        if settings.log:
-            losses.watch_backward(training)
         with training:
             _run(options.command, options.module)
         cluster.dismiss_servers()

@@ -33,6 +33,8 @@ def install(workers: Any, training: Training) -> None:
     _patch_process_groups(workers, training)
     _patch_ddp(training)
     _patch_optimizers(training)
+    if training.settings.log:
+        _patch_backward(training)
     for name in ("spawn", "start_processes"):
         _forbid(torch.multiprocessing, name, f"torch.multiprocessing.{name}", NO_SPAWN)
     for owner, name in ((fsdp.FullyShardedDataParallel, "__init__"), (fsdp, "fully_shard")):
@@ -132,3 +134,24 @@ def _patch_optimizers(training: Training) -> None:
     torch.optim.Optimizer.__init__, torch.amp.GradScaler.step = construct_and_watch, step_or_skip
     register_optimizer_step_pre_hook(torch.compiler.disable(training.before_step))
     register_optimizer_step_post_hook(torch.compiler.disable(training.after_step))
+
+
+def _patch_backward(training: Training) -> None:
+    """Give the scalar of each backward pass to the sessions that it reaches, as the loss to log.
+
+    A step's loss is the sum over the passes that make up its gradient, without a GradScaler's
+    scale. So it is the mean over accumulated batches if the script divides by their number.
+    """
+    original = torch.autograd.backward  # which `Tensor.backward` calls
+
+    @wraps(original)
+    def backward(tensors: Any, grad_tensors: Any = None, *arguments: Any, **options: Any) -> None:
+        is_loss = grad_tensors is None and isinstance(tensors, torch.Tensor)
+        sessions = list(training.open.values()) if is_loss else []
+        for session in sessions:
+            session.begin_pass()
+        original(tensors, grad_tensors, *arguments, **options)
+        for session in sessions:
+            session.end_pass(tensors)
+
+    torch.autograd.backward = backward

@@ -17,8 +17,8 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.launch.ddp import DDPSession, Settings
 from mpiddl.pytorch.algorithm import Algorithm
 
-POLL = 0.02  # seconds between a server's checks for a new model
-MODELS = 256  # that a server can serve at once
+POLL_INTERVAL = 0.02  # seconds between a server's checks for a new model
+MAX_MODELS = 256  # that a server can serve at once
 
 
 class Placeholder(torch.nn.Module):  # type: ignore[misc]
@@ -97,10 +97,10 @@ class Cluster:
 
     def serve(self, local_rank: int) -> None:
         """On a server, serve every model of the script until it ends."""
-        threads, serving = ThreadPoolExecutor(MODELS), list[Future[None]]()
+        threads, serving = ThreadPoolExecutor(MAX_MODELS), list[Future[None]]()
         while True:
             while not self.world.iprobe(0):
-                time.sleep(POLL)
+                time.sleep(POLL_INTERVAL)
                 for future in filter(Future.done, serving):
                     future.result()  # raises the thread's exception
             if (message := self.world.recv(source=0)) is None:

@@ -25,15 +25,15 @@ variance and zeta2 the heterogeneity: the mean of |grad f_i - grad f|^2 over the
 
 Reading order. Synthetic functions: base.py, synthetic.py, quadratic.py, nonconvex.py, huber.py,
 softplus.py, heta.py. Data: datasets.py, sharding.py, sampling.py, penalty.py, finite_sum.py,
-minimum.py. Linear models: least_squares.py, diabetes.py, logistic.py. Neural networks: parts/,
-network.py, digits.py, fashion.py, hamlet.py. User data: tabular.py. GPUs: placement.py.
+minimum.py. Linear models: least_squares.py, logistic.py. Neural networks: parts/, network.py,
+digits.py, fashion.py, hamlet.py. User data: tabular.py. GPUs: placement.py.
 """
 
 import inspect
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 from mpiddl.arrays import Array
 from mpiddl.devices import Device
@@ -166,5 +166,4 @@ def problem(
             f"problem {name} has no option {unknown or options}: see its docstring for the options"
         ) from error
     instance.options = options
-    instance = instance if device is None else to_device(instance, device)
-    return instance
+    return instance if device is None else cast(Problem, to_device(instance, device))

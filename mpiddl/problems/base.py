@@ -28,15 +28,11 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.limits import MAX_WORKERS, require_at_most
 
-QUIET = np.errstate(over="ignore", invalid="ignore")  # the training loop reports divergence
+IGNORE_OVERFLOW = np.errstate(over="ignore", invalid="ignore")  # training reports divergence
 
 
 def require_number(name: str, value: object, low: float = 0.0, *, above: bool = False) -> float:
-    """Return option `value` as a float.
-
-    Raises ConfigurationError if it is not a finite real number, or less than `low` (or equal to it,
-    where `above`).
-    """
+    """Return option `value` as a finite float of at least `low`, or `above` it; else raise."""
     if isinstance(value, Real) and isfinite(found := float(value)):
         if found > low or (found == low and not above):
             return found
@@ -45,10 +41,7 @@ def require_number(name: str, value: object, low: float = 0.0, *, above: bool = 
 
 
 def require_integer(name: str, value: object, low: int) -> int:
-    """Return option `value` as an int.
-
-    Raises ConfigurationError if it is not an integer, or less than `low`.
-    """
+    """Return option `value` as an int of at least `low`; else raise ConfigurationError."""
     if isinstance(value, Integral) and (found := int(value)) >= low:
         return found
     raise ConfigurationError(f"{name} = {value!r}: must be an integer of at least {low}")
@@ -73,20 +66,8 @@ def _cosines(n: int) -> Array:
 class Base:
     """Base class for n objectives over one parameter vector.
 
-    Parameters
-    ----------
-    name : str
-        Name of the problem in results.
-    workers : int
-        Number n of objectives, at least 1.
-    seed : int
-        Random seed of the run, at least 0.
-    layout : Layout
-        The layers of x.
-    dtype : dtype-like
-        float32 or float64: of x, of the batches and of the stochastic gradients.
-    zeta2 : float
-        Heterogeneity (1/n) sum |s_i|^2; treated as 0 for a single worker.
+    `name` appears in results. `dtype` is that of x, the batches and the stochastic gradients. The
+    heterogeneity `zeta2` is treated as 0 for a single worker.
     """
 
     def __init__(

@@ -16,11 +16,7 @@ FOLDER = os.path.join(os.path.dirname(__file__), "data")
 
 
 class Dataset(NamedTuple):
-    """Features and labels.
-
-    `features` (m, p) has one row per sample. `labels` (m,) holds the class of each row, or its
-    target.
-    """
+    """The `features` (m, p) of m samples, and their `labels` (m,): classes or targets."""
 
     features: Array
     labels: Array
@@ -35,21 +31,13 @@ def _file(name: str, ending: str) -> str:
 
 
 def load(name: str) -> Dataset:
-    """Return the data set `name` as new arrays.
-
-    Raises ConfigurationError if no set of that name ships with mpiddl; the message lists those that
-    do.
-    """
+    """Return the data set `name` as new arrays; ConfigurationError if it is unknown."""
     table = np.load(_file(name, ".npy"), allow_pickle=False)
     return Dataset(table["features"].copy(), table["labels"].copy())
 
 
 def text(name: str) -> tuple[Array, str]:
-    """Return the text `name` as character indices, uint8 (m,), and its alphabet.
-
-    Raises ConfigurationError if no text of that name ships with mpiddl; the message lists those
-    that do.
-    """
+    """Return the text `name` as character indices, uint8 (m,), and its alphabet."""
     import lzma  # deferred: most runs use no text
 
     with lzma.open(_file(name, ".txt.xz")) as file:
@@ -60,10 +48,8 @@ def text(name: str) -> tuple[Array, str]:
 def real(name: str, values: Any, axes: int) -> Array:
     """Return `values` as a new C-contiguous float64 array; the input is not touched.
 
-    `name` is the name of the array in error messages. `values` may have any memory layout and byte
-    order. `axes` is the number of axes it must have; none may be empty. Raises BufferMismatch, a
-    TypeError, if the dtype is not real or a mask would be lost; it names the dtype. Raises
-    ConfigurationError if the number of axes is wrong or an axis is empty.
+    Raises BufferMismatch if the dtype is not real or a mask would be lost, and ConfigurationError
+    unless there are `axes` axes, none empty. Messages call the array `name`.
     """
     array = np.asanyarray(values)
     if array.dtype.kind not in "fiub" or hasattr(array, "mask"):
@@ -78,9 +64,8 @@ def real(name: str, values: Any, axes: int) -> Array:
 def standardised(features: Any) -> Array:
     """Return `features` with columns of mean 0 and variance 1 (divided by m); a constant one is 0.
 
-    `features` (m, p) is as in `real`. The result (m, p) is a new C-contiguous array. Raises
-    BufferMismatch, a TypeError that names the dtype, if it is not real. Raises ConfigurationError
-    if a column contains NaN, inf or values whose squares are out of range.
+    The result (m, p) is new. Raises as `real` does, and ConfigurationError if a column contains
+    NaN, inf or values whose squares are out of range.
     """
     table = real("features", features, 2)
     constant = (table == table[0]).all(axis=0)
@@ -99,12 +84,7 @@ def standardised(features: Any) -> Array:
 
 
 def signs(labels: Any) -> Array:
-    """Return -1 for the smaller and +1 for the larger of two labels.
-
-    `labels` (m,) has exactly two different real numbers. The result (m,) is a new array. Raises
-    BufferMismatch, a TypeError that names the dtype, if it is not real. Raises ConfigurationError
-    if there are not two labels, or one is a NaN.
-    """
+    """Return -1 for the smaller and +1 for the larger label; `labels` (m,) has two values."""
     values = real("labels", labels, 1)
     classes, indices = np.unique(values, return_inverse=True)
     if len(classes) != 2 or np.isnan(classes).any():
@@ -114,12 +94,7 @@ def signs(labels: Any) -> Array:
 
 
 def signed_rows(features: Any, labels: Any) -> Array:
-    """Return y_k (a_k, 1): standardised features and a column of ones, times the label's sign.
-
-    `features` (m, p) is as in `standardised`, also for errors. `labels` (m,) is as in `signs`, also
-    for errors. The result (m, p + 1) is a new array. Raises ConfigurationError if the numbers of
-    labels and rows differ.
-    """
+    """Return y_k (a_k, 1): standardised features and a column of ones, times the label's sign."""
     table, y = standardised(features), signs(labels)
     if len(table) != len(y):
         raise ConfigurationError(f"{len(table)} rows of features but {len(y)} labels")

@@ -10,8 +10,8 @@ the training set. The data is E. Alpaydin, C. Kaynak, "Optical Recognition of Ha
 UCI Machine Learning Repository, 1998; see data/LICENSE-data.md for its source and licence.
 The constants are derived in tabular.py.
 
-Three nonconvex networks use the same split. Their only known constant is zeta2, for replicated
-data.
+Three nonconvex networks use the same split. Their only known constant is the heterogeneity
+zeta2, for replicated data.
 
 `digits_mlp` is a 64 - 32 - 10 tanh network, with d = 2410 in four layers.
 
@@ -27,9 +27,6 @@ scheduling. It normalises over the channels of each pixel, not over the batch (s
 Source  Y. LeCun, L. Bottou, Y. Bengio, P. Haffner, "Gradient-based learning applied to document
         recognition", Proceedings of the IEEE 1998 (digits_cnn);  K. He, X. Zhang, S. Ren, J. Sun,
         "Identity mappings in deep residual networks", ECCV 2016.  arXiv:1603.05027 (digits_resnet)
-
-Notation
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
 """
 
 from functools import cache
@@ -46,7 +43,7 @@ from mpiddl.problems.parts import Chain
 from mpiddl.problems.parts.convolution import Convolution
 from mpiddl.problems.parts.dense import Dense, perceptron
 from mpiddl.problems.parts.norm import Norm
-from mpiddl.problems.parts.pool import Pool, Shaped
+from mpiddl.problems.parts.pool import Pool, Reshape
 from mpiddl.problems.parts.residual import Residual
 from mpiddl.problems.parts.tanh import Tanh
 from mpiddl.problems.tabular import SoftmaxRegression
@@ -75,8 +72,7 @@ class Softmax(SoftmaxRegression):
     """Softmax regression on 1437 real images of digits: strongly convex, tested on 360 others.
 
     `lam` is the weight of the penalty, above 0: without it the minimiser is not unique. `options`
-    are sharding, batch (16 by default), sort, zeta2 and dtype, see `Sampled`. Raises
-    ConfigurationError if an option is out of range or two options conflict; the message names them.
+    are sharding, batch (16 by default), sort, zeta2 and dtype, see `Sampled`.
     """
 
     def __init__(self, workers: int, seed: int, *, lam: float = 1e-2, **options: Any) -> None:
@@ -87,14 +83,14 @@ def convolutions(side: int, filters: int, classes: int) -> Chain:
     """Return the `digits_cnn` model for one-channel square images; `side` is a multiple of 4."""
     features = (side // 4) ** 2 * 2 * filters
     return Chain(
-        Shaped(side, side, 1),
+        Reshape(side, side, 1),
         Convolution(1, filters, first=True),
         Pool(),
         Tanh(),
         Convolution(filters, 2 * filters),
         Pool(),
         Tanh(),
-        Shaped(features),
+        Reshape(features),
         Dense(features, classes),
     )
 
@@ -147,13 +143,13 @@ def digits_resnet(
     rows, held_out = digits_rows()
     width = require_integer("filters", filters, 1)
     model = Chain(
-        Shaped(8, 8, 1),
+        Reshape(8, 8, 1),
         Convolution(1, width, first=True),
         Pool(),
         *(_block(width) for _ in range(require_integer("blocks", blocks, 1))),
         Pool(),
         Norm(width),
-        Shaped(4 * width),
+        Reshape(4 * width),
         Dense(4 * width, CLASSES),
     )
     lam = require_number("lam", lam)

@@ -11,10 +11,7 @@ Format  gzip; big-endian int32: 2048 + number of axes, then the length of each; 
 
 `fashion_cnn` is the convolutional network of digits.py on 28 x 28 pixels: d = 4,266 in six layers.
 `fashion_mlp` is a 784 - 32 - 10 tanh network: d = 25,450 in four layers, nearly all in the first.
-The only known constant is zeta2, for replicated data.
-
-Notation
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+The only known constant is the heterogeneity zeta2, for replicated data.
 """
 
 import gzip
@@ -42,10 +39,8 @@ def fashion_rows(images: int) -> tuple[Array, Array]:
     """Return the training and test rows, float32 (m, 785), with the class last.
 
     Takes the first `images`, at most, of the 60,000 training and 10,000 test images, and
-    standardises the pixels. The arrays are cached per process and read-only.
-
-    Raises ConfigurationError if the data is missing or corrupt; the message explains how to install
-    it.
+    standardises the pixels. The arrays are cached per process and read-only. Raises
+    ConfigurationError if the data is missing or corrupt.
     """
     folder = os.environ.get(VARIABLE) or FOLDER
     return _rows(folder, "train", images), _rows(folder, "t10k", images)
@@ -96,10 +91,8 @@ def fashion_cnn(
     the first convolution and the penalty (lam/2) |x|^2. See `Network` for `options`; the default
     batch size is 16.
     """
-    model, lam = (
-        convolutions(SIDE, require_integer("filters", filters, 1), CLASSES),
-        require_number("lam", lam),
-    )
+    model = convolutions(SIDE, require_integer("filters", filters, 1), CLASSES)
+    lam = require_number("lam", lam)
     rows, held_out = fashion_rows(require_integer("images", images, 1))
     return Network("fashion_cnn", workers, seed, rows, held_out, model, lam, **options)
 

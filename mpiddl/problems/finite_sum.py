@@ -25,20 +25,19 @@ from typing import Any
 
 import numpy as np
 
+from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array, namespace
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Constants, Event
-from mpiddl.problems.base import QUIET
-from mpiddl.problems.penalty import Penalty
+from mpiddl.problems.base import IGNORE_OVERFLOW
+from mpiddl.problems.penalty import Penalty, Ridge
 from mpiddl.problems.sampling import Batch, Sampled
 
 
 class FiniteSum(Sampled):
     """The mean loss over rows plus a penalty. Subclasses define the loss.
 
-    `penalty` is the regularizer added to the mean loss. `options` are sharding, batch, sort, zeta2
-    and dtype, see `Sampled`. Raises ConfigurationError if an option is out of range or two options
-    conflict; the message names them.
+    `options` are sharding, batch, sort, zeta2 and dtype, see `Sampled`.
     """
 
     def __init__(
@@ -52,7 +51,7 @@ class FiniteSum(Sampled):
         **options: Any,
     ) -> None:
         super().__init__(name, workers, seed, layout, rows, **options)
-        self._penalty = penalty
+        self._penalty = accept_former_names(penalty, Ridge)
 
     # Defined by subclasses. `v` (b, p) is a possibly empty set of rows.
 
@@ -60,7 +59,7 @@ class FiniteSum(Sampled):
         """Return the mean loss in float64, or 0 if there are no rows."""
         raise NotImplementedError
 
-    def _slope(self, v: Array, x: Array, scale: float, out: Array) -> None:
+    def _gradient_sum(self, v: Array, x: Array, scale: float, out: Array) -> None:
         """Write `scale` times the sum of the rows' gradients at x (d,) into `out` (d,)."""
         raise NotImplementedError
 
@@ -106,13 +105,13 @@ class FiniteSum(Sampled):
         self._differentiate(v, batch, x, out)
         yield from ((READY, layer) for layer in reversed(layers))
 
-    @QUIET  # no NumPy warnings for overflow or NaN
+    @IGNORE_OVERFLOW
     def _differentiate(self, v: Array, batch: Batch, x: Array, out: Array) -> None:
-        self._slope(v, x, batch.scale, out)
-        out += self._penalty.slope(x)
+        self._gradient_sum(v, x, batch.scale, out)
+        out += self._penalty.gradient(x)
         out += batch.shift
 
-    @QUIET
+    @IGNORE_OVERFLOW
     def loss(self, x: Array) -> float:
         """Return f at `x` (d,); inf where |x|^2 overflows."""
         x = np.asarray(x, dtype=np.float64)
@@ -121,7 +120,7 @@ class FiniteSum(Sampled):
             return square
         return self._value(self._rows64, x) + self._penalty.value(x)
 
-    @QUIET
+    @IGNORE_OVERFLOW
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x), or grad f_i(x) of one worker, exactly; float64 (d,), a new array."""
         x, v = np.asarray(x, dtype=np.float64), self._rows64
@@ -138,14 +137,13 @@ class FiniteSum(Sampled):
             pass
         return out
 
-    @QUIET
+    @IGNORE_OVERFLOW
     def noise2(self, x: Array, worker: int | None = None) -> float:
         """Return E|g_i(x) - grad f_i(x)|^2 of one worker, or the mean over workers, exactly."""
         x, total = np.asarray(x, dtype=np.float64), 0.0
         workers = self._shards.distinct if worker is None else (worker,)
         for weight, v in map(self._shard, workers):
-            # _sampled: (n w_i)^2/b, or 0 for full batches
-            total += self._sampled(weight) * self._variance(v, x)
+            total += self._variance_factor(weight) * self._variance(v, x)
         return total / len(workers)
 
     def _largest(
@@ -166,7 +164,7 @@ class FiniteSum(Sampled):
         """The constants of all f_i, computed on first access."""
         curvature = self._largest(self._curvature, float)
         L = None if curvature is None else curvature + self._penalty.L
-        sigma2 = self._largest(self._variance_bound, self._sampled)
+        sigma2 = self._largest(self._variance_bound, self._variance_factor)
         zeta2 = self._zeta2 if self._shards.shared else None
         f_star = None if self.optimum is None else self.loss(self.optimum)
         return Constants(L, self._convexity, sigma2, zeta2, f_star)

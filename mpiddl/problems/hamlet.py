@@ -2,8 +2,8 @@
 
 Each row is a sequence of T characters in one of two formats:
 
-    continued   next-character prediction: the characters, then the successor of each
-    covered     masked prediction: the characters, the masked positions, the original characters
+    next-character prediction: the characters, then the successor of each
+    masked prediction: the characters, the masked positions, the original characters
 
 The first 90 % of the play is for training and the rest for testing. Sequences start at evenly
 spaced offsets, so even a few span the whole text. A unigram model has a loss of 3.23 nats per
@@ -20,10 +20,7 @@ The models are built from parts/ and use tied embeddings:
     hamlet_encoder   bidirectional Transformer, masked characters  d = 4624 in 16 layers
     hamlet_lstm      dense layer and LSTM, next character          d = 3152 in 4 layers
 
-The only known constant is zeta2, for replicated data.
-
-Notation
-        zeta2: heterogeneity, the mean of |grad f_i - grad f|^2 over workers i
+The only known constant is the heterogeneity zeta2, for replicated data.
 """
 
 from functools import cache
@@ -40,7 +37,7 @@ from mpiddl.problems.network import Network
 from mpiddl.problems.parts import Chain
 from mpiddl.problems.parts.dense import Dense
 from mpiddl.problems.parts.lstm import LSTM
-from mpiddl.problems.parts.masked import Asked
+from mpiddl.problems.parts.masked import MaskedPrediction
 from mpiddl.problems.parts.tied import Tied
 from mpiddl.problems.parts.transformer import transformer
 
@@ -57,14 +54,10 @@ def _split_text() -> tuple[Array, Array]:
 
 
 def _sequences(length: int, extra: int, texts: int) -> tuple[Array, Array]:
-    """Return `texts` training and `texts` / 4 test sequences of `length` + `extra` characters.
-
-    Raises ConfigurationError if `length` or `texts` is out of range.
-    """
+    """Return `texts` training and `texts` / 4 test sequences of `length` + `extra` characters."""
     size, found = require_integer("length", length, 1) + extra, []
-    for part, count in zip(
-        _split_text(), (require_integer("texts", texts, 1), -(-texts // 4)), strict=True
-    ):
+    counts = require_integer("texts", texts, 1), -(-texts // 4)
+    for part, count in zip(_split_text(), counts, strict=True):
         if size > len(part):
             raise ConfigurationError(
                 f"length = {length}: must be at most {len(part) - extra} to fit in the text"
@@ -74,7 +67,7 @@ def _sequences(length: int, extra: int, texts: int) -> tuple[Array, Array]:
     return found[0], found[1]
 
 
-def continued(length: int, texts: int) -> tuple[Array, Array]:
+def next_character_rows(length: int, texts: int) -> tuple[Array, Array]:
     """Return next-character training rows (texts, 2 length) and test rows; float64."""
     training, held_out = _sequences(length, 1, texts)
     return (
@@ -83,12 +76,12 @@ def continued(length: int, texts: int) -> tuple[Array, Array]:
     )
 
 
-def covered_places(length: int) -> int:
+def masked_count(length: int) -> int:
     """Return the number of masked positions: 15 % of `length`, at least one."""
     return max(1, round(MASKED_FRACTION * length))
 
 
-def covered(length: int, texts: int) -> tuple[Array, Array]:
+def masked_rows(length: int, texts: int) -> tuple[Array, Array]:
     """Return masked training rows (texts, length + 2 masked positions) and test rows; float64."""
     training, held_out = _sequences(length, 0, texts)
     return _mask(training, 0), _mask(held_out, 1)
@@ -98,14 +91,11 @@ def _mask(sequences: Array, key: int) -> Array:
     """Return the masked `sequences`, the masked positions and the original characters."""
     random, (count, length) = stream(0, Purpose.PROBLEM, key), sequences.shape
     positions = random.permuted(np.tile(np.arange(length), (count, 1)), axis=1)
-    positions = positions[:, : covered_places(length)]
+    positions = positions[:, : masked_count(length)]
     original = np.take_along_axis(sequences, positions, axis=1)
     draws, others = random.random(original.shape), random.integers(CHARACTERS, size=original.shape)
-    shown = np.where(
-        draws < P_MASK_TOKEN,
-        CHARACTERS,
-        np.where(draws < P_MASK_TOKEN + P_RANDOM_TOKEN, others, original),
-    )
+    unmasked = np.where(draws < P_MASK_TOKEN + P_RANDOM_TOKEN, others, original)
+    shown = np.where(draws < P_MASK_TOKEN, CHARACTERS, unmasked)
     masked = sequences.copy()
     np.put_along_axis(masked, positions, shown, axis=1)
     return np.column_stack((masked, positions, original))
@@ -130,7 +120,7 @@ def hamlet_decoder(
     size `width`, and the penalty (lam/2) |x|^2. See `Network` for `options`; the default batch size
     is 16.
     """
-    rows, held_out = continued(length, texts)
+    rows, held_out = next_character_rows(length, texts)
     model = Tied(CHARACTERS, width, transformer(length, width, heads, blocks, causal=True))
     lam, labels = require_number("lam", lam), length
     return Network(
@@ -153,15 +143,12 @@ def hamlet_encoder(
 ) -> Network:
     """A small BERT-style Transformer that predicts masked characters of Hamlet.
 
-    Uses `texts` sequences of `length` characters, `blocks` blocks with `heads` heads and embedding
-    size `width`, and the penalty (lam/2) |x|^2. See `Network` for `options`; the default batch size
-    is 16.
+    It has the options of `hamlet_decoder`.
     """
-    rows, held_out = covered(length, texts)
+    rows, held_out = masked_rows(length, texts)
     inner = transformer(length, width, heads, blocks, causal=False)
-    # Asked: keep the outputs at the masked positions
-    model = Asked(length, Tied(CHARACTERS + 1, width, inner))
-    lam, labels = require_number("lam", lam), covered_places(length)
+    model = MaskedPrediction(length, Tied(CHARACTERS + 1, width, inner))
+    lam, labels = require_number("lam", lam), masked_count(length)
     return Network(
         "hamlet_encoder", workers, seed, rows, held_out, model, lam, labels=labels, **options
     )
@@ -183,7 +170,7 @@ def hamlet_lstm(
     Uses `texts` sequences of `length` characters, hidden size `width` and the penalty (lam/2)
     |x|^2. See `Network` for `options`; the default batch size is 16.
     """
-    rows, held_out = continued(length, texts)
+    rows, held_out = next_character_rows(length, texts)
     width = require_integer("width", width, 1)
     model = Tied(CHARACTERS, width, Chain(Dense(width, 4 * width), LSTM(width)))
     lam, labels = require_number("lam", lam), length

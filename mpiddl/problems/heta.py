@@ -6,9 +6,6 @@
     bez    A_i = 2 a_i a_i' + I/2, b_i = 0, x0 = (1, 1, 1); a_1 = (-3, 2, 2) and its rotations;
            three workers only
 
-Notation
-        A_i: `matrices` (n, d, d)
-        b_i: `centres` (n, d)
 Known exactly
         L and mu over all f_i by eigenvalues (bez: 69/2 and 1/2; f itself 103/6 and 7/6);
         x* = (sum A_i)^-1 sum A_i b_i. heterogeneity2 grows with |x|: zeta2 is unknown for n > 1
@@ -30,7 +27,7 @@ from mpiddl.arrays import Array, Purpose, namespace, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.limits import MAX_WORKERS, require_at_most
 from mpiddl.problems import NEED, READY, Event, problems
-from mpiddl.problems.base import QUIET, require_integer, require_number
+from mpiddl.problems.base import IGNORE_OVERFLOW, require_integer, require_number
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
 from mpiddl.problems.synthetic import Synthetic
 
@@ -45,16 +42,9 @@ class NoiseBatch(NamedTuple):
 class Quadratics(Synthetic):
     """f_i(x) = 1/2 (x - b_i)'A_i(x - b_i) with noise and shifts.
 
-    Parameters
-    ----------
-    name : str
-        Name of the problem in results.
-    matrices : float64 (n, d, d)
-        The A_i, symmetric positive semidefinite, with a positive definite sum.
-    centres : float64 (n, d)
-        The b_i.
-    **options
-        sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
+    The `matrices` A_i (n, d, d) are symmetric positive semidefinite, with a positive definite sum.
+    `centres` (n, d) are the b_i. `options` are sigma2, zeta2, radius, layers and dtype, see
+    `Synthetic`.
     """
 
     optimum: Array
@@ -95,7 +85,7 @@ class Quadratics(Synthetic):
         self._worker_gradient(x, batch, out)
         yield from ((READY, layer) for layer in reversed(layers))
 
-    @QUIET  # no NumPy warnings for overflow or NaN
+    @IGNORE_OVERFLOW
     def _worker_gradient(self, x: Array, batch: NoiseBatch, out: Array) -> None:
         xp, centre = namespace(x), self._on_device(self._centres, x)[batch.worker]
         xp.matmul(self._on_device(self._matrices, x)[batch.worker], x - centre, out=out)
@@ -108,7 +98,7 @@ class Quadratics(Synthetic):
         offsets = x - self.centres
         return 0.5 * float(np.einsum("ij,ijk,ik->", offsets, self.matrices, offsets)) / self.workers
 
-    @QUIET
+    @IGNORE_OVERFLOW
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x), or grad f_i(x) of one worker, exactly; float64 (d,), a new array."""
         offsets = np.asarray(x, dtype=np.float64) - self.centres

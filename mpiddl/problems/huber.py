@@ -41,18 +41,8 @@ from mpiddl.problems.synthetic import Synthetic
 class Huber(Synthetic):
     """The Huber function: convex, the worst case of gradient descent.
 
-    f(x) = sum_j h(x_j) with noise and shifts.
-
-    Parameters
-    ----------
-    d : int
-        Number of parameters, at least 1.
-    L : float
-        Smoothness, above 0.
-    c : float
-        Half-width of the quadratic region, above 0.
-    **options
-        sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
+    It has `d` parameters. The smoothness `L` and the half-width `c` of the quadratic region are
+    above 0. `options` are sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
     """
 
     def __init__(
@@ -65,10 +55,8 @@ class Huber(Synthetic):
         c: float = 0.1,
         **options: Any,
     ) -> None:
-        self._L, self._c = (
-            require_number("L", L, above=True),
-            require_number("c", c, above=True),
-        )
+        self._L = require_number("L", L, above=True)
+        self._c = require_number("c", c, above=True)
         d = require_integer("d", d, 1)
         super().__init__("huber", workers, seed, d=d, curvature=(self._L, 0.0), **options)
         self.optimum = np.zeros(d)
@@ -78,7 +66,7 @@ class Huber(Synthetic):
         inside = np.minimum(size, self._c)
         return self._L * float(inside @ (size - 0.5 * inside))
 
-    def _slope(self, x: Array, out: Array, span: slice) -> None:
+    def _span_gradient(self, x: Array, out: Array, span: slice) -> None:
         namespace(x).clip(x, -self._c, self._c, out=out)
         out *= self._L
 
@@ -86,8 +74,6 @@ class Huber(Synthetic):
 @problems.register("pseudo_huber")
 class PseudoHuber(Synthetic):
     """A smooth Huber function: convex, with bounded gradients.
-
-    f(x) = sum_j a_j c^2 (sqrt(1 + (x_j/c)^2) - 1) with noise and shifts.
 
     `spectrum` (d,) holds the a_j, each above 0. `c` is the scale of the transition from quadratic
     to linear, above 0. `options` are sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
@@ -109,7 +95,7 @@ class PseudoHuber(Synthetic):
         rise = t * (t / (1.0 + np.hypot(1.0, t)))
         return self._c**2 * float(self._spectrum @ rise)
 
-    def _slope(self, x: Array, out: Array, span: slice) -> None:
+    def _span_gradient(self, x: Array, out: Array, span: slice) -> None:
         xp = namespace(x)
         xp.divide(x, self._c, out=out)
         xp.hypot(out, 1.0, out=out)

@@ -3,9 +3,14 @@
     f(x) = (1/m) sum_k (a_k.x - y_k)^2/2
 
 `least_squares` generates synthetic rows, independent of the seed: a_kj = sqrt(s_j) z_kj and
-y_k = a_k.1 + z_k with normal z, so the spectrum of A'A/m is approximately s. See diabetes.py for
-real data and finite_sum.py for sampling and sharding. The theorem bsp-sc-sampling applies with
-batch = 1, Lmax = `sample_smoothness` and sigma*^2 = noise2(x*).
+y_k = a_k.1 + z_k with normal z, so the spectrum of A'A/m is approximately s. See finite_sum.py for
+sampling and sharding. The theorem bsp-sc-sampling applies with batch = 1, Lmax =
+`sample_smoothness` and sigma*^2 = noise2(x*).
+
+`diabetes` predicts one-year diabetes progression from d = 10 features. Features and target are
+standardised (population variance), so no bias is needed. Two nearly collinear features give
+kappa = L/mu = 470. The data is from B. Efron, T. Hastie, I. Johnstone, R. Tibshirani, "Least Angle
+Regression", Annals of Statistics 32(2), 2004; see data/LICENSE-data.md for its source and licence.
 
 Notation
         Lmax: per-sample smoothness
@@ -29,6 +34,7 @@ from mpiddl.arrays import Array, Purpose, namespace, stream
 from mpiddl.layout import Layout
 from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer
+from mpiddl.problems.datasets import load, standardised
 from mpiddl.problems.finite_sum import FiniteSum
 from mpiddl.problems.penalty import Ridge
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
@@ -38,8 +44,7 @@ class LeastSquares(FiniteSum):
     """Half the mean square of residuals.
 
     `rows` (m, d + 1) holds a_k with y_k in the last column. `options` are sharding, batch, sort,
-    zeta2 and dtype, see `Sampled`. Raises ConfigurationError if an option is out of range or two
-    options conflict; the message names them.
+    zeta2 and dtype, see `Sampled`.
     """
 
     def __init__(self, name: str, workers: int, seed: int, rows: Array, **options: Any) -> None:
@@ -53,7 +58,7 @@ class LeastSquares(FiniteSum):
         residuals = self._residuals(v, x)
         return 0.5 * float(residuals @ residuals) / max(len(v), 1)
 
-    def _slope(self, v: Array, x: Array, scale: float, out: Array) -> None:
+    def _gradient_sum(self, v: Array, x: Array, scale: float, out: Array) -> None:
         residuals = self._residuals(v, x)
         residuals *= scale
         namespace(out).matmul(residuals, v[:, :-1], out=out)
@@ -102,9 +107,18 @@ def least_squares(
     `samples` rows whose A'A/m has about the `spectrum`; `options` as in `LeastSquares`.
     """
     s = np.array(spectrum_of(spectrum))
-    draws = stream(0, Purpose.PROBLEM).standard_normal(
-        (require_integer("samples", samples, 1), len(s) + 1)
-    )
+    shape = require_integer("samples", samples, 1), len(s) + 1
+    draws = stream(0, Purpose.PROBLEM).standard_normal(shape)
     draws[:, :-1] *= np.sqrt(s)
     draws[:, -1] += draws[:, :-1].sum(axis=1)
     return LeastSquares("least_squares", workers, seed, draws, **options)
+
+
+@problems.register("diabetes")
+def diabetes(workers: int, seed: int, **options: Any) -> LeastSquares:
+    """Least squares on 442 real patients: badly conditioned.
+
+    `options` as in `LeastSquares`, 16 rows per gradient by default.
+    """
+    rows = standardised(np.column_stack(load("diabetes")))
+    return LeastSquares("diabetes", workers, seed, rows, **options)

@@ -4,7 +4,7 @@
 
 The a_k are standardised features and the 1 is the bias; both are penalised. See finite_sum.py for
 sampling and sharding. The functions of this module compute the loss without the penalty, in float64
-(`slope` in any dtype), and give 0 for no rows. With q_k = 1/(1 + exp(v_k.x)),
+(`gradient_sum` in any dtype), and give 0 for no rows. With q_k = 1/(1 + exp(v_k.x)),
 
     gradient = -(1/m) sum_k q_k v_k        Hessian = (1/m) sum_k q_k (1 - q_k) v_k v_k'
 
@@ -47,13 +47,13 @@ from mpiddl.problems.base import require_number
 from mpiddl.problems.datasets import load, signed_rows
 from mpiddl.problems.finite_sum import FiniteSum
 from mpiddl.problems.minimum import newton
-from mpiddl.problems.penalty import Penalty, Ridge, Valleys
+from mpiddl.problems.penalty import NonconvexPenalty, Penalty, Ridge
 
 
-def error_probabilities(slopes: Array) -> Array:
-    """Return the error probabilities 1/(1 + exp(z)) of the margins z = `slopes`, stably."""
-    xp = namespace(slopes) if getattr(slopes, "ndim", 0) else np
-    return 0.5 - 0.5 * xp.tanh(0.5 * slopes)
+def error_probabilities(margins: Array) -> Array:
+    """Return the error probabilities 1/(1 + exp(z)) of the `margins` z, stably."""
+    xp = namespace(margins) if getattr(margins, "ndim", 0) else np
+    return 0.5 - 0.5 * xp.tanh(0.5 * margins)
 
 
 def value(v: Array, x: Array) -> float:
@@ -61,7 +61,7 @@ def value(v: Array, x: Array) -> float:
     return float(np.logaddexp(0.0, -(v @ x)).sum()) / max(len(v), 1)
 
 
-def slope(v: Array, x: Array, scale: float, out: Array) -> None:
+def gradient_sum(v: Array, x: Array, scale: float, out: Array) -> None:
     """Write `scale` times the sum of the rows' gradients at x into `out` (d,), in its dtype."""
     weights = error_probabilities(v @ x)
     weights *= -scale
@@ -100,19 +100,8 @@ def _row_variance(rows: Array) -> float:
 class Logistic(FiniteSum):
     """The mean logistic loss with any penalty; `from_arrays` takes features and labels.
 
-    Raises ConfigurationError if an option is out of range or two options conflict; the message
-    names them.
-
-    Parameters
-    ----------
-    rows : float64 (m, d)
-        The v_k: features with a last column of 1, times the label +-1.
-    penalty : Ridge or Valleys
-        Regularizer added to the mean loss.
-    name : str
-        Name of the problem in results.
-    **options
-        sharding, batch, sort, zeta2 and dtype, see `FiniteSum`.
+    `rows` (m, d) are the v_k: features with a last column of 1, times the label +-1. `options` are
+    sharding, batch, sort, zeta2 and dtype, see `Sampled`.
     """
 
     def __init__(
@@ -145,20 +134,11 @@ class Logistic(FiniteSum):
         instance.options = options | given  # ranks must agree on them
         return instance
 
-    def _value(self, v: Array, x: Array) -> float:
-        return value(v, x)
-
-    def _slope(self, v: Array, x: Array, scale: float, out: Array) -> None:
-        slope(v, x, scale, out)
-
-    def _variance(self, v: Array, x: Array) -> float:
-        return variance(v, x)
-
-    def _curvature(self, v: Array) -> float:
-        return curvature_bound(v)
-
-    def _variance_bound(self, v: Array) -> float:
-        return variance_bound(v)
+    _value = staticmethod(value)
+    _gradient_sum = staticmethod(gradient_sum)
+    _variance = staticmethod(variance)
+    _curvature = staticmethod(curvature_bound)
+    _variance_bound = staticmethod(variance_bound)
 
     def accuracy(self, x: Array) -> float:
         """Return the training accuracy of the prediction sign((a_k, 1).x); 0 counts as -1."""
@@ -192,8 +172,7 @@ class LogisticRegression(Logistic):
     def optimum(self) -> Array:
         """The minimiser x* of f, float64 (d,), read only; computed on first access."""
         x, penalty = np.zeros(self.layout.size), self._lam * np.eye(self.layout.size)
-        hessian = loss_hessian
-        return newton(self.full_gradient, lambda x: hessian(self._rows64, x) + penalty, x)
+        return newton(self.full_gradient, lambda x: loss_hessian(self._rows64, x) + penalty, x)
 
 
 @problems.register("breast_cancer")
@@ -213,6 +192,6 @@ def logistic_nonconvex(workers: int, seed: int, *, alpha: float = 0.1, **options
 
     Its weight is `alpha` > 0; `options` as in `Logistic`, 16 rows per gradient by default.
     """
-    penalty = Valleys(require_number("alpha", alpha, above=True))  # the nonconvex penalty
+    penalty = NonconvexPenalty(require_number("alpha", alpha, above=True))
     options = {"name": "logistic_nonconvex", **options}
     return Logistic.from_arrays(*load("breast_cancer"), workers, seed, penalty=penalty, **options)

@@ -16,11 +16,7 @@ from mpiddl.arrays import Array
 def newton(
     gradient: Callable[[Array], Array], hessian: Callable[[Array], Array], x: Array
 ) -> Array:
-    """Return the minimiser.
-
-    `gradient` maps (d,) -> (d,) float64. `hessian` maps (d,) -> (d, d) float64, positive definite.
-    `x` (d,) is the starting point; not modified. The result (d,) is a new array, read only.
-    """
+    """Return the minimiser (d,), a new read-only array, starting from `x`; all in float64."""
     g, t = gradient(x), 1.0
     while t > 1e-4 and g.any():
         if t == 1.0:  # x is new

@@ -32,14 +32,14 @@ from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import READY, Event
-from mpiddl.problems.base import QUIET
+from mpiddl.problems.base import IGNORE_OVERFLOW
 from mpiddl.problems.finite_sum import FiniteSum
 from mpiddl.problems.parts import Layer, Steps, finished
-from mpiddl.problems.parts.entropy import cross_entropy, cross_entropy_slope
+from mpiddl.problems.parts.entropy import cross_entropy, cross_entropy_gradient
 from mpiddl.problems.penalty import Ridge
 from mpiddl.problems.sampling import Batch
 
-PIECE = 2048  # rows per evaluation chunk; limits the memory for activations
+CHUNK = 2048  # rows per evaluation chunk; limits the memory for activations
 
 
 class Network(FiniteSum):
@@ -104,13 +104,8 @@ class Network(FiniteSum):
         """Return x0 (d,); each layer is initialized from its own random stream."""
         x = np.zeros(self.layout.size)
         streams = (stream(self.seed, Purpose.START, k) for k in count())
-        self._model.initialize(self._arrays(x), streams)
+        self._model.initialize(self.layout.views(x), streams)
         return x.astype(self.dtype)
-
-    def _arrays(self, x: Array) -> list[Array]:
-        """Return the layers of `x` (d,), views in their shapes."""
-        pairs = zip(self._spans, self.layout.shapes, strict=True)
-        return [x[span].reshape(shape) for span, shape in pairs]
 
     def _split_labels(self, v: Array) -> tuple[Array, Array]:
         """Split rows into inputs and flattened class labels."""
@@ -118,9 +113,9 @@ class Network(FiniteSum):
 
     def _outputs(self, v: Array, x: Array) -> tuple[Array, Array]:
         """Return the outputs (k, C) for the rows `v`, and their classes (k,)."""
-        (a, y), w = self._split_labels(v), self._arrays(x)
-        pieces = (a[k : k + PIECE] for k in range(0, max(len(a), 1), PIECE))
-        z = np.concatenate([finished(self._model(w, piece))[0] for piece in pieces])
+        (a, y), w = self._split_labels(v), self.layout.views(x)
+        chunks = (a[k : k + CHUNK] for k in range(0, max(len(a), 1), CHUNK))
+        z = np.concatenate([finished(self._model(w, chunk))[0] for chunk in chunks])
         return z.reshape(len(y), z.shape[-1]), y
 
     def _forward_backward(
@@ -129,7 +124,7 @@ class Network(FiniteSum):
         """Run forward and backward; write `scale` times the summed row gradients into `g`."""
         a, y = self._split_labels(v)
         z, kept = yield from self._model(w, a)
-        e = cross_entropy_slope(z.reshape(len(y), z.shape[-1]), y)
+        e = cross_entropy_gradient(z.reshape(len(y), z.shape[-1]), y)
         e *= scale / self._labels
         yield from self._model.backpropagate(w, kept, e.reshape(z.shape), g)
 
@@ -145,20 +140,20 @@ class Network(FiniteSum):
         """Backpropagate and add the penalty and shift, without suppressing NumPy warnings."""
         penalised = self._penalty.L > 0
         for event, layer in self._forward_backward(
-            v, batch.scale, self._arrays(x), self._arrays(out)
+            v, batch.scale, self.layout.views(x), self.layout.views(out)
         ):
             if event is READY and (penalised or batch.shift):
                 g = out[self._spans[layer]]
                 if penalised:
-                    g += self._penalty.slope(x[self._spans[layer]])
+                    g += self._penalty.gradient(x[self._spans[layer]])
                 g += batch.shift
             yield event, layer
 
     def _complete_gradient(self, v: Array, batch: Batch, x: Array) -> Array:
-        out = super()._complete_gradient(v[:PIECE], batch, x)
-        g, w = np.empty_like(out), self._arrays(x)
-        for k in range(PIECE, len(v), PIECE):
-            finished(self._forward_backward(v[k : k + PIECE], batch.scale, w, self._arrays(g)))
+        out = super()._complete_gradient(v[:CHUNK], batch, x)
+        g, w = np.empty_like(out), self.layout.views(x)
+        for k in range(CHUNK, len(v), CHUNK):
+            finished(self._forward_backward(v[k : k + CHUNK], batch.scale, w, self.layout.views(g)))
             out += g
         return out
 
@@ -166,14 +161,14 @@ class Network(FiniteSum):
         return cross_entropy(*self._outputs(v, x))
 
     def _variance(self, v: Array, x: Array) -> float:
-        w, g, mean, squares = self._arrays(x), np.empty_like(x), np.zeros_like(x), 0.0
+        w, g, mean, squares = self.layout.views(x), np.empty_like(x), np.zeros_like(x), 0.0
         for k in range(len(v)):
-            finished(self._forward_backward(v[k : k + 1], 1.0, w, self._arrays(g)))
+            finished(self._forward_backward(v[k : k + 1], 1.0, w, self.layout.views(g)))
             squares += float(g @ g) / len(v)
             mean += g / len(v)
         return max(squares - float(mean @ mean), 0.0)
 
-    @QUIET  # no NumPy warnings for overflow or NaN
+    @IGNORE_OVERFLOW
     def test_accuracy(self, x: Array) -> float:
         """Return the top-1 accuracy on the held-out labels."""
         z, y = self._outputs(self._held_out, np.asarray(x, dtype=np.float64))

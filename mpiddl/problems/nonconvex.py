@@ -17,13 +17,13 @@ from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.synthetic import Synthetic
 
 
-def valley(L: float, x: Array) -> float:
+def nonconvex_value(L: float, x: Array) -> float:
     """Return f at `x`, float64 (d,)."""
     square = np.minimum(x * x, 1e300)  # an inf would give inf/inf
     return 0.5 * L * float(np.sum(square / (1.0 + square)))
 
 
-def valley_slope(L: float, x: Array, out: Array) -> Array:
+def nonconvex_gradient(L: float, x: Array, out: Array) -> Array:
     """Write grad f at `x` (b,) into `out` (b,) and return it."""
     xp = namespace(x)
     xp.multiply(x, x, out=out)
@@ -38,8 +38,6 @@ def valley_slope(L: float, x: Array, out: Array) -> Array:
 class NonConvex(Synthetic):
     """A smooth nonconvex function with one minimum and exact constants.
 
-    f(x) = sum_j (L/2) x_j^2/(1 + x_j^2) with noise and shifts.
-
     `d` is the number of parameters, at least 1. `L` is the smoothness, above 0. `options` are
     sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
     """
@@ -53,7 +51,7 @@ class NonConvex(Synthetic):
         self.optimum = np.zeros(d)
 
     def _value(self, x: Array) -> float:
-        return valley(self._L, x)
+        return nonconvex_value(self._L, x)
 
-    def _slope(self, x: Array, out: Array, span: slice) -> None:
-        valley_slope(self._L, x, out)
+    def _span_gradient(self, x: Array, out: Array, span: slice) -> None:
+        nonconvex_gradient(self._L, x, out)

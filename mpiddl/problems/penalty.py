@@ -1,13 +1,9 @@
-"""Regularizers added to the mean loss: L2 (`Ridge`) and nonconvex (`Valleys`).
-
-Ridge      (lam/2) |x|^2                     curvature lam everywhere
-Valleys    alpha sum_j x_j^2/(1 + x_j^2)     curvature in [-alpha/2, 2 alpha], see nonconvex.py
-"""
+"""Regularizers added to the mean loss."""
 
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.nonconvex import valley, valley_slope
+from mpiddl.problems.nonconvex import nonconvex_gradient, nonconvex_value
 
 
 @dataclass(frozen=True)
@@ -25,16 +21,17 @@ class Ridge:
         """Return the penalty at `x`, float64 (d,)."""
         return 0.5 * self.lam * float(x @ x)
 
-    def slope(self, x: Array) -> Array:
+    def gradient(self, x: Array) -> Array:
         """Return its gradient at some entries `x` (b,), a new array."""
         return self.lam * x
 
 
 @dataclass(frozen=True)
-class Valleys:
-    """alpha sum_j x_j^2/(1 + x_j^2) with weight `alpha`, at least 0."""
+class NonconvexPenalty:
+    """alpha sum_j x_j^2/(1 + x_j^2) with `alpha` >= 0; curvature in [-alpha/2, 2 alpha]."""
 
     alpha: float
+    stored_name = "Valleys"  # in the hashes of checkpoints
 
     @property
     def L(self) -> float:
@@ -43,11 +40,11 @@ class Valleys:
 
     def value(self, x: Array) -> float:
         """Return the penalty at `x`, float64 (d,)."""
-        return valley(self.L, x)
+        return nonconvex_value(self.L, x)
 
-    def slope(self, x: Array) -> Array:
+    def gradient(self, x: Array) -> Array:
         """Return its gradient at some entries `x` (b,), a new array."""
-        return valley_slope(self.L, x, namespace(x).empty_like(x))
+        return nonconvex_gradient(self.L, x, namespace(x).empty_like(x))
 
 
-Penalty = Ridge | Valleys
+Penalty = Ridge | NonconvexPenalty

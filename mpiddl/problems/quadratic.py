@@ -23,10 +23,7 @@ SPECTRUM = tuple(float(a) for a in np.geomspace(0.01, 1.0, 10))
 
 
 def spectrum_of(values: Any, *, above: bool = False) -> list[float]:
-    """Return option `spectrum` as numbers of at least 0, or `above` it.
-
-    Raises ConfigurationError if there are none, or one is out of range.
-    """
+    """Return option `spectrum` as one or more numbers of at least 0, or `above` it."""
     entries = np.atleast_1d(np.array(values, dtype=object))  # ragged input is rejected below
     if entries.size and all(type(value) is float and 0 < value < np.inf for value in entries):
         return list(entries)  # long spectra: the general check is ten times slower
@@ -52,7 +49,7 @@ class Quadratic(Synthetic):
     def _value(self, x: Array) -> float:
         return 0.5 * float(self._spectrum @ (x * x))
 
-    def _slope(self, x: Array, out: Array, span: slice) -> None:
+    def _span_gradient(self, x: Array, out: Array, span: slice) -> None:
         namespace(x).multiply(self._on_device(self._spectrum, x)[span], x, out=out)
 
 

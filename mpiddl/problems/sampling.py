@@ -40,9 +40,6 @@ class Batch(NamedTuple):
 class Sampled(Base):
     """Objectives over the rows of a table, split over workers.
 
-    Raises ConfigurationError if an option is out of range or two options conflict; the message
-    names them.
-
     Parameters
     ----------
     rows : float64 (m, p)
@@ -106,6 +103,6 @@ class Sampled(Base):
         """Return n w_i and the rows of one worker, float64 (m_i, p)."""
         return self._shards.weights[worker], self._rows64[self._shards.rows[worker]]
 
-    def _sampled(self, weight: float) -> float:
+    def _variance_factor(self, weight: float) -> float:
         """Return the variance factor (n w_i)^2/b of shard i, or 0 for full batches."""
         return 0.0 if self._batch is None else weight**2 / self._batch

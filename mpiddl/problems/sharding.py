@@ -44,21 +44,16 @@ def replicated(samples: int, workers: int) -> Shards:
 
 
 def disjoint(samples: int, workers: int, seed: int, labels: Array | None = None) -> Shards:
-    """Return shards that cover the rows once.
+    """Return shards that cover the rows once; the first `samples` mod `workers` are longer.
 
-    `samples` and `workers` are the numbers m of rows and n of shards, each at least 1; the first m
-    mod n shards are longer. If `labels` (m,) are given, rows are sorted by label before splitting,
-    which maximizes the label skew. Rows with the same label stay shuffled. Raises
-    ConfigurationError if `samples` or `workers` is below 1.
+    If `labels` (m,) are given, rows are sorted by label before splitting, which maximizes the label
+    skew. Rows with the same label stay shuffled.
     """
-    samples, workers = (
-        require_integer("samples", samples, 1),
-        require_integer("workers", workers, 1),
-    )
+    samples = require_integer("samples", samples, 1)
+    workers = require_integer("workers", workers, 1)
     order = stream(seed, Purpose.SHARDS).permutation(samples)
     if labels is not None:
         order = order[np.argsort(labels[order], kind="stable")]
     rows = tuple(np.array_split(order, workers))
-    return Shards(
-        rows, tuple(workers * len(shard) / samples for shard in rows), shared=workers == 1
-    )
+    weights = tuple(workers * len(shard) / samples for shard in rows)
+    return Shards(rows, weights, shared=workers == 1)

@@ -3,10 +3,6 @@
     f(x) = sum_j log(1 + exp(a x_j))/a - c x_j + mu x_j^2/2      f_j' = q(a x_j) - c + mu x_j
     f_j'' = a q (1 - q) + mu in (mu, a/4 + mu]                   q(z) = 1/(1 + exp(-z))
 
-Notation
-        a: `_steepness`
-        c: `_tilt`
-        mu: `_mu`
 Known exactly
         L = a/4 + mu, attained at 0; mu, approached as |x| grows; x* (equal entries) by Newton
 Why     f' is nonlinear, so noise biases the mean iterate. The number of local steps therefore
@@ -30,8 +26,6 @@ from mpiddl.problems.synthetic import Synthetic
 class Softplus(Synthetic):
     """An asymmetric function on which noise biases local steps.
 
-    f(x) = sum_j log(1 + exp(a x_j))/a - c x_j + mu x_j^2/2 with noise and shifts.
-
     `d` is the number of parameters, at least 1. The steepness `a` and the strong convexity `mu` are
     above 0, and `c` is the tilt. `options` are sigma2, zeta2, radius, layers and dtype, see
     `Synthetic`.
@@ -48,10 +42,8 @@ class Softplus(Synthetic):
         mu: float = 0.1,
         **options: Any,
     ) -> None:
-        self._steepness, self._mu = (
-            require_number("a", a, above=True),
-            require_number("mu", mu, above=True),
-        )
+        self._steepness = require_number("a", a, above=True)
+        self._mu = require_number("mu", mu, above=True)
         self._tilt = require_number("c", c, -np.inf)
         curvature = (self._steepness / 4 + self._mu, self._mu)
         d = require_integer("d", d, 1)
@@ -61,7 +53,7 @@ class Softplus(Synthetic):
         self.constants = replace(self.constants, f_star=self.loss(self.optimum))
 
     def _derivative(self, x: Array) -> Array:
-        # refusals(z) = 1/(1 + exp(z)) = q(-z)
+        # error_probabilities(z) = 1/(1 + exp(z)) = q(-z)
         return error_probabilities(-self._steepness * x) - self._tilt + self._mu * x
 
     def _hessian(self, x: Array) -> Array:
@@ -72,5 +64,5 @@ class Softplus(Synthetic):
         rise = np.logaddexp(0.0, self._steepness * x) / self._steepness
         return float(np.sum(rise - self._tilt * x + 0.5 * self._mu * x * x))
 
-    def _slope(self, x: Array, out: Array, span: slice) -> None:
+    def _span_gradient(self, x: Array, out: Array, span: slice) -> None:
         out[...] = self._derivative(x)

@@ -20,10 +20,10 @@ from mpiddl.arrays import Array, Purpose, namespace, stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Constants, Event
-from mpiddl.problems.base import QUIET, Base, require_integer, require_number
+from mpiddl.problems.base import IGNORE_OVERFLOW, Base, require_integer, require_number
 
 
-def _pieces(d: int, layers: int) -> Layout:
+def _equal_layers(d: int, layers: int) -> Layout:
     """Return d entries as `layers` pieces whose sizes differ by one at most."""
     if layers > d:
         raise ConfigurationError(f"layers = {layers}: must be at most the dimension d = {d}")
@@ -38,14 +38,10 @@ class Synthetic(Base):
 
     Parameters
     ----------
-    d : int
-        Number of parameters, at least 1.
     curvature : tuple of (float, float or None)
         L and mu of f.
     sigma2 : float
         E|noise|^2, total over coordinates.
-    zeta2 : float
-        (1/n) sum |s_i|^2, see `Base`.
     radius : float
         The norm |x0|; all entries of x0 are equal.
     layers : int
@@ -68,7 +64,7 @@ class Synthetic(Base):
         layers: int = 1,
         dtype: Any = np.float64,
     ) -> None:
-        layout = _pieces(d, require_integer("layers", layers, 1))
+        layout = _equal_layers(d, require_integer("layers", layers, 1))
         super().__init__(name, workers, seed, layout, dtype, zeta2)
         self._sigma2 = require_number("sigma2", sigma2)
         self._deviation = sqrt(self._sigma2 / d)
@@ -79,7 +75,7 @@ class Synthetic(Base):
         """Return f at `x`, float64 (d,)."""
         raise NotImplementedError
 
-    def _slope(self, x: Array, out: Array, span: slice) -> None:
+    def _span_gradient(self, x: Array, out: Array, span: slice) -> None:
         """Write the slice `span` of grad f to `out`, given the same slice `x`; f is separable."""
         raise NotImplementedError
 
@@ -109,11 +105,11 @@ class Synthetic(Base):
             out[span] += batch[span]
             yield READY, layer
 
-    @QUIET  # no NumPy warnings for overflow or NaN
+    @IGNORE_OVERFLOW
     def _differentiate(self, x: Array, out: Array, span: slice) -> None:
-        self._slope(x, out, span)
+        self._span_gradient(x, out, span)
 
-    @QUIET
+    @IGNORE_OVERFLOW
     def loss(self, x: Array) -> float:
         """Return f at `x` (d,), which is the mean of all f_i."""
         return self._value(np.asarray(x, dtype=np.float64))

@@ -24,9 +24,9 @@ from mpiddl.arrays import Array
 from mpiddl.problems.base import require_number
 from mpiddl.problems.least_squares import LeastSquares
 from mpiddl.problems.minimum import newton
-from mpiddl.problems.network import PIECE, Network
+from mpiddl.problems.network import CHUNK, Network
 from mpiddl.problems.parts.dense import perceptron
-from mpiddl.problems.parts.entropy import cross_entropy_slope, softmax
+from mpiddl.problems.parts.entropy import cross_entropy_gradient, softmax
 from mpiddl.problems.penalty import Ridge
 
 
@@ -111,8 +111,8 @@ class SoftmaxRegression(Network):
         return float(np.linalg.eigvalsh(a.T @ a)[-1]) / (2 * max(len(v), 1))
 
     def _variance(self, v: Array, x: Array) -> float:
-        # e is the gradient of each row's loss in its logits
-        a, e, m = self._design(v), cross_entropy_slope(*self._outputs(v, x)), max(len(v), 1)
+        a, m = self._design(v), max(len(v), 1)
+        e = cross_entropy_gradient(*self._outputs(v, x))  # of each row's loss in its logits
         mean = a.T @ e / m
         squares = float((a * a).sum(axis=1) @ (e * e).sum(axis=1)) / m  # |a_k' e_k|^2
         return max(squares - float(np.vdot(mean, mean)), 0.0)
@@ -129,8 +129,8 @@ class SoftmaxRegression(Network):
         """Return the Hessian of f at x, (d, d)."""
         a, p = self._design(self._rows64), softmax(self._outputs(self._rows64, x)[0])
         hessian = np.zeros((x.size, x.size))
-        for k in range(0, len(a), PIECE):  # in chunks: all rows at once would take m d numbers
-            outer = a[k : k + PIECE, :, np.newaxis] * p[k : k + PIECE, np.newaxis, :]
+        for k in range(0, len(a), CHUNK):  # in chunks: all rows at once would take m d numbers
+            outer = a[k : k + CHUNK, :, np.newaxis] * p[k : k + CHUNK, np.newaxis, :]
             outer = outer.reshape(-1, x.size)
             hessian -= outer.T @ outer / len(a)
         for c in range(self.classes):

@@ -1,6 +1,5 @@
 """Algorithms with quantized or sparsified messages.
 
-Variant strings read: synchronization / architecture / compression / schedule / optimizer.
 `ef+` adds error feedback, and `diff+` compresses the difference from a reference vector.
 """
 

@@ -1,7 +1,4 @@
-"""Decentralized algorithms: ranks communicate only with their neighbours in a graph.
-
-Variant strings read: synchronization / architecture / compression / schedule / optimizer.
-"""
+"""Decentralized algorithms: ranks communicate only with their neighbours in a graph."""
 
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant

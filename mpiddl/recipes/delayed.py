@@ -1,7 +1,4 @@
-"""Algorithms with delayed, partial or skipped all-reduces.
-
-Variant strings read: synchronization / architecture / compression / schedule / optimizer.
-"""
+"""Algorithms with delayed, partial or skipped all-reduces."""
 
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant

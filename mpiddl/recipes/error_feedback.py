@@ -1,6 +1,5 @@
 """Extensions of error feedback: momentum, decay, adaptive and bidirectional compression.
 
-Variant strings read: synchronization / architecture / compression / schedule / optimizer.
 `ef+` adds error feedback, `mc` momentum correction, and `diff+` a reference vector whose difference
 is compressed. `down=` is the compression of server replies, and `A*B` wraps B in A.
 """

@@ -1,6 +1,5 @@
 """Global sparsification: the workers select the entries jointly.
 
-Variant strings read: synchronization / architecture / compression / schedule / optimizer.
 `ef+` adds error feedback.
 """
 

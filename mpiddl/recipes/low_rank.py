@@ -1,6 +1,5 @@
 """Algorithms with low-rank compression of each layer.
 
-Variant strings read: synchronization / architecture / compression / schedule / optimizer.
 `ef+` adds error feedback. In `A>B`, A takes the local steps and B applies their mean.
 """
 

@@ -1,7 +1,4 @@
-"""Parameter server algorithms: backup workers, asynchronous updates and elastic averaging.
-
-Variant strings read: synchronization / architecture / compression / schedule / optimizer.
-"""
+"""Parameter server algorithms: backup workers, asynchronous updates and elastic averaging."""
 
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant

@@ -4,8 +4,6 @@ Seven recipes are the methods measured by Shi et al., "A quantitative survey of 
 optimizations in distributed deep learning", 2020 (arXiv:2005.13247), under the same names: BSP,
 WFBP and ByteScheduler with parameter servers (PS) or all-reduce (A2A), and MG-WFBP. They compute
 the same updates and differ only in time.
-
-Variant strings read: synchronization / architecture / compression / schedule / optimizer.
 """
 
 from mpiddl.recipes import recipes

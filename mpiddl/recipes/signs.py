@@ -1,6 +1,5 @@
 """Sign-based and 1-bit algorithms.
 
-Variant strings read: synchronization / architecture / compression / schedule / optimizer.
 The compressor `sign` also sends a scale; `signs` does not. `down=` compresses server replies.
 """
 

@@ -1,6 +1,5 @@
 """Algorithms that sparsify by thresholds, sampling or sketches.
 
-Variant strings read: synchronization / architecture / compression / schedule / optimizer.
 `ef+` adds error feedback, and `A*B` encodes the values that A selects with B.
 """
 

@@ -1,6 +1,5 @@
 """Synchronous algorithms without compression: S-SGD, local SGD and their optimizers.
 
-Variant strings read: synchronization / architecture / compression / schedule / optimizer.
 In the optimizer `A>B`, A takes the local steps and B applies their mean.
 """
 

@@ -5,7 +5,7 @@ driver        runs the engine from blocking calls and from a progress thread
 shutdown      closes sessions, or aborts the job, when the script ends
 coordinator   lets all ranks stop, save and load together
 resume        the checkpoints of `mpiddl.run`
-record        training curves; `snapshots` stores their models, `journal` saves the rest
+record        training curves; `snapshots` stores their models and tables
 training_log  `log=` in the user's loop; `sketch` shortens vectors, `log_file` writes the rows
 agreement     checks that all ranks have the same problem
 replicas      checks that their models stay equal in a user's own loop

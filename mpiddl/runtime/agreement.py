@@ -12,6 +12,8 @@ Other attributes are not compared, since a user's class may hold per-rank values
 
 Different CPUs may round generated or standardized data differently. If hashes differ, arrays of
 floats are therefore compared again, up to rounding, through random projections.
+
+Checkpoints store these hashes, so a class that was renamed declares its former `stored_name`.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from mpiddl.arrays import Array, on_host
-from mpiddl.devices import device_of
+from mpiddl.devices import is_array
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.base import Base
 from mpiddl.problems.placement import OnDevice
@@ -122,7 +124,8 @@ def comparable(value: Any) -> Any:
         return value
     if isinstance(value, np.ndarray):
         return f"array of shape {value.shape}, {value.dtype}, {digest(value)}"
-    return f"{type(value).__name__} with hash {digest(value)}"
+    name = vars(type(value)).get("stored_name", type(value).__name__)
+    return f"{name} with hash {digest(value)}"
 
 
 def _plain(value: Any) -> bool:
@@ -185,11 +188,11 @@ def _parts(value: Any) -> Any:
     if hasattr(value, "tocoo"):  # a SciPy sparse matrix
         matrix = value.tocoo()
         return matrix.shape, matrix.row, matrix.col, matrix.data
-    if hasattr(value, "dtype") and _on_device(value):
+    if is_array(value):
         return [on_host(value)]
     if hasattr(value, "__array__") or hasattr(value, "__array_interface__"):
         return [np.asarray(value)]
-    name = type(value).__qualname__
+    name = vars(type(value)).get("stored_name", type(value).__qualname__)
     if is_dataclass(value):
         return name, [getattr(value, field.name) for field in fields(value) if field.compare]
     text, attributes = repr(value), getattr(value, "__dict__", {})
@@ -198,13 +201,6 @@ def _parts(value: Any) -> Any:
     # private attributes and cached properties may depend on what this rank has computed
     public = (key for key in attributes if key[0] != "_" and not hasattr(type(value), key))
     return name, {key: attributes[key] for key in public}
-
-
-def _on_device(value: Any) -> bool:
-    try:
-        return device_of(value) is not None
-    except TypeError:  # not an array that mpiddl knows
-        return False
 
 
 def _sketch(value: Any) -> tuple[str, Array]:

@@ -35,7 +35,7 @@ from mpiddl.errors import CheckpointError, ConfigurationError, MpiddlError, Peer
 __all__ = ["Coordinator", "require_interval"]
 
 TAG = 1  # uncounted collectives use tag 0
-LONGEST = 1 << 15  # bytes of an announcement: an escaped path or error message
+MAX_BYTES = 1 << 15  # bytes of an announcement: an escaped path or error message
 CLOSE, SAVE, LOAD, WAIT = "close", "save", "load", "barrier"
 LOAD_STATE_DICT = "load_state_dict"
 
@@ -104,7 +104,7 @@ class Coordinator:
     def pause(self) -> Task[None]:
         """Let the other workers proceed without this one; the task waits until all have paused."""
         self._announce("stop", Stop(WAIT, self.core.clock))
-        return self._meet()
+        return self._rendezvous()
 
     def load_state_dict(self) -> Task[None]:
         """Stop until all ranks have run the task for loaded state dicts; collective."""
@@ -116,7 +116,7 @@ class Coordinator:
             self._announce("stop", Stop(CLOSE, self.core.clock))
         while not self.finished:
             try:
-                yield from self._meet()
+                yield from self._rendezvous()
             except CheckpointError as error:
                 on_error(error)
 
@@ -162,7 +162,7 @@ class Coordinator:
     def report(self, error: BaseException) -> None:
         """Make the other ranks raise `error`, unless they know of a failure."""
         if self.failure is None and not self.finished:
-            if isinstance(error, MpiddlError) and type(error).__name__ in errors.__all__:
+            if isinstance(error, MpiddlError) and hasattr(errors, type(error).__name__):
                 self.failure = error
             else:
                 self.failure = PeerFailed(f"rank {self.comm.rank} left training with {error!r}")
@@ -183,7 +183,7 @@ class Coordinator:
         self._handle(self.comm.rank, kind, content)
 
     def _listen(self, source: int) -> Task[None]:
-        buffer = np.empty(LONGEST, np.uint8)
+        buffer = np.empty(MAX_BYTES, np.uint8)
         while True:
             message = self.comm.irecv(buffer, source, TAG)
             yield message
@@ -245,9 +245,9 @@ class Coordinator:
     def _watch(self, source: int, stop: Stop) -> Task[None]:
         yield lambda: self.stops.get(source) is not stop or self.core.rounds_started > stop.rounds
         if self.stops.get(source) is stop:
-            self._fail(self._unequal(source, self.comm.rank))
+            self._fail(self._unequal_rounds(source, self.comm.rank))
 
-    def _unequal(self, stopped: int, ahead: int) -> ConfigurationError:
+    def _unequal_rounds(self, stopped: int, ahead: int) -> ConfigurationError:
         stop, variant = self.stops[stopped], self.core.variant
         return ConfigurationError(
             f"rank {stopped} called {stop.action}() after {stop.rounds} rounds, but rank {ahead} "
@@ -259,9 +259,9 @@ class Coordinator:
     def _stop(self, stop: Stop) -> Task[None]:
         if self.core.is_worker:
             self._announce("stop", stop)
-        yield from self._meet()
+        yield from self._rendezvous()
 
-    def _meet(self) -> Task[None]:
+    def _rendezvous(self) -> Task[None]:
         """Wait until all workers have stopped and nothing is in flight, then act together."""
         core = self.core
         yield from self._wait_for(self._running, "close(), save() or load()")
@@ -269,7 +269,7 @@ class Coordinator:
         ahead = max(stops, key=lambda worker: stops[worker].rounds)
         for worker, stop in stops.items():
             if stop.rounds < stops[ahead].rounds and not self._may_outrun(stop):
-                self._fail(self._unequal(worker, ahead))
+                self._fail(self._unequal_rounds(worker, ahead))
         for bucket in core.buckets:
             yield from bucket.exchange.drain()
         paused = {worker: stop for worker, stop in stops.items() if stop.action != CLOSE}
@@ -286,15 +286,13 @@ class Coordinator:
             if first.action == LOAD:
                 yield from load(core, self.owner, first.folder)
                 self.used.add(first.folder)
-            elif first.action != SAVE:
-                pass
-            elif all(stop.finite for stop in paused.values()):
+            elif first.action == SAVE and all(stop.finite for stop in paused.values()):
                 self._locked.add(first.folder)  # by `save`, each time
                 keep = max(stop.keep for stop in paused.values())
                 yield from save(core, self.owner, first.folder, keep, first.folder in self.used)
                 self.saved = first.folder
                 self.used.add(first.folder)
-            else:
+            elif first.action == SAVE:
                 self.saved = ""
             self.stopped_by = max(stop.signal for stop in paused.values())
         if not paused or self.stopped_by:

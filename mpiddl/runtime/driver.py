@@ -17,8 +17,8 @@ from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.watchdog import BACKGROUND
 
 T = TypeVar("T")
-BUSY = 1e-4  # seconds between polls while messages arrive
-IDLE = 0.02  # and at most, while no collective is in flight and no peer needs an answer
+BUSY_INTERVAL = 1e-4  # seconds between polls while messages arrive
+IDLE_INTERVAL = 0.02  # and at most, while no collective is in flight and no peer needs an answer
 
 
 class Driver:
@@ -85,5 +85,5 @@ class Driver:
         if self.advance_transfers and any(one.label != BACKGROUND for one in self.engine.alive):
             self.advance_transfers()
         elif self.advance_transfers:
-            longest = IDLE
-        return BUSY if self.engine.poll() else min(2 * pause, longest)
+            longest = IDLE_INTERVAL
+        return BUSY_INTERVAL if self.engine.poll() else min(2 * pause, longest)

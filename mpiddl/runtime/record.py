@@ -28,10 +28,9 @@ from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.watchdog import BACKGROUND
 from mpiddl.event_log import SNAPSHOT_LOG, EventLog, ReplayOrder
 from mpiddl.problems import Problem
-from mpiddl.runtime.journal import Journal, Tables
-from mpiddl.runtime.snapshots import Snapshots, release_free_memory
+from mpiddl.runtime.snapshots import Journal, Snapshots, Tables, release_free_memory
 
-AT_ONCE = 1 << 19  # entries of the snapshots that are averaged in one collective
+BATCH_ENTRIES = 1 << 19  # entries of the snapshots that are averaged in one collective
 
 COLUMNS = (
     "clock",  # communication rounds so far
@@ -115,30 +114,19 @@ def latest(clock: int, kept: Mapping[int, Any], nothing: Any) -> Any:
 
 def last(comm: Communicator, own: Sequence[float] | Array) -> Task[Array]:
     """Return the elementwise maximum over all ranks of the times `own` (snapshots,)."""
-    all_ = np.zeros((comm.size, len(own)))
-    all_[comm.rank] = own
-    yield from total(comm, all_.reshape(-1))
-    found: Array = all_.max(axis=0)
+    times = np.zeros((comm.size, len(own)))
+    times[comm.rank] = own
+    yield from total(comm, times.reshape(-1))
+    found: Array = times.max(axis=0)
     return found
 
 
 class Recorder:
     """The snapshots and the event log of one rank.
 
-    Parameters
-    ----------
-    every : int
-        Rounds between snapshots; one is also taken after the last round.
-    rank : int
-        This rank; a worker if it is less than the number of workers.
-    has_servers : bool
-        Whether servers hold the global model.
-    replay_order : mapping or None
-        Replay order: the order of the workers' pushes by (bucket, server); None for arrival order.
-    snapshots : Snapshots or None
-        Where snapshots are stored; by default in memory and a temporary file.
-    enabled : bool
-        Whether to take snapshots at all.
+    If `enabled`, a snapshot is taken every `every` rounds and after the last. `clocks` holds each
+    worker's number of rounds; higher ranks are dedicated servers. `snapshots` are by default stored
+    in memory and a temporary file.
     """
 
     def __init__(
@@ -158,10 +146,10 @@ class Recorder:
         self._schedule(due_clocks(every, max(self.clocks)) if enabled else ())
         # by round; arrays are given by their index in `snapshots`
         self._models: dict[int, int] = {}
-        self._pieces: defaultdict[int, list[tuple[int, int, int]]] = defaultdict(list)
+        self._shards: defaultdict[int, list[tuple[int, int, int]]] = defaultdict(list)
         self._buffers: dict[int, tuple[Any, list[int]]] = {}
         self._marks: dict[int, Mark] = {}
-        self._held: dict[int, float] = {}
+        self._shard_times: dict[int, float] = {}
         self._journal = Journal(self.snapshots)
         self._origin = NOTHING  # the zero of saved marks, on this process's clock and counters
 
@@ -178,9 +166,9 @@ class Recorder:
         """Record x (d,) and this worker's traffic at the start of round `clock`."""
         self._models[clock] = self.snapshots.put(x)
         if clock != self.own_clocks or clock not in self._marks:  # else its server has counted
-            self._mark(clock, comm)
+            self._marks[clock] = _now(comm)
         if clock == self.own_clocks:
-            self._mark(self.due_clocks[-1], comm)  # this rank may still send as a server
+            self._marks[self.due_clocks[-1]] = _now(comm)  # this rank may still send as a server
 
     def count_in_flight(self, clock: int, engine: Engine, comm: Communicator) -> None:
         """Add to the snapshot of round `clock` what the rounds in flight have yet to send.
@@ -213,10 +201,10 @@ class Recorder:
         """Record a server's shard x (b,) if a snapshot is due after `pushes` pushes."""
         clock = self._clock_of.get(pushes)
         if clock is not None:
-            self._pieces[clock].append((span.start, span.stop, self.snapshots.put(x)))
-            self._held[clock] = comm.now()
+            self._shards[clock].append((span.start, span.stop, self.snapshots.put(x)))
+            self._shard_times[clock] = comm.now()
             if clock >= self.own_clocks:  # no worker on this rank will count later replies
-                self._mark(clock, comm)
+                self._marks[clock] = _now(comm)
 
     def settle(self, comm: Communicator, x: Array | None) -> None:
         """Update the final traffic counts to include replies sent after this rank's last round.
@@ -229,9 +217,6 @@ class Recorder:
         if x is not None:
             self._models[clock] = self.snapshots.put(x)
 
-    def _mark(self, clock: int, comm: Communicator) -> None:
-        self._marks[clock] = _now(comm)
-
     def collect(self, comm: Communicator) -> dict[str, Any]:
         """Save the records so far, and return what a checkpoint needs to find them."""
         now = tuple(map(sub, _now(comm), self._origin))
@@ -243,10 +228,10 @@ class Recorder:
             "due": {0: self.due_clocks},
             "snapshots": self.snapshots.collect(),
             "models": self._models,
-            "pieces": {clock: tuple(pieces) for clock, pieces in self._pieces.items()},
+            "pieces": {clock: tuple(pieces) for clock, pieces in self._shards.items()},
             "buffers": self._buffers,
             "marks": {clock: tuple(map(sub, mark, origin)) for clock, mark in self._marks.items()},
-            "held": {clock: seconds - origin.seconds for clock, seconds in self._held.items()},
+            "held": {at: seconds - origin.seconds for at, seconds in self._shard_times.items()},
             "events": self.event_log.rows,
         }
 
@@ -268,9 +253,9 @@ class Recorder:
         self._schedule(past + [due for due in self.due_clocks if due > clock])
         self.snapshots.restore(saved["snapshots"])
         self._models, self._buffers = saved["models"], saved["buffers"]
-        self._pieces = defaultdict(list, saved["pieces"])
+        self._shards = defaultdict(list, saved["pieces"])
         self._marks = {at: Mark(*map(add, mark, origin)) for at, mark in saved["marks"].items()}
-        self._held = {at: seconds + origin.seconds for at, seconds in saved["held"].items()}
+        self._shard_times = {at: seconds + origin.seconds for at, seconds in saved["held"].items()}
         self.event_log.rows = saved["events"]
         if "journal" in state:  # the next record replaces the schedule
             self._journal.resume(state["journal"], self._tables() | {"due": {}})
@@ -284,23 +269,24 @@ class Recorder:
         `start` maps a round to the number of steps before it. `asynchronous` sets whether workers
         can be in different rounds at the same time.
         """
-        shown = (yield from self._snapshot_rounds(comm)) if asynchronous else self.due_clocks
-        marks = [latest(clock, self._marks, NOTHING) for clock in shown]
+        chosen = (yield from self._snapshot_rounds(comm)) if asynchronous else self.due_clocks
+        marks = [latest(clock, self._marks, NOTHING) for clock in chosen]
         before = latest(0, self._marks, NOTHING)  # earlier runs may have used this communicator
         sent = np.array([np.subtract(mark[1:], before[1:]) for mark in marks], np.float64)
         yield from total(comm, sent.reshape(-1))
         seconds = np.array([mark.seconds for mark in marks])
         if self.has_servers:
-            seconds = yield from last(comm, [self._held.get(c, -inf) for c in self.due_clocks])
+            own = [self._shard_times.get(clock, -inf) for clock in self.due_clocks]
+            seconds = yield from last(comm, own)
         elif asynchronous:
             seconds = yield from last(comm, seconds)
         metrics: list[tuple[float, ...]] = []
-        group = max(1, AT_ONCE // max(problem.layout.size, 1))
-        for first in range(0, len(shown), group):
+        group = max(1, BATCH_ENTRIES // max(problem.layout.size, 1))
+        for first in range(0, len(chosen), group):
             if group == 1:
                 release_free_memory()
             rows = slice(first, first + group)
-            metrics += yield from self._metrics(problem, comm, self.due_clocks[rows], shown[rows])
+            metrics += yield from self._metrics(problem, comm, self.due_clocks[rows], chosen[rows])
         if comm.rank != 0:
             return None
         points = zip(self.due_clocks, seconds - seconds[0], sent, metrics, strict=True)
@@ -312,28 +298,28 @@ class Recorder:
         )
 
     def _metrics(
-        self, problem: Problem, comm: Communicator, due: Sequence[int], shown: Sequence[int]
+        self, problem: Problem, comm: Communicator, due: Sequence[int], chosen: Sequence[int]
     ) -> Task[list[tuple[float, ...]]]:
         """Return the last five columns at the rounds `due` on rank 0; collective.
 
-        `shown` are the rounds of this worker's snapshots at those points.
+        `chosen` are the rounds of this worker's snapshots at those points.
         """
         models, consensus2 = np.zeros((len(due), problem.layout.size)), np.zeros(len(due))
-        for model, clock, own in zip(models, due, shown, strict=True):
+        for model, clock, own in zip(models, due, chosen, strict=True):
             if not self.has_servers:
                 model[...] = self._own_model(own)
-            for begin, end, index in self._pieces.get(clock, ()):
+            for begin, end, index in self._shards.get(clock, ()):
                 model[begin:end] = self.snapshots.get(index)
         yield from total(comm, models.reshape(-1))
         if not self.has_servers:
             models /= len(self.clocks)
         if self.own_clocks >= 0:
-            for row, own in enumerate(shown):
+            for row, own in enumerate(chosen):
                 consensus2[row] = _distance2(self._own_model(own), models[row]) / len(self.clocks)
         yield from total(comm, consensus2)
         metrics: list[tuple[float, ...]] = []
-        for row, own in enumerate(shown if comm.rank == 0 else ()):
-            if models.size > AT_ONCE:
+        for row, own in enumerate(chosen if comm.rank == 0 else ()):
+            if models.size > BATCH_ENTRIES:
                 release_free_memory()
             with self._restored(problem, own):
                 loss, gradient, distance, accuracy = measure(problem, models[row])
@@ -359,16 +345,15 @@ class Recorder:
         follows the replay order if there is one.
         """
         if self.replay_order is not None:
-            shown = [int(clock) for clock in self.replay_order.get((SNAPSHOT_LOG, comm.rank), ())]
+            chosen = [int(clock) for clock in self.replay_order.get((SNAPSHOT_LOG, comm.rank), ())]
         else:
-            before = yield from self._before(comm)
-            shown = [clocks[-1] for clocks in before]
-        for due, clock in zip(self.due_clocks, shown, strict=True):
+            chosen = yield from self._rounds_by_time(comm)
+        for due, clock in zip(self.due_clocks, chosen, strict=True):
             self.event_log.record(SNAPSHOT_LOG, comm.rank, clock, comm.rank, due)
-        return tuple(shown)
+        return tuple(chosen)
 
-    def _before(self, comm: Communicator) -> Task[list[Array]]:
-        """Return the snapshot rounds this worker had completed at each point of the curve.
+    def _rounds_by_time(self, comm: Communicator) -> Task[list[int]]:
+        """Return the last snapshot round this worker had completed at each point of the curve.
 
         All workers have started at the first point. Ties in time are ordered by round.
         """
@@ -379,10 +364,10 @@ class Recorder:
         due = np.broadcast_to(self.due_clocks, marks.shape)
         order = np.lexsort((due.reshape(-1), marks.reshape(-1)))
         place = np.argsort(order).reshape(marks.shape)
-        made = np.cumsum(np.diff(counts, axis=1, prepend=0).reshape(-1)[order])
-        until = np.searchsorted(made, counts.sum(axis=0)).clip(place[:, 0].max())
-        until[-1] = made.size - 1  # the last point includes all snapshots
-        return [due[comm.rank, place[comm.rank] <= at] for at in until]
+        completed = np.cumsum(np.diff(counts, axis=1, prepend=0).reshape(-1)[order])
+        until = np.searchsorted(completed, counts.sum(axis=0)).clip(place[:, 0].max())
+        until[-1] = completed.size - 1  # the last point includes all snapshots
+        return [due[comm.rank, place[comm.rank] <= at][-1] for at in until]
 
 
 def _distance2(x: Array, y: Array) -> float:

@@ -92,12 +92,9 @@ class Checkpoints:
 
     def model(self) -> dict[str, Array]:
         """Return the layers of x by name, numbered if names repeat."""
-        layout, x = self.core.layout, self.core.replica.x
-        unique = len(set(layout.names)) == len(layout.names)
-        return {
-            name if unique else f"{layer}.{name}": x[layout.span(layer)].reshape(shape)
-            for layer, (name, shape) in enumerate(zip(layout.names, layout.shapes, strict=True))
-        }
+        names, layers = self.core.layout.names, self.core.layout.views(self.core.replica.x)
+        numbered = [f"{layer}.{name}" for layer, name in enumerate(names)]
+        return dict(zip(names if len(set(names)) == len(names) else numbered, layers, strict=True))
 
     def collect(self) -> dict[str, Any]:
         """Return the model, the records of the curve and the problem's state."""

@@ -36,9 +36,9 @@ from mpiddl.runtime.training_log import TrainingLog, open_log
 from mpiddl.variant import Variant
 
 Folder = str | PathLike[str]
-SERVING, LISTENING = 0.001, 0.02  # seconds between background polls: for peers; for signals only
-TRANSFERRING = 0.003  # for all-reduces between hosts, whose socket buffers bridge the pauses
-BROADCAST = 2  # tag on the uncounted communicator
+# Seconds between background polls. Between hosts, socket buffers bridge an all-reduce's pauses.
+POLL_PEERS, POLL_TRANSFERS, POLL_SIGNALS = 0.001, 0.003, 0.02
+BROADCAST_TAG = 2  # tag on the uncounted communicator
 
 
 class Session:
@@ -46,8 +46,6 @@ class Session:
 
     Attributes
     ----------
-    rank, size : int
-        This rank, and the number of ranks.
     workers : int
         The number of workers, which are the first ranks; the others are dedicated servers.
     is_worker : bool
@@ -145,7 +143,7 @@ class Session:
 
     def _broadcast(self, x: Array) -> Task[Array]:
         """Overwrite `x` (b,) with that of rank 0."""
-        return broadcast(self._uncounted, x, 0, BROADCAST)
+        return broadcast(self._uncounted, x, 0, BROADCAST_TAG)
 
     def _start(
         self, variant: Variant, layout: Layout, plan: Plan, replica: Replica, seed: int
@@ -176,9 +174,9 @@ class Session:
         between_hosts = len(self._comm.local_ranks) < self.size
         if overlaps and between_hosts and getattr(variant.architecture, "quorum", "") == "all":
             self._driver.advance_transfers = self._comm.advance_long_messages
-            self._start_thread(TRANSFERRING)
+            self._start_thread(POLL_TRANSFERS)
         elif variant.sync.staleness or variant.architecture.has_servers:
-            self._start_thread(SERVING)
+            self._start_thread(POLL_PEERS)
 
     def _start_thread(self, interval: float) -> None:
         if self.size > 1 and self._comm.thread_level == "MULTIPLE":
@@ -278,7 +276,7 @@ class Session:
             if not self._coordinator.signals.installed:  # fail now, not when a signal arrives
                 Encoder().encode(self._extra_state(), "extra", objects=False)
             self._coordinator.lock(folder)
-            self._start_thread(LISTENING)
+            self._start_thread(POLL_SIGNALS)
             self._driver.call(self._coordinator.defer_signals)
             signal = self._driver.wait(self._coordinator.stop_signal(self.steps), "autosave()")
         if signal or (every and self.steps // every > self._autosaved // every):

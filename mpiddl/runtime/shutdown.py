@@ -17,7 +17,7 @@ from typing import Any
 
 from mpiddl.errors import ConfigurationError, MpiddlError
 
-TRACEBACKS = 1.0  # seconds for the other ranks to print their errors before the job is aborted
+ABORT_DELAY = 1.0  # seconds for the other ranks to print their errors before the job is aborted
 
 # Open and failed sessions. A failed one stays here, since MPI may still use its buffers.
 unclosed: list[Any] = []
@@ -72,6 +72,6 @@ def _abort(error: BaseException) -> None:
         session._abandon(error)
         if session.size > 1:
             sys.stdout.flush()
-            time.sleep(TRACEBACKS)
+            time.sleep(ABORT_DELAY)
             code = 2 if isinstance(error, ConfigurationError) else getattr(error, "code", 1)
             session._comm.abort(code if isinstance(code, int) and 0 < code < 256 else 1)

@@ -1,11 +1,12 @@
-"""Storage for model snapshots: the first few megabytes in memory, the rest on disk."""
+"""Storage for the records of a curve: the first few megabytes in memory, the rest on disk."""
 
 import ctypes
+import json
 import os
 import tempfile
 import zlib
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, TypeAlias
 from weakref import WeakValueDictionary, finalize
 
 import numpy as np
@@ -14,6 +15,8 @@ from mpiddl.arrays import Array, on_host
 from mpiddl.errors import CheckpointError, ConfigurationError
 
 IN_MEMORY = 4 << 20  # bytes per rank
+# By name: lists that only grow, and dicts whose values are replaced but never modified.
+Tables: TypeAlias = dict[str, Any]
 
 
 def release_free_memory() -> None:
@@ -59,13 +62,13 @@ class Snapshots:
     def __init__(self, path: Path | None = None) -> None:
         self.path = path
         self._entries: list[Any] = []  # an array, or its location in the file
-        self._held = 0
+        self._bytes_in_memory = 0
         self._file: _File | None = None
 
     def put(self, x: Array) -> int:
         """Store a copy of `x` and return its index."""
-        if self._held + x.nbytes <= IN_MEMORY:
-            self._held += x.nbytes
+        if self._bytes_in_memory + x.nbytes <= IN_MEMORY:
+            self._bytes_in_memory += x.nbytes
             self._entries.append(on_host(x).copy())
             return len(self._entries) - 1
         if x.nbytes > IN_MEMORY:  # cheap beside the write, and gaps in the heap cannot accumulate
@@ -111,7 +114,7 @@ class Snapshots:
         for index, entry in enumerate(self._entries):
             if not isinstance(entry, dict):
                 self._entries[index] = self._opened().append(entry)
-        self._held = 0
+        self._bytes_in_memory = 0
         return self._entries
 
     def commit(self, x: Array) -> dict[str, Any]:
@@ -128,4 +131,50 @@ class Snapshots:
     def restore(self, entries: list[Any]) -> None:
         """Continue with the `entries` of a checkpoint."""
         self._entries = entries
-        self._held = sum(getattr(entry, "nbytes", 0) for entry in entries)
+        self._bytes_in_memory = sum(getattr(entry, "nbytes", 0) for entry in entries)
+
+
+class Journal:
+    """Tables that grow during a run, saved so that each checkpoint writes only what is new.
+
+    A save appends one JSON record to the file of `snapshots`: the new entries of each table, and
+    the location of the previous record. The checkpoint holds the location of the last. Nothing is
+    overwritten, so an interrupted save leaves earlier checkpoints valid.
+    """
+
+    def __init__(self, snapshots: Snapshots) -> None:
+        self.snapshots = snapshots
+        self.resume(None, {})
+
+    def resume(self, location: dict[str, Any] | None, tables: Tables) -> None:
+        """Continue after the record at `location`, up to which `tables` are saved."""
+        self._last = location
+        self._lengths = {name: len(table) for name, table in tables.items()}
+        self._dicts = {name: dict(one) for name, one in tables.items() if isinstance(one, dict)}
+
+    def append(self, tables: Tables) -> dict[str, Any]:
+        """Write the changes since the last call durably, and return the record's location."""
+        lists, dicts = {}, {}
+        for name, table in tables.items():
+            if isinstance(table, dict):
+                saved = self._dicts.get(name, {})
+                dicts[name] = [(key, one) for key, one in table.items() if saved.get(key) != one]
+            else:
+                lists[name] = table[self._lengths.get(name, 0) :]
+        text = json.dumps({"previous": self._last, "lists": lists, "dicts": dicts}, default=int)
+        location = self.snapshots.commit(np.frombuffer(text.encode(), np.uint8))
+        self.resume(location, tables)
+        return location
+
+    def read(self, location: dict[str, Any] | None) -> Tables:
+        """Return the tables up to the record at `location`; CheckpointError if one is damaged."""
+        records, tables = [], Tables()
+        while location is not None:
+            records.append(json.loads(self.snapshots.read(location).tobytes()))
+            location = records[-1]["previous"]
+        for record in reversed(records):
+            for name, rows in record["lists"].items():
+                tables.setdefault(name, []).extend(rows)
+            for name, items in record["dicts"].items():
+                tables.setdefault(name, {}).update(items)
+        return tables

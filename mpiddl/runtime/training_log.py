@@ -32,7 +32,7 @@ from mpiddl.runtime.log_file import LogFile, Record
 from mpiddl.runtime.sketch import Sketch
 
 EVERY = 50  # the default steps between probes
-ROWS, LEAST = 5, 10  # between probes: at most this many rows, at least this many steps apart
+MAX_ROWS, MIN_STRIDE = 5, 10  # rows between two probes; steps between two rows
 TAG = 16  # on the uncounted communicator
 FIELDS = 9  # numbers in a message before the sketches
 RUNNING, CLOSED, IDLE = range(3)  # IDLE: closed without a step, so it must not replace any row
@@ -70,7 +70,7 @@ class TrainingLog:
         model: Callable[[Sketch], Array],
     ) -> None:
         self.core, self.file, self.comm = core, file, core.comm.uncounted()
-        self.every, self.stride = every, max(LEAST, math.ceil(every / ROWS))
+        self.every, self.stride = every, max(MIN_STRIDE, math.ceil(every / MAX_ROWS))
         self.sketch, self.due, self.probed = Sketch(core.replica.x), False, False
         self._bytes_sent, self._model = bytes_sent, model
         self._losses: list[Any] = []

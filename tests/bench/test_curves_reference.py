@@ -127,13 +127,13 @@ def rare_features():
 
 
 def test_rounding_level_ties_follow_the_run(monkeypatch):
-    exact = LogisticRegression._slope
+    exact = LogisticRegression._gradient_sum
 
     def rounds_differently(self, v, x, scale, out):
-        exact(self, v, x, scale, out)
+        exact(v, x, scale, out)
         out *= 1 + 1e-15 * np.arange(out.size)
 
-    monkeypatch.setattr(LogisticRegression, "_slope", rounds_differently)
+    monkeypatch.setattr(LogisticRegression, "_gradient_sum", rounds_differently)
     outcome = outcome_of("bsp / allreduce / ef+topk:0.3 / whole", rare_features())
     assert "rounding-level ties" in assert_holds(outcome)["reference"].detail
 

@@ -72,10 +72,10 @@ def test_a_trial_passes_all_stages_and_a_control_fails_its_own(simulated, index)
 @pytest.mark.parametrize("factor", [0.97, 1.03])
 def test_a_scaled_gradient_is_detected(simulated, monkeypatch, factor):
     """A noiseless trial reveals an error that noise would hide."""
-    slope = NonConvex._slope
+    exact = NonConvex._span_gradient
 
     def scaled(self, x, out, span):
-        slope(self, x, out, span)
+        exact(self, x, out, span)
         out *= factor
 
     index = next(
@@ -83,7 +83,7 @@ def test_a_scaled_gradient_is_detected(simulated, monkeypatch, factor):
     )
     spec, _ = SPECS[index]
     jobs = [Job((index, seed), build(spec, seed), traced=True) for seed in range(SEEDS)]
-    monkeypatch.setattr(NonConvex, "_slope", scaled)
+    monkeypatch.setattr(NonConvex, "_span_gradient", scaled)
     (tried,) = _judge({index: (spec, SEEDS)}, simulated(jobs))
     assert "noise" in [stage.name for stage in tried.stages if not stage.ok]
 

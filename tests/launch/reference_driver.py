@@ -124,7 +124,7 @@ def run_program(comm, signals, program, problem, options, buggy):
             (SNAPSHOT_LOG, rank): [0, STEPS] for rank in range(comm.size)
         }  # the loss snapshots
     elif name == "wait_free_backprop":
-        program.train(comm, batch, problem._arrays(x), STEPS, LR)
+        program.train(comm, batch, problem.layout.views(x), STEPS, LR)
     elif name == "powersgd":
         q = Key(SEED, 0, 0).shared().standard_normal((2, 8)).T
         program.train(comm, gradient, x.reshape(12, 8), STEPS, LR, q)

@@ -63,7 +63,7 @@ os._exit(0)
 """
 SECOND = """
 import sys, numpy as np, mpiddl.checkpoint.lock
-mpiddl.checkpoint.lock.PATIENCE = 0
+mpiddl.checkpoint.lock.GRACE_PERIOD = 0
 def train(call):
     with mpiddl.Trainer(np.zeros(3), "bsp") as t:
         t.load(sys.argv[1])

@@ -166,7 +166,7 @@ def test_the_lock_is_held_from_the_first_save_until_the_end(tmp_path):
 
 def test_locks_are_bounded_follow_a_replaced_folder_and_are_optional(tmp_path, monkeypatch):
     monkeypatch.setattr(lock, "_held", {})
-    monkeypatch.setattr(lock, "MOST", 2)
+    monkeypatch.setattr(lock, "MAX_LOCKS", 2)
     folders = [tmp_path / name for name in "abc"]
     for folder in folders:
         lock.lock(str(folder))

@@ -367,7 +367,7 @@ def test_spilled_snapshots_give_the_same_curve(variant, monkeypatch):
     job = job_of(variant)
     expected = simulate(job)
     monkeypatch.setattr(mpiddl.runtime.snapshots, "IN_MEMORY", 300)
-    monkeypatch.setattr(mpiddl.runtime.record, "AT_ONCE", 1)
+    monkeypatch.setattr(mpiddl.runtime.record, "BATCH_ENTRIES", 1)
     assert_same(simulate(job), expected)
 
 

@@ -178,8 +178,8 @@ def test_no_gradient_is_lost_or_applied_twice(seed, tmp_path):
 
 @pytest.mark.parametrize("factor", [0, 4 / 3], ids=["residuals dropped", "their sum kept"])
 def test_a_wrong_rule_for_residuals_is_noticed(factor, tmp_path, monkeypatch):
-    cut = channels.cut
-    monkeypatch.setattr(channels, "cut", lambda *arguments: factor * cut(*arguments))
+    reshard = channels.reshard
+    monkeypatch.setattr(channels, "reshard", lambda *arguments: factor * reshard(*arguments))
     assert conservation_error(2, tmp_path)[0] > 0.01
 
 
@@ -409,13 +409,13 @@ def test_a_released_checkpoint_resumes_on_another_size(index, workers, tmp_path,
     with tarfile.open(ARCHIVE) as archive:
         names = (one for one in archive if one.name.removeprefix("./").startswith(f"{index}/"))
         archive.extractall(tmp_path, names, filter="data")
-    decode, session = resize.Reader.decode, Loop(None).collect() | {"steps": SAVED}
+    decode, session = resize.LazyDecoder.decode, Loop(None).collect() | {"steps": SAVED}
 
     def with_session(*arguments):
         value = decode(*arguments)
         return session | value if type(value) is dict and [*value] == ["x"] else value
 
-    monkeypatch.setattr(resize.Reader, "decode", with_session)
+    monkeypatch.setattr(resize.LazyDecoder, "decode", with_session)
     text, old, new = VARIANTS[index], tmp_path / str(index), tmp_path / "new"
 
     def gradient(x, rank, workers, step):

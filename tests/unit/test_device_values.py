@@ -68,7 +68,7 @@ def test_metrics_accept_device_models_and_ranks_compare_the_device():
 
 def test_numpy_only_problem_is_refused_with_a_remedy():
     host = mpiddl.problem("iso", 2)
-    host._slope = lambda x, out, span: np.multiply(np.ones(10), x, out=out)
+    host._span_gradient = lambda x, out, span: np.multiply(np.ones(10), x, out=out)
     with pytest.raises(ConfigurationError, match="namespace"):
         checks.gradient(to_device(host, FakeDevice()))
 

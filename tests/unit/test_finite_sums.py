@@ -73,7 +73,7 @@ def test_worker_without_rows_has_the_penalty_and_its_shift_only(name):
     x, idle = points(problem, 1)[0], 1499
     own = gradient_of(problem, x, problem.batch(idle, 0))
     assert np.array_equal(own, problem.full_gradient(x, idle))
-    assert np.allclose(own, alone._penalty.slope(x) + problem._shifts[idle], rtol=1e-12)
+    assert np.allclose(own, alone._penalty.gradient(x) + problem._shifts[idle], rtol=1e-12)
     assert problem.noise2(x, idle) == 0.0
     assert problem.constants.mu in (None, 0.0, 0.01)
 
@@ -314,7 +314,7 @@ def test_chunked_evaluation_gives_the_same_result(monkeypatch):
         return np.concatenate([*gradients, [problem.loss(x), problem.test_accuracy(x)]])
 
     at_once = measured()
-    monkeypatch.setattr("mpiddl.problems.network.PIECE", 3)
+    monkeypatch.setattr("mpiddl.problems.network.CHUNK", 3)
     assert np.allclose(measured(), at_once, rtol=1e-12, atol=1e-14)
 
 

@@ -8,7 +8,7 @@ import pytest
 from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
 from mpiddl.problems.datasets import text
-from mpiddl.problems.hamlet import CHARACTERS, continued, covered
+from mpiddl.problems.hamlet import CHARACTERS, masked_rows, next_character_rows
 from mpiddl.problems.parts import finished
 from mpiddl.problems.sampling import Batch
 from mpiddl.recipes import recipes
@@ -22,7 +22,7 @@ def test_labels_are_the_characters_that_follow():
     numbers, alphabet = text("hamlet")
     assert len(alphabet) == CHARACTERS
     play, cut = "".join(alphabet[n] for n in numbers), len(numbers) * 9 // 10
-    for rows, part in zip(continued(7, 40), (play[:cut], play[cut:]), strict=True):
+    for rows, part in zip(next_character_rows(7, 40), (play[:cut], play[cut:]), strict=True):
         sequences = ["".join(alphabet[int(n)] for n in row) for row in rows]
         assert all(
             sequence[1:7] == sequence[7:13] and sequence[:7] + sequence[13] in part
@@ -34,7 +34,7 @@ def test_labels_are_the_characters_that_follow():
 
 
 def test_masked_characters_are_stored_as_labels():
-    numbers, (rows, _) = text("hamlet")[0], covered(20, 4000)
+    numbers, (rows, _) = text("hamlet")[0], masked_rows(20, 4000)
     seen, positions, targets = rows[:, :20], rows[:, 20:23].astype(int), rows[:, 23:]
     assert rows.shape[1] == 26, "15 % of 20 positions"
     shown = np.take_along_axis(seen, positions, axis=1)
@@ -45,13 +45,13 @@ def test_masked_characters_are_stored_as_labels():
     assert all(len({*row}) == 3 for row in positions.tolist())
     assert np.mean(shown == CHARACTERS) == pytest.approx(0.8, abs=0.02)
     assert np.mean(shown == targets) == pytest.approx(0.1 + 0.1 / CHARACTERS, abs=0.015)
-    assert np.array_equal(rows, covered(20, 4000)[0]), "the same at every launch"
+    assert np.array_equal(rows, masked_rows(20, 4000)[0]), "the same at every launch"
 
 
 @pytest.mark.parametrize("name", MODELS)
 def test_only_the_encoder_depends_on_later_characters(name):
     task = problem(name, 1, length=8, texts=4)
-    w = task._arrays(task.start())
+    w = task.layout.views(task.start())
     a = task._split_labels(task._rows)[0]
     perturbed = a.copy()
     perturbed[:, 5] = (a[:, 5] + 1) % CHARACTERS
@@ -82,7 +82,7 @@ def test_communication_of_tied_weights_cannot_be_overlapped(order):
     task = problem("hamlet_decoder", 2, length=4, width=8, texts=4)
     line = Variant.parse(f"bsp / allreduce:ring / identity / {order} / sgd:0.1")
     found = simulate(Run(line, task, 5, every=5, compute=0.1), Network(0.0, 1e-6))[0]
-    embedding = task._arrays(task.start())[0]
+    embedding = task.layout.views(task.start())[0]
     assert found.exposed == pytest.approx(5 * 1e-6 * embedding.nbytes)  # the rest overlaps
 
 
@@ -90,7 +90,7 @@ def test_bias_that_never_gets_a_gradient_stays_small():
     """Attention is invariant to a bias that is added to all keys."""
     task = problem("hamlet_decoder", 2, length=6, width=6, texts=16)
     x = simulate(Run(recipes["one_bit_adam"](), task, 60, every=60))[0].x
-    bias = task._arrays(x)[task.layout.names.index("bias2")]
+    bias = task.layout.views(x)[task.layout.names.index("bias2")]
     assert abs(bias[6:12]).max() < 0.01 < 0.1 < abs(bias).max()
 
 

@@ -14,10 +14,10 @@ from mpiddl.problems.parts.convolution import Convolution
 from mpiddl.problems.parts.dense import Dense, perceptron
 from mpiddl.problems.parts.gelu import Gelu
 from mpiddl.problems.parts.lstm import LSTM
-from mpiddl.problems.parts.masked import Asked
+from mpiddl.problems.parts.masked import MaskedPrediction
 from mpiddl.problems.parts.norm import Norm
-from mpiddl.problems.parts.pool import Pool, Shaped
-from mpiddl.problems.parts.positional import Places
+from mpiddl.problems.parts.pool import Pool, Reshape
+from mpiddl.problems.parts.positional import PositionalEmbedding
 from mpiddl.problems.parts.residual import Residual
 from mpiddl.problems.parts.tanh import Tanh
 from mpiddl.problems.parts.tied import Tied
@@ -29,7 +29,7 @@ ASKED = np.column_stack((TEXT, [[3, 0], [1, 2]]))
 
 # Every layer with its input or input shape; the first axis is the batch.
 LAYERS: dict[str, tuple[Layer, Any]] = {
-    "asked": (Asked(4, Tied(6, 3, Tanh())), ASKED),
+    "asked": (MaskedPrediction(4, Tied(6, 3, Tanh())), ASKED),
     "attention": (Attention(2, causal=False), (3, 5, 12)),
     "causal attention": (Attention(2, causal=True), (3, 5, 12)),
     "dense": (Dense(5, 3), (4, 5)),
@@ -39,9 +39,9 @@ LAYERS: dict[str, tuple[Layer, Any]] = {
     "convolution": (Convolution(2, 3), (2, 4, 6, 2)),
     "convolution of one channel": (Convolution(1, 3, 5), (2, 4, 6, 1)),
     "pool": (Pool(), (2, 4, 6, 3)),
-    "shaped": (Shaped(2, 3), (4, 6)),
+    "shaped": (Reshape(2, 3), (4, 6)),
     "norm": (Norm(5), (2, 4, 5)),
-    "places": (Places(4, 5), (2, 4, 5)),
+    "places": (PositionalEmbedding(4, 5), (2, 4, 5)),
     "residual": (Residual(Chain(Norm(5), Dense(5, 5), Tanh())), (4, 5)),
     "tanh": (Tanh(), (4, 5)),
     "tied": (Tied(6, 4, Chain(Dense(4, 16), LSTM(4))), TEXT),

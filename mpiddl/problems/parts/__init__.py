@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterator, Sequence
 from itertools import accumulate
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar, cast
 
 import numpy as np
 
@@ -74,8 +74,7 @@ def shifted(steps: Steps[T], by: int) -> Steps[T]:
         try:
             event, i = next(steps)
         except StopIteration as end:
-            result: T = end.value
-            return result
+            return cast(T, end.value)
         yield event, by + i
 
 
@@ -85,8 +84,7 @@ def finished(steps: Steps[T]) -> T:
         try:
             next(steps)
         except StopIteration as end:
-            result: T = end.value
-            return result
+            return cast(T, end.value)
 
 
 class Chain(Layer):

@@ -26,7 +26,7 @@ def cross_entropy(z: Array, y: Array) -> float:
     return float(losses.sum()) / max(len(z), 1)
 
 
-def cross_entropy_slope(z: Array, y: Array) -> Array:
+def cross_entropy_gradient(z: Array, y: Array) -> Array:
     """Return dl/dz of every row, (k, C)."""
     e = softmax(z)
     e[namespace(z).arange(len(z)), y] -= 1.0

@@ -14,8 +14,10 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.problems.parts import Layer, Steps
 
 
-class Asked(Layer):
+class MaskedPrediction(Layer):
     """Apply F = `inner` to `length` characters and select its outputs at distinct positions."""
+
+    stored_name = "Asked"  # in the hashes of checkpoints
 
     def __init__(self, length: int, inner: Layer) -> None:
         self.names, self.shapes = inner.names, inner.shapes

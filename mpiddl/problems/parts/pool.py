@@ -36,7 +36,7 @@ class Pool(Layer):
         return grad_input
 
 
-class Shaped(Layer):
+class Reshape(Layer):
     """Reshape each sample to `shape`."""
 
     def __init__(self, *shape: int) -> None:

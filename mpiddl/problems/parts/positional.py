@@ -20,7 +20,7 @@ from mpiddl.problems import NEED, READY
 from mpiddl.problems.parts import Layer, Steps
 
 
-class Places(Layer):
+class PositionalEmbedding(Layer):
     """Add the positional embeddings P to inputs (b, length, width)."""
 
     names = ("places",)

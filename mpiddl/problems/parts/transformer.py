@@ -17,7 +17,7 @@ from mpiddl.problems.parts.attention import Attention
 from mpiddl.problems.parts.dense import Dense
 from mpiddl.problems.parts.gelu import Gelu
 from mpiddl.problems.parts.norm import Norm
-from mpiddl.problems.parts.positional import Places
+from mpiddl.problems.parts.positional import PositionalEmbedding
 from mpiddl.problems.parts.residual import Residual
 
 
@@ -29,7 +29,7 @@ def transformer(length: int, width: int, heads: int, blocks: int, causal: bool) 
     """
     if require_integer("width", width, 1) % require_integer("heads", heads, 1):
         raise ConfigurationError(f"heads = {heads}: must divide width = {width}")
-    parts: list[Layer] = [Places(length, width)]  # positional embeddings
+    parts: list[Layer] = [PositionalEmbedding(length, width)]
     for _ in range(require_integer("blocks", blocks, 0)):
         attention = (Dense(width, 3 * width), Attention(heads, causal), Dense(width, width))
         mlp = (Dense(width, 4 * width), Gelu(), Dense(4 * width, width))

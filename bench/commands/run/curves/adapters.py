@@ -31,7 +31,7 @@ LINEAR_MODELS: dict[str, Any] = {
     "softmax": SoftmaxRegression,
 }
 # A subclass that overrides one of these methods is another problem.
-DEFINING_METHODS = ("_value", "_slope", "batch", "gradient", "loss")
+DEFINING_METHODS = ("_value", "_gradient_sum", "batch", "gradient", "loss")
 
 
 def linear_loss(problem: Any) -> str | None:
