@@ -1,6 +1,7 @@
 """Inspect and verify the theorems, and apply them to your own constants and training logs."""
 
 import argparse
+import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -22,13 +23,30 @@ from theory.compressors import CONSTANTS
 from theory.questions import cli
 from theory.report import show
 
+CLOSED_PIPE = 141  # the status of a process that SIGPIPE ends; 0 to 3 are verdicts
+
+
+class _Console(Console):
+    def on_broken_pipe(self) -> None:
+        raise BrokenPipeError  # rich would exit with 1, the status of a failed check
+
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line; return 0 on success and 1 if a check failed."""
-    options = _parser().parse_args(arguments)
+    try:
+        try:
+            return _run(_parser().parse_args(arguments))
+        finally:
+            print(end="", flush=True)
+    except BrokenPipeError:  # the reader, such as head, has exited
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # for the flush at exit
+        return CLOSED_PIPE
+
+
+def _run(options: argparse.Namespace) -> int:
     if options.command in cli.COMMANDS:
         return cli.run(options)
-    console = Console()
+    console = _Console()
     if options.command == "list":
         console.print(_theorem_table(), _compressor_table(), sep="\n")
         console.print(

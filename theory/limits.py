@@ -4,6 +4,8 @@ Each reduction is proved symbolically: EQUALS by an exact zero test, IMPLIED_BY 
 difference of the bounds on the first theorem's domain. ``python -m theory.limits`` lists them.
 """
 
+import signal
+
 import sympy as sp
 
 from theory.catalogue import THEOREMS
@@ -49,4 +51,5 @@ def format_limits() -> str:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # end quietly if the reader has exited
     print(format_limits())
