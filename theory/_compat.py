@@ -6,7 +6,16 @@ from mpiddl._compat import Renames, Table, install
 
 __all__ = ["MOVED", "Table", "install"]
 
+# In 0.1.0, each family's trials and per-step inequalities were modules of their own.
+_FAMILIES = """
+    bias bsp choco cooperative d2 dcd delayed diana ef21 error_feedback fedpaq gd gossip local_sgd
+    momentum pairwise push_sum qsparse sampling second_moment signs ssp_regret stability tracking
+    unbiased
+""".split()
+
 MOVED: Table = {
+    **{f"theory.trials.{name}": (f"theory.catalogue.{name}", {}) for name in _FAMILIES},
+    **{f"theory.descents.{name}": (f"theory.catalogue.{name}", {}) for name in _FAMILIES},
     "theory.algebra": ("theory.proof.algebra", {}),
     "theory.axiom": ("theory.axioms.base", {}),
     "theory.axioms.lengths": ("theory.axioms.norms", {}),
@@ -70,15 +79,11 @@ MOVED: Table = {
             "bounded": "theory.catalogue.second_moment:bounded_gradient_entry",
         },
     ),
-    "theory.descents.bias": ("theory.catalogue.bias", {}),
-    "theory.descents.bsp": ("theory.catalogue.bsp", {}),
     "theory.descents.choco": (
         "theory.catalogue.choco",
         {"bounded": "theory.catalogue.second_moment:bounded_gradient_entry"},
     ),
     "theory.descents.common": ("theory.empirical.inequalities", {}),
-    "theory.descents.cooperative": ("theory.catalogue.cooperative", {}),
-    "theory.descents.d2": ("theory.catalogue.d2", {}),
     "theory.descents.delayed": (
         "theory.catalogue.delayed",
         {
@@ -88,7 +93,6 @@ MOVED: Table = {
         },
     ),
     "theory.descents.diana": ("theory.catalogue.diana", {"_followed": "_shift_bound"}),
-    "theory.descents.ef21": ("theory.catalogue.ef21", {}),
     "theory.descents.error_feedback": (
         "theory.catalogue.error_feedback",
         {"_convex": "_convex_descent", "_memory": "_residual_sides"},
@@ -101,28 +105,19 @@ MOVED: Table = {
             "quantized": "quantized_descent",
         },
     ),
-    "theory.descents.gd": ("theory.catalogue.gd", {}),
-    "theory.descents.gossip": ("theory.catalogue.gossip", {}),
     "theory.descents.local_sgd": (
         "theory.catalogue.local_sgd",
         {"average": "theory.empirical.inequalities:time_average"},
     ),
-    "theory.descents.momentum": ("theory.catalogue.momentum", {}),
-    "theory.descents.pairwise": ("theory.catalogue.pairwise", {}),
-    "theory.descents.push_sum": ("theory.catalogue.push_sum", {}),
     "theory.descents.qsparse": (
         "theory.catalogue.qsparse",
         {"bounded": "theory.catalogue.second_moment:bounded_gradient_entry"},
     ),
-    "theory.descents.sampling": ("theory.catalogue.sampling", {}),
     "theory.descents.second_moment": (
         "theory.catalogue.second_moment",
         {"bounded": "bounded_gradient_entry"},
     ),
     "theory.descents.signs": ("theory.catalogue.signs", {"_signs": "_sign_directions"}),
-    "theory.descents.ssp_regret": ("theory.catalogue.ssp_regret", {}),
-    "theory.descents.stability": ("theory.catalogue.stability", {}),
-    "theory.descents.tracking": ("theory.catalogue.tracking", {}),
     "theory.descents.unbiased": ("theory.catalogue.unbiased", {"quantized": "quantized_descent"}),
     "theory.ends": ("theory.exact.bias", {}),
     "theory.events": ("theory.dynamics.events", {}),
@@ -221,7 +216,6 @@ MOVED: Table = {
         "theory.empirical.suite",
         {"Control": "theory.empirical.trial:Control", "Trial": "theory.empirical.trial:Trial"},
     ),
-    "theory.trials.bias": ("theory.catalogue.bias", {}),
     "theory.trials.bsp": (
         "theory.catalogue.bsp",
         {"LONG": "theory.empirical.faults:SCALED_GRADIENTS"},
@@ -231,38 +225,19 @@ MOVED: Table = {
         {"APART": "FULL_MIXING", "qualities": "compressed_gossip_constants"},
     ),
     "theory.trials.common": ("theory.empirical.trial", {}),
-    "theory.trials.cooperative": ("theory.catalogue.cooperative", {}),
-    "theory.trials.d2": ("theory.catalogue.d2", {}),
-    "theory.trials.dcd": ("theory.catalogue.dcd", {}),
-    "theory.trials.delayed": ("theory.catalogue.delayed", {}),
-    "theory.trials.diana": ("theory.catalogue.diana", {}),
-    "theory.trials.ef21": ("theory.catalogue.ef21", {}),
     "theory.trials.error_feedback": (
         "theory.catalogue.error_feedback",
         {"_convex": "_convex_trials"},
     ),
-    "theory.trials.fedpaq": ("theory.catalogue.fedpaq", {}),
-    "theory.trials.gd": ("theory.catalogue.gd", {}),
-    "theory.trials.gossip": ("theory.catalogue.gossip", {}),
-    "theory.trials.local_sgd": ("theory.catalogue.local_sgd", {}),
-    "theory.trials.momentum": ("theory.catalogue.momentum", {}),
-    "theory.trials.pairwise": ("theory.catalogue.pairwise", {}),
-    "theory.trials.push_sum": ("theory.catalogue.push_sum", {}),
-    "theory.trials.qsparse": ("theory.catalogue.qsparse", {}),
-    "theory.trials.sampling": ("theory.catalogue.sampling", {}),
     "theory.trials.second_moment": (
         "theory.catalogue.second_moment",
         {"ALONE": "theory.empirical.faults:NO_AVERAGING", "APART": "HETEROGENEOUS"},
     ),
-    "theory.trials.signs": ("theory.catalogue.signs", {}),
-    "theory.trials.ssp_regret": ("theory.catalogue.ssp_regret", {}),
-    "theory.trials.stability": ("theory.catalogue.stability", {}),
     "theory.trials.tracking": (
         "theory.catalogue.tracking",
         {"APART": "theory.empirical.faults:DISCONNECTED"},
     ),
     "theory.trials.trial": ("theory.empirical.trial", {}),
-    "theory.trials.unbiased": ("theory.catalogue.unbiased", {}),
     "theory.tuning": ("theory.proof.tuning", {}),
     "theory.turns": ("theory.mixing", {}),
     "theory.view_samplers": ("theory.samplers.delays", {"SAMPLERS": "VIEW_SAMPLERS"}),
@@ -482,8 +457,6 @@ RENAMED: Renames = {
         "steps": "step_sizes",
         "as_promised": "as_expected",
         "offset": "step_offset",
-        "lead": "ssp_staleness",
-        "elastic": "moving_rate",
     },
     "theory.evaluation": {
         "Evaluated": "CompiledExpression",
