@@ -161,7 +161,7 @@ def _add_runs(log: Log, table: Table, roles: Mapping[str, int], file: str) -> No
             if role in QUANTITIES and len(run.steps) < len(rows):
                 _note_blanks(log, role, run, steps[-1])
             if len(run.steps):
-                _add(log, role, _without_skipped(run, role, healthy, log.notices))
+                _add_run(log, role, _without_skipped(run, role, healthy, log.notices))
 
 
 def _note_blanks(log: Log, role: str, run: Run, last: float) -> None:
@@ -191,7 +191,7 @@ def _without_skipped(run: Run, role: str, healthy: bool, notices: list[str]) -> 
     return Run(run.steps[rows], run.values[rows], run.label)
 
 
-def _add(log: Log, role: str, run: Run) -> None:
+def _add_run(log: Log, role: str, run: Run) -> None:
     """Add a run with one value per step."""
     steps, first, counts = np.unique(run.steps, return_index=True, return_counts=True)
     values = run.values[first + counts - 1]
@@ -215,6 +215,5 @@ def _add(log: Log, role: str, run: Run) -> None:
         log.notices.append("grad_norm is squared and read as grad_norm2")
         with np.errstate(over="ignore"):
             role, values = "grad_norm2", values**2
-    (log.costs if role in COSTS else log.columns).setdefault(role, []).append(
-        Run(steps, values, run.label)
-    )
+    runs = log.costs if role in COSTS else log.columns
+    runs.setdefault(role, []).append(Run(steps, values, run.label))

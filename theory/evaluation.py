@@ -1,12 +1,14 @@
 """Numerical evaluation of SymPy expressions, compiled once and called with symbol values."""
 
-from collections.abc import Callable, Mapping
-from functools import lru_cache
+from collections.abc import Mapping
+from functools import lru_cache, partial
 from typing import Any
 
 import mpmath
 import numpy as np
 import sympy as sp
+
+_lambdify = lru_cache(maxsize=1024)(partial(sp.lambdify, docstring_limit=0))
 
 
 def with_tolerance(condition: sp.Rel) -> sp.Rel:
@@ -20,14 +22,6 @@ def with_tolerance(condition: sp.Rel) -> sp.Rel:
     return condition
 
 
-@lru_cache(maxsize=1024)
-def _compiled(
-    symbol_names: tuple[str, ...], expression: sp.Basic, module: str
-) -> Callable[..., Any]:
-    function: Callable[..., Any] = sp.lambdify(symbol_names, expression, module, docstring_limit=0)
-    return function
-
-
 class CompiledExpression:
     """An expression compiled for NumPy, called with a mapping of symbol names to values."""
 
@@ -36,7 +30,7 @@ class CompiledExpression:
     def __init__(self, name: str, expression: sp.Basic) -> None:
         self.name = name
         self.symbol_names = sorted(str(x) for x in expression.free_symbols)
-        self.function = _compiled(tuple(self.symbol_names), expression, self._module)
+        self.function = _lambdify(tuple(self.symbol_names), expression, self._module)
 
     def __call__(self, values: Mapping[str, float]) -> Any:
         """Return the value; raise ValueError if a symbol has no value."""

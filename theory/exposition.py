@@ -94,16 +94,12 @@ def show(console: Console, theorem: Theorem) -> None:
     pretty = sp.pretty(theorem.bound.subs(_PRETTY_SYMBOLS, simultaneous=True), wrap_line=False)
     if max(map(len, pretty.splitlines())) <= console.width:  # the statement has the plain form
         console.out(pretty, highlight=False)
-    section(
-        "", [("where", f"{variable} = {meaning}") for variable, meaning in theorem.where.items()]
-    )
-    section("", _recommended(theorem.tuned))
+    section("", (("where", f"{name} = {meaning}") for name, meaning in theorem.where.items()))
+    section("", _recommended(theorem.tuned) if theorem.tuned else ())
     section("Symbols", _symbols(theorem, proofs))
     section("Facts used", (("axiom", f"{x}: {AXIOMS[x].text}") for x in report.basis.axioms))
-    section(
-        "Proof, with machine-checked algebra",
-        [*_idea(theorem.derive), *(("notation", x) for x in CONVENTIONS)],
-    )
+    notation = (("notation", x) for x in CONVENTIONS)
+    section("Proof, with machine-checked algebra", [*_idea(theorem.derive), *notation])
     for case, proof in zip(theorem.cases, proofs, strict=False):
         assert setting is not None
         names = definitions(proof, setting).items()
@@ -113,9 +109,8 @@ def show(console: Console, theorem: Theorem) -> None:
         section("", [("hence", f"{theorem.measure.value} is at most the stated bound. QED")])
     section("What the proof rests on", [("assumed", text) for _, text in report.basis.assumed])
     for status, items in (("sampled", report.basis.sampled), ("proved", report.basis.proved)):
-        section(
-            "", ((status, x if x in report.basis.axioms else f"{x}: {text}") for x, text in items)
-        )
+        texts = (x if x in report.basis.axioms else f"{x}: {text}" for x, text in items)
+        section("", ((status, text) for text in texts))
     for number, (limit, proved) in enumerate(report.limits):
         here, there = _at(limit.substitution, "at"), _at(limit.target, "with")
         relation = f"{here} {limit.kind.value} {limit.to} {there}".strip()
@@ -176,14 +171,12 @@ def _condition(condition: sp.Rel) -> str:
     return str(condition)
 
 
-def _recommended(tuned: Tuned | None) -> list[tuple[str, object]]:
-    """Return the lines that describe the tuned step size."""
-    if tuned is None:
-        return []
+def _recommended(tuned: Tuned) -> Lines:
     names, (step, value) = abbreviated((tuned.step, tuned.value))
-    lines: list[tuple[str, object]] = [("tuned gam", step), ("value", value)]
-    lines += [("where", f"{name} = {meaning}") for name, meaning in names.items()]
-    return [*lines, ("rate", f"T^({tuned.rate_T}) n^({tuned.rate_n})")]
+    yield "tuned gam", step
+    yield "value", value
+    yield from (("where", f"{name} = {meaning}") for name, meaning in names.items())
+    yield "rate", f"T^({tuned.rate_T}) n^({tuned.rate_n})"
 
 
 def abbreviated(
@@ -205,16 +198,13 @@ def abbreviated(
 
 def legend(theorem: Theorem, more: Iterable[str] = ()) -> list[tuple[str, str]]:
     """Return the theorem's symbols and `more`, with meanings and ranges; all are nonnegative."""
-    parts = [theorem.bound, *theorem.conditions, *theorem.where.values()]
-    parts += [theorem.tuned.step, theorem.tuned.value] if theorem.tuned else []
-    symbols = {str(x) for part in parts for x in part.free_symbols} | set(more)
-    facts = {x: [fact for fact in RANGE.get(x, ()) if 0 not in fact.args] for x in symbols}
-    ranges = {x: ", ".join(map(str, facts[x])) for x in symbols}
-    return [
-        (x, f"{meaning} ({ranges[x]})" if ranges[x] else meaning)
-        for x, meaning in MEANING.items()
-        if x in symbols
-    ]
+    tuning = [theorem.tuned.step, theorem.tuned.value] if theorem.tuned else []
+    symbols = {*theorem.symbol_names, *more, *(str(x) for one in tuning for x in one.free_symbols)}
+    rows = []
+    for name in (name for name in MEANING if name in symbols):
+        facts = ", ".join(str(fact) for fact in RANGE.get(name, ()) if 0 not in fact.args)
+        rows.append((name, f"{MEANING[name]} ({facts})" if facts else MEANING[name]))
+    return rows
 
 
 def _at(values: Mapping[sp.Symbol, sp.Expr] | None, prefix: str) -> str:

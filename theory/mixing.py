@@ -47,6 +47,8 @@ from theory import choices
 from theory.symbols import n as _n
 from theory.testbed import Floats
 
+TIME_VARYING = ("one_peer_exponential",)
+
 
 class Extremes(NamedTuple):
     """The extreme nonzero Laplacian eigenvalues l_1 and l_top, and the maximum degree; n >= 2."""
@@ -70,8 +72,8 @@ def torus_sides(n: int) -> tuple[int, int]:
 def _product_spectrum(*factors: tuple[str, int]) -> Extremes:
     """Return the extremes of a Cartesian product of (graph, size) factors, except of size 1."""
     found = [extremes(graph, n) for graph, n in factors if n > 1]
-    slow, top, degree = zip(*found, strict=True)
-    return Extremes(sp.Min(*slow), sp.Add(*top), sp.Add(*degree))
+    smallest, largest, degree = zip(*found, strict=True)
+    return Extremes(sp.Min(*smallest), sp.Add(*largest), sp.Add(*degree))
 
 
 def _torus_spectrum(n: int) -> Extremes:
@@ -154,8 +156,8 @@ def _parse_topology(topology: str, n: int) -> tuple[str, sp.Expr]:
         if name == "gamma" and graph != "one_peer_exponential":  # gamma damps a round, not a period
             damping *= sp.Rational(value)
         elif option == "weights=fastest":
-            some = max(n, 2)  # n = 1 has no edges but is valid
-            damping *= fastest_weight(graph, some) * (1 + extremes(graph, some).degree)
+            size = max(n, 2)  # n = 1 has no edges but is valid
+            damping *= fastest_weight(graph, size) * (1 + extremes(graph, size).degree)
         else:
             raise ValueError(f"no closed form of lam for {topology!r}")
     return graph, damping
@@ -240,10 +242,8 @@ def _cube(n: int) -> Floats:
 
 
 def _exponential_matrix(n: int) -> Floats:
-    offsets = range((n - 1).bit_length())
-    return _equal_weights(
-        sum((np.roll(np.eye(n), -(2**j), axis=1) for j in offsets), np.zeros((n, n)))
-    )
+    distances = np.subtract.outer(np.arange(n), np.arange(n)) % n
+    return _equal_weights(np.isin(distances, 2 ** np.arange((n - 1).bit_length())))
 
 
 def one_peer(n: int) -> tuple[Floats, ...]:
@@ -320,9 +320,6 @@ def average_pairs(x: Floats, pairs: NDArray[np.int64]) -> None:
     """Average one pair of workers per seed in place; `pairs` is (S, 2) and `x` is (S, n, d)."""
     seeds = np.arange(len(x))[:, None]
     x[seeds, pairs] = x[seeds, pairs].mean(axis=1, keepdims=True)
-
-
-TIME_VARYING = ("one_peer_exponential",)
 
 
 def cycle(topology: str, n: int) -> tuple[Floats, ...]:

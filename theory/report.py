@@ -43,8 +43,7 @@ __all__ = ["Report", "abbreviated", "as_json", "legend", "show", "table", "verif
 class TrialResult:
     """A trial and the results of its stages.
 
-    `exact` is the largest exact measured / bound over T; None for controls and nonlinear
-    recursions.
+    `exact` is the largest exact measured / bound over T; None for controls and nonlinear updates.
     """
 
     trial: Trial
@@ -71,8 +70,7 @@ class TrialResult:
 class Report:
     """The results of all checks of one theorem; `slopes` is None if they were skipped.
 
-    `basis_problems` holds the failures of the axiom samplers and identities that the proof rests
-    on.
+    `basis_problems` holds the failures of the axiom samplers and identities behind the proof.
     """
 
     name: str
@@ -87,9 +85,8 @@ class Report:
     def problems(self) -> tuple[str, ...]:
         """Descriptions of the failed checks."""
         found = [*self.symbolic.problems, *self.basis_problems]
-        found += ["no trial was run"] * (not self.runs) + ["no negative control"] * (
-            not self.controls
-        )
+        found += ["no trial was run"] * (not self.runs)
+        found += ["no negative control"] * (not self.controls)
         found += [result.problem for result in (*self.runs, *self.controls) if not result.ok]
         found += [f"slope in {slope}" for slope in self.slopes or () if not slope.ok]
         if self.worst is not None and not self.worst.ok:
@@ -170,10 +167,8 @@ def _cells(report: Report) -> list[str]:
 
 def as_json(report: Report) -> dict[str, Any]:
     """Return the report as JSON types; numbers that are not finite become text."""
-    plain: dict[str, Any] = json_types(report) | {
-        "ok": report.ok,
-        "problems": list(report.problems),
-    }
+    plain: dict[str, Any] = json_types(report)
+    plain |= {"ok": report.ok, "problems": list(report.problems)}
     plain["bound"] = str(THEOREMS[report.name].bound)
     for kind in ("runs", "controls"):
         for one, result in zip(plain[kind], getattr(report, kind), strict=True):

@@ -128,11 +128,16 @@ class Theorem:
     setting: Setting | None = field(default=None, repr=False)
 
     @cached_property
+    def symbol_names(self) -> frozenset[str]:
+        """The symbols in the bound, the conditions and the abbreviations."""
+        parts = [self.bound, *self.conditions, *self.where.values()]
+        return frozenset(str(x) for part in parts for x in part.free_symbols)
+
+    @cached_property
     def requirements(self) -> tuple[sp.Rel, ...]:
         """The theorem's conditions and the ranges of its symbols."""
-        parts = [self.bound, *self.conditions, *self.where.values()]
-        symbols = set().union(*(part.free_symbols for part in parts)) - set(self.where)
-        ranges = [fact for x in sorted(symbols, key=str) for fact in RANGE.get(str(x), ())]
+        names = sorted(self.symbol_names - set(map(str, self.where)))
+        ranges = [fact for name in names for fact in RANGE.get(name, ())]
         return tuple(dict.fromkeys((*self.conditions, *ranges)))
 
     def expand(self, expression: sp.Expr) -> sp.Expr:
@@ -166,8 +171,7 @@ class Theorem:
 
     @cached_property
     def _perturbation(self) -> PreciseExpression:
-        expanded = self.expand(self.perturbation or sp.Integer(0))
-        return PreciseExpression(self.name, expanded)
+        return PreciseExpression(self.name, self.expand(self.perturbation or sp.Integer(0)))
 
     @cached_property
     def _tests(self) -> list[tuple[sp.Rel, CompiledExpression]]:

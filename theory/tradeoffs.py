@@ -23,7 +23,7 @@ little error.
 Pipe-SGD. For an all-gather (`theory.cost`) of k values and their indices (`theory.wire`) on n
 ranks,
 
-    al ceil(log2 n) + be (n - 1) (k w + positions(b, k) + 4)  <=  s
+    al ceil(log2 n) + be (n - 1) (k w + index_bytes(b, k) + 4)  <=  s
 
 On a fast network k = b, and compression gains nothing. With 25 million entries, 32 ranks, 10 Gbit/s
 Ethernet and 0.1 s per gradient, one entry in thirty can be hidden:

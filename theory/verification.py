@@ -1,8 +1,7 @@
 """The command `python -m theory verify`: all checks on all cores, with progress.
 
-There is one task per theorem (`theory.report.verify`), one for the compressors' error constants,
-and one for the axioms and identities, the basic inequalities that proofs build on. `quick` skips
-the mutants (proofs with a deliberate mistake) and the slopes (measured convergence rates).
+There is one task per theorem (`theory.report` describes its checks), one for the compressors' error
+constants, and one for the axioms and identities. `quick` skips mutants and slopes.
 """
 
 import gc
@@ -37,10 +36,8 @@ def run(
     """Verify the theorems `names`, or everything; return 0 if all checks pass and else 1."""
     tasks: dict[str, Callable[[], Result]] = {}
     if not names:
-        tasks = {
-            "compressor constants": all_constant_problems,
-            "axioms and identities": foundation_problems,
-        }
+        tasks["compressor constants"] = all_constant_problems
+        tasks["axioms and identities"] = foundation_problems
     tasks |= {name: partial(verify, name, quick) for name in names or THEOREMS}
     results, began = {}, time.monotonic()
     write = partial(console.print, markup=False, highlight=False, soft_wrap=True)

@@ -19,7 +19,7 @@ import sympy as sp
 from theory.compressors.base import Constant
 from theory.compressors.low_rank import LOW_RANK
 from theory.compressors.quantizers import QUANTIZERS
-from theory.compressors.sparsifiers import SPARSIFIERS
+from theory.compressors.sparsifiers import EQUAL_MAGNITUDES, SPARSIFIERS
 from theory.proof.algebra import is_zero
 from theory.proof.positivity import Domain
 from theory.symbols import b, omega, s
@@ -29,8 +29,6 @@ __all__ = ["CONSTANTS", "Constant"]
 k = sp.Symbol("k", positive=True)
 l1, norm2 = sp.symbols("l1 norm2", positive=True)
 rest, p, q, u = sp.symbols("rest p q u", nonnegative=True)
-# Proves signs for all values of the symbols, with no further condition.
-EVERYWHERE = Domain()
 
 FP16_RELATIVE_ERROR = sp.Rational(1, 2**11)
 """Bound on the relative error of rounding to 11 bits; loose by 1 part in 2049."""
@@ -47,7 +45,7 @@ def _topk() -> bool:
     """With m the k-th largest square, kept = k m + p and dropped = (b - k) m - q, p and q >= 0."""
     m, size = sp.Symbol("m", positive=True), k + rest
     kept, dropped = k * m + p, rest * m - q
-    return EVERYWHERE.nonnegative((1 - k / size) * (kept + dropped) - dropped)
+    return Domain().nonnegative((1 - k / size) * (kept + dropped) - dropped)
 
 
 def _topk_sign() -> bool:
@@ -60,7 +58,7 @@ def _topk_sign() -> bool:
     m, v, w = sp.symbols("m v w", nonnegative=True)
     kept = b * (v + p) * m**2 + 2 * m * u * (v + w) + (v + q) * u**2  # v + w = 1
     exact = is_zero((k * m + u) ** 2 / k - (k * m**2 + 2 * m * u + u**2 / k))
-    return exact and EVERYWHERE.nonnegative(kept - v * (b * m**2 + 2 * m * u + u**2))
+    return exact and Domain().nonnegative(kept - v * (b * m**2 + 2 * m * u + u**2))
 
 
 def _random_mask_error(scale: sp.Expr, error2: sp.Expr) -> bool:
@@ -84,7 +82,7 @@ def _mean_magnitude() -> bool:
     scale, entry = l1 / b, sp.Symbol("x", positive=True)
     exact = is_zero(norm2 - 2 * scale * l1 + b * scale**2 - (norm2 - l1**2 / b))
     induction_step = (entry + l1) ** 2 - (entry**2 + norm2)
-    return exact and EVERYWHERE.nonnegative(induction_step.subs(norm2, l1**2 - p))
+    return exact and Domain().nonnegative(induction_step.subs(norm2, l1**2 - p))
 
 
 def _l1_l2_inequality() -> bool:
@@ -122,7 +120,6 @@ def _scaled() -> bool:
     return is_zero((1 - 1 / (1 + omega)) * norm2 - error2 - p / (1 + omega) ** 2)
 
 
-EQUAL_MAGNITUDES = "all magnitudes equal"
 EVERY_VECTOR = "every vector"
 QSGD_OMEGA = sp.Min(b / (4 * s**2), sp.sqrt(b) / s)
 

@@ -1,10 +1,4 @@
-"""The record type for a compressor's worst-case guarantee and its proof.
-
-An unbiased compressor has E|C(x) - x|^2 <= omega |x|^2, and a contractive one has
-E|C(x) - x|^2 <= (1 - delta) |x|^2.
-
-Notation  b: entries of x; k: entries kept; s: quantization levels
-"""
+"""A compressor's worst-case guarantee and its proof, in the notation of `theory.compressors`."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -32,6 +26,4 @@ class Constant:
 
     def at(self, **symbols: float) -> float:
         """Evaluate the constant at the given symbol values, ignoring unused ones."""
-        known = {sp.Symbol(x, positive=True): y for x, y in symbols.items()}
-        values = {x: known[sp.Symbol(str(x), positive=True)] for x in self.value.free_symbols}
-        return float(self.value.subs(values))
+        return float(self.value.subs({x: symbols[x.name] for x in self.value.free_symbols}))

@@ -19,6 +19,7 @@ from theory.compressors.low_rank import atomo_moments, factor_moments
 from theory.testbed import Floats
 
 Moments = tuple[Floats, Floats]
+ROUNDING = 1e-12
 
 
 def _deterministic(x: Floats, decoded: Floats) -> Moments:
@@ -26,20 +27,28 @@ def _deterministic(x: Floats, decoded: Floats) -> Moments:
     return decoded, ((decoded - x) ** 2).sum(axis=-1)
 
 
+def _equally_likely(x: Floats, outcomes: Floats) -> Moments:
+    """Return the moments of a compressor that picks uniformly from `outcomes` (choices, m, b)."""
+    return outcomes.mean(axis=0), ((outcomes - x) ** 2).sum(axis=-1).mean(axis=0)
+
+
 def _stochastic_round(x: Floats, low: Floats, high: Floats) -> Moments:
     """Unbiased stochastic rounding of |x| to `low` or `high`."""
     size, gap = np.abs(x), high - low
     up = np.divide(size - low, gap, out=np.zeros_like(x), where=gap > 0)
     mean = np.sign(x) * (low + up * gap)
-    error2: Floats = (up * (high - size) ** 2 + (1 - up) * (size - low) ** 2).sum(axis=-1)
-    return mean, error2
+    return mean, (up * (high - size) ** 2 + (1 - up) * (size - low) ** 2).sum(axis=-1)
+
+
+def _mean_over(members: Floats, x: Floats) -> Floats:
+    """Replace the entries in the mask `members` with their mean in each row, and others with 0."""
+    count = np.maximum(members.sum(axis=-1, keepdims=True), 1)
+    return members * (members * x).sum(axis=-1, keepdims=True) / count
 
 
 def _ternary(x: Floats, parameter: int) -> Moments:
     """Stochastic rounding to zero or the largest magnitude."""
-    return _stochastic_round(
-        x, np.zeros_like(x), np.abs(x).max(axis=-1, keepdims=True) + np.zeros_like(x)
-    )
+    return _stochastic_round(x, np.zeros_like(x), np.abs(x).max(axis=-1, keepdims=True))
 
 
 def _natural(x: Floats, parameter: int) -> Moments:
@@ -50,31 +59,22 @@ def _natural(x: Floats, parameter: int) -> Moments:
 
 def _two_means(x: Floats, parameter: int) -> Moments:
     """Replace each entry with the mean of the entries of the same sign."""
-    decoded = np.zeros_like(x)
-    for side in (x < 0, x >= 0):
-        count = np.maximum(side.sum(axis=-1, keepdims=True), 1)
-        decoded += side * (side * x).sum(axis=-1, keepdims=True) / count
-    return _deterministic(x, decoded)
+    return _deterministic(x, _mean_over(x < 0, x) + _mean_over(x >= 0, x))
 
 
 def _sketchml(x: Floats, s: int) -> Moments:
     """Replace magnitudes with group means, split at s quantiles; ties go to the upper group."""
-    size, decoded, b = np.abs(x), np.zeros_like(x), x.shape[-1]
+    size, b = np.abs(x), x.shape[-1]
     quantiles = np.sort(size, axis=-1)[:, np.arange(1, s + 1) * b // (s + 1)]
     group = (size[:, :, None] >= quantiles[:, None]).sum(axis=-1)
-    for number in range(s + 1):
-        members = group == number
-        count = np.maximum(members.sum(axis=-1, keepdims=True), 1)
-        decoded += members * (members * size).sum(axis=-1, keepdims=True) / count
-    decoded *= np.where(x < 0, -1, 1)
-    return _deterministic(x, decoded)
+    means = sum(_mean_over(group == number, size) for number in range(s + 1))
+    return _deterministic(x, means * np.where(x < 0, -1, 1))
 
 
 def _bf16(x: Floats, parameter: int) -> Moments:
     """Round each entry to eight significant bits."""
     fraction, exponent = np.frexp(x)
-    decoded: Floats = np.ldexp(np.rint(fraction * 2**8), exponent - 8)
-    return _deterministic(x, decoded)
+    return _deterministic(x, np.ldexp(np.rint(fraction * 2**8), exponent - 8))
 
 
 def _dithered(x: Floats, s: int) -> Moments:
@@ -132,14 +132,8 @@ def _sampled_threshold(x: Floats, k: int) -> Moments:
     """Use one uniformly sampled magnitude as the threshold, and keep at most k entries."""
     if k == x.shape[-1]:
         return _deterministic(x, x)
-    outcomes = [
-        _deterministic(
-            x, _keep_largest(x, np.minimum(_count_above(x, np.abs(x[:, seen, None])), k))
-        )
-        for seen in range(x.shape[-1])
-    ]
-    mean, error2 = (np.mean(each, axis=0) for each in zip(*outcomes, strict=True))
-    return mean, error2
+    counts = (np.minimum(_count_above(x, np.abs(sample[:, None])), k) for sample in x.T)
+    return _equally_likely(x, np.array([_keep_largest(x, count) for count in counts]))
 
 
 def _gaussiank(x: Floats, k: int) -> Moments:
@@ -197,18 +191,15 @@ def _threelc(x: Floats, quarters: int) -> Moments:
 
 def _one_sign(x: Floats, k: int) -> Moments:
     """Replace the top k entries of one sign by their mean, using the sign with less error."""
-    outcomes = []
-    for side in (np.maximum(x, 0), np.minimum(x, 0)):
-        large = side * largest(side, k) != 0
-        mean = (large * side).sum(axis=-1, keepdims=True) / np.maximum(large.sum(-1)[:, None], 1)
-        outcomes.append(_deterministic(x, large * mean))
-    (up, error2), (down, other) = outcomes
+    sides = (np.maximum(x, 0), np.minimum(x, 0))
+    decoded = (_mean_over(side * largest(side, k) != 0, side) for side in sides)
+    (up, error2), (down, other) = (_deterministic(x, one) for one in decoded)
     return np.where(other[:, None] < error2[:, None], down, up), np.minimum(error2, other)
 
 
 def _random_rounded(x: Floats, k: int) -> Moments:
     """Natural compression after random-k, which keeps entries with probability k/b, times b/k."""
-    mean, error2 = QUANTIZED["natural"](x, 0)
+    mean, error2 = _natural(x, 0)
     norm2 = (x**2).sum(axis=-1)
     return mean, x.shape[-1] / k * (error2 + norm2) - norm2
 
@@ -216,7 +207,7 @@ def _random_rounded(x: Floats, k: int) -> Moments:
 def _largest_rounded(x: Floats, k: int) -> Moments:
     """Natural compression after top-k, scaled by 8/9 to make it contractive."""
     kept, factor = x * largest(x, k), 8 / 9
-    mean, error2 = QUANTIZED["natural"](kept, 0)
+    mean, error2 = _natural(kept, 0)
     norm2, kept_norm2 = (x**2).sum(axis=-1), (kept**2).sum(axis=-1)
     return factor * mean, factor**2 * (error2 + kept_norm2) - 2 * factor * kept_norm2 + norm2
 
@@ -237,9 +228,6 @@ SPARSIFIED: dict[str, Callable[[Floats, int], Moments]] = {
 """Exact moments for `sparsifiers.SPARSIFIERS`; the parameter is k unless noted otherwise."""
 
 
-ROUNDING = 1e-12
-
-
 def _sparse_ternary(x: Floats, k: int) -> Moments:
     """Keep the signs of the top k entries and their mean magnitude; zero counts as positive."""
     mask = largest(x, k)
@@ -250,19 +238,12 @@ def _sparse_ternary(x: Floats, k: int) -> Moments:
 def _masked(x: Floats, k: int, scale: float) -> Moments:
     """Every set of k entries is equally likely."""
     b = x.shape[-1]
-    masks = np.zeros((0, b))
-    for kept in itertools.combinations(range(b), k):
-        masks = np.vstack((masks, np.isin(np.arange(b), kept)))
-    outcomes = scale * masks[:, None] * x
-    return outcomes.mean(axis=0), ((outcomes - x) ** 2).sum(axis=-1).mean(axis=0)
+    masks = np.array([np.isin(np.arange(b), kept) for kept in itertools.combinations(range(b), k)])
+    return _equally_likely(x, scale * masks[:, None] * x)
 
 
 def _randk(x: Floats, k: int) -> Moments:
     return _masked(x, k, x.shape[-1] / k)
-
-
-def _randk_plain(x: Floats, k: int) -> Moments:
-    return _masked(x, k, 1.0)
 
 
 def _qsgd(x: Floats, s: int) -> Moments:
@@ -289,7 +270,7 @@ MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
     "topk": lambda x, k: _deterministic(x, x * largest(x, k)),
     "sign": lambda x, _: _deterministic(x, scaled_sign(x + 0.0)),
     "randk": _randk,
-    "randk, not scaled": _randk_plain,
+    "randk, not scaled": lambda x, k: _masked(x, k, 1.0),
     "qsgd, s = 1": _qsgd,
     "qsgd, s > 1": _qsgd,
     "fp16": lambda x, _: _deterministic(x, fp16(x)),
@@ -370,9 +351,8 @@ def constant_problems(name: str, constant: Constant) -> list[str]:
         setting = f"b = {b}, k or s = {parameter}"
         if not np.all(errors <= limit + ROUNDING):
             found.append(f"violated for {setting}")
-        if not np.allclose(
-            errors[_ATTAINING_ROWS[constant.attained.partition(" ")[0]]], limit, atol=ROUNDING
-        ):
+        attaining = _ATTAINING_ROWS[constant.attained.partition(" ")[0]]
+        if not np.allclose(errors[attaining], limit, atol=ROUNDING):
             found.append(f"not attained for {setting}")
         if constant.unbiased and not np.allclose(MOMENTS[name](x, parameter)[0], x, atol=ROUNDING):
             found.append(f"biased for {setting}")

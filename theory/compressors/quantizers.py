@@ -97,4 +97,3 @@ QUANTIZERS: dict[str, Constant] = {
         "1 - (min(b, s) - 2)/(2 255^2), block size s",
     ),
 }
-"""Constants by compressor name."""

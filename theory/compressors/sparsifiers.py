@@ -1,8 +1,5 @@
 """Worst-case constants of sparsifiers, with proofs. See `theory.compressors`.
 
-`CYCLIC_LEADER` covers cyclic-leader top-k, in which the ranks take turns choosing the indices that
-all send.
-
 Notation  k: entries kept, exactly or on average; s: bin size;
           norm2 = sum_i |x_i|^2, where x_i is the vector of rank i
 """
@@ -16,17 +13,15 @@ from theory.proof.positivity import Domain
 from theory.symbols import b, n, s
 from theory.testbed import Floats
 
-k, c = sp.symbols("k c", positive=True)
+k, c, norm2 = sp.symbols("k c norm2", positive=True)
 m, p, q, t, rest, more = sp.symbols("m p q t rest more", nonnegative=True)
-# Proves signs for all values of the symbols, with no further condition.
-EVERYWHERE = Domain()
 NATURAL = sp.Rational(9, 8)
 """1 + omega of rounding to powers of two."""
 
 
 def _keeps_largest() -> bool:
     """With m the largest square, m + p is kept out of a total of b m - q, for p, q >= 0."""
-    return EVERYWHERE.nonnegative(m + p - (b * m - q) / b)
+    return Domain().nonnegative(m + p - (b * m - q) / b)
 
 
 def _bernoulli() -> bool:
@@ -44,7 +39,7 @@ def _optimal() -> bool:
     sampled_case = size**2 * (1 / c - 1 / p) + m**2 * (c - p) - m**2 * (c - p) ** 2 / c
     less = 1 / (1 + rest)  # c, at most 1
     always_kept_case = (m + q) ** 2 * (1 / less - 1) + m**2 * (less - 1)
-    return is_zero(sampled_case) and EVERYWHERE.nonnegative(always_kept_case) and _bernoulli()
+    return is_zero(sampled_case) and Domain().nonnegative(always_kept_case) and _bernoulli()
 
 
 def _random_rounded() -> bool:
@@ -58,7 +53,7 @@ def _largest_rounded() -> bool:
     """Rounding retains 1/(1 + omega) of the kept k m + p; the other b - k squares are at most m."""
     kept, dropped = k * m + p, rest * m - q
     delta = k / (k + rest) / NATURAL
-    return EVERYWHERE.nonnegative(kept / NATURAL - delta * (kept + dropped))
+    return Domain().nonnegative(kept / NATURAL - delta * (kept + dropped))
 
 
 def _adacomp() -> bool:
@@ -67,7 +62,7 @@ def _adacomp() -> bool:
     Each of the `rest` dropped entries has a square below 1/4.
     """
     size, kept, dropped = 1 + rest + more, 1 + p, rest / 4 - q
-    return EVERYWHERE.nonnegative(kept - 4 / (size + 3) * (kept + dropped))
+    return Domain().nonnegative(kept - 4 / (size + 3) * (kept + dropped))
 
 
 def _threelc() -> bool:
@@ -121,10 +116,6 @@ SPARSIFIERS: dict[str, Constant] = {
     "randk*natural": Constant(True, NATURAL * b / k - 1, "4/3 in all entries", _random_rounded),
     "topk*natural": Constant(False, k / b / NATURAL, "4/3 in all entries", _largest_rounded),
 }
-"""Constants by compressor name."""
-
-
-norm2 = sp.symbols("norm2", positive=True)
 
 
 def _cyclic_leader() -> bool:
@@ -134,7 +125,10 @@ def _cyclic_leader() -> bool:
 
 
 CYCLIC_LEADER = Constant(False, k / (n * b), "", _cyclic_leader)
-"""The delta of cyclic-leader top-k: the retained fraction of `norm2`, averaged over n rounds."""
+"""Top-k in which the ranks take turns choosing the indices that all send.
+
+Its delta is the retained fraction of `norm2`, averaged over n rounds.
+"""
 
 
 def cyclic_leader_fraction(x: Floats, parameter: int) -> float:

@@ -34,7 +34,6 @@ class Plan(NamedTuple):
 class pieces(sp.Function):  # type: ignore[misc]  # named as it prints
     """P(b, w, piece) >= 1: the number of chunks of at most `piece` bytes in the longer half."""
 
-    nargs = 3
     is_integer = True
 
     @classmethod
@@ -90,10 +89,9 @@ def _split_sizes(size: int, parts: int) -> list[int]:
 
 
 def _plan(n: int) -> Plan:
-    parents = {
-        (tree, (c - 1 - tree) % n): p for tree in (0, 1) for c, p in _parent_pairs(1, n, None)
-    }
-    parents = {edge: (p - 1 - edge[0]) % n for edge, p in sorted(parents.items())}
+    pairs = _parent_pairs(1, n, None)
+    ranks = ((tree, (c - 1 - tree) % n, (p - 1 - tree) % n) for tree in (0, 1) for c, p in pairs)
+    parents = {(tree, child): parent for tree, child, parent in sorted(ranks)}
     children = defaultdict(list)
     for (tree, child), parent in parents.items():
         children[tree, parent].append((tree, child))

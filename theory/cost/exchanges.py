@@ -1,18 +1,15 @@
 """Costs of collectives other than all-reduce, parameter servers, gossip and joint compressors.
 
-A joint compressor, such as PowerSGD, runs its own collectives. A shard is the slice of the vector
-that one rank or server owns.
-
-For compressed gossip, pass the size from `theory.wire.MESSAGE` as b, with w = 1.
+A joint compressor, such as PowerSGD, runs its own collectives. For compressed gossip, pass the size
+from `theory.wire.MESSAGE` as b, with w = 1.
 
 The compressors in `RENEWED` refresh their state periodically. Their functions return the cost of a
 round with a refresh and of one without. They assume that all ranks send the same vector, and count
 the selected entries in its `decompressed` value (b,).
 
-Notation  L = ceil(log2 n); s: servers; e = ceil(b/s), entries of the longest shard
+Notation  s: servers, each with a slice (shard) of at most e = ceil(b/s) entries
 """
 
-import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from fractions import Fraction
 from math import nan
@@ -28,6 +25,7 @@ from theory.wire import terngrad as digits
 HEADER = 4  # bytes of a record's length prefix in Bruck's all-gather
 COUNTER_BYTES = 8  # bytes per rank in a round announcement: its number of included updates
 REPLY_HEADER = 8  # bytes of a server's reply header: the round, and whether it used the push
+BOUNDARY_BYTES = 8  # bytes of a region boundary of Ok-Topk (float64)
 m = b * w
 
 ALLGATHER: dict[str, Cost] = {
@@ -103,10 +101,8 @@ def _bruck_steps(sizes: Sequence[int]) -> Iterator[tuple[int, list[int]]]:
     ranks, known = len(sizes), 1
     while known < ranks:
         forwarded = range(min(known, ranks - known))
-        yield (
-            -known,
-            [sum(sizes[(rank + k) % ranks] + HEADER for k in forwarded) for rank in range(ranks)],
-        )
+        sent = [sum(sizes[(rank + k) % ranks] + HEADER for k in forwarded) for rank in range(ranks)]
+        yield -known, sent
         known *= 2
 
 
@@ -180,15 +176,8 @@ def dynamic(number: Cost, mean: Cost, rounds: int | sp.Expr, means: int | sp.Exp
     times.
     """
     one = {b: sp.Integer(1), w: sp.Integer(8)}
-
-    def total(of_number: sp.Expr, of_mean: sp.Expr) -> sp.Expr:
-        return rounds * of_number.subs(one) + means * of_mean
-
-    return Cost(
-        total(number.messages, mean.messages),
-        total(number.bytes, mean.bytes),
-        total(number.time, mean.time),
-    )
+    parts = zip(vars(number).values(), vars(mean).values(), strict=True)  # messages, bytes, time
+    return Cost(*(rounds * scalar.subs(one) + means * vector for scalar, vector in parts))
 
 
 BROADCAST = Cost(n - 1, (n - 1) * m, ceil_log2(n) * (al + be * m))
@@ -318,9 +307,6 @@ def pairwise(exchanges: int | sp.Expr) -> Cost:
     return Cost(2 * sp.sympify(exchanges), 2 * exchanges * m, sp.nan)
 
 
-BOUNDARY_BYTES = 8  # bytes of a region boundary (float64)
-
-
 def gradiveq(
     mean: Cost,
     gather: str,
@@ -349,9 +335,7 @@ def oktopk_renewed(
     k = indices.size
     cuts = [j * k // n for j in range(n + 1)]
     ends = [0, *indices[cuts[1:-1]].tolist(), decompressed.size]
-    selected, sizes = (
-        [end - start for start, end in itertools.pairwise(each)] for each in (cuts, ends)
-    )
+    selected, sizes = np.diff(cuts).tolist(), np.diff(ends).tolist()
     regular = oktopk(gather, w, sizes, [selected] * n, selected)
     magnitudes = gathered(gather, [min(k, size) * w for size in sizes])
     return summed(mean.at(n=n, b=n - 1, w=BOUNDARY_BYTES), magnitudes, regular), regular

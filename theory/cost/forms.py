@@ -15,7 +15,6 @@ __all__ += ["smaller", "square_side", "w"]
 class floor_log2(sp.Function):  # type: ignore[misc]  # named as it prints
     """The largest integer k with 2^k <= n, exact for every integer n >= 1."""
 
-    nargs = 1
     is_integer = True
 
     @classmethod
@@ -27,7 +26,6 @@ class floor_log2(sp.Function):  # type: ignore[misc]  # named as it prints
 class ceil_log2(sp.Function):  # type: ignore[misc]  # named as it prints
     """The smallest integer k with 2^k >= n, exact for every integer n >= 1."""
 
-    nargs = 1
     is_integer = True
 
     @classmethod
@@ -39,7 +37,6 @@ class ceil_log2(sp.Function):  # type: ignore[misc]  # named as it prints
 class smaller(sp.Function):  # type: ignore[misc]  # named as it prints
     """The minimum of two integers. SymPy's Min would assume b > 0, but b may be 0."""
 
-    nargs = 2
     is_integer = True
 
     @classmethod
@@ -51,7 +48,6 @@ class smaller(sp.Function):  # type: ignore[misc]  # named as it prints
 class square_side(sp.Function):  # type: ignore[misc]  # named as it prints
     """The largest divisor of n that is at most sqrt(n), for every integer n >= 1."""
 
-    nargs = 1
     is_integer = True
     is_positive = True
 

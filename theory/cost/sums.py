@@ -55,25 +55,12 @@ def _two_levels(name: str, g: Any) -> Cost:
     """Return the cost of rings within groups of `g` ranks and all-reduces across groups."""
     groups, slices = n / g, sp.ceiling(b / g)
     if name == "torus":
-        return Cost(
-            2 * n * (g - 1 + groups - 1), OPTIMAL_BYTES, _ring(g, b) + _ring(groups, slices)
-        )
+        time = _ring(g, b) + _ring(groups, slices)
+        return Cost(2 * n * (g - 1 + groups - 1), OPTIMAL_BYTES, time)
     between = _power_of_two_costs()["halving_doubling"]
     messages = 2 * n * (g - 1) + g * between.messages.subs(n, groups)
     level = between.time.subs({n: groups, b: slices}, simultaneous=True)
     return Cost(messages, OPTIMAL_BYTES, _ring(g, b) + level)
-
-
-def _costs() -> dict[str, Cost]:
-    levels = ceil_log2(n)
-    return {
-        "naive": Cost(2 * (n - 1), OPTIMAL_BYTES, (n - 1) * (2 * (al + be * m) + ga * m)),
-        "ring": Cost(2 * n * (n - 1), OPTIMAL_BYTES, _ring(n, b)),
-        "tree": Cost(2 * (n - 1), OPTIMAL_BYTES, levels * (2 * (al + be * m) + ga * m)),
-        **_power_of_two_costs(),
-        **{name: _two_levels(name, square_side(n)) for name in ("torus", "hierarchical")},
-        "double_tree": double_tree(PIECE),
-    }
 
 
 def double_tree(piece: int) -> Cost:
@@ -82,7 +69,14 @@ def double_tree(piece: int) -> Cost:
     return Cost(4 * (n - 1) * count, OPTIMAL_BYTES, double_tree_time(n, b, w, count, al, be, ga))
 
 
-ALLREDUCE: dict[str, Cost] = _costs()
+ALLREDUCE: dict[str, Cost] = {
+    "naive": Cost(2 * (n - 1), OPTIMAL_BYTES, (n - 1) * (2 * (al + be * m) + ga * m)),
+    "ring": Cost(2 * n * (n - 1), OPTIMAL_BYTES, _ring(n, b)),
+    "tree": Cost(2 * (n - 1), OPTIMAL_BYTES, ceil_log2(n) * (2 * (al + be * m) + ga * m)),
+    **_power_of_two_costs(),
+    **{name: _two_levels(name, square_side(n)) for name in ("torus", "hierarchical")},
+    "double_tree": double_tree(PIECE),
+}
 """All-reduce costs by algorithm name. Two-level algorithms use the most nearly square grid."""
 
 

@@ -1,9 +1,7 @@
 """A distributed SGD algorithm as plain data: the input of the NumPy reference implementation.
 
-A round is a worker's work between two exchanges. A bucket is a part of the model that is sent as a
-unit. A compressor's memory is its state between messages: error feedback (ef; efg on gradients; lp
-with a low-pass filter; mc with momentum correction), or a reference vector from which differences
-are sent (diff, diana).
+A round is a worker's work between two exchanges, and a bucket a part of the model that is sent as a
+unit. A compressor's memory is its state between messages; `theory.curves.channels` defines each.
 """
 
 from __future__ import annotations

@@ -1,10 +1,7 @@
-"""Reference update rules of the all-reduce architectures. u_i is the update of worker i.
+"""Reference update rules of the all-reduce architectures, run by `theory.curves.workers.Workers`.
 
-A `Rule` is a generator that updates one block, a slice of the model. `workers.take` waits for the
-updates of round t, and `workers.give` hands out the model for the next round. `Senders.send`
-returns the decompressed values C(u_i) of one `Link`, a stream of messages.
-
-Notation  s: staleness; outer: the optimizer of the mean; r: the model after the last averaging
+Notation  u_i: the update of worker i; C: the compressor; s: staleness;
+          outer: the optimizer of the mean; r: the model after the last averaging
 """
 
 from collections import deque

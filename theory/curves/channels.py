@@ -1,17 +1,13 @@
 """Reference compressors and memories: the vector that a receiver decodes, without payloads.
 
-    none    C(v)
-    ef      p = v + decay e;  C(p);  e <- p - C(p);  efg is the same, and v is a gradient
-    lp      p = v + e;  C(p);  e <- (1 - beta) e + beta (p - C(p))
-    mc      u <- beta u + v;  then error feedback on u
-    diff    h <- h + C(v - h);  h
-    diana   h + C(v - h);  h <- h + C(v - h) / (1 + omega)
+    no memory                 C(v)
+    error feedback (ef)       p = v + decay e;  C(p);  e <- p - C(p);  in efg, v is a gradient
+    low-pass filter (lp)      p = v + e;  C(p);  e <- (1 - beta) e + beta (p - C(p))
+    momentum correction (mc)  u <- beta u + v;  then error feedback on u
+    difference coding (diff)  h <- h + C(v - h);  h
+    DIANA (diana)             h + C(v - h);  h <- h + C(v - h) / (1 + omega)
 
 With ef, lp, mc and diff, an unbiased compressor is scaled by 1 / (1 + omega).
-
-A memory is a sender's state between messages: error feedback (ef), with a low-pass filter (lp) or
-momentum correction (mc), or difference coding (diff, diana). `Draws` supplies the random numbers,
-by link and sequence number: fresh ones, or those of a library run that is being reproduced.
 
 Notation  v: the vector to send; C: compressor; e: residual; u: momentum; h: reference vector;
           omega: relative variance of C

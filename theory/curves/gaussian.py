@@ -129,10 +129,9 @@ class Linearization:
         up, (k, points, d) = self.algorithm.up, inputs.shape
         outputs, factor, unbiased = np.empty_like(inputs), np.ones(d), True
         draws = Draws(points, int(self.rng.integers(2**30)))
+        stateless = replace(up, memory="")
         for block in self.algorithm.blocks:
-            senders = Senders(
-                replace(up, memory=""), Link(0, 0), np.arange(k), np.zeros(block.size), draws
-            )
+            senders = Senders(stateless, Link(0, 0), np.arange(k), np.zeros(block.size), draws)
             outputs[..., block.span] = senders.send(inputs[..., block.span])
             constants = up.constants(block.size)
             factor[block.span] /= 1 + (constants.get("omega", 0.0) if up.memory else 0.0)

@@ -1,15 +1,9 @@
-"""Reference update rules of decentralized architectures.
+"""Reference update rules of decentralized architectures, run by `theory.curves.workers.Workers`.
 
-X (n, S, size) holds the models and U the updates. With the consensus step size gamma, W below is
-(1 - gamma) I + gamma W, and mix(Y) = Y + (W - I) C(Y).
-
-A `Rule` is a generator that updates one block, a slice of the model, and yields while it waits.
-`workers.take` returns the updates of round t, and `workers.give` hands out the model for the next
-round. `send` returns the decompressed value C(Y). `logs` holds each worker's part of the arrival
-order of an asynchronous run (`theory.curves.orders`).
-
-C is the compressor and G the gradients. The optimizer `outer` is applied to an exchange's result.
-The order cta (combine, then adapt) mixes first.
+X (n, S, size) holds the models, U the updates and G the gradients; C is the compressor. With the
+consensus step size gamma, W below is (1 - gamma) I + gamma W, and mix(Y) = Y + (W - I) C(Y). The
+order cta (combine, then adapt) mixes first. `logs` holds each worker's part of the arrival order of
+an asynchronous run (`theory.curves.orders`).
 """
 
 from collections import Counter

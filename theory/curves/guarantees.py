@@ -1,7 +1,5 @@
 """Which theorem of the catalogue covers an algorithm on a data set, and with which constants.
 
-The virtual sequence v moves by the uncompressed, undelayed mean gradient.
-
 Constants are keyed by their names in `theory.symbols`.
 """
 
@@ -22,7 +20,7 @@ from theory.mixing import distance_from_identity, measured_lam
 from theory.statement import Assumption, Measure
 from theory.theorem import Theorem
 
-# Theorems whose sequence v is not the workers' mean model.
+# Theorems not about the mean model but v, which moves by the uncompressed, undelayed mean gradient.
 VIRTUAL = (
     "composition-G",
     "qsparse-local-sgd",
@@ -120,9 +118,8 @@ def guarantee(
     quantity = distance or ("virtual" if name in VIRTUAL else "gradient")
     initial = values["R2"] if distance else float((model.gradient(x0) ** 2).sum())
     by_arrival = "Pw" in specific
-    found = Guarantee(
-        theorem, values, Experiment(quantity), initial, algorithm.n if by_arrival else 1
-    )
+    updates = algorithm.n if by_arrival else 1
+    found = Guarantee(theorem, values, Experiment(quantity), initial, updates)
     if a := specific.get("a"):
         return replace(found, experiment=Experiment(quantity, 1 / (model.ridge * a), a, a))
     best = _best_step(found, steps)
@@ -189,11 +186,8 @@ def _momentum(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
     elif algorithm.outer.passthrough and not (algorithm.warmup or algorithm.doubling):
         if algorithm.averages:
             return "local-momentum-G", constants
-        if (
-            algorithm.mixes
-            and len(algorithm.mixing) == 1
-            and algorithm.options.get("order") != "cta"
-        ):
+        static_graph = algorithm.mixes and len(algorithm.mixing) == 1
+        if static_graph and algorithm.options.get("order") != "cta":
             return "composition-G", {"lam": measured_lam(*algorithm.mixing), "tau": 0, **constants}
     raise NoTheorem(UNCOVERED)
 
@@ -265,10 +259,8 @@ def _asynchronous(
     up, n = algorithm.up, algorithm.n
     if algorithm.architecture == "pairwise":
         raise NoTheorem("adpsgd-sync assumes that one random worker steps at a time")
-    plain = (
-        algorithm.period == 1 and algorithm.down.lossless and not algorithm.options.get("backup")
-    )
-    if not plain or algorithm.architecture not in ("ps", "allreduce"):
+    plain = algorithm.period == 1 and algorithm.architecture in ("ps", "allreduce")
+    if not plain or not algorithm.down.lossless or algorithm.options.get("backup"):
         raise NoTheorem(UNCOVERED)
     s, feedback = algorithm.staleness, _error_feedback(algorithm) and not up.lossless
     if up.memory and not feedback:

@@ -18,11 +18,7 @@ from theory.curves.algorithm import Algorithm, Array
 from theory.curves.gaussian import Linearization
 from theory.curves.objective import LinearModel
 from theory.evaluation import CompiledExpression
-from theory.symbols import symbol
-
-n, T, H, gam, mu, lam, tau, delta, sigma2, zeta2 = map(
-    symbol, "n T H gam mu lam tau delta sigma2 zeta2".split()
-)
+from theory.symbols import H, T, delta, gam, lam, mu, n, sigma2, symbol, tau, zeta2
 
 
 @dataclass(frozen=True)

@@ -1,10 +1,7 @@
 """The quantities that theorems bound, and the constants that they need, along reference runs.
 
-A reference run is a run of the NumPy implementation in `theory.curves.recursion`. A round is a
-worker's steps between two exchanges. An `Order` is the logged arrival order that an asynchronous
-algorithm replays; `shown=None` takes all workers' models at the same round.
-
-The constants gam, sigma2, G2 and zeta2 are those of `theory.symbols`.
+The runs are those of `theory.curves.recursion`, and the constants those of `theory.symbols`. An
+arrival order with `shown=None` takes all workers' models at the same round.
 """
 
 from dataclasses import dataclass, replace
@@ -130,9 +127,8 @@ def measure(
             result = iterate(algorithm, model, draws, [rounds], observer=observe)
         elif experiment.quantity == "virtual":
             steps_of_v = _steps_of_v(order, rounds, algorithm.n, experiment.by_arrival)
-            recorded = _Recorded(
-                model, steps_of_v, draws.runs, constants_due if with_constants else set()
-            )
+            kept = constants_due if with_constants else set()
+            recorded = _Recorded(model, steps_of_v, draws.runs, kept)
             result = iterate(algorithm, recorded, draws, [rounds], replace(order, shown=None))
             path = model.x0 - experiment.step / algorithm.n * recorded.sums.cumsum(axis=0)
             visited = {t: path[t] for t in sorted(gradients_due)}
@@ -153,9 +149,8 @@ def measure(
                 values += result.consensus2[-1]
         return values, model.loss(last)
 
-    samples, losses = np.hstack(
-        [group(draws) for _, draws in groups(algorithm, runs, seed, rounds)]
-    )
+    results = [group(draws) for _, draws in groups(algorithm, runs, seed, rounds)]
+    samples, losses = np.hstack(results)
     largest = {name: max(one[name] for one in constants) for name in (*constants, {})[0]}
     decrease = float(model.loss(model.x0[None])[0] - losses.mean())
     return Measurement(steps, samples, decrease, largest)

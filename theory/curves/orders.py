@@ -4,12 +4,10 @@ Three kinds of rule are recomputed from the order, without trusting the run's ow
 staleness (no read is older than the bound), quorum (a round has enough contributions) and delivery
 (every update arrives exactly once, over an edge of the graph).
 
-A block is a slice of the model that is exchanged as a unit: a bucket, or one server's part of it.
 The log has one row per event, with these columns:
 
 lane, place       the bucket, and the server or worker at which the event happened
-choice            the timing-dependent outcome, such as whose update arrived or which version was
-                  read
+choice            the timing-dependent outcome: whose update arrived, or which version was read
 worker, clock     the worker concerned, and its round
 delay, staleness  how late an update was, and how many rounds a read lacked
 """
@@ -84,9 +82,7 @@ def _backup(algorithm: Algorithm, log: Mapping[str, Array], block: Block, rounds
     """Return the workers in the order in which their updates, late ones included, arrived."""
     rows = _rows_at(log, block.bucket, block.server)
     quorum = algorithm.n - algorithm.options["backup"]
-    on_time = [
-        clock for clock, delay in zip(rows["clock"], rows["delay"], strict=True) if not delay
-    ]
+    on_time = [t for t, delay in zip(rows["clock"], rows["delay"], strict=True) if not delay]
     expected = np.repeat(np.arange(rounds), quorum).tolist()
     require(on_time == expected, f"quorum: a round did not close with exactly {quorum} updates")
     pushes = Counter(zip(rows["choice"], rows["clock"], strict=True))
@@ -110,10 +106,8 @@ def _partial_rounds(
     # A round may start early if too few workers are as far behind as its slowest contributor.
     slowest = np.where(new, counts[1:], rounds + 1).min(axis=1, keepdims=True)
     may_start_early = (counts[:-1] < slowest).sum(axis=1) < quorum
-    enough = new.sum(axis=1) >= quorum
-    require(
-        enough | may_start_early, f"quorum: an all-reduce started with fewer than {quorum} updates"
-    )
+    allowed = (new.sum(axis=1) >= quorum) | may_start_early
+    require(allowed, f"quorum: an all-reduce started with fewer than {quorum} updates")
     pushed = np.arange(1, rounds + 1)[:, None]
     require(counts[reads, np.arange(n)] == pushed, "delivery: a worker missed its own update")
     age = (pushed - counts.min(axis=1)[reads]).max()
@@ -129,8 +123,8 @@ def _versions(
     """Return each worker's neighbours, and the versions (rounds, neighbours) that it mixed."""
     result = []
     for i, weights in enumerate(algorithm.matrices[0]):
-        rows, neighbours = _rows_at(log, block.bucket, i), [j for j, w in enumerate(weights) if w]
-        neighbours = [j for j in neighbours if j != i]
+        rows = _rows_at(log, block.bucket, i)
+        neighbours = [j for j, w in enumerate(weights) if w and j != i]
         complete = rows["worker"] == neighbours * rounds
         require(complete, f"delivery: worker {i} did not mix with every neighbour in every round")
         versions = np.array(rows["choice"], int).reshape(rounds, len(neighbours))

@@ -97,13 +97,9 @@ def sampled_loss(
 ) -> Array:
     """Return f (runs, points) of the random process that `expected_loss` approximates."""
     size = max(1, PARTICLE_ENTRIES // (model.n * model.d))
-    groups = [
-        Propagation(
-            Sampling(algorithm, model, first),
-            Particles(model.d, min(size, runs - first)),
-            points,
-            order,
-        ).losses()
-        for first in range(0, runs, size)
-    ]
+    groups = []
+    for first in range(0, runs, size):
+        sampling = Sampling(algorithm, model, seed=first)
+        particles = Particles(model.d, min(size, runs - first))
+        groups.append(Propagation(sampling, particles, points, order).losses())
     return np.hstack(groups).T

@@ -37,33 +37,33 @@ class Propagation:
         self._losses: dict[int, Array] = {}
         self._partial: dict[int, tuple[slice, int]] = {}
         # (worker, round) -> the points of the curve that show that worker's model of that round
-        self._shown: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
+        self._points_of: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
         shown = np.tile(points, (self.n, 1)).T if not order or order.shown is None else order.shown
         for (k, i), t in np.ndenumerate(np.searchsorted(points, shown)):
-            self._shown[i, points[int(t)]].append(points[k])
+            self._points_of[i, points[int(t)]].append(points[k])
 
     def losses(self) -> Array:
         """Propagate the moments through all rounds, and return E f at each point."""
-        self._run()
-        return np.array([self._losses[t] for t in self.points])
-
-    def _run(self) -> None:
-        algorithm = self.algorithm
+        algorithm, order = self.algorithm, self.order
         if not algorithm.asynchronous:
             rule = self._averaging if algorithm.averages else self._gossip
             (self._elastic if algorithm.architecture == "easgd" else rule)()
-            return
-        assert self.order is not None
-        if algorithm.has_servers:
-            self._interleave(self._server(self.order.events))
+        else:
+            assert order is not None
+            self._asynchronous(order)
+        return np.array([self._losses[t] for t in self.points])
+
+    def _asynchronous(self, order: Order) -> None:
+        if self.algorithm.has_servers:
+            self._interleave(self._server(order.events))
             return
         models = [self.moments.new(self.x0) for _ in range(self.n)]
         for i, x in enumerate(models):
-            self._show(i, 0, x)
+            self._snapshot(i, 0, x)
         rules = {"allreduce": self._eager, "gossip": self._stale_gossip, "pairwise": self._pairwise}
-        self._interleave(rules[algorithm.architecture](models, self.order.events[0]))
+        self._interleave(rules[self.algorithm.architecture](models, order.events[0]))
         for i, x in enumerate(models):
-            self._show(i, self.points[-1], x, final=True)
+            self._snapshot(i, self.points[-1], x, final=True)
 
     def _interleave(self, tasks: Iterable[Iterator[None]]) -> None:
         waiting = [*tasks]
@@ -97,10 +97,10 @@ class Propagation:
             self._record(t, total)
             self.moments.release(total)
 
-    def _show(self, i: int, t: int, x: slice, final: bool = False) -> None:
+    def _snapshot(self, i: int, t: int, x: slice, final: bool = False) -> None:
         """Take worker i's model after t rounds; the last one counts when all messages are in."""
         if final or t < self.points[-1]:
-            for point in self._shown[i, t]:
+            for point in self._points_of[i, t]:
                 self._collect(point, 1 / self.n, x, self.n, slice(None))
 
     def _averaging(self) -> None:
@@ -151,11 +151,14 @@ class Propagation:
 
     def _elastic(self) -> None:
         """EASGD: after their steps, worker and centre move by beta / n of their difference."""
-        state, pull = self.moments.new(self.x0, self.n + 1), self.algorithm.options["beta"] / self.n
+        state, alpha = (
+            self.moments.new(self.x0, self.n + 1),
+            self.algorithm.options["beta"] / self.n,
+        )
         x, centre = slice(state.start, state.stop - 1), slice(state.stop - 1, state.stop)
-        w = (1 - pull) * np.eye(self.n + 1)
-        w[-1], w[:, -1] = pull, pull
-        w[-1, -1] = 1 - self.n * pull
+        w = (1 - alpha) * np.eye(self.n + 1)
+        w[-1], w[:, -1] = alpha, alpha
+        w[-1, -1] = 1 - self.n * alpha
         self._record(0, centre)
         for t in range(len(self.steps)):
             self._step(x, t)
@@ -205,7 +208,7 @@ class Propagation:
             self.assign(x, (1, x), *terms)
             for i in readers.tolist():
                 self.assign(models[i], (1, x))
-                self._show(i, counts[i], x)
+                self._snapshot(i, counts[i], x)
         models[:] = [x] * self.n
         return []
 
@@ -232,7 +235,7 @@ class Propagation:
                     readers[key] -= 1
                     if not readers[key]:
                         self.moments.release(sent.pop(key))
-                self._show(i, t + 1, x)
+                self._snapshot(i, t + 1, x)
 
         return map(worker, range(self.n))
 
@@ -264,7 +267,7 @@ class Propagation:
                         yield
                     self.assign(x, (1, x), (1, message))
                     t, awaiting_reply = t + 1, False
-                    self._show(i, t, x)
+                    self._snapshot(i, t, x)
                     if t < len(self.steps):
                         self.assign(message, (self._update(x, t, i), x))
 

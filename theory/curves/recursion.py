@@ -1,9 +1,7 @@
 """Run an algorithm's reference recursion: its update rule in NumPy, for S runs at once.
 
-Each block, a slice of the model that is exchanged as a unit, has one or more rules: generators that
-yield while they wait for an update. `iterate` alternates between computing gradients and advancing
-the rules. `Draws` supplies the random numbers. An `Order` is the logged arrival order of an
-asynchronous run, and its `shown` is each worker's round at each point of the curve.
+Each `Block` of the model has one or more update rules, which yield while they wait for an update.
+`iterate` alternates between computing gradients and advancing the rules.
 """
 
 from collections.abc import Callable, Iterator, Sequence

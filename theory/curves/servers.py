@@ -1,12 +1,9 @@
-"""Reference update rules of parameter servers, for one shard. u_i is the update of worker i.
+"""Reference update rules of parameter servers, run by `theory.curves.workers.Workers`.
 
-The shard (`block`) is one server's slice of the model, and a `Rule` is a generator that updates it.
-`workers.take` waits for updates, `workers.give` hands out the model for the next round, and
-`workers.record` saves the server's model for the curve. `up` and `down` return the decompressed
-values C(.) of pushes and replies. `order` lists the workers as their updates arrived.
+Each updates one server's shard, `block`. `order` lists the workers as their updates arrived.
 
-Notation  x, x_i: the server's and worker i's model; outer: the server's optimizer; n: workers;
-          s: staleness bound; b: backup workers
+Notation  x, x_i: the server's and worker i's model; u_i: its update; C: the compressor of a push or
+          reply; outer: the server's optimizer; n: workers; s: staleness bound; b: backup workers
 """
 
 from collections.abc import Sequence

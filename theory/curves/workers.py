@@ -1,8 +1,7 @@
 """The workers of the NumPy reference implementation: their models, local steps and snapshots.
 
-A round is a worker's steps between two exchanges. A block is a slice of the d parameters that is
-exchanged as a unit, and a link is one stream of its messages. The inner optimizer takes the local
-steps; the outer one applies the result of an exchange.
+A round is a worker's steps between two exchanges. The inner optimizer takes these steps; the outer
+one applies the result of an exchange.
 """
 
 from collections.abc import Callable, Generator, Sequence

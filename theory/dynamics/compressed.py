@@ -5,8 +5,8 @@ difference  c_i = h_i + C(g_i - h_i), h_i <- h_i + a C(g_i - h_i) x <- x - gam m
             from h_i = 0, with a = 1 (EF21) or a = 1 / (1 + omega) (DIANA)
 
 Error feedback is in `theory.dynamics.simulate`. `second_moments` gives the exact moments of
-`direct` with random-k on quadratics. Each entry is sent with probability k/d and scaled by d/k, so
-with omega = d/k - 1, in each coordinate,
+`direct` with random-k on quadratics with curvature a and linear terms s_i. Each entry is sent with
+probability k/d and scaled by d/k, so with omega = d/k - 1, in each coordinate,
 
     E x'^2 = (1 - gam a)^2 E x^2 + gam^2 sigma2/(n d) + gam^2 omega V,
     V = (1/n) (a^2 E x^2 + (1/n) sum_i s_i^2 + sigma2/d)   if every worker draws its own entries,
@@ -17,8 +17,6 @@ Two further update rules and a noise model serve the sign and clipping theorems:
 signs    step along the signs; a zero counts as +1 at even t and as -1 at odd t
 clipped  clip the direction to norm at most `clip`
 skewed   zero-mean noise that is small and negative with probability 0.6, else large and positive
-
-The quadratics have curvature a and a linear term s_i for worker i.
 """
 
 from __future__ import annotations
@@ -50,8 +48,7 @@ def update_direction(
 ) -> Floats:
     """Return the update direction at step `t` for the mean gradient `mean` (..., d)."""
     if optimizer == "signs":
-        signs: Floats = np.where(mean == 0, 1.0 - 2 * (t % 2), np.sign(mean))
-        return signs
+        return np.where(mean == 0, 1.0 - 2 * (t % 2), np.sign(mean))
     if optimizer == "clipped":
         length = np.linalg.norm(mean, axis=-1, keepdims=True)
         clipped: Floats = mean * (clip / np.maximum(length, clip))
@@ -102,8 +99,7 @@ def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     """Return the trajectories of all seeds, given the gradient noise xi (S, T, n, d)."""
     step_sizes, u = trial.step_sizes(), compressor_draws(trial, oracle.d)
     y, g, decoded, inputs = (np.empty(xi.shape) for _ in range(4))
-    v = np.empty((trial.seeds, trial.T + 1, oracle.d))
-    v[:, 0] = oracle.x0
+    v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
     reference = np.zeros(xi[:, 0].shape)
     for t in range(trial.T):
         y[:, t] = v[:, t, None]
@@ -124,6 +120,5 @@ def second_moments(trial: Trial, oracle: Quadratic) -> Floats:
     noise, shared = oracle.sigma2 / d, trial.masks == "shared"
     heterogeneity = 0.0 if shared else (oracle.s**2).mean(axis=0) / n
     factors = (1 - gam * a) ** 2 + omega * (gam * a) ** 2 / (1 if shared else n)
-    return unrolled(
-        oracle.x0**2, factors, gam**2 * (noise / n + omega * (heterogeneity + noise / n))
-    )
+    added = gam**2 * (noise / n + omega * (heterogeneity + noise / n))
+    return unrolled(oracle.x0**2, factors, added)

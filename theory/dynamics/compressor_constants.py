@@ -1,7 +1,6 @@
 """The error constant of a simulated compressor: guaranteed, and observed in a run.
 
-E|C(v) - v|^2 / |v|^2 is at most omega for an unbiased compressor, and 1 - delta for a contractive
-one. k is the number of entries kept, or of QSGD's levels.
+`theory.compressors` defines omega and delta. k is the number of entries kept, or of QSGD's levels.
 """
 
 from theory.empirical.measured import Trajectory, square

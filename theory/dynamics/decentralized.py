@@ -38,9 +38,7 @@ phi_i). A doubly stochastic P has phi = 1/n, w = 1 and the lam of gossip. `theor
 the push-sum topologies.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -49,11 +47,9 @@ from theory import choices
 from theory.dynamics.compressed import compress, compressor_draws
 from theory.dynamics.graph_constants import graph_and_consensus_step, push_sum_matrix
 from theory.empirical.measured import Trajectory
+from theory.empirical.trial import Trial
 from theory.mixing import matrix
 from theory.testbed import Floats, Problem
-
-if TYPE_CHECKING:
-    from theory.empirical.trial import Trial
 
 
 def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[Any]) -> Trajectory:
@@ -88,9 +84,8 @@ def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[
         errors[:, t] = e
         v[:, t + 1] = (x - step_sizes[t] * trial.mom / (1 - trial.mom) * m).mean(axis=1)
     if trial.gossip == "dcd":
-        return Trajectory(
-            y, g, v, decompressed=g + errors / step_sizes[:, None, None], inputs=inputs
-        )
+        decompressed = g + errors / step_sizes[:, None, None]
+        return Trajectory(y, g, v, decompressed=decompressed, inputs=inputs)
     e = np.concatenate((np.zeros_like(errors[:, :1]), errors), axis=1)
     return Trajectory(y, g, v, e, inputs=inputs)
 
@@ -106,9 +101,8 @@ def run_tracking(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajecto
     trial.gossip is "d2" or "tracking".
     """
     w, gam = matrix(trial.topology, trial.n), trial.gam
-    y, v = np.empty((*drawn.shape[:3], oracle.d)), np.empty((len(drawn), trial.T + 1, oracle.d))
-    g, x = np.empty_like(y), np.broadcast_to(oracle.x0, y[:, 0].shape).copy()
-    v[:, 0] = oracle.x0
+    y, g = np.empty((2, *drawn.shape[:3], oracle.d))
+    x, v = (np.tile(oracle.x0, (len(drawn), rows, 1)) for rows in (trial.n, trial.T + 1))
     tracker = last = np.zeros_like(x)  # gradient tracker and previous gradient
     unmixed = x
     for t in range(trial.T):

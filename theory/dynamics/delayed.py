@@ -49,9 +49,8 @@ def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     step_sizes, seeds = trial.step_sizes(), np.arange(trial.seeds)
     u = compressor_draws(replace(trial, n=1), oracle.d)
     y, g, decoded = np.empty(xi.shape), np.empty(xi.shape), np.empty(xi.shape)
-    x = np.empty((trial.seeds, trial.T + 1, oracle.d))
+    x = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
     e, residual_sum = np.zeros((trial.seeds, trial.n, oracle.d)), np.zeros_like(x)
-    x[:, 0] = oracle.x0
     for t in range(trial.T):
         y[:, t, 0] = x[seeds, read[:, t]]
         g[:, t] = decoded[:, t] = oracle.gradients(y[:, t]) + xi[:, t]
@@ -80,14 +79,10 @@ def second_moments(read: Ints, step_sizes: Floats, oracle: Quadratic) -> SecondM
     """Return the exact moments of one schedule, read (T,) and steps (T,), on a quadratic."""
     squares = np.empty((read.size + 1, oracle.d))
     delay_error2 = np.empty((read.size, oracle.d))
-    for a in np.unique(oracle.a):
-        where = oracle.a == a
-        for x0 in np.unique(oracle.x0[where]):
-            one = where & (oracle.x0 == x0)
-            found = _coordinate_moments(
-                read, step_sizes, float(a), float(x0), oracle.sigma2 / oracle.d
-            )
-            squares[:, one], delay_error2[:, one] = (part[:, None] for part in found)
+    for a, x0 in np.unique(np.column_stack((oracle.a, oracle.x0)), axis=0).tolist():
+        alike = (oracle.a == a) & (oracle.x0 == x0)
+        found = _coordinate_moments(read, step_sizes, a, x0, oracle.sigma2 / oracle.d)
+        squares[:, alike], delay_error2[:, alike] = (part[:, None] for part in found)
     return SecondMoments(squares, delay_error2)
 
 

@@ -1,11 +1,9 @@
 """Discrete-event model of the arrival order and delays at a parameter server.
 
 Each of n workers repeatedly reads the model, computes a gradient and pushes it. With staleness s, a
-worker may start clock c once all workers have pushed their clocks < c - s. The delay of a push is
-the number of updates applied since its read. The schedule depends only on computation times, never
-on gradient values.
-
-A worker's clock is the number of gradients that it has pushed.
+worker that has pushed c gradients (its clock) may start another once all have pushed c - s. The
+delay of a push is the number of updates applied since its read. The schedule depends only on
+computation times, never on gradient values.
 """
 
 from __future__ import annotations
@@ -119,8 +117,7 @@ SPEED_MODELS: dict[str, Callable[[int, int], Durations]] = {
 
 def activation_probabilities(n: int, speeds: str) -> NDArray[np.float64]:
     """Return each worker's probability of being the active one in a step, (n,)."""
-    always = np.arange(n) == 0
-    return np.where(always, 1.0, 0.0) if speeds == choices.ONLY_WORKER_0 else np.full(n, 1 / n)
+    return np.eye(n)[0] if speeds == choices.ONLY_WORKER_0 else np.full(n, 1 / n)
 
 
 def worst_case_durations(staleness: int) -> Durations:

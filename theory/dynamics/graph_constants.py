@@ -9,6 +9,8 @@ from theory.mixing import distance_from_identity, lam, matrix, smallest_eigenval
 from theory.testbed import Floats
 
 COMPRESSED_GOSSIP = ("choco", "dcd")
+CORRECTED_GOSSIP = ("d2", "tracking")
+STEPS = 200  # enough rounds for the push-sum weights to converge
 
 
 def graph_and_consensus_step(topology: str) -> tuple[str, float]:
@@ -36,15 +38,9 @@ def best_consensus_step(lam: float, bW: float, delta: float) -> float:
     return min(1.0, numerator / ((gap + coupling) ** 2 + 4 * bW * coupling)) if error else 1.0
 
 
-CORRECTED_GOSSIP = ("d2", "tracking")
-
-
 def negative_eigenvalue(topology: str, n: int) -> float:
     """Return neg = max(0, -smallest eigenvalue of W)."""
     return max(0.0, -smallest_eigenvalue(topology, n))
-
-
-STEPS = 200  # enough rounds for the push-sum weights to converge
 
 
 def push_sum_matrix(topology: str, n: int) -> Floats:

@@ -54,9 +54,7 @@ __all__ = ["compress", "draw", "exchanges", "run_composed", "run_pairwise", "sim
 def needs_composed(trial: Trial) -> bool:
     """Whether the trial requires `run_composed`."""
     combined = trial.compressor != "identity" and (trial.H > 1 or trial.topology != "complete")
-    return bool(
-        trial.mom or trial.warmup or trial.delay or trial.topology in TIME_VARYING or combined
-    )
+    return any((trial.mom, trial.warmup, trial.delay, trial.topology in TIME_VARYING, combined))
 
 
 def exchanges(trial: Trial) -> list[int]:
@@ -109,16 +107,13 @@ def run_pairwise(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajecto
     """Run pairwise gossip SGD for all seeds, given the gradients' random draws (S, T, n, ...)."""
     pairs, n, seeds = edges(trial.topology, trial.n), trial.n, np.arange(trial.seeds)
     streams = [np.random.default_rng([seed, 3]) for seed in range(trial.seeds)]
-    active_workers = np.stack(
-        [s.choice(n, trial.T, p=activation_probabilities(n, trial.speeds)) for s in streams]
-    )
+    probabilities = activation_probabilities(n, trial.speeds)
+    active_workers = np.stack([s.choice(n, trial.T, p=probabilities) for s in streams])
     edge_indices = [s.integers(max(1, len(pairs)), size=trial.T) for s in streams]
     chosen_pairs = pairs[np.stack(edge_indices)] if len(pairs) else None
-    y = np.empty((trial.seeds, trial.T, n, oracle.d))
-    v = np.empty((trial.seeds, trial.T + 1, oracle.d))
-    g = np.zeros(y.shape)
-    x = np.broadcast_to(oracle.x0, y[:, 0].shape).copy()
-    v[:, 0] = oracle.x0
+    y, g = np.zeros((2, trial.seeds, trial.T, n, oracle.d))
+    x = np.tile(oracle.x0, (trial.seeds, n, 1))
+    v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
     for t in range(trial.T):
         y[:, t] = x
         active = active_workers[:, t]
@@ -132,42 +127,38 @@ def run_pairwise(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajecto
 
 def simulate(trial: Trial) -> Trajectory:
     """Simulate all seeds of a trial, including the fault of a negative control."""
-    executed = trial.executed()
-    oracle = executed.oracle()
-    if executed.gossip not in COMPRESSED_GOSSIP and needs_composed(executed):
-        return run_composed(executed, oracle, draw(executed, oracle))
-    if executed.T % executed.H:
-        raise ValueError(f"H={executed.H} does not divide T={executed.T}")
-    starts = np.broadcast_to(oracle.x0, (executed.seeds, executed.n, oracle.d)).copy()
-    if executed.start == choices.DISTINCT_STARTS:
-        starts = np.stack(
-            [distinct_starts(seed, executed.n, oracle.d) for seed in range(executed.seeds)]
-        )
-    if executed.gossip in COMPRESSED_GOSSIP:
-        return run_compressed_gossip(executed, oracle, starts, draw(executed, oracle))
-    if executed.start == choices.DISTINCT_STARTS:
-        if executed.gossip == choices.PUSH_SUM:
-            return run_push_sum(executed, starts)
-        return _mixed(
-            executed, None, starts, np.zeros((executed.seeds, executed.T, executed.n, oracle.d))
-        )
-    if executed.sqrt_schedule is not None:
-        return views.run(executed, oracle, draw(replace(executed, n=1), oracle))
-    if executed.staleness is not None:
-        return delayed.run(executed, oracle, draw(replace(executed, n=1), oracle))
-    xi = draw(executed, oracle)
-    if executed.ssp_staleness is not None:
-        return servers.run_ssp(executed, oracle, xi)
-    if executed.moving_rate:
-        return servers.run_easgd(executed, oracle, xi)
-    if executed.gossip in CORRECTED_GOSSIP:
-        return run_tracking(executed, oracle, xi)
-    if executed.gossip == choices.PAIRWISE:
-        return run_pairwise(executed, oracle, xi)
-    if executed.compressor != "identity" or executed.optimizer != "sgd":
-        feedback = executed.feedback and not executed.reference_step and executed.optimizer == "sgd"
-        return _feedback(executed, oracle, xi) if feedback else compressed.run(executed, oracle, xi)
-    return _mixed(executed, oracle, starts, xi)
+    trial = trial.executed()
+    oracle = trial.oracle()
+    if trial.gossip not in COMPRESSED_GOSSIP and needs_composed(trial):
+        return run_composed(trial, oracle, draw(trial, oracle))
+    if trial.T % trial.H:
+        raise ValueError(f"H={trial.H} does not divide T={trial.T}")
+    starts = np.tile(oracle.x0, (trial.seeds, trial.n, 1))
+    if trial.start == choices.DISTINCT_STARTS:
+        starts = np.stack([distinct_starts(seed, trial.n, oracle.d) for seed in range(trial.seeds)])
+    if trial.gossip in COMPRESSED_GOSSIP:
+        return run_compressed_gossip(trial, oracle, starts, draw(trial, oracle))
+    if trial.start == choices.DISTINCT_STARTS:
+        if trial.gossip == choices.PUSH_SUM:
+            return run_push_sum(trial, starts)
+        return _mixed(trial, None, starts, np.zeros((trial.seeds, trial.T, trial.n, oracle.d)))
+    if trial.sqrt_schedule is not None:
+        return views.run(trial, oracle, draw(replace(trial, n=1), oracle))
+    if trial.staleness is not None:
+        return delayed.run(trial, oracle, draw(replace(trial, n=1), oracle))
+    xi = draw(trial, oracle)
+    if trial.ssp_staleness is not None:
+        return servers.run_ssp(trial, oracle, xi)
+    if trial.moving_rate:
+        return servers.run_easgd(trial, oracle, xi)
+    if trial.gossip in CORRECTED_GOSSIP:
+        return run_tracking(trial, oracle, xi)
+    if trial.gossip == choices.PAIRWISE:
+        return run_pairwise(trial, oracle, xi)
+    if trial.compressor != "identity" or trial.optimizer != "sgd":
+        feedback = trial.feedback and not trial.reference_step and trial.optimizer == "sgd"
+        return _feedback(trial, oracle, xi) if feedback else compressed.run(trial, oracle, xi)
+    return _mixed(trial, oracle, starts, xi)
 
 
 def distinct_starts(seed: int, n: int, d: int) -> Floats:
@@ -208,10 +199,9 @@ def _mixed(trial: Trial, oracle: Problem | None, x: Floats, drawn: NDArray[Any])
 def _feedback(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     step_sizes = trial.step_sizes()
     y, g, inputs = np.empty(xi.shape), np.empty(xi.shape), np.empty(xi.shape)
-    x = np.broadcast_to(oracle.x0, (trial.seeds, oracle.d)).copy()
+    x = np.tile(oracle.x0, (trial.seeds, 1))
     e = np.zeros((trial.seeds, trial.T + 1, trial.n, oracle.d))
-    v = np.empty((trial.seeds, trial.T + 1, oracle.d))
-    v[:, 0] = x
+    v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
     for t in range(trial.T):
         y[:, t] = x[:, None]
         g[:, t] = oracle.stochastic(y[:, t], xi[:, t])

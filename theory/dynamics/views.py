@@ -1,11 +1,9 @@
 """SSP with stale views: each worker sees its own updates and a prefix of every other worker's.
 
-Update t = c n + p is made by worker p at clock c and equals -gam_t g_t(y_t). The view y_t includes
-the first `seen[t, q]` updates of each worker q. The reference model x_t includes all updates before
-t, that is, the first c + (q < p) of each q. An update is misplaced in a view if exactly one of y_t
-and x_t includes it.
-
-A clock counts one worker's updates.
+Update t = c n + p is worker p's update number c (its clock) and equals -gam_t g_t(y_t). The view
+y_t includes the first `seen[t, q]` updates of each worker q. The reference model x_t includes all
+updates before t, that is, the first c + (q < p) of each q. An update is misplaced in a view if
+exactly one of y_t and x_t includes it.
 """
 
 from __future__ import annotations
@@ -92,7 +90,6 @@ def run(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajectory:
         clock, worker = np.divmod(now, n)
         step = step_sizes[now, None] * g[seeds, now, 0]
         cumulative[seeds, worker, clock + 1] = cumulative[seeds, worker, clock] + step
-    v = np.empty((trial.seeds, trial.T + 1, oracle.d))
-    v[:, 0] = oracle.x0
-    v[:, 1:] = oracle.x0 - np.cumsum(step_sizes[:, None] * g[:, :, 0], axis=1)
+    v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
+    v[:, 1:] -= np.cumsum(step_sizes[:, None] * g[:, :, 0], axis=1)
     return Trajectory(y, g, v, misplaced=np.array([misplaced(one) for one in seen]))

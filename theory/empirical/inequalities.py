@@ -21,7 +21,7 @@ from typing import TypeAlias
 import numpy as np
 
 from theory import catalogue
-from theory.empirical.measured import Measured, Trajectory
+from theory.empirical.measured import NO_MESSAGES, Measured, Trajectory
 from theory.testbed import Floats
 
 Values: TypeAlias = Mapping[str, float]
@@ -37,7 +37,7 @@ def mean_gradients(run: Trajectory, values: Values) -> Floats:
 def mean_decompressed(run: Trajectory, values: Values) -> Floats:
     """Return the mean decompressed gradient of every step, (S, T, d)."""
     if run.decompressed is None:
-        raise ValueError("this theorem needs the decompressed messages, which were not recorded")
+        raise ValueError(NO_MESSAGES)
     mean: Floats = run.decompressed.mean(axis=2)
     return mean
 
@@ -93,9 +93,8 @@ def bounded_second_moment(measured: Measured, values: Values) -> tuple[Floats, f
 
 def smoothness(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """The mean gradient differs from that at v by at most L sqrt(P)."""
-    return time_average(measured.gradient_error2), values["L"] ** 2 * time_average(
-        measured.perturbation
-    )
+    bound = values["L"] ** 2 * time_average(measured.perturbation)
+    return time_average(measured.gradient_error2), bound
 
 
 def summed_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -112,9 +111,8 @@ def perturbation_bound(theorem: str) -> StageCheck:
     """Return the stage that compares P with the theorem's perturbation bound (0 if it has none)."""
 
     def sides(measured: Measured, values: Values) -> tuple[Floats, float]:
-        return time_average(measured.perturbation), catalogue.THEOREMS[theorem].perturbation_at(
-            **values
-        )
+        bound = catalogue.THEOREMS[theorem].perturbation_at(**values)
+        return time_average(measured.perturbation), bound
 
     return sides
 

@@ -1,11 +1,10 @@
 """Recorded runs, and the statistics needed to test each inequality (stage) of a proof on them.
 
-v is the virtual sequence, y_i the point at which the stochastic gradient g_i is evaluated, and m
-the mean of the exact gradients at the y_i. With compression, c_i is the decompressed gradient and
-p_i the compressor's input (g_i unless recorded). If a message covers several steps, c_i = g_i
-except at the last step, which carries the whole compression error.
-
-The virtual sequence is the mean model less any updates still held in residuals or momentum.
+v is the virtual sequence: the mean model less any updates still held in residuals or momentum. y_i
+is the point at which the stochastic gradient g_i is evaluated, and m the mean of the exact
+gradients at the y_i. With compression, c_i is the decompressed gradient and p_i the compressor's
+input (g_i unless recorded). If a message covers several steps, c_i = g_i except at the last step,
+which carries the whole compression error.
 """
 
 from dataclasses import dataclass
@@ -20,28 +19,20 @@ from theory.testbed import Floats, Oracle
 class Messages:
     """Compression statistics (S, T), where q_i = c_i - g_i is the compression error.
 
-    mean_error2, error2           |mean q|^2 and (1/n) sum |q_i|^2
-    mean_input2, input2           |mean p|^2 and (1/n) sum |p_i|^2
-    bias (S,)                     (1/n) sum_i (|sum_t q_i|^2 + |sum_t sign(p_i) q_i|^2) / (2 T):
-                                  small only if q has zero mean for every input
-    innovation2                   (1/n) sum |g_i - c_i|^2, with the previous c_i (initially 0)
-    direction2, direction_error2  |mean c|^2 and |mean c - m|^2
-    gradient_change2              (1/n) sum |grad f_i(x_{t+1}) - grad f_i(x_t)|^2; 0 at the last t
-    gradient_offset2              (1/n) sum |grad f_i(x_t) - grad f_i(x*)|^2; an unknown x* is 0
-    reference_error2              (1/n) sum |h_i - grad f_i(x*)|^2, where h_i = g_i - p_i
+    `bias` (S,) is small only if q has zero mean for every input. An unknown x* counts as 0.
     """
 
-    mean_error2: Floats
-    input2: Floats
-    mean_input2: Floats
-    bias: Floats
-    error2: Floats
-    innovation2: Floats
-    direction2: Floats
-    direction_error2: Floats
-    gradient_change2: Floats
-    gradient_offset2: Floats
-    reference_error2: Floats
+    mean_error2: Floats  # |mean q|^2
+    input2: Floats  # (1/n) sum |p_i|^2
+    mean_input2: Floats  # |mean p|^2
+    bias: Floats  # (1/n) sum_i (|sum_t q_i|^2 + |sum_t sign(p_i) q_i|^2) / (2 T)
+    error2: Floats  # (1/n) sum |q_i|^2
+    innovation2: Floats  # (1/n) sum |g_i - c_i|^2, with the previous c_i (initially 0)
+    direction2: Floats  # |mean c|^2
+    direction_error2: Floats  # |mean c - m|^2
+    gradient_change2: Floats  # (1/n) sum |grad f_i(x_{t+1}) - grad f_i(x_t)|^2; 0 at the last t
+    gradient_offset2: Floats  # (1/n) sum |grad f_i(x_t) - grad f_i(x*)|^2
+    reference_error2: Floats  # (1/n) sum |h_i - grad f_i(x*)|^2, where h_i = g_i - p_i
 
 
 def messages(
@@ -67,6 +58,7 @@ def messages(
 
 
 TOLERANCE = 1e-12  # for identities in float64; float32 runs need about 1e-5
+NO_MESSAGES = "this theorem needs the decompressed messages, which were not recorded"
 
 
 @dataclass(frozen=True)
@@ -97,31 +89,23 @@ class Trajectory:
 class Measured:
     """Measured quantities, (S, T) unless stated; None where the run did not record enough.
 
-    noise2, second_moment      |mean g - m|^2 and (1/n) sum |g_i|^2
-    gradient2, gradient_l1     |grad f(v)|^2 and |grad f(v)|_1
-    mean_gradient2             |m|^2; gradient_error2 is |grad f(v) - m|^2
-    perturbation               (1/n) sum |y_i - v|^2
-    alignment                  <grad f(v_t), v_t - v_{t+1}> divided by the step size
-    summed_noise2 (S,)         (1/n) sum_i |sum_t (g_i - grad f_i(y_i))|^2 / T: small only for
-                               uncorrelated noise
-    loss, distance (S, T + 1)  f(v) - f* and |v - x*|^2; loss_at_x is f - f* at the mean of the y_i
-    residual2, input2          the mean squared residual, (S, T + 1), and compressor input
+    `summed_noise2` is small only for uncorrelated noise.
     """
 
-    noise2: Floats
-    gradient2: Floats
-    mean_gradient2: Floats
-    gradient_error2: Floats
-    perturbation: Floats
-    second_moment: Floats
-    gradient_l1: Floats
-    alignment: Floats
-    summed_noise2: Floats
-    loss: Floats
-    loss_at_x: Floats
-    distance: Floats | None
-    residual2: Floats | None
-    input2: Floats | None
+    noise2: Floats  # |mean g - m|^2
+    gradient2: Floats  # |grad f(v)|^2
+    mean_gradient2: Floats  # |m|^2
+    gradient_error2: Floats  # |grad f(v) - m|^2
+    perturbation: Floats  # (1/n) sum |y_i - v|^2
+    second_moment: Floats  # (1/n) sum |g_i|^2
+    gradient_l1: Floats  # |grad f(v)|_1
+    alignment: Floats  # <grad f(v_t), v_t - v_{t+1}> / gam_t; 0 where gam_t = 0
+    summed_noise2: Floats  # (1/n) sum_i |sum_t (g_i - grad f_i(y_i))|^2 / T, (S,)
+    loss: Floats  # f(v) - f*, (S, T + 1)
+    loss_at_x: Floats  # f - f* at the mean of the y_i
+    distance: Floats | None  # |v - x*|^2, (S, T + 1)
+    residual2: Floats | None  # (1/n) sum |e_i|^2 of the residuals, (S, T + 1)
+    input2: Floats | None  # (1/n) sum |gam p_i|^2
     messages: Messages | None
     delays: NDArray[np.int64] | None
     misplaced: NDArray[np.int64] | None
@@ -140,9 +124,7 @@ class Measured:
     def compression(self) -> Messages:
         """The compression statistics."""
         if self.messages is None:
-            raise ValueError(
-                "this theorem needs the decompressed messages, which were not recorded"
-            )
+            raise ValueError(NO_MESSAGES)
         return self.messages
 
 
@@ -154,7 +136,11 @@ def measure(
     gradient, m = oracle.gradient(before), exact.mean(axis=2)
     summed = square((run.g - exact).sum(axis=1)).mean(axis=-1) / run.g.shape[1]
     distance2 = square(run.y - before[:, :, None]).mean(axis=-1)
-    residual2, input2 = _residual_norms(run, step_sizes)
+    progress = -(gradient * np.diff(run.v, axis=1)).sum(axis=-1)
+    residual2 = input2 = None
+    if run.e is not None and run.inputs is not None:
+        residual2 = square(run.e).mean(axis=-1)
+        input2 = square(step_sizes[:, None, None] * run.inputs).mean(axis=-1)
     return Measured(
         noise2=_zero_if_rounding(square(run.g.mean(axis=2) - m), square(run.g), tolerance),
         gradient2=square(gradient),
@@ -164,7 +150,7 @@ def measure(
         perturbation=_zero_if_rounding(distance2, square(run.v), tolerance),
         second_moment=square(run.g).mean(axis=-1),
         gradient_l1=np.abs(gradient).sum(axis=-1),
-        alignment=_alignment(gradient, run.v, step_sizes),
+        alignment=np.divide(progress, step_sizes, np.zeros_like(progress), where=step_sizes > 0),
         loss=oracle.value(run.v) - oracle.f_star,
         loss_at_x=oracle.value(run.y.mean(axis=2)) - oracle.f_star,
         distance=None if oracle.optimum is None else square(run.v - oracle.optimum),
@@ -175,23 +161,6 @@ def measure(
         misplaced=run.misplaced,
         tolerance=tolerance,
     )
-
-
-def _residual_norms(run: Trajectory, step_sizes: Floats) -> tuple[Floats | None, Floats | None]:
-    """Return the mean squared norms of residuals and compressor inputs, if both were recorded."""
-    if run.e is None or run.inputs is None:
-        return None, None
-    inputs: Floats = step_sizes[:, None, None] * run.inputs
-    return square(run.e).mean(axis=-1), square(inputs).mean(axis=-1)
-
-
-def _alignment(slope: Floats, v: Floats, step_sizes: Floats) -> Floats:
-    """Return <slope_t, v_t - v_{t+1}> / gam_t, (S, T); 0 where gam_t = 0."""
-    progress = -(slope * np.diff(v, axis=1)).sum(axis=-1)
-    alignment: Floats = np.divide(
-        progress, step_sizes, out=np.zeros_like(progress), where=step_sizes > 0
-    )
-    return alignment
 
 
 def _message_statistics(run: Trajectory, exact: Floats, oracle: Oracle) -> Messages | None:

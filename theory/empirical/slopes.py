@@ -1,17 +1,14 @@
 """Measure how the error falls with the steps T and the workers n, and compare with the theorem.
 
-For each theorem with a tuned step size, the algorithm runs on a grid of T (n fixed) and a grid of n
-(T fixed), and a log-log slope is fitted to the error. Linear updates use exact moments; the
-others use a mean over seeds with a jackknife interval. The slope is compared with the same fit of
-the bound, so that logarithmic and lower-order terms affect both.
+For each theorem that recommends a (tuned) step size, the algorithm runs on a grid of T (n fixed)
+and a grid of n (T fixed), and a log-log slope is fitted to the bounded quantity. Linear updates use
+exact moments; the others use a mean over seeds with a jackknife interval. The slope is compared
+with the same fit of the bound, so that logarithmic and lower-order terms affect both.
 
 The comparison is meaningful only in the noise-dominated regime. At every grid point the step size
 must be below its cap and the initial error must have decayed (gam L T is large), and the slope of
 the bound must be close to its asymptotic exponent. Otherwise the check fails. For noiseless
 theorems the tuned step size is the largest allowed one for every T.
-
-The error is the quantity that the theorem bounds, and the tuned step size is the one that it
-recommends for given T and n.
 """
 
 from collections.abc import Sequence
@@ -78,11 +75,11 @@ def slopes(theorem: str) -> tuple[Slope, ...]:
         return ()
     base, T_grid, n_grid = RATES[theorem]
     base = replace(base, theorem=theorem)
-    in_t = [replace(base, T=steps) for steps in T_grid]
-    in_n = [replace(base, n=workers) for workers in n_grid]
+    in_t = [_with_tuned_step(replace(base, T=steps)) for steps in T_grid]
+    in_n = [_with_tuned_step(replace(base, n=workers)) for workers in n_grid]
     rate_t, rate_n = float(tuned.rate_T), float(tuned.rate_n)
     distinct = {(trial.T, trial.n): trial for trial in (*in_t, *in_n)}  # the two grids cross
-    errors = {point: _error(_with_tuned_step(trial)) for point, trial in distinct.items()}
+    errors = {point: _error(trial) for point, trial in distinct.items()}
     return _slope("T", T_grid, in_t, rate_t, errors), _slope("n", n_grid, in_n, rate_n, errors)
 
 
@@ -93,15 +90,12 @@ def _slope(
     rate: float,
     errors: dict[tuple[int, int], Floats],
 ) -> Slope:
-    trials = [_with_tuned_step(trial) for trial in trials]
     bounds = [THEOREMS[trial.theorem].at(**trial.values()) for trial in trials]
     samples = np.stack([errors[trial.T, trial.n] for trial in trials], axis=1)
     exact = len(samples) == 1
     measured = exact_slope(points, samples[0]) if exact else slope(points, samples)
     expected = exact_slope(points, bounds).value
-    return Slope(
-        axis, points, rate, expected, measured, all(_noise_dominates(trial) for trial in trials)
-    )
+    return Slope(axis, points, rate, expected, measured, all(map(_noise_dominates, trials)))
 
 
 def _with_tuned_step(trial: Trial) -> Trial:

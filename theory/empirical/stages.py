@@ -11,7 +11,7 @@ noise         avg |(1/n) sum g_i - m|^2 <= sigma2 / n
 unbiased      (1/n) sum_i |sum_t (g_i - grad f_i(y_i))|^2 / T <= sigma2: uncorrelated noise
               (gd-convex requires zero noise; bsp-sc-sampling uses its variance bound at x)
 descent       the proof's one-step inequality, summed over t (`theory.empirical.inequalities`)
-views         no update is misplaced in more views than claimed (ssp-regret)
+views         no update is in exactly one of y and v at more steps than claimed (ssp-regret)
 reach         the iterates stay within the claimed distance of x* (ssp-regret)
 reads         |y_t - x_{t - tau_t}| <= tolerance * largest |v|, if delays tau_t were recorded;
               x = v plus the mean residual
@@ -28,8 +28,6 @@ bound         the theorem's own left side <= its bound
 A stage fails if the lower confidence limit of its ratio (Student's t over seeds, 99.73% coverage)
 exceeds 1 by more than the rounding tolerance. Averages run over t = 0 .. T-1. The checks use only
 arrays, an oracle and the claimed constants, so they apply to any implementation.
-
-An update is misplaced in a worker's view if exactly one of y and v includes it.
 """
 
 import math
@@ -72,12 +70,8 @@ def evaluate(
     ratios["bound"] = ratio(entry.quantity(measured), THEOREMS[theorem].at(**claim))
     limit = 1 + math.sqrt(tolerance)  # allow for rounding when the bound is tight
     stages = (Stage(name, r.value, r.low, r.high, limit) for name, r in ratios.items())
-    return (
-        conditions,
-        _exact("identity", update_error, run, tolerance),
-        *_reads(run, tolerance),
-        *stages,
-    )
+    identity = _exact("identity", update_error, run, tolerance)
+    return conditions, identity, *_reads(run, tolerance), *stages
 
 
 def _check_shapes(run: Trajectory, values: Mapping[str, float]) -> None:

@@ -1,10 +1,4 @@
-"""The trials and per-step inequalities of all theorems, collected from the catalogue.
-
-A trial is plain data, so it can run as a NumPy recursion (`theory.dynamics.simulate`) or under MPI.
-Its fields are the claimed configuration. A negative control keeps the claim but executes
-`executed()`, which violates one assumption; the stage `failing_stage` must detect this. If that
-stage is "conditions", the theorem itself must reject the parameters.
-"""
+"""The trials and per-step inequalities of all theorems, collected from the catalogue."""
 
 from theory.catalogue import families
 from theory.empirical.inequalities import Entry

@@ -1,15 +1,16 @@
 """Trials and negative controls as plain data, with the settings that theorem families share.
 
-A trial is an algorithm and a test problem on which a theorem is tested. Its runs must satisfy each
-inequality (stage) of the proof; `theory.empirical.stages` lists them. A negative control injects a
-fault, which one named stage must detect.
+A trial is an algorithm and a test problem on which a theorem is tested, as a NumPy recursion or
+under MPI. Its runs must satisfy each inequality (stage) of the proof; `theory.empirical.stages`
+lists them. A negative control keeps the trial's claim but executes a fault, which one named stage
+must detect. If that stage is "conditions", the theorem itself must reject the parameters.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
@@ -17,19 +18,12 @@ from theory import choices
 from theory._compat import RENAMED_STAGES
 from theory.dynamics import graph_constants
 from theory.dynamics.compressor_constants import empirical_delta, error_constants
-from theory.dynamics.graph_constants import (
-    COMPRESSED_GOSSIP,
-    CORRECTED_GOSSIP,
-    compressed_gossip_constants,
-    push_sum_constants,
-)
+from theory.dynamics.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
+from theory.empirical.measured import Stage, Trajectory
 from theory.exact import bias
 from theory.mixing import matrix, mixing_constants, nu
 from theory.testbed import Floats, Problem, problem
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
-
-if TYPE_CHECKING:
-    from theory.empirical.measured import Stage, Trajectory
 
 
 @dataclass(frozen=True)
@@ -123,10 +117,8 @@ class Trial:
         if self.second_moment is not None:
             values["G2"] = self.second_moment
         if isinstance(oracle, HeterogeneousQuadratic) and self.gossip == "atc":
-            w = matrix(self.topology, self.n)
-            values |= bias.fixed_point_distances(
-                oracle, bias.fixed_point(oracle, self.gam, self.H, w)
-            )
+            models = bias.fixed_point(oracle, self.gam, self.H, matrix(self.topology, self.n))
+            values |= bias.fixed_point_distances(oracle, models)
         values |= error_constants(self.compressor, self.k, oracle.d)
         if self.reference_step and "delta" in values:
             # All f_i have the same Hessian; G0 bounds the error of the first messages.
@@ -143,16 +135,15 @@ class Trial:
 
     def claimed(self, run: Trajectory) -> dict[str, float]:
         """Return `values`, with the empirical delta of `run` if `empirical_delta` is set."""
-        return self.values() | (
-            {"delta": empirical_delta(run, self.step_sizes())} if self.empirical_delta else {}
-        )
+        delta = {"delta": empirical_delta(run, self.step_sizes())} if self.empirical_delta else {}
+        return self.values() | delta
 
     def _graph(self) -> dict[str, float]:
         """Return the graph constants that the trial's algorithm needs."""
         if self.gossip in COMPRESSED_GOSSIP:
-            return compressed_gossip_constants(self.topology, self.n)
+            return graph_constants.compressed_gossip_constants(self.topology, self.n)
         if self.gossip == choices.PUSH_SUM:
-            return push_sum_constants(self.topology, self.n)
+            return graph_constants.push_sum_constants(self.topology, self.n)
         found = mixing_constants(self.topology, self.n)
         if self.gossip == choices.PAIRWISE:
             found |= {"nu": nu(self.topology, self.n)}

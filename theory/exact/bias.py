@@ -73,10 +73,8 @@ class HeterogeneousCurvature:
 
     def heterogeneity(self, mean: Floats, variance: Floats) -> float:
         """Return the largest E (1/n) sum |grad f_i - grad f|^2 at mean models of these moments."""
-        heterogeneity = (
-            self.curvature_spread * mean + sqrt(self.zeta2)
-        ) ** 2 + self.curvature_spread**2 * variance
-        return float(heterogeneity.max())
+        along_u = self.curvature_spread * mean + sqrt(self.zeta2)
+        return float((along_u**2 + self.curvature_spread**2 * variance).max())
 
 
 def _exclusive_cumsum(powers: Floats) -> Floats:

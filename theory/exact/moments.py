@@ -1,11 +1,9 @@
 """Exact second moments of linear recursions: bounds and rates without sampling noise.
 
 The problems iso, spec and het are quadratics with curvatures a_j, per-worker linear terms s and
-additive noise xi.
-
-On iso, spec and het the recursions of BSP, local SGD and gossip are linear, and W is symmetric.
-They decouple across coordinates j and eigenvectors u_k of W. With x_jk = u_k' x_j (x_j holds
-coordinate j of all workers) and W_t = W every H steps, else I,
+additive noise xi. On them, BSP, local SGD and gossip with a symmetric W are linear, and decouple
+across coordinates j and eigenvectors u_k of W. With x_jk = u_k' x_j (x_j holds coordinate j of all
+workers) and W_t = W every H steps, else I,
 
     x_jk <- l_k ((1 - gam_t a_j) x_jk - gam_t s_jk - gam_t xi_jk),   l_k the eigenvalue of W_t,
 
@@ -104,21 +102,14 @@ class Moments:
 def has_exact_moments(trial: Trial) -> bool:
     """Whether exact moments are available for `trial.executed()`."""
     trial = trial.executed()
-    if trial.start == choices.DISTINCT_STARTS or trial.gossip in (
-        *CORRECTED_GOSSIP,
-        *COMPRESSED_GOSSIP,
-    ):
+    if trial.gossip in (*CORRECTED_GOSSIP, *COMPRESSED_GOSSIP) or trial.moving_rate:
         return False
-    if trial.ssp_staleness is not None or trial.moving_rate:
+    if trial.start == choices.DISTINCT_STARTS or trial.ssp_staleness is not None:
         return False
     w = cycle(trial.topology, trial.n)[0]
     plain = trial.topology not in TIME_VARYING and not (trial.warmup or trial.delay)
-    plain = plain and (not trial.mom or is_heavy_ball(trial))
-    plain = (
-        plain
-        and (trial.compressor == "identity" or _is_plain_randk(trial))
-        and trial.optimizer == "sgd"
-    )
+    plain = plain and trial.optimizer == "sgd" and (not trial.mom or is_heavy_ball(trial))
+    plain = plain and (trial.compressor == "identity" or _is_plain_randk(trial))
     if isinstance(trial.oracle(), LeastSquares):
         uniform = trial.H == 1 and trial.topology == "complete" and trial.staleness is None
         return plain and uniform and trial.noise == choices.INDEPENDENT
@@ -177,16 +168,12 @@ def _from_squares(squares: Floats, perturbation: Floats, oracle: Quadratic) -> M
 
 def _is_plain_randk(trial: Trial) -> bool:
     """Whether the trial is synchronous random-k SGD without error feedback."""
-    stateless = (
-        not trial.feedback and not trial.reference_step and trial.noise == choices.INDEPENDENT
-    )
+    stateless = trial.compressor == "randk" and not (trial.feedback or trial.reference_step)
     synchronous = trial.topology == "complete" and trial.H == 1 and trial.staleness is None
-    return stateless and synchronous and trial.compressor == "randk"
+    return stateless and synchronous and trial.noise == choices.INDEPENDENT
 
 
 def _modes(w: Floats) -> tuple[Floats, Floats]:
     """Return eigenvalues (n,) and eigenvectors (n, n) of W, (1, .., 1) / sqrt(n) first."""
     values, vectors = np.linalg.eigh(w + 1 / len(w))  # J lifts the constant mode from 1 to 2
-    values, vectors = values[::-1], vectors[:, ::-1]
-    factors = values - (np.arange(len(w)) == 0)
-    return factors, vectors
+    return values[::-1] - (np.arange(len(w)) == 0), vectors[:, ::-1]

@@ -121,9 +121,7 @@ def _mask(theorem: str, masks: str) -> WorstCase:
 def _delay() -> WorstCase:
     name = "delay-stability"
     limit = CompiledExpression(name, STABILITY_LIMIT)
-    moduli = [
-        root_moduli(delay, 0.9999 * limit({"tau": delay, "L": 1.0}))[0] for delay in range(21)
-    ]
+    moduli = [root_moduli(tau, 0.9999 * limit({"tau": tau, "L": 1.0}))[0] for tau in range(21)]
     return WorstCase(name, "0.9999 of the largest stable step size, tau <= 20", float(max(moduli)))
 
 

@@ -77,7 +77,7 @@ def _tag_role(table: Table) -> str:
     raise file_error(table.path, None, cause, "Export the loss, or add --column loss=Value")
 
 
-def _single(table: Table, role: str, found: list[int]) -> int:
+def _choose_column(table: Table, role: str, found: list[int]) -> int:
     """Choose among columns with the same role: the others must be summaries, with few values."""
     counts = {j: int((table.cells[:, j] != "").sum()) for j in found}
     best, *others = sorted(found, key=lambda j: -counts[j])
@@ -94,7 +94,7 @@ def find_roles(table: Table, chosen: Mapping[str, str], notices: list[str]) -> d
     for role in (role for role in COLUMNS if role not in chosen):
         found = [j for j, name in keys.items() if name == key(role)]
         if found := found or [j for j, name in keys.items() if name in COLUMNS[role]]:
-            roles[role] = _single(table, role, found)
+            roles[role] = _choose_column(table, role, found)
     if "grad_norm2" in roles:
         roles.pop("grad_norm", None)
     if "step" not in roles and "epoch" in roles:
@@ -108,7 +108,7 @@ def find_roles(table: Table, chosen: Mapping[str, str], notices: list[str]) -> d
         notices.append(f"the column Value is read as {role}; change with --column QUANTITY=Value")
     elif losses and "loss" not in roles and (len(losses) == 1 or not judged):
         losses = [j for j in losses if keys[j] == "totalloss"] or losses
-        roles["loss"], judged = _single(table, "loss", losses), True
+        roles["loss"], judged = _choose_column(table, "loss", losses), True
         notices.append(f"{table.describe(roles['loss'])} is read as the loss")
     present = f"the columns are {listed(table.header)}" if table.header else "it has no header"
     if "step" not in roles:

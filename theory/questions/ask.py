@@ -138,9 +138,8 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
         limit = best(bound.round_up(MAX_STEPS))
         answer.terms = _terms(bound.expression, bound.values | limit)
         remedy = "; leave out gam to have it tuned" if answer.step else ""
-        answer.notes.append(
-            f"after {MAX_STEPS:.0e} steps the bound is still {bound(**limit):.4g}{remedy}"
-        )
+        still = f"after {MAX_STEPS:.0e} steps the bound is still {bound(**limit):.4g}"
+        answer.notes.append(still + remedy)
     elif answer.T is None:
         answer.notes.append("give --epsilon or --set T=... for the tuned step size and the bound")
     if answer.T is None:

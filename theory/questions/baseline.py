@@ -24,28 +24,23 @@ SLOWDOWN, MIN_POINTS = 1.5, 10
 SIGMAS = 2.0  # standard errors on each side of an interval
 # Two single runs of one method are assumed to differ by up to a factor in steps, or else in their
 # loss by the smaller of two shares: of the descent after the first 1 % of steps, and of the loss.
-OF_STEPS, OF_DESCENT, OF_LOSS = 1.2, 0.02, 0.05
+STEP_SPREAD, DESCENT_SPREAD, LOSS_SPREAD = 1.2, 0.02, 0.05
 RESOLUTION = 0.1  # the largest share of the baseline's descent that noise may hide
 HELD_OUT = "compare a held-out loss with --column loss=NAME"
 
 
 @dataclass
 class Costs:
-    """What was measured.
-
-    target, level  the baseline's final loss plus its uncertainty, and where the ratios are taken
-    amounts        steps, seconds and bytes of the run and of the baseline, up to that level
-    ratios         the run's amounts over the baseline's
-    """
+    """The steps, seconds and bytes (`amounts`) of the run and the baseline to the loss `level`."""
 
     slowdown: float
     unit: str
     notes: list[str]
     curves: tuple[Smoothed, ...] = ()
-    target: float | None = None
+    target: float | None = None  # the baseline's final loss plus its uncertainty
     level: float | None = None
     amounts: dict[str, tuple[float, float]] = field(default_factory=dict)
-    ratios: dict[str, Estimate] = field(default_factory=dict)
+    ratios: dict[str, Estimate] = field(default_factory=dict)  # the run's over the baseline's
 
 
 def against_baseline(run: Log, base: Log, slowdown: float = SLOWDOWN) -> tuple[Finding, Costs]:
@@ -82,7 +77,7 @@ def against_baseline(run: Log, base: Log, slowdown: float = SLOWDOWN) -> tuple[F
             return Finding(Verdict.UNDECIDED, stopped.reason, "find out why it stopped"), costs
         if not run.held_out:
             finding = finding._replace(advice=f"a training loss misses data left out; {HELD_OUT}")
-        finding = doubt(run) or _too_good(pair, run, base) or finding
+        finding = doubt(run) or _suspiciously_low(pair, run, base) or finding
     return finding, costs
 
 
@@ -94,33 +89,33 @@ class _Pair:
         self.single = min(len(loss.runs) for loss in losses) == 1
         self.seeds = math.sqrt(np.mean([1 / len(loss.runs) for loss in losses]))
         descent = np.interp(base.t[-1] / 100, base.t, base.y) - base.y[-1]
-        margin = max(min(OF_DESCENT * descent, OF_LOSS * abs(base.y[-1])), 1e-4 * np.ptp(base.y))
-        self.margin = float(self.seeds * margin + losses[1].resolution)
+        margin = min(DESCENT_SPREAD * descent, LOSS_SPREAD * abs(base.y[-1]))
+        self.margin = float(self.seeds * max(margin, 1e-4 * np.ptp(base.y)) + losses[1].resolution)
         # A run's own noise must not make its target easier, so only the baseline's counts here.
         self.uncertainty = np.hypot(self.margin, SIGMAS * math.sqrt(2) * base.error)
         self.target = float(base.y[-1] + self.uncertainty[-1])
 
     def clear_level(self) -> float:
-        """Return the lowest loss whose uncertainty moves the baseline by OF_STEPS at most."""
+        """Return the lowest loss whose uncertainty moves the baseline by STEP_SPREAD at most."""
         levels = np.maximum(self.base.y, self.target)
         later = np.array([self.base.reaches(x) for x in levels - self.uncertainty])
-        blur = np.maximum(later / [self.base.reaches(x) for x in levels], OF_STEPS)
-        blur[levels == self.target] = math.inf
-        return float(levels[np.flatnonzero(blur == blur.min())[-1]])
+        spread = np.maximum(later / [self.base.reaches(x) for x in levels], STEP_SPREAD)
+        spread[levels == self.target] = math.inf
+        return float(levels[np.flatnonzero(spread == spread.min())[-1]])
 
     def steps(self, level: float, shift: float = 0) -> tuple[float, float]:
         """Return both runs' steps to `level`, or to the run's end, if its loss were higher."""
-        return self.run.reaches(level - shift), self.base.reaches(
-            max(level, self.run.y[-1] + shift)
-        )
+        lowest = max(level, self.run.y[-1] + shift)
+        return self.run.reaches(level - shift), self.base.reaches(lowest)
 
     def ratio(self, level: float) -> Estimate:
         """Return the ratio of `steps`, with an interval for noise and for other seeds."""
         errors = self.run.error_at(level), self.base.error_at(max(level, self.run.y[-1]))
-        shift, spread = math.hypot(self.margin, SIGMAS * math.hypot(*errors)), OF_STEPS**self.seeds
+        shift = math.hypot(self.margin, SIGMAS * math.hypot(*errors))
         # Seeds differ most in where they end, so a failure there needs a second margin.
         shifts = (-shift - self.margin * (level == self.target), 0, shift)
         low, value, high = (truediv(*self.steps(level, x)) for x in shifts)
+        spread = STEP_SPREAD**self.seeds
         return Estimate(value, min(low, value / spread), max(high, value * spread))
 
     def on_course(self, steps: float) -> bool:
@@ -128,7 +123,7 @@ class _Pair:
         t, y = self.run.t, self.run.y
         if t[-1] < self.base.reaches(self.target):  # a run that was cut short could still stall
             return bool(y[-1] <= self.target)
-        pace = (np.interp(t[-1] / OF_STEPS, t, y) - y[-1]) / math.log(OF_STEPS)
+        pace = (np.interp(t[-1] / STEP_SPREAD, t, y) - y[-1]) / math.log(STEP_SPREAD)
         return bool(y[-1] - pace * np.clip(math.log(steps / t[-1]), 0, math.log(2)) <= self.target)
 
 
@@ -149,8 +144,7 @@ def _judge(costs: Costs, pair: _Pair) -> Finding:
 
     reason = f"the run needs {ratio.value:.2f} times the {units} to reach {costs.level:.4g}"
     if end > pair.target:
-        ends = f"it ends at {end:.4g}, and the baseline at {pair.base.y[-1]:.4g}"
-        reason += f"; {ends}"
+        reason += f"; it ends at {end:.4g}, and the baseline at {pair.base.y[-1]:.4g}"
     if ratio.low > limit:
         return Finding(Verdict.FAILS, reason)
     if ratio.high <= limit and not arrives and allowed > pair.run.t[-1]:
@@ -175,7 +169,7 @@ def _add_cost(costs: Costs, name: str, logs: tuple[Log, Log], origin: float) -> 
         costs.ratios[name] = Estimate(*(scale * x for x in astuple(steps_ratio)))
 
 
-def _too_good(pair: _Pair, run: Log, base: Log) -> Finding | None:
+def _suspiciously_low(pair: _Pair, run: Log, base: Log) -> Finding | None:
     """Doubt a training loss that ends lower at the same step sizes, as it is on less data."""
     if not all("lr" in log.columns for log in (run, base)) or run.held_out:
         return None

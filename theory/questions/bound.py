@@ -1,8 +1,6 @@
 """A theorem's bound and conditions at a user's constants, some of which may be missing.
 
 Constants have the names of `theory.symbols`.
-
-Notation  H: steps per round
 """
 
 import math

@@ -113,7 +113,7 @@ def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence
         advice = f"rerun within the conditions{steps}, or leave out the constants to check the rate"
         finding = Finding(Verdict.UNDECIDED, reason, advice)
     elif finding.verdict is Verdict.HOLDS:
-        finding = doubt(log) or _circular(main, f_star) or finding
+        finding = doubt(log) or _f_star_from_log(main, f_star) or finding
     return finding, evidence
 
 
@@ -163,7 +163,7 @@ def _require_minimum(loss: Curve, f_star: float) -> None:
         )
 
 
-def _circular(main: Curve, f_star: float | None) -> Finding | None:
+def _f_star_from_log(main: Curve, f_star: float | None) -> Finding | None:
     """Doubt an f_star that may be read off the log, since every run converges to its own end.
 
     It was not if it is 0, or if the loss settles on it to many more digits than it has.
@@ -180,15 +180,13 @@ def _circular(main: Curve, f_star: float | None) -> Finding | None:
     if min(abs(main.runs.min()), abs(late[-1]), late.mean() - noise) > rounding:
         return None
     reason = f"f_star={f_star:.7g} is where this log ends, and every run converges to its own end"
-    return Finding(
-        Verdict.UNDECIDED, reason, "take f_star from a much longer run, or log distance2"
-    )
+    advice = "take f_star from a much longer run, or log distance2"
+    return Finding(Verdict.UNDECIDED, reason, advice)
 
 
 def _long_enough(series: Curve) -> bool:
-    return bool(
-        len(series.t) >= MIN_POINTS and series.t[-1] >= max(MIN_STEPS, MIN_SPAN * series.t[0])
-    )
+    t = series.t
+    return bool(len(t) >= MIN_POINTS and t[-1] >= max(MIN_STEPS, MIN_SPAN * t[0]))
 
 
 def _vanishes(series: Curve) -> bool:
@@ -335,11 +333,8 @@ def _by_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> 
     slow_start = f"an ill-conditioned problem can look like this for long: {evidence.more()}"
 
     flattens = floor and raw and floor.low > 0.7 * shape.end and raw.high - raw.low < 0.3
-    if (
-        can_fail
-        and (measured.plateau or (flattens and not bound.floor))
-        and bound.floor is not None
-    ):
+    flat = measured.plateau or (flattens and not bound.floor)
+    if can_fail and flat and bound.floor is not None:
         known = bound.floor == 0 or factor(chosen.lower, bound.values)
         lasting = bound.floor or (raw and raw.low > predicted / 2)
         if known and lasting and not evidence.within_floor(floor.low if floor else shape.best):
@@ -363,8 +358,8 @@ def _by_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> 
         reason = f"{chosen.column} falls, but that does not bound {chosen.target}"
         return Finding(Verdict.UNDECIDED, reason, f"log {wanted}, or add --set mu=...")
     error = 3 * shape.noise / math.sqrt(len(main.t) // 10)
-    far = _vanishes(main) or shape.end + error <= DEMANDING * main.mean.max()
-    if _vanishes(main) or (measured.converged and far and main.column == "loss"):
+    fell = shape.end + error <= DEMANDING * main.mean.max()
+    if _vanishes(main) or (measured.converged and fell and main.column == "loss"):
         return Finding(Verdict.HOLDS, "the curve falls to zero, within its noise and rounding")
 
     # The running mean that some theorems bound is no evidence: it falls like 1/T after any stall.
@@ -373,7 +368,7 @@ def _by_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> 
         exponents.append(measured.tail)
     levels_off = measured.plateau or (floor and bound.floor != 0)
     recent = (x for x in exponents if x and x.last > main.t[-1] / 2)
-    if far and not levels_off and any(_reaches(exponent, predicted) for exponent in recent):
+    if fell and not levels_off and any(_reaches(exponent, predicted) for exponent in recent):
         return Finding(Verdict.HOLDS, "the curve falls at least as fast as predicted")
     if levels_off:
         reason = f"the curve levels off near {shape.end:.4g}, at a noise floor or by a fault"
@@ -381,6 +376,6 @@ def _by_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> 
     reason = f"the exponent has neither reached {rate} nor settled"
     if measured.converged:
         reason = f"{main.column} falls below its own noise, which hides any floor"
-    elif not far:
+    elif not fell:
         reason = f"{main.column} has not clearly fallen to a tenth of its largest value"
     return Finding(Verdict.UNDECIDED, reason, evidence.more("run 10 times longer with 5 seeds"))

@@ -1,4 +1,4 @@
-"""The commands table, page, ask and check. Each imports its modules only when it runs."""
+"""The commands table, page, ask and check. Each imports its slow modules only when it runs."""
 
 import argparse
 import json
@@ -10,6 +10,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
+from theory.curve_file import escaped, read_log
 from theory.questions.constants import InputError, number, parse_constants
 
 
@@ -91,8 +92,6 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _print(form: str, lines: Iterable[tuple[str, str]], record: dict[str, Any]) -> None:
-    from theory.curve_file import escaped
-
     if form == "json":  # JSON has no infinity, so it becomes a string
         print(json.dumps(json.loads(json.dumps(record), parse_constant=str), indent=1))
     else:
@@ -116,7 +115,6 @@ def _page(options: argparse.Namespace) -> int:
 
 
 def _ask(options: argparse.Namespace) -> int:
-    from theory.curve_file import read_log
     from theory.questions.ask import ask, with_measured
     from theory.questions.output import answer_lines
     from theory.questions.workers import scaling
@@ -137,7 +135,6 @@ def _ask(options: argparse.Namespace) -> int:
 
 
 def _check(options: argparse.Namespace) -> int:
-    from theory.curve_file import read_log
     from theory.questions import output, plot
     from theory.questions.baseline import SLOWDOWN, against_baseline
     from theory.questions.check import check

@@ -24,21 +24,14 @@ IMPLAUSIBLE = 30.0  # a squared Gaussian exceeds this multiple of its mean with 
 
 @dataclass(frozen=True)
 class Comparison:
-    """A curve against the bound.
+    """A curve against the bound, which is unresolved if it lies between `low` and `high`."""
 
-    status     violated; exceeded (not significantly); met; unresolved (the bound lies between the
-               limits of the conversion)
-    step       where the violation is largest, or else the last step; counted from 1
-    low, high  the limits of the measured quantity there; None without a conversion factor
-    vacuous    whether a run that never left its start would meet the bound too
-    """
-
-    status: str
-    step: int
+    status: str  # violated, exceeded (not significantly), met or unresolved
+    step: int  # of the largest violation, or else the last; counted from 1
     bound: float
-    low: float | None
+    low: float | None  # the limits of the measured quantity there; None without a conversion factor
     high: float | None
-    vacuous: bool
+    vacuous: bool  # a run that never left its start would meet the bound too
 
 
 def bound_along(bound: Bound, t: Floats, averaged: bool) -> Floats:

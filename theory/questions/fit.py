@@ -51,28 +51,19 @@ class Exponent(Estimate):
 
 @dataclass(frozen=True)
 class Fit:
-    """What was measured on a curve; None where it is absent or cannot be measured.
+    """What was measured on a curve; None where it is absent or cannot be measured."""
 
-    floor               the level that the curve approaches; it includes f* if that is unknown
-    plateau             whether it is measurably flat over the last three quarters of the run
-    converged           whether it ends at zero, within noise and rounding
-    exponent, average   of the excess over the floor: of the logged values and of their running mean
-    tail, raw, overall  without subtracting the floor: in the last factor of 4, 10 and 100 in steps
-    steady, power_law   whether the slope is constant over the last two decades, and the whole run
-    shift               what was added to the steps
-    """
-
-    floor: Estimate | None
-    plateau: bool
-    converged: bool
-    exponent: Exponent | None
-    average: Exponent | None
-    tail: Exponent | None
-    raw: Exponent | None
-    overall: Exponent | None
-    steady: bool
-    power_law: bool
-    shift: float
+    floor: Estimate | None  # the level that the curve approaches; it includes an unknown f*
+    plateau: bool  # measurably flat over the last three quarters of the run
+    converged: bool  # ends at zero, within noise and rounding
+    exponent: Exponent | None  # of the logged values' excess over the floor
+    average: Exponent | None  # of their running mean's excess over the floor
+    tail: Exponent | None  # without subtracting the floor, in the last factor of 4 in steps
+    raw: Exponent | None  # likewise, in the last decade
+    overall: Exponent | None  # likewise, in the last two decades
+    steady: bool  # the slope is constant over the last two decades
+    power_law: bool  # the slope is constant over the whole run
+    shift: float  # added to the steps
 
 
 def binned(t: Floats, runs: Floats) -> Bins:

@@ -121,9 +121,8 @@ def curve(column: str, runs: Sequence[Run], f_star: float | None, power: float =
     first, last = max(run.steps[0] for run in runs), min(run.steps[-1] for run in runs)
     steps = min((run.steps[(run.steps >= first) & (run.steps <= last)] for run in runs), key=len)
     if not len(steps):
-        raise InputError(
-            f"the runs log {column} on disjoint ranges of steps. Check them separately"
-        )
+        cause = f"the runs log {column} on disjoint ranges of steps"
+        raise InputError(f"{cause}. Check them separately")
     values = np.array([np.interp(steps, run.steps, run.values) for run in runs])
     start = abs(float(values[:, 0].mean()))
     # Training is usually in float32: a loss has 6 reliable digits, a squared error 10 decades.

@@ -14,7 +14,7 @@ from theory.questions.verdict import Finding, Verdict
 OVERFLOW = 1e100
 EXPLOSION = 1e3  # growth over the start that counts as divergence
 SPENT = 0.01  # the second half's share of the summed step sizes; a cosine schedule leaves 0.18
-DELIVERED = 0.25  # of sum gam |grad f|^2; the descent lemma gives 0.5 without noise
+MIN_DESCENT = 0.25  # of sum gam |grad f|^2; the descent lemma gives 0.5 without noise
 
 
 def finite(run: Run) -> Run:
@@ -23,7 +23,7 @@ def finite(run: Run) -> Run:
     return Run(run.steps[keep], run.values[keep], run.label)
 
 
-def subject(column: str, run: Run) -> str:
+def _label(column: str, run: Run) -> str:
     """Return how messages refer to one column of one run."""
     return f"{column} of {run.label}" if run.label else column
 
@@ -33,7 +33,7 @@ def overflow(log: Log) -> Finding | None:
     for column in (x for x in log.columns if x in QUANTITIES):
         for run in log.columns[column]:
             if (index := len(finite(run).steps)) < len(run.steps):
-                what = f"{subject(column, run)} is {run.values[index]:.3g}"
+                what = f"{_label(column, run)} is {run.values[index]:.3g}"
                 return Finding(Verdict.FAILS, f"diverged: {what} at step {run.steps[index]:.0f}")
     return None
 
@@ -44,7 +44,7 @@ def explosion(column: str, run: Run) -> Finding | None:
     early = np.abs(y[: max(2, len(y) // 10)]).max()
     climbs = len(y) > 4 and (np.diff(y[-4:]) > 0).all() and y[-1] == y.max()
     if y[-1] > (10 if climbs and not column.startswith("grad") else EXPLOSION) * early > 0:
-        reason = f"diverged: {subject(column, run)} grows from {y[0]:.3g} to {y[-1]:.3g}"
+        reason = f"diverged: {_label(column, run)} grows from {y[0]:.3g} to {y[-1]:.3g}"
         return Finding(Verdict.FAILS, reason)
     return None
 
@@ -54,7 +54,7 @@ def frozen(column: str, run: Run, f_star: float | None = None) -> Finding | None
     series = curve(column, [run], f_star)
     if len(series.t) < 10 or (index := frozen_from(series)) is None:
         return None
-    reason = f"{subject(column, run)} is exactly {run.values[-1]:.6g}"
+    reason = f"{_label(column, run)} is exactly {run.values[-1]:.6g}"
     reason += f" from step {run.steps[index]:.0f} on"
     if not 0 < index < ABRUPT:
         return Finding(Verdict.FAILS, f"stalled: {reason}")
@@ -69,10 +69,9 @@ def spent_step_size(log: Log) -> str | None:
             total = cumulative_trapezoid(run.values, run.steps, initial=0)
             late = total[-1] - np.interp(run.steps[[0, -1]].mean(), run.steps, total)
             if late <= SPENT * total[-1]:
-                share = (
-                    f"the second half has {late / (total[-1] or 1):.2%} of the summed step sizes"
-                )
-                return f"{subject('lr', run)} ends at {run.values[-1]:.2g}, and {share}"
+                end = f"{_label('lr', run)} ends at {run.values[-1]:.2g}"
+                share = late / (total[-1] or 1)
+                return f"{end}, and the second half has {share:.2%} of the summed step sizes"
     return None
 
 
@@ -96,7 +95,7 @@ def missing_descent(log: Log, step_size: float | None) -> str | None:
     rates = curve("lr", log.columns["lr"], None) if "lr" in log.columns else None
     gam = np.interp(gradient.t, rates.t, rates.mean) if rates else step_size or 0.0
     promised = np.mean((gam * gradient.mean)[gradient.t >= gradient.t[-1] / 2]) * loss.t[-1] / 4
-    if fall < DELIVERED * promised:
+    if fall < MIN_DESCENT * promised:
         return f"in the second half the loss falls by {fall / promised:.0%} of sum lr |grad f|^2"
     return None
 

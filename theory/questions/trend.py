@@ -8,7 +8,6 @@ from scipy.signal import detrend
 from scipy.stats import linregress
 
 from theory.questions.quantities import Curve
-from theory.testbed import Floats
 
 ABRUPT = 4  # changes before a constant stretch that show whether the curve slowed down
 SIGMAS = 4.0  # standard errors that make a difference significant
@@ -16,30 +15,17 @@ SIGMAS = 4.0  # standard errors that make a difference significant
 
 @dataclass(frozen=True)
 class Trend:
-    """A comparison of the end of a curve with its earlier parts.
+    """A comparison of the end of a curve with its earlier parts."""
 
-    start, end, best  the first value, the mean of the last tenth, and the lowest mean of any tenth
-    noise             the standard deviation of one value near the end
-    fall, rise        the largest significant decrease and increase from an earlier level to the end
-    unclear           whether noise could hide a substantial change
-    above_start       whether the curve ends significantly above its start
-    growing           whether it increases throughout its second half
-    """
-
-    start: float
-    end: float
-    best: float
-    noise: float
-    fall: float
-    rise: float
-    unclear: bool
-    above_start: bool
-    growing: bool
-
-
-def _scatter(y: Floats) -> float:
-    """Return the standard deviation about a straight line."""
-    return float(detrend(y).std(ddof=2))
+    start: float  # the first value
+    end: float  # the mean of the last tenth
+    best: float  # the lowest mean of any tenth
+    noise: float  # the standard deviation of one value near the end
+    fall: float  # the largest significant decrease from an earlier level to the end
+    rise: float  # the largest such increase
+    unclear: bool  # noise could hide a substantial change
+    above_start: bool  # by a significant amount, at the end
+    growing: bool  # throughout the second half
 
 
 def trend(curve: Curve) -> Trend:
@@ -47,7 +33,7 @@ def trend(curve: Curve) -> Trend:
     y = curve.mean
     tenths = np.array([part.mean() for part in np.array_split(y, 10)])
     size = len(y) // 10
-    noise = _scatter(y[-max(len(y) // 4, 7) :])
+    noise = float(detrend(y[-max(len(y) // 4, 7) :]).std(ddof=2))
     end, error = float(tenths[-1]), noise / math.sqrt(size)
     heads = [(float(y[: 2**k].mean()), 2**k) for k in range((len(y) // 3).bit_length())]
     falls = [
@@ -92,9 +78,8 @@ def frozen_from(curve: Curve) -> int | None:
     y = curve.mean
     changes = np.flatnonzero(np.diff(y))
     zeroed = curve.column.startswith("grad") and len(changes) >= ABRUPT  # as by a detached graph
-    if abs(y[-1]) <= 10 * curve.resolution and not (
-        zeroed and abs(y[changes[-1]]) > 1e-4 * y.max()
-    ):
+    zeroed = zeroed and abs(y[changes[-1]]) > 1e-4 * y.max()
+    if abs(y[-1]) <= 10 * curve.resolution and not zeroed:
         return None
     if not len(changes):
         return 0 if curve.absolute or curve.t[0] == 1 else None

@@ -10,18 +10,19 @@ Idea    With a tuned step size, a step of n workers makes the fraction
 
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from typing import NamedTuple
 
 import numpy as np
 from scipy.ndimage import uniform_filter1d
-from scipy.special import stdtrit
 
 from theory.curve_file import Log
+from theory.empirical.statistics import mean
 from theory.questions.constants import InputError
 from theory.testbed import Floats
 
-LEAST, PHASES = 5, 4  # the fewest probes of a phase, and the most phases
+MIN_PROBES = 5  # per phase
+MAX_PHASES = 4
 
 
 class Interval(NamedTuple):
@@ -66,9 +67,7 @@ class Scaling:
 
 
 def _mean(values: Floats) -> Interval:
-    mean, count = float(values.mean()), len(values)
-    error = float(stdtrit(count - 1, 0.975) * values.std(ddof=1) / math.sqrt(count))
-    return Interval(mean, mean - error, mean + error)
+    return Interval(*map(float, astuple(mean(values, coverage=0.95))))
 
 
 def _workers(signal: Floats, total: Floats, n: float) -> Interval:
@@ -95,10 +94,10 @@ def _probes(log: Log) -> tuple[Floats, dict[str, Floats]]:
         known = {t: x for run in runs.get(name, ()) for t, x in zip(*run[:2], strict=True)}
         columns[name] = np.array([known.get(step, 0.0) for step in steps])
     kept = np.isfinite([*columns.values()]).all(axis=0) & (columns["workers"] > 1)
-    if kept.sum() < LEAST:
+    if kept.sum() < MIN_PROBES:
         raise InputError(
-            f"the log has {kept.sum()} finite estimates of the gradient, but {LEAST} are needed. "
-            "Train for longer, or lower log_every (launch --log-every)"
+            f"the log has {kept.sum()} finite estimates of the gradient, but {MIN_PROBES} are "
+            "needed. Train for longer, or lower log_every (launch --log-every)"
         )
     return steps[kept], {name: values[kept] for name, values in columns.items()}
 
@@ -110,9 +109,9 @@ def scaling(log: Log, f_star: float | None = None) -> Scaling:
     n = int(np.median(columns["workers"]))
     total = norm2 + sigma2 / n
     # Both fall by orders of magnitude in training, but every step should count the same.
-    scale = np.maximum(uniform_filter1d(np.abs(total), LEAST), np.finfo(float).tiny)
+    scale = np.maximum(uniform_filter1d(np.abs(total), MIN_PROBES), np.finfo(float).tiny)
     signal, total = norm2 / scale, total / scale
-    parts = np.array_split(np.arange(len(steps)), min(PHASES, len(steps) // LEAST))
+    parts = np.array_split(np.arange(len(steps)), min(MAX_PHASES, len(steps) // MIN_PROBES))
     phases = [
         Phase(
             int(steps[part[0]]),

@@ -5,7 +5,6 @@ non-convex cells hold `Result`s, each a theorem with its rate as a sum of monomi
 """
 
 import json
-import math
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -100,9 +99,7 @@ def _monomial(monomial: sp.Expr, tex: bool) -> str:
     roots = {base: x for base, x in powers.items() if x.is_Rational and not x.is_Integer}
     if not roots:
         return show(monomial)
-    common = sp.Rational(
-        math.gcd(*(x.p for x in roots.values())), math.lcm(*(x.q for x in roots.values()))
-    )
+    common = sp.gcd(list(map(abs, roots.values())))
     sign = -1 if max(roots.values()) < 0 else 1
     inner = show(sp.Mul(*(base ** (sign * x / common) for base, x in roots.items())))
     if common == sp.S.Half:

@@ -81,8 +81,7 @@ ASSUMPTIONS = {
     "GOSSIP_UPDATE_NORM": r"$|I - W|_2 = \beta_W$",
     "PSD_MIXING": "$W$ is symmetric and positive semidefinite",
     "SYMMETRIC_MIXING": r"$W$ is symmetric and doubly stochastic, with eigenvalues in "
-    r"$[-\lambda_{-}, 1)$ "
-    "besides one 1",
+    r"$[-\lambda_{-}, 1)$ besides one 1",
     "COLUMN_STOCHASTIC": r"columns of $P$ add up to 1, $P \phi = \phi \gt 0$, and $\lambda = "
     r"|P - \phi 1^\top|_2$ with the norm $\sum_i x_i^2 / \phi_i$",
     "PUSH_SUM_WEIGHTS": r"$w_0 = 1$, and $\chi^2$ is the ratio of the largest to the smallest "
@@ -95,8 +94,7 @@ ASSUMPTIONS = {
     "UNBIASED_COMPRESSION": r"$E C(x) = x$ given $x$, and $E |C(x) - x|^2 \le \omega |x|^2$",
     "SECOND_MOMENT": r"$AVG_i E |g_i|^2 \le G^2$ at every step",
     "BOUNDED_DELAY": r"gradients are delayed by $\tau$ steps (at most $\tau$ if all workers "
-    r"share one "
-    "model), independently of the noise",
+    "share one model), independently of the noise",
     "BOUNDED_DISTANCE": r"$\frac{1}{2} E |x_t - x*|^2 \le F^2$ for all $t \le T$",
     "RANDOM_MIXING": r"$W$ is random, independent of the past, doubly stochastic, and "
     r"$|E W^\top W - J|_2 = \nu$",

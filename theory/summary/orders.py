@@ -19,9 +19,8 @@ from itertools import combinations, product
 import sympy as sp
 
 from theory.evaluation import PreciseExpression
-from theory.symbols import symbol
+from theory.symbols import T, n, symbol
 
-n, T = symbol("n"), symbol("T")
 GAP, RATIO, VARIANCE, MEMORY = sp.symbols("GAP RATIO VARIANCE MEMORY", positive=True)
 NOISE = sigma, zeta, G = sp.symbols("sigma zeta G", positive=True)  # of any size
 # The symbols of `theory.symbols` in these variables.

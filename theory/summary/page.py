@@ -74,8 +74,7 @@ def _abbreviated(expression: sp.Expr, theorem: Theorem) -> sp.Expr:
 
 
 def _symbols(theorems: list[Theorem]) -> str:
-    parts = [x for one in theorems for x in (one.bound, *one.conditions, *one.where.values())]
-    used = {str(x) for part in parts for x in part.free_symbols}
+    used = {name for theorem in theorems for name in theorem.symbol_names}
     lines = ["| Symbol | Name | Meaning | Range |", "|---|---|---|---|"]
     for name in (name for name in MEANING if name in used):
         meaning = MEANING[name].replace("||", "\u2016").replace("|", r"\|").replace("*", r"\*")

@@ -14,12 +14,9 @@ import sympy as sp
 from theory import catalogue, cost
 from theory.statement import Assumption
 from theory.summary.orders import SHOWN, order, rescaled, transient
-from theory.symbols import symbol
+from theory.symbols import G2, H, T, b, delta, gam, lam, mom, n, omega, s, sigma2, symbol, tau, w
 from theory.theorem import Theorem
 
-n, T, H, s, b, w, gam = (symbol(x) for x in ("n", "T", "H", "s", "b", "w", "gam"))
-lam, delta, omega, tau = (symbol(x) for x in ("lam", "delta", "omega", "tau"))
-sigma2, G2 = symbol("sigma2"), symbol("G2")
 FULL, COMPRESSED, DEGREE = sp.symbols("B C k", positive=True)
 
 CENTRAL, SERVER, ALLREDUCE, GOSSIP = "PS / all-reduce", "PS", "all-reduce", "gossip"
@@ -83,11 +80,6 @@ class Row(NamedTuple):
     nonconvex: list[Result]
 
 
-def _symbols(theorem: Theorem) -> set[str]:
-    parts = (theorem.bound, *theorem.where.values(), *theorem.conditions)
-    return {str(x) for part in parts for x in part.free_symbols}
-
-
 def _objective(theorem: Theorem) -> str:
     if Assumption.STRONGLY_CONVEX in theorem.assumes:
         return STRONG
@@ -102,12 +94,12 @@ def _on_server(theorem: Theorem) -> bool:
         Assumption.STALE_VIEWS,
         Assumption.BOUNDED_DELAY,
     }
-    return bool(delayed) and "n" not in _symbols(theorem)
+    return bool(delayed) and "n" not in theorem.symbol_names
 
 
 def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
     """Yield the architectures and synchronizations that a theorem covers."""
-    assumes, symbols = theorem.assumes, _symbols(theorem)
+    assumes, symbols = theorem.assumes, theorem.symbol_names
     if theorem.setting and "moving_rate" in theorem.setting.fields:
         return  # EASGD has no row in this taxonomy
     if Assumption.LEAD in assumes:
@@ -128,11 +120,8 @@ def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
             Assumption.RANDOM_MIXING,
         }
         architectures: dict[str, Substitution] = {GOSSIP if graph else CENTRAL: {}}
-        if (
-            Assumption.MIXING in assumes
-            and symbols & {"H", "tau"}
-            and Assumption.GOSSIP_UPDATE_NORM not in assumes
-        ):
+        exact_gossip = Assumption.MIXING in assumes and Assumption.GOSSIP_UPDATE_NORM not in assumes
+        if exact_gossip and symbols & {"H", "tau"}:
             architectures[CENTRAL] = {lam: 0}
         every_step = {H: 1} if "H" in symbols else {}
         no_delay = {tau: 0} if "tau" in symbols else {}
@@ -166,14 +155,13 @@ def _compressions(theorem: Theorem, architecture: str) -> dict[str, Substitution
 
 def _coverage(theorem: Theorem) -> Iterator[tuple[Setting, Substitution]]:
     momenta: dict[bool, Substitution] = {False: {}}
-    if "mom" in _symbols(theorem):
-        momenta = {True: {}, False: {symbol("mom"): 0}}
+    if "mom" in theorem.symbol_names:
+        momenta = {True: {}, False: {mom: 0}}
     for architecture, synchronization, case in _systems(theorem):
-        for (kind, compressed), momentum in product(
-            _compressions(theorem, architecture).items(), momenta
-        ):
+        compressions = _compressions(theorem, architecture)
+        for kind, momentum in product(compressions, momenta):
             setting = Setting(architecture, synchronization, kind, momentum)
-            yield setting, case | compressed | momenta[momentum]
+            yield setting, case | compressions[kind] | momenta[momentum]
 
 
 def _rate(theorem: Theorem) -> sp.Expr:
@@ -182,11 +170,10 @@ def _rate(theorem: Theorem) -> sp.Expr:
 
 def _preference(theorem: Theorem, case: Substitution) -> tuple[int | str, ...]:
     """Rank stochastic, tuned, direct and general results first."""
-    untuned = theorem.tuned is None and "gam" in _symbols(theorem)
+    untuned = theorem.tuned is None and "gam" in theorem.symbol_names
     # Unbiased compressed gossip without error compensation needs omega below the spectral gap.
-    directness = len(case) + 2 * (
-        {Assumption.GOSSIP_UPDATE_NORM, Assumption.UNBIASED_COMPRESSION} <= theorem.assumes
-    )
+    limited = {Assumption.GOSSIP_UPDATE_NORM, Assumption.UNBIASED_COMPRESSION} <= theorem.assumes
+    directness = len(case) + 2 * limited
     restrictions = len(theorem.assumes & {*RESTRICTIONS, Assumption.SECOND_MOMENT})
     exact = Assumption.UNBIASED not in theorem.assumes
     return exact, untuned, directness, restrictions, _rate(theorem).has(sp.log), theorem.name
@@ -267,8 +254,7 @@ def rows(theorems: Iterable[Theorem] | None = None) -> list[Row]:
             if candidates := covering.get((setting, objective)):
                 best, *rest = sorted(candidates, key=lambda pair: _preference(*pair))
                 cell = row.nonconvex if objective == NONCONVEX else row.convex
-                cell.append(
-                    _result(setting, *best, (other.name for other, case in rest if not case))
-                )
+                others = (other.name for other, case in rest if not case)
+                cell.append(_result(setting, *best, others))
         table.append(row)
     return table

@@ -67,9 +67,8 @@ def problem(name: str, n: int, **options: Any) -> Problem:
     if name == "pseudo_huber":
         return PseudoHuber(*common, a, c=options.get("c", 1.0))
     if name == "heta":
-        return HeterogeneousQuadratic(
-            *common, *hessians_and_centres(n, a, options.get("spread", 1.0))
-        )
+        hessians, centres = hessians_and_centres(n, a, options.get("spread", 1.0))
+        return HeterogeneousQuadratic(*common, hessians, centres)
     return Quadratic(*common, a)
 
 
@@ -80,10 +79,8 @@ def _curvatures(name: str, options: Mapping[str, Any]) -> Floats:
 
 
 def _least_squares(n: int, spectrum: Floats, options: Mapping[str, Any]) -> LeastSquares:
-    if options.get("batch", 1) != 1:
-        raise ValueError(
-            f"least_squares samples one row per worker, got batch = {options['batch']}"
-        )
+    if (batch := options.get("batch", 1)) != 1:
+        raise ValueError(f"least_squares samples one row per worker, got batch = {batch}")
     rows, targets = synthetic_rows(options.get("samples", 200), spectrum)
     L = float(np.linalg.eigvalsh(rows.T @ rows / len(rows))[-1])
     return LeastSquares(n, spectrum.size, L, rows, targets)

@@ -48,9 +48,7 @@ class Synthetic(Problem):
 
     def draws(self, rng: np.random.Generator, steps: int, workers: int) -> Floats:
         """Return the noise, (steps, workers, d)."""
-        noise: Floats = rng.standard_normal((steps, workers, self.d))
-        noise *= np.sqrt(self.sigma2 / self.d)
-        return noise
+        return rng.standard_normal((steps, workers, self.d)) * float(np.sqrt(self.sigma2 / self.d))
 
     def stochastic(self, y: Floats, drawn: Floats) -> Floats:
         """Return grad f_i(y_i) plus the noise `drawn`; all arrays are (..., n, d)."""

@@ -103,7 +103,6 @@ QUANTIZERS: dict[str, Callable[..., sp.Expr]] = {
     "int8": int8,
     "sketchml": sketchml,
 }
-"""Payload sizes of the quantizers, by name."""
 
 
 PayloadSize: TypeAlias = Callable[[int], int]
@@ -160,11 +159,8 @@ COUNT_BYTES = 4  # a count, uint32
 def entries(decompressed: Any, w: int, *, inner: PayloadSize | None = None, **options: Any) -> int:
     """A count, the values (optionally compressed by `inner`), and their indices."""
     k = int(np.count_nonzero(decompressed))
-    return (
-        COUNT_BYTES
-        + (k * w if inner is None else inner(k))
-        + int(index_bytes(decompressed.size, k))
-    )
+    values = k * w if inner is None else inner(k)
+    return COUNT_BYTES + values + int(index_bytes(decompressed.size, k))
 
 
 def elias(decompressed: Any, w: int, levels: int, bucket: int = 0, dither: str = "exact") -> int:
@@ -189,9 +185,8 @@ def optimal(decompressed: Any, w: int, **options: Any) -> int:
     magnitudes = np.abs(decompressed[decompressed != 0])
     larger = int((magnitudes > magnitudes.min()).sum()) if magnitudes.size else 0
     bits = 2 * -(-int(magnitudes.size) // 8)
-    return (
-        COUNT_BYTES + w + bits + larger * w + int(index_bytes(decompressed.size, magnitudes.size))
-    )
+    indices = int(index_bytes(decompressed.size, magnitudes.size))
+    return COUNT_BYTES + w + bits + larger * w + indices
 
 
 def binary(decompressed: Any, w: int, ratio: Any) -> int:
@@ -201,10 +196,9 @@ def binary(decompressed: Any, w: int, ratio: Any) -> int:
 
 def threelc(decompressed: Any, w: int, sparsity: Any) -> int:
     """A scale and five ternary digits per byte; a run of up to 14 zero bytes takes one byte."""
-    bytes_ = [
-        bool(np.any(decompressed[start : start + 5])) for start in range(0, decompressed.size, 5)
-    ]
-    runs = [(nonzero, len(list(run))) for nonzero, run in groupby(bytes_)]
+    starts = range(0, decompressed.size, TRITS_PER_BYTE)
+    nonzero_bytes = (decompressed[start : start + TRITS_PER_BYTE].any() for start in starts)
+    runs = [(nonzero, len(list(run))) for nonzero, run in groupby(nonzero_bytes)]
     return w + sum(length if nonzero else -(-length // 14) for nonzero, length in runs)
 
 
@@ -269,7 +263,6 @@ LOW_RANK: dict[str, Callable[..., sp.Expr]] = {
     "gradiveq": gradiveq,
     "powersgd": powersgd,
 }
-"""Payload sizes of the low-rank compressors, by name."""
 
 
 def each(b: int, w: int, inner: PayloadSize, shapes: Shapes = ()) -> sp.Expr:
@@ -283,7 +276,6 @@ def clip(b: int, w: int, width: float, inner: PayloadSize) -> sp.Expr:
 
 
 WRAPPERS: dict[str, Callable[..., sp.Expr]] = {"each": each, "clip": clip}
-"""Payload sizes of the compressor wrappers, by name."""
 
 
 def model(payload_size: PayloadSize, b: int, w: int) -> int:
