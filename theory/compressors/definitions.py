@@ -1,10 +1,8 @@
 """The compressors as formulas on dense vectors, without payloads or communication.
 
-A definition maps the inputs of all messages and workers, v (T, n, b), to the decompressed messages
+A definition maps the inputs v (T, n, b) of T messages of n workers to the decompressed messages
 C(v) of the same shape. `streams(t, i, layer)` is the random generator of worker i for message t,
 or with i = None the one that workers share. Inputs must have no zeros or ties, and b is a square.
-
-Notation  T: messages; ratio: the fraction of entries kept
 """
 
 from collections.abc import Callable, Mapping
@@ -36,6 +34,7 @@ Random: TypeAlias = np.random.Generator
 
 
 def _count(ratio: float, b: int) -> int:
+    """Return how many of b entries are kept."""
     return min(b, max(1, ceil(ratio * b - 1e-9)))
 
 

@@ -1,15 +1,15 @@
 """Exact moments of the compressors, and tests of their constants on adversarial vectors.
 
-Each function in `MOMENTS` takes row vectors x (m, b), for small b, and one parameter. It returns E
-C(x) (m, b) and E|C(x) - x|^2 (m,), with exact expectations over all random outcomes.
-
-Notation  m: test vectors; k: entries kept; s: quantization levels
+Each function in `MOMENTS` takes m row vectors x (m, b), for small b, and one parameter, such as the
+entries kept (k) or the quantization levels (s). It returns E C(x) (m, b) and E|C(x) - x|^2 (m,),
+with exact expectations over all random outcomes.
 """
 
 import itertools
 from collections.abc import Callable
 from math import isqrt
 from statistics import NormalDist
+from typing import Any
 
 import numpy as np
 
@@ -40,7 +40,7 @@ def _stochastic_round(x: Floats, low: Floats, high: Floats) -> Moments:
     return mean, (up * (high - size) ** 2 + (1 - up) * (size - low) ** 2).sum(axis=-1)
 
 
-def _mean_over(members: Floats, x: Floats) -> Floats:
+def _mean_over(members: Any, x: Floats) -> Any:
     """Replace the entries in the mask `members` with their mean in each row, and others with 0."""
     count = np.maximum(members.sum(axis=-1, keepdims=True), 1)
     return members * (members * x).sum(axis=-1, keepdims=True) / count

@@ -151,10 +151,8 @@ class Propagation:
 
     def _elastic(self) -> None:
         """EASGD: after their steps, worker and centre move by beta / n of their difference."""
-        state, alpha = (
-            self.moments.new(self.x0, self.n + 1),
-            self.algorithm.options["beta"] / self.n,
-        )
+        state = self.moments.new(self.x0, self.n + 1)
+        alpha = self.algorithm.options["beta"] / self.n
         x, centre = slice(state.start, state.stop - 1), slice(state.stop - 1, state.stop)
         w = (1 - alpha) * np.eye(self.n + 1)
         w[-1], w[:, -1] = alpha, alpha

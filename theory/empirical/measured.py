@@ -63,26 +63,20 @@ NO_MESSAGES = "this theorem needs the decompressed messages, which were not reco
 
 @dataclass(frozen=True)
 class Trajectory:
-    """S runs of T steps of n workers.
+    """S runs of T steps of n workers; arrays are (S, T, n, d) unless stated.
 
-    y, g (S, T, n, d)          where the stochastic gradients were evaluated, and these gradients
-    v (S, T + 1, d)            the virtual sequence
-    e (S, T + 1, n, d)         the residuals, with error feedback
-    decompressed (S, T, n, d)  the gradients as received, with compression but no error feedback
-    delays (S, T)              y_t = v_{t - delays_t}, if the run is asynchronous
-    misplaced (S,)             the most steps t at which one update is in y_t or v_t but not both
-    inputs (S, T, n, d)        the compressor inputs over the step size, and 0 at steps without a
-                               message; None if they are the gradients
+    `misplaced` (S,) is the most steps t at which one update is in y_t or v_t but not both. `inputs`
+    is 0 at steps without a message, and None if the gradients themselves are compressed.
     """
 
-    y: Floats
-    g: Floats
-    v: Floats
-    e: Floats | None = None
-    decompressed: Floats | None = None
-    delays: NDArray[np.int64] | None = None
+    y: Floats  # where the stochastic gradients were evaluated
+    g: Floats  # these gradients
+    v: Floats  # the virtual sequence, (S, T + 1, d)
+    e: Floats | None = None  # the residuals of error feedback, (S, T + 1, n, d)
+    decompressed: Floats | None = None  # the gradients as received, if there is no error feedback
+    delays: NDArray[np.int64] | None = None  # y_t = v_{t - delays_t} if asynchronous, (S, T)
     misplaced: NDArray[np.int64] | None = None
-    inputs: Floats | None = None
+    inputs: Floats | None = None  # of the compressor, over the step size
 
 
 @dataclass(frozen=True)

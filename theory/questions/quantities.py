@@ -5,8 +5,6 @@ gives |grad f|^2 >= 2 mu (f - f*) >= mu^2 e.
 
 The columns grad_norm2, grad_norm1 and distance2 are |grad f|^2, |grad f|_1 and e. The target is the
 column that the theorem bounds directly.
-
-Notation  S: runs; m: logged steps
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -90,7 +88,7 @@ def conversion(theorem: Theorem, logged: Collection[str], given: Collection[str]
 
 @dataclass(frozen=True)
 class Curve:
-    """One column of all runs (S, m), at common steps t (m,) that count from 1.
+    """One column of S runs (S, m), at m common steps t that count from 1.
 
     f_star is subtracted from a loss. The values are `absolute` if they are 0 at the optimum, unlike
     a loss without f_star. Values and differences below `resolution` may be rounding errors.

@@ -114,14 +114,11 @@ def latex(expression: sp.Basic) -> str:
         relation = {"<": r"\lt", ">": r"\gt", "<=": r"\le", ">=": r"\ge", "==": "=", "!=": r"\ne"}
         return f"{latex(expression.lhs)} {relation[expression.rel_op]} {latex(expression.rhs)}"
     if isinstance(expression, sp.Min):  # substituting would compare the arguments, which is slow
-        return rf"\min\left({', '.join(sorted(map(latex, expression.args), key=_size))}\right)"
+        arguments = sorted(map(latex, expression.args), key=lambda text: (len(text), text))
+        return rf"\min\left({', '.join(arguments)}\right)"
     squared = expression.xreplace({symbol(name): root**2 for name, root in _ROOTS.items()})
     text = _Printer({"symbol_names": _NAMES, "fold_frac_powers": True}).doprint(squared)
     return str(text).replace("|", r"\vert ")
-
-
-def _size(text: str) -> tuple[int, str]:
-    return len(text), text
 
 
 class _Printer(LatexPrinter):  # type: ignore[misc]

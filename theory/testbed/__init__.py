@@ -54,7 +54,10 @@ def problem(name: str, n: int, **options: Any) -> Problem:
     unknown = options.keys() - OPTIONS[name]
     if unknown:
         raise ValueError(f"problem {name!r} has no option {', '.join(sorted(unknown))}")
-    a = _curvatures(name, options)
+    if "spectrum" in OPTIONS[name]:
+        a = np.array(options.get("spectrum", np.geomspace(0.01, 1, 10)), dtype=np.float64)
+    else:
+        a = np.full(options.get("d", 10), float(options.get("L", 1.0)))
     if name == "least_squares":
         return _least_squares(n, a, options)
     zeta2 = options.get("zeta2", 1.0 if name == "het" else 0.0)
@@ -70,12 +73,6 @@ def problem(name: str, n: int, **options: Any) -> Problem:
         hessians, centres = hessians_and_centres(n, a, options.get("spread", 1.0))
         return HeterogeneousQuadratic(*common, hessians, centres)
     return Quadratic(*common, a)
-
-
-def _curvatures(name: str, options: Mapping[str, Any]) -> Floats:
-    if name in ("iso", "nc", "huber"):
-        return np.full(options.get("d", 10), float(options.get("L", 1.0)))
-    return np.array(options.get("spectrum", np.geomspace(0.01, 1, 10)), dtype=np.float64)
 
 
 def _least_squares(n: int, spectrum: Floats, options: Mapping[str, Any]) -> LeastSquares:

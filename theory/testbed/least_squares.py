@@ -1,9 +1,7 @@
 """Least squares on synthetic data, whose sampling noise grows with the distance from x*.
 
-f = (1/m) sum_k (a_k.x - y_k)^2 / 2, a_kj = sqrt(s_j) z_kj, y_k = a_k.1 + z_k, where z is standard
-normal with a fixed seed. Every worker samples one of the m rows with replacement.
-
-Notation  s_j: variance of feature j (`spectrum`)
+f = (1/m) sum_k (a_k.x - y_k)^2 / 2, a_kj = sqrt(spectrum_j) z_kj, y_k = a_k.1 + z_k, where z is
+standard normal with a fixed seed. Every worker samples one of the m rows with replacement.
 """
 
 from dataclasses import dataclass

@@ -8,9 +8,7 @@ vector. They count nonzeros, so an `inner` compressor must not produce zeros. If
 sample the indices from a shared seed, zeros are sent too, so the input must contain none.
 
 `inner` is the `PayloadSize` of another compressor. A joint compressor, such as gtopk, normally runs
-its own collective; `theory.cost` counts that.
-
-Notation  k: nonzero entries of the decompressed vector (b,); other arguments are options
+its own collective; `theory.cost` counts that. A sparsifier keeps k of the b entries.
 """
 
 from collections.abc import Callable
