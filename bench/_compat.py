@@ -481,20 +481,4 @@ RENAMED: Renames = {
     "bench.perfmodel.workload:Workload": {"taking": "with_seconds", "share": "time_fractions"},
 }  # fmt: skip
 
-_CLAIMS = """
-advisor_is_right:AdvisorIsRight asynchronous:DelayBound asynchronous:DelayNoise
-backup_workers:BackupWorkers bytes_on_the_wire:BytesOnTheWire collective_cost:CollectiveCost
-compressed_gossip:CompressedGossip critical_density:CriticalDensity critical_period:CriticalPeriod
-critical_staleness:CriticalStaleness difference:Difference error_feedback:ErrorFeedback
-exponent_in_T:Decreasing exponent_in_T:Tuned free_density:FreeDensity graph_consensus:GraphConsensus
-heterogeneity:Heterogeneity large_batch:LargeBatch linear_speedup:LinearSpeedup
-local_consensus:LocalConsensus local_price:LocalPrice loss_by_bytes:LossByBytes
-majority_vote:MajorityVote outer_momentum:OuterMomentum overlap:Overlap
-bitwise_identical:BitwiseIdentical spectral_gap:SpectralGap speedup_of_cells:SpeedupOfCells
-staleness:Staleness staleness:ZeroStaleness staleness_price:StalenessPrice
-time_to_target:TimeToTarget unbiased_noise:SharedMask unbiased_noise:UnbiasedNoise
-wall_clock:WallClock worst_case:WorstCase
-"""
-RENAMED |= {f"bench.claims.{claim}.judge": {"found": "outcomes"} for claim in _CLAIMS.split()}
-
 install(MOVED, RENAMED)

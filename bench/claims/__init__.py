@@ -15,7 +15,7 @@ f = |x|^2 / 2, and read a column of the curve (`mpiddl.Result`): "distance2" is 
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
@@ -26,6 +26,7 @@ from bench.harness.judge import Subject, Verdict, check_bound
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
+from mpiddl.event_log import FIELDS
 from mpiddl.problems import Problem
 from mpiddl.registry import Registry
 from mpiddl.train import Run
@@ -66,6 +67,20 @@ class Budget:
         under_mpi = run.problem.seed == self.seed and run.ranks <= self.ranks
         return Job(key, run, traced, under_mpi)
 
+    def per_seed(
+        self,
+        key: tuple[Hashable, ...],
+        variant: str,
+        problem: Callable[[int], Problem],
+        rounds: int,
+        every: int | None = 1,
+        *,
+        traced: bool = False,
+    ) -> list[Job]:
+        """Return a job `(*key, seed)` that trains on `problem(seed)`, for every seed."""
+        runs = {seed: make_run(variant, problem(seed), rounds, every) for seed in self.all_seeds}
+        return [self.job((*key, seed), run, traced=traced) for seed, run in runs.items()]
+
     def by_seed(self, outcomes: Outcomes, *key: Hashable) -> list[Outcome]:
         """Return the outcomes of the jobs `(*key, seed)`, for every seed."""
         return [outcomes[*key, seed] for seed in self.all_seeds]
@@ -84,7 +99,8 @@ class Claim(Protocol):
         """The statement and the theorem behind it."""
 
     def jobs(self, budget: Budget) -> Sequence[Job]:
-        """Return the required runs; deterministic and identical on all ranks."""
+        """Return the required runs, identical on all ranks; none if it inspects other claims'."""
+        return ()
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Evaluate the claim on rank 0, given the outcomes of all jobs by key."""
@@ -93,9 +109,15 @@ class Claim(Protocol):
 claims: Registry[Claim] = Registry("bench.claims", "claim")
 
 
-def every_round(text: str, problem: Problem, rounds: int, **options: Any) -> Run:
-    """Return a run of the variant string `text` with a snapshot after every round."""
-    return Run(Variant.parse(text), problem, rounds, every=1, **options)
+def make_run(text: str, problem: Problem, rounds: int, every: int | None = 1, **more: Any) -> Run:
+    """Return a run of the variant string `text`, by default with a snapshot after every round."""
+    return Run(Variant.parse(text), problem, rounds, every, **more)
+
+
+def logged(outcome: Outcome, column: str) -> Array:
+    """Return a column of a run's event log, such as the delay of every push."""
+    assert outcome.event_log is not None
+    return outcome.event_log[:, FIELDS.index(column)]
 
 
 def gaps(outcome: Outcome) -> Array:

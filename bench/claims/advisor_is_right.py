@@ -8,14 +8,12 @@ Measured    simulated step time of the recommended method, relative to the best 
 Broken if   a step time is mispredicted by enough to change the recommendation
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cache
-from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import DEFAULT_WORKERS, Budget, claims
+from bench.claims import DEFAULT_WORKERS, Budget, Claim, claims, make_run
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import prediction_plot
@@ -27,8 +25,6 @@ from bench.perfmodel.workload import Layer, Workload
 from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
 from mpiddl.stragglers import Constant
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 SCENARIOS = (1, 5.0), (100, 2.0), (100, 0.2)  # link slowdown, compute / all-reduce time
 FAMILIES = 6  # method families run per scenario
@@ -36,14 +32,14 @@ STEPS = 8
 
 
 @dataclass(frozen=True)
-class AdvisorIsRight:
+class AdvisorIsRight(Claim):
     """The claim; the advisor assumes links `scale` times as fast as the actual ones."""
 
     scale: float = 1.0
 
-    subject: ClassVar[Subject] = Subject("the recommended method is the fastest", "bench.perfmodel")
+    subject = Subject("the recommended method is the fastest", "bench.perfmodel")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return runs of the recommended method and the best of each family, per scenario."""
         return [
             job(scenario, method, setting)
@@ -106,11 +102,11 @@ def fastest(setting: Setting) -> tuple[Method, ...]:
 
 def job(scenario: tuple[int, float], method: Method, setting: Setting) -> Job:
     """Return the job for `method`, with the per-layer compute times that the advisor assumes."""
-    variant = Variant.parse(f"{method.text} / sgd:0.01")
+    text = f"{method.text} / sgd:0.01"
     task = problem("digits_mlp", DEFAULT_WORKERS, 0, dtype="float32")
     rounds, workload = _rounds(method), setting.workload
     work = tuple(layer.work for layer in workload.layers)
-    run = Run(variant, task, rounds, every=rounds, compute=workload.seconds, shares=work)
+    run = make_run(text, task, rounds, every=rounds, compute=workload.seconds, shares=work)
     return Job(("advisor_is_right", scenario, method.text), run, network=setting.cluster.link)
 
 

@@ -10,37 +10,28 @@ Measured    the mean of |x_t|^2 relative to its exact value for the logged arriv
 Broken if   the actual delays differ from the logged ones, or there are no delays
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar
+from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, claims, delayed_errors, find_theorem
+from bench.claims import Budget, Claim, claims, delayed_errors, find_theorem, logged, make_run
+from bench.claims.staleness import seconds
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_attained, check_bound, require_control_fails
 from bench.output.series import Series, line, mean_line
 from mpiddl.arrays import Array
-from mpiddl.event_log import FIELDS
 from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 from theory.dynamics.events import SPEED_MODELS, Delays, Ints
 
 ROUNDS, DIM, RADIUS, STEP_SIZE = 80, 40, 0.5, 0.2  # RADIUS is |x0|; the step size is the server's.
-TIME_UNIT = 5e-4  # seconds per unit of compute time
 
 
 def job(budget: Budget, stragglers: str, n: int, seed: int, step_size: float = STEP_SIZE) -> Job:
     """Return a job with n workers of the named speed profile, and one asynchronous server."""
-    durations = SPEED_MODELS[stragglers](n, seed)
-    run = Run(
-        Variant.parse(f"asp / ps:servers=1 / identity / whole / sgd:{n * step_size!r}"),
-        iso(n, seed, d=DIM, radius=RADIUS),
-        ROUNDS,
-        every=ROUNDS,
-        compute=lambda worker, step: TIME_UNIT * durations(worker, step),
-    )
+    text = f"asp / ps:servers=1 / identity / whole / sgd:{n * step_size!r}"
+    compute = partial(seconds, SPEED_MODELS[stragglers](n, seed))
+    run = make_run(text, iso(n, seed, d=DIM, radius=RADIUS), ROUNDS, every=ROUNDS, compute=compute)
     return budget.job(("asynchronous", stragglers, n, seed), run, traced=True)
 
 
@@ -52,25 +43,16 @@ def squared_norms(run: Outcome) -> Array:
     return np.einsum("td,td->t", x, x)
 
 
-def delays(run: Outcome) -> Ints:
-    """Return the delay of every push, (T,)."""
-    assert run.event_log is not None
-    result: Ints = run.event_log[:, FIELDS.index("delay")]
-    return result
-
-
 @dataclass(frozen=True)
-class DelayNoise:
+class DelayNoise(Claim):
     """The error matches the logged delays, which the prediction scales by `scale`."""
 
     workers: int = 3
     scale: float = 1.0
 
-    subject: ClassVar[Subject] = Subject(
-        "ASP error matches the exact delay analysis", "theory.dynamics.delayed"
-    )
+    subject = Subject("ASP error matches the exact delay analysis", "theory.dynamics.delayed")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per seed, with random compute times."""
         return [job(budget, "random", self.workers, seed) for seed in budget.all_seeds]
 
@@ -78,9 +60,9 @@ class DelayNoise:
         """Compare the mean of |x_t|^2 with its exact value for each seed."""
         n = self.workers
         runs = budget.by_seed(outcomes, "asynchronous", "random", n)
-        expected = [self.exact(delays(run)) for run in runs]
+        expected = [self.exact(logged(run, "delay")) for run in runs]
         observed = [squared_norms(run) for run in runs]
-        longest = max(int(delays(run).max()) for run in runs)
+        longest = max(int(logged(run, "delay").max()) for run in runs)
         reason = (
             f"mean |x_t|^2 / exact value; delays up to {longest}; n = {n}, {budget.describe(n + 1)}"
         )
@@ -102,28 +84,24 @@ class DelayNoise:
 
 
 @dataclass(frozen=True)
-class DelayBound:
+class DelayBound(Claim):
     """The bound for round-robin workers; runs use `step_size`, the bound `STEP_SIZE`."""
 
     workers: int = 4
     step_size: float = STEP_SIZE
 
-    subject: ClassVar[Subject] = Subject(
-        "ASP meets its delay bound but not the BSP bound", "asgd-nonconvex"
-    )
+    subject = Subject("ASP meets its delay bound but not the BSP bound", "asgd-nonconvex")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one simulated run per seed; under MPI, workers are never equally fast."""
-        jobs = [
-            job(budget, "even", self.workers, seed, self.step_size) for seed in budget.all_seeds
-        ]
+        jobs = [job(budget, "even", self.workers, s, self.step_size) for s in budget.all_seeds]
         return [replace(one, mpi=False) for one in jobs]
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the mean of |grad f(x_t)|^2 with both bounds."""
         n = self.workers
         runs = budget.by_seed(outcomes, "asynchronous", "even", n)
-        observed, stats = [squared_norms(run) for run in runs], Delays.of(delays(runs[0]))
+        observed, stats = [squared_norms(run) for run in runs], Delays.of(logged(runs[0], "delay"))
         symbols = dict(T=ROUNDS * n, gam=STEP_SIZE, L=1.0, sigma2=1.0, Delta=RADIUS**2 / 2)
         delay_terms = {"taumax": stats.longest, "tauC": stats.concurrency, "tauavg": stats.mean}
         limit = find_theorem(self.subject.theorem).at(**symbols, **delay_terms)

@@ -15,11 +15,10 @@ Source      Chen, Pan, Monga, Bengio & Jozefowicz, 2016.  arXiv:1604.00981
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims, delayed_errors, every_round
+from bench.claims import Budget, Claim, claims, delayed_errors, make_run
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import (
     Subject,
@@ -43,17 +42,17 @@ TOLERANCE = 1e-3  # relative, on time: a straggler's push delays the others by o
 
 
 @dataclass(frozen=True)
-class BackupWorkers:
+class BackupWorkers(Claim):
     """Runs with `backups` backup workers behave like runs with n - `BACKUPS` workers."""
 
     backups: int = BACKUPS
 
-    subject: ClassVar[Subject] = Subject(
+    subject = Subject(
         "a backup worker hides a straggler, at the variance of n - 1 workers",
         "critical path; theory.dynamics.delayed",
     )
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per seed, simulated on the benchmark's network."""
         text = f"bsp / ps:servers=1,backup={self.backups} / identity / whole / sgd:{STEP_SIZE}"
         seconds = _gradient_seconds(budget.network)
@@ -61,7 +60,7 @@ class BackupWorkers:
         for seed in budget.all_seeds:
             stragglers = parse(f"slow:{seconds!r},worker={WORKERS - 1},factor={SLOWDOWN}", seed)
             problem = iso(WORKERS, seed, d=DIM, radius=0.0)
-            run = every_round(text, problem, ROUNDS, compute=stragglers)
+            run = make_run(text, problem, ROUNDS, compute=stragglers)
             jobs.append(Job(("backup_workers", self.backups, seed), run, network=budget.network))
         return jobs
 
@@ -86,7 +85,6 @@ class BackupWorkers:
 
 
 def _plots(runs: Sequence[Curve], network: Network) -> tuple[Series, Series]:
-    """Return plots of time and error against the round."""
     rounds, predicted = np.arange(ROUNDS + 1), _round_seconds(network)
     waits = predicted + (SLOWDOWN - 1) * _gradient_seconds(network)
     time = (

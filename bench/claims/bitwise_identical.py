@@ -8,27 +8,19 @@ Broken if   one bit differs. If the ranks round differently, as on mixed CPUs, o
             fail; other differences leave the claim undecided
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import ClassVar
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, Claim, claims
 from bench.harness.arithmetic import CAUSE, REMEDY, TOLERANCE
-from bench.harness.jobs import Job, Outcomes
+from bench.harness.jobs import Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal, undecided
 
 
 @dataclass(frozen=True)
-class BitwiseIdentical:
+class BitwiseIdentical(Claim):
     """MPI runs equal their simulations."""
 
-    subject: ClassVar[Subject] = Subject(
-        "MPI and simulated runs are bitwise identical", "mpiddl.train"
-    )
-
-    def jobs(self, budget: Budget) -> Sequence[Job]:
-        """Return no jobs; this claim inspects all other runs."""
-        return ()
+    subject = Subject("MPI and simulated runs are bitwise identical", "mpiddl.train")
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the bitwise identical runs."""
@@ -46,9 +38,7 @@ class BitwiseIdentical:
         reason = f"runs (of {len(compared)}) identical under MPI and in the simulator"
         if wrong:
             first = wrong[0]
-            reason = (
-                f"{reason}; the first that differs is {first.job.run.variant}: {first.difference}"
-            )
+            reason += f"; the first that differs is {first.job.run.variant}: {first.difference}"
         same = len(compared) - len(wrong)
         return check_equal(self.subject, len(compared), [same] if compared else [], reason)
 

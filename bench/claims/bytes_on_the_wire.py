@@ -9,13 +9,12 @@ Broken if   either count is off by one byte
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING
 
-from bench.claims import Budget, claims
-from bench.harness.jobs import Job, Outcome, Outcomes, traffic_may_lag
+from bench.claims import Budget, Claim, claims
+from bench.harness.jobs import Outcome, Outcomes, traffic_may_lag
 from bench.harness.judge import Decision, Subject, Verdict, undecided
 from mpiddl.runtime.record import Curve
 from mpiddl.train import Run
@@ -25,18 +24,12 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
-class BytesOnTheWire:
+class BytesOnTheWire(Claim):
     """All runs match `formula`, by default `bench.harness.predict.cost_per_round`."""
 
     formula: Formula | None = None
 
-    subject: ClassVar[Subject] = Subject(
-        "bytes sent = bytes received = the formula", "theory.cost, theory.wire"
-    )
-
-    def jobs(self, budget: Budget) -> Sequence[Job]:
-        """Return no jobs; this claim inspects all other runs."""
-        return ()
+    subject = Subject("bytes sent = bytes received = the formula", "theory.cost, theory.wire")
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare all snapshots of all runs."""

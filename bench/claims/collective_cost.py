@@ -12,11 +12,11 @@ Broken if   there is one extra message, byte or wait
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any
 
-from bench.claims import Budget, claims, every_round
+from bench.claims import Budget, Claim, claims, make_run
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import prediction_plot
@@ -44,22 +44,20 @@ def exchanges() -> list[str]:
 
 
 @dataclass(frozen=True)
-class CollectiveCost:
+class CollectiveCost(Claim):
     """The claim; `substitutes` maps an exchange to another one whose formula is used instead."""
 
     substitutes: Mapping[str, str] = field(default_factory=dict)
 
-    subject: ClassVar[Subject] = Subject(
-        "messages, bytes and time of exchanges match the cost model", "theory.cost"
-    )
+    subject = Subject("messages, bytes and time of exchanges match the cost model", "theory.cost")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per exchange."""
         n = budget.workers(MIN_WORKERS)
         problem = iso(n, budget.seed, d=_vector_length(n))
         jobs = []
         for text in exchanges():
-            run = every_round(f"bsp / {text} / whole / sgd:0.1", problem, ROUNDS)
+            run = make_run(f"bsp / {text} / whole / sgd:0.1", problem, ROUNDS)
             jobs.append(replace(budget.job(("collective_cost", text), run), network=budget.network))
         return jobs
 
@@ -83,9 +81,9 @@ class CollectiveCost:
         )
         if wrong:
             reason = f"{reason}; first mismatch: {wrong[0]}"
-        return check_equal(
-            self.subject, len(points), [len(points) - len(wrong)], reason
-        ).with_plots(prediction_plot("Time per round (s)", "formula", "exchanges", points))
+        plot = prediction_plot("Time per round (s)", "formula", "exchanges", points)
+        matching = len(points) - len(wrong)
+        return check_equal(self.subject, len(points), [matching], reason).with_plots(plot)
 
 
 def _vector_length(n: int) -> int:

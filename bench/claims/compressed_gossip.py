@@ -13,13 +13,11 @@ Broken if   the reference vectors are lost, gamma is wrong, or there are fewer l
 Notation    X: the workers' models, one per row | J X: their mean | delta = 1 / (1 + omega)
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims, every_round, find_theorem
+from bench.claims import Budget, Claim, claims, find_theorem
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import (
     Decision,
@@ -46,26 +44,21 @@ def _problem(seed: int) -> PureAveraging:
 
 
 @dataclass(frozen=True)
-class CompressedGossip:
+class CompressedGossip(Claim):
     """The claim, for channels that compress differences to a reference or the models themselves."""
 
     with_reference: str = f"diff+qsgd:{LEVELS}"
     without_reference: str = f"qsgd:{LEVELS}"
 
-    subject: ClassVar[Subject] = Subject(
-        "gossip of compressed differences reaches consensus", "choco"
-    )
+    subject = Subject("gossip of compressed differences reaches consensus", "choco")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return two runs per seed."""
-        return [
-            budget.job(
-                ("compressed_gossip", channel, seed),
-                every_round(VARIANT.format(channel), _problem(seed), ROUNDS),
-            )
-            for channel in dict.fromkeys((self.with_reference, self.without_reference))
-            for seed in budget.all_seeds
-        ]
+        jobs = []
+        for channel in dict.fromkeys((self.with_reference, self.without_reference)):
+            text = VARIANT.format(channel)
+            jobs += budget.per_seed(("compressed_gossip", channel), text, _problem, ROUNDS)
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check that CHOCO meets the bound and plain compressed gossip violates it."""

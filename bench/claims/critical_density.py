@@ -12,14 +12,12 @@ Measured    the mean of |x_t|^2 over the second half of the run, relative to den
 Broken if   fewer entries are sent than claimed
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import product
-from math import inf, isfinite
-from typing import Any, ClassVar
+from math import inf
 
-from bench.claims import Budget, claims, every_round, find_theorem
-from bench.claims.critical_staleness import problem, tuned_step_size
+from bench.claims import Budget, Claim, claims, find_theorem, make_run
+from bench.claims.critical_staleness import mean_error, problem, tuned_step_size
 from bench.harness.critical import SEEDS, Grid, Point
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict
@@ -31,23 +29,23 @@ VARIANT = "bsp / allreduce / ef+randk:{} / whole / sgd:{}>sgd:1"
 
 
 @dataclass(frozen=True)
-class CriticalDensity:
+class CriticalDensity(Claim):
     """The claim; the prediction scales each compression ratio by `scale`."""
 
     scale: float = 1.0
 
-    subject: ClassVar[Subject] = Subject(
+    subject = Subject(
         "the bound's density adds at most 25% error; critical density as predicted",
         "ef-sgd-nonconvex",
     )
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one simulated run per (n, sigma2), density and seed."""
         jobs = []
         for (n, sigma2), ratio in product(GRIDS[budget.quick].points, RATIOS):
             text = VARIANT.format(1 / ratio, tuned_step_size(n, sigma2))
             for seed in budget.all_seeds[:SEEDS]:
-                run = every_round(text, problem(n, seed, sigma2), ROUNDS)
+                run = make_run(text, problem(n, seed, sigma2), ROUNDS)
                 jobs.append(Job(("critical_density", n, sigma2, ratio, seed), run))
         return jobs
 
@@ -59,20 +57,14 @@ class CriticalDensity:
 
     def point(self, outcomes: Outcomes, budget: Budget, n: int, sigma2: float) -> Point:
         """Return the measured and predicted errors at one (n, sigma2)."""
+        key = "critical_density", n, sigma2
         errors = [
-            [error(outcomes["critical_density", n, sigma2, ratio, seed]) for ratio in RATIOS]
+            [mean_error(outcomes[*key, ratio, seed], BURN_IN, ROUNDS) for ratio in RATIOS]
             for seed in budget.all_seeds[:SEEDS]
         ]
         assumed = [max(1.0, self.scale * ratio) for ratio in RATIOS]
-        predictions = [predicted(n, sigma2, 1 / ratio) for ratio in assumed]
-        bounds, exact = zip(*predictions, strict=True)
+        bounds, exact = zip(*(predicted(n, sigma2, 1 / ratio) for ratio in assumed), strict=True)
         return Point(n, RATIOS, errors, bounds, exact)
-
-
-def error(run: Any) -> float:
-    """Return the mean of |x_t|^2 over t = BURN_IN .. ROUNDS - 1."""
-    result = float(run.curve["distance2"][BURN_IN:ROUNDS].mean())
-    return result if isfinite(result) and not run.diverged else inf
 
 
 def predicted(n: int, sigma2: float, density: float) -> tuple[float, float]:

@@ -13,15 +13,14 @@ Measured    f(xbar) - f* and |xbar - x*|^2 respectively, averaged over steps 32 
 Broken if   the prediction undercounts local steps, or workers average more often than claimed
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
 from itertools import product
-from typing import Any, ClassVar
+from typing import Any
 
 import numpy as np
 
-from bench.claims import Budget, claims, find_theorem
+from bench.claims import Budget, Claim, claims, find_theorem, make_run
 from bench.harness.critical import SEEDS, Grid, Point
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict
@@ -29,8 +28,6 @@ from bench.harness.wrappers import AtMinimum, UnequalCurvature
 from mpiddl.problems import Problem
 from mpiddl.problems.quadratic import iso
 from mpiddl.problems.softplus import Softplus
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 STEP_SIZE, CURVATURE_SPREAD = 0.1, 1 / 3
 PERIODS = (1, 2, 4, 8, 16, 32)
@@ -52,24 +49,24 @@ def problem(kind: str, n: int, seed: int, sigma2: float) -> Problem:
 
 
 @dataclass(frozen=True)
-class CriticalPeriod:
+class CriticalPeriod(Claim):
     """The claim; runs use `periods`, the prediction uses `PERIODS` scaled by `scale`."""
 
     scale: float = 1.0
     periods: tuple[int, ...] = PERIODS
 
-    subject: ClassVar[Subject] = Subject(
+    subject = Subject(
         "the bound's period H adds at most 25% error; critical H as predicted",
         "local-sgd, theory.exact.bias",
     )
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one simulated run per problem, (n, sigma2), H and seed."""
         jobs, periods = [], dict.fromkeys(self.periods)
         for kind, (n, sigma2), H in product(KINDS, GRIDS[budget.quick].points, periods):
-            variant = Variant.parse(VARIANT.format(H, STEP_SIZE))
+            text, rounds, every = VARIANT.format(H, STEP_SIZE), STEPS // H, SNAPSHOT_STEPS // H
             for seed in budget.all_seeds[:SEEDS]:
-                run = Run(variant, problem(kind, n, seed, sigma2), STEPS // H, SNAPSHOT_STEPS // H)
+                run = make_run(text, problem(kind, n, seed, sigma2), rounds, every)
                 jobs.append(Job(("critical_period", kind, n, sigma2, H, seed), run))
         return jobs
 

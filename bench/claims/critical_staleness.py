@@ -13,18 +13,16 @@ Measured    the mean of |x_t|^2 over the second half of the run, where x_t is th
 Broken if   updates are applied later than claimed
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
 from itertools import product
 from math import inf, isfinite, sqrt
-from typing import Any, ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims, delayed_errors, every_round, find_theorem
+from bench.claims import Budget, Claim, claims, delayed_errors, find_theorem, make_run
 from bench.harness.critical import SEEDS, Grid, Point
-from bench.harness.jobs import Job, Outcomes
+from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict
 from mpiddl.problems import Problem
 from mpiddl.problems.quadratic import iso
@@ -44,27 +42,26 @@ def tuned_step_size(n: int, sigma2: float) -> float:
 @cache
 def problem(n: int, seed: int, sigma2: float) -> Problem:
     """Return the problem, started at its minimum."""
-    result: Problem = iso(n, seed, sigma2=sigma2, d=DIM, radius=0.0)
-    return result
+    return iso(n, seed, sigma2=sigma2, d=DIM, radius=0.0)
 
 
 @dataclass(frozen=True)
-class CriticalStaleness:
+class CriticalStaleness(Claim):
     """The claim; the prediction scales each staleness s by `scale`."""
 
     scale: float = 1.0
 
-    subject: ClassVar[Subject] = Subject(
+    subject = Subject(
         "the bound's staleness adds at most 25% error; critical s as predicted", "asgd-nonconvex"
     )
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one simulated run per (n, sigma2), s and seed."""
         jobs = []
         for (n, sigma2), s in product(GRIDS[budget.quick].points, STALENESS):
             text = VARIANT.format(s, tuned_step_size(n, sigma2))
             for seed in budget.all_seeds[:SEEDS]:
-                run = every_round(text, problem(n, seed, sigma2), UPDATES + s)
+                run = make_run(text, problem(n, seed, sigma2), UPDATES + s)
                 jobs.append(Job(("critical_staleness", n, sigma2, s, seed), run))
         return jobs
 
@@ -76,8 +73,9 @@ class CriticalStaleness:
 
     def point(self, outcomes: Outcomes, budget: Budget, n: int, sigma2: float) -> Point:
         """Return the measured and predicted errors at one (n, sigma2)."""
-        errors = [
-            [error(outcomes["critical_staleness", n, sigma2, s, seed], s) for s in STALENESS]
+        key = "critical_staleness", n, sigma2
+        errors = [  # x_t is reached in round t + s
+            [mean_error(outcomes[*key, s, seed], BURN_IN + s, UPDATES + s) for s in STALENESS]
             for seed in budget.all_seeds[:SEEDS]
         ]
         assumed = [round(self.scale * s) for s in STALENESS]
@@ -86,9 +84,9 @@ class CriticalStaleness:
         return Point(n, STALENESS, errors, bounds, [exact(step_size, noise, s) for s in assumed])
 
 
-def error(run: Any, s: int) -> float:
-    """Return the mean of |x_t|^2 over t = BURN_IN .. UPDATES - 1; x_t is reached in round t + s."""
-    result = float(run.curve["distance2"][BURN_IN + s : UPDATES + s].mean())
+def mean_error(run: Outcome, first: int, end: int) -> float:
+    """Return the mean of |x|^2 over the rounds `first` .. `end` - 1; inf if the run diverged."""
+    result = float(run.curve["distance2"][first:end].mean())
     return result if isfinite(result) and not run.diverged else inf
 
 

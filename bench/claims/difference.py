@@ -9,13 +9,11 @@ Measured    that mean relative to the bound: diff+topk meets it and plain topk s
 Broken if   sender and receiver do not keep the reference vector
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims, every_round, find_theorem
+from bench.claims import Budget, Claim, claims, find_theorem, make_run
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
 from bench.output.series import Series, line
@@ -29,24 +27,23 @@ ERROR_FEEDBACK = f"ef+topk:{DENSITY}"
 
 def _problem(seed: int) -> Quadratics:
     """Return the problem; it has no noise, so the seed does not matter."""
-    result: Quadratics = heta(WORKERS, seed, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
-    return result
+    return heta(WORKERS, seed, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
 
 
 @dataclass(frozen=True)
-class Difference:
+class Difference(Claim):
     """The claim, for channels that compress differences to a reference or the gradients."""
 
     with_reference: str = f"diff+topk:{DENSITY}"
     without_reference: str = f"topk:{DENSITY}"
 
-    subject: ClassVar[Subject] = Subject("top-k of differences converges exactly", "ef21")
+    subject = Subject("top-k of differences converges exactly", "ef21")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per compressor."""
         problem, jobs = _problem(budget.seed), []
         for channel in dict.fromkeys((self.with_reference, self.without_reference, ERROR_FEEDBACK)):
-            run = every_round(VARIANT.format(channel, STEP_SIZE), problem, ROUNDS)
+            run = make_run(VARIANT.format(channel, STEP_SIZE), problem, ROUNDS)
             jobs.append(budget.job(("difference", channel), run))
         return jobs
 

@@ -17,13 +17,12 @@ Measured    the mean of |grad f(x_t)|^2 relative to the bound, with and without 
 Broken if   the residual is lost: both runs then violate the bound
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, replace
-from itertools import product
 
 import numpy as np
 
-from bench.claims import Budget, claims, every_round, find_theorem
+from bench.claims import Budget, Claim, claims, find_theorem
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
 from bench.output.series import Series, line, mean_line
@@ -36,8 +35,7 @@ VARIANT = "bsp / allreduce / {} / whole / sgd:{}>sgd:1"
 
 def _topk_counterexample(seed: int) -> Quadratics:
     """Return the three-worker problem on which plain top-1 diverges."""
-    result: Quadratics = bez(3, seed, sigma2=SIGMA2)
-    return result
+    return bez(3, seed, sigma2=SIGMA2)
 
 
 def _sign_counterexample(seed: int) -> Quadratics:
@@ -48,7 +46,7 @@ def _sign_counterexample(seed: int) -> Quadratics:
 
 
 @dataclass(frozen=True)
-class ErrorFeedback:
+class ErrorFeedback(Claim):
     """The claim, for a compressor with contraction constant `delta`; `problem` takes a seed."""
 
     with_feedback: str = "ef+topk:0.3"
@@ -63,12 +61,12 @@ class ErrorFeedback:
         """The compressor strings with and without error feedback."""
         return self.with_feedback, self.without_feedback
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return two runs per seed."""
         jobs = []
-        for channel, seed in product(dict.fromkeys(self.channels), budget.all_seeds):
-            run = every_round(VARIANT.format(channel, self.step_size), self.problem(seed), ROUNDS)
-            jobs.append(budget.job(("error_feedback", channel, seed), run, traced=True))
+        for channel in dict.fromkeys(self.channels):
+            key, text = ("error_feedback", channel), VARIANT.format(channel, self.step_size)
+            jobs += budget.per_seed(key, text, self.problem, ROUNDS, traced=True)
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:

@@ -13,18 +13,15 @@ Regime      noise-dominated. gam L is 0.1 at the smallest T (0.05 with error fee
 Broken if   the step size does not scale as prescribed: a constant one gives slope 0
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import product
-from typing import Any, ClassVar
+from functools import partial
+from typing import Any
 
-from bench.claims import Budget, claims, every_round, find_theorem, rate_in
+from bench.claims import Budget, Claim, claims, find_theorem, rate_in
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_exponent
 from bench.output.series import Series, line, mean_line
 from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
 MULTIPLES = 1, 2, 4, 8  # multiples of the smallest T
@@ -33,7 +30,7 @@ DENSITY = 0.5  # top-k density of the error-feedback runs
 
 
 @dataclass(frozen=True)
-class Tuned:
+class Tuned(Claim):
     """The rate of runs whose step size is tuned to their length T.
 
     The step size is `first_step_size` at T = `shortest` and scales as T^`power`.
@@ -60,14 +57,12 @@ class Tuned:
         """Return the step size for a run of T rounds."""
         return self.first_step_size * float((T / self.shortest) ** self.power)
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per T and seed."""
-        n = self.workers
-        jobs = []
-        for T, seed in product(self.lengths, budget.all_seeds):
+        jobs, problem = [], partial(iso, self.workers, d=100, sigma2=self.sigma2)
+        for T in self.lengths:
             text = VARIANT.format(self.compressor, self.step_size_for(T))
-            run = every_round(text, iso(n, seed, d=100, sigma2=self.sigma2), T)
-            jobs.append(budget.job(("tuned", self.compressor, self.power, T, seed), run))
+            jobs += budget.per_seed(("tuned", self.compressor, self.power, T), text, problem, T)
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
@@ -95,26 +90,18 @@ class Tuned:
 
 
 @dataclass(frozen=True)
-class Decreasing:
+class Decreasing(Claim):
     """The rate within a single run; `rate` is its step-size schedule."""
 
     rate: str = "1@decay:1"
     workers: int = 4
 
-    subject: ClassVar[Subject] = Subject(
-        "with step size 1/t the error falls as 1/T", "bsp-sc-decreasing"
-    )
+    subject = Subject("with step size 1/t the error falls as 1/T", "bsp-sc-decreasing")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per seed."""
-        variant = Variant.parse(VARIANT.format("identity", self.rate))
-        return [
-            budget.job(
-                ("decreasing", self.rate, seed),
-                Run(variant, iso(self.workers, seed, d=DIM), T_DECREASING[-1], every=4),
-            )
-            for seed in budget.all_seeds
-        ]
+        text, problem = VARIANT.format("identity", self.rate), partial(iso, self.workers, d=DIM)
+        return budget.per_seed(("decreasing", self.rate), text, problem, T_DECREASING[-1], every=4)
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the slope of the error against T along each run."""

@@ -8,11 +8,9 @@ Measured    simulated round time / gradient time: 1 up to the predicted density,
 Broken if   communication is exposed where it is predicted to be hidden, or vice versa
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import ClassVar
 
-from bench.claims import Budget, claims, every_round
+from bench.claims import Budget, Claim, claims, make_run
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import Series, line
@@ -27,22 +25,20 @@ TOLERANCE = 1e-9  # relative, for rounding errors accumulated in times
 
 
 @dataclass(frozen=True)
-class FreeDensity:
+class FreeDensity(Claim):
     """The claim; the prediction scales the gradient time by `scale`."""
 
     scale: float = 1.0
 
-    subject: ClassVar[Subject] = Subject(
-        "communication is hidden up to the predicted density", "theory.tradeoffs"
-    )
+    subject = Subject("communication is hidden up to the predicted density", "theory.tradeoffs")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per density; simulated."""
         n = budget.workers(MIN_WORKERS)
         problem, jobs = iso(n, budget.seed, d=ENTRIES), []
         for density in DENSITIES:
             text = f"ssp:1 / allreduce / ef+topk:{density} / whole / sgd:0.1"
-            run = every_round(text, problem, ROUNDS, compute=_gradient_seconds(budget))
+            run = make_run(text, problem, ROUNDS, compute=_gradient_seconds(budget))
             jobs.append(Job(("free_density", density), run, network=budget.network))
         return jobs
 

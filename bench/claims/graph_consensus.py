@@ -12,14 +12,13 @@ Measured    the mean of that distance where gradients are evaluated, relative to
 Broken if   the graph mixes more slowly than the claimed one
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from itertools import product
-from typing import ClassVar
+from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, claims, every_round, find_theorem
+from bench.claims import Budget, Claim, claims, find_theorem, make_run
 from bench.claims.spectral_gap import GRAPHS, SpectralGap, cycle, cycle_lam
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
@@ -30,8 +29,6 @@ from mpiddl.problems.quadratic import iso
 
 WORKERS, ROUNDS, STEP_SIZE, SIGMA2, ZETA2 = 8, 60, 0.02, 0.01, 1.0
 ORDERS = ("atc", "cta")
-
-
 VARIANT = "bsp / gossip:{} / identity / whole / sgd:{}"
 
 
@@ -48,7 +45,7 @@ class _ShiftedAlongMode(Wrapped):
 
 
 @dataclass(frozen=True)
-class GraphConsensus:
+class GraphConsensus(Claim):
     """Gossip on each graph meets the consensus bound of its claimed graph.
 
     The noisy runs use `graph` and the bound of `claimed`. For the noiseless runs, `graphs` maps
@@ -59,9 +56,7 @@ class GraphConsensus:
     claimed: str = "ring"
     graphs: Mapping[str, str] = field(default_factory=lambda: {graph: graph for graph in GRAPHS})
 
-    subject: ClassVar[Subject] = Subject(
-        "D-PSGD meets its consensus bound on each graph", "dpsgd-nonconvex"
-    )
+    subject = Subject("D-PSGD meets its consensus bound on each graph", "dpsgd-nonconvex")
 
     @property
     def static_modes(self) -> dict[str, Array]:
@@ -70,16 +65,15 @@ class GraphConsensus:
         static = {graph: mode for graph, mode in modes.items() if len(cycle(graph, WORKERS)) == 1}
         return {graph: mode for graph, mode in static.items() if graph != "complete"}
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per order and seed, and one per graph, simulated."""
-        jobs = []
-        for order, seed in product(ORDERS, budget.all_seeds):
+        jobs, noisy = [], partial(iso, WORKERS, sigma2=SIGMA2, zeta2=ZETA2)
+        for order in ORDERS:
             text = VARIANT.format(f"{self.graph},order={order}", STEP_SIZE)
-            run = every_round(text, iso(WORKERS, seed, sigma2=SIGMA2, zeta2=ZETA2), ROUNDS)
-            jobs.append(budget.job(("graph_consensus", self.graph, order, seed), run))
+            jobs += budget.per_seed(("graph_consensus", self.graph, order), text, noisy, ROUNDS)
         for graph, mode in self.static_modes.items():
             problem = _ShiftedAlongMode(WORKERS, budget.seed, mode)
-            run = every_round(VARIANT.format(graph, STEP_SIZE), problem, ROUNDS)
+            run = make_run(VARIANT.format(graph, STEP_SIZE), problem, ROUNDS)
             jobs.append(Job(("graph_consensus", graph), run))
         return jobs
 
@@ -93,10 +87,8 @@ class GraphConsensus:
             limits = [limit] * len(distances)
             both.append(check_bound(self.subject, [one[:-1].mean() for one in distances], limits))
             rounds = range(ROUNDS + 1)
-            lines += [
-                mean_line(order, rounds, distances),
-                line(f"{order}, lemma", rounds, limit, "bound"),
-            ]
+            lines.append(mean_line(order, rounds, distances))
+            lines.append(line(f"{order}, lemma", rounds, limit, "bound"))
         by_graph, plot = self.all_graphs(outcomes)
         nearest = worst(list(by_graph.values()))
         name = next(graph for graph, verdict in by_graph.items() if verdict is nearest)

@@ -10,21 +10,17 @@ Measured    sqrt((1/n) sum |x_i - x*|^2) after the last round, for every zeta2: 
 Broken if   D-PSGD is claimed to reach x*, or the others to stall
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import product
-from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, Claim, claims, make_run
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Series, line
 from mpiddl.arrays import Array
 from mpiddl.problems.heta import Quadratics, heta
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, ROUNDS, STEP_SIZE = 6, 140, 0.4
 GRAPH, SPECTRUM = "ring", tuple(float(a) for a in np.geomspace(0.25, 1.0, 6))
@@ -34,33 +30,32 @@ CONVERGED, TOLERANCE = 1e-10, 1e-8
 
 
 @dataclass(frozen=True)
-class Heterogeneity:
+class Heterogeneity(Claim):
     """The architecture `stalls` ends at the D-PSGD fixed point, those in `converge` at x*."""
 
     stalls: str = f"gossip:{GRAPH}"
     converge: tuple[str, ...] = (f"d2:{GRAPH}", f"tracking:{GRAPH}")
 
-    subject: ClassVar[Subject] = Subject(
+    subject = Subject(
         "heterogeneity biases D-PSGD as predicted, but not D2 or gradient tracking",
         "X = W (X - gam grad F(X))",
     )
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per architecture and zeta2; without noise one seed is enough."""
         jobs = []
         for architecture, zeta2 in product((self.stalls, *self.converge), ZETA2):
-            variant = Variant.parse(f"bsp / {architecture} / identity / whole / sgd:{STEP_SIZE}")
-            run = Run(variant, _problem(budget.seed, zeta2), ROUNDS, every=4)
+            text = f"bsp / {architecture} / identity / whole / sgd:{STEP_SIZE}"
+            run = make_run(text, _problem(budget.seed, zeta2), ROUNDS, every=4)
             jobs.append(Job(("heterogeneity", architecture, zeta2), run))
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the final distances from the minimum."""
         names, errors = (self.stalls, *self.converge), {}
-        for name in names:
-            for zeta2 in ZETA2:
-                curve = outcomes["heterogeneity", name, zeta2].curve
-                errors[name, zeta2] = np.sqrt(curve["consensus2"] + curve["distance2"])
+        for name, zeta2 in product(names, ZETA2):
+            curve = outcomes["heterogeneity", name, zeta2].curve
+            errors[name, zeta2] = np.sqrt(curve["consensus2"] + curve["distance2"])
         stalled = [float(errors[self.stalls, zeta2][-1]) for zeta2 in ZETA2]
         exact = [_fixed_point_error(_problem(budget.seed, zeta2)) for zeta2 in ZETA2]
         remaining = np.max([errors[name, zeta2][-1] for name in self.converge for zeta2 in ZETA2])
@@ -86,9 +81,7 @@ class Heterogeneity:
 
 def _problem(seed: int, zeta2: float) -> Quadratics:
     """Return the problem; it has no noise, so the seed does not matter."""
-    options = {"spectrum": SPECTRUM, "sigma2": 0.0, "radius": 0.0}
-    result: Quadratics = heta(WORKERS, seed, zeta2=zeta2, **options)
-    return result
+    return heta(WORKERS, seed, zeta2=zeta2, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
 
 
 def _fixed_point_error(problem: Quadratics) -> float:

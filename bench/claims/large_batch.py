@@ -9,20 +9,16 @@ Measured    training loss of n workers relative to one worker after equally many
 Broken if   the step size is not scaled: n workers then make 1/n of the progress
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import product
-from typing import ClassVar
+from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, Claim, claims
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_close
 from bench.output.series import Series, mean_line
 from mpiddl.problems import problem
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, STEPS, SNAPSHOTS = 8, 256, 8
 STEP_SIZE, WARM_UP, TOLERANCE = 0.1, 2, 0.15
@@ -31,14 +27,12 @@ BATCH = 32
 
 
 @dataclass(frozen=True)
-class LargeBatch:
+class LargeBatch(Claim):
     """The claim; n workers use `scale` times the step size of one worker."""
 
     scale: float = float(WORKERS)
 
-    subject: ClassVar[Subject] = Subject(
-        "n-fold batch and step size give the same loss", "linear scaling"
-    )
+    subject = Subject("n-fold batch and step size give the same loss", "linear scaling")
 
     @property
     def kinds(self) -> dict[str, tuple[int, str]]:
@@ -50,14 +44,13 @@ class LargeBatch:
             f"{WORKERS} workers, the same step": (WORKERS, f"{STEP_SIZE}"),
         }
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per configuration and seed."""
         jobs = []
-        for (n, rate), seed in product(self.kinds.values(), budget.all_seeds):
-            variant, rounds = Variant.parse(VARIANT.format(rate)), STEPS // n
-            task = problem("digits_mlp", n, seed, batch=BATCH)
-            run = Run(variant, task, rounds, every=rounds // SNAPSHOTS)
-            jobs.append(budget.job(("large_batch", n, rate, seed), run))
+        for n, rate in self.kinds.values():
+            key, rounds = ("large_batch", n, rate), STEPS // n
+            digits = partial(problem, "digits_mlp", n, batch=BATCH)
+            jobs += budget.per_seed(key, VARIANT.format(rate), digits, rounds, rounds // SNAPSHOTS)
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:

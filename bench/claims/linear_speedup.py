@@ -9,12 +9,11 @@ Regime      noise-dominated: the initial error decays by (1 - gam L)^(2 BURN_IN)
 Broken if   the workers share their noise: the slope is then 0
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import ClassVar
 
-from bench.claims import Budget, claims, every_round, find_theorem, rate_in
+from bench.claims import Budget, Claim, claims, find_theorem, rate_in
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_exponent
 from bench.output.series import Series, line, mean_line
@@ -27,24 +26,25 @@ MIN_WORKERS = 8  # n goes at least this far: a slope through fewer points is unr
 
 
 @dataclass(frozen=True)
-class LinearSpeedup:
+class LinearSpeedup(Claim):
     """The claim; `problem` builds the problem from a number of workers and a seed."""
 
     problem: Callable[[int, int], Problem] = partial(iso, d=400)
 
-    subject: ClassVar[Subject] = Subject("n workers divide the variance by n", "bsp-sc-const")
+    subject = Subject("n workers divide the variance by n", "bsp-sc-const")
 
     def sizes(self, ranks: int) -> list[int]:
         """Return the powers of two up to the larger of `ranks` and `MIN_WORKERS`."""
         return [1 << k for k in range(max(ranks, MIN_WORKERS).bit_length())]
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per size and seed."""
-        return [
-            budget.job(("linear_speedup", n, s), every_round(VARIANT, self.problem(n, s), ROUNDS))
-            for n in self.sizes(budget.ranks)
-            for s in budget.all_seeds
-        ]
+        jobs = []
+        for n in self.sizes(budget.ranks):
+            jobs += budget.per_seed(
+                ("linear_speedup", n), VARIANT, partial(self.problem, n), ROUNDS
+            )
+        return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the slope in n with the theorem's exponent."""

@@ -9,48 +9,36 @@ Measured    that mean at the points where gradients are evaluated, relative to t
 Broken if   workers average less often than claimed
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import ClassVar
+from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, claims, find_theorem
+from bench.claims import Budget, Claim, claims, find_theorem
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound
 from bench.output.series import Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.nonconvex import NonConvex
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, STEPS, STEP_SIZE, ZETA2 = 4, 160, 0.05, 1.0
+PROBLEM = partial(NonConvex, WORKERS, zeta2=ZETA2)  # of a seed
 
 
 @dataclass(frozen=True)
-class LocalConsensus:
+class LocalConsensus(Claim):
     """Workers that average every `period` steps meet the bound for the period `claimed`."""
 
     period: int = 8
     claimed: int = 8
 
-    subject: ClassVar[Subject] = Subject(
-        "local SGD meets its consensus bound", "local-sgd-nonconvex"
-    )
+    subject = Subject("local SGD meets its consensus bound", "local-sgd-nonconvex")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per seed."""
-        variant = Variant.parse(
-            f"local:{self.period} / allreduce / identity / whole / sgd:{STEP_SIZE}"
-        )
-        return [
-            budget.job(
-                ("local_consensus", self.period, seed),
-                Run(variant, NonConvex(WORKERS, seed, zeta2=ZETA2), STEPS // self.period),
-                traced=True,
-            )
-            for seed in budget.all_seeds
-        ]
+        text = f"local:{self.period} / allreduce / identity / whole / sgd:{STEP_SIZE}"
+        key, rounds = ("local_consensus", self.period), STEPS // self.period
+        return budget.per_seed(key, text, PROBLEM, rounds, every=None, traced=True)
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the mean squared distance from the average model with its bound."""
@@ -77,10 +65,8 @@ class LocalConsensus:
 
 
 def _consensus_bound(period: int) -> float:
-    """Return the bound on the mean consensus distance for `period` local steps; 0 for period 0."""
-    if not period:
-        return 0.0
-    problem = NonConvex(WORKERS, 0, zeta2=ZETA2)
+    """Return the bound on the mean consensus distance for `period` local steps."""
+    problem = PROBLEM(0)
     return find_theorem(LocalConsensus.subject.theorem).perturbation_at(
         n=WORKERS,
         T=STEPS * period,  # any whole number of rounds

@@ -8,43 +8,37 @@ Measured    that mean relative to the bound; and H = 8 must be worse than H = 1 
 Broken if   workers average after every step, so that H has no effect
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from itertools import product
-from typing import ClassVar
+from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, claims, find_theorem
+from bench.claims import Budget, Claim, claims, find_theorem
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
 from bench.output.series import Series, line, mean_line
 from mpiddl.problems.softplus import Softplus
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, STEPS, STEP_SIZE, SIGMA2, DIM = 4, 160, 0.4, 40.0, 40
+PROBLEM = partial(Softplus, WORKERS, sigma2=SIGMA2, d=DIM)  # of a seed
 VARIANT = "local:{} / allreduce / identity / whole / sgd:{}"
 
 
 @dataclass(frozen=True)
-class LocalPrice:
+class LocalPrice(Claim):
     """The claim; runs use `periods`, bounds use `claimed`, and the last period is checked."""
 
     periods: tuple[int, ...] = (1, 4, 8)
     claimed: tuple[int, ...] = (1, 4, 8)
 
-    subject: ClassVar[Subject] = Subject(
-        "local steps raise the loss within the bound", "local-sgd-convex-iid"
-    )
+    subject = Subject("local steps raise the loss within the bound", "local-sgd-convex-iid")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per period and seed."""
         jobs = []
-        for period, seed in product(dict.fromkeys(self.periods), budget.all_seeds):
-            variant = Variant.parse(VARIANT.format(period, STEP_SIZE))
-            run = Run(variant, Softplus(WORKERS, seed, sigma2=SIGMA2, d=DIM), STEPS // period)
-            jobs.append(budget.job(("local_price", period, seed), run, traced=True))
+        for period in dict.fromkeys(self.periods):
+            key, text = ("local_price", period), VARIANT.format(period, STEP_SIZE)
+            jobs += budget.per_seed(key, text, PROBLEM, STEPS // period, every=None, traced=True)
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
@@ -80,7 +74,7 @@ def gap(run: Outcome) -> float:
 
 def limit(period: int) -> float:
     """Return the bound for `period` local steps."""
-    problem = Softplus(WORKERS, 0, sigma2=SIGMA2, d=DIM)
+    problem = PROBLEM(0)
     offset = problem.start() - problem.optimum
     L, R2 = problem.constants.L or 0.0, float(offset @ offset)
     theorem = find_theorem(LocalPrice.subject.theorem)

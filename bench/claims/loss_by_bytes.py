@@ -11,15 +11,12 @@ Regime      each entry is sent many times. With one entry of 31 per message, 32 
 Broken if   the residual is lost: top-k is then worse than no compression
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cache
-from itertools import product
-from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims, every_round, gaps
+from bench.claims import Budget, Claim, claims, gaps
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
 from bench.output.series import Series, mean_line
@@ -37,18 +34,17 @@ OTHERS = (
 
 @cache
 def _problem(seed: int) -> Problem:
-    """Return the problem, cached so that all runs share it."""
     return problem("breast_cancer", WORKERS, seed, batch=BATCH)
 
 
 @dataclass(frozen=True)
-class LossByBytes:
+class LossByBytes(Claim):
     """The claim for the `plotted` compressors, and outside quick mode also for the `others`."""
 
     plotted: tuple[str, ...] = PLOTTED
     others: tuple[str, ...] = OTHERS
 
-    subject: ClassVar[Subject] = Subject(
+    subject = Subject(
         "at equal bytes, EF compression reaches a lower loss", "empirical, no theorem"
     )
 
@@ -56,13 +52,12 @@ class LossByBytes:
         """Return the compressor strings, starting with the uncompressed baseline."""
         return UNCOMPRESSED, *self.plotted, *(() if budget.quick else self.others)
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per compressor and seed."""
         jobs = []
-        for channel, seed in product(self.channels(budget), budget.all_seeds):
+        for channel in self.channels(budget):
             text = f"bsp / allreduce / {channel} / whole / sgd:{STEP_SIZE:g}"
-            run = every_round(text, _problem(seed), ROUNDS)
-            jobs.append(budget.job(("loss_by_bytes", channel, seed), run))
+            jobs += budget.per_seed(("loss_by_bytes", channel), text, _problem, ROUNDS)
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:

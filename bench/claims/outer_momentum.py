@@ -13,20 +13,16 @@ Notation    out: outer step size | A: Hessian
 Source      Wang, Tantia, Ballas & Rabbat, "SlowMo", ICLR 2020.  arXiv:1910.00643
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
+from bench.claims import Budget, Claim, claims, make_run
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Series, line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import het
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, PERIOD, ROUNDS = 4, 4, 320
 SPECTRUM = np.geomspace(0.003, 1.0, 10)
@@ -37,39 +33,34 @@ TOLERANCE = 1e-3
 
 
 @dataclass(frozen=True)
-class OuterMomentum:
+class OuterMomentum(Claim):
     """The claim; the run uses momentum `beta`, the prediction uses `claimed`."""
 
     beta: float = 0.5
     claimed: float = 0.5
 
-    subject: ClassVar[Subject] = Subject(
+    subject = Subject(
         "outer momentum contracts by its spectral radius and saves rounds", "heavy-ball recursion"
     )
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one noiseless run with momentum and one without."""
         jobs = []
         for beta in dict.fromkeys((self.beta, 0.0)):
             inner, outer = _best_step_sizes(beta)
             optimizers = f"sgd:{inner!r}>momentum:{outer!r},beta={beta}"
-            variant = Variant.parse(f"local:{PERIOD} / allreduce / identity / whole / {optimizers}")
+            text = f"local:{PERIOD} / allreduce / identity / whole / {optimizers}"
             problem = het(WORKERS, budget.seed, spectrum=SPECTRUM, sigma2=0.0)
-            jobs.append(Job(("outer_momentum", beta), Run(variant, problem, ROUNDS, every=1)))
+            jobs.append(Job(("outer_momentum", beta), make_run(text, problem, ROUNDS)))
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the contraction rate near the target, and that momentum reaches it first."""
-        errors = {
-            beta: np.sqrt(outcomes["outer_momentum", beta].curve["distance2"])
-            for beta in (self.beta, 0.0)
-        }
-        with_momentum, without = (
-            _first_round_below(errors[beta], TARGET) for beta in (self.beta, 0.0)
-        )
+        errors = np.sqrt(outcomes["outer_momentum", self.beta].curve["distance2"])
+        baseline = np.sqrt(outcomes["outer_momentum", 0.0].curve["distance2"])
+        with_momentum, without = (_first_round_below(one, TARGET) for one in (errors, baseline))
         predicted = float(radius(self.claimed, *_best_step_sizes(self.beta)))
-        end = slice(_first_round_below(errors[self.beta], END), with_momentum + 1)
-        tail = errors[self.beta][end]
+        tail = errors[_first_round_below(errors, END) : with_momentum + 1]
         reason = (
             f"contraction per round, tolerance {TOLERANCE:g}; "
             f"{with_momentum} rounds to {TARGET:g} of the initial distance, "
@@ -82,10 +73,10 @@ class OuterMomentum:
         rounds = np.arange(with_momentum + 1)
         predicted_curve = tail[-1] * predicted ** (rounds - with_momentum)
         lines = (
-            line(f"beta = {self.beta:g}", rounds, errors[self.beta][: with_momentum + 1]),
-            line("without", np.arange(without + 1), errors[0.0][: without + 1]),
+            line(f"beta = {self.beta:g}", rounds, errors[: with_momentum + 1]),
+            line("without", np.arange(without + 1), baseline[: without + 1]),
             line("radius", rounds, predicted_curve, "theory"),
-            line("target", np.arange(without + 1), TARGET * errors[0.0][0], "theory"),
+            line("target", np.arange(without + 1), TARGET * baseline[0], "theory"),
         )
         return verdict.with_plots(Series("Outer momentum", "round", "|x - x*|", lines, log_y=True))
 

@@ -15,11 +15,10 @@ Broken if   the lower bound is overstated, or `planned` uses only layer sizes an
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import product
-from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, check_ratio, claims
+from bench.claims import Budget, Claim, check_ratio, claims
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
 from bench.harness.timelines.model import schedule_runs, two_worker_costs
@@ -34,18 +33,18 @@ ROUNDING = 1e-9  # relative, for rounding errors accumulated in times
 
 
 @dataclass(frozen=True)
-class Overlap:
+class Overlap(Claim):
     """The claim; `scale` multiplies the lower bound, and `planned` is compared with `whole`."""
 
     scale: float = 1.0
     planned: str = "planned"
 
-    subject: ClassVar[Subject] = Subject(
+    subject = Subject(
         "no schedule beats the step-time lower bound; planned is within 5% of whole",
         "theory.least_step",
     )
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per setting and schedule; simulated."""
         network = _slow_network(budget)
         jobs = []
@@ -109,7 +108,6 @@ def _lower_bound(budget: Budget, length: str, work: float) -> float:
 
 
 def _plot(length: str, ratios: Mapping[str, Sequence[float]]) -> Series:
-    """Return a plot of each schedule's step time relative to the lower bound."""
     lines = [line(name, WORK, steps) for name, steps in ratios.items()]
     lines.append(line("theory.least_step", WORK, 1.0, "bound"))
     labels = "gradient time / message time", "step time / lower bound"

@@ -10,14 +10,14 @@ Broken if   a graph or its weights differ from the claimed ones
 Notation    X: the workers' models, one per row | W: mixing matrix | J: the matrix that averages all
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import reduce
-from typing import Any, ClassVar
+from typing import Any
 
 import numpy as np
 
-from bench.claims import Budget, claims, every_round, find_theorem
+from bench.claims import Budget, Claim, claims, find_theorem, make_run
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.harness.wrappers import PureAveraging
@@ -88,25 +88,25 @@ class SlowestMode(PureAveraging):
 
 
 @dataclass(frozen=True)
-class SpectralGap:
+class SpectralGap(Claim):
     """The claim; `graphs` maps each graph that is run to the one whose lam is predicted."""
 
     graphs: Mapping[str, str] = field(default_factory=lambda: {graph: graph for graph in GRAPHS})
 
-    subject: ClassVar[Subject] = Subject("gossip contracts by the graph's lam", "gossip-consensus")
+    subject = Subject("gossip contracts by the graph's lam", "gossip-consensus")
 
     def modes(self, n: int) -> dict[str, Array]:
         """Return the unit-norm slowest mode of W for each graph that `n` workers can form."""
         feasible = [graph for graph in self.graphs if cycle(graph, n)]
         return {graph: np.linalg.svd(cycle_product(graph, n) - 1 / n)[2][0] for graph in feasible}
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run of pure averaging per graph."""
         n = budget.workers(MIN_WORKERS)
         jobs = []
         for graph, mode in self.modes(n).items():
             text = f"bsp / gossip:{graph} / identity / whole / sgd:1"
-            run = every_round(text, SlowestMode(n, budget.seed, mode), ROUNDS)
+            run = make_run(text, SlowestMode(n, budget.seed, mode), ROUNDS)
             jobs.append(budget.job(("spectral_gap", graph), run))
         return jobs
 

@@ -19,11 +19,11 @@ Broken if   the workers share their noise (the slope is then 0), or do not mix t
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any
 
 import numpy as np
 
-from bench.claims import Budget, check_ratio, claims, delayed_errors, find_theorem, rate_in
+from bench.claims import Budget, Claim, check_ratio, claims, delayed_errors, find_theorem, rate_in
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_exponent, decide, undecided, worst
 from bench.output.series import Series, line, mean_line
@@ -62,14 +62,14 @@ STATIONARY_ROUNDS = 100  # rounds needed to reach the stationary state
 
 
 @dataclass(frozen=True)
-class SpeedupOfCells:
+class SpeedupOfCells(Claim):
     """The claim; `problem` builds the problem from a number of workers and a seed."""
 
     problem: Callable[[int, int], Problem] = partial(iso, d=DIM, radius=0.0)
 
-    subject: ClassVar[Subject] = Subject("all twelve cells have linear speedup", "bsp-sc-const")
+    subject = Subject("all twelve cells have linear speedup", "bsp-sc-const")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per cell, size and seed; simulated."""
         seeds, sizes = _seeds_and_sizes(budget)
         return [

@@ -8,23 +8,17 @@ Measured    the staleness of every pull and the delay of every push, with random
 Broken if   a pull is answered before the updates that it must include
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import product
-from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims
-from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.claims import Budget, Claim, claims, logged, make_run
+from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Line, Series, line
-from mpiddl.event_log import FIELDS
 from mpiddl.problems.quadratic import iso
 from mpiddl.runtime.record import COLUMNS
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 from theory.dynamics.events import SPEED_MODELS, Durations, Ints
 
 WORKERS, ROUNDS = 3, 60
@@ -39,30 +33,29 @@ def seconds(durations: Durations, worker: int, step: int) -> float:
 
 
 @dataclass(frozen=True)
-class Staleness:
+class Staleness(Claim):
     """The maximum staleness in runs of `variant` equals `claimed`."""
 
     variant: str = "ssp:3"
     claimed: int = 3
 
-    subject: ClassVar[Subject] = Subject(
-        "under ssp:3 the maximum staleness is 3", "definition of SSP"
-    )
+    subject = Subject("under ssp:3 the maximum staleness is 3", "definition of SSP")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per seed."""
         text = f"{self.variant} / ps:servers=1 / identity / whole / sgd:0.1"
         jobs = []
         for seed in budget.all_seeds:
             compute = partial(seconds, SPEED_MODELS["random"](WORKERS, seed))
-            run = Run(Variant.parse(text), iso(WORKERS, seed), ROUNDS, compute=compute)
+            run = make_run(text, iso(WORKERS, seed), ROUNDS, every=None, compute=compute)
             jobs.append(budget.job(("staleness", self.variant, seed), run))
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the maximum staleness and the maximum delay."""
         runs = budget.by_seed(outcomes, "staleness", self.variant)
-        staleness, delay = column(runs, "staleness"), column(runs, "delay")
+        staleness = np.concatenate([logged(run, "staleness") for run in runs])
+        delay = np.concatenate([logged(run, "delay") for run in runs])
         max_delay = (2 * self.claimed + 1) * (WORKERS - 1)
         reason = (
             f"maximum staleness in {staleness.size} pulls; maximum delay {delay.max()}, bound "
@@ -76,13 +69,6 @@ class Staleness:
         return verdict.with_plots(Series("Staleness and delay", *labels, lines))
 
 
-def column(runs: Sequence[Outcome], name: str) -> Ints:
-    """Return one field of the servers' event logs, concatenated over runs."""
-    return np.concatenate(
-        [run.event_log[:, FIELDS.index(name)] for run in runs if run.event_log is not None]
-    )
-
-
 def frequencies(label: str, numbers: Ints) -> Line:
     """Return the relative frequency of each value as a plot line."""
     counts = np.bincount(numbers)
@@ -90,21 +76,20 @@ def frequencies(label: str, numbers: Ints) -> Line:
 
 
 @dataclass(frozen=True)
-class ZeroStaleness:
+class ZeroStaleness(Claim):
     """The variants `one` and `other` give bitwise identical curves."""
 
     one: str = "ssp:0 / ps"
     other: str = "bsp / allreduce:naive"
 
-    subject: ClassVar[Subject] = Subject("ssp:0 is bitwise identical to bsp", "Ho et al. 2013")
+    subject = Subject("ssp:0 is bitwise identical to bsp", "Ho et al. 2013")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return two runs per seed."""
-        jobs = []
-        for text, seed in product((self.one, self.other), budget.all_seeds):
-            variant = Variant.parse(f"{text} / identity / whole / sgd:0.1")
-            run = Run(variant, iso(BSP_WORKERS, seed), ROUNDS, every=4)
-            jobs.append(budget.job(("zero_staleness", text, seed), run))
+        jobs, problem = [], partial(iso, BSP_WORKERS)
+        for text in (self.one, self.other):
+            variant = f"{text} / identity / whole / sgd:0.1"
+            jobs += budget.per_seed(("zero_staleness", text), variant, problem, ROUNDS, every=4)
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:

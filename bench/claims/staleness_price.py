@@ -9,14 +9,12 @@ Measured    the mean of |x_t|^2 after a burn-in, relative to its exact value, fo
 Broken if   updates are applied earlier or later than claimed
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from itertools import product
-from typing import ClassVar
+from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, claims, delayed_errors, every_round
+from bench.claims import Budget, Claim, claims, delayed_errors
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_attained, require_control_fails, worst
 from bench.output.series import Series, line, mean_line
@@ -29,23 +27,22 @@ STALENESS = (0, 1, 2, 4, 8)
 
 
 @dataclass(frozen=True)
-class StalenessPrice:
+class StalenessPrice(Claim):
     """The claim; runs use the staleness values `run`, predictions use `claimed`."""
 
     run: tuple[int, ...] = STALENESS
     claimed: tuple[int, ...] = STALENESS
 
-    subject: ClassVar[Subject] = Subject(
+    subject = Subject(
         "the error at staleness s matches the exact analysis", "theory.dynamics.delayed"
     )
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per staleness and seed."""
-        jobs = []
-        for s, seed in product(dict.fromkeys(self.run), budget.all_seeds):
+        jobs, problem = [], partial(iso, WORKERS, d=DIM, radius=0.0)
+        for s in dict.fromkeys(self.run):
             text = f"ssp:{s} / allreduce / identity / whole / sgd:{STEP_SIZE}"
-            run = every_round(text, iso(WORKERS, seed, d=DIM, radius=0.0), ROUNDS)
-            jobs.append(budget.job(("staleness_price", s, seed), run))
+            jobs += budget.per_seed(("staleness_price", s), text, problem, ROUNDS)
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
@@ -76,8 +73,7 @@ class StalenessPrice:
 def exact(s: int) -> Array:
     """Return E|x_t|^2 for t < T, (T,); round T, which drains the pipeline, is excluded."""
     read_at = np.maximum(np.arange(ROUNDS) - s, 0)
-    errors: Array = delayed_errors(read_at, STEP_SIZE, DIM, 1.0 / WORKERS)[read_at]
-    return errors  # the first update is applied after s rounds
+    return delayed_errors(read_at, STEP_SIZE, DIM, 1.0 / WORKERS)[read_at]  # s rounds late
 
 
 claims.register("staleness_price")(StalenessPrice())

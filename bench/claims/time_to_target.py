@@ -21,7 +21,7 @@ from math import inf, nan
 
 import numpy as np
 
-from bench.claims import Budget, check_ratio, claims, gaps
+from bench.claims import Budget, Claim, check_ratio, claims, gaps
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_bound, worst
 from bench.harness.sweep import cached_problem
@@ -41,7 +41,7 @@ STRAGGLER_MODELS = (SLOW, "lognormal:1e-3,sigma=1", "intermittent:1e-3,chance=0.
 
 
 @dataclass(frozen=True)
-class TimeToTarget:
+class TimeToTarget(Claim):
     """Under each straggler model, each variant (most asynchronous first) beats or ties the next."""
 
     variants: tuple[str, str, str] = (
@@ -71,15 +71,12 @@ class TimeToTarget:
         )
         return check_ratio(self.subject, mixing, isolated, SPREAD)
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one simulated run per straggler model, variant and seed."""
-        jobs = []
-        for stragglers in self.straggler_models:
-            for text in (*self.variants, *self._baselines.values()):
-                for seed in budget.all_seeds:
-                    key = ("time_to_target", stragglers, text, seed)
-                    planned = run(text, parse(stragglers, seed))
-                    jobs.append(Job(key, planned, network=budget.network))
+        jobs, texts = [], (*self.variants, *self._baselines.values())
+        for stragglers, text, seed in product(self.straggler_models, texts, budget.all_seeds):
+            key = "time_to_target", stragglers, text, seed
+            jobs.append(Job(key, run(text, parse(stragglers, seed)), network=budget.network))
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:

@@ -12,9 +12,9 @@ Notation    c: 1 + omega / n, or 1 + omega with a shared mask
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar
+from functools import partial
 
-from bench.claims import Budget, claims, find_theorem
+from bench.claims import Budget, Claim, claims, find_theorem
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import (
     Decision,
@@ -26,8 +26,6 @@ from bench.harness.judge import (
 )
 from bench.output.series import Line, Series, line, mean_line
 from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, ROUNDS, DIM, LEVELS = 4, 120, 160, 8
 INDEPENDENT, SHARED = "qsgd-nonconvex", "qsgd-nonconvex-shared"
@@ -44,14 +42,9 @@ class CompressedRuns:
 
     def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per seed."""
-        variant = Variant.parse(VARIANT.format(self.channel, self.step_size))
-        return [
-            budget.job(
-                ("unbiased", self, seed),
-                Run(variant, iso(WORKERS, seed, d=DIM, zeta2=self.zeta2), ROUNDS, every=1),
-            )
-            for seed in budget.all_seeds
-        ]
+        text = VARIANT.format(self.channel, self.step_size)
+        problem = partial(iso, WORKERS, d=DIM, zeta2=self.zeta2)
+        return budget.per_seed(("unbiased", self), text, problem, ROUNDS)
 
     def runs(self, outcomes: Outcomes, budget: Budget) -> list[Outcome]:
         """Return the outcome for each seed."""
@@ -83,23 +76,20 @@ def omega_of(compressor: str, count: int) -> float:
 
 def _gradient_line(label: str, runs: Sequence[Outcome]) -> Line:
     """Return a plot line of |grad f(x_t)|^2 against t."""
-    squares = [run.curve["grad_norm2"][:-1] for run in runs]
-    return mean_line(label, range(ROUNDS), squares)
+    return mean_line(label, range(ROUNDS), [run.curve["grad_norm2"][:-1] for run in runs])
 
 
 @dataclass(frozen=True)
-class UnbiasedNoise:
+class UnbiasedNoise(Claim):
     """The claim for random-k, predicted with k = `claimed`, and for QSGD."""
 
     randk: CompressedRuns = CompressedRuns("randk:0.25", 0.2, 1.0)
     qsgd: CompressedRuns = CompressedRuns(f"qsgd:{LEVELS}", 0.2, 1.0)
     claimed: int = DIM // 4
 
-    subject: ClassVar[Subject] = Subject(
-        "compression scales the variance by 1 + omega", INDEPENDENT
-    )
+    subject = Subject("compression scales the variance by 1 + omega", INDEPENDENT)
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return two runs per seed."""
         return [*self.randk.jobs(budget), *self.qsgd.jobs(budget)]
 
@@ -134,15 +124,15 @@ class UnbiasedNoise:
 
 
 @dataclass(frozen=True)
-class SharedMask:
+class SharedMask(Claim):
     """The claim for random-k with one mask for all workers, predicted with k = `claimed`."""
 
     shared_mask: CompressedRuns = CompressedRuns("randk:0.25,mask=shared", 0.3)
     claimed: int = DIM // 4
 
-    subject: ClassVar[Subject] = Subject("errors of a shared mask do not average out", SHARED)
+    subject = Subject("errors of a shared mask do not average out", SHARED)
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per seed."""
         return self.shared_mask.jobs(budget)
 
@@ -152,16 +142,16 @@ class SharedMask:
         limit = self.shared_mask.limit(SHARED, omega)
         independent_limit = self.shared_mask.limit(INDEPENDENT, omega)
         squares = [mean_square(run) for run in runs]
-        broken = check_bound(self.subject, squares, independent_limit)
+        control = check_bound(self.subject, squares, independent_limit)
         reason = (
-            f"mean |grad f|^2 / bound; ratio to the independent-mask bound: {broken.measured:.2f}; "
-            f"n = {WORKERS}, {budget.describe(WORKERS)}"
+            "mean |grad f|^2 / bound; ratio to the independent-mask bound: "
+            f"{control.measured:.2f}; n = {WORKERS}, {budget.describe(WORKERS)}"
         )
         with_dropped_term = [
             mean_square(run) + self.shared_mask.dropped_term(SHARED, omega, run) for run in runs
         ]
         attained = check_attained(self.subject, with_dropped_term, limit, reason)
-        verdict = require_control_fails(attained, broken)
+        verdict = require_control_fails(attained, control)
         rounds = range(ROUNDS)
         lines = (
             _gradient_line("shared mask", runs),

@@ -15,12 +15,11 @@ Broken if   the prediction assumes that communication is free
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from math import ceil, inf, isfinite
-from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, check_ratio, claims, delayed_errors, every_round
-from bench.harness.jobs import Job, Outcome, Outcomes
+from bench.claims import Budget, Claim, check_ratio, claims, delayed_errors, make_run
+from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, worst
 from bench.harness.wrappers import UnequalCurvature
 from bench.output.series import Series, line
@@ -44,16 +43,14 @@ GRADIENT_SECONDS = {"H": 2.5e-5, "1/delta": 3.5e-5, "s": 2e-4}
 
 
 @dataclass(frozen=True)
-class WallClock:
+class WallClock(Claim):
     """The claim; the prediction scales communication times by `scale`."""
 
     scale: float = 1.0
 
-    subject: ClassVar[Subject] = Subject(
-        "theory predicts the fastest H, delta and s", "theory.tradeoffs, theory.cost"
-    )
+    subject = Subject("theory predicts the fastest H, delta and s", "theory.tradeoffs, theory.cost")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one simulated run per value of each parameter."""
         return [
             Job(("wall_clock", name, value), run(name, value, budget.seed), network=NETWORK)
@@ -65,7 +62,8 @@ class WallClock:
         """Check the predicted best value of each parameter."""
         verdicts, summaries, plots = [], [], []
         for name, values in VALUES.items():
-            timings = [measured_seconds(outcomes["wall_clock", name, value]) for value in values]
+            curves = [outcomes["wall_clock", name, value].curve for value in values]
+            timings = [_seconds_to_target(one["distance2"], one["seconds"]) for one in curves]
             expected = [_predicted_seconds(name, value, self.scale) for value in values]
             best, exact = min(timings), int(np.argmin(expected))
             by_bounds = _choice_from_bounds(name, self.scale)
@@ -90,7 +88,7 @@ def run(parameter: str, value: int, seed: int) -> Run:
     argument = 1 / value if parameter == "1/delta" else value
     heterogeneous = parameter == "H"
     quadratic = iso(N, seed, d=DIM, sigma2=SIGMA2, radius=RADIUS, zeta2=float(heterogeneous))
-    return every_round(
+    return make_run(
         VARIANTS[parameter].format(argument, STEP_SIZE),
         UnequalCurvature(quadratic, CURVATURE_SPREAD) if heterogeneous else quadratic,
         STEPS // _period(parameter, value),
@@ -101,11 +99,6 @@ def run(parameter: str, value: int, seed: int) -> Run:
 def _period(parameter: str, value: int) -> int:
     """Return the number of steps per round."""
     return value if parameter == "H" else 1
-
-
-def measured_seconds(run: Outcome) -> float:
-    """Return the simulated seconds to the target error."""
-    return _seconds_to_target(run.curve["distance2"], run.curve["seconds"])
 
 
 def _seconds_to_target(errors: Array, seconds: Array) -> float:

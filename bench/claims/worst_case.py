@@ -7,41 +7,35 @@ Measured    f(x_T) - f* without noise, which equals the bound up to rounding
 Broken if   the step size or the number of steps is wrong
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from math import sqrt
-from typing import ClassVar
 
 import numpy as np
 
-from bench.claims import Budget, claims, find_theorem
+from bench.claims import Budget, Claim, claims, find_theorem, make_run
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import Series, line
 from mpiddl.problems.huber import Huber
-from mpiddl.train import Run
-from mpiddl.variant import Variant
 
 WORKERS, ROUNDS, STEP_SIZE, DIM = 4, 40, 0.5, 10
 TOLERANCE = 1e-9  # relative
 
 
 @dataclass(frozen=True)
-class WorstCase:
+class WorstCase(Claim):
     """The claim; the run uses `step_size`, the bound assumes `STEP_SIZE`."""
 
     step_size: float = STEP_SIZE
 
-    subject: ClassVar[Subject] = Subject(
-        "gradient descent attains its worst-case bound", "gd-convex"
-    )
+    subject = Subject("gradient descent attains its worst-case bound", "gd-convex")
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: Budget) -> list[Job]:
         """Return one run; the seed does not matter."""
         width = 1 / sqrt(DIM) / (2 * ROUNDS * STEP_SIZE + 1)
         problem = Huber(WORKERS, budget.seed, d=DIM, c=width, sigma2=0.0, zeta2=1.0)
-        variant = Variant.parse(f"bsp / allreduce / identity / whole / sgd:{self.step_size}")
-        return [budget.job(("worst_case", self.step_size), Run(variant, problem, ROUNDS, every=1))]
+        text = f"bsp / allreduce / identity / whole / sgd:{self.step_size}"
+        return [budget.job(("worst_case", self.step_size), make_run(text, problem, ROUNDS))]
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the final f - f* with the bound."""
